@@ -27,9 +27,22 @@ pub fn directory(data_dir: &Path) -> PathBuf {
     data_dir.join(DIRECTORY)
 }
 
+pub fn path(data_dir: &Path) -> PathBuf {
+    directory(data_dir).join(FILE)
+}
+
+/// Deletes the keys of a node that was removed from its cluster.
+pub(crate) fn delete(data_dir: &Path) {
+    match fs::remove_file(path(data_dir)) {
+        Ok(()) => tracing::info!("deleted this node's copy of the CA keys"),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => tracing::error!(%error, "cannot delete the CA keys; delete {}", path(data_dir).display()),
+    }
+}
+
 /// Returns `None` if the node has no keyring.
 pub fn read(data_dir: &Path) -> Result<Option<Keyring>, TlsError> {
-    let path = directory(data_dir).join(FILE);
+    let path = path(data_dir);
     match small_file::read_to_string(&path) {
         Ok(text) => decode(&text).map(Some).ok_or_else(|| TlsError::malformed(&path, "no valid CA keys")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

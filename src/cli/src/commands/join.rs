@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   fetch the pinned CA ─► node:   reserve an ID, get the keys ─► write the files ─► start ─► become a voter
-//!                       └► worker: store a new token ─► register its digest ─► store the CA ─► start
+//!                       └► worker: store a new token ─► register its digest ─► store the CA ─► start ─► await its registration
 //! ```
 //!
 //! The token is sent only over connections that are verified against the pinned CA.
@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::{
     error::{CliError, CliResult, ExitKind},
-    output::Console,
+    output::{Console, security_warnings::rotation_advice},
     parse::units,
     requests::{
         credentials::{CredentialsDir, digest_of},
@@ -50,7 +50,7 @@ pub struct JoinArgs {
     /// Hostname or IP address at which other machines reach this node [default: the address that reaches the cluster]
     #[arg(help_heading = "Nodes", long, value_name = "HOST")]
     host: Option<String>,
-    /// Address for clients [default: port 7401 of the host]
+    /// Address for clients. A wildcard such as 0.0.0.0:7402 keeps the host [default: port 7401 of the host]
     #[arg(help_heading = "Nodes", long, value_name = "HOST:PORT")]
     api: Option<String>,
     /// Address for other nodes [default: port 7501 of the host]
@@ -164,18 +164,19 @@ async fn join_as_node(output: Console, cluster: &Cluster, service: &Service<'_>,
     let layout = service.layout;
     let client = &cluster.client;
     let host = args.host.clone().unwrap_or_else(|| cluster.local_address.to_string());
-    let addresses = NodeAddresses::new(&host, args.api.as_deref(), args.peer.as_deref())?;
+    let mut addresses = NodeAddresses::new(&host, args.api.as_deref(), args.peer.as_deref())?;
+    addresses.alias = addresses.alias.filter(|_| args.host.is_some());
+
     let known = NodeFiles::read(layout)?;
     let is_new = known.is_none();
     let files = match known {
         Some(known) if !CaFingerprint::all_in(&known.keyring.api_bundle()).contains(&cluster.ca) => {
             return Err(NodeFiles::other_cluster_error(layout));
         }
-        Some(known) if !args.has_addresses() || known.addresses == addresses => known,
+        Some(known) if !args.has_addresses() => known,
         Some(known) => {
-            service.stop().await?;
             let moved = NodeFiles { addresses, ..known };
-            moved.write_config(layout)?;
+            moved.update_config(service).await?;
             moved
         }
         None => {
@@ -184,14 +185,14 @@ async fn join_as_node(output: Console, cluster: &Cluster, service: &Service<'_>,
             let keyring = keyring_file::decode(&enrollment.keyring);
             let keyring =
                 keyring.ok_or_else(|| CliError::usage("cannot read the CA keys; install the cluster's version"))?;
-            service.stop().await?;
             let new = NodeFiles { id: enrollment.id, addresses, is_first: false, keyring };
-            new.write(layout)?;
+            new.create(service).await?;
             new
         }
     };
     service.start().await?;
-    let request = JoiningNode { id: files.id, peer: files.addresses.peer.to_string(), replaces: args.replace };
+    let request =
+        JoiningNode { id: files.id, peer: files.addresses.peer.advertised.to_string(), replaces: args.replace };
     let join = async || client.endpoint(JoinNode).body(&request).without_key().waiting(CATCH_UP_WAIT).send().await;
     let joined = match persist(service.deadline, join).await {
         Ok(joined) => joined,
@@ -210,6 +211,9 @@ async fn join_as_node(output: Console, cluster: &Cluster, service: &Service<'_>,
     };
     for id in &joined.unreachable {
         output.note(&format!("node {id} is not responding; if it is lost, run `raftq cluster remove {id}`"));
+    }
+    if let Some(old) = joined.replaced {
+        output.note(&rotation_advice(old));
     }
     let replaced = joined.replaced.map(|old| format!(", replacing node {old}")).unwrap_or_default();
     output.outcome(&format!("Joined the cluster as node {}{replaced}.", joined.id), &json!(joined))?;

@@ -2,6 +2,11 @@
 
 use raftq_api::ClusterStatus;
 
+/// The advice after the removal of a node that held the CA keys.
+pub fn rotation_advice(removed: u64) -> String {
+    format!("node {removed} held the CA keys; if someone else can read its disk, run `raftq cluster rotate-ca`")
+}
+
 /// Explains why the cluster is exposed to other machines.
 pub fn insecure_warning(status: &ClusterStatus) -> Option<String> {
     match (&status.insecure, &status.open) {

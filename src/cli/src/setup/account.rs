@@ -5,7 +5,7 @@
 
 use std::{
     fs::DirBuilder,
-    os::unix::fs::{DirBuilderExt, lchown},
+    os::unix::fs::{DirBuilderExt, MetadataExt, lchown},
     path::{Path, PathBuf},
 };
 
@@ -26,6 +26,11 @@ impl Account {
 
     pub fn named(name: &str) -> Option<Self> {
         User::from_name(name).ok().flatten().map(|user| Self { uid: user.uid, gid: user.gid })
+    }
+
+    pub fn owner_of(path: &Path) -> Option<Self> {
+        let metadata = path.metadata().ok()?;
+        Some(Self { uid: Uid::from_raw(metadata.uid()), gid: Gid::from_raw(metadata.gid()) })
     }
 
     /// Returns the user who ran `sudo`, and that user's home directory.

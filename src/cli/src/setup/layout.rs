@@ -3,16 +3,18 @@
 //! | | With the package | With `--dir DIR` |
 //! |---|---|---|
 //! | Configuration | `/etc/raftq/` | `DIR/` |
-//! | A node's data | `/var/lib/raftq/` | `DIR/data/` |
+//! | A node's data, unless `data_dir` is set | `/var/lib/raftq/` | `DIR/data/` |
 //! | A worker's credentials | `/var/lib/raftq-worker/credentials/` | `DIR/worker/credentials/` |
 
 use std::{
-    fs::{self, File},
+    fs::{self, File, Permissions},
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
 };
 
 use raftq_api::endpoints::MachineKind;
 use raftq_common::small_file::{self, PUBLIC_MODE};
+use raftq_server::config::{ConfigError, Overrides};
 
 use super::account::Account;
 use crate::{error::CliError, requests::credentials::file_error};
@@ -28,6 +30,10 @@ pub struct Layout {
     pub config_dir: PathBuf,
     /// Belongs to `owner`.
     pub state_dir: PathBuf,
+    /// The value of `state_dir` without a `data_dir` setting.
+    pub default_state_dir: PathBuf,
+    /// The settings that a background node inherits from this process's environment.
+    pub variables: Overrides,
     /// The user that the service runs as.
     pub owner: Account,
     /// Keeps a second setup on this machine waiting.
@@ -37,7 +43,7 @@ pub struct Layout {
 impl Layout {
     /// Checks the prerequisites and creates the directories.
     pub fn prepare(dir: Option<&Path>, kind: MachineKind) -> Result<Self, CliError> {
-        let (config_dir, state_dir, owner) = match dir {
+        let (config_dir, default_state_dir, owner) = match dir {
             Some(dir) => {
                 let dir = std::path::absolute(dir)?;
                 Account::current().create_directory(&dir)?;
@@ -49,14 +55,44 @@ impl Layout {
                 let owner = package_account(user)?;
                 fs::create_dir_all(PACKAGE_CONFIG)
                     .map_err(|error| file_error("create", Path::new(PACKAGE_CONFIG), &error))?;
-                (PACKAGE_CONFIG.into(), Path::new("/var/lib").join(user), owner)
+                let state_dir = Path::new("/var/lib").join(user);
+
+                // systemd gives the directory to the unit's user, who is root for a worker with `--run-as`.
+                let actual_owner = Account::owner_of(&state_dir).filter(|_| kind == MachineKind::Worker);
+                (PACKAGE_CONFIG.into(), state_dir, actual_owner.unwrap_or(owner))
             }
         };
         let lock_path = config_dir.join(".setup.lock");
         let lock = private_file(&lock_path).and_then(|file| file.lock().map(|()| file));
         let lock = lock.map_err(|error| file_error("lock", &lock_path, &error))?;
-        owner.create_directory(&state_dir)?;
-        Ok(Self { is_packaged: dir.is_none(), config_dir, state_dir, owner, _lock: lock })
+
+        let is_packaged = dir.is_none();
+        let variables =
+            if is_packaged { Overrides::default() } else { Overrides::from_environment().map_err(config_error)? };
+        let state_dir = default_state_dir.clone();
+        let mut layout = Self { is_packaged, config_dir, state_dir, default_state_dir, variables, owner, _lock: lock };
+        if kind == MachineKind::Node {
+            layout.apply_data_dir()?;
+        }
+
+        owner.create_directory(&layout.state_dir)?;
+        Ok(layout)
+    }
+
+    fn apply_data_dir(&mut self) -> Result<(), CliError> {
+        let files = Overrides::from_files(&self.node_config()).map_err(config_error)?;
+        let Some(data_dir) = self.variables.data_dir.clone().or(files.data_dir) else { return Ok(()) };
+
+        // The service has another working directory and another home directory than this process.
+        let Some(parent) = data_dir.parent().filter(|_| data_dir.is_absolute()) else {
+            return Err(CliError::usage(format!(
+                "invalid `data_dir` '{}': expected the absolute path of a directory for this node",
+                data_dir.display()
+            )));
+        };
+        create_public_directories(parent)?;
+        self.state_dir = data_dir;
+        Ok(())
     }
 
     pub fn node_config(&self) -> PathBuf {
@@ -73,6 +109,21 @@ impl Layout {
         small_file::replace(&path, text, PUBLIC_MODE).map_err(|error| file_error("write", &path, &error))?;
         Ok(path)
     }
+}
+
+pub(super) fn config_error(error: ConfigError) -> CliError {
+    CliError::usage(error.to_string())
+}
+
+/// Creates the missing parts of a path so that a service's user can traverse them, regardless of the umask.
+pub(super) fn create_public_directories(path: &Path) -> Result<(), CliError> {
+    let missing: Vec<&Path> = path.ancestors().take_while(|directory| !directory.exists()).collect();
+    for directory in missing.into_iter().rev() {
+        let created =
+            fs::create_dir(directory).and_then(|()| fs::set_permissions(directory, Permissions::from_mode(0o755)));
+        created.map_err(|error| file_error("create", directory, &error))?;
+    }
+    Ok(())
 }
 
 /// The name of the systemd unit, of its user and of its state directory.

@@ -3,7 +3,10 @@
 //! Every step can be repeated, so an interrupted command continues when it is run again.
 
 mod account;
+mod join_marker;
 mod layout;
+mod node_addresses;
+mod node_config;
 mod node_files;
 mod service;
 
@@ -13,9 +16,7 @@ use raftq_client::ClientError;
 use tokio::time::{Instant, sleep};
 
 pub use self::{
-    account::Account,
-    layout::Layout,
-    node_files::{NodeAddresses, NodeFiles},
+    account::Account, join_marker::JoinMarker, layout::Layout, node_addresses::NodeAddresses, node_files::NodeFiles,
     service::Service,
 };
 use crate::error::{CliError, CliResult};

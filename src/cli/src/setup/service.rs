@@ -4,7 +4,7 @@ use std::{
     fs::File,
     io::Write,
     os::unix::process::CommandExt,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::Duration,
 };
@@ -15,13 +15,21 @@ use nix::{
 };
 use raftq_api::endpoints::{IsAlive, MachineKind};
 use raftq_client::{Client, Options};
+use raftq_common::small_file::{self, PUBLIC_MODE};
 use raftq_server::http::ADMIN_SOCKET;
 use tokio::time::{Instant, sleep};
 
-use super::layout::{Layout, private_file, service_name};
-use crate::{error::CliError, requests::credentials::file_error};
+use super::{
+    join_marker::JoinMarker,
+    layout::{Layout, create_public_directories, private_file, service_name},
+};
+use crate::{
+    error::CliError,
+    requests::credentials::{CredentialsDir, file_error},
+};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const UNIT_DIRECTORY: &str = "/etc/systemd/system";
 /// These variables would override a worker's credentials.
 const CLIENT_VARIABLES: [&str; 5] =
     ["RAFTQ_SERVER", "RAFTQ_CA", "RAFTQ_TOKEN", "RAFTQ_TOKEN_FILE", "RAFTQ_CREDENTIALS"];
@@ -33,28 +41,39 @@ pub struct Service<'a> {
 }
 
 impl Service<'_> {
-    /// Starts the service unless it is running. Waits until a node responds on its admin socket.
+    /// Starts the service unless it is running. Waits until a node responds on its admin socket, or until a worker has
+    /// registered with the cluster.
     pub async fn start(&self) -> Result<(), CliError> {
+        if self.kind == MachineKind::Node {
+            let client = self.admin_client()?;
+            let responds = async || client.endpoint(IsAlive).send_raw().await.is_ok();
+            return self.launch_until(responds, "the node does not respond").await;
+        }
+
+        let marker = JoinMarker::beside(&CredentialsDir::new(&self.layout.worker_credentials()).token_path());
+        self.layout.owner.run(|| marker.create())?;
+        self.launch_until(async || !marker.exists(), "the worker has not connected to the cluster").await
+    }
+
+    async fn launch_until(&self, is_ready: impl AsyncFn() -> bool, problem: &str) -> Result<(), CliError> {
         let mut child = None;
         if self.layout.is_packaged {
-            if self.kind == MachineKind::Worker {
-                self.write_worker_environment()?;
+            match self.kind {
+                MachineKind::Node => self.write_unit_drop_ins()?,
+                MachineKind::Worker => self.write_worker_environment()?,
             }
             self.systemctl(&["enable", "--now"])?;
         } else {
             child = self.spawn()?;
         }
-        if self.kind == MachineKind::Worker {
-            return Ok(());
-        }
-        let client = self.admin_client()?;
-        while client.endpoint(IsAlive).send_raw().await.is_err() {
+
+        while !is_ready().await {
             if child.as_mut().is_some_and(|child| !matches!(child.try_wait(), Ok(None))) {
                 let log = std::fs::read_to_string(self.path("log")).unwrap_or_default();
                 let last = log.lines().last().unwrap_or_default().trim_start_matches("raftq: ");
-                return Err(CliError::usage(format!("the node did not start: {last}")));
+                return Err(CliError::usage(format!("the {} did not start: {last}", self.name())));
             }
-            self.pause("the node does not respond").await?;
+            self.pause(problem).await?;
         }
         Ok(())
     }
@@ -100,6 +119,24 @@ impl Service<'_> {
         Ok(())
     }
 
+    /// The packaged units assume the default data directory. `systemctl enable` loads the drop-ins.
+    fn write_unit_drop_ins(&self) -> Result<(), CliError> {
+        let data_dir = self.layout.state_dir.display().to_string().replace('%', "%%");
+        let node = format!("[Unit]\nRequiresMountsFor=\"{data_dir}\"\n\n[Service]\nReadWritePaths=\"{data_dir}\"\n");
+        let backup = format!("[Service]\nEnvironment=\"RAFTQ_SERVER=unix:{data_dir}/{ADMIN_SOCKET}\"\n");
+
+        for (unit, settings) in [("raftq", node), ("raftq-backup", backup)] {
+            let directory = Path::new(UNIT_DIRECTORY).join(format!("{unit}.service.d"));
+            let path = directory.join("00-data-dir.conf");
+            if self.layout.state_dir != self.layout.default_state_dir || path.exists() {
+                create_public_directories(&directory)?;
+                let text = format!("# Written by raftq for the `data_dir` setting.\n{settings}");
+                small_file::replace(&path, &text, PUBLIC_MODE).map_err(|error| file_error("write", &path, &error))?;
+            }
+        }
+        Ok(())
+    }
+
     /// The unit reads this file after `/etc/default/raftq`, and an empty variable counts as unset.
     fn write_worker_environment(&self) -> Result<(), CliError> {
         let credentials = self.layout.worker_credentials();
@@ -123,8 +160,11 @@ impl Service<'_> {
     }
 
     fn path(&self, extension: &str) -> PathBuf {
-        let name = if self.kind == MachineKind::Node { "node" } else { "worker" };
-        self.layout.config_dir.join(name).with_extension(extension)
+        self.layout.config_dir.join(self.name()).with_extension(extension)
+    }
+
+    fn name(&self) -> &'static str {
+        if self.kind == MachineKind::Node { "node" } else { "worker" }
     }
 
     /// Returns `None` while a background process runs. That process inherits the lock as its standard input, so a

@@ -160,7 +160,12 @@ impl Config {
         let path = &home::expand(path)?;
         let bytes = raftq_common::small_file::read(path)
             .map_err(|error| ConfigError::Unreadable { path: path.clone(), error: error.kind().to_string() })?;
-        let file = Overrides::read(path, &bytes)?;
+        Self::from_text(path, &bytes, overrides)
+    }
+
+    /// Like [`Self::load`], if the file at `path` had this text.
+    pub fn from_text(path: &Path, text: &[u8], overrides: Overrides) -> Result<Self, ConfigError> {
+        let file = Overrides::read(path, text)?;
         let (drop_ins, without_effect) = drop_ins::read(path)?;
         Ok(Self { without_effect, ..Self::from_overrides(overrides.or(drop_ins).or(file))? })
     }

@@ -210,6 +210,19 @@ settings! {
 }
 
 impl Overrides {
+    /// Merges the file, if it exists, with its drop-ins. The result need not be a complete configuration.
+    pub fn from_files(path: &Path) -> Result<Self, ConfigError> {
+        let file = match raftq_common::small_file::read(path) {
+            Ok(bytes) => Self::read(path, &bytes)?,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Self::default(),
+            Err(error) => {
+                return Err(ConfigError::Unreadable { path: path.to_owned(), error: error.kind().to_string() });
+            }
+        };
+        let (drop_ins, _) = super::drop_ins::read(path)?;
+        Ok(drop_ins.or(file))
+    }
+
     /// Reads the file in any encoding that an editor may have used, if it can be recognized with certainty.
     pub(super) fn read(path: &Path, bytes: &[u8]) -> Result<Self, ConfigError> {
         let bytes = encoding::decode_with_bom(bytes);

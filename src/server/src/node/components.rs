@@ -1,6 +1,6 @@
 //! The parts of a running node, and how they stop.
 
-use std::{sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use raftq_common::{
@@ -14,7 +14,7 @@ use raftq_common::{
     task,
     tls::{PortTlsMode, TlsPort, TlsPorts},
 };
-use raftq_raft::{Exposure, FatalError, InitialMember, Node, NodeOptions, RaftOptions, RecoveryPolicy};
+use raftq_raft::{Exposure, FatalError, InitialMember, Node, NodeOptions, OpenError, RaftOptions, RecoveryPolicy};
 use raftq_types::{
     access::AuthMode,
     command::PoolChange,
@@ -41,7 +41,7 @@ use super::{
 };
 use crate::{
     config::Config,
-    http,
+    http, keyring_file,
     leader::{InitialSettings, LeaderConfig, LeaderTasks, PoolDrainHandle, pool},
     views::cluster::notes::security_notes,
 };
@@ -57,6 +57,7 @@ pub struct NodeComponents {
     pub(crate) node: Node,
     /// The security notes that applied at startup.
     pub(crate) notes: Vec<String>,
+    data_dir: PathBuf,
     duties: LeaderTasks,
     runner: Runner,
     /// Runs the connection to the supervisor, so that no request can delay the renewal of the commands' deadline.
@@ -103,8 +104,7 @@ impl NodeComponents {
         let api_address = listeners.api[0].local_addr().map_err(ServerError::Runtime)?;
         let peer = listeners::into_async(listeners.peer, shares.members).map_err(ServerError::Runtime)?;
         let api = listeners::into_async(listeners.api, shares.clients).map_err(ServerError::Runtime)?;
-        let node =
-            systemd::with_extended_timeout(Node::open(node_options(config, &clock, &reloadable, &runner))).await?;
+        let node = open_node(node_options(config, &clock, &reloadable, &runner)).await?;
         let checked = node.check_exposure().map_err(ServerError::from);
         let local_users = match checked.and_then(|()| local_users::resolve(config, &node, api_address)) {
             Ok(users) => users,
@@ -163,7 +163,18 @@ impl NodeComponents {
         tracing::info!(node = config.id, api = %config.advertise.api, peer = %config.advertise.peer, "node serves");
         // Do not wait for a leader, because the first of three nodes would never become ready.
         systemd::notify("READY=1");
-        Ok(Self { node, notes, duties, runner, _link_thread: link_thread, key_sharing, clients, clients_stop })
+        let data_dir = config.data_dir.clone();
+        Ok(Self {
+            node,
+            notes,
+            data_dir,
+            duties,
+            runner,
+            _link_thread: link_thread,
+            key_sharing,
+            clients,
+            clients_stop,
+        })
     }
 
     /// Runs until the node receives a stop signal or must stop. Then stops all components in order.
@@ -183,6 +194,9 @@ impl NodeComponents {
             reason = stopped.wait_for(Option::is_some) => reason.ok().and_then(|reason| reason.clone()),
             _ = phase.wait_for(|phase| *phase >= ShutdownPhase::Graceful) => None,
         };
+        if matches!(reason, Some(FatalError::Removed)) {
+            keyring_file::delete(&self.data_dir);
+        }
         status_reporter.abort();
         systemd::notify("STOPPING=1\nSTATUS=stopping: waiting for running jobs and transferring leadership");
         if reason.is_none() {
@@ -305,6 +319,15 @@ impl http::LocalPool for LocalPoolHandle {
     }
 }
 
+async fn open_node(options: NodeOptions) -> Result<Node, OpenError> {
+    let data_dir = options.data_dir.clone();
+    let opened = systemd::with_extended_timeout(Node::open(options)).await;
+    if matches!(opened, Err(OpenError::Removed { .. })) {
+        keyring_file::delete(&data_dir);
+    }
+    opened
+}
+
 fn startup_notes(config: &Config, node: &Node, local_users: Option<&LocalUsers>, tls: &TlsPorts) -> Vec<String> {
     let auth = match node.cluster().is_none() && bootstrap_config(config, tls).requires_tokens {
         true => AuthMode::Require,
@@ -379,7 +402,10 @@ fn leader_config(
 fn bootstrap_config(config: &Config, tls: &TlsPorts) -> http::BootstrapConfig {
     let is_formed_here = config.external_address().is_some() && !config.insecure;
     let founders = config.members.iter().map(|member| member.addresses.peer.to_string()).collect();
-    http::BootstrapConfig { is_formed_here, founders, requires_tokens: is_formed_here && tls.requires_tls() }
+
+    // Clients may already trust a node with the CA keys, so it must serve none of them before a restore is complete.
+    let requires_tokens = (is_formed_here || tls.keyring.active().is_some()) && tls.requires_tls();
+    http::BootstrapConfig { is_formed_here, founders, requires_tokens }
 }
 
 /// Returns the current connection settings for commands. A client that is given a CA uses TLS. Without a CA, the

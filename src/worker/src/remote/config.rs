@@ -89,6 +89,8 @@ pub trait Observer {
     fn note(&self, message: &str);
     /// The worker starts to claim jobs.
     fn worker_started(&self, queues: &[String], slots: u32);
+    /// The cluster has accepted or renewed the worker's registration.
+    fn worker_registered(&self);
     fn job_started(&self, job: &ClaimedJob);
     /// The cluster has responded to a batch of lease operations.
     fn leases_reported(&self, request: &LeasesRequest, response: &LeasesAnswer);

@@ -176,6 +176,7 @@ impl Registration<'_> {
         };
         put_entry(self.context.client, &self.name, entry, HEARTBEAT_TIMEOUT).await?;
         self.was_confirmed.set(true);
+        self.context.observer.worker_registered();
         Ok(())
     }
 

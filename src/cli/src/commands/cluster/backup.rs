@@ -16,7 +16,7 @@ use raftq_api::{
     ErrorBody, RestoreResponse,
     endpoints::{Backup, ConfirmBackup, Endpoint, Restore, RestoreQuery, ShowDrain, ShowStats},
 };
-use raftq_client::{ClientError, Download, TIMEOUT_DEFAULT};
+use raftq_client::{Client, ClientError, Download, TIMEOUT_DEFAULT};
 use raftq_common::clock::Clock;
 use raftq_server::node::{BackupSummary, examine_backup};
 use serde_json::{Value, json};
@@ -27,6 +27,7 @@ use super::backup_dir::{BackupDir, PartialBackup, RetentionPolicy};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
+    output::Console,
     parse::{input::InputFile, units},
     requests::node_statuses::fetch_status,
 };
@@ -216,7 +217,7 @@ async fn save(
         download = request_backup(context).await?;
     }
     file.sync_all().with_context(unwritable)?;
-    let summary = read_summary(context, &open(&partial.0)?)?;
+    let summary = read_summary(context.output, &open(&partial.0)?)?;
     persist_file(&partial.0, destination).with_context(|| format!("cannot write {}", destination.display()))?;
     Ok(summary)
 }
@@ -319,7 +320,7 @@ fn persist_file(partial: &Path, out: &Path) -> std::io::Result<()> {
 
 /// Reads an entire backup and prints a summary.
 pub fn verify(context: &CliContext, path: &Path) -> CliResult {
-    let summary = read_summary(context, &open(path)?)?;
+    let summary = read_summary(context.output, &open(path)?)?;
     context.output.document(&summary_json(path, &summary))?;
     Ok(ExitKind::Ok)
 }
@@ -329,7 +330,7 @@ fn open(path: &Path) -> Result<InputFile, CliError> {
     InputFile::open(path).map_err(|failure| CliError::Other(anyhow::anyhow!(failure.to_string())))
 }
 
-fn read_summary(context: &CliContext, backup: &InputFile) -> Result<BackupSummary, CliError> {
+fn read_summary(output: Console, backup: &InputFile) -> Result<BackupSummary, CliError> {
     let mut file = backup.reader().with_context(|| format!("cannot read {}", backup.name()))?;
     // Reading the first bytes consumes them from a stream, so they are prepended again afterward.
     let mut first = [0; 6];
@@ -338,7 +339,7 @@ fn read_summary(context: &CliContext, backup: &InputFile) -> Result<BackupSummar
         let name = backup.name();
         return Err(CliError::Other(anyhow::anyhow!("{name} is compressed; decompress it with <({unpack} {name})")));
     }
-    let bar = context.output.progress(backup.length(), "verifying");
+    let bar = output.progress(backup.length(), "verifying");
     let summary = examine_backup((&first[..read]).chain(file), &mut |bytes| bar.inc(bytes));
     bar.finish_and_clear();
     Ok(summary.with_context(|| format!("cannot use {} as a backup", backup.name()))?)
@@ -370,26 +371,56 @@ fn summary_json(path: &Path, summary: &BackupSummary) -> Value {
     })
 }
 
+/// A backup file that was read completely, and can be read again for the upload.
+pub(super) struct VerifiedBackup {
+    file: InputFile,
+    bytes: u64,
+}
+
+impl VerifiedBackup {
+    pub(super) fn open(output: Console, path: &Path) -> Result<Self, CliError> {
+        let file = open(path)?.make_rereadable()?;
+        let bytes = read_summary(output, &file)?.bytes;
+        Ok(Self { file, bytes })
+    }
+
+    /// Restores the backup on the client's node, and returns that node's response.
+    pub(super) async fn upload(
+        &self,
+        output: Console,
+        client: &Client,
+        query: &RestoreQuery,
+        deadline: Option<Instant>,
+    ) -> Result<Value, CliError> {
+        let file = tokio::fs::File::from_std(self.file.reader()?);
+        let bar = output.progress(Some(self.bytes), "sending");
+        let sent = bar.clone();
+        let chunks =
+            ReaderStream::with_capacity(file, CHUNK_BYTES).inspect_ok(move |chunk| sent.inc(chunk.len() as u64));
+
+        let deadline = deadline.unwrap_or_else(|| Instant::now() + RESTORE_TIMEOUT);
+        let restored = client.upload(&Restore.path_and_query(query), self.bytes, chunks, deadline).await;
+        bar.finish_and_clear();
+        Ok(restored?.json()?)
+    }
+}
+
 /// Sends a backup to a node that is not in use yet.
 pub async fn restore(context: &CliContext, args: &RestoreArgs) -> CliResult {
-    // The file is read twice: once for verification and once for the upload.
-    let file = open(&args.file)?.make_rereadable()?;
-    let backup = read_summary(context, &file)?;
+    let backup = VerifiedBackup::open(context.output, &args.file)?;
     require_unused_node(context).await?;
+
     let query =
         RestoreQuery { after_job: args.after_job, paused: Some(!args.resume), tokens: args.no_tokens.then_some(false) };
-    let file = tokio::fs::File::from_std(file.reader()?);
-    let bar = context.output.progress(Some(backup.bytes), "sending");
-    let sent = bar.clone();
-    let chunks = ReaderStream::with_capacity(file, CHUNK_BYTES).inspect_ok(move |chunk| sent.inc(chunk.len() as u64));
-    let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + RESTORE_TIMEOUT);
-    let path = Restore.path_and_query(&query);
-    let restored = context.client.upload(&path, backup.bytes, chunks, deadline).await;
-    bar.finish_and_clear();
-    let restored: Value = restored?.json()?;
+    let restored = backup.upload(context.output, &context.client, &query, context.wait_deadline()).await?;
     context.output.document(&restored)?;
-    let restored: RestoreResponse = serde_json::from_value(restored).map_err(anyhow::Error::from)?;
-    print_next_steps(context, &restored);
+
+    if context.has_token {
+        context
+            .output
+            .note("the restore replaced the cluster's tokens; if yours is rejected, run `raftq login` with another");
+    }
+    print_next_steps(context.output, &serde_json::from_value(restored).map_err(anyhow::Error::from)?);
     Ok(ExitKind::Ok)
 }
 
@@ -414,21 +445,15 @@ async fn require_unused_node(context: &CliContext) -> Result<(), CliError> {
     Err(ClientError::Refused(ErrorBody::new("conflict", message)).into())
 }
 
-fn print_next_steps(context: &CliContext, restored: &RestoreResponse) {
+pub(super) fn print_next_steps(output: Console, restored: &RestoreResponse) {
     if restored.led == Some(false) {
-        context.output.note("restored, but no leader yet: see `raftq cluster status`");
-    }
-    if context.has_token {
-        context.output.note(
-            "the restore replaced the cluster's tokens; if yours is rejected, run `raftq login` with another \
-             (docs/operations/backup.md, `Restore a deployed cluster`)",
-        );
+        output.note("restored, but no leader yet: see `raftq cluster status`");
     }
     if restored.paused {
-        context.output.note("all queues are paused: check the jobs, then run `raftq resume --all`");
+        output.note("all queues are paused: check the jobs, then run `raftq resume --all`");
     }
     if restored.backup.drained {
-        context.output.note(
+        output.note(
             "the cluster is still drained, as it was before the backup; run `raftq drain off` to accept new jobs",
         );
     }

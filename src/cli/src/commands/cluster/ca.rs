@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use raftq_api::endpoints::{AdoptCa, CaAdoption, CaProgress, CaRotation, MachineKind, RotateCa, RotationGoal, ShowCa};
-use raftq_client::ClientError;
+use raftq_client::{Client, ClientError};
 use raftq_common::tls::cert_dir;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -21,8 +21,12 @@ const WAIT_DEFAULT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A request waits for a member that does not respond.
 const MEMBER_WAIT: Duration = Duration::from_secs(2);
+const KEY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many workers a message names.
 const LISTED_MAX: usize = 10;
+/// Workers renew their tokens during a rotation, so an earlier backup does not admit them.
+const SAVE_KEYS_ADVICE: &str = "for a restore, take a new backup and save pki/keyring.json from any node's data directory \
+                                (docs/operations/backup.md, `Save the CA keys`)";
 
 #[derive(Debug, clap::Args)]
 pub struct JoinCommandArgs {
@@ -104,11 +108,13 @@ pub async fn rotate(context: &CliContext, args: &RotateArgs) -> CliResult {
         }
         if args.prepare {
             context.output.note("give this file to all clients, and then run `raftq cluster rotate-ca --finish`");
+            context.output.note(SAVE_KEYS_ADVICE);
             return print_ca(context, &ca);
         }
     }
     let ca = step(RotationGoal::Finished, "run `raftq cluster rotate-ca --finish`").await?;
     context.output.note("the nodes now use and trust only the new CAs");
+    context.output.note(SAVE_KEYS_ADVICE);
     print_ca(context, &ca)
 }
 
@@ -129,7 +135,13 @@ pub async fn adopt(context: &CliContext, args: &AdoptArgs) -> CliResult {
         async || Ok(context.client.endpoint(AdoptCa).body(&request).without_key().waiting(MEMBER_WAIT).send().await?);
     until_done(context, send, "run the command again").await?;
     context.output.note("all nodes now hold the CA keys and renew their own certificates");
+    context.output.note(SAVE_KEYS_ADVICE);
     Ok(ExitKind::Ok)
+}
+
+/// Whether join commands and rotations are available. The result only selects advice, so a failure counts as no.
+pub async fn nodes_hold_keys(client: &Client) -> bool {
+    client.endpoint(ShowCa).deadline(Instant::now() + KEY_CHECK_TIMEOUT).send().await.is_ok()
 }
 
 /// Repeats a request until the change is complete, and returns the CA certificates.

@@ -1,25 +1,34 @@
 //! `raftq cluster init --host`: creates a cluster with TLS and tokens, whose first node is this machine.
+//!
+//! With `--restore`, the backup becomes the cluster's first state. Until then, the node tells clients to retry. An empty
+//! cluster would reject the tokens of the workers that are waiting for it, and they would exit.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use raftq_api::{
     AuthRequest,
-    endpoints::{InitCluster, MachineKind, SetAuth, ShowAuth, ShowCluster},
+    endpoints::{InitCluster, MachineKind, RestoreQuery, SetAuth, ShowAuth, ShowCluster},
 };
 use raftq_client::Client;
 use raftq_common::{
     clock::Clock,
+    net, small_file,
     tls::{CaPair, Keyring},
 };
+use raftq_server::{config::Address, keyring_file};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{InitArgs, first_login::log_in};
+use super::{
+    InitArgs,
+    backup::{VerifiedBackup, print_next_steps},
+    first_login::log_in,
+};
 use crate::{
     error::{CliError, CliResult, ExitKind},
     output::Console,
     parse::units,
-    requests::join_ticket,
+    requests::{credentials::file_error, join_ticket},
     setup::{self, Layout, NodeAddresses, NodeFiles, Service, persist},
 };
 
@@ -27,26 +36,44 @@ use crate::{
 const CLUSTER_NAME: &str = "raftq";
 /// A single node listens for members of an existing cluster before it creates a cluster.
 const INIT_WAIT: Duration = Duration::from_secs(8);
+const SELF_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+const NEW_KEYS_WARNING: &str = "warning: without --keys, the cluster has new CAs; join every worker again, and give \
+                                applications the output of `raftq cluster ca`";
 
 pub fn run(output: Console, timeout: Option<Duration>, args: InitArgs) -> CliResult {
     let host = args.host.as_deref().unwrap_or_default();
     let addresses = NodeAddresses::new(host, args.api.as_deref(), args.peer.as_deref())?;
-    let now_ms = Clock::system().wall_ms();
-    let keyring = Keyring::new(CaPair::generate(CLUSTER_NAME, now_ms / 1_000)?, args.lifetime.as_secs(), now_ms)?;
+    let advertised = addresses.api.advertised.clone();
+    let keyring = args.keys.as_deref().map_or_else(|| generate_keys(args.lifetime), read_keys)?;
+    let backup = args.restore.as_deref().map(|path| VerifiedBackup::open(output, path)).transpose()?;
     let layout = Layout::prepare(args.dir.as_deref(), MachineKind::Node)?;
-    setup::block_on(timeout, async |deadline| {
+
+    setup::block_on(timeout, async |mut deadline| {
         let service = Service { layout: &layout, kind: MachineKind::Node, deadline };
-        write_files(&service, NodeFiles { id: 1, addresses, is_first: true, keyring }).await?;
+        write_files(&service, NodeFiles { id: 1, addresses, is_first: true, keyring }, &args).await?;
         service.start().await?;
         let client = service.admin_client()?;
+
+        if let Some(backup) = &backup {
+            // A restore can take hours, which do not count toward the setup's timeout.
+            let started = Instant::now();
+            restore(output, &client, backup, &service).await?;
+            deadline += started.elapsed();
+            if args.keys.is_none() {
+                output.note(NEW_KEYS_WARNING);
+            }
+        }
+
         let cluster = create_cluster(&client, deadline).await?;
         let credentials = log_in(&client, &layout, deadline).await?;
         let lifetime = units::parse_duration(join_ticket::LIFETIME_DEFAULT).map_err(CliError::usage)?;
         let node = join_ticket::create_join_command(&client, MachineKind::Node, lifetime, deadline).await?;
         let worker = join_ticket::create_join_command(&client, MachineKind::Worker, lifetime, deadline).await?;
+
+        warn_if_unreachable(output, &advertised).await;
         if output.is_json() {
-            let created =
-                json!({ "cluster": cluster, "credentials": credentials, "join_node": node, "join_worker": worker });
+            let keys = keyring_file::path(&layout.state_dir);
+            let created = json!({ "cluster": cluster, "credentials": credentials, "keys": keys, "join_node": node, "join_worker": worker });
             output.json(&created)?;
         } else {
             output.raw(instructions(&layout, &credentials.display().to_string(), &node, &worker).as_bytes())?;
@@ -55,19 +82,62 @@ pub fn run(output: Console, timeout: Option<Duration>, args: InitArgs) -> CliRes
     })
 }
 
+fn generate_keys(lifetime: Duration) -> Result<Keyring, CliError> {
+    let now_ms = Clock::system().wall_ms();
+    Ok(Keyring::new(CaPair::generate(CLUSTER_NAME, now_ms / 1_000)?, lifetime.as_secs(), now_ms)?)
+}
+
+fn read_keys(path: &Path) -> Result<Keyring, CliError> {
+    let text = small_file::read_to_string(path).map_err(|error| file_error("read", path, &error))?;
+    let keyring = keyring_file::decode(&text).ok_or_else(|| {
+        CliError::usage(format!("invalid --keys '{}': expected a copy of a node's pki/keyring.json", path.display()))
+    })?;
+
+    // This only validates the keys. The saved version must survive, because workers compare it with their own.
+    Keyring::new(keyring.signer.clone(), keyring.lifetime_s, Clock::system().wall_ms())?;
+    Ok(keyring)
+}
+
 /// Keeps the ID and the keys of an earlier run.
-async fn write_files(service: &Service<'_>, new: NodeFiles) -> Result<(), CliError> {
-    match NodeFiles::read(service.layout)? {
-        None => {
-            service.stop().await?;
-            new.write(service.layout)
-        }
-        Some(known) if !known.is_first => Err(NodeFiles::other_cluster_error(service.layout)),
-        Some(known) if known.addresses == new.addresses => Ok(()),
-        Some(known) => {
-            service.stop().await?;
-            NodeFiles { addresses: new.addresses, ..known }.write_config(service.layout)
-        }
+async fn write_files(service: &Service<'_>, new: NodeFiles, args: &InitArgs) -> Result<(), CliError> {
+    let Some(known) = NodeFiles::read(service.layout)? else { return new.create(service).await };
+
+    let has_other_keys = args.keys.is_some() && known.keyring != new.keyring;
+    if !known.is_first || has_other_keys {
+        return Err(NodeFiles::other_cluster_error(service.layout));
+    }
+    NodeFiles { addresses: new.addresses, ..known }.update_config(service).await
+}
+
+async fn restore(
+    output: Console,
+    client: &Client,
+    backup: &VerifiedBackup,
+    service: &Service<'_>,
+) -> Result<(), CliError> {
+    let status = persist(service.deadline, async || client.endpoint(ShowCluster).send().await).await?;
+    if !status.is_pristine() {
+        return Err(CliError::usage(format!(
+            "cannot restore: {} already has a cluster. To replace it, stop its nodes and move their data directories \
+             aside. If it is the result of this restore, run the command without --restore and --keys",
+            service.layout.state_dir.display()
+        )));
+    }
+
+    let query = RestoreQuery { after_job: None, paused: Some(true), tokens: None };
+    let restored = backup.upload(output, client, &query, None).await?;
+    print_next_steps(output, &serde_json::from_value(restored).map_err(anyhow::Error::from)?);
+    Ok(())
+}
+
+/// This is no error, because many NAT routers forward only connections from outside.
+async fn warn_if_unreachable(output: Console, address: &Address) {
+    let connected = tokio::time::timeout(SELF_CHECK_TIMEOUT, net::connect(address.as_str())).await;
+    if !matches!(connected, Ok(Ok(_))) {
+        output.note(&format!(
+            "warning: this machine cannot reach itself at {address}. Behind NAT, use `sudo raftq` here; otherwise, run \
+             the command again with the correct --host"
+        ));
     }
 }
 
@@ -77,7 +147,7 @@ async fn create_cluster(client: &Client, deadline: Instant) -> Result<Option<Str
         if client.endpoint(ShowCluster).send().await?.is_pristine() {
             client.endpoint(InitCluster).without_key().waiting(INIT_WAIT).send().await?;
         }
-        // A cluster on a loopback address does not require tokens by itself.
+        // A backup can come from a cluster without tokens.
         if client.endpoint(ShowAuth).send().await?.mode != "require" {
             client.endpoint(SetAuth).body(&AuthRequest { mode: "require".into(), same_user: false }).send().await?;
         }
@@ -99,6 +169,9 @@ fn instructions(layout: &Layout, credentials: &str, node: &str, worker: &str) ->
         "The cluster is running with TLS and tokens.\n{login}\n\n\
          To add a node, run this command on its machine:\n\n  {before}{node}{after}\n\n\
          To add a worker:\n\n  {before}{worker}{after}\n\n\
-         Both commands are secret and expire in one hour. `raftq cluster join-command` prints a new one.\n"
+         Both commands are secret and expire in one hour. `raftq cluster join-command` prints a new one.\n\n\
+         Save a private copy of {} on another machine.\n\
+         Backups omit these CA keys, and a restore without them disconnects every worker and application.\n",
+        keyring_file::path(&layout.state_dir).display()
     )
 }

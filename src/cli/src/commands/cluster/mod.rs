@@ -61,7 +61,7 @@ struct InitArgs {
     /// Hostname or IP address at which other machines reach this machine [default: none, which sets up no node]
     #[arg(long, value_name = "HOST")]
     host: Option<String>,
-    /// Address for clients [default: port 7401 of the host]
+    /// Address for clients. A wildcard such as 0.0.0.0:7402 keeps the host [default: port 7401 of the host]
     #[arg(long, value_name = "HOST:PORT", requires = "host")]
     api: Option<String>,
     /// Address for other nodes [default: port 7501 of the host]
@@ -74,6 +74,12 @@ struct InitArgs {
     /// Lifetime of the nodes' certificates and the workers' tokens, which are renewed after a third of it
     #[arg(long, value_name = "TIME", requires = "host", default_value = ca::LIFETIME_DEFAULT, value_parser = units::parse_duration)]
     lifetime: Duration,
+    /// Restore this backup before the cluster serves any client [default: create an empty cluster]
+    #[arg(long, value_name = "FILE", requires = "host", value_parser = units::parse_path())]
+    restore: Option<PathBuf>,
+    /// The old cluster's keyring.json, with which workers and applications resume unchanged [default: create new CAs]
+    #[arg(long, value_name = "FILE", requires = "restore", conflicts_with = "lifetime", value_parser = units::parse_path())]
+    keys: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -83,7 +89,8 @@ enum ClusterCommand {
         after_help = "With --host, configures and starts this machine's node with TLS and tokens, logs you in, and \
                       prints the commands that add other machines. Without --host, initializes the running nodes that \
                       the configuration files list.\n\n\
-                      Examples:\n  raftq cluster init --host 10.0.0.1\n  raftq cluster init"
+                      Examples:\n  raftq cluster init --host 10.0.0.1\n  \
+                      raftq cluster init --host 10.0.0.1 --restore queue.raftq --keys keyring.json\n  raftq cluster init"
     )]
     Init(InitArgs),
     /// Print a command that adds a machine as a node or a worker
@@ -98,7 +105,7 @@ enum ClusterCommand {
                             steps and distribute the output of the first step in between.\n\n\
                             Examples:\n  \
                             raftq cluster rotate-ca\n  \
-                            raftq cluster rotate-ca --prepare > api-ca.pem\n  \
+                            raftq cluster rotate-ca --prepare > both-cas.pem\n  \
                             raftq cluster rotate-ca --finish")]
     RotateCa(ca::RotateArgs),
     /// Give the keys of an offline CA to the nodes, which then renew their own certificates
@@ -107,7 +114,7 @@ enum ClusterCommand {
     /// Show the leader, and each member's reachability and replication lag
     #[command(after_help = "Examples:\n  raftq cluster status")]
     Status,
-    /// Add a node as a learner, or update a member's addresses
+    /// Add a manually configured node as a learner, or update a member's addresses
     #[command(after_help = "Examples:\n  raftq cluster add 4 --api 10.0.0.4:7401 --peer 10.0.0.4:7501 --promote")]
     Add {
         /// Node ID. A new node requires an ID that has never been used
@@ -135,7 +142,7 @@ enum ClusterCommand {
         /// ID of the learner
         id: u64,
     },
-    /// Replace a lost or wiped node with a new node in one step
+    /// Replace a lost or wiped node with a manually configured node
     #[command(after_help = "Examples:\n  raftq cluster replace 3 4 --api 10.0.0.4:7401 --peer 10.0.0.4:7501")]
     Replace {
         /// ID of the lost node
@@ -238,7 +245,12 @@ pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
             let remove = async || {
                 call_with_handover(context, context.client.endpoint(RemoveMember(id)), HANDOVER_WAIT, Some(id)).await
             };
-            remove_after_copying(context, remove).await?
+            let (removed, has_keys) =
+                tokio::join!(remove_after_copying(context, remove), ca::nodes_hold_keys(&context.client));
+            if removed.is_ok() && has_keys {
+                context.output.note(&security_warnings::rotation_advice(id));
+            }
+            removed?
         }
         ClusterCommand::Transfer { to, now } => {
             let wait = if now { Duration::ZERO } else { HANDOVER_WAIT };

@@ -10,6 +10,7 @@ use raftq_client::{Client, ClientError, PATIENCE_DEFAULT};
 use serde_json::Value;
 use tokio::time::Instant;
 
+use super::ca::nodes_hold_keys;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -21,6 +22,7 @@ use crate::{
 const CHECK_WAIT: Duration = Duration::from_secs(5);
 /// The node copies its whole state, which takes minutes with millions of jobs.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(3600);
+const JOIN_ADVICE: &str = "to add nodes again, run the output of `raftq cluster join-command` on their machines";
 
 #[derive(Debug, clap::Args)]
 pub struct RecoverArgs {
@@ -54,7 +56,13 @@ pub async fn recover(context: &CliContext, args: &RecoverArgs) -> CliResult {
     let sentence =
         format!("Recovered node {node} as the only member of cluster {cluster}. Its last write was at {last_write}.");
     context.output.outcome(&sentence, &response)?;
-    next_steps(&recovered).iter().for_each(|step| context.output.note(step));
+
+    let mut steps = next_steps(&recovered);
+    match nodes_hold_keys(&survivor).await {
+        true => steps.push(JOIN_ADVICE.to_owned()),
+        false => steps.extend(recovered.former_members.iter().map(manual_rejoin_advice)),
+    }
+    steps.iter().for_each(|step| context.output.note(step));
     Ok(ExitKind::Ok)
 }
 
@@ -130,10 +138,11 @@ fn next_steps(recovered: &RecoverResponse) -> Vec<String> {
     if recovered.led == Some(false) {
         steps.push("the node has not become the leader yet: see `raftq cluster status`".to_owned());
     }
-    steps.extend(recovered.former_members.iter().map(|FormerMemberView { id, api, peer }| {
-        format!(
-            "to add node {id} again, start it with an empty data directory and run `raftq cluster add {id} --api {api} --peer {peer} --promote`"
-        )
-    }));
     steps
+}
+
+fn manual_rejoin_advice(FormerMemberView { id, api, peer }: &FormerMemberView) -> String {
+    format!(
+        "to add node {id} again, start it with an empty data directory and run `raftq cluster add {id} --api {api} --peer {peer} --promote`"
+    )
 }

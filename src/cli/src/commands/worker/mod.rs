@@ -47,6 +47,7 @@ use crate::{
     output::Console,
     parse::units,
     requests::{cluster_id_check::with_cluster_id_check, token_source},
+    setup::JoinMarker,
 };
 
 #[derive(Debug, clap::Args)]
@@ -186,7 +187,8 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
         }
         warnings.iter().for_each(|warning| context.output.note(warning));
         let resources = resources.map_err(|error| CliError::usage(error.to_string()))?;
-        let observer = ProgressPrinter::new(context.output);
+        let join_marker = context.credentials.as_ref().map(|directory| JoinMarker::beside(&directory.token_path()));
+        let observer = ProgressPrinter::new(context.output, join_marker);
         let worker = WorkerContext { client: &context.client, ca: context.ca.as_ref(), observer: &observer };
         members::confirm_initial(&context.client).await;
         let ended = tokio::select! {

@@ -14,17 +14,24 @@ use crate::{
         job_text,
     },
     requests::token_expiry::ExpiryWarning,
+    setup::JoinMarker,
 };
 
 pub struct ProgressPrinter {
     output: Console,
     is_wanted: bool,
     reminder: RefCell<ExpiryWarning>,
+    join_marker: Option<JoinMarker>,
 }
 
 impl ProgressPrinter {
-    pub fn new(output: Console) -> Self {
-        Self { output, is_wanted: std::io::stderr().is_terminal() && !output.is_json(), reminder: RefCell::default() }
+    pub fn new(output: Console, join_marker: Option<JoinMarker>) -> Self {
+        Self {
+            output,
+            is_wanted: std::io::stderr().is_terminal() && !output.is_json(),
+            reminder: RefCell::default(),
+            join_marker,
+        }
     }
 
     fn print(&self, text: impl FnOnce() -> String) {
@@ -47,6 +54,12 @@ impl Observer for ProgressPrinter {
                 queues.join(", ")
             )
         });
+    }
+
+    fn worker_registered(&self) {
+        if let Some(marker) = &self.join_marker {
+            marker.clear();
+        }
     }
 
     fn job_started(&self, claimed: &ClaimedJob) {
