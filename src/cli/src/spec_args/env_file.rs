@@ -16,14 +16,8 @@ pub fn warnings(file: &str, cwd: Option<&str>) -> Vec<String> {
 }
 
 fn text_warnings(file: &str, text: &str) -> Vec<String> {
-    let lines = || text.lines().map(str::trim);
-    if lines().any(|line| line.contains('\r')) {
-        return vec![format!(
-            "{file} has lines that end with only a carriage return, which are read as one line; save it with LF or \
-             CRLF line endings"
-        )];
-    }
-    let commented = (1_u64..).zip(lines()).filter(|(_, line)| has_trailing_comment(line));
+    let lines = text.lines().flat_map(|line| line.split('\r')).map(str::trim);
+    let commented = (1_u64..).zip(lines).filter(|(_, line)| has_trailing_comment(line));
     let warning = |(number, _)| {
         format!(
             "line {number} of {file}: the text after `#` is part of the value; move a comment to its own line, or \
@@ -49,7 +43,7 @@ mod tests {
             ("# a = b # c\r\nA=x#secret\r\nB=\"a #secret\"\r\n", None),
             ("A=1\nB=secret  # why\n", Some("line 2 of")),
             ("A='secret' # why", Some("line 1 of")),
-            ("A=secret\rB=2\r", Some("carriage return")),
+            ("A=1\rB=secret # why\r", Some("line 2 of")),
         ] {
             let warnings = text_warnings("app.env", text).concat();
             assert!(expected.map_or(warnings.is_empty(), |part| warnings.contains(part)), "{text:?}: {warnings}");

@@ -45,7 +45,7 @@ pub fn read(start: &mut StartRequest) -> Result<(), ExitKind> {
 /// occurs twice, the last value wins.
 fn parse_variables(text: &str) -> Result<Vec<(&str, &str)>, String> {
     let mut variables: Vec<(&str, &str)> = Vec::new();
-    for (number, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+    for (number, line) in text.trim_start_matches('\u{feff}').lines().flat_map(|line| line.split('\r')).enumerate() {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
             continue;
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn variables_parse_in_common_formats() {
-        let text = "\u{feff}# a comment\r\nA=1\r\n\n export B = \"two words\"\nC='x=y'\nD=\nA=it's\nE=\"\n";
+        let text = "\u{feff}# a comment\r\nA=1\r\n\n export B = \"two words\"\nC='x=y'\rD=\nA=it's\nE=\"\n";
         let expected = [("B", "two words"), ("C", "x=y"), ("D", ""), ("A", "it's"), ("E", "\"")];
         assert_eq!(parse_variables(text).unwrap(), expected);
         for wrong in ["A=1\nsecret", "=secret", "A B=secret"] {
