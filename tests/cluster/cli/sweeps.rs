@@ -29,9 +29,8 @@ fn submit_table_with_shell_syntax_in_values_passes_them_as_text() {
     let cluster = Cluster::of_one();
     write(&cluster, "rows.jsonl", r#"{"PATH": "/none", "v": "$(touch ran) '50%j'", "seed": 12345678901234567890123}"#);
     let shell =
-        bash(&cluster, "raftq submit --follow --table rows.jsonl --shell 'printenv RAFTQ_PARAM_v; echo {seed}'");
-    assert_eq!(shell.stdout, "$(touch ran) '50%j'\n{seed}\n", "{}", shell.stderr);
-    assert!(shell.stderr.contains("$RAFTQ_PARAM_seed"), "{}", shell.stderr);
+        bash(&cluster, "raftq submit --follow --table rows.jsonl --shell 'echo {v}; printenv RAFTQ_PARAM_seed'");
+    assert_eq!(shell.stdout, "$(touch ran) '50%j'\n12345678901234567890123\n", "{}", shell.stderr);
 
     bash_ok(&cluster, "cat rows.jsonl | raftq submit --wait --table - --stdout '%a {v}' -- echo {seed} {PATH}");
     let output = fs::read_to_string(cluster.directory().join("1 $(touch ran) '50%j'")).expect("the output file");

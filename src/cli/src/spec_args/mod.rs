@@ -9,6 +9,7 @@ pub mod placeholders;
 pub mod resolve_program;
 mod row_requests;
 mod script;
+pub mod shell_text;
 mod template;
 mod values;
 pub mod warnings;
@@ -185,6 +186,7 @@ impl JobArgs {
         let has_retries = self.retries.is_some_and(|retries| retries > 0);
         let hints = [
             warnings::program_hint(&self.command, cwd),
+            warnings::percent_hint(self.command.iter().chain(&self.shell)),
             warnings::body_hint(self.body.as_deref()),
             fixed(self.time.as_ref()).filter(|_| self.time_limit.is_none()).and_then(TimeEstimate::slurm_warning),
             (self.max_fails.is_some() && has_retries).then(|| MAX_FAILS_WARNING.to_owned()),

@@ -8,7 +8,7 @@ use raftq_api::near;
 
 /// The prefix keeps a column such as `PATH` or `LD_PRELOAD` from changing how the command runs.
 pub const VARIABLE_PREFIX: &str = "RAFTQ_PARAM_";
-const SHELLS: [&str; 9] = ["sh", "ash", "bash", "dash", "ksh", "zsh", "csh", "tcsh", "fish"];
+pub(super) const SHELLS: [&str; 9] = ["sh", "ash", "bash", "dash", "ksh", "zsh", "csh", "tcsh", "fish"];
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Segment<'t> {
@@ -108,7 +108,7 @@ pub fn variable_name(column: &str) -> String {
 }
 
 /// Returns whether the character can be part of a variable's name.
-fn is_name_char(char: char) -> bool {
+pub(super) fn is_name_char(char: char) -> bool {
     char.is_ascii_alphanumeric() || char == '_'
 }
 

@@ -51,6 +51,13 @@ pub fn program_hint(command: &[String], cwd: Option<&str>) -> Option<String> {
     Some(format!("`{program}` is treated as the name of a program; to set a variable, use -e {name}=... before `--`"))
 }
 
+/// Warns about a format such as `date '+\%F'`, from which only cron removes the backslash.
+pub fn percent_hint<'a>(words: impl Iterator<Item = &'a String>) -> Option<String> {
+    let mut formats = words.flat_map(|word| word.split("\\%").skip(1));
+    let hint = "unlike cron, raftq does not remove the backslash from `\\%`; write `%` instead";
+    formats.any(|rest| rest.starts_with(|char: char| char.is_ascii_alphabetic())).then(|| hint.to_owned())
+}
+
 /// Reconstructs the intended line by restoring the quotes that the shell removed.
 fn shell_command(command: &[String]) -> String {
     let written = |(at, word): (usize, &String)| match at > 0 && word.contains(char::is_whitespace) {

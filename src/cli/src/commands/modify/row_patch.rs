@@ -11,6 +11,7 @@ use crate::{
     spec_args::{
         RowRequest, expand_index,
         placeholders::{self, Segment, has_placeholder, shell_text_position},
+        shell_text::reference_columns,
     },
 };
 
@@ -56,6 +57,17 @@ impl RowPatch {
     /// parameters.
     pub fn fill(&self, jobs: &[JobRecord]) -> Result<Option<BTreeMap<JobId, EditRequest>>, String> {
         let columns = all_columns(jobs);
+
+        // Unlike the rows of a table, a job from an application has parameters without their variables.
+        if let Some(Value::String(text)) = self.fields.get("shell") {
+            let rewritten = reference_columns(text, &columns)?;
+            if rewritten != *text {
+                return Err(format!(
+                    "cannot edit the jobs: an edit does not fill in shell text; write it as: {rewritten}"
+                ));
+            }
+        }
+
         let (filled, _) = self.texts();
         let unknown = filled.iter().flat_map(|text| placeholders::unknown_names(text, &columns)).next();
         let uses_parameters = filled.iter().any(|text| has_placeholder(text, &columns));

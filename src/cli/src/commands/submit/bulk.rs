@@ -19,8 +19,8 @@ use super::{
     ignored_settings::IgnoredSettings,
     job_reader::{InputJob, JobList, JobReader, ParsedJob},
     json_splitter::SyntaxError,
-    repair::{self, GROUPS_REPAIRED_MAX, Repair},
-    table::EARLIER_FIELDS,
+    repair::{self, GROUPS_REPAIRED_MAX},
+    table::{KeyArgs, TablePlan, TargetBatch},
 };
 use crate::{
     context::CliContext,
@@ -38,6 +38,7 @@ use crate::{
 
 pub struct BulkOptions {
     pub jobs: JobList,
+    pub keys: KeyArgs,
     pub atomic: bool,
     pub new_batch: bool,
     pub conflict: ConflictArgs,
@@ -78,9 +79,28 @@ pub fn validate(context: &CliContext, options: &BulkOptions) -> Result<Option<u6
     }
 }
 
+/// Validates the jobs, and plans a table that may have been submitted before. Also returns the result of [`validate`].
+pub async fn prepare(
+    context: &CliContext,
+    options: &mut BulkOptions,
+) -> Result<(Option<u64>, Option<TablePlan>), CliError> {
+    // A keyed table is compared first, so that only the rows that are sent have to be validated.
+    if options.keys.is_keyed() {
+        let plan = plan_table(context, options).await?;
+        return Ok((validate(context, options)?, plan));
+    }
+    let job_count = validate(context, options)?;
+    Ok((job_count, plan_table(context, options).await?))
+}
+
 pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
-    let job_count = validate(context, &options)?;
-    let table_repair = continue_table(context, &mut options).await?;
+    let (job_count, mut plan) = prepare(context, &mut options).await?;
+    if let Some(plan) = plan.as_ref().filter(|plan| plan.starts_batch) {
+        // Members can be removed only while their batch is current.
+        repair_table(context, &options, plan, &[]).await?;
+        options.new_batch = true;
+    }
+
     let omits_sweep_fields = lacks_sweep_fields(context, &options.jobs).await?;
     let progress = context.output.progress(job_count, "submitted");
     let mut tally = SubmitProgress::default();
@@ -95,7 +115,11 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
         let next = lines.first().map(|first| (options.jobs.position_name(), *first));
         let mut answer = submit(context, &batch).await.map_err(|failure| tally.add_progress(failure, next))?;
         batches.links.record_results(&mut answer.results);
-        tally.record(context, &options, lines, answer.results)?;
+        let (result_lines, results) = match (&mut plan, &options.jobs) {
+            (Some(plan), JobList::Table { jobs, .. }) => plan.record(jobs, answer.results),
+            _ => (lines.clone(), answer.results),
+        };
+        tally.record(context, &options, &result_lines, results)?;
         progress.inc(lines.len() as u64);
     }
     progress.finish_and_clear();
@@ -106,10 +130,8 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     if let Some(first) = tally.ids.first().filter(|_| tally.existed == 0) {
         batches.references.warn(context, *first).await;
     }
-    // A rejected line has no ID in the response, so its job would wrongly appear to be missing from the list.
-    if batches.once && tally.refused == 0 && !tally.ids.is_empty() {
-        let repairing = repair_batches(context, &options.jobs, &batches.groups, &table_repair, &tally);
-        repairing
+    if batches.once {
+        repair_batches(context, &options, &batches.groups, plan, &tally)
             .await
             .map_err(|failure| failure.with_progress("the jobs were submitted; submit the list again".to_owned()))?;
     }
@@ -126,28 +148,54 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     Ok(if tally.refused > 0 { ExitKind::Failed } else { exit })
 }
 
-/// Gives the rows of a resubmitted table their indexes, and finds the members that they replace.
-async fn continue_table(context: &CliContext, options: &mut BulkOptions) -> Result<Repair, CliError> {
-    let JobList::Table { jobs, .. } = &mut options.jobs else { return Ok(Repair::default()) };
-    let Some(group) = jobs.template.spec.groups.first().filter(|_| options.conflict.once).cloned() else {
-        return Ok(Repair::default());
-    };
-    Ok(jobs.continue_batch(&repair::read_members(context, &group, &[], &EARLIER_FIELDS).await?))
+async fn plan_table(context: &CliContext, options: &mut BulkOptions) -> Result<Option<TablePlan>, CliError> {
+    let target = if options.new_batch { TargetBatch::New } else { TargetBatch::Current };
+    match &mut options.jobs {
+        JobList::Table { jobs, .. } if options.conflict.once => {
+            Box::pin(TablePlan::read(context, jobs, &options.keys, target)).await.map(Some)
+        }
+        _ => Ok(None),
+    }
 }
 
+/// Removes the members that the submitted jobs have made obsolete, and prints a table's summary.
 async fn repair_batches(
     context: &CliContext,
-    jobs: &JobList,
+    options: &BulkOptions,
     groups: &SubmittedGroups,
-    table_repair: &Repair,
+    plan: Option<TablePlan>,
     tally: &SubmitProgress,
 ) -> Result<(), CliError> {
-    let first_new = tally.created.map_or(u64::MAX, |(first, _)| first);
-    for group in groups.joined.iter().take(GROUPS_REPAIRED_MAX) {
-        match jobs {
-            JobList::Table { .. } => table_repair.apply(context, group, &tally.ids).await?,
-            JobList::Array { .. } => {}
-            _ => repair::repair_list(context, group, &tally.ids, first_new).await?,
+    // A rejected line has no ID in the response, so its job would wrongly appear to be missing from the list.
+    if tally.refused > 0 {
+        return Ok(());
+    }
+
+    if let (Some(plan), JobList::Table { jobs, .. }) = (plan, &options.jobs) {
+        if !plan.starts_batch {
+            repair_table(context, options, &plan, &tally.ids).await?;
+        }
+        plan.print_summary(context, jobs);
+    } else if !options.jobs.is_sweep() && !tally.ids.is_empty() {
+        let first_new = tally.created.map_or(u64::MAX, |(first, _)| first);
+        for group in groups.joined.iter().take(GROUPS_REPAIRED_MAX) {
+            repair::repair_list(context, group, &tally.ids, first_new).await?;
+        }
+    }
+    Ok(())
+}
+
+/// `ids` has the job of each row.
+async fn repair_table(
+    context: &CliContext,
+    options: &BulkOptions,
+    plan: &TablePlan,
+    ids: &[u64],
+) -> Result<(), CliError> {
+    for group in options.jobs.template().into_iter().flat_map(|template| &template.spec.groups) {
+        let replaced = plan.repair.apply(context, group, ids).await?;
+        if !options.keys.is_keyed() {
+            repair::note_replaced(context, group, &replaced);
         }
     }
     Ok(())
@@ -277,6 +325,7 @@ struct BatchReader<'p> {
     once: bool,
     /// Whether to omit `index` and `params`, which an older cluster rejects.
     omits_sweep_fields: bool,
+    revisions: std::vec::IntoIter<&'p str>,
     links: DependencyResolver,
     references: References,
     groups: SubmittedGroups,
@@ -291,12 +340,17 @@ impl<'p> BatchReader<'p> {
         let jobs = JobReader::open(&options.jobs)?;
         let (atomic, once) = (options.atomic, options.conflict.once);
         let references = options.references.clone();
+        let revisions = match &options.jobs {
+            JobList::Table { jobs, .. } => jobs.revisions(),
+            _ => Vec::new(),
+        };
         Ok(Self {
             options,
             jobs,
             atomic,
             once,
             omits_sweep_fields: false,
+            revisions: revisions.into_iter(),
             links: DependencyResolver::default(),
             references,
             groups: SubmittedGroups::default(),
@@ -357,8 +411,15 @@ impl<'p> BatchReader<'p> {
         let environment = environment.unwrap_or_default();
         // Older nodes do not support `once`.
         let once = if self.once { r#""once":true,"# } else { "" };
-        let fields = format!(r#""atomic":{},{once}{environment}"jobs":[{list}]"#, self.atomic);
+        let revisions = self.next_revisions(lines.len());
+        let fields = format!(r#""atomic":{},{once}{revisions}{environment}"jobs":[{list}]"#, self.atomic);
         Ok(Some(Batch { lines, fields, earlier: self.links.earlier.filter(|_| self.once) }))
+    }
+
+    /// Returns the request's field for the next `count` rows of a keyed table, and otherwise nothing.
+    fn next_revisions(&mut self, count: usize) -> String {
+        let revisions: Vec<&str> = self.revisions.by_ref().take(count).collect();
+        if revisions.is_empty() { String::new() } else { format!(r#""revisions":{},"#, json!(revisions)) }
     }
 
     /// Returns the next job. If reading fails mid-batch, the batch stops here and the next call returns the error.

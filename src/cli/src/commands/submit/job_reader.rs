@@ -120,7 +120,7 @@ impl<'l> JobReader<'l> {
                 indexes.next().map(|index| job(*index, template, template.with_index(*index)))
             }
             Self::Table(rows, jobs) => {
-                let Some(row) = rows.next() else { return Ok(None) };
+                let Some(row) = rows.find(|row| jobs.finished_job(*row).is_none()) else { return Ok(None) };
                 let line = jobs.line(row);
                 Some(job(line, &jobs.template, jobs.spec(row).map_err(|what| SyntaxError { line, what })?))
             }
@@ -176,6 +176,11 @@ impl CommandLineReader {
             }
             let begin = command.trim_start();
             if !begin.is_empty() && !begin.starts_with('#') {
+                if has_json_options(&command) {
+                    let what =
+                        "a tab and JSON options follow the command, as for `wr add`; use flags or --file instead";
+                    return Err(SyntaxError { line: first, what: what.to_owned() });
+                }
                 return Ok(Some((first, command)));
             }
         }
@@ -223,6 +228,12 @@ impl CommandLineReader {
     }
 }
 
+/// A shell would pass the options to the command as arguments.
+fn has_json_options(line: &str) -> bool {
+    let object = |text: &str| serde_json::from_str::<serde_json::Map<String, serde_json::Value>>(text).ok();
+    line.trim().rsplit_once('\t').and_then(|(_, last)| object(last)).is_some_and(|options| !options.is_empty())
+}
+
 /// Whether the line ends with an odd number of `\`. A comment is never continued.
 fn is_continued(line: &str) -> bool {
     let slashes = line.bytes().rev().take_while(|byte| *byte == b'\\').count();
@@ -254,6 +265,14 @@ mod tests {
             let read: Vec<_> = std::iter::from_fn(|| lines.next().expect("valid text")).collect();
             assert_eq!(read, [(2, "echo a".to_owned()), (3, "echo b".to_owned()), (6, "echo c".to_owned())]);
         }
+    }
+
+    #[test]
+    fn read_command_with_json_options_fails() {
+        let text = "post\t'{\"a\": 1}'\nxargs -I{} ls\t{}\nalign a\t{\"memory\": \"1G\"}\n";
+        let mut lines = CommandLineReader::new(Box::new(Cursor::new(text)));
+        assert!(lines.next().is_ok() && lines.next().is_ok());
+        assert_eq!(lines.next().map_err(|failed| failed.line), Err(3));
     }
 
     #[test]

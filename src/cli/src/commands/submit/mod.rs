@@ -21,8 +21,11 @@ use raftq_client::EndpointCall;
 use serde_json::json;
 
 use self::{
-    array::ArrayIndexes, groups::SubmittedGroups, ignored_settings::IgnoredSettings, job_reader::JobList,
-    table::TableJobs,
+    array::ArrayIndexes,
+    groups::SubmittedGroups,
+    ignored_settings::IgnoredSettings,
+    job_reader::JobList,
+    table::{KeyArgs, TableJobs},
 };
 use crate::{
     context::{CliContext, running_job},
@@ -63,8 +66,8 @@ pub struct SubmitArgs {
     )]
     array: Option<ArrayIndexes>,
     /// Submit one job per row of a CSV, TSV or JSON Lines file. `-` is standard input. `{NAME}` in the command's
-    /// arguments, --name, --env, --cwd, file paths and resource requests becomes the value of the column NAME. Shell
-    /// text is not changed, and reads the value from RAFTQ_PARAM_NAME. Without --group, the jobs get a generated group
+    /// arguments, --shell, --name, --env, --cwd, file paths and resource requests becomes the value of the column NAME,
+    /// which is also in RAFTQ_PARAM_NAME. Without --group, the jobs get a generated group
     #[arg(
         help_heading = "Multiple jobs",
         long,
@@ -72,13 +75,16 @@ pub struct SubmitArgs {
         conflicts_with_all = ["kind", "args", "body", "text", "sleep", "unique"]
     )]
     table: Option<PathBuf>,
+    #[command(flatten)]
+    keys: KeyArgs,
     /// Submit either all jobs in the file, array or table, or none
     #[arg(help_heading = "Multiple jobs", long, requires = "many")]
     atomic: bool,
     /// Start a new batch in each group of the jobs, even if there are no jobs or the previous batch is unfinished
     #[arg(help_heading = "Multiple jobs", long)]
     new_batch: bool,
-    /// Check the jobs and print the first ten commands, without submitting anything
+    /// Check the jobs and print the first ten commands, without submitting anything. For a table with --key or --once,
+    /// also print which rows would be kept, added, replaced and removed
     #[arg(help_heading = "Multiple jobs", long)]
     dry_run: bool,
     #[command(flatten)]
@@ -112,7 +118,8 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
     if !args.wait && !args.follow {
         context.warn_about_timeout();
     }
-    let SubmitArgs { conflict, atomic, wait, follow, new_batch, dry_run, .. } = args;
+    let SubmitArgs { mut conflict, keys, atomic, wait, follow, new_batch, dry_run, .. } = args;
+    conflict.once |= keys.is_keyed();
     let mut references = args.spec.references();
     let queue = args.spec.queue();
     let spec_args = args.spec.with_command_key(conflict.needs_key());
@@ -165,10 +172,9 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
         return Err(CliError::usage(NO_GROUP));
     }
     let batch = args.batch as usize;
-    let options = bulk::BulkOptions { jobs, atomic, new_batch, conflict, batch, waiting, references };
+    let options = bulk::BulkOptions { jobs, keys, atomic, new_batch, conflict, batch, waiting, references };
     if dry_run {
-        bulk::validate(context, &options)?;
-        return dry_run::print_list(context, &options.jobs);
+        return Box::pin(dry_run::run(context, options)).await;
     }
     Box::pin(bulk::run(context, options)).await
 }

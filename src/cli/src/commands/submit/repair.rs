@@ -1,7 +1,7 @@
-//! Lets the corrected lines of a resubmitted list take the places of the jobs that the list no longer has
+//! Lets the corrected lines of a resubmitted list take the places of the failed jobs that the list no longer has
 //! (docs/reference/batches.md, Current jobs).
 //!
-//! A user can also resubmit only a part of a list, so a missing job that has not failed is never just removed.
+//! A missing job can belong to another list, so without a key, it leaves only if it has failed and a line replaces it.
 
 use std::collections::HashMap;
 
@@ -24,13 +24,6 @@ use crate::{
 const IDS_LISTED_MAX: usize = 10;
 /// The maximum number of groups to repair, because each takes a request.
 pub const GROUPS_REPAIRED_MAX: usize = 100;
-
-/// A member of the batch that the list no longer has.
-#[derive(Clone, Copy, Debug)]
-pub struct MissingJob {
-    pub id: u64,
-    pub is_unsuccessful: bool,
-}
 
 /// Refers to the lines of a list by their positions.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -78,7 +71,7 @@ pub async fn repair_list(context: &CliContext, group: &str, ids: &[u64], first_n
     let failed: Vec<u64> = failed.iter().filter(is_missing).map(JobJson::id).collect();
     // Other work in the group means that the failures can belong to another list.
     let is_shared = others.iter().any(|job| matches!(job.state(), Some(JobState::Succeeded | JobState::Running)));
-    if old.is_empty() || is_shared {
+    if old.is_empty() || is_shared || new.len() < failed.len() {
         context.output.note(&format!(
             "group `{group}` has {} outside this list ({}), so its outcome stays failed; to start over, add --new-batch",
             pluralize(failed.len() as u64, "failed job"),
@@ -86,32 +79,23 @@ pub async fn repair_list(context: &CliContext, group: &str, ids: &[u64], first_n
         ));
         return Ok(());
     }
-    let missing = failed.into_iter().map(|id| MissingJob { id, is_unsuccessful: true }).collect();
-    let mut repair = Repair::plan(missing, new.iter().map(|job| positions[&job.id()]).collect());
-    // An interrupted submission may have created the corrected line.
-    if new.is_empty() {
-        let first_failed = repair.replaced.first().map_or(0, |(id, _)| *id);
-        repair.added.extend(old.iter().filter(|job| job.id() > first_failed).map(|job| positions[&job.id()]));
-    }
-    repair.apply(context, group, ids).await
+
+    let repair = Repair::pair(&failed, new.iter().map(|job| positions[&job.id()]).collect());
+    note_replaced(context, group, &repair.apply(context, group, ids).await?);
+    Ok(())
 }
 
 impl Repair {
-    /// Pairs the new lines with the missing jobs in their order. Failures come first, unless every job gets a line.
-    pub fn plan(mut missing: Vec<MissingJob>, new: Vec<usize>) -> Self {
-        let is_partial = new.len() < missing.len() && missing.iter().any(|job| !job.is_unsuccessful);
-        if is_partial {
-            missing.retain(|job| job.is_unsuccessful);
-            missing.truncate(new.len());
-        }
+    /// Pairs the failed jobs with the new lines in their order.
+    pub fn pair(failed: &[u64], new: Vec<usize>) -> Self {
         let mut lines = new.into_iter();
-        let replaced = missing.iter().map(|job| (job.id, lines.next())).collect();
+        let replaced = failed.iter().map(|id| (*id, lines.next())).collect();
         Self { replaced, added: lines.collect() }
     }
 
-    /// `ids` has the job of each line.
-    pub async fn apply(&self, context: &CliContext, group: &str, ids: &[u64]) -> Result<(), CliError> {
-        let Some(&(first, successor)) = self.replaced.first() else { return Ok(()) };
+    /// Returns the jobs that have left the batch. `ids` has the job of each line.
+    pub async fn apply(&self, context: &CliContext, group: &str, ids: &[u64]) -> Result<Vec<u64>, CliError> {
+        let Some(&(first, successor)) = self.replaced.first() else { return Ok(Vec::new()) };
         let entry =
             |old: u64, line: Option<usize>| ReplacedMember { old: JobId(old), new: line.map(|at| JobId(ids[at])) };
         // The added lines come early, so that the other old jobs still hold back the callbacks between two requests.
@@ -124,15 +108,18 @@ impl Repair {
             let response = context.request(ReplaceMembers(group.to_owned())).body(&request).send().await?;
             replaced.extend(response.replaced.iter().map(|id| id.0));
         }
-        if !replaced.is_empty() {
-            let jobs = pluralize(replaced.len() as u64, "job");
-            context.output.note(&format!("this list replaces {jobs} in group {group}: {}", list_ids(&replaced)));
-        }
-        Ok(())
+        Ok(replaced)
     }
 }
 
-fn list_ids(ids: &[u64]) -> String {
+pub fn note_replaced(context: &CliContext, group: &str, replaced: &[u64]) {
+    if !replaced.is_empty() {
+        let jobs = pluralize(replaced.len() as u64, "job");
+        context.output.note(&format!("this list replaces {jobs} in group {group}: {}", list_ids(replaced)));
+    }
+}
+
+pub fn list_ids(ids: &[u64]) -> String {
     let listed: Vec<String> = ids.iter().take(IDS_LISTED_MAX).map(u64::to_string).collect();
     listed.join(", ") + if ids.len() > IDS_LISTED_MAX { " and more" } else { "" }
 }

@@ -34,14 +34,22 @@ pub fn parse(text: &str, candidates: &[u8]) -> Result<Table, SyntaxError> {
     let (delimiter, text) = declared_delimiter(text).unwrap_or_else(|| (detect_delimiter(text, candidates), text));
     let mut table = Table::default();
     let mut records = records(text, delimiter).peekable();
-    let Some(names) = records.next().transpose()? else { return Ok(table) };
+    let Some(names) = records.next().transpose()? else {
+        let what =
+            "the table is empty; a table without rows needs its column names, or a file name that ends in .jsonl";
+        return Err(SyntaxError { line: 1, what: what.to_owned() });
+    };
     if let Some(Ok(next)) = records.peek() {
         non_data::check_title(names.line, &names.texts(), &next.texts())?;
     }
     let header = Header::parse(&names, &mut table)?;
     let (mut short_line, mut unnamed) = (None, BTreeSet::new());
+    let mut commented_line = None;
     for record in records {
         let record = record?;
+        if record.fields.first().is_some_and(|field| !field.is_quoted && field.text.trim_start().starts_with('#')) {
+            commented_line.get_or_insert(record.line);
+        }
         if header.columns.iter().skip(record.fields.len()).any(Option::is_some) {
             short_line.get_or_insert(record.line);
         }
@@ -55,6 +63,11 @@ pub fn parse(text: &str, candidates: &[u8]) -> Result<Table, SyntaxError> {
     table.warnings.extend(
         short_line.map(|line| format!("line {line} has fewer values than the header, so its last columns are empty")),
     );
+    table.warnings.extend(commented_line.map(|line| {
+        format!(
+            "line {line} starts with `#` and gets a job, because tables have no comments; delete it, or quote the value"
+        )
+    }));
     table.warnings.extend(decimal_comma_warning(&table.rows).filter(|_| delimiter != b','));
     Ok(table)
 }

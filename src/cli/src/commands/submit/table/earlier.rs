@@ -1,4 +1,4 @@
-//! Recognizes the rows of a resubmitted table among the jobs of its batch (docs/reference/tables.md, Resubmission).
+//! Recognizes the rows of a resubmitted table among the jobs of its batch (docs/reference/tables.md, Without a key).
 //!
 //! A row keeps its index, and a corrected row takes the index of the row that it replaces. Numbering the rows again
 //! would make a new row overwrite the files of an old row that does not run again.
@@ -9,7 +9,7 @@ use raftq_api::{Field, json::big_numbers};
 
 use super::{TableJobs, jobs::RowIdentity, json_rows};
 use crate::{
-    commands::submit::repair::{MissingJob, Repair, is_unsuccessful},
+    commands::submit::repair::{Repair, is_unsuccessful},
     requests::job_json::JobJson,
 };
 
@@ -19,34 +19,42 @@ pub const EARLIER_FIELDS: [Field; 6] =
 
 /// A member of the batch that this command line would submit for the member's own parameters.
 struct EarlierRow {
-    job: MissingJob,
+    id: u64,
+    is_unsuccessful: bool,
     index: u64,
     /// The position of the table's row that has the same values.
     position: Option<usize>,
 }
 
 impl TableJobs {
-    /// Assigns the rows' indexes, and returns which rows replace which members.
-    pub fn continue_batch(&mut self, members: &[JobJson]) -> Repair {
+    /// Assigns the rows' indexes. Returns which rows replace which members, and the other rows that the table lacks.
+    pub(super) fn continue_batch(&mut self, members: &[JobJson]) -> (Repair, Vec<u64>) {
         let earlier = self.earlier_rows(members);
-        let (kept, missing): (Vec<_>, Vec<_>) = earlier.iter().partition(|row| row.position.is_some());
-        // Without a row in common, this is another table, unless it has a row for each row of a complete failure.
-        let corrects_all = missing.len() == self.count() && missing.iter().all(|row| row.job.is_unsuccessful);
-        if kept.is_empty() && !corrects_all {
-            return Repair::default();
-        }
-        let mut indexes: HashMap<usize, u64> = kept.iter().filter_map(|row| Some((row.position?, row.index))).collect();
-        let by_index: HashMap<u64, usize> = indexes.iter().map(|(position, index)| (*index, *position)).collect();
-        // An interrupted submission has already given a corrected row the index of its predecessor.
-        let (corrected, missing): (Vec<&EarlierRow>, Vec<_>) =
-            missing.into_iter().partition(|row| by_index.contains_key(&row.index));
-        let new: Vec<usize> = (0..self.count()).filter(|position| !indexes.contains_key(position)).collect();
-        let mut repair = Repair::plan(missing.iter().map(|row| row.job).collect(), new);
-        let old_indexes: HashMap<u64, u64> = missing.iter().map(|row| (row.job.id, row.index)).collect();
-        indexes.extend(repair.replaced.iter().filter_map(|(id, position)| Some(((*position)?, old_indexes[id]))));
-        repair.replaced.extend(corrected.iter().map(|row| (row.job.id, Some(by_index[&row.index]))));
+        let mut known: BTreeSet<u64> = earlier.iter().filter(|row| row.position.is_some()).map(|row| row.id).collect();
 
+        // Without a row in common, this is another table.
+        let repair = if known.is_empty() { Repair::default() } else { self.continue_table(&earlier) };
+
+        known.extend(repair.replaced.iter().map(|(id, _)| *id));
+        let rows = members.iter().filter(|job| job.raw["params"].is_object());
+        (repair, rows.map(JobJson::id).filter(|id| !known.contains(id)).collect())
+    }
+
+    fn continue_table(&mut self, earlier: &[EarlierRow]) -> Repair {
+        let mut indexes: HashMap<usize, u64> =
+            earlier.iter().filter_map(|row| Some((row.position?, row.index))).collect();
+        let new: Vec<usize> = (0..self.count()).filter(|position| !indexes.contains_key(position)).collect();
+        let missing: Vec<&EarlierRow> = earlier.iter().filter(|row| row.position.is_none()).collect();
         let mut taken: BTreeSet<u64> = earlier.iter().map(|row| row.index).collect();
+
+        // Each table numbers its rows from 1, so a repeated index means that a missing row can be another table's.
+        let is_one_table = taken.len() == earlier.len();
+        let mut repair = Repair::default();
+        if is_one_table && new.len() >= missing.len() && missing.iter().all(|row| row.is_unsuccessful) {
+            indexes.extend(new.iter().copied().zip(missing.iter().map(|row| row.index)));
+            repair = Repair::pair(&missing.iter().map(|row| row.id).collect::<Vec<_>>(), new);
+        }
+
         for (position, identity) in self.identities.iter_mut().enumerate() {
             let next = taken.last().map_or(1, |last| last + 1);
             let unused = if taken.contains(&identity.index) { next } else { identity.index };
@@ -79,8 +87,7 @@ impl TableJobs {
             }
             let position = positions.get(&(stored.values(row), *repetition)).copied();
             *repetition += 1;
-            let job = MissingJob { id: job.id(), is_unsuccessful: is_unsuccessful(job) };
-            earlier.push(EarlierRow { job, index, position });
+            earlier.push(EarlierRow { id: job.id(), is_unsuccessful: is_unsuccessful(job), index, position });
         }
         earlier
     }

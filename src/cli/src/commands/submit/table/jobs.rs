@@ -1,8 +1,11 @@
 //! Builds the spec of each row of a table.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
+};
 
-use raftq_api::{Inherited, Spec, command_key, inherited, whole_key};
+use raftq_api::{Inherited, JobId, Spec, command_key, inherited, text_digest, whole_key};
 use raftq_types::job::Json;
 use serde_json::{json, value::RawValue};
 
@@ -16,6 +19,7 @@ use crate::{
         expand_index,
         placeholders::{self, Segment, VARIABLE_PREFIX, has_placeholder, shell_text_position, variable_name},
         resolve_program::resolve_program,
+        shell_text::reference_columns,
     },
 };
 
@@ -27,6 +31,8 @@ pub struct TableJobs {
     pub(super) table: Table,
     /// The index of each row, and the number of earlier rows with the same values.
     pub(super) identities: Vec<RowIdentity>,
+    /// One entry per row with `--key`, and otherwise none.
+    pub(super) keyed: Vec<KeyedRow>,
     requests: Vec<RowRequest>,
     /// `--cwd`, if it has a placeholder. The template's absolute path also contains text that the user did not write.
     varying_directory: Option<String>,
@@ -39,6 +45,13 @@ pub struct TableJobs {
 pub(super) struct RowIdentity {
     pub index: u64,
     pub repetition: u64,
+}
+
+pub(super) struct KeyedRow {
+    pub unique: Arc<str>,
+    pub revision: String,
+    /// The member that has already done this revision's work. The row is then not sent.
+    pub finished_job: Option<JobId>,
 }
 
 struct KeyContext {
@@ -57,12 +70,24 @@ impl TableJobs {
         let directory = resolve_working_dir(flags.cwd())?.resolved;
         let varying_directory = flags.cwd().filter(|cwd| has_placeholder(cwd, &table.columns)).map(str::to_owned);
         let (spec, requests) = flags.into_table_spec()?;
-        let template = SpecTemplate::grouped(spec, "table");
+        let mut template = SpecTemplate::grouped(spec, "table");
+        if let Some(text) = &mut template.spec.shell {
+            *text = reference_columns(text, &table.columns).map_err(CliError::usage)?;
+        }
+
         let keys = template.spec.unique.is_some().then(|| KeyContext {
             directory,
             inherited: template.environment.as_ref().and_then(|env| inherited(&Json(json!(env).to_string().into()))),
         });
-        let jobs = Self { template, identities: identities(&table), table, requests, varying_directory, keys };
+        let jobs = Self {
+            template,
+            identities: identities(&table),
+            table,
+            keyed: Vec::new(),
+            requests,
+            varying_directory,
+            keys,
+        };
         jobs.check_placeholders()?;
         Ok(jobs)
     }
@@ -78,7 +103,29 @@ impl TableJobs {
 
     /// Returns the spec of the row at this position. Fails if the row lacks a value that a placeholder requires.
     pub fn spec(&self, position: usize) -> Result<Spec, String> {
-        self.spec_of(&self.table, &self.table.rows[position], self.identities[position])
+        let mut spec = self.spec_of(&self.table, &self.table.rows[position], self.identities[position])?;
+        if let Some(row) = self.keyed.get(position) {
+            spec.unique = Some(row.unique.clone());
+        }
+        Ok(spec)
+    }
+
+    /// Returns the job of a row that does not have to be sent.
+    pub fn finished_job(&self, position: usize) -> Option<JobId> {
+        self.keyed.get(position)?.finished_job
+    }
+
+    /// Returns the revisions of the keyed rows that have to be sent.
+    pub fn revisions(&self) -> Vec<&str> {
+        self.keyed.iter().filter(|row| row.finished_job.is_none()).map(|row| row.revision.as_str()).collect()
+    }
+
+    /// Identifies what all rows run. Like a derived unique key, it excludes settings such as limits and priority.
+    pub(super) fn command_digest(&self) -> String {
+        let spec = &self.template.spec;
+        let context = self.keys.as_ref().map(|keys| (&keys.directory, keys.inherited));
+        let files = [&spec.env_file, &spec.stdin_file, &spec.stdout_file, &spec.stderr_file];
+        text_digest(&(&spec.argv, &spec.shell, &spec.env, &spec.run_as, files, context))
     }
 
     /// Like [`Self::spec`], for a row of any table.
@@ -127,7 +174,7 @@ impl TableJobs {
             let cwd = spec.cwd.as_deref().unwrap_or_default();
             spec.argv = Some(if is_same_program { filled } else { resolve_program(filled, cwd) });
         }
-        if let Some(keys) = &self.keys {
+        if let Some(keys) = self.keys.as_ref().filter(|_| self.keyed.is_empty()) {
             let resolved = directory.as_ref().map_or(&keys.directory, |directory| &directory.resolved);
             spec.unique = Some(keys.row_key(&spec, identity.repetition, resolved).into());
         }
@@ -144,6 +191,9 @@ impl TableJobs {
         let mut hints = BTreeSet::new();
         hints.extend(self.filled_texts().flat_map(|text| placeholders::unknown_name_warnings(text, columns)));
         hints.extend(self.shell_text().into_iter().flat_map(|text| placeholders::shell_warnings(text, columns)));
+        let shell = spec.shell.iter().flat_map(|text| placeholders::unknown_names(text, columns));
+        let misspelled = shell.filter(|name| !placeholders::suggestion(name, columns).is_empty());
+        hints.extend(misspelled.flat_map(|name| placeholders::unknown_name_warnings(&format!("{{{name}}}"), columns)));
         hints.extend(fixed.filter(|text| has_placeholder(text, columns)).map(|text| {
             format!(
                 "`{text}` is used as written, because only the command, --name, --env, paths and resource requests \

@@ -1,20 +1,27 @@
 //! `--table`: one job per row of a CSV, TSV or JSON Lines file (docs/reference/tables.md).
 //!
 //! This module decodes the file, and `delimited` or `json_rows` parses it. `non_data` rejects rows that are not
-//! meant as jobs, `jobs` turns a row into a spec, and `earlier` recognizes the rows of a previous submission. The whole
-//! table is held in memory, so a mistake in any row stops the submission before it starts.
+//! meant as jobs, and `jobs` turns a row into a spec. `plan` compares the table with a previous submission, whose rows
+//! `keyed` identifies with `--key`, and `earlier` without. The whole table is held in memory, so a mistake in any row
+//! stops the submission before it starts.
 
 mod delimited;
 mod earlier;
 mod jobs;
 mod json_rows;
+mod keyed;
 mod non_data;
+mod plan;
 
 use std::path::Path;
 
 use raftq_common::{encoding, small_file};
 
-pub use self::{earlier::EARLIER_FIELDS, jobs::TableJobs};
+pub use self::{
+    jobs::TableJobs,
+    keyed::KeyArgs,
+    plan::{TablePlan, TargetBatch},
+};
 use super::json_splitter::SyntaxError;
 use crate::{error::CliError, parse::input::InputFile};
 

@@ -73,7 +73,7 @@ fn read_table_with_special_characters_keeps_values() {
         ("t.csv", "pool,n\nmax,1\nmean,2\nsum,4\n", "pool=max&n=1|pool=mean&n=2|pool=sum&n=4"),
         ("t.csv", "a,n\n1,auto\n2,1\n3,2\n", "a=1&n=auto|a=2&n=1|a=3&n=2"),
         ("t.csv", "a,b\n", ""),
-        ("t.csv", "", ""),
+        ("t.jsonl", "", ""),
         (
             "-",
             r#"{"n":123456789012345678901234567890,"x":null,"y":[1.0]}"#,
@@ -88,6 +88,7 @@ fn read_table_with_special_characters_keeps_values() {
 fn read_invalid_table_reports_the_line() {
     for (bytes, start, part) in [
         (&b"a\rok\rcaf\xe9\r"[..], "line 3:", "Latin-1"),
+        (b"", "line 1:", "empty"),
         (b"a\0,\0b\0", "line 1:", "UTF-8"),
         (b"sep=,\r\na,a\r\n", "line 2:", "two columns are named `a`"),
         (b"a,b\r\n\"x\r\ny\",1\r\n\r\n1,2,3\r\n", "line 5:", "3 values"),
@@ -122,8 +123,8 @@ fn build_spec_substitutes_exact_column_names_once() {
 }
 
 #[test]
-fn build_spec_with_shell_text_leaves_it_unchanged() {
-    assert_eq!(specs("a\n1\n", "--shell 'echo {a}'")[0]["shell"], "echo {a}");
+fn build_spec_with_shell_text_pastes_no_value() {
+    assert_eq!(specs("a\n1\n", "--shell 'echo {a}'")[0]["shell"], r#"echo "${RAFTQ_PARAM_a}""#);
     assert_eq!(specs("a\n1\n", "-- sh -c 'echo {a}' sh {a}")[0]["argv"], json!(["sh", "-c", "echo {a}", "sh", "1"]));
 }
 
@@ -154,6 +155,8 @@ fn check_table_reports_probable_mistakes() {
         ("lr\n1\n", "-- bash -c 'run {lr}'", "use \"$RAFTQ_PARAM_lr\""),
         ("lr\n1\n", "--shell 'run $RAFTQ_PARAM_LR'", "did you mean `RAFTQ_PARAM_lr`?"),
         ("lr\n1\n", "-g run-{lr} -- ./run", "`run-{lr}` is used as written"),
+        ("lr\n1\n", "--shell 'run {LR}'", "did you mean `lr`?"),
+        ("s,file\n\"#A\",a\n#B,b\n", "-- ./run", "line 3 starts with `#`"),
         ("lr;n\n0,1;2\n", "-- ./run", "decimal commas"),
         (",lr\n0,1\n", "-- ./run", "ignored column 1"),
         ("lr,n\n1\n", "-- ./run", "line 2 has fewer values"),
@@ -213,13 +216,26 @@ fn resubmit_table_keeps_indexes_and_replaces_corrected_rows() {
     for (rows, indexes, replaced) in [
         ("a new b c", vec![1, 4, 2, 3], vec![]),
         ("c fixed a", vec![3, 2, 1], vec![(2, Some(1))]),
-        ("a b changed", vec![1, 2, 3], vec![(3, Some(2))]),
-        ("a c", vec![1, 3], vec![(2, None)]),
+        ("a b changed", vec![1, 2, 4], vec![]),
+        ("a c", vec![1, 3], vec![]),
+        ("a fixed", vec![1, 4], vec![]),
         ("a", vec![1], vec![]),
         ("other table", vec![1, 2], vec![]),
     ] {
         let mut jobs = jobs(&format!("x\n{}\n", rows.replace(' ', "\n")), FLAGS);
-        assert_eq!(jobs.continue_batch(&members).replaced, replaced, "{rows}");
+        assert_eq!(jobs.continue_batch(&members).0.replaced, replaced, "{rows}");
         assert_eq!(jobs.identities.iter().map(|row| row.index).collect::<Vec<_>>(), indexes, "{rows}");
+    }
+}
+
+#[test]
+fn use_key_that_does_not_identify_each_row_fails() {
+    for (text, part) in [
+        ("Sample\nA\n", "did you mean `Sample`?"),
+        ("sample,n\nA,1\n,2\n", "line 3: the row's key is empty"),
+        ("sample,n\nA,1\nB,2\nA,3\n", "line 4: line 2 has the same key"),
+    ] {
+        let failure = jobs(text, "-- ./run").keyed_versions(&["sample".to_owned()]).expect_err(part);
+        assert!(failure.to_string().contains(part), "{failure}");
     }
 }

@@ -1,0 +1,166 @@
+//! Turns the placeholders of `--shell` into references to the row's variables (docs/reference/tables.md, Shell text).
+//!
+//! The shell expands a quoted variable without parsing its value, so the value stays text. The values never pass through
+//! this module, which only has to know whether a placeholder is already in quotes. It rejects the syntax for which it
+//! cannot tell, or in which a shell would evaluate the value.
+
+use super::placeholders::{self, SHELLS, Segment, variable_name};
+
+/// Syntax that has its own rules for quotes, or that evaluates a value as arithmetic.
+const UNSUPPORTED_SYNTAX: [&str; 6] = ["`", "<<", "((", "[[", "$[", "$'"];
+/// Commands that parse their arguments again.
+const EVALUATING_COMMANDS: [&str; 4] = ["eval", "let", "ssh", "trap"];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Enclosure {
+    SingleQuotes,
+    DoubleQuotes,
+    /// A subshell or a command substitution, in which quoting starts over.
+    Parentheses,
+    /// `${...}`
+    Expansion,
+    Comment,
+}
+
+#[derive(Default)]
+struct QuoteTracker {
+    open: Vec<Enclosure>,
+    /// The last character. One that was escaped is stored as a letter, because it has no special meaning.
+    previous: Option<char>,
+    is_escaped: bool,
+    unsupported: Option<&'static str>,
+}
+
+/// Replaces the placeholders. The braces stay if the text already uses the column's variable.
+pub fn reference_columns(text: &str, columns: &[String]) -> Result<String, String> {
+    let mut tracker = QuoteTracker { unsupported: evaluating_command(text), ..QuoteTracker::default() };
+    let mut rewritten = String::new();
+    for segment in placeholders::split(text, columns) {
+        let part = match segment {
+            Segment::Literal(literal) => literal.to_owned(),
+            Segment::Column(column) => tracker.reference(text, &columns[column])?,
+        };
+        tracker.read(&part);
+        rewritten.push_str(&part);
+    }
+    Ok(rewritten)
+}
+
+fn evaluating_command(text: &str) -> Option<&'static str> {
+    let words: Vec<String> =
+        text.split(|char: char| char.is_whitespace() || ";&|()".contains(char)).map(str::to_owned).collect();
+    let has_word = |name: &&str| words.iter().any(|word| word.rsplit('/').next() == Some(*name));
+    let nested_shell = placeholders::shell_text_position(&words).and_then(|_| SHELLS.into_iter().find(has_word));
+
+    // The patterns of `case` have unmatched parentheses, which would appear to end a command substitution.
+    let nested_case = Some("case").filter(|name| text.contains("$(") && has_word(name));
+    EVALUATING_COMMANDS.into_iter().find(has_word).or(nested_shell).or(nested_case)
+}
+
+impl QuoteTracker {
+    fn reference(&self, text: &str, column: &str) -> Result<String, String> {
+        let variable = variable_name(column);
+        let uses_variable = text.split(|char| !placeholders::is_name_char(char)).any(|word| word == variable);
+        if uses_variable
+            || self.is_escaped
+            || self.previous == Some('$')
+            || self.open.last() == Some(&Enclosure::Comment)
+        {
+            return Ok(format!("{{{column}}}"));
+        }
+
+        let place = match (self.unsupported, self.open.last()) {
+            (Some(syntax), _) => format!("in shell text that uses {syntax}"),
+            (None, Some(Enclosure::SingleQuotes)) => "in single quotes".to_owned(),
+            _ if self.open.contains(&Enclosure::Expansion) => "inside ${...}".to_owned(),
+            (None, Some(Enclosure::DoubleQuotes)) => return Ok(format!("${{{variable}}}")),
+            (None, _) => return Ok(format!("\"${{{variable}}}\"")),
+        };
+        Err(format!(
+            "cannot replace `{{{column}}}` {place}: the value might not stay text; read the variable {variable} instead"
+        ))
+    }
+
+    fn read(&mut self, text: &str) {
+        for (offset, char) in text.char_indices() {
+            if std::mem::take(&mut self.is_escaped) {
+                self.previous = Some('x');
+                continue;
+            }
+            if !matches!(self.open.last(), Some(Enclosure::SingleQuotes | Enclosure::Comment)) {
+                let syntax = UNSUPPORTED_SYNTAX.into_iter().find(|syntax| text[offset..].starts_with(syntax));
+                self.unsupported = self.unsupported.or(syntax);
+            }
+            self.read_char(char);
+            self.previous = Some(char);
+        }
+    }
+
+    fn read_char(&mut self, char: char) {
+        use Enclosure::{Comment, DoubleQuotes, Expansion, Parentheses, SingleQuotes};
+
+        let innermost = self.open.last().copied();
+        let is_unquoted = matches!(innermost, None | Some(Parentheses));
+        let follows_dollar = self.previous == Some('$');
+        let starts_word = self.previous.is_none_or(|previous| previous.is_whitespace() || ";&|(".contains(previous));
+        match (innermost, char) {
+            (Some(SingleQuotes), '\'')
+            | (Some(DoubleQuotes), '"')
+            | (Some(Parentheses), ')')
+            | (Some(Expansion), '}')
+            | (Some(Comment), '\n') => {
+                self.open.pop();
+            }
+            (Some(SingleQuotes | Comment), _) => {}
+            (_, '\\') => self.is_escaped = true,
+            (_, '"') => self.open.push(DoubleQuotes),
+            (_, '\'') if innermost != Some(DoubleQuotes) => self.open.push(SingleQuotes),
+            (_, '(') if is_unquoted || follows_dollar => self.open.push(Parentheses),
+            (_, '{') if follows_dollar => self.open.push(Expansion),
+            (_, '#') if is_unquoted && starts_word => self.open.push(Comment),
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn reference_column_in_any_supported_position_yields_one_unchanged_word() {
+        const VALUE: &str = "a  * 'b' \"c\" $(echo d) `echo e`; \\";
+        for (text, expected) in [
+            ("printf '<%s>' {v}.bam", "<V.bam>"),
+            (r#"printf '<%s>' "it's {v}" \"{v}"#, "<it's V><\"V>"),
+            (r#"printf '<%s>' "$(printf %s {v} "({v})") {v}""#, "<V(V) V>"),
+            ("# it's {v}\n(printf '<%s>' '[[$' {v})", "<[[$><V>"),
+            (r"v=1; printf '<%s>' ${v} \{v} {w} \${v}", "<1><{v}><{w}><$V>"),
+            (r#"printf '<%s>' '{v}' "$RAFTQ_PARAM_v""#, "<{v}><V>"),
+        ] {
+            let script = reference_columns(text, &["v".to_owned()]).expect(text);
+            let output =
+                Command::new("sh").args(["-c", &script]).env("RAFTQ_PARAM_v", VALUE).output().expect("a shell");
+            assert_eq!(String::from_utf8_lossy(&output.stdout), expected.replace('V', VALUE), "{script}");
+        }
+    }
+
+    #[test]
+    fn reference_column_where_it_could_be_code_fails() {
+        for text in [
+            "awk '$1 > {v}'",
+            "echo $(({v} + 1))",
+            "[[ {v} -gt 1 ]]",
+            "echo `cat {v}`",
+            "cat <<END\n{v}\nEND",
+            "echo ${x:{v}}",
+            "eval ls {v}",
+            "ssh host ls {v}",
+            "cd out;/bin/bash -c \"ls {v}\"",
+        ] {
+            assert!(reference_columns(text, &["v".to_owned()]).expect_err(text).contains("RAFTQ_PARAM_v"));
+        }
+    }
+}
