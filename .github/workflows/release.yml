@@ -31,6 +31,8 @@ jobs:
           init-shell: none
 
       - run: scripts/package packages
+        env:
+          RAFTQ_ALL_ARCHITECTURES: "yes"
 
       - run: tests/system/install/check packages
 
