@@ -152,6 +152,20 @@ export function defineJob<Payload = unknown, Result = unknown, Input = Payload>(
   return new JobDefinition(kind, defaults, schema);
 }
 
+/**
+ * Returns a `defineJob` with defaults for all of an application's jobs. The defaults belong to the definitions instead of
+ * a client, so they also apply with the client of a test.
+ */
+export function defineJobWith(defaults: Omit<JobOptions, "unique">): typeof defineJob {
+  checkOptionNames(defaults, JOB_OPTION_NAMES);
+  if ("unique" in defaults) throw invalid("unique", "all jobs would share one key; set it for one job instead");
+  return (kind, options = {}) => {
+    // A definition's start time replaces the default start time in either form.
+    const start = "runAt" in options || "delayMs" in options ? { runAt: undefined, delayMs: undefined } : {};
+    return defineJob(kind, { ...defaults, ...start, ...options, meta: { ...defaults.meta, ...options.meta } });
+  };
+}
+
 /** Returns the payload as the schema converts it, or throws an `invalid` error. */
 export async function parsePayload(schema: PayloadSchema<unknown, unknown>, payload: unknown): Promise<unknown> {
   const validation = await schema["~standard"].validate(payload);

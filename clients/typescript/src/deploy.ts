@@ -1,4 +1,4 @@
-/** Declares an application's schedules and limits as a set. */
+/** Declares an application's schedules, limits and queue settings as a set. */
 
 import type { Api } from "./api.js";
 import type { JobRequest } from "./definition.js";
@@ -15,17 +15,33 @@ export interface Declarations {
   schedules?: Readonly<Record<string, ScheduleSettings & { job: JobRequest }>> | undefined;
   /** A concurrency such as `4`, a rate such as `"50/s"`, or a list with one of each. */
   limits?: Readonly<Record<string, number | string | readonly (number | string)[]>> | undefined;
+  /** Requires the role `admin`. A deploy changes only the given settings, and never prunes them. */
+  queues?: Readonly<Record<string, QueueSettings>> | undefined;
+}
+
+/** `null` restores a default. */
+export interface QueueSettings {
+  /** Whether the queue's tenants take turns. */
+  fair?: boolean | undefined;
+  /** How long after finishing a job is deleted. */
+  deleteAfterMs?: number | "never" | null | undefined;
+  /** How long a failed job waits for a retry before it finishes. */
+  finishFailedAfterMs?: number | null | undefined;
+  /** How many failed jobs can wait for a retry. */
+  failedJobsMax?: number | null | undefined;
 }
 
 export interface DeployOptions extends CallOptions {
   /** Removes what the application declared before, but no longer does. */
   prune?: boolean | undefined;
+  /** Prunes even if the deploy declares no schedule and no limit. */
+  force?: boolean | undefined;
   /** Returns the changes without making them. */
   dryRun?: boolean | undefined;
 }
 
 export interface DeployChange {
-  type: "schedule" | "limit";
+  type: "schedule" | "limit" | "queue";
   name: string;
   /** `obsolete` marks what `prune` would remove. */
   action: "create" | "update" | "unchanged" | "remove" | "obsolete";
@@ -39,8 +55,8 @@ export async function deploy(
 ): Promise<DeployChange[]> {
   if (typeof application !== "string" || application === "")
     throw invalid("application", 'expected a name such as "shop"');
-  checkOptionNames(declarations, ["schedules", "limits"]);
-  checkOptionNames(options, ["prune", "dryRun", "signal"]);
+  checkOptionNames(declarations, ["schedules", "limits", "queues"]);
+  checkOptionNames(options, ["prune", "force", "dryRun", "signal"]);
   const schedules: string[] = [];
   for (const [name, { job, ...settings }] of Object.entries(declarations.schedules ?? {})) {
     checkOptionNames(settings, SCHEDULE_SETTING_NAMES);
@@ -48,9 +64,34 @@ export async function deploy(
     const spec = await submitter.prepareSchedule(job, (encoded) => Promise.resolve(encoded));
     schedules.push(`${JSON.stringify(name)}:${encodeSchedule(settings, spec)}`);
   }
-  const fields = { limits: declarations.limits ?? {}, prune: options.prune, dry_run: options.dryRun };
-  const body = `${encodeJson(fields, "limits").slice(0, -1)},"schedules":{${schedules.join(",")}}}`;
+
+  const limits = declarations.limits ?? {};
+  // Declarations that were never loaded look exactly like declarations that were deleted.
+  const withholdsPrune = options.prune && !options.force && schedules.length + Object.keys(limits).length === 0;
+  const queues = encodeQueues(declarations.queues ?? {});
+  const fields = { limits, queues, prune: withholdsPrune ? false : options.prune, dry_run: options.dryRun };
+  const body = `${encodeJson(fields, "declarations").slice(0, -1)},"schedules":{${schedules.join(",")}}}`;
   const call = new Call("PUT", `/v1/applications/${encodeURIComponent(application)}`, { body });
   const { changes } = await onNewRoute("deploy", api.send<{ changes: DeployChange[] }>(call, options.signal));
+
+  if (withholdsPrune && changes.some(({ action }) => action === "obsolete")) {
+    const message = `the deploy of ${application} prunes nothing, because it declares no schedule and no limit; to prune anyway, set force`;
+    process.emitWarning(message, { type: "RaftqWarning", code: "empty_deploy" });
+  }
   return changes;
+}
+
+/** Returns `undefined` without queues, because an older cluster would reject even an empty field. */
+function encodeQueues(queues: Readonly<Record<string, QueueSettings>>): object | undefined {
+  const entries = Object.entries(queues).map(([name, settings]) => {
+    checkOptionNames(settings, ["fair", "deleteAfterMs", "finishFailedAfterMs", "failedJobsMax"]);
+    const fields = {
+      fair: settings.fair,
+      delete_after_ms: settings.deleteAfterMs,
+      finish_failed_after_ms: settings.finishFailedAfterMs,
+      failed_jobs_max: settings.failedJobsMax,
+    };
+    return [name, fields] as const;
+  });
+  return entries.length > 0 ? Object.fromEntries(entries) : undefined;
 }

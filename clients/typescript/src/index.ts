@@ -2,6 +2,7 @@ export { type BatchOptions, Raftq, type SubmitOptions, type WriteOptions } from 
 export {
   type ConflictPolicy,
   defineJob,
+  defineJobWith,
   type Dependency,
   type FinalStatus,
   type JobDefinition,
@@ -10,7 +11,7 @@ export {
   type JobRequest,
   type PayloadSchema,
 } from "./definition.js";
-export type { Declarations, DeployChange, DeployOptions } from "./deploy.js";
+export type { Declarations, DeployChange, DeployOptions, QueueSettings } from "./deploy.js";
 export { type ErrorCode, JobFailedError, OutcomeUnknownError, RaftqError } from "./errors.js";
 export type { Group, GroupInfo } from "./group.js";
 export type {

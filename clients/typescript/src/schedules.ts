@@ -61,8 +61,19 @@ export class Schedules {
         );
       } catch (error) {
         if (!hasCode(error, "conflict") || error.details["cause"] !== "deployed") throw error;
+        await this.#warnIfRemoved(name, options);
       }
     });
+  }
+
+  async #warnIfRemoved(name: string, options: CallOptions): Promise<void> {
+    try {
+      await this.get(name, options);
+    } catch (error) {
+      if (!hasCode(error, "not_found")) throw error;
+      const message = `the schedule ${name} does not run: a deploy has removed it; after a rollback, deploy again`;
+      process.emitWarning(message, { type: "RaftqWarning", code: "schedule_removed" });
+    }
   }
 
   async get(name: string, { signal }: CallOptions = {}): Promise<ScheduleInfo> {

@@ -3,12 +3,12 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { test } from "node:test";
-import { defineJob } from "raftq";
+import { defineJob, defineJobWith } from "raftq";
 import { startNode } from "raftq/testing";
 import { until } from "./support/until.js";
 
@@ -75,6 +75,54 @@ test("start_without_a_named_binary_uses_the_platform_package", async (t) => {
   setVariables(t, { RAFTQ_BIN: "" });
   t.mock.method(process, "cwd", () => join(directory, "services/shop"));
   await assert.rejects(startNode(), { message: /from the package/ });
+});
+
+test("start_in_a_pnpm_project_finds_the_binary_through_the_launcher", async (t) => {
+  const directory = createDirectory(t);
+  const store = join(directory, "node_modules/.pnpm/raftq-server/node_modules");
+  const bin = join(store, `raftq-server-${process.platform}-${process.arch}/bin`);
+  for (const path of [bin, join(store, "raftq-server")]) mkdirSync(path, { recursive: true });
+  writeFileSync(join(bin, "raftq"), "#!/bin/sh\necho from the store >&2\nexit 3\n", { mode: 0o755 });
+  writeFileSync(join(store, "raftq-server/package.json"), "{}");
+  symlinkSync(join(store, "raftq-server"), join(directory, "node_modules/raftq-server"));
+  setVariables(t, { RAFTQ_BIN: "" });
+  t.mock.method(process, "cwd", () => directory);
+  await assert.rejects(startNode(), { message: /from the store/ });
+});
+
+test("attach_twice_runs_the_same_application_from_an_empty_node", async (t) => {
+  const shared = await startNode();
+  t.after(shared.stop);
+  setVariables(t, { RAFTQ_TEST_SERVER: shared.server });
+  const mail = defineJobWith({ queue: "mail", meta: { team: "shop" } })("mail", {
+    limits: ["smtp"],
+    meta: { tier: 1 },
+  });
+  const declarations = {
+    schedules: { digest: { job: mail.with(null), cron: "@yearly" } },
+    limits: { smtp: "1/d" },
+    queues: { mail: { fair: true, deleteAfterMs: "never" } },
+  };
+
+  for (let round = 0; round < 2; round++) {
+    const { raftq, server, stop } = await startNode();
+    t.after(stop);
+    assert.deepEqual([server, await raftq.countJobs()], [shared.server, 0]);
+    const changes = await raftq.deploy("shop", declarations);
+    assert.equal(changes.map(({ action }) => action).join(), "create,create,update");
+
+    await new Promise((onReady) =>
+      raftq
+        .worker({ onReady })
+        .handle(mail, (_, job) => job.meta)
+        .run(),
+    );
+    const job = await raftq.submit(mail, null);
+    assert.deepEqual(await job.result({ timeoutMs: 60_000 }), { team: "shop", tier: 1 });
+    assert.equal((await job.info()).queue, "mail");
+    await raftq.submit(task);
+    await stop();
+  }
 });
 
 for (const [ending, code] of Object.entries({

@@ -224,8 +224,13 @@ describe("steps", { concurrency: 4 }, () => {
     assert.deepEqual(await deploy(second, { prune: true, dryRun: true }), ["remove report", "update smtp"]);
     assert.deepEqual(await deploy(second), ["obsolete report", "update smtp"]);
     assert.deepEqual(await deploy(second, { prune: true }), ["remove report", "unchanged smtp"]);
+    const warn = t.mock.method(process, "emitWarning", () => undefined);
     await raftq.schedules.set("report", flow.with(null), { ...timing, unlessDeployed: true });
     assert.deepEqual(await raftq.schedules.list(), []);
+    assert.deepEqual(await deploy({}, { prune: true }), ["obsolete smtp"]);
+    assert.deepEqual(await deploy({}, { prune: true, force: true }), ["remove smtp"]);
+    const codes = warn.mock.calls.map((call) => call.arguments[1]?.code);
+    assert.ok(codes.includes("schedule_removed") && codes.includes("empty_deploy"));
   });
 });
 

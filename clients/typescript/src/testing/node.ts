@@ -2,7 +2,7 @@
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
-import { closeSync, existsSync, mkdtempSync, openSync, readFileSync, rmSync } from "node:fs";
+import { closeSync, existsSync, mkdtempSync, openSync, readFileSync, realpathSync, rmSync } from "node:fs";
 import { createRequire } from "node:module";
 import { type AddressInfo, createServer, type Socket } from "node:net";
 import { tmpdir } from "node:os";
@@ -15,6 +15,7 @@ import { Call } from "../transport/call.js";
 import { resolveConfig } from "../transport/config.js";
 import { Connection } from "../transport/connection.js";
 import { checkOptionNames, checkRange, invalid } from "../validate.js";
+import { reset } from "./reset.js";
 
 const HOST = "127.0.0.1";
 const DEFAULT_TIMEOUT_MS = 60_000;
@@ -27,6 +28,11 @@ const WATCHDOG_SCRIPT = 'read -r _; kill -KILL "$1"; sleep 1; rm -rf "$2"';
 export interface NodeOptions {
   /** The `raftq` program. Defaults to `RAFTQ_BIN`, then to the npm package `raftq-server-linux-x64` or `-arm64`, then to `raftq` on the `PATH`. */
   binary?: string | undefined;
+  /**
+   * Attaches to a running `raftq node --test-clock` instead, and first deletes its jobs and schedules. Without `binary`,
+   * defaults to `RAFTQ_TEST_SERVER`.
+   */
+  server?: string | undefined;
   /** How long the start and `waitUntilIdle` can take, and the `timeoutMs` of the client. Defaults to 60,000. */
   timeoutMs?: number | undefined;
 }
@@ -43,7 +49,7 @@ export interface TestNode {
   advance(ms: number): Promise<void>;
   /** Resolves when no job is running or ready to run. Rejects with the code `wait_timeout` after `timeoutMs`. */
   waitUntilIdle(): Promise<void>;
-  /** Closes the client, stops the node and deletes its data. */
+  /** Closes the client, stops the node and deletes its data. An attached node keeps running. */
   stop(): Promise<void>;
 }
 
@@ -55,10 +61,20 @@ interface Activity {
 
 /** Starts `raftq node` on loopback, with free ports and an empty temporary directory, and waits until it is ready. */
 export async function startNode(options: NodeOptions = {}): Promise<TestNode> {
-  checkOptionNames(options, ["binary", "timeoutMs"]);
-  const binary = options.binary ?? (process.env.RAFTQ_BIN || findPackagedBinary() || "raftq");
+  checkOptionNames(options, ["binary", "server", "timeoutMs"]);
+  if (options.server && options.binary) throw invalid("server", "it cannot be combined with binary; choose one");
   const timeoutMs = checkRange("timeoutMs", options.timeoutMs ?? DEFAULT_TIMEOUT_MS, 1, Infinity);
   const deadline = monotonicNow() + timeoutMs;
+
+  const server = options.server ?? (options.binary ? undefined : process.env.RAFTQ_TEST_SERVER);
+  if (server) {
+    const url = server.includes("://") ? server : `http://${server}`;
+    const attached = toTestNode({ server: url, stop: () => Promise.resolve() }, timeoutMs);
+    await reset(attached.raftq, deadline);
+    return attached;
+  }
+
+  const binary = options.binary ?? (process.env.RAFTQ_BIN || findPackagedBinary() || "raftq");
   for (let starts = 1; ; starts += 1) {
     const node = await NodeProcess.spawn(binary);
     try {
@@ -73,14 +89,21 @@ export async function startNode(options: NodeOptions = {}): Promise<TestNode> {
   }
 }
 
-/** Looks where Node.js would look for the project's packages, whatever files the package exports. */
+/** With pnpm, only `raftq-server` itself can see the package for this platform. */
 function findPackagedBinary(): string | undefined {
-  const name = `raftq-server-${process.platform}-${process.arch}`;
-  const directories = createRequire(join(process.cwd(), "package.json")).resolve.paths(name) ?? [];
-  return directories.map((directory) => join(directory, name, "bin", "raftq")).find((path) => existsSync(path));
+  const project = join(process.cwd(), "package.json");
+  const binary = `raftq-server-${process.platform}-${process.arch}/bin/raftq`;
+  const launcher = findPackageFile("raftq-server/package.json", project);
+  return findPackageFile(binary, project) ?? (launcher && findPackageFile(binary, realpathSync(launcher)));
 }
 
-function toTestNode(node: NodeProcess, timeoutMs: number): TestNode {
+/** Looks where Node.js would look for an import in `importer`, whatever files the package exports. */
+function findPackageFile(file: string, importer: string): string | undefined {
+  const directories = createRequire(importer).resolve.paths(file) ?? [];
+  return directories.map((directory) => join(directory, file)).find((path) => existsSync(path));
+}
+
+function toTestNode(node: Pick<NodeProcess, "server" | "stop">, timeoutMs: number): TestNode {
   const options = { servers: node.server, timeoutMs };
   const raftq = new Raftq(options, createClusterBackend(options, {}));
   const stop = (): Promise<void> => raftq.close().finally(() => node.stop());
@@ -151,7 +174,8 @@ class NodeProcess {
       return new NodeProcess(child, directory, `http://${api}`, peer);
     } catch (error) {
       rmSync(directory, { recursive: true });
-      throw invalid("binary", `cannot run ${binary}: ${messageOf(error)}; install raftq, or set RAFTQ_BIN`, error);
+      const hint = "install raftq, or set RAFTQ_BIN; without Linux, set RAFTQ_TEST_SERVER to a node in a container";
+      throw invalid("binary", `cannot run ${binary}: ${messageOf(error)}; ${hint}`, error);
     } finally {
       closeSync(log);
     }

@@ -63,6 +63,7 @@ export class LeaseKeeper {
   /** The phase is `stopped` once the session knows that no further job has to run. */
   #phase: "working" | "stopping" | "stopped" = "working";
   #sessionStuck = false;
+  #isReady = false;
   /** When to give up on the pending outcomes. Set when the session closes. */
   #closeDeadline: number | undefined;
   #stepScheduled = false;
@@ -365,6 +366,10 @@ export class LeaseKeeper {
     try {
       const onOutage = (error: unknown): void => this.#report("warning", "claim jobs", error);
       const { grants, grantedAt } = await this.#api.claim(count, signal, onOutage);
+      if (!this.#isReady && !signal.aborted) {
+        this.#isReady = true;
+        this.#outbox.push({ type: "ready" });
+      }
       for (const grant of grants) this.#admit(grant, grantedAt);
     } catch (error) {
       if (hasCode(error, "invalid", "unauthorized", "forbidden", "tls_required")) {

@@ -118,6 +118,8 @@ export type KeeperMessage =
   /** The cluster has rejected the handler's outcome, and the keeper reports this failure instead. */
   | ({ type: "failed"; failure: FailureOutcome; cause: WireError } & AttemptData)
   | { type: "ping" }
+  /** The cluster has accepted the first claim. */
+  | { type: "ready" }
   | { type: "members"; members: readonly string[] }
   /** The response to `stop`: no further job has to run. */
   | { type: "stopped" }

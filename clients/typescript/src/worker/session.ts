@@ -25,6 +25,7 @@ export interface SessionSettings {
   abortTimeoutMs: number;
   pendingWorkTimeoutMs: number;
   historyCacheBytes: number;
+  onReady: (() => void) | undefined;
   onError: (error: RaftqError) => void;
   onFailed: FailureListener;
 }
@@ -154,6 +155,8 @@ export class Session implements AttemptSession {
         void this.#announceFailure(attempt, errorFromWire(message.cause), message.failure);
       } else if (message.type === "ping") {
         setImmediate(() => this.send({ type: "pong" }));
+      } else if (message.type === "ready") {
+        void Promise.resolve().then(this.settings.onReady);
       } else if (message.type === "members") {
         this.settings.client.api.transport.learnMembers?.(message.members);
       } else if (message.type === "stopped") {

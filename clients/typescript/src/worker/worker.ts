@@ -25,6 +25,7 @@ const OPTION_NAMES: readonly (keyof WorkerOptions)[] = [
   "pendingWorkTimeoutMs",
   "historyCacheBytes",
   "contactTimeoutMs",
+  "onReady",
   "onError",
   "onFailed",
 ];
@@ -61,6 +62,8 @@ export interface WorkerOptions {
   historyCacheBytes?: number | undefined;
   /** How long an outage lasts before `onError` receives the code `contact_lost`. Defaults to 30,000. */
   contactTimeoutMs?: number | undefined;
+  /** Called once per run, when the cluster has accepted the worker's first claim. Use it for a readiness probe. */
+  onReady?: (() => void) | undefined;
   /** Receives the problems that the worker recovers from, such as an outage. Defaults to `process.emitWarning`. */
   onError?: ((error: RaftqError) => void) | undefined;
   /** Called once for each failed attempt, including one that will be retried. Defaults to a message on `console.error`. */
@@ -180,6 +183,7 @@ export class Worker {
       abortTimeoutMs: Math.min(options.abortTimeoutMs ?? DEFAULT_GRACE_MS, MAX_TIMER_MS),
       pendingWorkTimeoutMs: options.pendingWorkTimeoutMs ?? DEFAULT_PENDING_WORK_TIMEOUT_MS,
       historyCacheBytes: options.historyCacheBytes ?? DEFAULT_HISTORY_CACHE_BYTES,
+      onReady: options.onReady,
       onError: options.onError ?? logProblem,
       onFailed: options.onFailed ?? logFailure,
     };
