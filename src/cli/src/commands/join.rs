@@ -7,7 +7,12 @@
 //!
 //! The token is sent only over connections that are verified against the pinned CA.
 
-use std::{io::Read, net::IpAddr, path::PathBuf, time::Duration};
+use std::{
+    io::Read,
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use raftq_api::endpoints::{
@@ -28,9 +33,10 @@ use crate::{
     parse::units,
     requests::{
         credentials::{CredentialsDir, digest_of},
+        join_record::JoinRecord,
         join_ticket::JoinTicket,
     },
-    setup::{self, Layout, NodeAddresses, NodeFiles, Service, persist},
+    setup::{self, Layout, NodeAddresses, NodeFiles, Service, key_exposure, persist},
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,6 +68,9 @@ pub struct JoinArgs {
     /// Keep all files in this directory, and run in the background [default: the package's paths and systemd units]
     #[arg(long, value_name = "DIR", value_parser = units::parse_path())]
     dir: Option<PathBuf>,
+    /// Allow a worker and a node of this machine to share a user, so that every job can read the CA keys
+    #[arg(long)]
+    same_user: bool,
 }
 
 impl std::fmt::Debug for JoinArgs {
@@ -85,6 +94,8 @@ struct Cluster {
     given_servers: Vec<String>,
     /// This machine's address on the way to the cluster.
     local_address: IpAddr,
+    /// Whether all members have loopback addresses.
+    is_on_loopback: bool,
 }
 
 pub fn run(output: Console, timeout: Option<Duration>, args: JoinArgs) -> CliResult {
@@ -103,6 +114,9 @@ pub fn run(output: Console, timeout: Option<Duration>, args: JoinArgs) -> CliRes
     let layout = Layout::prepare(args.dir.as_deref(), kind)?;
     setup::block_on(timeout, async |deadline| {
         let cluster = connect(&layout, &args.servers, ticket).await?;
+        if !args.same_user {
+            check_key_exposure(output, &layout, kind, &cluster)?;
+        }
         let service = Service { layout: &layout, kind, deadline };
         match kind {
             MachineKind::Node => join_as_node(output, &cluster, &service, &args).await,
@@ -134,7 +148,10 @@ async fn connect(layout: &Layout, given: &str, ticket: JoinTicket) -> Result<Clu
     let trust = client.endpoint(ShowCa).send().await?;
     layout.write_config(KNOWN_SERVERS, &format!("{}\n{}\n", ticket.ca, trust.servers.join("\n")))?;
     client.learn_members(Instant::now() + CONNECT_TIMEOUT).await;
-    Ok(Cluster { client, ca: ticket.ca, given_servers, local_address })
+    let is_on_loopback = trust.servers.iter().all(|server| {
+        server.starts_with("localhost:") || server.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback())
+    });
+    Ok(Cluster { client, ca: ticket.ca, given_servers, local_address, is_on_loopback })
 }
 
 /// Returns the first server that presents the CA, the CA's certificate, and this machine's address.
@@ -158,6 +175,22 @@ async fn find_ca(servers: &[String], pin: &CaFingerprint) -> Result<(String, Str
         )),
         None => ClientError::Unreachable { servers: servers.join(", "), cause }.into(),
     })
+}
+
+fn check_key_exposure(output: Console, layout: &Layout, kind: MachineKind, cluster: &Cluster) -> Result<(), CliError> {
+    let Some(other) = key_exposure::find(layout, kind, &cluster.ca) else { return Ok(()) };
+    let problem = format!(
+        "jobs on this machine could read the CA keys, because the worker's user can read the node's files (see {}); \
+         run the worker as another user, or accept this with --same-user",
+        other.display()
+    );
+
+    // Scripts simulate the machines of a trial cluster with separate directories, and must keep working.
+    if cluster.is_on_loopback && !other.starts_with(&layout.config_dir) {
+        output.note(&problem);
+        return Ok(());
+    }
+    Err(CliError::usage(format!("cannot join: {problem}")))
 }
 
 async fn join_as_node(output: Console, cluster: &Cluster, service: &Service<'_>, args: &JoinArgs) -> CliResult {
@@ -226,11 +259,14 @@ async fn join_as_worker(output: Console, cluster: &Cluster, service: &Service<'_
     let (ca, token) = owner.run(|| credentials.create().map(|()| (credentials.ca(), credentials.token())))?;
     // The token of another cluster must not be sent to this cluster.
     let token = token.filter(|_| CaFingerprint::all_in(&ca.unwrap_or_default()).contains(&cluster.ca));
+    let is_clone = owner.run(|| Ok(JoinRecord::read(&credentials)))?.is_some_and(|join| join.is_from_other_machine());
+    let queues = cluster.client.endpoint(ShowAuth).send().await?.you.map(|you| you.queues).unwrap_or_default();
+
     let mut valid = None;
-    if let Some(token) = token {
+    if let Some(token) = token.filter(|_| !is_clone) {
         match cluster.client.clone_with_token(token.clone())?.endpoint(ShowAuth).send().await {
             // A cluster that does not require tokens admits a revoked token as anonymous.
-            Ok(auth) => valid = auth.you.map(|_| token),
+            Ok(auth) => valid = auth.you.filter(|you| queues.is_empty() || you.queues == queues).map(|_| token),
             Err(ClientError::Refused(_)) => {}
             Err(error) => return Err(error.into()),
         }
@@ -243,6 +279,7 @@ async fn join_as_worker(output: Console, cluster: &Cluster, service: &Service<'_
             let request = JoiningWorker { token: digest_of(&secret), host: raftq_worker::host_name() };
             let join = async || cluster.client.endpoint(JoinWorker).body(&request).without_key().send().await;
             let trust = persist(service.deadline, join).await?;
+            owner.run(|| JoinRecord::of_this_machine(queues).write(&credentials))?;
             // The token comes last, and marks the directory as complete.
             owner.run(|| credentials.overwrite(&trust).and_then(|()| credentials.save_token(&secret)))?;
             secret

@@ -6,6 +6,7 @@
 //!   login        marks a directory from `raftq login`, and lists further addresses that select it
 //!   ca.pem       the CA certificates
 //!   ca-version   exists if the nodes hold the CA, and keeps an outdated node from replacing it with an older one
+//!   join.json    the machine on which a worker joined, and its queues
 //!   token        and token.new, while the cluster may not know the token yet
 //! ```
 //!

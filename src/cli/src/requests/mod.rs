@@ -7,6 +7,7 @@ pub mod credentials;
 pub mod decoded;
 pub mod failures;
 pub mod job_json;
+pub mod join_record;
 pub mod join_ticket;
 pub mod legacy;
 pub mod node_statuses;

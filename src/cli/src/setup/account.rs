@@ -33,6 +33,10 @@ impl Account {
         Some(Self { uid: Uid::from_raw(metadata.uid()), gid: Gid::from_raw(metadata.gid()) })
     }
 
+    pub fn can_read_files_of(self, other: Self) -> bool {
+        self.uid == other.uid || self.uid.is_root()
+    }
+
     /// Returns the user who ran `sudo`, and that user's home directory.
     pub fn behind_sudo() -> Option<(Self, PathBuf)> {
         let uid = Uid::from_raw(std::env::var("SUDO_UID").ok()?.parse().ok()?);

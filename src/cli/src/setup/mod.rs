@@ -4,6 +4,7 @@
 
 mod account;
 mod join_marker;
+pub mod key_exposure;
 mod layout;
 mod node_addresses;
 mod node_config;

@@ -354,7 +354,7 @@ fn describe_denial(denial: &Denial) -> String {
     match denial {
         Denial::Unknown => "there is no such token; ask an administrator for a new token".to_owned(),
         Denial::Expired { .. } => {
-            "the token has expired; an administrator can renew it with `raftq token renew`".to_owned()
+            "the token has expired; an administrator can renew it, but a joined worker must join again".to_owned()
         }
         Denial::Revoked { .. } => "the token was revoked; ask an administrator for a new token".to_owned(),
         Denial::Role { needs, has } => {

@@ -141,6 +141,11 @@ pub struct SupervisorHandle {
 }
 
 impl SupervisorHandle {
+    /// A directory that every command can traverse, and that lasts as long as the supervisor.
+    pub fn scratch_root(&self) -> &std::path::Path {
+        self.directory.path()
+    }
+
     pub fn start(mut options: SupervisorOptions) -> io::Result<Self> {
         // An absolute path, because the supervisor and its commands run in other directories.
         options.scratch = std::path::absolute(&options.scratch)?;

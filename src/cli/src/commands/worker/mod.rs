@@ -52,7 +52,7 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct WorkerArgs {
-    /// Comma-separated queues to claim jobs from
+    /// Comma-separated queues to claim jobs from. If a join token excludes `default`, its queues are the default
     #[arg(long, short, default_value = "default", value_delimiter = ',')]
     queue: Vec<String>,
     /// Maximum number of concurrent jobs [default: the value of --cores, or the number of cores]
@@ -177,6 +177,13 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
     .map_err(|error| unusable_dir_error(&scratch, &error))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let context = CliContext::new(common, Console::detect(common.json).nonblocking())?.warn_if_token_exposed(common);
+
+    let joined_queues = renewal::check_join_record(&context).and_then(|record| record.default_queues());
+    if let Some(queues) = joined_queues.filter(|_| config.queues == ["default"]) {
+        config.queues = queues;
+    }
+    let shared_ca = if args.run_as.is_some() { renewal::share_ca(&context, supervisor.scratch_root())? } else { None };
+
     let working = async {
         let sizes = [("--ram", args.ram), ("--disk", args.disk)];
         let mut warnings: Vec<String> = sizes.into_iter().filter_map(|(flag, size)| size?.warning(flag)).collect();
@@ -189,15 +196,19 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
         let resources = resources.map_err(|error| CliError::usage(error.to_string()))?;
         let join_marker = context.credentials.as_ref().map(|directory| JoinMarker::beside(&directory.token_path()));
         let observer = ProgressPrinter::new(context.output, join_marker);
-        let worker = WorkerContext { client: &context.client, ca: context.ca.as_ref(), observer: &observer };
+        let worker = WorkerContext {
+            client: &context.client,
+            ca: shared_ca.as_ref().or(context.ca.as_ref()),
+            observer: &observer,
+        };
         members::confirm_initial(&context.client).await;
         let ended = tokio::select! {
             ended = Box::pin(remote::run(worker, &config, resources, supervisor)) => ended,
             never = Box::pin(members::keep_confirming(&context.client)) => match never {},
-            never = Box::pin(renewal::keep_current(&context)) => match never {},
+            never = Box::pin(renewal::keep_current(&context, shared_ca.as_deref())) => match never {},
         };
         if args.exit_when_idle && ended.is_ok() {
-            idle_exit_warning::warn_waiting_jobs(&context, &args.queue).await;
+            idle_exit_warning::warn_waiting_jobs(&context, &config.queues).await;
         }
         ended.map(|()| ExitKind::Ok).map_err(CliError::from)
     };

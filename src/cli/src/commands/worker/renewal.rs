@@ -3,31 +3,62 @@
 //! The cluster decides when the token is due. The previous token stays valid after a renewal, so no request fails, and
 //! a crash at any point leaves a usable token on disk.
 
-use std::{convert::Infallible, time::Duration};
+use std::{
+    convert::Infallible,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use raftq_api::{
     ErrorBody,
     endpoints::{RenewWorkerToken, ShowCa, TokenRenewal},
 };
 use raftq_client::{Client, ClientError};
+use raftq_common::small_file::{self, PUBLIC_MODE};
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
     context::CliContext,
     error::CliError,
-    requests::credentials::{CredentialsDir, digest_of},
+    requests::{
+        credentials::{CredentialsDir, digest_of, file_error},
+        join_record::JoinRecord,
+    },
 };
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const JOIN_HINT: &str = "To join again, run `raftq cluster join-command --worker` on the cluster, and then run its \
                          output on this machine";
 
+/// Returns the record of the join from which the worker's token comes, and warns if another machine made it.
+pub fn check_join_record(context: &CliContext) -> Option<JoinRecord> {
+    let record = JoinRecord::read(joined_credentials(context)?)?;
+    if record.is_from_other_machine() {
+        context.output.note(&format!(
+            "these credentials were copied from another machine ({}). Machines that share credentials lock each other \
+             out when they renew the token. {JOIN_HINT}",
+            record.host
+        ));
+    }
+    Some(record)
+}
+
+/// Copies the CA into `directory` for commands of other users, who cannot enter a credentials directory.
+pub fn share_ca(context: &CliContext, directory: &Path) -> Result<Option<PathBuf>, CliError> {
+    let credentials = context.credentials.as_ref().filter(|credentials| credentials.has_ca(context.ca.as_deref()));
+    let Some(ca) = credentials.and_then(CredentialsDir::ca) else { return Ok(None) };
+
+    let path = directory.join("ca.pem");
+    write_shared_ca(&path, &ca)?;
+    Ok(Some(path))
+}
+
 /// Never returns. Does nothing unless the worker's token comes from a credentials directory.
-pub async fn keep_current(context: &CliContext) -> Infallible {
+pub async fn keep_current(context: &CliContext, shared_ca: Option<&Path>) -> Infallible {
     let Some(credentials) = joined_credentials(context) else { return std::future::pending().await };
     let mut is_failing = false;
     loop {
-        match check(&context.client, credentials).await {
+        match check(&context.client, credentials, shared_ca).await {
             Ok(interval) => {
                 is_failing = false;
                 sleep(interval).await;
@@ -67,7 +98,7 @@ fn joined_credentials(context: &CliContext) -> Option<&CredentialsDir> {
 }
 
 /// Returns the time until the next check.
-async fn check(client: &Client, credentials: &CredentialsDir) -> Result<Duration, CliError> {
+async fn check(client: &Client, credentials: &CredentialsDir, shared_ca: Option<&Path>) -> Result<Duration, CliError> {
     let trust = client.endpoint(ShowCa).send().await?;
     let received = trust.clone();
     let responder = client.current();
@@ -78,6 +109,10 @@ async fn check(client: &Client, credentials: &CredentialsDir) -> Result<Duration
     if let Some(store) = client.trust_store() {
         store.replace(&trust.ca)?;
     }
+    if let Some(path) = shared_ca.map(Path::to_owned) {
+        let ca = trust.ca.clone();
+        on_disk(credentials, move |_| write_shared_ca(&path, &ca)).await?;
+    }
     if trust.renew_token {
         let secret = on_disk(credentials, CredentialsDir::pending_token).await?;
         let request = TokenRenewal { token: digest_of(&secret), ca_version: trust.ca_version };
@@ -87,6 +122,13 @@ async fn check(client: &Client, credentials: &CredentialsDir) -> Result<Duration
         client.use_token(secret);
     }
     Ok(interval)
+}
+
+fn write_shared_ca(path: &Path, ca: &str) -> Result<(), CliError> {
+    if small_file::read_to_string(path).is_ok_and(|stored| stored == ca) {
+        return Ok(());
+    }
+    small_file::replace(path, ca, PUBLIC_MODE).map_err(|error| file_error("write", path, &error))
 }
 
 /// A slow disk must not delay the renewal of leases, which runs on this thread.
