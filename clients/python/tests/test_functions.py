@@ -338,7 +338,7 @@ def test_threads_have_no_time_limit_and_say_so(module: Module) -> None:
     worker = module.worker("--threads")
     assert module.add.delay(1).get(60) == 2
     worker.terminate()
-    assert "these functions have no time limit: functions_" in worker.communicate(timeout=20)[1]
+    assert "these functions can outrun their time limits: functions_" in worker.communicate(timeout=20)[1]
 
 
 def test_function_that_looks_whether_it_is_canceled_ends_in_order(module: Module, tmp_path: pathlib.Path) -> None:

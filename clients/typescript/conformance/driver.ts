@@ -39,6 +39,7 @@ interface JobFields {
   rerun_on_loss?: boolean;
   timeout_s?: number;
   grace_s?: number;
+  expire_ms?: number;
   meta?: Record<string, unknown>;
   depends?: [number | string, FinalStatus[]][];
 }
@@ -227,7 +228,7 @@ function toRequest(job: JobFields, earlier: JobRequest[]): JobRequest {
     return { job: reference, statuses };
   });
   const { queue, retries, delay_ms: delayMs, unique, meta, rerun_on_loss: rerunOnLoss } = job;
-  const limits = { timeLimitMs: toMs(job.timeout_s), gracePeriodMs: toMs(job.grace_s) };
+  const limits = { timeLimitMs: toMs(job.timeout_s), gracePeriodMs: toMs(job.grace_s), expireMs: job.expire_ms };
   return defineJob(job.kind).with(job.args, {
     queue,
     retries,

@@ -24,6 +24,7 @@ export const JOB_OPTION_NAMES: readonly (keyof JobOptions)[] = [
   "dependsOn",
   "leaseMs",
   "rerunOnLoss",
+  "expireMs",
   "timeLimitMs",
   "gracePeriodMs",
   "meta",
@@ -85,6 +86,8 @@ export interface JobOptions {
   leaseMs?: number | undefined;
   /** Set to `false` for a job that must not run again after its worker crashed. */
   rerunOnLoss?: boolean | undefined;
+  /** Fails the job with `expired` if it still waits for an attempt this long after its submission. */
+  expireMs?: number | undefined;
   /** How long each attempt can run. The handler's signal then aborts, and a handler that throws fails with `time`. */
   timeLimitMs?: number | undefined;
   /** How long the handler has to return after its signal aborts. Defaults to 5,000. */

@@ -16,6 +16,7 @@ type jobSpec struct {
 	RerunOnLoss         *bool    `json:"rerun_on_loss"`
 	TimeoutS            float64  `json:"timeout_s"`
 	GraceS              *float64 `json:"grace_s"`
+	ExpireMs            *int64   `json:"expire_ms"`
 	Meta                map[string]json.RawMessage
 	Depends             []dependency
 }
@@ -38,6 +39,9 @@ func (d *dependency) UnmarshalJSON(data []byte) error {
 func (j jobSpec) toSpec(options ...raftq.Option) raftq.Spec {
 	options = append(options, raftq.Queue(j.Queue), raftq.Unique(j.Unique), raftq.Retries(j.Retries), raftq.Delay(millis(j.DelayMs)))
 	options = append(options, raftq.TimeLimit(seconds(j.TimeoutS)))
+	if j.ExpireMs != nil {
+		options = append(options, raftq.Expire(millis(*j.ExpireMs)))
+	}
 	if j.GraceS != nil {
 		options = append(options, raftq.GracePeriod(seconds(*j.GraceS)))
 	}

@@ -173,7 +173,9 @@ def _run_in_threads(args: argparse.Namespace, arguments: list[str] | None = None
     log_setup.set_default_levels()
     functions = client.functions
     if functions.blocking_limits:
-        log.warning("cannot stop a thread, so these functions have no time limit: %s", ", ".join(functions.blocking_limits))
+        log.warning(
+            "cannot stop a thread, so these functions can outrun their time limits: %s", ", ".join(functions.blocking_limits)
+        )
     if args.gpus:
         log.warning("threads share one device list, so each function must use only the devices in raftq.current_task().gpus")
     worker = _worker(client, args, functions.queues, functions.kinds)

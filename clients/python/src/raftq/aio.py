@@ -21,6 +21,7 @@ from ._batching.queue import is_mergeable
 from ._batching.tasks import TaskBatcher
 from ._duplicates import warn_if_failed_async
 from ._endpoints import BulkResult
+from ._legacy_calls import acall_with_fallback, may_need_fallback
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
 from ._pickling import PicklableClient
 from ._stream import StreamEvent, StreamReader
@@ -172,8 +173,11 @@ class Client(PicklableClient):
         """Sends a prebuilt request."""
         idle = self._loop_state().idle
         session = idle.pop() if idle else _Session(self._nodes, self._user)
+        seconds = self.timeout if timeout is None else timeout
         try:
-            return await session.call(call, self.timeout if timeout is None else timeout)
+            if may_need_fallback(call):
+                return await acall_with_fallback(call, lambda request: session.call(request, seconds))
+            return await session.call(call, seconds)
         finally:
             idle.append(session)
 

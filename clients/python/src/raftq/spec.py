@@ -45,6 +45,7 @@ class Options(TypedDict, total=False):
     priority: Priority
     delay_ms: int | timedelta
     run_at_ms: int | datetime
+    expire_ms: int | timedelta
     depends: list[Depends]
     unique: str
     unique_until: Literal["start", "end"]
@@ -110,7 +111,6 @@ class FunctionOptions(Options, Shorthands, Timing, total=False):
 
     timeout_s: float
     retry_on: type[BaseException] | tuple[type[BaseException], ...] | list[type[BaseException]]
-    expire_ms: int | timedelta
     unique_call: bool
     remove: bool
     #: Only for the decorator: whether canceling the workflow lets it run its compensation.
@@ -156,6 +156,7 @@ class Spec(Options, Work, _Named, total=False):
     """A complete job spec."""
 
     ops: list[Op]
+    later_expire_ms: list[int | None]
     environment: dict[str, str]
 
 

@@ -62,6 +62,7 @@ export function encodeDraft(draft: JobDraft, offsetOf?: OffsetLookup): string {
     on_failure: draft.onFailure,
     delay_ms: typeof draft.delayMs === "number" ? Math.ceil(draft.delayMs) : draft.delayMs,
     run_at_ms: draft.runAt === undefined ? undefined : encodeDate(draft.runAt),
+    expire_ms: typeof draft.expireMs === "number" ? Math.ceil(draft.expireMs) : draft.expireMs,
     unique: draft.unique,
     unique_until: draft.uniqueUntil,
     on_conflict: draft.onConflict,

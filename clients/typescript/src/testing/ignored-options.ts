@@ -30,7 +30,12 @@ const SIMULATED_FIELDS: Record<keyof Spec, true> = {
 };
 
 /** The client's names for the fields that it renames. Other fields come from `spec`, or keep their name. */
-const OPTION_NAMES: Record<string, string> = { lease_ms: "leaseMs", every_ms: "everyMs", time_zone: "timeZone" };
+const OPTION_NAMES: Record<string, string> = {
+  lease_ms: "leaseMs",
+  expire_ms: "expireMs",
+  every_ms: "everyMs",
+  time_zone: "timeZone",
+};
 
 /** Shared by all clients, because a suite creates a client for each test. */
 const warned = new Set<string>();

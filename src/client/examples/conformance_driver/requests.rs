@@ -67,6 +67,7 @@ pub struct Job {
     rerun_on_loss: Option<bool>,
     timeout_s: Option<f64>,
     grace_s: Option<f64>,
+    expire_ms: Option<u64>,
 }
 
 impl Driver {
@@ -160,6 +161,9 @@ impl From<Job> for NewJob {
         }
         if let Some(seconds) = job.grace_s {
             new_job = new_job.grace(Duration::from_secs_f64(seconds));
+        }
+        if let Some(ms) = job.expire_ms {
+            new_job = new_job.expire(Duration::from_millis(ms));
         }
         job.meta.into_iter().flatten().fold(new_job, |new_job, (name, value)| new_job.meta(&name, value))
     }

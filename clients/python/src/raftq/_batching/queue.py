@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import time
 from collections import deque
 from collections.abc import Iterable, Mapping
 from concurrent.futures import InvalidStateError
@@ -86,7 +87,8 @@ class Batch:
 
     def __init__(self, members: list[Submission], key: str) -> None:
         self.members = members
-        self.request: Request[list[Submitted | ApiError]] = endpoints.submit_encoded([one.body for one in members], key)
+        request = endpoints.submit_encoded([one.body for one in members], key)
+        self.request: Request[list[Submitted | ApiError]] = request._replace(created_at=time.time())
         #: The earliest deadline of the callers that are still waiting.
         self.deadline = min(member.deadline for member in members)
 

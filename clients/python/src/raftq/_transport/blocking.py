@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, TypeVar
 
+from .._legacy_calls import call_with_fallback, may_need_fallback
 from .nodes import NodeSelector
 from .request import Request
 from .session import Session
@@ -40,8 +41,11 @@ class BlockingTransport:
             session = idle.pop()
         except IndexError:
             session = self.session()
+        seconds = self.timeout if timeout is None else timeout
         try:
-            return session.call(call, self.timeout if timeout is None else timeout)
+            if may_need_fallback(call):
+                return call_with_fallback(call, lambda request: session.call(request, seconds))
+            return session.call(call, seconds)
         finally:
             idle.append(session)
 

@@ -26,6 +26,7 @@ JOB_OPTIONS = (
     "lease_ms",
     "timeout_s",
     "grace_s",
+    "expire_ms",
     "limits",
     "groups",
     "tenant",

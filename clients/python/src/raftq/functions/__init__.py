@@ -146,33 +146,24 @@ class Function(Generic[P, T]):
 
     def spec(self, *args: P.args, **kwargs: P.kwargs) -> Spec:
         """Returns the job spec for a call, for example `client.submit_all(send_mail.spec(name, "hello") for name in names)`."""
-        if self.options.get("idempotency_key") is not None:
-            return self._call_spec(kind_of, args, kwargs)  # The running workers can change between tries, but the bytes must not.
-        queue = self.options.get("queue", "default")
-        return self._call_spec(lambda name: self.client.functions.workers.kind_for(name, queue), args, kwargs)
-
-    def with_args(self, *args: P.args, **kwargs: P.kwargs) -> ChildCall[T]:
-        """Describes a child job for a workflow, for example `task.all("resize", map(resize.with_args, paths))`."""
-        return ChildCall(self, self._call_spec(kind_of, args, kwargs))
-
-    def _call_spec(self, kind_for: Callable[[str], str], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Spec:
         if "kind" in self.options:
             return cast("Spec", self._plain_spec(args, kwargs))
         self._check_name()
         self._check(args, kwargs)
-        spec = self._spec(kind_for(self.name), args, kwargs)
-        function_options.write_expiry(self.options, spec["args"], self.options)
+        spec = self._spec(kind_of(self.name), args, kwargs)
         if self.options.get("unique_call") or self.options.get("on_conflict"):
             spec.setdefault("unique", function_options.key_of(self._signature, spec["args"]))
         return cast("Spec", spec)
 
+    def with_args(self, *args: P.args, **kwargs: P.kwargs) -> ChildCall[T]:
+        """Describes a child job for a workflow, for example `task.all("resize", map(resize.with_args, paths))`."""
+        return ChildCall(self, self.spec(*args, **kwargs))
+
     def call_after(self, job: Mapping[str, Any] | None = None) -> dict[str, Any]:
-        """Returns the invocation for a step of the chain `job`, which receives the previous step's result."""
+        """Returns the invocation for a step of a chain, which receives the previous step's result."""
         self._check_name()
         self._check((None,), {})
-        call = {**self._spec(GENERIC_KIND, (), {})["args"], "takes_result": True}
-        function_options.write_expiry(self.options, call, job)
-        return call
+        return {**self._spec(GENERIC_KIND, (), {})["args"], "takes_result": True}
 
     @property
     def schedule(self) -> dict[str, Any] | None:
@@ -191,9 +182,6 @@ class Function(Generic[P, T]):
     def _plain_spec(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         self._check(args, kwargs)
         spec = {**self._job_options(), "args": plain_kind.payload_of(self._values, self._signature, args, kwargs)}
-        # The worker knows the decorator's limit, and an older cluster would reject the field.
-        if self._overrides("timeout_s"):
-            spec["timeout_s"] = self.options["timeout_s"]
         if self.options.get("unique_call") or self.options.get("on_conflict"):
             call = {"function": spec["kind"], "args": [spec["args"]], "kwargs": {}}
             spec.setdefault("unique", function_options.key_of(None, call))
@@ -204,7 +192,11 @@ class Function(Generic[P, T]):
         return self._origin is not None and (name in self._origin[1] or self._origin[0]._overrides(name))  # noqa: SLF001
 
     def _job_options(self) -> dict[str, Any]:
-        return {name: value for name, value in self.options.items() if name not in (*function_options.CLIENT_OPTIONS, *FIELDS)}
+        fields = {name: value for name, value in self.options.items() if name not in (*function_options.CLIENT_OPTIONS, *FIELDS)}
+        # The worker knows the decorator's limit, and a plain kind has no fallback for a cluster that rejects the field.
+        if "kind" in fields and not self._overrides("timeout_s"):
+            fields.pop("timeout_s", None)
+        return fields
 
     def _arguments(self, call: function_options.Invocation, task: Task) -> tuple[list[Any], dict[str, Any]]:
         """Returns the arguments for a claimed job. Fails the job permanently if they don't match their annotations."""

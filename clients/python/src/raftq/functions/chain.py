@@ -14,7 +14,9 @@ if TYPE_CHECKING:
     from . import Function
 
 #: Options that apply to each step separately, or that don't affect how a step runs.
-INDEPENDENT = frozenset({*function_options.CLIENT_OPTIONS, *FIELDS, "priority", "name", "comment", "reason"})
+INDEPENDENT = frozenset(
+    {*function_options.CLIENT_OPTIONS, *FIELDS, "timeout_s", "expire_ms", "priority", "name", "comment", "reason"}
+)
 #: Lists in which the job can have more entries than a step declares.
 ADDITIVE = frozenset({"limits", "groups", "depends"})
 #: The server's defaults for a job with several ops. A step can declare these values even if the first function doesn't.
@@ -39,7 +41,7 @@ def build_chain(first: Mapping[str, Any], others: tuple[Function[..., Any], ...]
     if not is_function_kind(first.get("kind", GENERIC_KIND)) or any("kind" in function.options for function in others):
         raise ValueError("cannot chain a job of a plain kind: it has no place for a previous result; use `depends` instead")
     job = {name: value for name, value in first.items() if name not in ("kind", "args")}
-    calls = [first["args"], *(function.call_after(job) for function in others)]
+    calls = [first["args"], *(function.call_after() for function in others)]
     names = [call["function"] for call in calls]
     for function in others:
         _check_options(function, job, names[0])
@@ -48,11 +50,14 @@ def build_chain(first: Mapping[str, Any], others: tuple[Function[..., Any], ...]
     if others and isinstance(job.get("unique"), function_options.CallKey):
         job["unique"] = function_options.key_of_chain(job["unique"], names[1:])
     calls[:-1] = [{**call, "hands_on": True} for call in calls[:-1]]
-    # Avoid the generic kind, because version 0.5 workers claim that kind but don't support chains.
+
     ops = [{"kind": kind_of(name), "args": call} for name, call in zip(names, calls)]
+    if "timeout_s" in job:
+        ops[0]["timeout_s"] = job.pop("timeout_s")
     for op, function in zip(ops[1:], others):
-        if "priority" in function.options:
-            op["priority"] = function.options["priority"]
+        op.update({name: function.options[name] for name in ("priority", "timeout_s") if name in function.options})
+    if any("expire_ms" in function.options for function in others):
+        job["later_expire_ms"] = [function.options.get("expire_ms") for function in others]
     return {**job, "ops": ops}
 
 

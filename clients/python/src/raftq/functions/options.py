@@ -13,12 +13,13 @@ import warnings
 from collections.abc import Mapping
 from typing import Any
 
+from .._legacy_calls import write_expiry as write_expiry  # noqa: PLC0414  Releases exported it from here.
 from ..spec import FunctionOptions, Spec, expand_shorthands, times_to_ms, unknown_field
 from ..worker.error_text import PACKAGE
 from ..worker.task import Fail, Task
 
 #: These options are not sent as job fields.
-CLIENT_OPTIONS = ("timeout_s", "retry_on", "expire_ms", "unique_call", "remove", "compensate_on_cancel")
+CLIENT_OPTIONS = ("retry_on", "unique_call", "remove", "compensate_on_cancel")
 
 Invocation = dict[str, Any]
 
@@ -33,6 +34,9 @@ def validate(options: Mapping[str, Any]) -> dict[str, Any]:
     limit = own.get("timeout_s", 1)
     if not (isinstance(limit, (int, float)) and limit > 0):
         raise ValueError(f"invalid timeout_s {limit!r}: expected a number of seconds")
+    # A deadline that was computed from a time can have a fraction, or can have passed.
+    if (expire_ms := own.pop("expire_ms", None)) is not None:
+        own["expire_ms"] = max(round(expire_ms), 0)
     if isinstance(own.get("retry_on"), list):
         own["retry_on"] = tuple(own["retry_on"])
     try:
@@ -52,22 +56,8 @@ def caller_level() -> int:
 
 def write(options: Mapping[str, Any], call: Invocation) -> None:
     """Adds the options that the worker needs to an invocation."""
-    for name in ("timeout_s", "remove"):
-        if options.get(name) is not None:
-            call[name] = options[name]
-
-
-def write_expiry(options: Mapping[str, Any], call: Invocation, job: Mapping[str, Any] | None = None) -> None:
-    """Adds the expiry time to an invocation that is being submitted now, as part of `job`."""
-    if options.get("expire_ms") is None:
-        return
-    if job is None or job.get("idempotency_key") is None:
-        call["expires_at"] = round(time.time() * 1000) + options["expire_ms"]
-        return
-    # Every try of a key must have the same bytes, so the time is relative to the job's `scheduled_at`.
-    if job.get("run_at_ms") is not None:
-        raise ValueError("cannot combine expire_ms, run_at_ms and idempotency_key: use delay_ms, or a `unique` key")
-    call["expires_after_ms"] = options["expire_ms"] - (job.get("delay_ms") or 0)
+    if options.get("remove") is not None:
+        call["remove"] = options["remove"]
 
 
 def retries_failed_call(options: Mapping[str, Any], spec: Mapping[str, Any]) -> bool:
@@ -106,13 +96,13 @@ def arguments(call: Invocation, task: Task) -> list[Any]:
 
 
 def time_limit(task: Task, call: Invocation, declared: float | None) -> float:
-    """Returns the invocation's time limit in seconds. The decorator's limit applies if the job has no limit either."""
-    limit = call.get("timeout_s", declared if task.claimed["op"].get("timeout_ms") is None else None)
+    """Returns the limit in seconds for a job without its own: what an older client put in the call, or else the decorator's."""
+    limit = call.get("timeout_s", declared) if task.claimed["op"].get("timeout_ms") is None else None
     return limit if isinstance(limit, (int, float)) else math.inf
 
 
 def reject_expired(call: Invocation, scheduled_at: float | None = None) -> None:
-    """Raises `Fail` if the invocation has expired."""
+    """Raises `Fail` if the invocation carries its own deadline, as with older clients and clusters, and has missed it."""
     relative = (scheduled_at or math.inf) + call.get("expires_after_ms", math.inf)
     if time.time() * 1000 > call.get("expires_at", relative):
         raise Fail("expired", "the function did not start within its expire_ms; submit a new call", retryable=False)

@@ -20,8 +20,6 @@ def validate(options: Mapping[str, Any], signature: inspect.Signature | None) ->
     kind = options["kind"]
     if not isinstance(kind, str) or not kind or is_function_kind(kind) or kind in BUILT_IN:
         raise ValueError(f"invalid kind {kind!r}: expected a name such as 'mail', other than python, exec and sleep")
-    if options.get("expire_ms") is not None:
-        raise TypeError(f"cannot set expire_ms for the kind {kind}: check `raftq.current_task().scheduled_at` instead")
     if signature is not None and signature.parameters and not _accepts(signature, None):
         raise TypeError(f"cannot serve the kind {kind} with the parameters {signature}: expected one parameter for the payload")
 

@@ -1,8 +1,8 @@
 """Maps functions to job kinds.
 
 Each function has a separate kind, so a worker claims only the jobs that it can run. This lets applications share a cluster, and
-lets a job for a new function wait for an updated worker. Version 0.5 workers claim only the generic kind, so jobs use that kind
-whenever an old worker might be running.
+lets a job for a new function wait for an updated worker. The cluster offers every call to a worker that lists only the
+generic kind.
 """
 
 from __future__ import annotations
@@ -21,8 +21,9 @@ log = logging.getLogger("raftq")
 #: The kind that all function workers claim. Version 0.5 workers and manually submitted jobs use this kind.
 GENERIC_KIND = "python"
 
-# The maximum age of the cached worker list when submitting a job, and when deciding whether another worker can run a job.
+#: Only for programs that import this released name.
 SUBMIT_S = 10.0
+# The maximum age of the cached worker list.
 PASS_ON_S = 1.0
 KIND_BYTES_MAX = 200
 
@@ -41,41 +42,38 @@ def is_function_kind(kind: str) -> bool:
 
 
 class WorkerDirectory:
-    """A cache of the registered function workers."""
+    """A cache of the registered function workers, for a worker that has claimed a generic job whose function it lacks."""
 
     def __init__(self, workers: Callable[[], list[dict[str, Any]]]) -> None:
         self._list_workers = workers
         self._refreshed_at = -math.inf
-        #: The kinds and queues that the workers advertise.
+        #: The kinds that the workers advertise.
         self._kinds: set[str] = set()
-        self._queues: set[str] = set()
         #: Whether any worker doesn't advertise its kinds.
         self._has_legacy_workers = False
 
     def kind_for(self, function: str, queue: str) -> str:
-        """Returns the kind for a job that is being submitted now."""
-        self._refresh(SUBMIT_S)
-        return kind_of(function) if queue in self._queues and not self._has_legacy_workers else GENERIC_KIND
+        """Only for programs that call this released method. The kind doesn't depend on the workers."""
+        return kind_of(function)
 
     def may_serve(self, function: str) -> bool:
         """Returns whether another worker might run this function from a job of the generic kind."""
-        self._refresh(PASS_ON_S)
+        self._refresh()
         return self._has_legacy_workers or kind_of(function) in self._kinds
 
     def invalidate(self) -> None:
         self._refreshed_at = -math.inf
 
-    def _refresh(self, age_max: float) -> None:
-        if now() < self._refreshed_at + age_max:
+    def _refresh(self) -> None:
+        if now() < self._refreshed_at + PASS_ON_S:
             return
         self._refreshed_at = now()
         try:
             workers = [entry.get("metadata", {}) for entry in self._list_workers() if entry.get("kind") == GENERIC_KIND]
         except Error as error:
-            log.info("cannot list the workers, so jobs will use the generic kind: %s", error)
+            log.info("cannot list the workers, so another worker might have the function: %s", error)
             workers = [{}]
             self._refreshed_at = now()  # A timeout can outlast the cache, and every call would then wait for its own.
         self._has_legacy_workers = any("kinds" not in worker for worker in workers)
         functions = [worker for worker in workers if GENERIC_KIND in worker.get("kinds", ())]
         self._kinds = {kind for worker in functions for kind in worker["kinds"]}
-        self._queues = {queue for worker in functions for queue in worker["queues"]}

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from urllib.parse import parse_qs, unquote
 
 from .. import _legacy
+from .._legacy_calls import with_options_in_arguments
 from .._transport.request import Request
 from ..errors import ApiError, Conflict, Invalid, NotFound
 from ..job import ENDED, SETTLED
@@ -143,6 +144,7 @@ class FakeCluster:
 
     def submit(self, spec: Fields, *, once: bool = False) -> Fields:
         """Records a job, and runs the job if running is enabled."""
+        spec = with_options_in_arguments(spec, time.time())  # Like an older cluster, the fake leaves them to the worker.
         ops = spec.get("ops") or [{name: spec[name] for name in ("kind", "args", "body", "timeout_s") if name in spec}]
         ops = [{"kind": "body", "result": None, "attempts": 0, "history": [], **op} for op in ops]
         fields = {**DEFAULTS, **spec, "ops": ops, "log": [], "wait_reasons": [], "scheduled_at": _start_time(spec)}

@@ -7,12 +7,14 @@ import inspect
 import logging
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime, timezone
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Protocol, Union
 
 from .. import _results
+from .._legacy_calls import with_options_in_arguments
 from .._transport.clock import now
 from .._transport.request import to_json
 from ..spec import INDEX_KEY, Priority, Spec, decode_body, serialize_spec
@@ -253,11 +255,16 @@ class Task(TaskUpdates):
     def _is_workflow(self) -> bool:
         return self._workflow is not None or self.job.get("steps") is not None
 
+    def _serialize_child(self, spec: Mapping[str, Any]) -> dict[str, Any]:
+        # A rejected child can't be sent again. Receipts came with the same feature level as start deadlines.
+        fields = serialize_spec(spec)
+        return fields if self.has_receipts else with_options_in_arguments(fields, time.time())
+
     def succeed(self, result: Any = None, jobs: Iterable[Spec] = (), *, remove: bool = False) -> None:
         """Completes the task successfully, and submits `jobs` in the same step. `remove` deletes the job."""
         if self.stop.noticed == "lost":
             return self.interrupt()  # The code was told that its outcome is discarded, so its work may be incomplete.
-        specs = [serialize_spec(spec) for spec in jobs]
+        specs = [self._serialize_child(spec) for spec in jobs]
         if result is None and not specs and not remove and not self._is_workflow:
             return self._send(SUCCESS)
         fields: dict[str, Any] = {"do": "finish", "outcome": "success", "result": result}

@@ -378,7 +378,7 @@ class ProcessPool:
         self.start_with_retry(worker)
 
     def limit_s(self, task: Task) -> float:
-        """Returns the function's own time limit, which applies in addition to the job's limit."""
+        """Returns the function's own time limit, which applies if the job has none."""
         if task.kind in self.found["kind_limits"]:
             return time_limit(task, {}, self.found["kind_limits"][task.kind])
         call = task.args if isinstance(task.args, dict) else {}

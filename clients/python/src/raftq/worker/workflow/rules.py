@@ -143,7 +143,7 @@ class RunRules(ABC):
         if not children:
             step.record = {"status": "success", "order": -1}
         specs = self.client._hooks.apply_all(child.spec if isinstance(child, ChildCall) else child for child in children)  # noqa: SLF001
-        return self._prepare_wait(step, lambda: {"jobs": [serialize_spec(spec) for spec in specs]})
+        return self._prepare_wait(step, lambda: {"jobs": [self.task._serialize_child(spec) for spec in specs]})  # noqa: SLF001
 
     def sleep(self, name: str, duration: Any) -> Step:
         step = self._prepare_wait(self._enter(name, "sleep"), lambda: {"ms": _ms(duration)})
