@@ -24,7 +24,8 @@ pub struct JobListQuery {
     /// Selects the jobs in this group.
     pub group: Option<String>,
     /// With `group`, selects by membership instead of the jobs' own groups. `batch` lists the current jobs of the
-    /// current batch, `current` adds those of earlier batches, and `all` adds the jobs that were replaced.
+    /// current batch, `current` adds those of earlier batches, and `all` adds the jobs that were replaced. Without
+    /// `group`, `current` omits the jobs that were rerun or replaced.
     #[cfg_attr(test, schemars(extend("enum" = ["batch", "current", "all"])))]
     pub members: Option<String>,
     /// Jobs with this name.

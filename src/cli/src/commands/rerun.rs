@@ -51,9 +51,13 @@ pub async fn run(context: &CliContext, args: RerunArgs) -> CliResult {
 }
 
 /// Without IDs or a state, selects only jobs that have ended, because a copy of a waiting or running job would
-/// do the same work twice.
+/// do the same work twice. So would a copy of a job that was already rerun.
 async fn select_jobs(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<JobId>, CliError> {
     let mut selection = batches::with_members(context, selection, Members::Batch).await?;
+    let is_ungrouped_search = selection.group.is_none() && selection.is_by_property();
+    if is_ungrouped_search && legacy::cluster_rules(context).await?.dependencies_follow_repairs {
+        selection.members = Some(Members::Current);
+    }
     if selection.ids.is_empty() && !selection.restricts_state() {
         selection.status = Some("succeeded,failed,canceled".to_owned());
     }

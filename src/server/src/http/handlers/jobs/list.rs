@@ -47,11 +47,12 @@ pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiReque
     let until = Instant::now() + Duration::from_millis(wait_ms);
 
     let members = params.members.as_deref().map(MemberScope::parse).transpose()?;
-    if members.is_some() && params.group.is_none() {
+    if members.is_some_and(|scope| scope != MemberScope::Current) && params.group.is_none() {
         return Err(ApiError::invalid("members", "requires `group`"));
     }
     let parent_job = headers::parent_job(&call.headers)?;
     let mut request = parse_query(params, &call.time_parser())?;
+    request.selection.only_current = members.is_some() && request.selection.group.is_none();
     request.selection.scope = call.read_scope();
     request.selection.redaction = call.redaction();
 

@@ -16,7 +16,7 @@ use raftq_types::{
     applied::{CommandResponse, Submitted},
     command::{BatchItem, Command},
     ids::JobId,
-    job::{Depends, OpSpec, Origin, Spec, StartTime},
+    job::{Depends, JobRef, OpSpec, Origin, Spec, StartTime, Status},
     refusal::Refusal,
 };
 use serde::Deserialize;
@@ -49,7 +49,7 @@ struct RerunBody {
     set: Option<Box<RawValue>>,
 }
 
-/// Reruns one job, optionally with changes. The copy waits only for the request's `depends`.
+/// Reruns one job, optionally with changes. The request's `depends` replace the copy's dependencies.
 pub async fn rerun(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<SubmitResult> {
     let request: RerunBody = call.decode_or_empty().await?;
     call.leader_only().await?;
@@ -92,8 +92,8 @@ pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> 
 }
 
 fn build_copy(call: &ApiRequest, view: &StateView, id: JobId, request: RerunBody) -> Result<Spec, Refusal> {
-    let original = read_original(call, view, id)?;
-    let retain = |depends: &Depends| retained_dependency(view, &call.context.principal, id, &original, depends);
+    let original = with_current_inputs(call, view, read_original(call, view, id)?, &BTreeSet::new());
+    let retain = |depends: &Depends| retain_input(call, view, id, &original, depends);
     let mut copy = copy_spec(id, &original, |op| RerunSet::default().translate(id, op, retain));
     if let Some(set) = &request.set {
         let inherited = read::inherited_digest(&*read::query_and_pin(view, |_| ()).rows, &copy);
@@ -109,8 +109,9 @@ fn build_copy(call: &ApiRequest, view: &StateView, id: JobId, request: RerunBody
 fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usize>, Vec<BatchItem>) {
     let mut set = RerunSet::new(call.http.node.feature_level().rules());
     let mut originals = BTreeMap::new();
-    for id in ids.iter().copied().collect::<BTreeSet<_>>() {
-        let original = read_original(call, view, id);
+    let selected: BTreeSet<JobId> = ids.iter().copied().collect();
+    for id in selected.iter().copied() {
+        let original = read_original(call, view, id).map(|spec| with_current_inputs(call, view, spec, &selected));
         original.iter().for_each(|spec| set.insert(id, spec));
         originals.insert(id, original.and_then(|spec| check_key_is_free(call, view, &spec).map(|()| spec)));
     }
@@ -122,7 +123,7 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usiz
         }
         let batch_name = named.insert(id).then(|| batch_name(id));
         let copy = |original: Arc<Spec>| {
-            let retain = |depends: &Depends| retained_dependency(view, &call.context.principal, id, &original, depends);
+            let retain = |depends: &Depends| retain_input(call, view, id, &original, depends);
             Arc::new(Spec { batch_name, ..copy_spec(id, &original, |op| set.translate(id, op, retain)) })
         };
         jobs.push(originals[&id].clone().map(copy));
@@ -135,6 +136,45 @@ fn read_original(call: &ApiRequest, view: &StateView, id: JobId) -> Result<Arc<S
     let (spec, _) = row.and_then(Row::into_spec).ok_or(Refusal::NotFound { id })?;
     check_submitter(call, id, &spec)?;
     Ok(spec)
+}
+
+/// Replaces each input that is not among the `selected` jobs with the job that has taken its place.
+fn with_current_inputs(
+    call: &ApiRequest,
+    view: &StateView,
+    mut spec: Arc<Spec>,
+    selected: &BTreeSet<JobId>,
+) -> Arc<Spec> {
+    if !call.http.node.feature_level().rules().dependencies_follow_repairs {
+        return spec;
+    }
+
+    for depends in Arc::make_mut(&mut spec).ops.iter_mut().flat_map(|op| &mut op.depends) {
+        // A successor is always a newer job, so the chain ends.
+        while let JobRef::Id(id) = depends.on
+            && !selected.contains(&id)
+            && let Ok(input) = find(call, view, id, &[])
+            && let extras = input.value.job.extras()
+            && let Some(successor) = extras.place_taken_by.or(extras.replaced_by).filter(|successor| *successor > id)
+        {
+            depends.on = JobRef::Id(successor);
+        }
+    }
+    spec
+}
+
+/// Returns what remains of a dependency of job `id` that refers to no other job of the rerun.
+fn retain_input(call: &ApiRequest, view: &StateView, id: JobId, original: &Spec, depends: &Depends) -> Option<Depends> {
+    let JobRef::Id(input) = depends.on else {
+        return retained_dependency(view, &call.context.principal, id, original, depends);
+    };
+    if !call.http.node.feature_level().rules().dependencies_follow_repairs || !depends.accept.allows(Status::Success) {
+        return None;
+    }
+
+    let status = find(call, view, input, &[]).ok()?.value.job.status();
+    let is_being_repaired = input > id && !status.is_final() && status != Status::Buried;
+    (status == Status::Success || is_being_repaired).then(|| depends.clone())
 }
 
 /// Checks that the requester is the submitter or an operator, because the requester owns the copy and can read its

@@ -43,6 +43,8 @@ pub struct JobSelector {
     pub group: Option<String>,
     /// Decides which jobs belong to `group`, instead of the jobs' own groups.
     pub members: Option<MemberFilter>,
+    /// Omits the jobs that were rerun or replaced.
+    pub only_current: bool,
     pub name: Option<String>,
     pub tenant: Option<String>,
     pub indexes: Option<IndexSet>,
@@ -166,6 +168,7 @@ impl JobSelector {
 
     fn has_conditions_besides_name(&self) -> bool {
         self.group.is_some()
+            || self.only_current
             || self.indexes.is_some()
             || self.unique.is_some()
             || self.worker.is_some()
@@ -209,7 +212,8 @@ impl JobSelector {
             .worker
             .as_deref()
             .is_none_or(|worker| job.lease().is_some_and(|lease| &*lease.holder.worker == worker));
-        queue && status && state && tenant && unique && worker
+        let is_history = self.only_current && job.extras().place_taken_by.or(job.extras().replaced_by).is_some();
+        !is_history && queue && status && state && tenant && unique && worker
     }
 
     fn matches_spec(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
