@@ -134,6 +134,7 @@ pub use messages::retention::{DeleteAfter, QueueRetentionView};
 #[doc(hidden)]
 pub use messages::runs::RunNumber;
 pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
+pub use messages::schedule_runs::{BackfillFilter, ScheduleRunView, ScheduleRuns};
 pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
 #[doc(hidden)]
 pub use messages::signals::{Recipient, SignalRequest, UniqueSignalRequest, UniqueSignalResponse};

@@ -114,6 +114,10 @@ pub const INHERITED_BATCHES_MAX: usize = 2 * GROUPS_MAX;
 pub const REPLACEMENTS_PER_REQUEST_MAX: usize = 1_000;
 /// The number of runs that one backfill submits.
 pub const BACKFILL_RUNS_MAX: usize = 1_000;
+/// The number of runs whose outcomes a schedule keeps.
+pub const RUNS_KEPT: u64 = 2_000;
+/// The number of runs that a schedule shows, and that its overlap policy considers.
+pub const RECENT_RUNS: usize = 20;
 /// Each pattern is compared with the queue of every job that the token's requests reference.
 pub const TOKEN_QUEUES_MAX: usize = 100;
 /// More frequent work belongs in a loop inside a worker.

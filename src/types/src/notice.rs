@@ -42,6 +42,13 @@ pub enum FailureNotice {
         slot: Box<str>,
         refusal: Refusal,
     },
+    /// This job is the first that failed in the batches of a run. Requires feature level 14.
+    Run {
+        #[serde(deserialize_with = "text::shared")]
+        schedule: Arc<str>,
+        at: WallMs,
+        job: JobId,
+    },
 }
 
 impl FailureNotice {

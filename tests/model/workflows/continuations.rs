@@ -151,8 +151,14 @@ fn continue_with_key_in_full_cluster_succeeds() {
 fn advance_schedule_while_its_run_continues_skips_the_slot() {
     let mut replica = Replica::new();
     let timing = Timing::Every { ms: 1_000 };
-    let definition =
-        Definition { timing, missed: Missed::Once, overlap: Overlap::Skip, paused: None, spec: spec().into() };
+    let definition = Definition {
+        timing,
+        missed: Missed::Once,
+        overlap: Overlap::Skip,
+        whole_run: false,
+        paused: None,
+        spec: spec().into(),
+    };
     let put = ScheduleChange::Put { name: "poll".into(), definition: Box::new(definition), if_absent: true };
     replica.accept(Command::Schedule(put));
     replica.accept(Command::Schedule(ScheduleChange::Run { name: "poll".into() }));

@@ -3,11 +3,14 @@
 use serde::{Deserialize, Serialize};
 
 use crate::JobId;
+#[cfg(test)]
+use crate::openapi::schema;
 
 /// Submits a schedule's job for each of its occurrences in a past range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Backfill"))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::BackfillFilter>))]
 pub struct BackfillRequest {
     /// The start of the range, in milliseconds since 1970.
     pub from: u64,

@@ -39,6 +39,7 @@ pub mod results;
 pub mod retention;
 pub mod runs;
 pub mod schedule;
+pub mod schedule_runs;
 pub mod settings;
 pub mod signals;
 pub mod stats;

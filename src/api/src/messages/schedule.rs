@@ -30,6 +30,7 @@ const TIME_ZONE_DEFAULT: &str = "UTC";
 #[serde(deny_unknown_fields, default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ScheduleEntry"))]
 #[cfg_attr(test, schemars(extend("required" = ["spec"])))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<super::schedule_runs::OverlapScope>))]
 pub struct ScheduleRequest {
     /// Minute, hour, day of the month, month, day of the week, as in a crontab. Or @hourly, @daily, @midnight, @weekly,
     /// @monthly, @yearly.
@@ -96,6 +97,7 @@ impl ScheduleRequest {
             timing,
             missed: self.missed,
             overlap: self.overlap,
+            whole_run: false,
             paused: self.paused,
             spec: Arc::new(spec),
         };
@@ -119,6 +121,7 @@ impl ScheduleRequest {
 /// A schedule. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Schedule", transform = schema::add_fields::<ScheduleOwner>))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::ScheduleRuns>))]
 pub struct ScheduleView {
     pub name: Arc<str>,
     /// Minute, hour, day of the month, month, day of the week, as in a crontab. Or @hourly, @daily, @midnight, @weekly,

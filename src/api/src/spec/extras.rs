@@ -42,6 +42,8 @@ extra_fields! {
     pub struct ScheduledJob {
         #[cfg_attr(test, schemars(with = "Spec"))]
         pub spec: Option<Box<JobSpec>>,
+        /// Whether `overlap: skip` also considers the batches of earlier runs.
+        pub whole_run: Option<bool>,
     }
 }
 
@@ -100,7 +102,10 @@ impl JobSpec {
 
 impl ScheduleSpec {
     pub fn with_job(settings: ScheduleRequest, job: JobSpec) -> Self {
-        Self::new(ScheduleRequest { spec: None, ..settings }, ScheduledJob { spec: Some(Box::new(job)) })
+        Self::new(
+            ScheduleRequest { spec: None, ..settings },
+            ScheduledJob { spec: Some(Box::new(job)), whole_run: None },
+        )
     }
 
     /// See [`ScheduleRequest::into_queue`].

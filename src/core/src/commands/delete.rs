@@ -155,15 +155,18 @@ fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
     let ids: Vec<JobId> = jobs.iter().map(|job| job.id).collect();
     let mut names = Vec::new();
     let mut environments = Vec::new();
+    let mut runs: Vec<&Job> = jobs.iter().copied().filter(|job| job.chain().is_some()).collect();
     let mut groups: BTreeMap<Arc<str>, Vec<&Job>> = BTreeMap::new();
     context.state.changes.read_each(context.rows, &ids, keys::Spec, |id, SubmittedSpec { spec, .. }| {
         names.extend(spec.name.clone().map(|name| (id, name)));
         environments.extend(spec.environment);
+        runs.extend(spec.schedule.as_ref().map(|_| jobs[ids.partition_point(|other| *other < id)]));
         for group in &spec.groups {
             groups.entry(group.clone()).or_default().push(jobs[ids.partition_point(|other| *other < id)]);
         }
     });
     names.iter().for_each(|(id, name)| context.unindex_name(*id, Some(name)));
+    runs.into_iter().for_each(|job| context.keep_run_outcome(job));
     for digest in environments {
         context.state.environments.remove_use(&mut context.state.changes, digest);
     }

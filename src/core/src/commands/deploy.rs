@@ -84,6 +84,7 @@ fn plan_schedules(context: &ApplyContext, deploy: &Deploy) -> Result<Vec<DeployC
             owned_bytes += codec::encoded_len(&definition.spec);
             match &stored {
                 None => DeployAction::Create,
+                Some(_) if schedule::covers_whole_run(context, &name) != definition.whole_run => DeployAction::Update,
                 Some((old, spec)) if is_unchanged(context, old, spec, definition) => DeployAction::Unchanged,
                 Some(_) => DeployAction::Update,
             }

@@ -86,6 +86,9 @@ pub(super) fn put(
         context.state.owners.release_schedule(&mut context.state.changes, name);
     }
     store_spec(context, name, &definition.spec);
+    if covers_whole_run(context, name) != definition.whole_run {
+        context.state.changes.set(keys::WholeRunOverlap(name.clone()), definition.whole_run.then_some(()));
+    }
     let old = old.unwrap_or_else(|| new_schedule(context, definition));
     // Since feature level 8, the caller becomes the owner if its scope is narrower than the owner's. Otherwise the new
     // command could submit jobs to queues outside the token's scope.
@@ -198,6 +201,10 @@ pub(super) fn remove(context: &mut ApplyContext, name: &Arc<str>) -> Result<(), 
     emit_event(context, name, ScheduleEvent::Removed);
     delete_spec(context, name);
     context.state.changes.delete(keys::Schedule(name.clone()));
+    if covers_whole_run(context, name) {
+        context.state.changes.delete(keys::WholeRunOverlap(name.clone()));
+    }
+    context.discard_runs(name);
     context.state.owners.release_schedule(&mut context.state.changes, name);
     Ok(())
 }
@@ -281,10 +288,7 @@ fn fire_slot(context: &mut ApplyContext, name: &str, schedule: &Schedule, slot: 
     if slot.missed {
         return SlotOutcome::Missed;
     }
-    if let (Overlap::Skip, Some(job)) = (
-        schedule.overlap,
-        schedule.last_job.map(|job| context.follow_continuations(job)).filter(|job| is_in_progress(context, *job)),
-    ) {
+    if let (Overlap::Skip, Some(job)) = (schedule.overlap, unfinished_run(context, name, schedule)) {
         return SlotOutcome::Overlapped(job);
     }
     match submit(context, name, schedule, Some(slot.at), &format!("schedule {name}, slot {}", slot.text)) {
@@ -292,6 +296,22 @@ fn fire_slot(context: &mut ApplyContext, name: &str, schedule: &Schedule, slot: 
         Ok(Submitted { id, .. }) => SlotOutcome::Existed(id),
         Err(refusal) => SlotOutcome::Refused(refusal.for_level(context.state.rules())),
     }
+}
+
+/// Returns the job of the run that the overlap policy waits for.
+fn unfinished_run(context: &ApplyContext, name: &str, schedule: &Schedule) -> Option<JobId> {
+    let last_job = schedule.last_job.map(|job| context.follow_continuations(job));
+    let unfinished_job = last_job.filter(|job| is_in_progress(context, *job));
+    if unfinished_job.is_some() || !covers_whole_run(context, name) {
+        return unfinished_job;
+    }
+
+    let runs = context.state.recent_runs(context.rows, &name.into(), limits::RECENT_RUNS);
+    runs.iter().rfind(|run| run.is_in_progress).map(|run| run.job)
+}
+
+pub(super) fn covers_whole_run(context: &ApplyContext, name: &str) -> bool {
+    context.state.rules().run_outcomes && context.read(keys::WholeRunOverlap(name.into())).is_some()
 }
 
 /// Returns whether a job is still in progress. A failed job is not, because one failure must not stop a schedule. A job
@@ -346,7 +366,16 @@ fn submit(
     job.schedule = context.state.rules().runs_own_batches.then(|| name.into());
     job.reasons.truncate(limits::REASONS_KEPT as usize - 1);
     job.reasons.push(Reason { source: REASON_SOURCE.into(), text: explanation.into(), at: context.wall() });
-    submit::submit_scheduled(context, spec)
+    let submitted = submit::submit_scheduled(context, spec)?;
+
+    // These policies let an existing job run the new slot.
+    if context.state.rules().run_outcomes
+        && matches!(submitted.outcome, SubmitOutcome::Retried | SubmitOutcome::Replaced)
+        && let Some(stored) = context.spec(submitted.id)
+    {
+        context.record_run(submitted.id, &stored);
+    }
+    Ok(submitted)
 }
 
 fn record_outcome(schedule: &mut Schedule, outcome: &SlotOutcome) {

@@ -248,6 +248,7 @@ impl ApplyContext<'_> {
             }
             self.state.dependencies.on_buried(&mut self.state.changes, id);
             self.state.dependencies.batches.on_failure(id);
+            self.report_failed_runs(id);
             self.report_to_parents(id);
         }
     }

@@ -27,6 +27,7 @@ mod permissions;
 pub mod plain_jobs;
 mod queue_retention;
 mod resolve_dependencies;
+mod run_history;
 mod search_index;
 mod shared_results;
 mod submitter;

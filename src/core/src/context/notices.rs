@@ -25,6 +25,14 @@ pub fn record_skipped_slot(context: &mut ApplyContext, schedule: &Arc<str>, noti
     }
 }
 
+/// Stores a notice for the schedule's own hook. The cluster's hook already learns of the job that failed.
+pub fn record_failed_run(context: &mut ApplyContext, schedule: &Arc<str>, notice: FailureNotice) {
+    let Some(spec) = context.read(keys::ScheduleSpec(schedule.clone())) else { return };
+    if spec.policy.on_failure.command().is_some() && has_failure_command(context, &spec.policy.on_failure) {
+        store(context, notice);
+    }
+}
+
 fn has_failure_command(context: &ApplyContext, rule: &FailureRule) -> bool {
     let has_hook =
         || rule.command().map_or(context.state.failure_command.is_some(), |command| !command.trim().is_empty());

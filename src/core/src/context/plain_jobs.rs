@@ -36,7 +36,8 @@ impl ApplyContext<'_> {
     }
 
     pub fn put_spec(&mut self, id: JobId, spec: Arc<Spec>, submitted_at: SubmittedAt) {
-        if spec.name.is_some() || !spec.groups.is_empty() || spec.environment.is_some() {
+        let is_run = spec.schedule.is_some() && self.state.rules().run_outcomes;
+        if is_run || spec.name.is_some() || !spec.groups.is_empty() || spec.environment.is_some() {
             self.list_as_not_plain(id);
         }
         self.state.changes.put(keys::Spec(id), SubmittedSpec { spec, submitted_at });

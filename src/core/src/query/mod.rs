@@ -17,6 +17,7 @@ pub mod read_budget;
 mod ready_kinds;
 pub mod resubmitted_list;
 pub mod revisions;
+pub mod runs;
 mod state_counts;
 mod stops;
 pub mod wait_reasons;

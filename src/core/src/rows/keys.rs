@@ -200,6 +200,16 @@ macro_rules! row_keys {
             MovingDependents(job: JobId) = INDEX 80 Independent;
             /// The ID up to which the callbacks of a batch have missed a change of its members.
             OutdatedCallbacks(batch: u64) = INDEX 81 Independent;
+            /// The runs of a schedule ([`crate::rows::runs`]).
+            RunHistory(schedule: Arc<str>) = INDEX 82 Independent;
+            RunRecord(job: JobId) = INDEX 83 Independent;
+            RunOfSchedule(schedule: Arc<str>, job: JobId) = INDEX 84 Independent;
+            /// A batch that is part of a run's outcome, and the last job that is older than the batch.
+            CountedRunBatch(run: JobId, batch: u64) = INDEX 85 Independent;
+            /// A removed schedule whose runs up to a job have yet to be deleted.
+            DiscardedRuns(schedule: Arc<str>) = SETTINGS 80 Independent;
+            /// A schedule whose overlap policy also considers the batches of its runs.
+            WholeRunOverlap(schedule: Arc<str>) = SETTINGS 81 Independent;
         }
     };
 }

@@ -20,6 +20,7 @@ pub mod live;
 pub mod mailbox;
 mod meter;
 mod overlay;
+pub mod runs;
 mod scan;
 mod scheduling;
 pub mod search;
@@ -182,6 +183,8 @@ pub enum Row {
     QueuedSignal(mailbox::QueuedSignal),
     SignalSlots(mailbox::SignalSlots),
     SignalKey(Arc<str>),
+    RunHistory(Box<runs::RunHistory>),
+    RunRecord(Box<runs::RunRecord>),
 }
 
 impl Row {

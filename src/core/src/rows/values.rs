@@ -27,6 +27,7 @@ use crate::rows::{
     batches::{Batch, BatchFailure, BatchId, Membership, ScheduleRun},
     keys,
     mailbox::{QueuedSignal, SignalSlots},
+    runs::{RunHistory, RunRecord},
     workflow::{self, OpenWait, PendingOutcome},
 };
 
@@ -82,7 +83,7 @@ values! {
     keys::Fresh, keys::Members, keys::Search, keys::NotPlain, keys::QueueEndedAt => Count(u64);
 
     // Job IDs
-    keys::MovingDependents, keys::OutdatedCallbacks => Count(u64);
+    keys::MovingDependents, keys::OutdatedCallbacks, keys::CountedRunBatch, keys::DiscardedRuns => Count(u64);
     keys::Halting, keys::PlainJobsFrom, keys::MailboxOwner, keys::LatestContinuation => Count(u64);
 
     // Counters
@@ -109,6 +110,10 @@ values! {
     keys::QueueRetention => QueueRetention(Box<RetentionRecord>);
     keys::Turn => Turn(Turn);
     keys::Turns => Turns(Vec<PriorityTurn>);
+
+    // Runs of schedules
+    keys::RunHistory => RunHistory(Box<RunHistory>);
+    keys::RunRecord => RunRecord(Box<RunRecord>);
 
     // Workflows
     workflow::StepKey => Step(Box<Step>);
@@ -137,6 +142,7 @@ values! {
 
 marks! {
     keys::Unique, keys::Succeeded, keys::MailboxKey,
+    keys::RunOfSchedule, keys::WholeRunOverlap,
     keys::Fair, keys::SharedLimit,
     workflow::ReceivedKey, workflow::SharedResultUseKey,
     keys::PausedWorker, keys::PausedDevice, keys::PausedHostGpu,

@@ -254,6 +254,10 @@ impl State {
                 | RowKey::FailedKey(..)
                 | RowKey::Guest(..)
                 | RowKey::OutdatedCallbacks(_)
+                | RowKey::RunHistory(_)
+                | RowKey::RunRecord(_)
+                | RowKey::RunOfSchedule(..)
+                | RowKey::CountedRunBatch(..)
                 | RowKey::BatchExpiry(..)
         )
     }

@@ -287,7 +287,8 @@ fn new_schedule_at_limit_is_rejected() {
     let mut filled = BulkReplica::default();
     let put = |name: String| {
         let (missed, overlap, timing) = (Missed::Once, Overlap::Allow, Timing::Every { ms: 1_000 });
-        let definition = Definition { timing, missed, overlap, paused: None, spec: Arc::new(spec("")) };
+        let definition =
+            Definition { timing, missed, overlap, whole_run: false, paused: None, spec: Arc::new(spec("")) };
         let definition = Box::new(definition);
         Command::Schedule(ScheduleChange::Put { name: name.into(), definition, if_absent: false })
     };

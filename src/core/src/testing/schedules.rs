@@ -50,7 +50,8 @@ fn put(name: Arc<str>, args: &mut ScriptArgs) -> ParseResult<ScheduleChange> {
     let paused = args.lookup_parse("paused")?;
     let if_absent = args.lookup_parse("if_absent")?.unwrap_or(false);
     let spec: Vec<String> = args.rest_key().iter().map(|arg| format!("{}={}", arg.name(), arg.value)).collect();
-    let definition = Definition { timing, missed, overlap, paused, spec: Arc::new(script_args::spec(&spec)?) };
+    let definition =
+        Definition { timing, missed, overlap, whole_run: false, paused, spec: Arc::new(script_args::spec(&spec)?) };
     Ok(ScheduleChange::Put { name, definition: Box::new(definition), if_absent })
 }
 

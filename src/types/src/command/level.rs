@@ -2,8 +2,8 @@
 
 use crate::{
     command::{
-        AttemptFacts, BatchItem, Claim, ClaimTarget, Command, LeaseAction, LeaseActionModifier, ScheduleChange,
-        WorkerChange, workflow::StepAction,
+        AttemptFacts, BatchItem, Claim, ClaimTarget, Command, Definition, LeaseAction, LeaseActionModifier,
+        ScheduleChange, WorkerChange, workflow::StepAction,
     },
     feature_level::{FeatureLevel, Rules},
     job::Spec,
@@ -100,9 +100,9 @@ impl Command {
             }
             Self::Schedule(
                 ScheduleChange::Put { definition, .. } | ScheduleChange::PutUnlessDeployed { definition, .. },
-            ) => definition.spec.check_level(level),
+            ) => definition.check_level(level),
             Self::Deploy(deploy) | Self::DeployWithQueues(deploy, _) => {
-                deploy.schedules.values().try_for_each(|it| it.spec.check_level(level))
+                deploy.schedules.values().try_for_each(|definition| definition.check_level(level))
             }
             Self::SignalByKey { job: Some(spec), .. } => spec.check_level(level),
             Self::Chunk { command, .. }
@@ -111,6 +111,13 @@ impl Command {
             | Self::Anonymous(command) => command.check_level(level),
             _ => Ok(()),
         }
+    }
+}
+
+impl Definition {
+    fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
+        require(level.rules().run_outcomes || !self.whole_run, "an overlap policy for whole runs")?;
+        self.spec.check_level(level)
     }
 }
 

@@ -524,7 +524,7 @@ pub struct Deploy {
 }
 
 /// The user-supplied definition of a schedule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Definition {
     pub timing: Timing,
     pub missed: Missed,
@@ -532,7 +532,11 @@ pub struct Definition {
     /// `None` preserves the current state. A new schedule starts unpaused.
     pub paused: Option<bool>,
     pub spec: Arc<Spec>,
+    /// Whether [`Overlap::Skip`] also considers the batches of earlier runs. Requires feature level 14.
+    pub whole_run: bool,
 }
+
+extended_layout!(Definition { timing, missed, overlap, [paused], spec } adds { whole_run });
 
 /// Advances a schedule to its next occurrence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

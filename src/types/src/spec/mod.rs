@@ -358,12 +358,15 @@ impl Spec {
         self.ops.iter().flat_map(|op| &op.depends).map(|depends| &depends.on)
     }
 
-    /// Returns when the job was meant to start. Retries and waiting in the queue do not change this time.
+    /// Returns when the job was meant to start. Retries and waiting in the queue do not change this time, and
+    /// nothing changes the slot of a schedule's run.
     pub fn scheduled_at(&self, submitted_at: WallMs) -> WallMs {
-        let base = self.slot.unwrap_or(submitted_at);
+        if let Some(slot) = self.slot {
+            return slot;
+        }
         match self.when {
-            StartTime::Now => base,
-            StartTime::Delay(delay_ms) => WallMs(base.0.saturating_add(delay_ms)),
+            StartTime::Now => submitted_at,
+            StartTime::Delay(delay_ms) => WallMs(submitted_at.0.saturating_add(delay_ms)),
             StartTime::RunAt(at) => at,
         }
     }

@@ -112,6 +112,7 @@ fn start_run(replica: &mut Replica, name: &str) -> JobId {
         timing,
         missed: Missed::Once,
         overlap: Overlap::Allow,
+        whole_run: false,
         paused: Some(true),
         spec: Arc::new(spec()),
     };

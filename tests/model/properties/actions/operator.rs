@@ -73,7 +73,14 @@ pub fn deploy(run: &mut Run) {
     let timing = Timing::Every { ms: 60_000 };
     let spec = specs::job(run).into();
     // An active schedule would submit jobs forever, but every log must end without live jobs.
-    let definition = Definition { timing, missed: Missed::Once, overlap: Overlap::Allow, paused: Some(true), spec };
+    let definition = Definition {
+        timing,
+        missed: Missed::Once,
+        overlap: Overlap::Allow,
+        whole_run: false,
+        paused: Some(true),
+        spec,
+    };
     let deploy = Deploy {
         application: pick(&mut run.random, &["shop", "blog"]).into(),
         schedules: [(pick(&mut run.random, &["digest", "backup"]).into(), definition)].into(),

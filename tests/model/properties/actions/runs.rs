@@ -51,7 +51,14 @@ pub fn submit_from_run(run: &mut Run) {
 fn start_run(run: &mut Run) -> Option<JobId> {
     let spec = Arc::new(spec());
     let timing = Timing::Every { ms: 3_600_000 };
-    let definition = Definition { timing, missed: Missed::Once, overlap: Overlap::Allow, paused: Some(true), spec };
+    let definition = Definition {
+        timing,
+        missed: Missed::Once,
+        overlap: Overlap::Allow,
+        whole_run: false,
+        paused: Some(true),
+        spec,
+    };
     let put = ScheduleChange::Put { name: SCHEDULE.into(), definition: Box::new(definition), if_absent: true };
     run.send("ops", Command::Schedule(put));
     let response = run.send("ops", Command::Schedule(ScheduleChange::Run { name: SCHEDULE.into() }));

@@ -1,6 +1,9 @@
 //! `raftq schedule backfill`: submits a schedule's job for past times.
 
-use raftq_api::{BackfillRequest, ErrorBody, Release, endpoints::BackfillSchedule};
+use raftq_api::{
+    BackfillFilter, BackfillRequest, ErrorBody, Extended, Release,
+    endpoints::{BackfillSchedule, ShowSchedule},
+};
 use raftq_common::clock::Clock;
 use serde_json::json;
 
@@ -16,31 +19,47 @@ pub struct BackfillArgs {
     /// Schedule name
     #[arg(value_parser = units::parse_name)]
     name: String,
-    /// Start of the range, such as yesterday, 3d, 2026-12-20 or 2026-12-20T02:30:00Z
+    /// Start of the range, such as yesterday, 3d, 2026-12-20 or 2026-12-20T02:30:00Z. Dates are in your local
+    /// time zone
     #[arg(long, value_name = "TIME", value_parser = units::parse_since)]
     from: u64,
     /// End of the range, which includes this time or day [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_end)]
     to: Option<u64>,
+    /// Submit only for the times that have no run, or whose run has failed or was canceled
+    #[arg(long)]
+    missing: bool,
     /// Print the times without submitting jobs
     #[arg(long)]
     dry_run: bool,
 }
 
 pub async fn run(context: &CliContext, args: BackfillArgs) -> CliResult {
-    if !legacy::cluster_rules(context).await?.runs_own_batches {
+    let rules = legacy::cluster_rules(context).await?;
+    if args.missing && !rules.run_outcomes {
+        let message = legacy::upgrade_message("find the missing runs", Release(14));
+        return Err(CliError::Rejected(ErrorBody::new("invalid", message)));
+    }
+    if !rules.runs_own_batches {
         let message = legacy::upgrade_message("backfill a schedule", Release(13));
         return Err(CliError::Rejected(ErrorBody::new("invalid", message)));
     }
+
     let now = Clock::system().wall_ms();
     let request = BackfillRequest { from: args.from, to: args.to.unwrap_or(now).min(now), dry_run: args.dry_run };
-    let response = context.request(BackfillSchedule(args.name)).body(&request).send().await?;
+    note_time_zone(context, &args.name, request).await;
+
+    let mut filter = BackfillFilter::default();
+    filter.missing = args.missing.then_some(true);
+    let body = Extended::new(request, filter);
+    let response = context.request(BackfillSchedule(args.name)).extended_body(&body).send().await?;
     if context.output.is_json() {
         context.output.json(&json!(response))?;
         return Ok(ExitKind::Ok);
     }
     if response.runs.is_empty() {
-        context.output.note("the schedule has no run in this range");
+        let runs = if args.missing { "missing run" } else { "run" };
+        context.output.note(&format!("the schedule has no {runs} in this range"));
     }
     for run in response.runs {
         let time = units::format_time_with_zone(run.slot_at);
@@ -54,6 +73,21 @@ pub async fn run(context: &CliContext, args: BackfillArgs) -> CliResult {
         context.output.line(&id.to_string())?;
     }
     Ok(ExitKind::Ok)
+}
+
+/// Says how the range was read, because a date can mean another day in the schedule's time zone.
+async fn note_time_zone(context: &CliContext, name: &str, range: BackfillRequest) {
+    let own_zone = units::time_zone().unwrap_or_else(|| "the local time zone".to_owned());
+    let from = units::format_time_with_zone(range.from);
+    let to = units::format_time_with_zone(range.to);
+    context.output.note(&format!("dates are read in {own_zone}, so the range is {from} to {to}"));
+
+    // The backfill itself reports a schedule that cannot be read.
+    let schedule = context.request(ShowSchedule(name.to_owned())).send().await;
+    let is_other = |zone: &str| zone.trim_start_matches("Etc/") != own_zone.trim_start_matches("Etc/");
+    if let Some(zone) = schedule.ok().and_then(|schedule| schedule.time_zone).filter(|zone| is_other(zone)) {
+        context.output.note(&format!("the schedule uses {zone}; to use its dates, set TZ={zone}"));
+    }
 }
 
 /// Returns the last millisecond of a period such as a day, or an exact time itself.

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use raftq_api::{
-    ErrorBody, Missed, Overlap, ScheduleRequest, ScheduleSpec, ScheduleView, TakenView,
+    ErrorBody, Extended, Missed, Overlap, Release, ScheduleListResponse, ScheduleRequest, ScheduleRuns, ScheduleSpec,
+    ScheduleView, TakenView,
     endpoints::{AddSchedule, ListSchedules, PauseSchedule, RemoveSchedule, ResumeSchedule, RunSchedule, ShowSchedule},
 };
 use raftq_client::ClientError;
@@ -18,9 +19,11 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::units,
-    requests::decoded::Decoded,
+    requests::{decoded::Decoded, legacy},
     spec_args::{SpecArgs, conflict_args::PolicyArg},
 };
+
+type ScheduleWithRuns = Extended<ShownSchedule, ScheduleRuns>;
 
 #[derive(Debug, clap::Args)]
 pub struct ScheduleArgs {
@@ -41,7 +44,7 @@ enum ScheduleCommand {
     /// List schedules with their next run and last result
     #[command(alias = "ls", after_help = "Examples:\n  raftq schedule list\n  raftq schedules")]
     List,
-    /// Show a schedule's upcoming runs and job
+    /// Show a schedule's recent and upcoming runs, and its job
     #[command(after_help = "Examples:\n  raftq schedule show nightly")]
     Show {
         /// Schedule name
@@ -77,11 +80,9 @@ enum ScheduleCommand {
         name: String,
     },
     /// Submit the schedule's job for each of its times in a past range, and print the jobs' IDs
-    #[command(
-        after_help = "Each job finds its time in RAFTQ_SCHEDULED_AT. A backfill ignores --overlap skip, and also \
-                            repeats the runs that were not missed.\n\n\
-                            Examples:\n  raftq schedule backfill nightly --from 2026-12-20 --to 2026-12-24"
-    )]
+    #[command(after_help = "Each job finds its time in RAFTQ_SCHEDULED_AT. A backfill ignores --overlap. Without \
+                            --missing, it also repeats the runs that succeeded.\n\n\
+                            Examples:\n  raftq schedule backfill nightly --from 2026-12-20 --to 2026-12-24")]
     Backfill(backfill::BackfillArgs),
 }
 
@@ -106,8 +107,9 @@ struct AddArgs {
     /// for all of them, and `skip` drops them
     #[arg(help_heading = "Schedule", long, value_name = "once|skip", default_value = "once")]
     missed: MissedArg,
-    /// With `skip`, skip a run while the previous job is waiting or running. A failed job does not cause a skip
-    #[arg(help_heading = "Schedule", long, value_name = "allow|skip", default_value = "allow")]
+    /// With `skip`, skip a run while the previous job is waiting or running. `skip-run` also waits for the batches
+    /// that earlier runs submitted. A failed job does not cause a skip
+    #[arg(help_heading = "Schedule", long, value_name = "allow|skip|skip-run", default_value = "allow")]
     overlap: OverlapArg,
     /// What to do if a job with the same --unique key exists, as in `raftq submit` [default: add-if-failed]
     #[arg(help_heading = "Schedule", long, value_name = "POLICY", hide_possible_values = true)]
@@ -132,6 +134,7 @@ enum MissedArg {
 enum OverlapArg {
     Allow,
     Skip,
+    SkipRun,
 }
 
 impl AddArgs {
@@ -148,29 +151,22 @@ impl AddArgs {
             },
             overlap: match self.overlap {
                 OverlapArg::Allow => Overlap::Allow,
-                OverlapArg::Skip => Overlap::Skip,
+                OverlapArg::Skip | OverlapArg::SkipRun => Overlap::Skip,
             },
             paused: self.paused.then_some(true),
             if_absent: !self.replace,
             unless_deployed: false,
             spec: None,
         };
-        Ok(ScheduleSpec::with_job(settings, spec))
+        let mut request = ScheduleSpec::with_job(settings, spec);
+        request.extra.whole_run = matches!(self.overlap, OverlapArg::SkipRun).then_some(true);
+        Ok(request)
     }
 }
 
 pub async fn run(context: &CliContext, args: ScheduleArgs) -> CliResult {
     match args.command.unwrap_or(ScheduleCommand::List) {
-        ScheduleCommand::Add(add) => {
-            context.warn_about_timeout();
-            add.spec.warnings().iter().for_each(|remark| context.output.note(remark));
-            let (name, replaces) = (add.schedule.clone(), add.replace);
-            match context.request(AddSchedule(name.clone())).extended_body(&add.into_request()?).send_as().await {
-                Ok(schedule) => show(context, &schedule),
-                Err(failure) if replaces => Err(failure.with_flag_names()),
-                Err(failure) => Err(add_replace_hint(failure.with_flag_names(), &name)),
-            }
-        }
+        ScheduleCommand::Add(args) => add(context, args).await,
         ScheduleCommand::List => list(context).await,
         ScheduleCommand::Show { name } => show(context, &context.request(ShowSchedule(name)).send_as().await?),
         ScheduleCommand::Remove { name } => {
@@ -182,6 +178,24 @@ pub async fn run(context: &CliContext, args: ScheduleArgs) -> CliResult {
         ScheduleCommand::Resume { name } => show(context, &context.request(ResumeSchedule(name)).send_as().await?),
         ScheduleCommand::Run { name } => submit_now(context, &name).await,
         ScheduleCommand::Backfill(args) => backfill::run(context, args).await,
+    }
+}
+
+async fn add(context: &CliContext, args: Box<AddArgs>) -> CliResult {
+    context.warn_about_timeout();
+    args.spec.warnings().iter().for_each(|remark| context.output.note(remark));
+
+    if matches!(args.overlap, OverlapArg::SkipRun) && !legacy::cluster_rules(context).await?.run_outcomes {
+        let message = legacy::upgrade_message("use --overlap skip-run", Release(14));
+        return Err(CliError::Rejected(ErrorBody::new("invalid", message)));
+    }
+
+    let name = args.schedule.clone();
+    let replaces = args.replace;
+    match context.request(AddSchedule(name.clone())).extended_body(&args.into_request()?).send_as().await {
+        Ok(schedule) => show(context, &schedule),
+        Err(failure) if replaces => Err(failure.with_flag_names()),
+        Err(failure) => Err(add_replace_hint(failure.with_flag_names(), &name)),
     }
 }
 
@@ -214,16 +228,18 @@ async fn submit_now(context: &CliContext, name: &str) -> CliResult {
 const HEADINGS: [&str; 6] = ["name", "when", "paused", "next", "last", "outcome"];
 
 async fn list(context: &CliContext) -> CliResult {
-    let list = context.request(ListSchedules).send_decoded().await?;
+    let list: Decoded<ScheduleListResponse<ScheduleWithRuns>> = context.request(ListSchedules).send_as().await?;
     if context.output.is_json() {
         context.output.json(&list.raw)?;
         return Ok(ExitKind::Ok);
     }
+
+    list.schedules.iter().filter_map(view::reuse_warning).for_each(|warning| context.output.note(&warning));
     if context.output.is_terminal() {
         context.output.raw(view::render_list(&list.schedules, context.output.render_context()).as_bytes())?;
         return Ok(ExitKind::Ok);
     }
-    let row = |schedule: &ScheduleView| {
+    let row = |schedule: &ScheduleWithRuns| {
         let last = schedule.last.as_ref();
         vec![
             schedule.name.to_string(),
@@ -238,12 +254,16 @@ async fn list(context: &CliContext) -> CliResult {
     Ok(ExitKind::Ok)
 }
 
-fn show(context: &CliContext, response: &Decoded<ShownSchedule>) -> CliResult {
+fn show(context: &CliContext, response: &Decoded<ScheduleWithRuns>) -> CliResult {
     let schedule = &response.typed;
     let application = response.raw["application"].as_str();
     if context.output.is_json() {
         context.output.json(&response.raw)?;
         return Ok(ExitKind::Ok);
+    }
+
+    if let Some(warning) = view::reuse_warning(schedule) {
+        context.output.note(&warning);
     }
     if context.output.is_terminal() {
         context.output.details(&view::describe(schedule, application, context.output.render_context().now))?;
@@ -256,7 +276,10 @@ fn show(context: &CliContext, response: &Decoded<ShownSchedule>) -> CliResult {
         ("paused", schedule.paused.to_string()),
         ("next", next.join(", ")),
         ("missed", wire_name(&schedule.missed)),
-        ("overlap", wire_name(&schedule.overlap)),
+        (
+            "overlap",
+            if schedule.extra.whole_run == Some(true) { "skip-run".into() } else { wire_name(&schedule.overlap) },
+        ),
         ("submitted", schedule.submitted.to_string()),
         ("skipped", schedule.skipped.to_string()),
     ];
@@ -265,9 +288,10 @@ fn show(context: &CliContext, response: &Decoded<ShownSchedule>) -> CliResult {
     }
     record.extend(schedule.last_job.map(|job| ("last job", job.to_string())));
     let created = format!("{} by {}", units::format_time(schedule.created_at), schedule.created_by);
-    record.extend([("created", created), ("spec", json!(schedule.extra.spec).to_string())]);
+    record.extend([("created", created), ("spec", json!(schedule.base.extra.spec).to_string())]);
     record.extend(application.map(|name| ("application", name.to_owned())));
     record.extend(schedule.notes.iter().map(|note| ("note", note.to_string())));
+    record.extend(view::run_lines(schedule, units::format_time).into_iter().map(|line| ("run", line)));
     context.output.record(&record)?;
     Ok(ExitKind::Ok)
 }

@@ -1,41 +1,48 @@
 //! The terminal views of `raftq schedule`.
 
-use raftq_api::{Extended, Missed, OpRecord, Overlap, ScheduleView, ScheduledJob, TakenView};
+use raftq_api::{
+    Extended, JobState, MaybeKnown, Missed, OpRecord, Overlap, ScheduleRunView, ScheduleView, ScheduledJob, TakenView,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::ScheduleWithRuns;
 use crate::{
     output::{
         details::Details,
         format::{Cell, ColumnWidth, RenderContext, Style, pluralize, relative_time, render_columns},
         humanize, job_settings,
         job_text::command,
+        vocabulary::state_label,
     },
     parse::units,
 };
 
 pub type ShownSchedule = Extended<ScheduleView, ScheduledJob>;
 
-pub fn render_list(schedules: &[ScheduleView], context: RenderContext) -> String {
+pub fn render_list(schedules: &[ScheduleWithRuns], context: RenderContext) -> String {
     if schedules.is_empty() {
         return "No schedules. Create a schedule with `raftq schedule add`.\n".to_owned();
     }
     let time = |at: Option<u64>| Cell::from(at.map_or_else(|| "-".to_owned(), |at| relative_time(at, context.now)));
-    let row = |schedule: &ScheduleView| {
+    let row = |schedule: &ScheduleWithRuns| {
+        let (last_at, result) = last_result(schedule).unzip();
         vec![
             Cell::from(&*schedule.name),
             timing(schedule).into(),
             if schedule.paused { Cell::new("paused", Style::Held) } else { time(schedule.next_at) },
-            time(schedule.last.as_ref().map(|last| last.slot_at)),
-            schedule.last.as_ref().map(outcome).unwrap_or_default().into(),
+            time(last_at),
+            recent_outcomes(schedule),
+            result.unwrap_or_else(|| Cell::from("")),
         ]
     };
-    let mut headings = ["SCHEDULE", "WHEN", "NEXT RUN", "LAST RUN"].map(|name| (name, ColumnWidth::Content)).to_vec();
+    let mut headings =
+        ["SCHEDULE", "WHEN", "NEXT RUN", "LAST RUN", "RECENT"].map(|name| (name, ColumnWidth::Content)).to_vec();
     headings.push(("RESULT", ColumnWidth::Fill));
     render_columns(&headings, &schedules.iter().map(row).collect::<Vec<_>>(), context)
 }
 
-pub fn describe(schedule: &ShownSchedule, application: Option<&str>, now: u64) -> Details {
+pub fn describe(schedule: &ScheduleWithRuns, application: Option<&str>, now: u64) -> Details {
     let mut details = Details::default();
     details.add("Schedule", &*schedule.name);
     details.add("When", timing(schedule));
@@ -45,23 +52,97 @@ pub fn describe(schedule: &ShownSchedule, application: Option<&str>, now: u64) -
     let next_run = |at: &u64| format!("{} ({})", units::format_time_with_zone(*at), relative_time(*at, now));
     let next_runs: Vec<String> = schedule.next.iter().flatten().map(next_run).collect();
     details.add("Next runs", next_runs.join("\n"));
-    if let Some(last) = &schedule.last {
+    if let Some(last) = slot_without_run(schedule) {
         details.add("Last run", format!("{}: {}", humanize::timestamp(last.slot_at, now), outcome(last)));
     }
+    let recent = run_lines(schedule, units::format_time_with_zone);
+    details.add_optional("Recent runs", (!recent.is_empty()).then(|| recent.join("\n")));
     details.add_optional("Last job", schedule.last_job.map(|job| job.to_string()));
     details.add("History", format!("{} submitted, {} skipped", pluralize(schedule.submitted, "job"), schedule.skipped));
     details.add("Missed runs", if matches!(schedule.missed, Missed::Once) { "run once" } else { "skipped" });
-    details.add("Overlapping runs", if matches!(schedule.overlap, Overlap::Allow) { "allowed" } else { "skipped" });
+    let overlap = match schedule.overlap {
+        Overlap::Allow => "allowed",
+        Overlap::Skip if schedule.extra.whole_run == Some(true) => {
+            "skipped, also while a run's batches are in progress"
+        }
+        Overlap::Skip => "skipped",
+    };
+    details.add("Overlapping runs", overlap);
     details.add("Created", format!("{} by {}", humanize::timestamp(schedule.created_at, now), schedule.created_by));
     details.add_optional("Application", application.map(str::to_owned));
     for note in &schedule.notes {
         details.add_styled("Note", note, Style::Held);
     }
-    if let Some(spec) = &schedule.extra.spec {
+    if let Some(spec) = &schedule.base.extra.spec {
         details.start_section();
         describe_spec(&mut details, &json!(spec));
     }
     details
+}
+
+/// Returns a line for each recent run, newest first.
+pub fn run_lines(schedule: &ScheduleWithRuns, format_time: fn(u64) -> String) -> Vec<String> {
+    runs(schedule).iter().rev().map(|run| format!("{}  {}", format_time(time_of(run)), run_outcome(run))).collect()
+}
+
+pub fn reuse_warning(schedule: &ScheduleWithRuns) -> Option<String> {
+    let job = runs(schedule).last().filter(|run| run.reused)?.job;
+    Some(format!(
+        "the last run of schedule {} (job {job}) only reused earlier jobs in a group; to repeat them in each run, \
+         submit them with -e RUN=\"$RAFTQ_SCHEDULED_AT\"",
+        schedule.name
+    ))
+}
+
+fn runs(schedule: &ScheduleWithRuns) -> &[ScheduleRunView] {
+    schedule.extra.runs.as_deref().unwrap_or_default()
+}
+
+fn time_of(run: &ScheduleRunView) -> u64 {
+    run.slot_at.unwrap_or(run.submitted_at)
+}
+
+fn state_of(run: &ScheduleRunView) -> Option<JobState> {
+    if let Some(MaybeKnown::Known(state)) = &run.state { Some(*state) } else { None }
+}
+
+/// Returns the last slot if it is newer than all runs, because it was skipped or the cluster records no runs.
+fn slot_without_run(schedule: &ScheduleWithRuns) -> Option<&TakenView> {
+    schedule.last.as_ref().filter(|last| runs(schedule).last().is_none_or(|run| time_of(run) < last.slot_at))
+}
+
+fn last_result(schedule: &ScheduleWithRuns) -> Option<(u64, Cell)> {
+    if let Some(last) = slot_without_run(schedule) {
+        return Some((last.slot_at, outcome(last).into()));
+    }
+    let run = runs(schedule).last()?;
+    Some((time_of(run), Cell::new(run_outcome(run).as_str(), Style::for_state(state_of(run)))))
+}
+
+/// `2 of 14 failed`
+fn recent_outcomes(schedule: &ScheduleWithRuns) -> Cell {
+    let runs = runs(schedule);
+    for state in [JobState::Failed, JobState::Canceled, JobState::Succeeded] {
+        let count = runs.iter().filter(|run| state_of(run) == Some(state)).count();
+        if count > 0 {
+            let text = format!("{count} of {} {}", runs.len(), state.label());
+            return Cell::new(text.as_str(), Style::for_state(Some(state)));
+        }
+    }
+    Cell::from("-")
+}
+
+/// `failed (job 17, 1 of its 40 jobs failed)`
+fn run_outcome(run: &ScheduleRunView) -> String {
+    let mut facts = vec![format!("job {}", run.job)];
+    facts.extend(run.slot_at.is_none().then(|| "manual".to_owned()));
+    if run.failed > 0 {
+        facts.push(format!("{} of its {} failed", run.failed, pluralize(run.jobs, "job")));
+    } else if run.jobs > 0 {
+        facts.push(format!("with {}", pluralize(run.jobs, "job")));
+    }
+    facts.extend(run.reused.then(|| "reused earlier jobs".to_owned()));
+    format!("{} ({})", state_label(state_of(run)), facts.join(", "))
 }
 
 fn describe_spec(details: &mut Details, spec: &Value) {
@@ -92,7 +173,7 @@ fn outcome(last: &TakenView) -> String {
     match (&*last.outcome, last.job, &last.error) {
         ("submitted", Some(job), _) => format!("submitted job {job}"),
         ("existed", Some(job), _) => format!("skipped: job {job} has the same unique key"),
-        ("overlapped", Some(job), _) => format!("skipped: job {job} had not finished"),
+        ("overlapped", Some(job), _) => format!("skipped: the run of job {job} had not finished"),
         (_, _, Some(error)) => format!("rejected: {}", error.message),
         (other, ..) => other.to_owned(),
     }

@@ -113,6 +113,7 @@ fn index_spec(context: &mut ApplyContext, id: JobId, spec: &Spec) {
     }
     context.index_name(id, spec.name.as_deref());
     context.report_name(id, spec.name.as_deref());
+    context.record_run(id, spec);
 }
 
 /// Returns the dependencies of all ops, with the outcomes that are already known.

@@ -48,6 +48,9 @@ impl ApplyContext<'_> {
         for (at, id) in due {
             let mut batch = self.batch(id);
             let is_due = self.expiry(&batch).is_some_and(|at| at <= now);
+            if is_due {
+                self.keep_batch_outcome(&batch);
+            }
             if is_due && !self.delete_failures(&mut batch, &mut budget) {
                 return self.save_batch(batch);
             }

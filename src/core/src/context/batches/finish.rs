@@ -40,6 +40,7 @@ impl ApplyContext<'_> {
         }
         if status == Status::Error {
             self.state.dependencies.batches.on_failure(job.id);
+            self.report_failed_runs(job.id);
         }
         memberships.iter().for_each(|membership| self.state.dependencies.batches.remove(job.id, *membership));
         if let Some(successor) = job.extras().replaced_by.filter(|_| !self.state.rules().successors_take_places) {

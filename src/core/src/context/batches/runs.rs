@@ -2,7 +2,8 @@
 //!
 //! A run has one batch in each group to which it submits. The batch is stored under the ID of the run's job, so a retry
 //! of that job continues it, and runs that overlap do not mix. The batch belongs to the user whose token the run uses,
-//! so naming a run needs no permission: it affects only the user's own batches.
+//! so naming a run needs no permission: it affects only the user's own batches. The run's outcome is an exception
+//! ([`ApplyContext::count_run_batch`]).
 
 use std::sync::Arc;
 
@@ -102,6 +103,7 @@ impl ApplyContext<'_> {
         }
         let batch = self.start_declared_batch(group, owner, Some(run.clone()));
         self.state.changes.put(keys::RunBatch(run.job, group.clone(), owner.clone()), batch);
+        self.count_run_batch(run.job, batch);
         batch
     }
 

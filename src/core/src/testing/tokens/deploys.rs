@@ -16,6 +16,7 @@ fn definition(queue: &str) -> Definition {
         timing,
         missed: Missed::default(),
         overlap: Overlap::default(),
+        whole_run: false,
         paused: None,
         spec: spec(queue).into(),
     }

@@ -316,8 +316,14 @@ fn queue_operator_cannot_access_other_schedules_or_history() {
     token(&mut bench, "cccccccc", &[Role::Operate], &["build"]);
     let put = |name: &str, queue: &str| {
         let (timing, spec) = (Timing::Every { ms: 60_000 }, spec(queue).into());
-        let definition =
-            Definition { timing, missed: Missed::default(), overlap: Overlap::default(), paused: None, spec };
+        let definition = Definition {
+            timing,
+            missed: Missed::default(),
+            overlap: Overlap::default(),
+            whole_run: false,
+            paused: None,
+            spec,
+        };
         Command::Schedule(ScheduleChange::Put { name: name.into(), definition: definition.into(), if_absent: false })
     };
     assert_eq!(apply_command(&mut bench, put("nightly", "prod")), CommandResponse::Done);

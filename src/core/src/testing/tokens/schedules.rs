@@ -16,7 +16,14 @@ fn define(bench: &mut TestReplica, spec: Spec) {
 
 fn put(bench: &mut TestReplica, name: &str, spec: Spec) {
     let (timing, spec) = (Timing::Every { ms: 60_000 }, spec.into());
-    let definition = Definition { timing, missed: Missed::default(), overlap: Overlap::default(), paused: None, spec };
+    let definition = Definition {
+        timing,
+        missed: Missed::default(),
+        overlap: Overlap::default(),
+        whole_run: false,
+        paused: None,
+        spec,
+    };
     let put = ScheduleChange::Put { name: "hourly".into(), definition: definition.into(), if_absent: false };
     assert_eq!(by(bench, name, Command::Schedule(put)), CommandResponse::Done);
 }

@@ -11,8 +11,14 @@ use super::*;
 /// Leaves an owned schedule, a removed schedule, an owned limit, and a queue with a finished and a failed job.
 pub async fn applications(leader: &Node) {
     let timing = Timing::Every { ms: 9_000_000 };
-    let definition =
-        Definition { timing, missed: Missed::Once, overlap: Overlap::Skip, paused: None, spec: spec(|_| {}) };
+    let definition = Definition {
+        timing,
+        missed: Missed::Once,
+        overlap: Overlap::Skip,
+        whole_run: false,
+        paused: None,
+        spec: spec(|_| {}),
+    };
     let limit = DeclaredLimit { max: Some(1), rate: Some(Rate { count: 9, per_ms: 9_000 }) };
     for names in [&["owned", "removed"][..], &["owned"]] {
         let schedules = names.iter().map(|name| (Arc::from(*name), definition.clone())).collect();

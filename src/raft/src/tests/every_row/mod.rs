@@ -67,7 +67,8 @@ const UNSET_FIELDS: [&str; 27] = [
 
 /// These kinds of rows exist only while work exceeds the budget of an entry, after a retention period, or at an older
 /// level.
-const UNWRITTEN_KINDS: [&str; 11] = [
+const UNWRITTEN_KINDS: [&str; 12] = [
+    "DiscardedRuns",
     "MovingDependents",
     "RetainedInput",
     "EndedReaders",
@@ -144,7 +145,7 @@ async fn schedules(leader: &Node) {
     let put = |name: &str, paused| {
         let timing = Timing::Cron { expression: "@daily".into(), time_zone: "UTC".into() };
         let (missed, overlap) = (Missed::Once, Overlap::Skip);
-        let definition = Definition { timing, missed, overlap, paused, spec: spec(|_| {}) };
+        let definition = Definition { timing, missed, overlap, whole_run: false, paused, spec: spec(|_| {}) };
         Command::Schedule(ScheduleChange::Put { name: name.into(), definition: Box::new(definition), if_absent: true })
     };
     propose_ok(leader, put("resting", Some(true))).await;

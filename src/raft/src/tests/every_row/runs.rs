@@ -11,8 +11,14 @@ pub async fn submit_from_run(leader: &Node) {
     };
     let timing = Timing::Every { ms: 3_600_000 };
     let job = spec(|_| {});
-    let definition =
-        Definition { timing, missed: Missed::Once, overlap: Overlap::Allow, paused: Some(true), spec: job };
+    let definition = Definition {
+        timing,
+        missed: Missed::Once,
+        overlap: Overlap::Skip,
+        whole_run: true,
+        paused: Some(true),
+        spec: job,
+    };
     let put = ScheduleChange::Put { name: "runs".into(), definition: Box::new(definition), if_absent: false };
     propose_ok(leader, Command::Schedule(put)).await;
     let run = submit(Command::Schedule(ScheduleChange::Run { name: "runs".into() })).await;

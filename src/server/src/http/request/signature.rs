@@ -5,7 +5,8 @@
 
 use axum::{extract::Request, response::Response};
 use raftq_api::{
-    BulkRequest, JobId, Nothing, RerunRequest, ScheduleRequest, ScheduleSpec, StartBatchRequest, WorkerRequest,
+    BackfillFilter, BackfillRequest, BulkRequest, Extended, JobId, Nothing, RerunRequest, ScheduleRequest,
+    ScheduleSpec, StartBatchRequest, WorkerRequest,
     endpoints::{EditRequest, Endpoint, OctetStream, TextBody},
 };
 
@@ -90,6 +91,7 @@ impl<S> PathArgument for axum::extract::State<S> {
 }
 
 impl<B> RequestArgument<B> for WithBody<B> {}
+impl RequestArgument<BackfillRequest> for WithBody<Extended<BackfillRequest, BackfillFilter>> {}
 impl RequestArgument<ScheduleRequest> for WithBody<ScheduleSpec> {}
 impl RequestArgument<()> for ApiRequest {}
 impl RequestArgument<Nothing> for ApiRequest {}

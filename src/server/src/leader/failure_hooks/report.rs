@@ -56,6 +56,11 @@ impl FailureReport {
         match notice {
             FailureNotice::Job(id) => Self::from_job(state, rows, *id),
             FailureNotice::Slot { schedule, why, .. } => Self::from_slot(state, rows, schedule, why.to_string()),
+            FailureNotice::Run { schedule, at, job } => {
+                // The job can belong to another user, so the report has only its ID.
+                let time = raftq_calendar::format_utc(*at).unwrap_or_default();
+                Self::from_slot(state, rows, schedule, format!("job {job} failed in the run of {time}"))
+            }
             FailureNotice::RejectedSlot { schedule, slot, refusal, .. } => {
                 Self::from_slot(state, rows, schedule, format!("slot {slot} got no job: {refusal}"))
             }

@@ -276,6 +276,7 @@ impl LeaderHarness {
             timing: Timing::Every { ms: every_ms },
             missed: Missed::Once,
             overlap: Overlap::Allow,
+            whole_run: false,
             paused: None,
             spec: Arc::new(sleep(0.0)),
         });

@@ -34,7 +34,8 @@ impl RequestBuilder {
                 let spec = self.spec(state, &SpecSeed { fault, ..SpecSeed::clone(spec) }).expect("it can be decoded");
                 let (missed, overlap) = (Missed::Once, if *skip { Overlap::Skip } else { Overlap::Allow });
                 let timing = Timing::Every { ms: *every_ms };
-                let definition = Box::new(Definition { timing, missed, overlap, paused: *paused, spec });
+                let definition =
+                    Box::new(Definition { timing, missed, overlap, whole_run: false, paused: *paused, spec });
                 ScheduleChange::Put { name, definition, if_absent: *if_absent }
             }
         }

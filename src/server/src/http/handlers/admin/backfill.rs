@@ -3,7 +3,7 @@
 use std::iter::successors;
 
 use futures::future::join_all;
-use raftq_api::{BackfillRequest, BackfillResponse, BackfillRun};
+use raftq_api::{BackfillFilter, BackfillRequest, BackfillResponse, BackfillRun, Extended};
 use raftq_calendar::Calendar;
 use raftq_raft::CommittedResponse;
 use raftq_types::{
@@ -12,6 +12,7 @@ use raftq_types::{
     ids::WallMs,
     limits::BACKFILL_RUNS_MAX,
     refusal::Refusal,
+    spec::validate::require,
 };
 
 use crate::{
@@ -24,17 +25,22 @@ use crate::{
             response::{JsonResponse, JsonResult},
         },
     },
-    views::queues::schedules::ScheduleWithRows,
+    views::queues::{schedule_runs::missing_slots, schedules::ScheduleWithRows},
 };
 
 /// Each slot has its own proposal and idempotency key, which bounds the entries and lets a retry continue.
 pub async fn backfill(
     NamePath(name): NamePath,
-    WithBody(call, request): WithBody<BackfillRequest>,
+    WithBody(call, request): WithBody<Extended<BackfillRequest, BackfillFilter>>,
 ) -> JsonResult<BackfillResponse> {
     call.leader_only().await?;
     let (calendar, mut index) = read_calendar(&call, &name).await?;
-    let times = slots(&calendar, request, WallMs(call.http.node.clock().wall_ms()))?;
+    let range = slots(&calendar, request.base, WallMs(call.http.node.clock().wall_ms()))?;
+    let mut times = range.clone();
+    if request.extra.missing == Some(true) {
+        call.require_level(|level| require(level.rules().run_outcomes, "a backfill of missing runs"))?;
+        times = missing_slots(&call.view().await?, &name.as_str().into(), &calendar, &range)?;
+    }
     let mut runs: Vec<BackfillRun> =
         times.iter().map(|at| BackfillRun { slot_at: at.0, id: None, existed: false }).collect();
     if request.dry_run {
@@ -44,7 +50,9 @@ pub async fn backfill(
     let mut commands = Vec::new();
     for at in times {
         let slot = DueSlot { at, text: calendar.format_slot(at).into(), missed: false };
-        commands.push(Command::Schedule(ScheduleChange::Backfill { name: name.as_str().into(), slot }));
+        // A retry can find fewer missing slots, so each key comes from the slot's position in the whole range.
+        let part = range.partition_point(|other| *other <= at) as u64;
+        commands.push((part, Command::Schedule(ScheduleChange::Backfill { name: name.as_str().into(), slot })));
     }
     let responses = propose_all(&call, commands).await?;
 
@@ -95,17 +103,17 @@ fn slots(calendar: &Calendar, request: BackfillRequest, now: WallMs) -> Result<V
     }
 }
 
-async fn propose_all(call: &ApiRequest, commands: Vec<Command>) -> Result<Vec<CommittedResponse>, ApiError> {
+async fn propose_all(call: &ApiRequest, commands: Vec<(u64, Command)>) -> Result<Vec<CommittedResponse>, ApiError> {
     let mut commands = commands.into_iter();
-    let Some(first) = commands.next() else { return Ok(Vec::new()) };
+    let Some((part, first)) = commands.next() else { return Ok(Vec::new()) };
 
     // The first run goes alone, because the whole request can be rejected or redirected only while nothing has changed.
     call.check_level(&first)?;
-    let mut responses = vec![call.propose_with_key(call.context.key_for_part(1, &call.body), first).await?];
+    let mut responses = vec![call.propose_with_key(call.context.key_for_part(part, &call.body), first).await?];
 
     // The others wait together, so they share log entries.
     let mut pending = Vec::new();
-    for (part, command) in (2_u64..).zip(commands) {
+    for (part, command) in commands {
         let proposal = call.proposal(call.context.key_for_part(part, &call.body), command);
         pending.push(call.http.node.propose_or_forward(proposal, call.context.deadline));
     }

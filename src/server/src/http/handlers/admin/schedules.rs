@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftq_api::{
-    Nothing, OwnedSchedule, PoolView, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse,
-    ScheduleSpec, ScheduleView, endpoints::ScheduleQuery, long_commands, write_environment,
+    Extended, Nothing, OwnedSchedule, PoolView, RunAnswer, ScheduleDefinition, ScheduleListResponse,
+    ScheduleRemovedResponse, ScheduleSpec, ScheduleView, endpoints::ScheduleQuery, long_commands, write_environment,
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
@@ -12,7 +12,7 @@ use raftq_types::{
     command::{Command, Definition, ScheduleChange},
     ids::WallMs,
     refusal::Refusal,
-    schedule::Timing,
+    schedule::{Overlap, Timing},
 };
 
 use crate::{
@@ -29,7 +29,10 @@ use crate::{
     },
     views::{
         cluster::clock_skew,
-        queues::schedules::{self, ScheduleWithRows},
+        queues::{
+            schedule_runs::recent_runs,
+            schedules::{self, ScheduleWithRows},
+        },
     },
 };
 use raftq_calendar::{Calendar, definition};
@@ -37,7 +40,13 @@ use raftq_calendar::{Calendar, definition};
 pub async fn schedules(call: ApiRequest) -> JsonResult<ScheduleListResponse> {
     let view = call.view().await?;
     let result = schedules::list_schedules(&view, &call.http.history, call.read_scope().as_ref());
-    Ok(JsonResponse::equivalent(&ScheduleListResponse { schedules: result.value }).at_index(result.index))
+    let count = result.value.len();
+    let with_runs = |owned: OwnedSchedule| {
+        let runs = recent_runs(&view, &owned.schedule.name, count);
+        Extended::new(owned, runs)
+    };
+    let schedules = result.value.into_iter().map(with_runs).collect();
+    Ok(JsonResponse::equivalent(&ScheduleListResponse { schedules }).at_index(result.index))
 }
 
 pub async fn schedule(
@@ -64,8 +73,9 @@ fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> Jso
     }
     schedule.notes.extend(clock_skew::skew_warning(&call.http.node.status()).map(Into::into));
     let spec = found.spec(&call.redaction(), is_whole).map(Box::new);
-    Ok(JsonResponse::equivalent(&OwnedSchedule { schedule, spec, application: found.application })
-        .at_index(found.index))
+    let runs = recent_runs(view, &schedule.name, 1);
+    let owned = OwnedSchedule { schedule, spec, application: found.application };
+    Ok(JsonResponse::equivalent(&Extended::new(owned, runs)).at_index(found.index))
 }
 
 pub async fn put(
@@ -86,7 +96,13 @@ pub async fn put(
 
 /// Converts a request, and checks its timing against the calendar.
 pub(super) fn check_definition(request: ScheduleSpec) -> Result<ScheduleDefinition, Refusal> {
+    let whole_run = request.extra.whole_run == Some(true);
+    if whole_run && request.overlap != Overlap::Skip {
+        return Err(Refusal::invalid("whole_run", "requires `overlap` to be `skip`"));
+    }
+
     let mut checked = request.into_queue()?;
+    checked.definition.whole_run = whole_run;
     if let Timing::Cron { expression, .. } = &mut checked.definition.timing {
         *expression = definition::to_stored_form(expression)?.into();
     }

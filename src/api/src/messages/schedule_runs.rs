@@ -1,0 +1,54 @@
+//! The fields that treat a schedule's slot, its job and its batches as one run.
+
+use serde::{Deserialize, Serialize};
+
+use super::extended::extra_fields;
+use crate::{JobId, JobState, MaybeKnown};
+
+/// One run of a schedule: its job, and the batches that the job has submitted.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline, extend("required" = ["job", "slot_at", "submitted_at", "state", "jobs", "failed", "reused"])))]
+#[non_exhaustive]
+pub struct ScheduleRunView {
+    /// The job that the schedule submitted, which may have been deleted since.
+    pub job: JobId,
+    /// The occurrence, in milliseconds since 1970. Null for a manual run.
+    pub slot_at: Option<u64>,
+    /// In milliseconds since 1970.
+    pub submitted_at: u64,
+    /// `failed` while the job or a member of its batches has failed, and `succeeded` once all of them have.
+    #[cfg_attr(test, schemars(with = "JobState"))]
+    pub state: Option<MaybeKnown<JobState>>,
+    /// The number of jobs in the run's batches.
+    pub jobs: u64,
+    /// The number of those jobs that have failed.
+    pub failed: u64,
+    /// Whether a batch has only jobs that existed before it, apart from callbacks.
+    pub reused: bool,
+}
+
+extra_fields! {
+    pub struct ScheduleRuns {
+        /// The newest run of up to 20 latest occurrences, oldest first. A list of over 100 schedules has fewer.
+        pub runs: Option<Vec<ScheduleRunView>>,
+        /// Whether `overlap: skip` also considers the batches of earlier runs. Omitted if false.
+        pub whole_run: Option<bool>,
+    }
+}
+
+/// The setting that [`crate::ScheduledJob`] adds to a definition.
+#[cfg(test)]
+#[derive(schemars::JsonSchema)]
+#[allow(dead_code, reason = "only the schema is used")]
+pub struct OverlapScope {
+    /// With `overlap: skip`, also skips an occurrence while the batches of an earlier run are in progress. Requires
+    /// feature level 14.
+    whole_run: bool,
+}
+
+extra_fields! {
+    pub struct BackfillFilter {
+        /// Selects only the occurrences that have no run, or whose newest run has failed or was canceled.
+        pub missing: Option<bool>,
+    }
+}

@@ -1,0 +1,69 @@
+//! Describes the runs of a schedule, and finds the slots that still need one.
+
+use std::sync::Arc;
+
+use raftq_api::{ScheduleRunView, ScheduleRuns};
+use raftq_calendar::Calendar;
+use raftq_core::{
+    query::runs::RunSummary,
+    rows::{TypedRows, keys},
+};
+use raftq_raft::StateView;
+use raftq_types::{ids::WallMs, limits::RECENT_RUNS, refusal::Refusal};
+
+/// The maximum number of runs in a response, which its schedules share.
+const LISTED_RUNS_MAX: usize = 2_000;
+
+/// Returns the recent runs of one of the `listed` schedules of a response.
+pub fn recent_runs(view: &StateView, name: &Arc<str>, listed: usize) -> ScheduleRuns {
+    let limit = (LISTED_RUNS_MAX / listed).clamp(1, RECENT_RUNS);
+    view.query(|reading| {
+        let rows = &**reading.rows();
+        let runs: Vec<_> = reading.state().recent_runs(rows, name, limit).iter().map(describe).collect();
+
+        let mut fields = ScheduleRuns::default();
+        fields.runs = (!runs.is_empty()).then_some(runs);
+        fields.whole_run = rows.read(keys::WholeRunOverlap(name.clone())).map(|()| true);
+        fields
+    })
+}
+
+/// Returns those of the sorted slots that have no run, or whose newest run was unsuccessful.
+pub fn missing_slots(
+    view: &StateView,
+    name: &Arc<str>,
+    calendar: &Calendar,
+    slots: &[WallMs],
+) -> Result<Vec<WallMs>, Refusal> {
+    let (runs, history) = view.query(|reading| {
+        let rows = &**reading.rows();
+        (reading.state().runs_by_slot(rows, name), reading.state().run_history(rows, name))
+    });
+
+    // A guess would either repeat a good run or skip a bad one.
+    if let Some(slot) = slots.iter().rfind(|slot| !runs.contains_key(*slot) && Some(**slot) <= history.unknown_through)
+    {
+        let slot = calendar.format_slot(*slot);
+        let message = format!("the schedule's history does not reach back to {slot}; start the range after that run");
+        return Err(Refusal::invalid("from", message.as_str()));
+    }
+
+    let is_missing = |slot: &WallMs| {
+        let Some(job) = runs.get(slot) else { return true };
+        let run = view.query(|reading| reading.state().schedule_run(&**reading.rows(), *job));
+        run.is_some_and(|run| run.is_unsuccessful())
+    };
+    Ok(slots.iter().copied().filter(is_missing).collect())
+}
+
+fn describe(run: &RunSummary) -> ScheduleRunView {
+    let mut view = ScheduleRunView::default();
+    view.job = run.job;
+    view.slot_at = run.slot.map(|slot| slot.0);
+    view.submitted_at = run.submitted_at.0;
+    view.state = Some(run.state.into());
+    view.jobs = run.batches.jobs;
+    view.failed = run.batches.failed;
+    view.reused = run.batches.reused_batches > 0;
+    view
+}
