@@ -24,6 +24,7 @@ type transport struct {
 	scheme  string
 	timeout time.Duration
 	router  *router
+	guard   clusterGuard
 	// dialer is nil if the application has its own RoundTripper.
 	dialer *dialer
 	token  *tokenSource
@@ -61,6 +62,7 @@ func newTransport(config Config) (*transport, error) {
 	}
 	t := &transport{
 		http: config.Transport, scheme: scheme, timeout: config.Timeout, router: newRouter(addresses), token: token, logger: config.Logger,
+		guard: clusterGuard{configured: addresses},
 	}
 	if t.http == nil {
 		t.dialer = newDialer()
@@ -123,6 +125,7 @@ func (c *call) try(ctx context.Context, to route) tryResult {
 		return tryResult{failure: newError(ErrInvalid, "cannot build the request: %w", err)}
 	}
 	c.setHeaders(request.Header, to, limit)
+	expectedCluster := c.transport.guard.restrict(request.Header, to.address)
 	response, body, err := c.transport.exchange(request)
 	isSilent := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)
 	if err != nil && isSilent && isShakingHands.Load() && c.connections.Load() == 0 {
@@ -142,6 +145,12 @@ func (c *call) try(ctx context.Context, to route) tryResult {
 			failure = slowNodeError(to.address)
 		}
 		return tryResult{failure: failure, transient: true, uncertain: true, timedOut: ctx.Err() != nil, peer: peer}
+	}
+	if !c.transport.guard.accepts(response, expectedCluster) {
+		failure := newError(ErrUnreachable, "cannot use the node at %s: it does not belong to this client's cluster", to.address)
+		// Unless the node has rejected the request, its ID might have changed while it was acting.
+		uncertain := response.StatusCode/100 != 4 || c.connections.Load() > 1
+		return tryResult{failure: failure, transient: true, uncertain: uncertain, peer: peer}
 	}
 	result := classifyResponse(response, body, to.address)
 	result.peer = peer

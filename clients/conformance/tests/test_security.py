@@ -1,11 +1,12 @@
 """TLS and tokens. These scenarios connect directly to a second cluster, so they use the server's own TLS stack."""
 
 import ssl
+import subprocess
 from collections.abc import Iterator
 from contextlib import closing
 
 import pytest
-from local_cluster import Cluster, run_raftq
+from local_cluster import Cluster, binary, clean_environment, run_raftq
 
 from runner.driver import Driver
 from runner.messages import Response
@@ -75,6 +76,30 @@ def test_token_file_overrides_variable_and_is_reloaded(scenario: Scenario, token
     replacement.write_text(scenario.cluster.create_token("after", "submit") + "\n")
     replacement.replace(file)
     until("the client to use the new token", lambda: submitter() == "after")
+
+
+@pytest.mark.only("python", "asyncio", "typescript")
+def test_credentials_directory_applies_only_to_its_cluster(scenario: Scenario, token: str) -> None:
+    variables = {"RAFTQ_CREDENTIALS": str(scenario.directory / "credentials")}
+    addresses = scenario.cluster.addresses
+
+    def log_in(secret: str, *flags: str) -> None:
+        subprocess.run([binary(), *flags, "login"], input=secret, text=True, env=clean_environment() | variables, check=True)
+
+    def submitter(driver: Driver) -> str:
+        return scenario.job(driver.ok("submit", job=scenario.spec())["job"])["submitted_by"]
+
+    log_in(token, "--server", addresses[1], "--ca", str(scenario.cluster.ca))
+    without_servers = scenario.driver([""], environment=variables)
+    assert submitter(without_servers) == "application"
+    assert submitter(scenario.driver([addresses[2]], environment=variables)) == "application"
+
+    log_in(scenario.cluster.create_token("successor", "submit"))
+    until("the client to use the new token", lambda: submitter(without_servers) == "successor")
+
+    scenario.proxy.respond(bool, Response.error(403, "forbidden"))
+    assert scenario.driver(environment=variables).error("submit", job=scenario.spec())["code"] == "forbidden"
+    assert not scenario.proxy.requests(lambda request: "authorization" in request.headers)
 
 
 @pytest.mark.parametrize("fault", ["unknown_ca", "wrong_host"])

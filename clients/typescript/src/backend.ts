@@ -22,7 +22,8 @@ export function createClusterBackend(options: ClientOptions, env?: NodeJS.Proces
     transport: connection,
     runKeeper: (settings, port) =>
       new Promise((resolve, reject) => {
-        const workerData: ThreadData = { config, members: connection.members, settings, port };
+        const { members, cluster } = connection;
+        const workerData: ThreadData = { config, members, cluster, settings, port };
         // The thread needs none of the application's loaders, and flags such as `--input-type` would break it.
         const thread = new Thread(THREAD_SOURCE, { eval: true, workerData, transferList: [port], execArgv: [] });
         thread.on("error", reject);

@@ -30,6 +30,7 @@ from ._transport.async_connection import Streams, connect
 from ._transport.clock import now
 from ._transport.connection import CHUNK_SIZE
 from ._transport.credentials import Credentials
+from ._transport.directory import apply_directory
 from ._transport.http11 import Response, ResponseParser
 from ._transport.nodes import NodeSelector
 from ._transport.request import Request
@@ -162,6 +163,7 @@ class Client(PicklableClient):
         timeout: float = 10,
     ) -> None:
         self.timeout = timeout
+        servers, ca, token_file = apply_directory(servers, ca, token, token_file)
         self._nodes = NodeSelector(servers, ca, Credentials(token, token_file))
         super().__init__(self._nodes.given, ca, token, token_file, user, timeout)
         self._user = user
@@ -416,7 +418,8 @@ class Client(PicklableClient):
 
     async def events(self, since: str | None = None) -> AsyncIterator[Event]:
         """Streams cluster events indefinitely, starting now or after the event ID `since`."""
-        parser, failover = EventParser(since, self._nodes.credentials), StreamFailover(self._nodes)
+        parser = EventParser(since, self._nodes.credentials, self._nodes.guard)
+        failover = StreamFailover(self._nodes)
         while True:
             writer = None
             try:

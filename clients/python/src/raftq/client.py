@@ -21,6 +21,7 @@ from ._submission import H, SubmitHooks
 from ._transport.blocking import BlockingTransport
 from ._transport.clock import now
 from ._transport.credentials import Credentials
+from ._transport.directory import apply_directory
 from ._transport.nodes import NodeSelector
 from ._transport.request import Request as Request  # noqa: PLC0414  Released versions export this name and the next.
 from ._transport.session import Session as Session  # noqa: PLC0414
@@ -54,12 +55,10 @@ T = TypeVar("T")
 class Client(BlockingTransport, PicklableClient):
     """A client for one cluster. Threads and processes can share a client.
 
-    `servers` is a comma-separated list of `host:port` addresses. The default is `RAFTQ_SERVER`, or else the three local nodes of
-    `scripts/cluster`. `timeout` limits each call in seconds, including retries.
-
-    The client uses TLS if a server has the `https://` scheme, or if `ca` or `RAFTQ_CA` specifies the cluster's `api-ca.pem`.
-
-    The API token comes from `token` or `token_file`, then from `RAFTQ_TOKEN_FILE`, then from `RAFTQ_TOKEN`.
+    `servers` is a comma-separated list of `host:port` addresses. The client uses TLS if a server has the `https://` scheme, or if
+    `ca` specifies the cluster's `api-ca.pem`. `timeout` limits each call in seconds, including retries. The defaults come from
+    `RAFTQ_SERVER`, `RAFTQ_CA`, and `RAFTQ_TOKEN_FILE` or else `RAFTQ_TOKEN`, and then from the directory in `RAFTQ_CREDENTIALS`.
+    Without any servers, the client uses the three local nodes of `scripts/cluster`.
 
     `encode` converts function arguments and results that are not JSON-serializable, for example `encode=str`.
     `defaults` contains options for all functions, and `queue_settings` is what `deploy` declares for each queue.
@@ -78,6 +77,7 @@ class Client(BlockingTransport, PicklableClient):
         defaults: FunctionOptions | None = None,
         queue_settings: Mapping[str, QueueSettings] | None = None,
     ) -> None:
+        servers, ca, token_file = apply_directory(servers, ca, token, token_file)
         BlockingTransport.__init__(self, NodeSelector(servers, ca, Credentials(token, token_file)), user, timeout)
         PicklableClient.__init__(self, self._nodes.given, ca, token, token_file, user, timeout)
         self._hooks = SubmitHooks()

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from ._transport.advice import with_advice
 from ._transport.clock import now
+from ._transport.cluster_guard import OTHER_CLUSTER, ClusterGuard, restriction
 from ._transport.connection import Connection
 from ._transport.credentials import Credentials
 from ._transport.http11 import Response, ResponseParser, encode
@@ -40,11 +41,13 @@ class Event(NamedTuple):
 class EventParser:
     """Parses events incrementally from the bytes of a response."""
 
-    def __init__(self, since: str | None, credentials: Credentials) -> None:
+    def __init__(self, since: str | None, credentials: Credentials, guard: ClusterGuard | None = None) -> None:
         self.since = since
         #: Whether the response body has ended. The node may keep the connection open after that.
         self.has_ended = False
-        self._headers = credentials.headers
+        self._credentials = credentials
+        self._guard = guard or ClusterGuard((), trusts_members=True)
+        self._expected_cluster: str | None = None
         self._parser = ResponseParser()
         self._text = bytearray()
 
@@ -64,11 +67,18 @@ class EventParser:
         self._parser = ResponseParser()
         self._text = bytearray()
         self.has_ended = False
-        return encode("GET", f"/v1/events?from={self.since}" if self.since else "/v1/events", node, self._headers, None)
+        self._expected_cluster = self._guard.expected_at(node)
+        headers = self._credentials.headers + restriction(self._expected_cluster)
+        return encode("GET", f"/v1/events?from={self.since}" if self.since else "/v1/events", node, headers, None)
 
     def feed(self, data: bytes) -> list[Event]:
         """Consumes received bytes and returns the completed events. Raises the error if the node rejected the request."""
+        had_head = self._parser.head is not None
         response = self._parser.feed(data)
+        head = self._parser.head
+        if head is not None and not had_head and not self._guard.accepts(head, self._expected_cluster):
+            raise ConnectionError(OTHER_CLUSTER)
+
         self.has_ended = response is not None
         if not self.is_streaming:
             if response is not None:
@@ -147,7 +157,7 @@ class EventStream(Iterator[Event]):
     """An iterator over the events after a position. Another thread can call `close`."""
 
     def __init__(self, nodes: NodeSelector, since: str | None) -> None:
-        self._parser = EventParser(since, nodes.credentials)
+        self._parser = EventParser(since, nodes.credentials, nodes.guard)
         self._nodes = nodes
         self._failover = StreamFailover(nodes)
         self._connection: Connection | None = None

@@ -73,7 +73,9 @@ export interface Transport {
   readonly outage?: Outage | undefined;
   /** The addresses that the cluster has listed most recently. Each change replaces the array. */
   readonly members?: readonly string[];
-  learnMembers?(members: readonly string[]): void;
+  /** The cluster to which the members belong. */
+  readonly cluster?: string | undefined;
+  learnMembers?(members: readonly string[], cluster: string | undefined): void;
   /** Whether any server has accepted a connection yet, which tells an outage from a wrong address. */
   readonly hasConnected: boolean;
   /** Set if requests need no connection, and a long poll never times out. */

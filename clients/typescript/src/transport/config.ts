@@ -1,7 +1,7 @@
 /** Resolves the connection options and environment variables into plain data that another thread can receive. */
 
-import { readFileSync } from "node:fs";
-import { resolve } from "node:path";
+import { existsSync, readFileSync } from "node:fs";
+import { join, resolve } from "node:path";
 import { messageOf } from "../errors.js";
 import { checkOptionNames, invalid } from "../validate.js";
 import type { ClientOptions } from "./options.js";
@@ -18,30 +18,48 @@ export interface ConnectionConfig {
   caFile?: string | undefined;
   token: string | undefined;
   tokenFile: string | undefined;
+  /** Whether the nodes hold the CA, which then identifies the cluster at any address. */
+  trustsMembers?: boolean;
+}
+
+interface Server {
+  scheme: string | undefined;
+  node: string;
+}
+
+/** What a credentials directory provides. The `raftq` command writes the directory and keeps it current. */
+interface StoredCredentials {
+  servers: Server[];
+  caFile: string | undefined;
+  tokenFile: string;
+  hasClusterCa: boolean;
 }
 
 export function resolveConfig(options: ClientOptions, env: NodeJS.ProcessEnv = process.env): ConnectionConfig {
   checkOptionNames(options, ["servers", "ca", "caFile", "token", "tokenFile", "timeoutMs"]);
   const variable = (name: string): string | undefined => (env[name] === "" ? undefined : env[name]);
-  const servers = options.servers ?? variable("RAFTQ_SERVER") ?? DEFAULT_SERVERS;
-  const [first, ...others] = (typeof servers === "string" ? servers.split(",") : servers)
-    .map((server) => server.trim())
-    .filter((server) => server !== "")
-    .map(parseServer);
+  const servers = options.servers ?? variable("RAFTQ_SERVER");
+  const named = servers === undefined ? undefined : parseServers(servers);
+  const directory = variable("RAFTQ_CREDENTIALS");
+  const stored = directory === undefined ? undefined : readDirectory(directory, named);
+  const [first, ...others] = stored?.servers ?? named ?? parseServers(DEFAULT_SERVERS);
   if (!first) throw invalid("servers", "the list is empty; name at least one node as host:port");
 
-  const caFile = options.ca === undefined ? (options.caFile ?? variable("RAFTQ_CA")) : undefined;
+  const caFile = options.ca === undefined ? (options.caFile ?? variable("RAFTQ_CA") ?? stored?.caFile) : undefined;
   const ca = loadCa(options.ca, caFile);
   const schemes = [first, ...others].map((server) => server.scheme);
-  const tokenFile = options.tokenFile ?? (options.token === undefined ? variable("RAFTQ_TOKEN_FILE") : undefined);
+  const token = options.token ?? variable("RAFTQ_TOKEN");
+  const givenFile = options.tokenFile ?? (options.token === undefined ? variable("RAFTQ_TOKEN_FILE") : undefined);
+  const tokenFile = givenFile ?? (token === undefined ? stored?.tokenFile : undefined);
   return {
     nodes: [first.node, ...others.map((server) => server.node)],
     tls: schemes.includes("https") || (ca !== undefined && !schemes.includes("http")),
     ca,
     // The paths must survive a later `process.chdir`.
     caFile: caFile === undefined ? undefined : resolve(caFile),
-    token: options.token ?? variable("RAFTQ_TOKEN"),
+    token,
     tokenFile: tokenFile === undefined ? undefined : resolve(tokenFile),
+    trustsMembers: stored !== undefined && stored.hasClusterCa && caFile === stored.caFile,
   };
 }
 
@@ -71,7 +89,41 @@ export function parseMembers(header: string): string[] | undefined {
   }
 }
 
-function parseServer(server: string): { scheme: string | undefined; node: string } {
+/** Returns `undefined` if the directory is not for the named servers. */
+function readDirectory(path: string, named: Server[] | undefined): StoredCredentials | undefined {
+  const stored = readAddresses(join(path, "servers"));
+  if (!named && stored.length === 0) {
+    throw invalid("RAFTQ_CREDENTIALS", `cannot read the servers in ${path}; check the path, or run \`raftq login\``);
+  }
+
+  // The token goes neither to another cluster nor over a connection that should have TLS.
+  const scheme = stored[0]?.scheme;
+  const known = [...stored, ...readAddresses(join(path, "login"))].map(({ node }) => node);
+  const isDowngrade = scheme !== "http" && named?.some((server) => server.scheme === "http");
+  if (isDowngrade || named?.some(({ node }) => !known.includes(node))) return undefined;
+
+  // Without `http://`, a CA turns on TLS for a cluster that had none at the login.
+  const servers = named ?? stored.map(({ node }) => ({ scheme: undefined, node }));
+  return {
+    servers: scheme === "https" ? servers.map(({ node }) => ({ scheme, node })) : servers,
+    caFile: scheme === undefined ? join(path, "ca.pem") : undefined,
+    tokenFile: join(path, "token"),
+    hasClusterCa: scheme === undefined && existsSync(join(path, "ca-version")),
+  };
+}
+
+function readAddresses(path: string): Server[] {
+  return existsSync(path) ? parseServers(readTextFile("RAFTQ_CREDENTIALS", path).split(/\s+/)) : [];
+}
+
+function parseServers(servers: string | readonly string[]): Server[] {
+  return (typeof servers === "string" ? servers.split(",") : servers)
+    .map((server) => server.trim())
+    .filter((server) => server !== "")
+    .map(parseServer);
+}
+
+function parseServer(server: string): Server {
   const [, rawScheme, host, rawPort] = SERVER.exec(server) ?? [];
   const scheme = rawScheme?.toLowerCase();
   const port = Number(rawPort ?? (scheme && (scheme === "https" ? 443 : 80)));

@@ -6,6 +6,7 @@ import { pause } from "../signals.js";
 import { monotonicNow } from "../timers.js";
 import type { Call, Outage, Transport } from "./call.js";
 import { classify, isStoredError, outageCauseOf, type Verdict } from "./classify.js";
+import { ClusterGuard } from "./cluster-guard.js";
 import { type ConnectionConfig, parseMembers } from "./config.js";
 import { HttpClient, type HttpFailure, type HttpResponse } from "./http.js";
 import { KeyPool } from "./keys.js";
@@ -34,6 +35,7 @@ export class Connection implements Transport {
   readonly #resolver = new Resolver();
   readonly #http: HttpClient;
   readonly #router: Router;
+  readonly #guard: ClusterGuard;
   readonly #token: TokenSource;
   readonly #keys = new KeyPool();
 
@@ -43,6 +45,11 @@ export class Connection implements Transport {
     this.#nodes = config.nodes;
     this.#usesTls = config.tls;
     this.#router = new Router(config.nodes);
+    this.#guard = new ClusterGuard(config);
+  }
+
+  get cluster(): string | undefined {
+    return this.#guard.cluster;
   }
 
   async send(call: Call, deadline: number, signal?: AbortSignal): Promise<unknown> {
@@ -110,8 +117,9 @@ export class Connection implements Transport {
     for (const node of this.#nodes) this.#resolver.prefetch(node);
   }
 
-  learnMembers(members: readonly string[]): void {
+  learnMembers(members: readonly string[], cluster: string | undefined): void {
     if (members.length === 0) return;
+    this.#guard.cluster = cluster;
     this.members = members;
     this.#router.learn(members);
   }
@@ -120,7 +128,7 @@ export class Connection implements Transport {
     this.#http.close();
   }
 
-  #try(
+  async #try(
     call: Call,
     route: Route,
     limitMs: number,
@@ -133,6 +141,8 @@ export class Connection implements Transport {
     if (call.key !== undefined) headers["idempotency-key"] = call.key;
     if (parentJob !== undefined) headers["raftq-parent-job"] = parentJob;
     if (body !== undefined) headers["content-type"] = "application/json";
+    const expectedCluster = this.#guard.expectedAt(route.node);
+    if (expectedCluster !== undefined) headers["raftq-min-index"] = `${expectedCluster}.0`;
 
     const { method, path } = call;
     const connectTimeoutMs = limitMs + RESPONSE_SLACK_MS;
@@ -145,13 +155,13 @@ export class Connection implements Transport {
       connectTimeoutMs,
       timeoutMs: connectTimeoutMs + waitMs,
     };
-    return this.#http.send(request, signal);
+    return this.#guard.check(await this.#http.send(request, signal), expectedCluster);
   }
 
   #readMembers(header: string | undefined): void {
     if (header === undefined || header === this.#membersHeader) return;
     this.#membersHeader = header;
-    this.learnMembers(parseMembers(header) ?? []);
+    this.learnMembers(parseMembers(header) ?? [], this.cluster);
   }
 
   /** `expectedAt` is when the response was due, which for a long poll is the end of its wait. */

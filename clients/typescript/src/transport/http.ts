@@ -32,6 +32,8 @@ export interface HttpResponse {
   location: string | undefined;
   /** The `raftq-members` header. */
   members?: string | undefined;
+  /** The cluster ID in the `raftq-index` header. */
+  cluster?: string | undefined;
   text: string;
   /** The IP address that responded. */
   address: string | undefined;
@@ -116,7 +118,9 @@ export class HttpClient {
         response.on("end", () => {
           const text = Buffer.concat(chunks).toString();
           const members = response.headers["raftq-members"]?.toString();
-          settle({ status: response.statusCode ?? 0, location: response.headers.location, members, text, address });
+          const cluster = response.headers["raftq-index"]?.toString().split(".")[0];
+          const { location } = response.headers;
+          settle({ status: response.statusCode ?? 0, location, members, cluster, text, address });
         });
       });
       const unsubscribe = onAbort(signal, () => request.destroy(new Error("the call was aborted")));

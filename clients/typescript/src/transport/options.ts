@@ -1,4 +1,4 @@
-/** How to reach the cluster. Each option overrides its environment variable. */
+/** How to reach the cluster. Each option overrides its environment variable, which overrides `RAFTQ_CREDENTIALS`. */
 export interface ClientOptions {
   /** Nodes as `host:port` or URLs, in an array or separated by commas. Defaults to `RAFTQ_SERVER`, then to the local cluster. */
   servers?: string | readonly string[] | undefined;

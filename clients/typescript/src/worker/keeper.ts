@@ -54,6 +54,7 @@ export class LeaseKeeper {
   #outbox: KeeperMessage[] = [];
   /** The members that the session knows of. */
   #members: readonly string[] | undefined;
+  #cluster: string | undefined;
   #nextSlot = 1;
   /** The slots that claims in flight might fill. */
   #claimedSlots = 0;
@@ -186,8 +187,10 @@ export class LeaseKeeper {
 
   /** The session's connection can be idle for months, so it learns the members from the keeper. */
   #watchCluster(now: number): void {
-    const { members, outage } = this.transport;
-    if (members && members !== this.#members) this.#outbox.push({ type: "members", members });
+    const { members, cluster, outage } = this.transport;
+    const hasChanged = members !== this.#members || cluster !== this.#cluster;
+    if (members && hasChanged) this.#outbox.push({ type: "members", members, cluster });
+    this.#cluster = cluster;
     this.#members = members;
     const report = this.#contact.check(outage, now);
     if (report) this.#outbox.push({ type: "warning", error: report });

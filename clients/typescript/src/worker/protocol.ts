@@ -28,6 +28,7 @@ export interface ThreadData {
   config: ConnectionConfig;
   /** The members that the client has learned so far. */
   members: readonly string[];
+  cluster: string | undefined;
   settings: KeeperSettings;
   port: MessagePort;
 }
@@ -120,7 +121,7 @@ export type KeeperMessage =
   | { type: "ping" }
   /** The cluster has accepted the first claim. */
   | { type: "ready" }
-  | { type: "members"; members: readonly string[] }
+  | { type: "members"; members: readonly string[]; cluster: string | undefined }
   /** The response to `stop`: no further job has to run. */
   | { type: "stopped" }
   /** The worker continues after a warning, and stops after a fatal error. */

@@ -158,7 +158,7 @@ export class Session implements AttemptSession {
       } else if (message.type === "ready") {
         void Promise.resolve().then(this.settings.onReady);
       } else if (message.type === "members") {
-        this.settings.client.api.transport.learnMembers?.(message.members);
+        this.settings.client.api.transport.learnMembers?.(message.members, message.cluster);
       } else if (message.type === "stopped") {
         this.#keeperStopped = true;
         this.#checkDrained();

@@ -5,9 +5,9 @@ import { Connection } from "../transport/connection.js";
 import { LeaseKeeper } from "./keeper.js";
 import type { ThreadData } from "./protocol.js";
 
-const { config, members, settings, port } = workerData as ThreadData;
+const { config, members, cluster, settings, port } = workerData as ThreadData;
 const connection = new Connection(config);
-connection.learnMembers(members);
+connection.learnMembers(members, cluster);
 connection.prefetchAddresses();
 // A rejection reaches the session as the thread's `error` event.
 void new LeaseKeeper(connection, settings, port).run().finally(() => connection.close());

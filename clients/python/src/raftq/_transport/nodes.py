@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable
 
 from .addresses import AddressBook
 from .clock import now
+from .cluster_guard import ClusterGuard
 from .contact import ContactMonitor
 from .credentials import Credentials
 from .tls import HTTP, HTTPS, Path, TlsConfig
@@ -33,6 +34,11 @@ def authority(text: str) -> str:
     return rest
 
 
+def split_servers(servers: str | Iterable[str]) -> list[str]:
+    texts = [servers] if isinstance(servers, str) else servers
+    return [part for text in texts for part in text.split(",") if part.strip()]
+
+
 class NodeSelector:
     """The known nodes of one cluster, shared by all connections of a client."""
 
@@ -41,8 +47,7 @@ class NodeSelector:
     ) -> None:
         if servers is None:
             servers = os.environ.get("RAFTQ_SERVER") or DEFAULT
-        texts = [servers] if isinstance(servers, str) else servers
-        listed = [part for text in texts for part in text.split(",") if part.strip()]
+        listed = split_servers(servers)
         #: The server list as the caller wrote it.
         self.given = ",".join(listed)
         self._configured = list(dict.fromkeys(authority(part) for part in listed))
@@ -51,6 +56,7 @@ class NodeSelector:
         if not self._known:
             raise ValueError("the server list is empty: expected host:port")
         self.security = TlsConfig(listed, ca)
+        self.guard = ClusterGuard(self._configured, trusts_members=self.security.has_cluster_ca)
         self.credentials = credentials or Credentials()
         self.named = ",".join(self.security.scheme + node for node in self._known)
         self.addresses = AddressBook()
@@ -99,6 +105,11 @@ class NodeSelector:
         with self._lock:
             self.members = members
             self._known = list(dict.fromkeys([*self._configured, *listed]))
+
+    def inherit(self, members: str, cluster: str | None) -> None:
+        """Takes over what another process has learned about the same cluster."""
+        self.guard.cluster = cluster or self.guard.cluster
+        self.learn(members)
 
     def add_monitor(self, monitor: ContactMonitor) -> None:
         with self._lock:

@@ -22,6 +22,7 @@ from .. import _legacy, errors
 from .addresses import ConnectTimeout
 from .advice import with_advice
 from .clock import now
+from .cluster_guard import OTHER_CLUSTER, restriction
 from .http11 import Response, encode, header_value
 from .nodes import NodeSelector, authority
 from .request import Request
@@ -146,6 +147,7 @@ class RetryState(Generic[T]):
         self._redirected_to: str | None = None
         # Whether the node should forward the request because the leader is unreachable, for example behind a load balancer.
         self._forwards = False
+        self._expected_cluster: str | None = None
         self._result: T
         self.node = nodes.current
 
@@ -154,7 +156,8 @@ class RetryState(Generic[T]):
         self.node = self._nodes.current
         left = max(self._deadline - now(), 0.001)
         seconds = min(ATTEMPT_S * 2 ** min(self._failures, 6), left, TIMEOUT_MS_MAX / 1000)
-        common = self._headers
+        self._expected_cluster = self._nodes.guard.expected_at(self.node)
+        common = self._headers + restriction(self._expected_cluster)
         if self._forwards:
             common = common.replace("raftq-forward: 0\r\n", "") + "raftq-forward: 1\r\n"
         headers = f"{common}raftq-timeout-ms: {max(int(seconds * 1000), 1)}\r\n"
@@ -166,6 +169,7 @@ class RetryState(Generic[T]):
 
         Raises `TransportFailure` if the response is not from a node. Pass that error to `on_failure`.
         """
+        self._check_cluster(response)
         self._nodes.credentials.warn_of_expiry(response.headers)
         if 200 <= response.status < 300:
             self._result = self._decode(response)
@@ -220,6 +224,11 @@ class RetryState(Generic[T]):
     def result(self) -> T:
         """Returns the caller's result, after `on_response` has reported a success."""
         return self._result
+
+    def _check_cluster(self, response: Response) -> None:
+        if not self._nodes.guard.accepts(response, self._expected_cluster):
+            # Unless the node has rejected the request, its ID might have changed while it was acting.
+            raise TransportFailure(f"{self.node}: {OTHER_CLUSTER}", sent=not 400 <= response.status < 500)
 
     def _on_node_response(self, response: Response) -> None:
         self._nodes.reached = True

@@ -66,6 +66,12 @@ class TlsConfig:
         return self._context
 
     @property
+    def has_cluster_ca(self) -> bool:
+        """Whether the CA is the one that the nodes hold, according to a credentials directory. It then identifies the cluster."""
+        directory, name = os.path.split(self.ca or "")
+        return name == "ca.pem" and os.path.exists(os.path.join(directory, "ca-version"))
+
+    @property
     def scheme(self) -> str:
         """The prefix for `host:port` that makes another client use the same protocol."""
         return HTTPS if self._context else ""

@@ -289,6 +289,11 @@ class Worker:
         """The addresses that the cluster has last listed for its members."""
         return self._nodes.members
 
+    @property
+    def cluster_id(self) -> str | None:
+        """The cluster to which `members` belong."""
+        return self._nodes.guard.cluster
+
     def await_capability(self, capability: str) -> bool:
         """Waits for the first response to a claim, and returns whether the cluster has a capability."""
         self._has_capabilities.wait()

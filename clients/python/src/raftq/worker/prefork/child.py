@@ -102,9 +102,9 @@ class ChildRunner:
                     self._configure(*message[1:])
         return False
 
-    def _configure(self, settings: list[Any], members: str) -> None:
+    def _configure(self, settings: list[Any], members: str, cluster: str | None) -> None:
         # The configured nodes may all have been replaced since the worker started.
-        self._functions.client._nodes.learn(members)  # noqa: SLF001  A worker is a part of its client.
+        self._functions.client._nodes.inherit(members, cluster)  # noqa: SLF001  A worker is a part of its client.
         if settings != self._link.settings:
             self._link = WorkerLink(*settings)
             self._link.is_stopping = self._poll_is_stopping

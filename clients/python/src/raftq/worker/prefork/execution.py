@@ -91,7 +91,7 @@ class Execution:
         """Sends the task to the child."""
         self._allow(self.child, self.task.ends - self._lease_margin_s / 2)
         try:
-            configuration = [self._worker.link.settings, self._worker.members]
+            configuration = [self._worker.link.settings, self._worker.members, self._worker.cluster_id]
             if configuration != self.child.configuration:
                 self.child.configuration = configuration
                 self.child.send("configure", *configuration)
