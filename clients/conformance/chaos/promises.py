@@ -32,7 +32,6 @@ class Promise(Enum):
 #: A violation of these promises is reported, but fails no test. When one holds, move its sentence to the guarantees page.
 NOT_YET_KEPT = {
     Promise.ANY_SIZE: "The number of jobs that a change affects alters only its duration, and never which jobs start.",
-    Promise.CONVERGENT_TABLES: "After any edits and repairs, a table has the results of its final form submitted once.",
     Promise.CONVERGENT_PIPELINES: "After any edits and repairs, a pipeline has the results of its final form submitted once.",
     Promise.FUNCTION_ROUTING: "Only a worker that has a function claims its calls, whatever the caller's token may read.",
 }

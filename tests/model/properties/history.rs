@@ -86,6 +86,8 @@ impl History {
                 if let Some(Origin::Rerun(original)) = spec.origin {
                     self.job_mut(submitted.id, api).rerun_of.get_or_insert(original);
                     self.refresh_successors(api);
+                } else if spec.revision.is_some() {
+                    self.refresh_successors(api);
                 }
             }
             if let Command::ReplaceMembers { replacements, .. } = exchange.command {

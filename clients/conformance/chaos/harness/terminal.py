@@ -26,6 +26,8 @@ class Terminal:
         self._environment = cluster.client_environment(token_file)
         self._root = directory
         self._transcript: list[str] = []
+        #: The standard error of the last command.
+        self.last_notes = ""
         self.start_over()
 
     def close(self) -> None:
@@ -47,6 +49,7 @@ class Terminal:
         result = subprocess.run(
             [*self._command, *arguments], cwd=self.directory, env=self._environment, input=stdin, capture_output=True, text=True
         )
+        self.last_notes = result.stderr
         texts = (f"$ raftq {shlex.join(arguments)}", stdin, result.stdout, result.stderr)
         self._transcript += [text.strip()[:TRANSCRIPT_CHARACTERS] for text in texts if text]
 

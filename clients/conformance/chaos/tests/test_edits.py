@@ -1,4 +1,4 @@
-"""A table or a pipeline that went through edits, failures and repairs ends like its final form, submitted once."""
+"""A pipeline that went through edits, failures and repairs ends like its final form, submitted once."""
 
 import random
 
@@ -7,22 +7,6 @@ from chaos.promises import Promise
 #: A command fails for this value, or while the file `outage` exists.
 BAD = "bad"
 CASES = 6
-ROW_SCRIPT = f'[ "$2" != {BAD} ] && [ ! -e outage ] && echo "\\"$1=$2\\"" | tee "$1" >"$RAFTQ_RESULT_FILE"'
-
-
-def run_table(terminal, rows, *options):
-    (terminal.directory / "row.sh").write_text(ROW_SCRIPT)
-    table = "sample,value\n" + "".join(f"{sample},{value}\n" for sample, value in rows.items())
-    terminal.run(
-        "submit", "--group", terminal.name, *options, "--table", "-", "--", "sh", "row.sh", "{sample}", "{value}", stdin=table
-    )
-
-
-def edit_table(choices, rows):
-    rows = dict(choices.sample(list(rows.items()), len(rows)))
-    if len(rows) > 2 and choices.random() < 0.3:
-        rows.popitem()
-    return rows | {choices.choice("abcde"): choices.choice(["1", "2", BAD])}
 
 
 def run_pipeline(terminal, versions, *options):
@@ -83,12 +67,6 @@ def compare_histories(terminal, choices, run, edit):
     direct = outcome_of(terminal, forms[-1])
     assert len(direct["files"]) == len(direct["results"]) == len(forms[-1]), terminal.take_transcript()
     return {"submitted once": direct, "edited": edited}
-
-
-def test_table_after_edits_and_repairs_equals_final_table(terminal, verdict, seed, repetitions):
-    for case in range(CASES * repetitions):
-        outcomes = compare_histories(terminal, random.Random(f"{seed}.{case}"), run_table, edit_table)
-        verdict.compare(Promise.CONVERGENT_TABLES, outcomes, terminal.take_transcript())
 
 
 def test_pipeline_after_edits_and_repairs_equals_final_pipeline(terminal, verdict, seed, repetitions):

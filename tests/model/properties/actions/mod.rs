@@ -38,6 +38,7 @@ pub const ACTIONS: &[(u32, Action)] = &[
     (25, users::submit_key_of_live_job),
     (40, users::debounce_running_job),
     (25, users::rerun),
+    (25, runs::submit_keyed_row),
     (10, runs::replace_member),
     (8, runs::start_batch),
     (12, runs::submit_from_run),

@@ -6,7 +6,7 @@ use raftq_types::{
     applied::CommandResponse,
     command::{Claim, ClaimTarget, Command, Definition, MemberReplacement, ScheduleChange},
     ids::JobId,
-    job::{Origin, Spec},
+    job::{Origin, Spec, Status},
     schedule::{Missed, Overlap, Timing},
 };
 use rand::{RngExt, seq::IndexedRandom};
@@ -35,6 +35,29 @@ pub fn replace_member(run: &mut Run) {
     let new = members.choose(&mut run.random).copied().filter(|new| *new > old);
     if run.replica.state.level().rules().successors_take_places {
         run.send(user, Command::ReplaceMembers { group, replacements: vec![MemberReplacement { old, new }] });
+    }
+}
+
+/// Submits one of two revisions of a row, whose previous job can be in any state.
+pub fn submit_keyed_row(run: &mut Run) {
+    if !run.replica.state.level().rules().keyed_rows {
+        return;
+    }
+    let group = specs::group(run);
+    let user = users::any_user(run);
+    let unique: Option<Arc<str>> = Some(format!("row-{user}-{group}").into());
+    let revision = Some(run.random.random_range(0..2));
+    let row = Spec { groups: [group].into(), unique: unique.clone(), revision, ..spec() };
+
+    let response =
+        run.send(user, Command::SubmitAgain { jobs: users::items(vec![row]), atomic: false, earlier: JobId(0) });
+    let CommandResponse::Submitted(mut results) = response else { return };
+    let Some(Ok(submitted)) = results.pop() else { return };
+    assert_eq!(run.history.jobs[&submitted.id].spec.revision, revision, "the row got a job of another revision");
+
+    let has_predecessor = run.replica.live_jobs().any(|job| job.extras().unique == unique && job.id < submitted.id);
+    if has_predecessor && !submitted.existed() {
+        assert_eq!(run.replica.status(submitted.id), Status::Blocked, "two jobs of a row can run together");
     }
 }
 

@@ -156,7 +156,8 @@ fn owner_or_other(run: &mut Run, id: JobId) -> &'static str {
 
 /// Returns a job's spec as a user would submit it again.
 fn copy_of(run: &Run, id: JobId) -> Spec {
-    let mut spec = Spec { submitted_by: None, parent: None, ..Spec::clone(&run.history.jobs[&id].spec) };
+    let mut spec =
+        Spec { submitted_by: None, parent: None, revision: None, ..Spec::clone(&run.history.jobs[&id].spec) };
     spec.ops.iter_mut().for_each(|op| op.depends.clear());
     spec
 }
