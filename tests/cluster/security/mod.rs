@@ -1,5 +1,6 @@
 //! TLS and tokens.
 
+mod credentials;
 mod deployment;
 mod insecure;
 mod joining;

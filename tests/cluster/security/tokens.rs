@@ -109,8 +109,9 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
 }
 
 #[test]
-fn transfer_through_admin_socket_of_follower_names_the_leader() {
-    let cluster = Cluster::builder().start();
+fn transfer_through_admin_socket_of_follower_at_level_13_names_the_leader() {
+    let cluster = Cluster::builder().lay_out();
+    (1..=3).for_each(|id| cluster.node(id).start_with(&["--init-if-new", "--feature-level-max", "13"]));
     let ops = create_admin_token(&cluster, cluster.leader());
     let leader = cluster.leader();
     let follower = cluster.followers()[0];

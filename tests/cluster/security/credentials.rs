@@ -1,0 +1,73 @@
+//! Tests of the credentials that a login stores, and of the admin socket that replaces them on a node.
+
+use std::fs;
+
+use serde_json::Value;
+
+use crate::harness::{Cli, Cluster, SETTLE, eventually, joined::JoinedCluster, tokens::create_admin_token};
+
+/// Prepares a shell line for a user who has nothing but the results of earlier logins.
+fn laptop(cluster: &JoinedCluster, line: &str) -> Cli {
+    cluster.shell(line).env("RAFTQ_CREDENTIALS", "").env("XDG_CONFIG_HOME", cluster.path("laptop"))
+}
+
+#[track_caller]
+fn user_with(cluster: &JoinedCluster, flags: &str) -> Value {
+    laptop(cluster, &format!("raftq {flags} auth --json")).run_ok().json()["you"]["user"].clone()
+}
+
+#[test]
+fn login_and_follower_socket_administer_joined_cluster() {
+    let cluster = JoinedCluster::init("90d");
+    cluster.grow();
+    let address = |id| &cluster.layout.node(id).api;
+    cluster.run("raftq cluster ca > ca.pem; raftq token create ann --role admin > ann");
+    laptop(&cluster, &format!("raftq --server {} --ca ca.pem login < ann", address(1))).run_ok();
+    assert_eq!(user_with(&cluster, ""), "ann");
+    assert_eq!(user_with(&cluster, &format!("--server {}", address(3))), "ann");
+
+    let socket = |id: u64| format!("RAFTQ_CREDENTIALS= raftq --server unix:m{id}/data/admin.sock --timeout 60s");
+    cluster.run(&format!("{} cluster transfer 3", socket(2)));
+    eventually("a follower shows what the leader knows", SETTLE, || {
+        let status = cluster.shell(&format!("{} cluster status --json", socket(2))).run().json();
+        let is_healthy = status["members"].as_array()?.iter().all(|member| member["reachable"] == true);
+        (status["id"] == 3 && is_healthy).then_some(())
+    });
+    cluster.run(&format!("{} cluster verify", socket(2)));
+    cluster.run(&format!("{} cluster remove 1", socket(1)));
+
+    assert_eq!(user_with(&cluster, ""), "ann");
+    let servers = fs::read_to_string(cluster.path("laptop/raftq/cluster/servers")).expect("stored");
+    assert!(servers.contains(address(1)), "the user has supplied this address: {servers}");
+}
+
+#[test]
+fn stored_tokens_go_only_to_their_own_clusters() {
+    let cluster = JoinedCluster::init("90d");
+    cluster.run(&format!("raftq cluster init --host 127.0.0.1 {}", cluster.node_flags(1)));
+    let tokens = cluster.json("raftq token list --json");
+    let administrators = tokens["tokens"].as_array().expect("a list").iter().filter(|token| token["name"] == "admin");
+    assert_eq!(administrators.count(), 1, "a repeated setup reuses its token");
+
+    let own = &cluster.layout.node(1).api;
+    laptop(&cluster, &format!("raftq --server {own} --ca m1/admin/ca.pem login < m1/admin/token")).run_ok();
+    let other = Cluster::of_one();
+    let token_file = create_admin_token(&other, other.node(1));
+    let flags = format!("--server {}", other.node(1).api);
+    cluster.run(&format!(
+        "RAFTQ_CREDENTIALS= raftq {flags} --token-file {} auth require --same-user",
+        token_file.display()
+    ));
+    let rejected = laptop(&cluster, &format!("raftq {flags} list")).run();
+    assert!(rejected.stderr.contains("this cluster requires a token"), "{rejected:?}");
+
+    // This is the file that `raftq login` wrote up to 0.13.0.
+    let token = fs::read_to_string(&token_file).expect("stored");
+    let legacy = format!("\"{}\" = \"{}\"\n", other.node(1).api, token.trim());
+    fs::write(cluster.path("laptop/raftq/credentials.toml"), legacy).expect("written");
+    assert_eq!(user_with(&cluster, &flags), "ops");
+
+    laptop(&cluster, &format!("raftq {flags} token create bob --role read | raftq {flags} login")).run_ok();
+    assert_eq!(user_with(&cluster, &flags), "bob");
+    assert_eq!(user_with(&cluster, ""), "admin");
+}
