@@ -1,4 +1,4 @@
-// The dialogs that edit one job: its command or arguments, and its resources.
+// The dialogs that edit one job: its command or arguments, its time limit and start deadline, and its resources.
 
 import { ask, number } from "./api.js";
 import { report, requeue } from "./bulk.js";
@@ -109,16 +109,40 @@ async function save(job, patch) {
 function editorOf(job) {
   // The copy of a finished job does not wait for the original's dependencies.
   const ops = isFinished(job) ? job.ops.map((op) => ({ ...op, depends: [] })) : job.ops;
-  if (!ops.some(({ kind }) => isCommand(kind))) return payloadEditor(ops);
+  if (!ops.some(({ kind }) => isCommand(kind))) return withDeadline(payloadEditor(ops), job);
   // Replacing several ops would write back the placeholders of hidden environment variables.
-  return ops.length === 1 ? commandEditor(ops[0]) : null;
+  return ops.length === 1 ? withDeadline(commandEditor(ops[0], job.timeout_s), job) : null;
+}
+
+/**
+ * @param {Editor | null} editor
+ * @param {Job} job
+ * @returns {Editor | null}
+ */
+function withDeadline(editor, job) {
+  if (!editor) return null;
+  const value = Number.isFinite(job.expire_ms) ? String(job.expire_ms / 1000) : "";
+  return {
+    fields: [...editor.fields, { name: "expire", label: "Start within (seconds)", value }],
+    patchOf: (values) => {
+      const seconds = optionalDecimal(values.expire);
+      const deadline = { expire_ms: typeof seconds === "number" ? Math.round(seconds * 1000) : seconds };
+      return { ...editor.patchOf(values), ...(values.expire !== value && deadline) };
+    },
+  };
+}
+
+/** @param {number | null | undefined} seconds */
+function timeLimitField(seconds) {
+  return { name: "limit", label: "Time limit (seconds)", value: seconds ? String(number(seconds)) : "" };
 }
 
 /**
  * @param {Op} op
+ * @param {number | null} timeLimit
  * @returns {Editor | null}
  */
-function commandEditor({ args: { shell, argv, cwd } = {} }) {
+function commandEditor({ args: { shell, argv, cwd } = {} }, timeLimit) {
   if (shell === undefined && !argv) return null;
   const command = argv
     ? { label: "Program and arguments (JSON)", value: formatJson(argv) }
@@ -127,10 +151,12 @@ function commandEditor({ args: { shell, argv, cwd } = {} }) {
     fields: [
       { name: "command", type: "textarea", ...command },
       { name: "cwd", label: "Working directory", value: cwd ?? "" },
+      timeLimitField(timeLimit),
     ],
     patchOf: (values) => ({
       ...(argv ? { argv: parseTypedJson(values.command) } : { shell: values.command }),
       ...(values.cwd !== (cwd ?? "") && { cwd: values.cwd.trim() || null }),
+      ...(values.limit !== timeLimitField(timeLimit).value && { timeout_s: optionalDecimal(values.limit) }),
     }),
   };
 }
@@ -148,9 +174,10 @@ function payloadEditor(ops) {
   const field =
     body === undefined ? { label: "Arguments (JSON)", value: formatJson(args) } : { label: "Body", value: body };
   return {
-    fields: [{ name: "payload", type: "textarea", ...field }],
-    patchOf: ({ payload }) => {
-      const change = body === undefined ? { args: parseTypedJson(payload) } : { body: payload };
+    fields: [{ name: "payload", type: "textarea", ...field }, timeLimitField(edited.timeout_s)],
+    patchOf: ({ payload, limit }) => {
+      const input = body === undefined ? { args: parseTypedJson(payload) } : { body: payload };
+      const change = { ...input, timeout_s: optionalDecimal(limit) };
       return { ops: ops.map((op) => ({ ...specOf(op), ...ownPriority(op, ops), ...(op === edited && change) })) };
     },
   };
@@ -176,4 +203,12 @@ function ownPriority({ priority }, ops) {
  */
 function decimal(text) {
   return Number.isFinite(Number(text)) ? Number(text) : text;
+}
+
+/**
+ * Returns `null` for an empty field, with which a patch removes the setting.
+ * @param {string} text
+ */
+function optionalDecimal(text) {
+  return text.trim() === "" ? null : decimal(text);
 }

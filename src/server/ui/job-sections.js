@@ -2,7 +2,7 @@
 
 import { number, plain } from "./api.js";
 import { capitalize, joined } from "./controls.js";
-import { coming, command, count, digits, h, memory, sentence } from "./dom.js";
+import { coming, command, count, digits, duration, h, memory, sentence } from "./dom.js";
 import { isFinished, jobBadge, toneOf } from "./job-state.js";
 import { describeGpus, errorLine, failureCause, isCommand, jobLink } from "./job-text.js";
 import { jsonBlock } from "./json-view.js";
@@ -34,6 +34,7 @@ export function explanation(job, why) {
       ".",
     ],
     job.ready_at !== null && [state === "retrying" ? "Retries " : "Starts ", coming(job.ready_at), "."],
+    Boolean(job.expires_at) && ["Unless it starts, it expires ", coming(job.expires_at), "."],
     ...(why ? waitLines(job, why) : []),
     showsReason &&
       (reason.source === "dependency"
@@ -178,6 +179,8 @@ export function detailsSection(job) {
       job.tenant !== null &&
       job.tenant !== "anonymous" &&
       h("a", { href: href("jobs", { tenant: job.tenant }) }, job.tenant),
+    "Time limit": job.timeout_s !== null && duration(number(job.timeout_s) * 1000),
+    "Start within": Number.isFinite(job.expire_ms) && duration(job.expire_ms),
     "Failure limit": job.max_fails !== null && `${count(job.max_fails, "failure")} per group`,
     Retries: job.retries > 0 && `${job.retries_left} of ${job.retries} left`,
     Worker: job.worker && joined([job.worker, describeGpus(job.gpus)]),

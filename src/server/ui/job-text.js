@@ -18,6 +18,7 @@ const FAIL_REASONS = {
   cwd_missing: "directory not found",
   start_failed: "failed to start",
   resources_impossible: "no worker has enough resources",
+  expired: "start deadline missed",
   dependency: "a dependency failed",
   preceding_op: "the previous op failed",
   buried: "stopped by its worker",

@@ -71,6 +71,17 @@ def test_edit_and_retry_replaces_arguments_exactly_and_shows_result(page: Page, 
     assert [ops[0]["args"] for ops in node.field("ops", job, job + 1)] == [edited, [1]]
 
 
+def test_edit_of_expired_job_changes_deadline_and_time_limit(page: Page, node: Node) -> None:
+    for job in (submit_call(node, "ann", expire_ms=0), node.submit(shell="true", queue="idle", timeout_s=1, expire_ms=0)):
+        page.open(f"jobs/{job}")
+        page.see(".panel", "did not start by its deadline")
+        page.click(".panel button", "Edit and retry")
+        page.fill_dialog("Time limit", "600")
+        page.fill_dialog("Start within", "7200")
+        page.confirm("Save and retry")
+        page.see(".panel", "Time limit 10 min", "Start within 2 h", "Unless it starts, it expires")
+
+
 def test_edit_after_concurrent_edit_keeps_other_change(page: Page, node: Node) -> None:
     job = submit_call(node, "ann")
     page.open(f"jobs/{job}")
