@@ -7,6 +7,7 @@ mod conflicts;
 mod devices;
 mod eviction;
 mod fairness;
+mod function_routing;
 mod group_counts;
 mod group_outcomes;
 mod permissions;

@@ -45,6 +45,12 @@ pub fn finish_all_jobs(run: &mut Run) -> Option<Violation> {
 }
 
 fn repair_jobs(run: &mut Run) {
+    // A start deadline can be too short for any retry to meet.
+    let ids = select(run, |job| job.awaits_retry() && !job.has_steps() && !job.policy.start_deadlines_ms.is_empty());
+    if !ids.is_empty() {
+        run.send_as_node(Command::Cancel { ids, how: CancelHow::Waiting, reason: None });
+    }
+
     let ids = select(run, |job| matches!(job.status(), Status::Buried | Status::Delayed));
     if !ids.is_empty()
         && let CommandResponse::Jobs(results) = run.send_as_node(Command::Kick { ids: ids.clone() })

@@ -93,6 +93,7 @@ fn same_job(mine: &Job, place: Place, theirs: &job::Job) -> Result<(), String> {
     same("suspension", &mine.wait.suspension, &theirs.wait.suspension)?;
     same("blocked", &(mine.status() == Status::Blocked), &theirs.wait.blocked)?;
     same("placement", &mine.wait.placement, theirs.wait.placement())?;
+    same("start deadline", &mine.expires_at(), &theirs.expires_at())?;
     same("successor", &mine.replaced_by, &theirs.extras().replaced_by)?;
     same(
         "raised needs",

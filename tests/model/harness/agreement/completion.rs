@@ -31,10 +31,12 @@ impl Pair {
             if round >= ROUNDS_OF_DELAYS {
                 ids.extend(self.ids(Status::Delayed));
             }
-            // A failed job that was superseded cannot be retried.
-            let is_superseded =
-                |id: &JobId| self.model.jobs[id].superseded_by.is_some() && self.model.jobs[id].has_failed();
-            let (hopeless, ids) = ids.into_iter().partition(|id| self.model.would_end_again(*id) || is_superseded(id));
+            // A failed job that was superseded cannot be retried, and a deadline can be too short for any retry.
+            let is_stale = |id: &JobId| {
+                let job = &self.model.jobs[id];
+                job.has_failed() && (job.superseded_by.is_some() || !job.spec.policy.start_deadlines_ms.is_empty())
+            };
+            let (hopeless, ids) = ids.into_iter().partition(|id| self.model.would_end_again(*id) || is_stale(id));
             let cancel = Command::Cancel { ids: hopeless, how: CancelHow::Waiting, reason: None };
             self.apply(&self.entry(vec![cancel, Command::Kick { ids }, Command::Claim(claim_everything())]))?;
             self.apply(&self.entry(vec![self.finish_all()]))?;

@@ -124,6 +124,10 @@ fn extend_spec(spec: &mut Arc<Spec>, random: &mut StdRng) {
         let is_invalid = random.random_bool(0.03);
         spec.policy.grace_ms = Some(if is_invalid { 86_400_001 } else { pick(random, &[0, 0, 50, 86_400_000]) });
     }
+    if random.random_bool(0.1) {
+        let op = random.random_range(0..spec.ops.len().clamp(1, 2)) as u32;
+        spec.policy.start_deadlines_ms.insert(op, pick(random, &[0, 50, 1_000, 100_000]));
+    }
     if spec.unique.is_some() {
         spec.on_conflict = random.random_bool(0.6).then(|| pick(random, &POLICIES));
         spec.unique_until_start = random.random_bool(0.2);

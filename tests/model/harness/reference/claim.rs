@@ -105,7 +105,7 @@ impl Model {
             && !claimant.is_full()
             && let Some(id) = self.next_job(claimant, &[]).map(|job| job.id)
         {
-            if !self.reserve_before(claimant, &idle, &mut rivals, id) {
+            if !self.fail_if_overdue(id) && !self.reserve_before(claimant, &idle, &mut rivals, id) {
                 grants.push(self.grant(claimant, id));
             }
         }
@@ -138,7 +138,7 @@ impl Model {
     /// Returns the first job, if it needs nothing but a slot, can safely wait on the worker, and overtakes no other job.
     fn next_to_prefetch(&self, claimant: &Claimant, queues: &[Arc<str>]) -> Option<JobId> {
         let job = self.first(&self.eligible(&claimant.claim, &Capacity::default(), &[]))?;
-        let can_wait = !job.would_fail_if_lost() && job.spec.policy.max_fails.is_none();
+        let can_wait = !job.would_fail_if_lost() && job.spec.policy.max_fails.is_none() && job.expires_at().is_none();
         let is_first = self.constrained(queues).iter().all(|other| other.urgency() > job.urgency());
         (can_wait && is_first && self.needs(job) == Needs::default()).then_some(job.id)
     }
@@ -191,6 +191,7 @@ impl Model {
 
     /// A claim by ID ignores exclusions and the losses of the jobs that the worker holds.
     fn claim_by_id(&mut self, claimant: &mut Claimant, id: JobId) -> Result<ClaimGrant, Refusal> {
+        self.fail_if_overdue(id);
         let job = self.jobs.get(&id).ok_or(Refusal::NotFound { id })?;
         let status = job.status();
         if let Some((_, lease)) = job.held() {

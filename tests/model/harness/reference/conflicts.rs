@@ -130,6 +130,7 @@ impl Model {
             self.edit(id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false)?;
             self.check_changed_jobs();
         }
+        self.job_mut(id).deadlines_from = self.now.wall;
         let job = self.job_mut(id);
         job.wait.set_start(start);
         job.submitted_at = now;

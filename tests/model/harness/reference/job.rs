@@ -24,6 +24,8 @@ pub struct Job {
     pub superseded_by: Option<JobId>,
     /// The time from which the job's delay is measured.
     pub submitted_at: ClusterMs,
+    /// The time from which the start deadlines are measured.
+    pub deadlines_from: WallMs,
     pub version: Index,
     pub received_at: WallMs,
     pub changed_at: WallMs,

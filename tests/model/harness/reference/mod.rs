@@ -34,6 +34,7 @@ mod restore;
 mod resubmission;
 mod schedules;
 mod settings;
+mod start_deadlines;
 mod stops;
 mod submit;
 mod time;

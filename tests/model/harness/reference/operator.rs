@@ -75,6 +75,9 @@ impl Model {
             return Err(conflict());
         }
         let (depends, start, spec) = (self.refreshed_dependencies(id), self.start_after_kick(job), job.spec.clone());
+        if was_final || job.has_failed() {
+            self.job_mut(id).deadlines_from = self.now.wall;
+        }
         if was_final {
             self.create_limits(&spec);
         }
@@ -251,6 +254,9 @@ impl Model {
         self.check_edit(id, spec)?;
         self.create_limits(spec);
         self.create_resource_group(spec);
+        if spec.policy.start_deadlines_ms != self.jobs[&id].spec.policy.start_deadlines_ms {
+            self.job_mut(id).deadlines_from = self.now.wall;
+        }
         let job = self.job(id)?;
         let written =
             |spec: &Spec| spec.ops.iter().map(|op| op.priority.or(spec.priority).unwrap_or_default()).collect();

@@ -243,6 +243,7 @@ impl Model {
             replaced_by: None,
             superseded_by: None,
             version: self.index,
+            deadlines_from: self.now.wall,
             received_at: self.now.wall,
             changed_at: self.now.wall,
             ended_at: None,

@@ -48,6 +48,9 @@ impl Model {
         self.end_pauses();
         left -= self.recheck_placements();
         if !hold_wall {
+            for id in self.first_due(&mut left, Job::expires_at, self.now.wall) {
+                self.fail_if_overdue(id);
+            }
             for id in self.first_due(&mut left, time_to_run, self.now.wall) {
                 self.job_mut(id).wait.start = None;
                 self.changed(id);

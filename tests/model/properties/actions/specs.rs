@@ -38,6 +38,9 @@ pub fn job(run: &mut Run) -> Spec {
         spec.queue = pick(random, &GPU_QUEUES).into();
         spec.resources.insert(GPU.into(), UNIT_MILLI);
     }
+    if random.random_bool(0.05) {
+        spec.policy.start_deadlines_ms.insert(0, pick(random, &[0, 100, 10_000]));
+    }
     if random.random_bool(0.6) {
         spec.unique = Some(format!("u{}", random.random_range(0..6)).into());
         spec.on_conflict = random.random_bool(0.4).then(|| pick(random, &POLICIES));
