@@ -27,6 +27,7 @@ class Promise(Enum):
     CONVERGENT_TABLES = "Convergent tables"
     CONVERGENT_PIPELINES = "Convergent pipelines"
     FUNCTION_ROUTING = "Function routing"
+    VISIBLE_RUNS = "Visible runs"
 
 
 #: A violation of these promises is reported, but fails no test. When one holds, move its sentence to the guarantees page.

@@ -3,6 +3,7 @@
 mod credentials;
 mod deployment;
 mod insecure;
+mod joined_workers;
 mod joining;
 mod local_users;
 mod renewal;

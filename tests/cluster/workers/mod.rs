@@ -1,5 +1,6 @@
 //! The pool, remote workers, the autoscaler and the commands that they run.
 
+mod allocations;
 mod autoscaler;
 mod commands;
 mod devices;

@@ -84,10 +84,13 @@ class Cluster(local_cluster.Cluster):
         command = [self.program, "--server", self.servers, "worker", "--name", name, "--scratch-dir", self.directory, *arguments]
         self._workers.append(subprocess.Popen(command, stderr=subprocess.DEVNULL))
 
-    def close(self) -> None:
+    def kill_workers(self) -> None:
         for worker in self._workers:
             worker.kill()
             worker.wait()
+
+    def close(self) -> None:
+        self.kill_workers()
         super().close()
 
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 from browser import Browser
-from cluster import HOST, Cluster, Node
+from cluster import HOST, HOUR_MS, Cluster, Node
 from page import INSTRUMENTATION, Page
 
 
@@ -19,6 +19,17 @@ def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
         browser.move_to_noon()
         browser.devtools("Page.addScriptToEvaluateOnNewDocument", source=INSTRUMENTATION)
         yield browser
+
+
+@pytest.fixture(scope="session", autouse=True)
+def cluster_with_dead_worker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """The worker holds job 1. It dies before the first test, because its registration takes 70 seconds to expire."""
+    with Cluster(tmp_path_factory.mktemp("d"), 1) as cluster:
+        cluster.start_worker("gpu-1", "--queue", "train")
+        node = cluster.nodes[1]
+        node.wait_for("running", node.submit(sleep=3600, queue="train", lease_ms=HOUR_MS))
+        cluster.kill_workers()
+        yield cluster
 
 
 @pytest.fixture

@@ -66,3 +66,32 @@ pub fn newest_tokens(access: &AccessState, now: WallMs) -> impl Iterator<Item = 
     }
     newest.into_values()
 }
+
+#[cfg(test)]
+mod tests {
+    use raftq_types::command::{Command, JoinChange, TokenChange, TokenSeed};
+
+    use super::*;
+    use crate::views::testing::TestQueue;
+
+    #[test]
+    fn rotation_waits_only_for_workers_that_were_just_seen() {
+        let mut queue = TestQueue::default();
+        let seed = |id: &str| TokenSeed { id: id.into(), digest: [7; 32], lifetime_ms: 86_400_000 };
+        for change in [
+            JoinChange::CreateJoinToken { token: seed("workersa"), purpose: TokenPurpose::JoinWorker },
+            JoinChange::AddWorker { by: "workersa".into(), token: seed("machinea"), host: "w1".into(), ca_version: 1 },
+        ] {
+            queue.apply(Command::Token(TokenChange::Join(Box::new(change))));
+        }
+
+        let joined = queue.state().position().clocks.wall;
+        let later = WallMs(joined.0 + WORKER_SILENCE_MS);
+        for (now, last_used, expected) in
+            [(joined, None, (1, 0)), (later, Some(later), (1, 0)), (later, Some(joined), (0, 1))]
+        {
+            let outdated = without_ca(queue.state(), 2, now, |_| last_used);
+            assert_eq!((outdated.running.len(), outdated.departed.len()), expected);
+        }
+    }
+}

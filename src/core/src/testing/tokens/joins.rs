@@ -3,9 +3,11 @@
 use raftq_types::{
     access::{Token, TokenPurpose},
     command::{JoinChange, TokenEdit, TokenSeed},
+    limits::{TOKENS_MAX, WORKER_SILENCE_MS},
 };
 
 use super::*;
+use crate::rows::keys;
 
 const LIFETIME_MS: u64 = 1_000;
 
@@ -94,4 +96,59 @@ fn renew_worker_token_keeps_its_restrictions_and_cannot_escape_revocation() {
     apply_command(&mut bench, Command::Token(TokenChange::Revoke { id: "machinec".into() }));
     assert!(worker_tokens(&bench).iter().all(|(_, token)| token.revoked_at.is_some()));
     assert!(!is_done(&mut bench, renew("machineg", "machineh")));
+}
+
+/// Joins a machine whose token outlasts the test.
+fn join_for_long(bench: &mut TestReplica, id: &str, host: &str) {
+    let token = TokenSeed { lifetime_ms: 100 * WORKER_SILENCE_MS, ..seed(id) };
+    assert!(is_done(bench, JoinChange::AddWorker { by: "workersa".into(), token, host: host.into(), ca_version: 1 }));
+}
+
+fn registers(bench: &mut TestReplica, token: &str, name: &str) -> bool {
+    let info = Json("{}".into());
+    let put = WorkerChange::Put { id: name.into(), info, ttl_ms: 10 * WORKER_SILENCE_MS, resources: None };
+    by(bench, token, Command::Worker(put)) == CommandResponse::Done
+}
+
+#[test]
+fn register_after_rejoin_takes_only_the_name_of_a_stopped_worker_of_that_host() {
+    let mut bench = with_join_tokens();
+    for (id, host) in [("machinea", "w1"), ("machineb", "w1"), ("machinec", "w2")] {
+        join_for_long(&mut bench, id, host);
+    }
+    assert!(registers(&mut bench, "machinea", "w1"));
+    assert!(!registers(&mut bench, "machineb", "w1"));
+
+    bench.advance(15_000);
+    assert!(!registers(&mut bench, "machinec", "w1"));
+    assert!(registers(&mut bench, "machineb", "w1"));
+    assert!(registers(&mut bench, "machinea", "another-name"), "a join locks nobody out");
+}
+
+#[test]
+fn new_token_at_the_limit_evicts_only_departed_workers() {
+    let mut bench = with_join_tokens();
+    for id in ["machinea", "machineb", "machinec", "machined", "machinee"] {
+        join_for_long(&mut bench, id, "w1");
+    }
+    assert!(registers(&mut bench, "machinea", "w1"));
+    submitted(apply_command(&mut bench, submission("build")));
+    let long_claim = Claim { lease_ms: Some(3_600_000), ..Claim::of("w2", ClaimTarget::Queues(vec!["build".into()])) };
+    by(&mut bench, "machineb", Command::Claim(long_claim));
+
+    let filler = Token::clone(&bench.state.access.tokens["nodesaaa"]);
+    for number in bench.state.access.tokens.len()..TOKENS_MAX {
+        let id: std::sync::Arc<str> = format!("{number:08}").into();
+        bench.state.changes.put(keys::Token(id.clone()), Box::new(filler.clone()));
+        bench.state.access.tokens.insert(id, filler.clone().into());
+    }
+    bench.store();
+    assert!(!is_done(&mut bench, renew("machinec", "machinef")), "the others may be starting");
+
+    bench.advance(WORKER_SILENCE_MS);
+    assert!(is_done(&mut bench, renew("machinec", "machinef")));
+    token(&mut bench, "operator", &[Role::Read], &[]);
+    assert!(!is_done(&mut bench, renew("machinea", "machineg")), "no departed worker is left");
+    let remaining: Vec<&str> = worker_tokens(&bench).iter().map(|(id, _)| *id).collect();
+    assert_eq!(remaining, ["machinea", "machineb", "machinec", "machinef"]);
 }
