@@ -14,14 +14,18 @@ use crate::harness::{
 
 #[test]
 fn rolling_restart_and_transfer_interrupt_no_job() {
-    let [restart, status, transfer] = commands("Restart");
+    let [pause, restart, status, resume, transfer] = commands("Restart");
     let site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
     let last = site.cluster.leader().id;
     for machine in (1..=3).filter(|machine| *machine != last).chain([last]) {
         traffic.goes_on();
+        let on_leader =
+            |command: &str| (machine == last).then(|| site.types(machine, &command.replace("ID", &last.to_string())));
+        on_leader(&pause);
         site.types(machine, &restart);
         site.waits_for(machine, &status);
+        on_leader(&resume);
     }
     traffic.goes_on();
     let before = site.cluster.leader().id;
