@@ -13,7 +13,7 @@ use super::{
     world::World,
 };
 
-const SOURCE: &str = include_str!("faults.c");
+pub(super) const SOURCE: &str = include_str!("faults.c");
 
 /// A fault of a node's machine.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +33,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    fn file(self) -> (&'static str, u64) {
+    pub(super) fn file(self) -> (&'static str, u64) {
         match self {
             Self::ClockAhead(seconds) => ("jump", seconds),
             Self::HungDisk => ("hang", 0),

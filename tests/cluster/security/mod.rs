@@ -9,6 +9,7 @@ mod local_users;
 mod renewal;
 mod restarts;
 mod rotation;
+mod setup_settings;
 mod tls;
 mod tls_and_tokens;
 mod token_commands;

@@ -59,7 +59,7 @@ fn renew_and_rotate_under_load_fails_no_request() {
     assert_eq!(read(&cluster.path("api-ca.pem")).matches("BEGIN CERTIFICATE").count(), 2);
     assert_same_problems(&cluster, "rotate-ca --finish");
     load.goes_on();
-    cluster.run(finish);
+    assert!(cluster.shell(finish).run_ok().stderr.contains("save pki/keyring.json"));
     load.goes_on();
     keys.extend(key_lines(&cluster));
     cluster.run("raftq --ca api-ca.pem list");
@@ -71,8 +71,9 @@ fn renew_and_rotate_under_load_fails_no_request() {
     cluster.kill("w2");
     let late = late["token"].as_str().expect("an ID");
     cluster.run(prepare);
-    let waiting = cluster.shell("raftq --timeout 1s cluster rotate-ca --finish").run();
+    let waiting = cluster.shell(&finish.replace("--finish", "--finish --timeout 1s")).run();
     assert_eq!(waiting.code, 6, "{waiting:?}");
+    cluster.run("raftq --ca api-ca.pem list");
     cluster.run(&format!("raftq token revoke {late}"));
     cluster.run(one_step);
     keys.extend(key_lines(&cluster));

@@ -20,7 +20,7 @@ fn role(site: &Site, id: u64) -> String {
 
 #[test]
 fn cluster_grows_to_five_and_shrinks_again() {
-    let [_certificate, add, promote] = commands("Add a node");
+    let [_certificate, add, promote] = commands("Add a node manually");
     let [remove] = commands("Remove a node");
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
@@ -54,7 +54,7 @@ fn cluster_grows_to_five_and_shrinks_again() {
 
 #[test]
 fn node_moves_to_another_machine() {
-    let [_certificate, announce] = commands("Move a node");
+    let [_certificate, announce] = commands("Move a node manually");
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
     traffic.goes_on();
@@ -77,7 +77,7 @@ fn node_moves_to_another_machine() {
 
 #[test]
 fn start_with_lost_disk_prints_working_replace_command() {
-    let [replace] = commands("Replace a node");
+    let [replace] = commands("Replace a node manually");
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
     traffic.goes_on();

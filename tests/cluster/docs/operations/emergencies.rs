@@ -1,4 +1,4 @@
-//! Tests of the emergency procedures.
+//! Tests of the emergency procedures in a manual setup, under load.
 
 use std::{collections::BTreeSet, fs, time::Duration};
 
@@ -9,13 +9,18 @@ use crate::harness::{
     Call, Cluster, Fault, Process, SETTLE, World,
     docs::{
         examples::run_example,
-        operations::commands,
+        operations,
         recovery::{add_two_machines, lose_two_and_recover},
         site::Site,
         traffic::{Traffic, again_after_a_loss, once},
     },
     eventually,
 };
+
+/// These clusters require no token, so their operator needs no `sudo`.
+fn commands<const N: usize>(heading: &str) -> [String; N] {
+    operations::commands::<N>(heading).map(|command| command.replace("sudo ", ""))
+}
 
 /// Runs a command until its error output refers to the section `heading`.
 fn is_sent_to(site: &Site, command: &str, heading: &str) {
@@ -61,7 +66,8 @@ const FIRST_AFTER_RESTORE: u64 = 1_000_000_000;
 
 #[test]
 fn recover_after_losing_two_of_three_nodes_resumes_traffic() {
-    let [recover, list, resume, add_2, add_3] = commands("Two of three are down");
+    let [recover, list, resume] = commands("Two of three are down");
+    let [add_2, add_3] = commands("Add nodes after a recovery");
     let site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
     traffic.goes_on();
@@ -148,7 +154,7 @@ fn wrong_leader_clock_procedure_restores_timed_jobs() {
 #[test]
 fn corrupt_file_procedure_replaces_node_without_loss() {
     let [] = commands("A file is corrupt");
-    let [replace] = commands("Replace a node");
+    let [replace] = commands("Replace a node manually");
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
     traffic.goes_on();
@@ -240,7 +246,7 @@ fn request_that_panics_on_two_versions_is_skipped_manually() {
         runs(node.id, 2);
         let config = node.config_path().display().to_string();
         for command in [&folder, &leave_out] {
-            let command = command.replace("81234", &entry).replace("sudo ", "");
+            let command = command.replace("81234", &entry);
             run_example(&cluster, &command.replace("/etc/raftq/node.toml", &config));
         }
     }

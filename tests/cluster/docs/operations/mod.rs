@@ -11,6 +11,7 @@
 mod changes;
 mod emergencies;
 mod every_day;
+mod joined;
 mod page;
 mod safety;
 mod secure;

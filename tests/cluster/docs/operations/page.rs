@@ -15,10 +15,11 @@ const ELSEWHERE: [(&str, &str); 9] = [
     ("Downgrade", "tests/system/package/upgrade-scenario"),
 ];
 
-const TESTS: [&str; 4] = [
+const TESTS: [&str; 5] = [
     include_str!("changes.rs"),
     include_str!("emergencies.rs"),
     include_str!("every_day.rs"),
+    include_str!("joined.rs"),
     include_str!("safety.rs"),
 ];
 

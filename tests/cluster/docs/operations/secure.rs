@@ -31,10 +31,11 @@ fn jobs(site: &Site) -> Vec<u64> {
 
 #[test]
 fn add_node_and_recover_work_with_tls_and_tokens() {
-    let [certificate, add_node, _promote] = commands("Add a node");
-    let [recover, list, resume, add_2, add_3] = commands("Two of three are down");
+    let [certificate, add_node, _promote] = commands("Add a node manually");
+    let [recover, list, resume] = commands("Two of three are down");
+    let [add_2, add_3] = commands("Add nodes after a recovery");
     let [remove] = commands("Remove a node");
-    let [moved, _announce] = commands("Move a node");
+    let [moved, _announce] = commands("Move a node manually");
     let mut site = site();
     assert_eq!(site.types(1, &moved).trim(), "node3/api.pem");
     (0..5).for_each(|_| drop(site.types(1, "raftq submit -q kept -- true")));

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use super::examples::console_blocks;
 
-pub const PAGES: [&str; 7] = [
+pub const PAGES: [&str; 8] = [
     "docs/operations/automatic-backups.md",
     "docs/operations/deployment.md",
     "docs/operations/maintenance.md",
@@ -12,6 +12,7 @@ pub const PAGES: [&str; 7] = [
     "docs/operations/monitoring.md",
     "docs/operations/runbooks.md",
     "docs/operations/upgrades.md",
+    "docs/reference/manual-membership.md",
 ];
 
 /// The prefixes that distinguish inline commands from other code spans.

@@ -3,11 +3,14 @@
 //! Each machine has its own namespaces for the network, mounts, processes and the hostname. A bridge in another
 //! namespace connects them, and nothing else. Machine N has the address 10.0.0.N. All of its processes end with it.
 
+mod deployment;
+
 use std::{
     io::{BufRead, BufReader},
     process::{Child, Command, Stdio},
 };
 
+pub use self::deployment::Deployment;
 use super::{BINARY, Cli};
 
 /// Replaces the directories that the package uses with empty ones.
