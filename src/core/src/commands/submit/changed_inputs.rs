@@ -87,13 +87,7 @@ fn has_other_inputs(
 /// A hold, a workflow's steps and an unknown outcome each need a user's decision.
 fn can_repeat(context: &ApplyContext, id: JobId) -> bool {
     match context.live_job(id) {
-        Some(job) => {
-            job.lease().is_none()
-                && !job.is_on_hold()
-                && !job.has_steps()
-                && !job.is_in_doubt()
-                && context.can_change(id)
-        }
+        Some(job) => !job.is_on_hold() && !job.has_steps() && !job.is_in_doubt() && context.can_change(id),
         None => context.finished_job(id).is_some_and(|job| job.status() == Status::Success),
     }
 }

@@ -83,7 +83,10 @@ fn create(context: &mut ApplyContext, new_job: NewJob, submission_ids: &[Option<
 
     // A job can depend on its own group, so its dependencies are evaluated before it joins.
     let memberships = context.prepare_batches(id, &spec, origin);
-    let dependencies = predecessors.add_waits(context, evaluate_dependencies(context, id, &spec));
+    let mut dependencies = predecessors.add_waits(context, evaluate_dependencies(context, id, &spec));
+    if new_job.is_replacement && spec.revision.is_none() {
+        dependencies = Predecessors::still_running(context, &spec).add_waits(context, dependencies);
+    }
     context.restart_idle_groups(&spec.groups);
     context.bind_batches(id, &spec, &dependencies);
     context.join_batches(id, &spec, origin, memberships);

@@ -53,6 +53,8 @@ pub struct NewJob {
     pub template: Arc<JobTemplate>,
     /// The started job from which this job takes over the unique key.
     pub superseded: Option<JobId>,
+    /// Whether a resubmitted list replaces the live job that has the unique key.
+    pub is_replacement: bool,
 }
 
 /// The jobs of a submission, and the terms under which they are planned.
@@ -189,7 +191,8 @@ impl<'a> BatchPlanner<'a, '_> {
         if let Some(unique) = &spec.unique {
             self.by_unique_key.insert(unique, (position, spec));
         }
-        Ok(JobPlan::New(NewJob { spec: stored_spec, targets, template, superseded }))
+        let is_replacement = replaces_holder && self.submission.default_policy == OnConflict::SkipSucceeded;
+        Ok(JobPlan::New(NewJob { spec: stored_spec, targets, template, superseded, is_replacement }))
     }
 
     /// Looks for the spec's key among the live jobs, then in this batch, and then among the finished jobs. `holder` is

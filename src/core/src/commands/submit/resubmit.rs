@@ -45,7 +45,7 @@ fn replace(context: &mut ApplyContext, id: JobId, new: JobId) {
     if context.state.rules().dependencies_follow_repairs {
         forget_successes(context, new);
         if context.live_job(id).is_none() {
-            return context.take_shared_places(id, new);
+            return context.pass_row_to(id, new);
         }
     }
 
@@ -56,7 +56,12 @@ fn replace(context: &mut ApplyContext, id: JobId, new: JobId) {
     if context.state.rules().independent_wait_facts && context.live_job(id).is_some() {
         context.change_silently(target, |job, _| job.extras_mut().replaced_by = Some(new));
     }
-    cancel::cancel_one(context, id, CancelHow::Waiting, Some(&reason)).ok();
+    context.hand_over_dependents(id);
+
+    // A job that is running with outdated inputs completes its attempt, for which the new job waits.
+    let is_running = context.live_job(id).is_some_and(|job| job.lease().is_some());
+    let how = if is_running { CancelHow::AfterOp } else { CancelHow::Waiting };
+    cancel::cancel_one(context, id, how, Some(&reason)).ok();
 }
 
 /// Keeps later submissions from finding the jobs that had the key of job `new`, and succeeded with other inputs.

@@ -53,6 +53,19 @@ impl Predecessors {
         Self(context.state.indexes.jobs_with_unique_key(unique).chain(finished).collect())
     }
 
+    /// Returns the jobs with the spec's key that a list has replaced or is about to replace, and that have a lease.
+    pub fn still_running(context: &ApplyContext, spec: &Spec) -> Self {
+        let state = &*context.state;
+        let Some(unique) = spec.unique.as_ref().filter(|_| state.rules().dependencies_follow_repairs) else {
+            return Self::default();
+        };
+
+        let holder = state.job_with_unique_key(unique);
+        let is_stopping =
+            |job: &Job| job.lease().is_some() && (Some(job.id) == holder || job.extras().replaced_by.is_some());
+        Self(state.indexes.jobs_with_unique_key(unique).filter(|id| is_stopping(&state.live[id])).collect())
+    }
+
     /// Checks that the request may replace these jobs.
     pub fn check(&self, context: &ApplyContext) -> Result<(), Refusal> {
         for id in &self.0 {

@@ -103,21 +103,7 @@ impl ApplyContext<'_> {
         Ok(membership.is_counted())
     }
 
-    /// Lets a new job take a finished job's places in the batches that both are in. Earlier batches keep their results.
-    pub fn take_shared_places(&mut self, old: JobId, new: JobId) {
-        let spec = self.spec(new).expect("each job has a spec");
-        for place in self.stored_memberships(old).into_iter().filter(|place| place.is_counted()) {
-            if self.membership_in(new, place.batch).is_ok() {
-                let place = self.give_up_place(old, place, None);
-                self.take_place(new, &spec, place);
-            }
-        }
-        if self.can_change(old) {
-            self.record_successor(old, new);
-        }
-    }
-
-    /// Gives the places of a keyed row's job to its next revision. A finished job stays in the batches of earlier runs.
+    /// Gives the places of a job to the next job with its key. A finished job stays in the batches of earlier runs.
     pub fn pass_row_to(&mut self, id: JobId, successor: JobId) {
         let spec = self.spec(successor).expect("each job has a spec");
         let joined = self.places_of(successor);
@@ -129,7 +115,9 @@ impl ApplyContext<'_> {
                 self.take_place(successor, &spec, place);
             }
         }
-        self.record_successor(id, successor);
+        if self.can_change(id) {
+            self.record_successor(id, successor);
+        }
     }
 
     /// Returns the memberships of a live or finished job.
