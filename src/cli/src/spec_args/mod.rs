@@ -149,6 +149,10 @@ impl SpecArgs {
         self.queue.clone()
     }
 
+    pub fn has_group(&self) -> bool {
+        !self.group.is_empty()
+    }
+
     /// Returns the value of `--cwd`.
     pub fn cwd(&self) -> Option<&str> {
         self.job.cwd.as_deref()

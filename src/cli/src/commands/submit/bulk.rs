@@ -20,6 +20,7 @@ use super::{
     job_reader::{InputJob, JobList, JobReader, ParsedJob},
     json_splitter::SyntaxError,
     repair::{self, GROUPS_REPAIRED_MAX},
+    step_keys::{self, StepKeys},
     table::{KeyArgs, TablePlan, TargetBatch},
 };
 use crate::{
@@ -86,6 +87,9 @@ pub async fn prepare(
 ) -> Result<(Option<u64>, Option<TablePlan>), CliError> {
     // A keyed table is compared first, so that only the rows that are sent have to be validated.
     if options.keys.is_keyed() {
+        if has_named_steps(options) {
+            step_keys::check_flag(&options.keys.key)?;
+        }
         let plan = plan_table(context, options).await?;
         return Ok((validate(context, options)?, plan));
     }
@@ -104,7 +108,8 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     let omits_sweep_fields = lacks_sweep_fields(context, &options.jobs).await?;
     let progress = context.output.progress(job_count, "submitted");
     let mut tally = SubmitProgress::default();
-    let mut batches = BatchReader { omits_sweep_fields, ..BatchReader::open(&options)? };
+    let step_keys = if has_named_steps(&options) { Some(StepKeys::for_user(context).await?) } else { None };
+    let mut batches = BatchReader { omits_sweep_fields, step_keys, ..BatchReader::open(&options)? };
     let mut started = BTreeSet::new();
     while let Some(batch) = batches.next().map_err(|failure| tally.add_progress(failure, None))? {
         if options.new_batch {
@@ -146,6 +151,10 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
         _ => return Ok(tally.exit()),
     };
     Ok(if tally.refused > 0 { ExitKind::Failed } else { exit })
+}
+
+fn has_named_steps(options: &BulkOptions) -> bool {
+    options.keys.is_keyed() && matches!(options.jobs, JobList::Specs { .. })
 }
 
 async fn plan_table(context: &CliContext, options: &mut BulkOptions) -> Result<Option<TablePlan>, CliError> {
@@ -257,11 +266,15 @@ fn validate_file(context: &CliContext, options: &BulkOptions) -> Result<u64, Cli
     let mut jobs = JobReader::open(&options.jobs)?;
     let (mut count, mut faults) = (0, Vec::new());
     let mut links = DependencyResolver::default();
+    let mut step_keys = has_named_steps(options).then(StepKeys::default);
     while let Some(job) = jobs.next().map_err(|failed| note_nothing_submitted(syntax_failure(&failed)))? {
         count += 1;
         let checked = match job.what {
             ParsedJob::Invalid(_, fault) => Err(fault),
-            ParsedJob::Spec(spec) => links.check(&spec).and_then(|()| spec.check().map_err(ErrorBody::from)),
+            ParsedJob::Spec(spec) => links
+                .check(&spec)
+                .and_then(|()| step_keys.as_mut().map_or(Ok(()), |keys| keys.key_of(&spec, job.line).map(drop)))
+                .and_then(|()| spec.check().map_err(ErrorBody::from)),
         };
         faults.extend(checked.err().map(|fault| (job.line, fault)));
     }
@@ -326,6 +339,7 @@ struct BatchReader<'p> {
     /// Whether to omit `index` and `params`, which an older cluster rejects.
     omits_sweep_fields: bool,
     revisions: std::vec::IntoIter<&'p str>,
+    step_keys: Option<StepKeys>,
     links: DependencyResolver,
     references: References,
     groups: SubmittedGroups,
@@ -351,6 +365,7 @@ impl<'p> BatchReader<'p> {
             once,
             omits_sweep_fields: false,
             revisions: revisions.into_iter(),
+            step_keys: None,
             links: DependencyResolver::default(),
             references,
             groups: SubmittedGroups::default(),
@@ -368,6 +383,7 @@ impl<'p> BatchReader<'p> {
             return Err(CliError::usage(message));
         }
         let (mut lines, mut list) = (Vec::new(), String::new());
+        let mut revisions = Vec::new();
         while let Some(job) = self.next_job(!lines.is_empty())? {
             self.atomic |= self.jobs.is_atomic();
             self.once |= self.jobs.is_once();
@@ -383,7 +399,10 @@ impl<'p> BatchReader<'p> {
                         linked.params = None;
                     }
                     self.options.conflict.apply(&mut linked);
-                    if (self.once || self.options.conflict.needs_key()) && spec.unique.is_none() {
+                    if let Some(keys) = &mut self.step_keys {
+                        let key = keys.key_of(spec, job.line);
+                        linked.unique = Some(key.map_err(|fault| CliError::Rejected(at_line(job.line, fault)))?);
+                    } else if (self.once || self.options.conflict.needs_key()) && spec.unique.is_none() {
                         linked.unique = Some(job_key(spec).into());
                     }
                     serialize_spec(&linked)
@@ -397,6 +416,7 @@ impl<'p> BatchReader<'p> {
             list.push_str(if lines.is_empty() { "" } else { "," });
             list.push_str(&text);
             lines.push(job.line);
+            revisions.extend(self.next_revision(&job.what));
             self.links.add(&job.what);
             if self.atomic && list.len() > ATOMIC_BYTES_MAX {
                 let message = "cannot submit these jobs atomically: they exceed 16 MiB; split them into smaller lists";
@@ -411,15 +431,19 @@ impl<'p> BatchReader<'p> {
         let environment = environment.unwrap_or_default();
         // Older nodes do not support `once`.
         let once = if self.once { r#""once":true,"# } else { "" };
-        let revisions = self.next_revisions(lines.len());
+        let revisions =
+            if revisions.is_empty() { String::new() } else { format!(r#""revisions":{},"#, json!(revisions)) };
         let fields = format!(r#""atomic":{},{once}{revisions}{environment}"jobs":[{list}]"#, self.atomic);
         Ok(Some(Batch { lines, fields, earlier: self.links.earlier.filter(|_| self.once) }))
     }
 
-    /// Returns the request's field for the next `count` rows of a keyed table, and otherwise nothing.
-    fn next_revisions(&mut self, count: usize) -> String {
-        let revisions: Vec<&str> = self.revisions.by_ref().take(count).collect();
-        if revisions.is_empty() { String::new() } else { format!(r#""revisions":{},"#, json!(revisions)) }
+    /// Only the jobs of a submission with `--key` have revisions.
+    fn next_revision(&mut self, job: &ParsedJob) -> Option<String> {
+        match (&self.step_keys, job) {
+            (Some(_), ParsedJob::Spec(spec)) => Some(step_keys::revision_of(spec)),
+            (Some(_), ParsedJob::Invalid(..)) => Some(String::new()),
+            (None, _) => self.revisions.next().map(str::to_owned),
+        }
     }
 
     /// Returns the next job. If reading fails mid-batch, the batch stops here and the next call returns the error.

@@ -12,6 +12,7 @@ mod json_splitter;
 mod no_worker_warning;
 mod repair;
 mod spec_size;
+mod step_keys;
 mod table;
 
 use std::path::PathBuf;
@@ -120,6 +121,9 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
     }
     let SubmitArgs { mut conflict, keys, atomic, wait, follow, new_batch, dry_run, .. } = args;
     conflict.once |= keys.is_keyed();
+    if keys.is_keyed() && args.table.is_some() && !args.spec.has_group() {
+        return Err(CliError::usage("cannot use --key: the table has no group; add --group NAME"));
+    }
     let mut references = args.spec.references();
     let queue = args.spec.queue();
     let spec_args = args.spec.with_command_key(conflict.needs_key());

@@ -13,14 +13,15 @@ use crate::{error::CliError, spec_args::placeholders};
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct KeyArgs {
     /// Identify the table's rows by these columns, such as `sample,lane`. An unchanged row keeps its job, and a changed
-    /// row replaces the group's job with the same key. Implies --once [default: none]
+    /// row replaces the group's job with the same key. With --file, `--key as` identifies jobs by their names.
+    /// Implies --once [default: none]
     #[arg(
         help_heading = "Multiple jobs",
         long,
         value_name = "COLUMNS",
         value_delimiter = ',',
-        requires_all = ["table", "group"],
-        conflicts_with_all = ["file", "commands", "array", "on_conflict", "debounce", "until_start"]
+        requires = "many",
+        conflicts_with_all = ["commands", "array", "on_conflict", "debounce", "until_start"]
     )]
     pub key: Vec<String>,
     /// Treat the table as complete: remove the group's other rows from the batch, and stop their jobs
