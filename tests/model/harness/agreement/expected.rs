@@ -128,15 +128,21 @@ fn newest<T>(all: &[T], few: usize) -> impl Iterator<Item = (usize, &T)> {
 
 /// Expects the indexes of finished jobs, by time and by unique key.
 fn expect_ends(rows: &mut Expected<'_>, model: &Model) {
+    for (reader, input) in &model.inputs.retained {
+        rows.insert(RowKey::RetainedInput(*reader, *input), ExpectedRow::Exactly(Row::Mark));
+    }
+
     let (mut minutes, mut ended): (BTreeMap<u64, u64>, BTreeMap<RowKey, u64>) = Default::default();
     for job in model.jobs.values() {
         let Some(end) = job.ended_at else { continue };
         let (span, bit) = (job.id.0 / SPAN, 1 << (job.id.0 % SPAN));
         let by_end = if job.archived { RowKey::ArchivedAt(end, span) } else { RowKey::EndedAt(end, span) };
-        *ended.entry(by_end).or_default() |= bit;
+        if !model.inputs.spared.contains(&job.id) {
+            *ended.entry(by_end).or_default() |= bit;
+        }
         if let Some(unique) = &job.spec.unique {
             rows.insert(RowKey::Unique(unique.clone(), job.id), ExpectedRow::Exactly(Row::Mark));
-            if job.status() == Status::Success {
+            if job.status() == Status::Success && !model.inputs.forgotten.contains(&job.id) {
                 rows.insert(RowKey::Succeeded(unique.clone(), job.id), ExpectedRow::Exactly(Row::Mark));
             }
         }

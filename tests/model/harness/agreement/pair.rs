@@ -1,13 +1,21 @@
 //! Runs the core and the model on the same log.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{
+    collections::BTreeMap,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 
-use raftq_core::{RestorePoint, state::invariants, testing::TestReplica};
+use raftq_core::{
+    RestorePoint,
+    rows::{TypedRows, keys},
+    state::invariants,
+    testing::TestReplica,
+};
 use raftq_types::{
     applied::{ApplyResult, CommandResponse},
     command::{CommandRequest, QueueEntry},
     feature_level::FeatureLevel,
-    ids::Index,
+    ids::{Index, JobId},
 };
 
 use super::{
@@ -60,10 +68,11 @@ impl Pair {
             self.model.restore(restore_point);
             self.restore(restore_point).map_err(|what| self.with_trace(&what))?;
         }
+        let before = self.model.clone();
         let (requests, mine) = self.requests(seed);
         let (clocks, leader_term) = (self.model.now, self.model.leader_term);
         let entry = QueueEntry { clocks, leader_term, requests };
-        self.compare(&entry, &mine)?;
+        self.compare(&entry, before, mine)?;
         Ok(LogStep { level: FeatureLevel::NEWEST, restore_point, entry })
     }
 
@@ -127,14 +136,42 @@ impl Pair {
     /// Applies an entry to both sides and compares.
     pub fn apply(&mut self, entry: &QueueEntry) -> Result<ApplyResult, String> {
         self.index = Index(self.index.0 + 1);
+        let before = self.model.clone();
         let mine = self.model.apply(self.index, entry);
-        self.compare(entry, &mine)
+        self.compare(entry, before, mine)
     }
 
-    fn compare(&mut self, entry: &QueueEntry, mine: &[CommandResponse]) -> Result<ApplyResult, String> {
+    fn compare(
+        &mut self,
+        entry: &QueueEntry,
+        before: Model,
+        mut mine: Vec<CommandResponse>,
+    ) -> Result<ApplyResult, String> {
         let applied = self.apply_to_core(entry).map_err(|what| self.with_trace(&what))?;
-        self.differ(entry, mine, &applied).map_err(|what| self.with_trace(&what))?;
+
+        // The model has no batches, so it repeats the entry if a resubmitted key has repaired a member of one.
+        let repairs = self.repairs_in_batches();
+        if !repairs.is_empty() {
+            self.model = before;
+            self.model.inputs.repairs = repairs;
+            mine = self.model.apply(self.index, entry);
+        }
+
+        self.differ(entry, &mine, &applied).map_err(|what| self.with_trace(&what))?;
         Ok(applied)
+    }
+
+    /// Returns the successors that only the core knows.
+    fn repairs_in_batches(&self) -> BTreeMap<JobId, JobId> {
+        let rows = &self.core.rows;
+        let successor_of = |id: JobId| match self.core.state.job(id) {
+            Some(job) => job.extras().place_taken_by,
+            None => rows.read(keys::Ended(id)).or_else(|| rows.read(keys::Archived(id)))?.job.extras().place_taken_by,
+        };
+
+        let keyed = self.model.jobs.values().filter(|job| job.spec.unique.is_some());
+        let places = keyed.filter_map(|job| Some((job.id, successor_of(job.id)?)));
+        places.filter(|(old, new)| self.model.inputs.places.get(old) != Some(new)).collect()
     }
 
     /// Turns a panic of the core into an error, so that the trace is printed.

@@ -78,6 +78,8 @@ fn may_be_left(model: &Model, key: &RowKey, row: &Row) -> bool {
         RowKey::Memberships(id) | RowKey::AwaitedBatches(id) | RowKey::Guest(_, id) => {
             return model.jobs.contains_key(id);
         }
+        RowKey::RunHistory(name) | RowKey::RunOfSchedule(name, _) => return model.schedules.contains_key(name),
+        RowKey::RunRecord(_) => return !model.schedules.is_empty(),
         RowKey::NotPlain(span) => {
             let exist = |bits| id_bitmap::ids(*span, bits).all(|id| model.jobs.contains_key(&id));
             return matches!(row, Row::Count(bits) if *bits != 0 && exist(*bits));
@@ -109,6 +111,12 @@ impl ExpectedRow<'_> {
     fn allows(&self, row: &Row) -> Result<(), String> {
         match (self, row) {
             (ExpectedRow::Present | ExpectedRow::Optional, _) => Ok(()),
+            // The core stores the wait for a predecessor after the dependencies of all ops.
+            (ExpectedRow::Exactly(Row::Dependencies(mine)), Row::Dependencies(theirs)) => {
+                let mut by_op = theirs.clone();
+                by_op.sort_by_key(|dependency| dependency.op);
+                same("it", mine, &by_op)
+            }
             (ExpectedRow::Exactly(mine) | ExpectedRow::Unless(mine), theirs) => same("it", mine, theirs),
             (ExpectedRow::Spec(mine), Row::Born(theirs, _)) => same("it", *mine, theirs),
             (ExpectedRow::Attempt(mine), Row::Attempt(theirs)) => same("it", *mine, theirs),

@@ -85,6 +85,7 @@ impl Model {
     pub(super) fn supersede(&mut self, id: JobId, successor: JobId) {
         self.job_mut(id).superseded_by = Some(successor);
         self.changed(id);
+        self.hand_over_dependents(id);
         self.check_changed_jobs();
     }
 

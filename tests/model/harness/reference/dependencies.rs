@@ -96,7 +96,7 @@ impl Model {
 
     fn target(&self, reference: &JobRef, jobs: &[Result<Arc<Spec>, Refusal>], at: usize) -> Option<Target> {
         let member = match reference {
-            JobRef::Id(id) => return self.jobs.contains_key(id).then_some(Target::Job(*id)),
+            JobRef::Id(id) => return self.jobs.contains_key(id).then_some(Target::Job(self.current_job(*id))),
             JobRef::Back(back) => at.checked_sub(*back as usize)?,
             JobRef::Group(_) => return Some(Target::Group),
             JobRef::Named(name) => {
@@ -149,7 +149,7 @@ impl Model {
         for id in waiting {
             self.wakes_left -= 1;
             self.resolve(id, |dependency| is_resolved(dependency).then_some(status));
-            if self.ended.keys().next() != Some(&ended) {
+            if self.ended.keys().next() != Some(&ended) || !self.inputs.moving.is_empty() {
                 return;
             }
         }
@@ -207,7 +207,14 @@ impl Model {
             Some(Dependency { outcome, ..dependency.clone() })
         };
         let renew = |(op, dependencies): (usize, &Vec<Dependency>)| {
-            if op < next { dependencies.clone() } else { dependencies.iter().filter_map(refresh).collect() }
+            if op < next {
+                dependencies.clone()
+            } else {
+                dependencies
+                    .iter()
+                    .filter_map(|dependency| refresh(&self.with_current_input(job, op, dependency)))
+                    .collect()
+            }
         };
         job.depends.iter().enumerate().map(renew).collect()
     }

@@ -235,12 +235,16 @@ impl Model {
         job.version = index;
         job.changed_at = wall;
         let (status, spec) = (job.status(), job.spec.clone());
+        let has_successor = job.replaced_by.or(job.superseded_by).is_some();
         if !status.is_final() {
             job.ended_at = None;
         } else if job.ended_at.is_none() {
             job.ended_at = Some(wall);
             *self.totals.entry(spec.queue.clone()).or_default().entry(status).or_default() += 1;
             self.ended.insert(id, status);
+            if has_successor {
+                self.hand_over_dependents(id);
+            }
         }
         self.note_burial(id);
         self.note_job(id);
@@ -256,6 +260,9 @@ impl Model {
             self.ended.retain(|ended, status| *ended != id || *status != Status::Buried);
         } else if self.buried.insert(id) && job.has_failed() {
             self.ended.insert(id, Status::Buried);
+            if job.superseded_by.is_some() {
+                self.hand_over_dependents(id);
+            }
         }
     }
 

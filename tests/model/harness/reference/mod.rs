@@ -15,6 +15,7 @@ mod conflicts;
 mod dependencies;
 mod effects;
 mod exclusions;
+mod inputs;
 mod job;
 mod keys;
 mod leases;
@@ -101,6 +102,7 @@ pub struct Model {
     /// Deferred child jobs that a finish submitted while the queue was not accepting jobs, by parent and op.
     pub deferred_jobs: BTreeMap<(JobId, u32), Vec<Arc<Spec>>>,
     pub failures: Failures,
+    pub inputs: inputs::Inputs,
     /// Jobs that were deleted by their finish, by lease.
     pub removed: BTreeMap<LeaseId, JobId>,
     learned: BTreeMap<Arc<str>, needs::Runs>,
@@ -160,12 +162,14 @@ impl Model {
 
     fn wake_all(&mut self) {
         while self.wakes_left > 0 {
+            self.move_dependents();
             if let Some((id, status)) = self.ended.first_key_value() {
                 self.wake_dependents(*id, *status);
             } else if !self.wake_for_group() {
-                return;
+                break;
             }
         }
+        self.release_inputs();
     }
 
     fn verb(&mut self, command: &Command) -> CommandResponse {

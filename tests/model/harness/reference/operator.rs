@@ -87,6 +87,8 @@ impl Model {
         for op in job.ops.iter_mut().skip_while(|op| op.status == OpStatus::Success) {
             (op.status, op.retries_used, op.lost, op.start_failures) = (OpStatus::Queued, 0, 0, 0);
         }
+        self.inputs.spared.remove(&id);
+        self.record_inputs(id, |_| true);
         self.changed(id);
         self.count(id, |counts| counts.kicks += 1);
         Ok(self.jobs[&id].brief(true))

@@ -88,6 +88,8 @@ impl Model {
         }
         if policy == OnConflict::SkipSucceeded
             && let Some(id) = self.succeeded_with(spec.unique.as_ref()).or_else(|| self.lost_with(&spec))
+            && !replaces(&spec)
+            && !replaced.contains(&id)
         {
             return Ok(Plan::Done(spec, id));
         }

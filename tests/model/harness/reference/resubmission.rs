@@ -1,12 +1,12 @@
 //! Resubmission of a job list (docs/guides/deduplication.md, Unique keys).
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
     applied::CommandResponse,
     command::{BatchItem, CancelHow, JobEdit},
     ids::JobId,
-    job::{JobRef, OnConflict, Spec, Suspension},
+    job::{FinalStatuses, JobRef, OnConflict, Spec, Status, Suspension},
     refusal::Refusal,
 };
 
@@ -25,7 +25,7 @@ impl Model {
         const POLICY: OnConflict = OnConflict::SkipSucceeded;
         self.if_open(jobs, |model| {
             let lines = model.plan(jobs, POLICY, &[]);
-            let outdated = List { model, jobs, plans: &lines, earlier, replaceable: &|_| true }.replaced();
+            let outdated = List { model, jobs, plans: &lines, earlier, replaceable: &|_| true }.replaced_or_repeated();
             let plans = model.plan(jobs, POLICY, &outdated);
             let mut updated = Vec::new();
             for plan in plans.iter().filter(|_| !is_aborted(&plans, atomic)) {
@@ -84,21 +84,42 @@ impl Model {
         default: OnConflict,
     ) -> Vec<Verdict> {
         let ids = if is_aborted(&plans, atomic) { Vec::new() } else { self.future_ids(&plans) };
+        self.inputs.outdated = outdated.to_vec();
         let verdicts = self.submit_unless_aborted(plans, atomic, default);
-        lines.iter().zip(ids).for_each(|(line, new)| self.replace_if_outdated(line, new, outdated));
+        lines.iter().zip(ids).for_each(|(line, new)| self.replace_if_outdated(line, new));
+        self.inputs.outdated.clear();
         verdicts
     }
 
-    fn replace_if_outdated(&mut self, line: &Result<Plan, Refusal>, new: Option<JobId>, outdated: &[JobId]) {
-        if let (Ok(Plan::Existing(_, id)), Some(new)) = (line, new)
-            && outdated.contains(id)
-            && self.jobs[id].replaced_by.is_none()
-        {
-            self.job_mut(*id).replaced_by = Some(new);
-            self.replaced += 1;
-            let reason = format!("its list was given again, and job {new} takes its place");
-            self.cancel(*id, CancelHow::Waiting, Some(&reason)).expect("an outdated job is waiting");
+    fn replace_if_outdated(&mut self, line: &Result<Plan, Refusal>, new: Option<JobId>) {
+        let (Ok(Plan::Existing(spec, id) | Plan::Done(spec, id)), Some(new)) = (line, new) else { return };
+        let Some(position) = self.inputs.outdated.iter().position(|other| other == id) else { return };
+        self.inputs.outdated.remove(position);
+
+        let successes = self.jobs.values().filter(|job| job.status() == Status::Success);
+        self.inputs.forgotten.extend(successes.filter(|job| job.spec.unique == spec.unique).map(|job| job.id));
+        if self.jobs[id].status().is_final() {
+            return self.take_place(*id, new);
         }
+
+        self.job_mut(*id).replaced_by = Some(new);
+        self.replaced += 1;
+        self.hand_over_dependents(*id);
+        let reason = format!("its list was given again, and job {new} takes its place");
+        self.cancel(*id, CancelHow::AfterOp, Some(&reason)).expect("the job is live");
+    }
+
+    /// A replacement waits for the replaced jobs with its key that still have a lease.
+    pub(super) fn waits_for_outdated(&self, spec: &Spec) -> Vec<Dependency> {
+        let holder = self.holder_of(spec.unique.as_ref()).filter(|id| self.inputs.outdated.contains(id));
+        let stopping = self.live_ids(|job| {
+            let is_replaced = holder.is_some_and(|id| id == job.id || job.replaced_by.is_some());
+            is_replaced && job.spec.unique == spec.unique && job.held().is_some()
+        });
+        stopping
+            .into_iter()
+            .map(|on| Dependency { on, accept: FinalStatuses::ANY, outcome: None, group: None })
+            .collect()
     }
 
     fn take_settings(&mut self, id: JobId, line: &Spec) {
@@ -153,7 +174,37 @@ impl List<'_> {
         line.map(|line| self.first(line))
     }
 
-    fn replaced(&self) -> Vec<JobId> {
+    /// Adds the jobs whose inputs are no longer the same jobs, and everything downstream.
+    fn replaced_or_repeated(&self) -> Vec<JobId> {
+        let stay = self.staying();
+        let mut outdated = self.replaced();
+        loop {
+            let next = self.lines().filter(|(at, _)| !stay.contains(at)).find_map(|(at, spec)| {
+                let job = self.job(at).filter(|job| !outdated.contains(&job.id))?;
+                let needs_user = job.status().is_final() || job.is_suspended(Suspension::OnHold) || job.is_in_doubt();
+                let can_repeat = job.status() == Status::Success || !needs_user;
+                (can_repeat && self.has_other_inputs(at, spec, job, &outdated)).then_some(job.id)
+            });
+            match next {
+                Some(id) => outdated.push(id),
+                None => return outdated,
+            }
+        }
+    }
+
+    fn has_other_inputs(&self, at: usize, spec: &Spec, job: &Job, outdated: &[JobId]) -> bool {
+        let resolve = |on: &JobRef| match on {
+            JobRef::Id(id) => Some(JobRef::Id(self.model.current_job(*id))),
+            JobRef::Group(_) => Some(on.clone()),
+            _ => self.job(self.line(at, on)?).map(|input| input.id).filter(|id| !outdated.contains(id)).map(JobRef::Id),
+        };
+        let Some(declared) = spec.awaited().map(resolve).collect::<Option<BTreeSet<_>>>() else { return true };
+        let stored: BTreeSet<_> = job.spec.awaited().cloned().collect();
+        !declared.is_empty() && !declared.contains(&JobRef::Id(job.id)) && declared != stored
+    }
+
+    /// Returns the rejected lines and their dependents.
+    fn staying(&self) -> Vec<usize> {
         let mut stay: Vec<usize> = (0..self.jobs.len()).filter(|at| self.plans[*at].is_err()).collect();
         let is_behind = |at, spec: &Spec, stay: &[usize]| {
             spec.awaited().any(|on| self.line(at, on).is_some_and(|line| stay.contains(&line)))
@@ -161,6 +212,11 @@ impl List<'_> {
         while let Some((at, _)) = self.lines().find(|(at, spec)| !stay.contains(at) && is_behind(*at, spec, &stay)) {
             stay.push(at);
         }
+        stay
+    }
+
+    fn replaced(&self) -> Vec<JobId> {
+        let stay = self.staying();
         let mut new: Vec<usize> =
             self.lines().map(|(at, _)| at).filter(|at| self.job(*at).is_none() && !stay.contains(at)).collect();
         let goes = |at: usize, spec: &Spec, new: &[usize]| {

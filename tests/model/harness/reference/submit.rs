@@ -92,13 +92,15 @@ impl Model {
         ids: &[Option<JobId>],
         default: OnConflict,
     ) -> Result<SubmitOutcome, Refusal> {
+        self.repair_failures(id);
         let (policy, spec) = match plan {
             Plan::New(spec, targets) => {
                 let superseded = self.superseded_by(&spec);
                 self.last_job = id;
                 self.create_limits(&spec);
                 self.create_resource_group(&spec);
-                let job = self.new_job(&spec, &targets, ids);
+                let mut job = self.new_job(&spec, &targets, ids);
+                job.depends[0].extend(self.waits_for_outdated(&spec));
                 self.jobs.insert(id, job);
                 self.settle(id);
                 self.unchecked.insert(id);
@@ -195,11 +197,19 @@ impl Model {
         self.live().filter(|job| job.spec.unique.as_ref() == Some(unique)).map(|job| job.id).max()
     }
 
-    /// The first job that has succeeded with a unique key.
+    /// The first job that has succeeded with a unique key, unless a successor with that key decides.
     pub(super) fn succeeded_with(&self, unique: Option<&Arc<str>>) -> Option<JobId> {
         let unique = unique?;
-        let mut successes = self.jobs.values().filter(|job| job.status() == Status::Success);
-        successes.find(|job| job.spec.unique.as_ref() == Some(unique)).map(|job| job.id)
+        let mut successes = self
+            .jobs
+            .values()
+            .filter(|job| job.status() == Status::Success && !self.inputs.forgotten.contains(&job.id));
+        let first = successes.find(|job| job.spec.unique.as_ref() == Some(unique))?;
+        let current = &self.jobs[&self.current_job(first.id)];
+        if current.spec.unique != first.spec.unique || !current.status().is_final() {
+            return Some(first.id);
+        }
+        (current.status() == Status::Success || current.is_in_doubt()).then_some(current.id)
     }
 
     /// For a job that must not run twice, returns the newest job with the same key, if that job failed after it was

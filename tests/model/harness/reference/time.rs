@@ -99,7 +99,7 @@ impl Model {
             let is_recent = (now / MINUTE_MS).checked_sub(end.0 / MINUTE_MS).is_some_and(|minutes| minutes <= 1);
             recent += usize::from(is_recent && !job.archived);
             let action = match (job.archived, exceeds(archive_after), exceeds(delete_after)) {
-                (true, _, true) => Retention::DeleteArchived,
+                (true, _, true) if !self.inputs.spared.contains(&job.id) => Retention::DeleteArchived,
                 (false, true, true) => Retention::DeleteDirectly,
                 (false, true, false) => Retention::Archive,
                 _ => continue,
@@ -115,7 +115,7 @@ impl Model {
             total_bytes += if bytes > 4 << 10 { bytes } else { 0 };
             match action {
                 Retention::Archive => assert!(self.archive(id).is_ok(), "the job has ended"),
-                Retention::DeleteArchived | Retention::DeleteDirectly => self.remove(id),
+                Retention::DeleteArchived | Retention::DeleteDirectly => self.remove_unless_input(id),
             }
         }
     }
