@@ -27,6 +27,7 @@ class Promise(Enum):
     CONVERGENT_TABLES = "Convergent tables"
     CONVERGENT_PIPELINES = "Convergent pipelines"
     FUNCTION_ROUTING = "Function routing"
+    START_DEADLINES = "Start deadlines"
     VISIBLE_RUNS = "Visible runs"
 
 
@@ -34,7 +35,6 @@ class Promise(Enum):
 NOT_YET_KEPT = {
     Promise.ANY_SIZE: "The number of jobs that a change affects alters only its duration, and never which jobs start.",
     Promise.CONVERGENT_PIPELINES: "After any edits and repairs, a pipeline has the results of its final form submitted once.",
-    Promise.FUNCTION_ROUTING: "Only a worker that has a function claims its calls, whatever the caller's token may read.",
 }
 
 

@@ -24,20 +24,10 @@ POOL = {"kind": "pool"}
 
 
 @pytest.mark.parametrize(
-    ("workers", "kind", "others_may_know"),
-    [
-        ([NEW, LOOP, POOL], "python:tasks:other", False),
-        ([NEW, OLD], "python", True),
-        ([LOOP, POOL], "python", False),
-        ([], "python", False),
-    ],
+    ("workers", "others_may_know"), [([NEW, LOOP, POOL], False), ([NEW, OLD], True), ([LOOP, POOL], False), ([], False)]
 )
-def test_function_is_a_kind_of_its_own_once_all_workers_say_theirs(
-    workers: list[dict[str, Any]], kind: str, others_may_know: bool
-) -> None:
+def test_worker_without_declared_kinds_may_serve_any_function(workers: list[dict[str, Any]], others_may_know: bool) -> None:
     known = WorkerDirectory(lambda: workers)
-    assert known.kind_for("tasks:other", "mail") == kind
-    assert known.kind_for("tasks:other", "another queue") == "python"
     assert known.may_serve("tasks:other") == others_may_know
     assert known.may_serve("tasks:send") == (NEW in workers)
 
@@ -72,6 +62,7 @@ def test_function_is_decorated_in_any_usual_way(mock: Mock) -> None:
     bare.delay(1)
     send.using(retries=1).delay("ann")
     first, second = submitted(mock)
+    assert len(mock.requests) == 2
     assert first["args"] == {"function": bare.name, "args": [1], "kwargs": {}}
     assert second == {
         "name": "mail.send",
@@ -79,7 +70,8 @@ def test_function_is_decorated_in_any_usual_way(mock: Mock) -> None:
         "limits": ["smtp:5"],
         "retries": 1,
         "kind": "python:mail.send",
-        "args": {"function": "mail.send", "args": ["ann"], "kwargs": {}, "timeout_s": 5},
+        "args": {"function": "mail.send", "args": ["ann"], "kwargs": {}},
+        "timeout_s": 5,
     }
 
 

@@ -178,7 +178,6 @@ def test_keyed_call_has_same_bytes_on_every_try(app: App, queue: str) -> None:
     first = submit()
     app.start("--threads")
     assert [pending.get(60) for pending in first] == [1, 2]
-    tasks.client.functions.workers.invalidate()
     assert [pending.id for pending in submit()] == [pending.id for pending in first]
     assert first[0].job.fields["meta"] == {"tenant": "acme"}
     assert "traceparent" in tasks.part.delay(1).job.refresh().fields["meta"]

@@ -369,6 +369,7 @@ fn p12_every_deadline_is_scheduled(entry: &QueueEntry, next: NextDeadline, live:
             Some(NotBefore::Wall(at)) => first.1 = earlier(first.1, Some(at)),
             None => {}
         }
+        first.1 = earlier(first.1, job.expires_at());
         first.0 = earlier(first.0, job.wait.placement().backoff_until);
         first.0 = earlier(first.0, job.reservation().map(|reservation| reservation.until));
     }

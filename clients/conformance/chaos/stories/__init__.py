@@ -32,6 +32,7 @@ PLOTS = [
     Plot(programs.failed_child, Promise.OWNED_FAILURES),
     Plot(commands.batch, Promise.COMPLETE_CALLBACKS),
     Plot(commands.canceled_command, Promise.FINAL_CANCELLATION),
+    Plot(commands.late_job, Promise.START_DEADLINES),
     Plot(commands.schedule, Promise.SCHEDULED_ONCE),
 ]
 #: These would starve the other stories, so only a soak plays them, one at a time after the faults.

@@ -41,6 +41,32 @@ def canceled_command(story: Story) -> None:
         story.expect(Promise.FINAL_CANCELLATION, not _effects(story), "the command ran after its cancellation")
 
 
+def late_job(story: Story) -> None:
+    """A start deadline races with the claim of a command, and passes for a client's job that no worker serves."""
+    expire_ms = story.random.randrange(600)
+    unserved = story.call("submit", job={"kind": "unserved", "queue": COMMAND_QUEUE, "args": None, "expire_ms": expire_ms})["job"]
+    story.jobs.add(unserved)
+    job = story.submit(_command(story, "echo ran >>$EFFECTS") | {"delay_ms": story.random.randrange(300), "expire_ms": expire_ms})
+
+    story.finished(unserved)
+    view = story.job(unserved)
+    story.expect(Promise.START_DEADLINES, view["fail_reason"] == "expired", f"the job failed with {view['fail_reason']}")
+    story.expect(Promise.START_DEADLINES, view["failed_at"] >= view["received_at"] + expire_ms, "the job expired early")
+
+    story.finished(job)
+    view = story.job(job)
+    claimed_at = view["ops"][0]["started_at"]
+    if claimed_at is None:
+        story.expect(Promise.START_DEADLINES, not _effects(story), "an expired command ran")
+    else:
+        story.expect(Promise.START_DEADLINES, claimed_at < view["received_at"] + expire_ms, "a worker claimed the job too late")
+
+    if view["status"] != "success":
+        story.request("PATCH", f"/v1/jobs/{job}", {"expire_ms": None})
+        story.request("POST", f"/v1/jobs/{job}/kick", {})
+        story.result(job)
+
+
 def schedule(story: Story) -> None:
     """Deploys create, change and remove a schedule."""
     operator = story.deployment.operator_api

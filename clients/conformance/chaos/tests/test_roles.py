@@ -27,17 +27,20 @@ def call_during_deploy(node, directory, deployed, calls, web_token, worker_token
         environment = node.client_environment(token_file) | {"PYTHONPATH": str(find_clients()["python"].directory / "src")}
         return {"args": [sys.executable, *arguments], "cwd": directory, "env": environment}
 
-    # With one slot, the worker has passed all other calls when it finishes the last one.
+    # The same calls are made before the worker starts, and while it runs.
     script = module(queue, FUNCTIONS) + f"print([function.delay().id for function in [{', '.join(calls)}]])\n"
+    jobs = json.loads(subprocess.check_output(**python(web_token, "-c", script)))
+
+    # With one slot, the worker has passed all other calls when it finishes the last one.
     script += f"{deployed[0]}.delay().get({PATIENCE_S})"
     with subprocess.Popen(**python(worker_token, "-m", "raftq", "worker", queue, "--slots", "1")) as worker:
         try:
             until("the worker to register", lambda: queue in json.dumps(node.request("GET", "/v1/workers")))
-            jobs = json.loads(subprocess.check_output(**python(web_token, "-c", script)))
+            jobs += json.loads(subprocess.check_output(**python(web_token, "-c", script)))
         finally:
             worker.terminate()
 
-    return sorted({name for name, job in zip(calls, jobs, strict=True) if node.request("GET", f"/v1/jobs/{job}")["attempts"]})
+    return sorted({name for name, job in zip(calls * 2, jobs, strict=True) if node.request("GET", f"/v1/jobs/{job}")["attempts"]})
 
 
 def test_calls_with_narrow_roles_reach_same_workers(node, verdict, seed, tmp_path):
