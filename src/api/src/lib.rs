@@ -28,8 +28,6 @@ mod error;
 mod filter;
 mod inferred_facts;
 pub mod json;
-#[doc(hidden)]
-pub mod long_commands;
 mod messages;
 #[cfg(test)]
 mod openapi;
@@ -148,6 +146,8 @@ pub use messages::stops::StopCause;
 pub use messages::stops::{StopListResponse, StopView};
 #[doc(hidden)]
 pub use messages::stream::{StreamEnd, StreamEventView, StreamPage};
+#[doc(hidden)]
+pub use messages::submit::SubmitWarnings;
 pub use messages::submit::{
     LimitDifference, Submission, SubmitAnswer, SubmitRequest, SubmitResult, decode_spec, decode_submission,
 };

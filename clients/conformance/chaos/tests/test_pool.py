@@ -12,11 +12,17 @@ from runner.polling import PATIENCE_S, until
 
 # Saving takes longer than the two seconds that a job without a grace period gets.
 COMMAND = "trap 'sleep 2.5; echo saved; exit 1' TERM; echo lease $RAFTQ_LEASE; echo $RAFTQ_LEASE >> starts; sleep 600 & wait"
+SUBMISSIONS = [
+    ("submit", "--delay", "1h"),
+    ("submit", "--delay", "1h", "--array", "1-2"),
+    ("schedule", "add", "nightly", "--replace", "--every", "24h"),
+]
 LONG_OPTIONS = [("--lease", "1h"), ("--time", "8h")]
 
 
 def operate(cluster, *arguments):
-    environment = cluster.client_environment(cluster.admin_token_file)
+    is_submission = arguments[0] == "submit"
+    environment = cluster.client_environment(cluster.token_file("user", "submit") if is_submission else cluster.admin_token_file)
     return subprocess.run([cluster.program, *arguments], env=environment, capture_output=True, text=True)
 
 
@@ -45,7 +51,7 @@ def transfer_now(cluster):
 
 def check_warnings(cluster, verdict, long):
     for queue, options in [("default", long), ("default", ()), ("training", long)]:
-        for action in (["submit", "--delay", "1h"], ["schedule", "add", "nightly", "--replace", "--every", "24h"]):
+        for action in SUBMISSIONS:
             result = operate(cluster, *action, "--queue", queue, *options, "--", "true")
             assert result.returncode == 0, result.stderr
 

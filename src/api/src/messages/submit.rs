@@ -280,9 +280,18 @@ pub fn decode_spec(text: &[u8]) -> Result<Arc<job::Spec>, Refusal> {
     decode::<JobSpec>(text)?.into_queue().map(Arc::new).map_err(Refusal::short)
 }
 
+super::extended::extra_fields! {
+    pub struct SubmitWarnings {
+        /// Advice for people, such as that the pool may restart a long command. Omitted if empty.
+        #[cfg_attr(test, schemars(transform = crate::openapi::schema::list_marker))]
+        pub warnings: Option<Vec<String>>,
+    }
+}
+
 /// The response to a submission, with one result per job, in order.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(transform = crate::openapi::schema::add_fields::<SubmitWarnings>))]
 pub struct SubmitAnswer {
     /// One result per job, in order.
     pub results: Vec<SubmitResult>,

@@ -4,13 +4,12 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, IsTerminal},
     path::Path,
-    sync::Arc,
 };
 
 use raftq_api::{
-    Depends, Field, FinalStatuses, JobRef, JobStatus, LimitListResponse, Spec,
-    endpoints::{JobListQuery, LimitListQuery, ListLimits, ShowCluster, ShowPool},
-    long_commands, near,
+    Depends, Field, FinalStatuses, JobRef, JobStatus, LimitListResponse,
+    endpoints::{JobListQuery, LimitListQuery, ListLimits},
+    near,
     spec::exec_args::{format_command_line, is_shell_builtin},
 };
 
@@ -75,21 +74,12 @@ pub struct References {
     /// The limit groups that the submission uses but does not create.
     pub limits: BTreeSet<Box<str>>,
     pub script: Option<Script>,
-    /// The queues that receive long commands.
-    pub long_queues: BTreeSet<Arc<str>>,
 }
 
 impl References {
     /// Records limit groups. Skips the form `"etl:5"`, which creates the group.
     pub fn add_limits<'l>(&mut self, limits: impl IntoIterator<Item = &'l str>) {
         self.limits.extend(limits.into_iter().filter(|limit| !limit.contains(':')).map(Into::into));
-    }
-
-    pub fn add_if_long(&mut self, spec: &Spec) {
-        // The check copies a long job, which would slow down a large list.
-        if !self.long_queues.contains(spec.queue.as_deref().unwrap_or("default")) {
-            self.long_queues.extend(long_commands::queue_of(spec));
-        }
     }
 
     /// Prints warnings after job `id` is submitted. Ignores read errors.
@@ -113,21 +103,10 @@ impl References {
             remarks.extend(jobs.iter().filter_map(|job| dependency_warning(job, *awaited.get(&job.id())?)));
         }
         remarks.extend(self.missing_limit_warnings(context).await.unwrap_or_default());
-        remarks.extend(self.pool_warnings(context).await.unwrap_or_default());
         remarks.iter().for_each(|remark| context.output.note(remark));
         if let Some(script) = &self.script {
             script.warn_if_changed(context, id).await;
         }
-    }
-
-    async fn pool_warnings(&self, context: &CliContext) -> Result<Vec<String>, CliError> {
-        if self.long_queues.is_empty() {
-            return Ok(Vec::new());
-        }
-
-        let pool = context.request(ShowPool).send().await?;
-        let members = context.request(ShowCluster).send().await?.members.len();
-        Ok(self.long_queues.iter().filter_map(|queue| long_commands::warning(queue, &pool, members)).collect())
     }
 
     /// Reads only the named limit groups, because a cluster can have one for each of its customers.

@@ -15,6 +15,7 @@ pub mod groups;
 pub mod health;
 pub mod jobs;
 pub mod joined_workers;
+pub mod long_commands;
 pub mod queues;
 pub mod read_scope;
 pub mod redaction;

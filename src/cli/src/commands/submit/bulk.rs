@@ -7,12 +7,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{ErrorBody, JobId, JobSpec, SubmitAnswer, SubmitResult, endpoints::SubmitJobs, job_key};
+use raftq_api::{ErrorBody, JobId, JobSpec, SubmitResult, endpoints::SubmitJobs, job_key};
 use raftq_client::ClientError;
 use serde_json::{Value, json};
 
 use super::{
-    Waiting,
+    SubmitResponse, Waiting,
     batch_deps::DependencyResolver,
     failed_batch::warn_if_joined,
     groups::SubmittedGroups,
@@ -118,7 +118,9 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
         }
         let lines = &batch.lines;
         let next = lines.first().map(|first| (options.jobs.position_name(), *first));
-        let mut answer = submit(context, &batch).await.map_err(|failure| tally.add_progress(failure, next))?;
+        let response = submit(context, &batch).await.map_err(|failure| tally.add_progress(failure, next))?;
+        tally.ignored_settings.add_warnings(response.extra);
+        let mut answer = response.base;
         batches.links.record_results(&mut answer.results);
         let (result_lines, results) = match (&mut plan, &options.jobs) {
             (Some(plan), JobList::Table { jobs, .. }) => plan.record(jobs, answer.results),
@@ -316,7 +318,7 @@ struct Batch {
     earlier: Option<JobId>,
 }
 
-async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> Result<SubmitAnswer, CliError> {
+async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> Result<SubmitResponse, CliError> {
     let Some(earlier) = earlier else { return send(context, fields).await };
     match send(context, &format!(r#""earlier":{earlier},{fields}"#)).await {
         // Older nodes do not support `earlier`.
@@ -325,9 +327,9 @@ async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> 
     }
 }
 
-async fn send(context: &CliContext, fields: &str) -> Result<SubmitAnswer, CliError> {
+async fn send(context: &CliContext, fields: &str) -> Result<SubmitResponse, CliError> {
     let call = super::from_running_job(context.client.endpoint(SubmitJobs));
-    Ok(call.encoded_body(format!("{{{fields}}}")).deadline(context.deadline()).send().await?)
+    Ok(call.encoded_body(format!("{{{fields}}}")).deadline(context.deadline()).send_raw().await?.json()?)
 }
 
 /// Splits the jobs of a file into requests, each as large as possible.
@@ -391,7 +393,6 @@ impl<'p> BatchReader<'p> {
                 ParsedJob::Invalid(text, _) => text.to_string(),
                 ParsedJob::Spec(spec) => {
                     self.references.add_limits(spec.limits.iter().map(|limit| &**limit));
-                    self.references.add_if_long(spec);
                     self.groups.add(spec);
                     let mut linked = self.links.resolve(spec, lines.len());
                     if self.omits_sweep_fields {

@@ -2,25 +2,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftq_api::{LimitDifference, SubmitResult};
+use raftq_api::{LimitDifference, SubmitResult, SubmitWarnings};
 
 /// The settings of a submission that had no effect.
 #[derive(Default)]
 pub struct IgnoredSettings {
     /// The existing jobs that were not updated, by the fields that differ.
     jobs: BTreeMap<Vec<Box<str>>, Vec<u64>>,
-    /// The warnings about limit groups that already have other limits.
-    limits: BTreeSet<String>,
+    /// The warnings that each request would repeat, such as about limit groups that already have other limits.
+    messages: BTreeSet<String>,
 }
 
 impl IgnoredSettings {
     pub fn add(&mut self, result: &SubmitResult) {
         let warning =
             |difference: &LimitDifference| format!("{difference}; to change it, use `raftq limit {}`", difference.name);
-        self.limits.extend(result.limit_differences.iter().map(warning));
+        self.messages.extend(result.limit_differences.iter().map(warning));
         if let Some(id) = result.id.filter(|_| !result.differs.is_empty()) {
             self.jobs.entry(result.differs.clone()).or_default().push(id.0);
         }
+    }
+
+    pub fn add_warnings(&mut self, response: SubmitWarnings) {
+        self.messages.extend(response.warnings.into_iter().flatten());
     }
 
     pub fn warnings(&self) -> impl Iterator<Item = String> {
@@ -33,7 +37,7 @@ impl IgnoredSettings {
                 }
             }
         });
-        jobs.chain(self.limits.iter().cloned())
+        jobs.chain(self.messages.iter().cloned())
     }
 }
 

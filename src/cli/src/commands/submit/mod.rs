@@ -17,7 +17,10 @@ mod table;
 
 use std::path::PathBuf;
 
-use raftq_api::{Field, JobBatch, JobSpec, JobStatus, OnConflict, SubmitOutcome, SubmitResult, endpoints::SubmitJobs};
+use raftq_api::{
+    Extended, Field, JobBatch, JobSpec, JobStatus, OnConflict, SubmitAnswer, SubmitOutcome, SubmitResult,
+    SubmitWarnings, endpoints::SubmitJobs,
+};
 use raftq_client::EndpointCall;
 use serde_json::json;
 
@@ -39,6 +42,8 @@ use crate::{
 };
 
 const NO_GROUP: &str = "cannot start a new batch: the jobs have no group; add --group NAME";
+
+type SubmitResponse = Extended<SubmitAnswer, SubmitWarnings>;
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("many").args(["file", "commands", "array", "table"]))]
@@ -124,7 +129,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
     if keys.is_keyed() && args.table.is_some() && !args.spec.has_group() {
         return Err(CliError::usage("cannot use --key: the table has no group; add --group NAME"));
     }
-    let mut references = args.spec.references();
+    let references = args.spec.references();
     let queue = args.spec.queue();
     let spec_args = args.spec.with_command_key(conflict.needs_key());
     let jobs = match (args.file, args.commands, args.array, args.table) {
@@ -149,7 +154,6 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
             let mut spec = spec_args.into_spec()?;
             let mut groups = SubmittedGroups::default();
             groups.add(&spec);
-            references.add_if_long(&spec);
             conflict.apply(&mut spec);
             if new_batch && spec.groups.is_empty() {
                 return Err(CliError::usage(NO_GROUP));
@@ -254,8 +258,10 @@ async fn send(context: &CliContext, mut spec: JobSpec, once: bool) -> Result<Sub
         spec.on_conflict = Some(OnConflict::RetryFailed);
     }
     let request = JobBatch { jobs: vec![spec], once, ..JobBatch::default() };
-    let response = context.request(SubmitJobs).map_call(from_running_job).extended_body(&request).send().await?;
-    Ok(response.results.into_iter().next().unwrap_or_default())
+    let response: SubmitResponse =
+        context.request(SubmitJobs).map_call(from_running_job).extended_body(&request).send_as().await?;
+    response.extra.warnings.iter().flatten().for_each(|warning| context.output.note(warning));
+    Ok(response.base.results.into_iter().next().unwrap_or_default())
 }
 
 /// Describes what the submission did with the job that has its unique key.

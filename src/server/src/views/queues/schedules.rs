@@ -16,6 +16,7 @@ use crate::{
     history::History,
     views::{
         jobs::read::{AtIndex, WithRows, query_and_pin},
+        long_commands,
         read_scope::ReadScope,
         redaction::Redaction,
     },
@@ -69,6 +70,12 @@ impl ScheduleWithRows {
 
     pub fn is_in_scope(&self, scope: &ReadScope) -> bool {
         is_in_scope(&*self.rows, &self.name, scope)
+    }
+
+    /// Returns the queue of the schedule's jobs, if they are long commands.
+    pub fn long_command_queue(&self) -> Option<Arc<str>> {
+        let spec = self.rows.read(keys::ScheduleSpec(Arc::clone(&self.name)))?;
+        long_commands::queue_of(&spec)
     }
 
     /// Returns the spec of the schedule's jobs. With `is_whole`, it is complete enough to redefine the schedule.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftq_api::{
-    Extended, Nothing, OwnedSchedule, PoolView, RunAnswer, ScheduleDefinition, ScheduleListResponse,
-    ScheduleRemovedResponse, ScheduleSpec, ScheduleView, endpoints::ScheduleQuery, long_commands, write_environment,
+    Extended, Nothing, OwnedSchedule, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse,
+    ScheduleSpec, ScheduleView, endpoints::ScheduleQuery, write_environment,
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
@@ -29,6 +29,7 @@ use crate::{
     },
     views::{
         cluster::clock_skew,
+        long_commands,
         queues::{
             schedule_runs::recent_runs,
             schedules::{self, ScheduleWithRows},
@@ -66,8 +67,8 @@ fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> Jso
         None => {}
     }
     let mut schedule = found.describe(&call.http.history);
-    if let Some(queue) = schedule.spec.as_deref().and_then(long_commands::queue_of) {
-        let pool = view.with_state(|reading| PoolView::from(reading.state().pool()));
+    if let Some(queue) = found.long_command_queue() {
+        let pool = view.with_state(|reading| reading.state().pool().clone());
         let members = call.http.node.status().members.len();
         schedule.notes.extend(long_commands::warning(&queue, &pool, members).map(Into::into));
     }

@@ -1,15 +1,18 @@
 //! Proposes a submission and builds its response, at any feature level.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{Submission, SubmitAnswer, SubmitResult, status_of};
-use raftq_raft::CommittedResponse;
+use raftq_api::{Extended, Submission, SubmitAnswer, SubmitResult, SubmitWarnings, status_of};
+use raftq_raft::{CommittedResponse, Consistency};
 use raftq_types::{applied::CommandResponse, command::Command, job::Spec, refusal::Refusal};
 
 use super::{environments::inline_environments, limit_differences::RequestedLimits, unique_keys};
-use crate::http::{
-    error::ApiError,
-    request::{ApiRequest, response::JsonResponse},
+use crate::{
+    http::{
+        error::ApiError,
+        request::{ApiRequest, response::JsonResponse},
+    },
+    views::long_commands,
 };
 
 /// Builds the command for a submission.
@@ -23,6 +26,7 @@ pub struct SubmittedJobs {
     /// The specs that have a unique key, by position.
     pub keyed_specs: Vec<Option<Arc<Spec>>>,
     limits: RequestedLimits,
+    long_command_queues: BTreeSet<Arc<str>>,
     is_single_job: bool,
 }
 
@@ -36,25 +40,46 @@ pub async fn propose(
     let is_single_job = submission.lone;
     let keyed_specs = unique_keys::with_unique_keys(&submission);
     let limits = RequestedLimits::of(&submission);
+    let long_command_queues =
+        submission.jobs.iter().flatten().filter_map(|spec| long_commands::queue_of(spec)).collect();
 
     let committed = propose_or_inline(call, submission, build).await?;
     let CommandResponse::Submitted(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
     let results = results.into_iter().map(Into::into).collect();
-    Ok(SubmittedJobs { index: committed.index, results, keyed_specs, limits, is_single_job })
+    Ok(SubmittedJobs { index: committed.index, results, keyed_specs, limits, long_command_queues, is_single_job })
 }
 
 impl SubmittedJobs {
     /// A rejected single job gets the error's HTTP status. A batch gets status 200, regardless of the results of the
     /// individual jobs.
     pub async fn into_response(self, call: &ApiRequest) -> JsonResponse<SubmitAnswer> {
-        let Self { index, mut results, keyed_specs, limits, is_single_job } = self;
+        let Self { index, mut results, keyed_specs, limits, long_command_queues, is_single_job } = self;
         unique_keys::report_differences(call, index, keyed_specs, &mut results).await;
         limits.report(call, index, &mut results).await;
 
+        let mut extra = SubmitWarnings::default();
+        if !long_command_queues.is_empty() && results.iter().any(|result| result.ok) {
+            extra.warnings = pool_warnings(call, index, &long_command_queues).await;
+        }
+
         let error = results.first().and_then(|result| result.error.clone()).filter(|_| is_single_job);
         let status = error.as_ref().map_or(200, |error| status_of(&error.code));
-        JsonResponse::json(&SubmitAnswer { results, error }).with_status_code(status).at_index(index)
+        JsonResponse::equivalent(&Extended::new(SubmitAnswer { results, error }, extra))
+            .with_status_code(status)
+            .at_index(index)
     }
+}
+
+/// Read errors are ignored, because the jobs have already been submitted.
+async fn pool_warnings(call: &ApiRequest, index: u64, queues: &BTreeSet<Arc<str>>) -> Option<Vec<String>> {
+    let view = call.command_view(Consistency::Local, index, call.context.deadline).await.ok()?;
+    let pool = view.with_state(|reading| reading.state().pool().clone());
+    let members = call.http.node.status().members.len();
+
+    let scope = call.read_scope();
+    let visible = queues.iter().filter(|queue| scope.as_ref().is_none_or(|scope| scope.includes_queue(queue)));
+    let warnings: Vec<String> = visible.filter_map(|queue| long_commands::warning(queue, &pool, members)).collect();
+    (!warnings.is_empty()).then_some(warnings)
 }
 
 /// New environments can evict environments that no job refers to yet. If that happened to an environment of this

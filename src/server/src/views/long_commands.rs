@@ -2,27 +2,23 @@
 
 use std::sync::Arc;
 
-use raftq_types::job::is_command;
-
-use crate::{PoolView, Spec};
+use raftq_types::{
+    job::{Spec, is_command},
+    settings::Pool,
+};
 
 /// A lease or an expected run time of this length marks a job as long.
 const LONG_S: u64 = 600;
 
 /// Returns the job's queue if the job is a long command.
 pub fn queue_of(spec: &Spec) -> Option<Arc<str>> {
-    let lease_s = spec.lease_ms.unwrap_or(0) / 1000;
-    let expected_s = spec.needs.as_ref().map_or(0, |needs| needs.time_s);
-    if lease_s.max(expected_s) < LONG_S {
-        return None;
-    }
-
-    let checked = Spec { environment: None, ..spec.clone() }.into_queue().ok()?;
-    checked.ops.iter().any(|op| is_command(&op.kind)).then_some(checked.queue)
+    let expected_s = spec.needs.map_or(0, |needs| needs.time_s);
+    let is_long = expected_s.max(spec.policy.lease_ms / 1000) >= LONG_S;
+    (is_long && spec.ops.iter().any(|op| is_command(&op.kind))).then(|| Arc::clone(&spec.queue))
 }
 
 /// Returns the warning for a long command in this queue, if the pool can claim it and the leader can change.
-pub fn warning(queue: &Arc<str>, pool: &PoolView, members: usize) -> Option<String> {
+pub fn warning(queue: &Arc<str>, pool: &Pool, members: usize) -> Option<String> {
     let is_served = pool.active && pool.size > 0 && pool.queues.contains(queue);
     (is_served && members > 1).then(|| {
         format!(
