@@ -1,4 +1,4 @@
-"""Runs the examples in docs/clients/django.md on a cluster with TLS, and with tokens that have only the necessary roles."""
+"""Runs the examples in docs/clients/django.md on a joined cluster with TLS, with tokens that have only the necessary roles."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def test_examples_with_minimal_tokens_run(tmp_path_factory: pytest.TempPathFacto
 
     ((deploy, changes),) = re.findall(r"raftq-python (deploy .*?)\n(.*?)```", PAGE, re.DOTALL)
     worker = ["-m", "django", "raftq_worker", "--slots", "1", "--import", "shop.reminders"]
-    with JoinedCluster(tmp_path_factory.mktemp("cluster"), 1) as cluster, running(*worker, cwd=project, env=environment("work")):
+    with JoinedCluster(tmp_path_factory.mktemp("cluster")) as cluster, running(*worker, cwd=project, env=environment("work")):
         assert run("submit", "-c", PROGRAM).stdout == "['welcome, ann', 'welcome, ann'] come back, bob\n"
         assert run("operate", "-m", "raftq", *deploy.split()).stdout == changes
         assert run("operate", "-m", "raftq", *deploy.split(), "shop.tasks").stdout == changes.replace("create   ", "unchanged")

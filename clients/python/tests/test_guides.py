@@ -1,4 +1,4 @@
-"""Runs the Python examples of the manual's first page and of the guides against one node.
+"""Runs the Python examples of the manual's first page and of the guides in a production setup.
 
 A guide's code blocks form one program. Its definitions go into the `tasks.py` of the first page, which a worker imports, and
 its other statements run in a second process. The comment after each `print` call is the expected output.
@@ -19,8 +19,12 @@ from typing import Any
 
 import pytest
 from conftest import eventually, until
-from local_cluster import ROOT, Cluster, clean_environment
+from joined_cluster import JoinedCluster
+from local_cluster import ROOT
 from package import PACKAGE, run
+from production import WEB, WORKER, token_file, with_worker_token
+from production import client as client  # noqa: PLC0414  Makes this fixture and the next available.
+from production import cluster as cluster  # noqa: PLC0414
 
 import raftq
 
@@ -39,15 +43,8 @@ def unbook(item):
 RunGuide = Callable[..., None]
 
 
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """The examples use ordinary names for queues and limits, so they don't share the cluster of the other tests."""
-    with Cluster(tmp_path_factory.mktemp("guides"), 1) as cluster:
-        yield cluster
-
-
 @pytest.fixture
-def environment(cluster: Cluster, tmp_path: pathlib.Path) -> dict[str, str]:
+def environment(cluster: JoinedCluster, tmp_path: pathlib.Path) -> dict[str, str]:
     """The environment of a reader who has installed raftq and this package."""
     programs = tmp_path / "bin"
     programs.mkdir()
@@ -56,22 +53,26 @@ def environment(cluster: Cluster, tmp_path: pathlib.Path) -> dict[str, str]:
         (programs / name).write_text(f'#!/bin/sh\nexec "{sys.executable}" {arguments} "$@"\n')
         (programs / name).chmod(0o755)
     path = f"{programs}{os.pathsep}{os.environ['PATH']}"
-    return {**clean_environment(), "PATH": path, "PYTHONPATH": str(PACKAGE / "src"), "RAFTQ_SERVER": cluster.servers}
+    return {**cluster.client_environment(token_file(cluster, WEB)), "PATH": path, "PYTHONPATH": str(PACKAGE / "src")}
 
 
 @pytest.fixture
-def run_guide(tmp_path: pathlib.Path, environment: dict[str, str]) -> Iterator[RunGuide]:
+def run_guide(cluster: JoinedCluster, tmp_path: pathlib.Path, environment: dict[str, str]) -> Iterator[RunGuide]:
     """Returns a function that runs a guide and checks its output. The worker keeps running until the test ends."""
     workers: list[subprocess.Popen[bytes]] = []
 
-    def run_guide(page: str, module: str | None = None) -> None:
+    def with_roles(roles: str) -> dict[str, str]:
+        return {**environment, "RAFTQ_TOKEN_FILE": str(token_file(cluster, roles))}
+
+    def run_guide(page: str, module: str | None = None, *, roles: str = WEB, worker_roles: str = WORKER) -> None:
         """`module` replaces the program of the first page."""
         definitions, calls = split_program("\n".join(code_blocks(page, "python")))
         (tmp_path / "tasks.py").write_text((module or first_page_module()) + definitions)
-        workers.append(subprocess.Popen(["raftq-python", "worker", "tasks", "--slots", "1"], cwd=tmp_path, env=environment))
+        command = ["raftq-python", "worker", "tasks", "--slots", "1"]
+        workers.append(subprocess.Popen(command, cwd=tmp_path, env=with_roles(worker_roles)))
         expected = re.findall(r"^ *print\(.*\)  # (.*)", calls, re.MULTILINE)
         assert expected
-        assert run("python3", "-c", f"from tasks import *\n{calls}", cwd=tmp_path, env=environment).splitlines() == expected
+        assert run("python3", "-c", f"from tasks import *\n{calls}", cwd=tmp_path, env=with_roles(roles)).splitlines() == expected
 
     yield run_guide
     for worker in workers:
@@ -129,12 +130,12 @@ def test_first_page_runs_a_command(tmp_path: pathlib.Path, environment: dict[str
     assert [line for line in lines if line in expected] == expected
 
 
-def test_first_page_runs_a_function(tmp_path: pathlib.Path, environment: dict[str, str]) -> None:
+def test_first_page_runs_a_function(cluster: JoinedCluster, tmp_path: pathlib.Path, environment: dict[str, str]) -> None:
     (tmp_path / "tasks.py").write_text(first_page_module())
     install, start_worker, call, expected = code_blocks("README.md", "console")[1].splitlines()
     assert install.startswith("$ pip install ")
     script = f"{start_worker[2:]}\ntrap 'kill $!; wait' EXIT\n{call[2:]}"
-    assert run("sh", "-c", script, cwd=tmp_path, env=environment) == f"{expected}\n"
+    assert run("sh", "-c", with_worker_token(cluster, script), cwd=tmp_path, env=environment) == f"{expected}\n"
 
 
 def test_retry_guide_retries_only_temporary_errors(run_guide: RunGuide, client: raftq.Client) -> None:
@@ -144,14 +145,14 @@ def test_retry_guide_retries_only_temporary_errors(run_guide: RunGuide, client: 
 
 
 def test_schedule_guide_creates_both_schedules(run_guide: RunGuide, client: raftq.Client) -> None:
-    run_guide("guides/schedules.md")
+    run_guide("guides/schedules.md", roles="operate", worker_roles="work,operate")
     expected = {"tasks:extract": False, "poll": True}
     eventually(lambda: {schedule["name"]: schedule["paused"] for schedule in client.schedules()} == expected)
     client.remove_schedule("tasks:extract")
 
 
 def test_limit_guide_sets_limits_and_snoozes_after_429(run_guide: RunGuide, client: raftq.Client, throttled_url: str) -> None:
-    run_guide("guides/limits-and-fairness.md")
+    run_guide("guides/limits-and-fairness.md", roles="admin")
     limits = {limit["name"]: limit for limit in client.limits()}
     assert (limits["db"]["max"], limits["customer-17"]["max"]) == (4, 2)
     webhook = submit_call(client, "call_webhook", throttled_url, limits=["webhooks:10/s"])
@@ -160,7 +161,7 @@ def test_limit_guide_sets_limits_and_snoozes_after_429(run_guide: RunGuide, clie
 
 
 def test_batch_guide_prints_the_documented_output(run_guide: RunGuide) -> None:
-    run_guide("guides/batches.md")
+    run_guide("guides/batches.md", roles="submit,read")
 
 
 def test_workflow_guide_orders_and_recipes_behave_as_described(run_guide: RunGuide, client: raftq.Client) -> None:

@@ -1,4 +1,4 @@
-"""Runs the Python examples in docs/clients/ and docs/guides/patterns.md."""
+"""Runs the Python examples in docs/clients/ and docs/guides/patterns.md in a production setup."""
 
 from __future__ import annotations
 
@@ -11,8 +11,12 @@ import sys
 from collections.abc import Callable
 
 import pytest
+from joined_cluster import JoinedCluster
 from local_cluster import ROOT, Cluster
 from package import PACKAGE, install, run
+from production import WEB, WORKER, token_file, with_worker_token
+from production import client as client  # noqa: PLC0414  Makes this fixture and the next available.
+from production import cluster as cluster  # noqa: PLC0414
 
 import raftq
 
@@ -66,14 +70,17 @@ def manual(tmp_path: pathlib.Path) -> pathlib.Path:
 
 
 @pytest.fixture
-def environment(cluster: Cluster, manual: pathlib.Path) -> dict[str, str]:
-    """The environment for programs that use the test cluster."""
+def environment(cluster: JoinedCluster, manual: pathlib.Path) -> dict[str, str]:
+    """The environment for programs that submit jobs."""
     paths = os.pathsep.join([str(manual), str(PACKAGE / "src"), os.environ.get("PYTHONPATH", "")])
-    return {**os.environ, "RAFTQ_SERVER": cluster.servers, "PYTHONPATH": paths}
+    return {**cluster.client_environment(token_file(cluster, WEB)), "PYTHONPATH": paths}
 
 
 @pytest.fixture
-def start(manual: pathlib.Path, environment: dict[str, str]) -> Start:
+def start(cluster: JoinedCluster, manual: pathlib.Path, environment: dict[str, str]) -> Start:
+    """Returns a function that starts a worker."""
+    environment = {**environment, "RAFTQ_TOKEN_FILE": str(token_file(cluster, WORKER))}
+
     def start(*arguments: str) -> subprocess.Popen[str]:
         return subprocess.Popen([sys.executable, *arguments], cwd=manual, env=environment, stdout=subprocess.PIPE, text=True)
 
@@ -92,22 +99,23 @@ def documented_output(manual: pathlib.Path, name: str) -> str:
     return PAGE.split((manual / name).read_text() + "```\n\n```text\n")[1].split("```")[0]
 
 
-def test_quick_start_prints_documented_output(manual: pathlib.Path, environment: dict[str, str]) -> None:
+def test_quick_start_prints_documented_output(cluster: JoinedCluster, manual: pathlib.Path, environment: dict[str, str]) -> None:
     section = PAGE.split("## Quick start\n\n")[1].split("\n\n## ")[0]
     assert len(section.splitlines()) <= 30
     lines = re.findall(r"```console\n(.*?)```", section, re.DOTALL)[-1].splitlines(keepends=True)
     site = install("wheel", manual)
     (site / "bin/python3").symlink_to(sys.executable)
     installed = {**environment, "PATH": f"{site}/bin:{os.environ['PATH']}", "PYTHONPATH": str(site)}
-    script = "".join(line[2:] for line in lines if line.startswith("$ ")) + "wait\n"
+    script = with_worker_token(cluster, "".join(line[2:] for line in lines if line.startswith("$ ")) + "wait\n")
     assert run("sh", "-c", script, cwd=manual, env=installed) == "".join(line for line in lines if not line.startswith("$ "))
 
 
 def test_programs_of_the_manual_run(
-    client: raftq.Client, manual: pathlib.Path, environment: dict[str, str], start: Start
+    cluster: JoinedCluster, client: raftq.Client, manual: pathlib.Path, environment: dict[str, str], start: Start
 ) -> None:
-    for program in ("submit.py", "aio.py", "sweep.py"):
-        assert run(sys.executable, program, cwd=manual, env=environment) == documented_output(manual, program)
+    for program, roles in {"submit.py": WEB, "aio.py": WEB, "sweep.py": "submit,read"}.items():
+        own = {**environment, "RAFTQ_TOKEN_FILE": str(token_file(cluster, roles))}
+        assert run(sys.executable, program, cwd=manual, env=own) == documented_output(manual, program)
     with start("loop.py") as process:
         assert client.submit(queue="mail", body="to ann").wait(60).result == {"sent": True}
         assert end(process) == "sending to ann\n"
@@ -116,15 +124,17 @@ def test_programs_of_the_manual_run(
         end(process)
 
 
-def test_worker_without_client_library_runs_job(client: raftq.Client, manual: pathlib.Path, queue: str, start: Start) -> None:
+def test_worker_without_client_library_runs_job(tmp_path: pathlib.Path) -> None:
+    """This example shows only the protocol, so it has neither TLS nor a token."""
     (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/clients/writing-a-worker.md").read_text(), re.DOTALL)
-    (manual / "mailer.py").write_text(program.replace('"queues": ["mail"]', f'"queues": ["{queue}"]'))
-    with start("mailer.py") as process:
-        try:
-            assert client.submit(queue=queue, kind="mail", body="to ann").wait(60).result == {"sent": True}
-        finally:
-            process.kill()
-        assert process.communicate()[0] == "sending to ann\n"
+    with Cluster(tmp_path) as cluster, raftq.Client(cluster.servers) as client:
+        environment = {**os.environ, "RAFTQ_SERVER": cluster.servers}
+        with subprocess.Popen([sys.executable, "-c", program], env=environment, stdout=subprocess.PIPE, text=True) as process:
+            try:
+                assert client.submit(queue="mail", kind="mail", body="to ann").wait(60).result == {"sent": True}
+            finally:
+                process.kill()
+            assert process.communicate()[0] == "sending to ann\n"
 
 
 def test_outbox_relay_submits_each_row_once(client: raftq.Client, manual: pathlib.Path, environment: dict[str, str]) -> None:

@@ -1,5 +1,5 @@
 /**
- * Type-checks the TypeScript examples of the manual's first page and of the guides, and runs them against one node.
+ * Type-checks the TypeScript examples of the manual's first page and of the guides, and runs them in a production setup.
  *
  * A guide's code blocks extend the program of the first page: definitions go before the start of the worker, and the
  * other statements after it. The comment after each `console.log` call is the expected output.
@@ -13,7 +13,7 @@ import { basename, join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { startCluster } from "./support/cluster.js";
+import { startProductionCluster, WORKER } from "./support/production.js";
 
 const PACKAGE = fileURLToPath(new URL("..", import.meta.url));
 const DEFINITION = /^(import |const \w+ = defineJob|worker\.handle\()/;
@@ -81,11 +81,17 @@ export function reportError(error: unknown, details: { job: number; kind: string
 }
 `;
 
+/** The guides that also change schedules, change a queue or wait for a group. */
+const ROLES = {
+  "guides/schedules.md": "work,operate",
+  "guides/limits-and-fairness.md": "admin",
+  "guides/batches.md": "work,submit,read",
+};
+
 let cluster;
 let project;
 
 before(async () => {
-  cluster = await startCluster();
   project = mkdtempSync(join(tmpdir(), "raftq-guides-"));
   mkdirSync(join(project, "node_modules"));
   symlinkSync(PACKAGE, join(project, "node_modules/raftq"));
@@ -97,7 +103,14 @@ before(async () => {
   for (const page of Object.keys(GUIDES)) {
     writeFileSync(join(project, `${programName(page)}.mts`), guideProgram(page));
   }
-  await compile(readdirSync(project).filter((name) => name.endsWith(".mts")));
+
+  // The cluster starts while the compiler runs.
+  const starting = startProductionCluster(WORKER, ...Object.values(ROLES));
+  try {
+    await compile(readdirSync(project).filter((name) => name.endsWith(".mts")));
+  } finally {
+    cluster = await starting;
+  }
 });
 after(async () => {
   rmSync(project, { recursive: true });
@@ -122,9 +135,7 @@ function guideProgram(page) {
 }
 
 /** Runs Node.js in the project, and returns the lines that it prints. */
-async function runNode(...args) {
-  const env = { ...process.env, RAFTQ_SERVER: cluster.servers[0] };
-  delete env.NODE_TEST_CONTEXT;
+async function runNode(args, env = cluster.environments[WORKER]) {
   const options = { cwd: project, env, timeout: 300_000 };
   const { stdout } = await promisify(execFile)(process.execPath, args, options).catch((error) =>
     assert.fail(`${error.message}${error.stdout}`),
@@ -135,25 +146,28 @@ async function runNode(...args) {
 /** Fails on a type error. */
 async function compile(files) {
   const options = "--strict --skipLibCheck --target es2022 --module nodenext".split(" ");
-  await runNode(join(PACKAGE, "node_modules/typescript/bin/tsc"), ...options, ...files);
+  await runNode([join(PACKAGE, "node_modules/typescript/bin/tsc"), ...options, ...files], process.env);
 }
 
 // The programs mostly wait, and each has its own kinds of jobs.
 describe("examples", { concurrency: true }, () => {
   test("run_first_page_prints_the_documented_output", async () => {
     const [, output] = codeBlocks("README.md", "console")[2].split("$ npx tsx jobs.mts\n");
-    assert.deepEqual(await runNode("jobs.mjs"), [output.trim()]);
+    assert.deepEqual(await runNode(["jobs.mjs"]), [output.trim()]);
   });
 
   test("run_production_worker_reports_a_failure_and_stops_on_sigterm", async () => {
-    assert.deepEqual(await runNode("production.mjs"), ["crash Error: broken"]);
+    assert.deepEqual(await runNode(["production.mjs"]), ["crash Error: broken"]);
   });
 
   for (const page of Object.keys(GUIDES)) {
     test(`run_${programName(page)}_prints_the_documented_output`, async () => {
       const expected = [...guideProgram(page).matchAll(/console\.log\(.*\); \/\/ (.*)/g)].map((match) => match[1]);
       assert.notDeepEqual(expected, []);
-      assert.deepEqual(await runNode(`${programName(page)}.mjs`), expected);
+      assert.deepEqual(
+        await runNode([`${programName(page)}.mjs`], cluster.environments[ROLES[page] ?? WORKER]),
+        expected,
+      );
     });
   }
 });

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { startCluster } from "./support/cluster.js";
+import { startProductionCluster, WORKER } from "./support/production.js";
 
 const PACKAGE = fileURLToPath(new URL("..", import.meta.url));
 const MANUAL = readFileSync(join(PACKAGE, "../../docs/clients/typescript.md"), "utf8");
@@ -22,7 +22,7 @@ let installed;
 
 before(async () => {
   project = mkdtempSync(join(tmpdir(), "raftq-application-"));
-  cluster = await startCluster();
+  cluster = await startProductionCluster(WORKER);
   writeFileSync(join(project, "package.json"), "{}");
   cpSync(join(PACKAGE, "test/consumer"), project, { recursive: true });
   await run(`npm install --offline --no-audit --ignore-scripts ./${await pack()}`);
@@ -40,11 +40,10 @@ after(async () => {
 /** Runs a shell command in the application's directory, with this package's development tools on the path. */
 async function run(command) {
   const env = {
-    ...process.env,
-    RAFTQ_SERVER: cluster.servers[0],
+    ...cluster.environments[WORKER],
+    RAFTQ_BIN: process.env.RAFTQ_BIN,
     PATH: `${PACKAGE}/node_modules/.bin:${process.env.PATH}`,
   };
-  delete env.NODE_TEST_CONTEXT;
   const { stdout } = await promisify(execFile)("bash", ["-ec", command], { cwd: project, env, timeout: 300_000 }).catch(
     (error) => assert.fail(`${error.message}${error.stdout}`),
   );
@@ -139,7 +138,10 @@ test("run_under_vitest_passes_with_fake_timers", async () => {
 
 test("generate_types_with_the_documented_command_accepts_the_simplest_calls", async () => {
   const command = codeBlock("Types for the HTTP API", "sh", INTEGRATIONS_PAGE);
-  await run(command.replace("npx ", "").replace("127.0.0.1:7401", cluster.servers[0]));
+  const [server] = cluster.environments[WORKER].RAFTQ_SERVER.split(",");
+  await run(
+    command.replace("npx ", 'NODE_EXTRA_CA_CERTS="$RAFTQ_CA" ').replace("http://127.0.0.1:7401", `https://${server}`),
+  );
   writeFileSync(join(project, "http.mts"), codeBlock("Types for the HTTP API", "ts", INTEGRATIONS_PAGE));
   assert.equal(await run(`${TSC} --skipLibCheck http.mts`), "");
 });
