@@ -11,9 +11,13 @@ import { change } from "./settings.js";
 
 /** @typedef {import("../../../clients/typescript/src/schemas.js").Schedule} Schedule */
 /** @typedef {import("../../../clients/typescript/src/schemas.js").Op} SpecOp */
-/** @typedef {Pick<Schedule, "cron" | "time_zone" | "every_ms" | "missed" | "overlap" | "spec">} Definition */
+/** @typedef {Pick<Schedule, "cron" | "time_zone" | "every_ms" | "missed" | "overlap" | "whole_run" | "spec">} Definition */
 
-export const OVERLAP_LABELS = { allow: "Submit another job", skip: "Skip the run" };
+export const OVERLAP_LABELS = {
+  allow: "Submit another job",
+  skip: "Skip the run",
+  "skip-run": "Skip the run, also for unfinished batches",
+};
 export const MISSED_LABELS = { once: "Run once to catch up", skip: "Skip the missed runs" };
 
 /** @type {Definition} */
@@ -59,6 +63,11 @@ export function editAndDeleteButtons({ name }) {
     button("Edit", () => editSchedule(name), { icon: "edit" }),
     button("Delete", () => deleteSchedule(name), { kind: "danger" }),
   ].map((control) => guarded(control, "operate"));
+}
+
+/** @param {Pick<Schedule, "overlap" | "whole_run">} definition */
+export function overlapChoice({ overlap, whole_run }) {
+  return whole_run ? "skip-run" : overlap;
 }
 
 function createSchedule() {
@@ -111,7 +120,12 @@ function fieldsOf(definition) {
     { name: "zone", label: "Time zone", value: definition.time_zone ?? OWN_ZONE },
     ...(line === null ? [] : commandFields),
     { name: "queue", label: "Queue", value: queue },
-    { name: "overlap", label: "If the last job is unfinished", value: definition.overlap, choices: OVERLAP_LABELS },
+    {
+      name: "overlap",
+      label: "If the last job is unfinished",
+      value: overlapChoice(definition),
+      choices: OVERLAP_LABELS,
+    },
     { name: "missed", label: "After an outage", value: definition.missed, choices: MISSED_LABELS },
   ];
 }
@@ -122,7 +136,8 @@ function fieldsOf(definition) {
  * @param {Record<string, string>} values
  * @param {(field: string) => boolean} isEdited
  */
-function withEdits({ cron, time_zone, every_ms, missed, overlap, spec = {} }, values, isEdited) {
+function withEdits({ cron, time_zone, every_ms, missed, overlap, whole_run, spec = {} }, values, isEdited) {
+  const choice = isEdited("overlap") ? values.overlap : overlapChoice({ overlap, whole_run });
   const isRetimed = isEdited("timing") || isEdited("zone");
   // The node derives these kinds from a command's options, which an edit can change.
   const ops = (spec.ops ?? []).map((op) =>
@@ -133,7 +148,7 @@ function withEdits({ cron, time_zone, every_ms, missed, overlap, spec = {} }, va
   return {
     ...(isRetimed ? parseTiming(values.timing, values.zone) : { cron, time_zone, every_ms }),
     missed: isEdited("missed") ? values.missed : missed,
-    overlap: isEdited("overlap") ? values.overlap : overlap,
+    ...(choice === "skip-run" ? { overlap: "skip", whole_run: true } : { overlap: choice }),
     spec: { ...spec, ops, queue: isEdited("queue") ? values.queue.trim() : spec.queue },
   };
 }

@@ -3,7 +3,7 @@
 import { ask, jsonText, now, OWN_ZONE, Refusal } from "./api.js";
 import { capitalize, card, emptyState, pageHeader } from "./controls.js";
 import { date, digits, duration, h, sentence, when } from "./dom.js";
-import { jobBadge } from "./job-state.js";
+import { stateBadge } from "./job-state.js";
 import { render } from "./render.js";
 import { href, jobHref, queueHref } from "./routes.js";
 import {
@@ -11,13 +11,15 @@ import {
   editAndDeleteButtons,
   MISSED_LABELS,
   OVERLAP_LABELS,
+  overlapChoice,
   runAndPauseButtons,
   schedulePath,
 } from "./schedule-actions.js";
-import { loadRuns, runBars, runError, runSummary, skipNotice } from "./schedule-runs.js";
+import { loadRuns, runBars, runSummary, skipNotice } from "./schedule-runs.js";
 import { describeTiming } from "./schedule-timing.js";
 
 /** @typedef {import("../../../clients/typescript/src/schemas.js").Schedule} Schedule */
+/** @typedef {import("./schedule-runs.js").Run} Run */
 
 /**
  * @param {string} name
@@ -71,20 +73,20 @@ async function loadSchedule(name) {
 
 /**
  * @param {Schedule} schedule
- * @param {Job[]} runs
+ * @param {Run[]} runs
  */
 function runsCard(schedule, runs) {
   const rows = runs
     .toReversed()
-    .map((job) =>
+    .map((run) =>
       h(
         "li",
-        { "data-key": job.id },
-        h("a", { href: jobHref(job.id) }, String(job.id)),
-        jobBadge(job),
-        h("span.summary.truncate.error-text", { title: runError(job) || null }, runError(job)),
-        h("span.dim", {}, job.run_ms !== null && duration(job.run_ms)),
-        h("span.dim", {}, when(job.received_at)),
+        { "data-key": run.id },
+        h("a", { href: jobHref(run.id) }, String(run.id)),
+        stateBadge(run.state),
+        h("span.summary.truncate.error-text", { title: run.problem || null }, run.problem),
+        h("span.dim", {}, run.runMs !== null && duration(run.runMs)),
+        h("span.dim", {}, when(run.at)),
       ),
     );
   return card(
@@ -134,7 +136,7 @@ function upcomingCard(schedule) {
 }
 
 /** @param {Schedule} schedule */
-function jobCard({ spec = {}, overlap, missed, created_by: owner, application }) {
+function jobCard({ spec = {}, overlap, whole_run, missed, created_by: owner, application }) {
   const { ops = [], queue = "default" } = spec;
   /** @type {[string, Content][]} */
   const facts = [
@@ -142,7 +144,7 @@ function jobCard({ spec = {}, overlap, missed, created_by: owner, application })
     ["Working directory", ops[0]?.cwd],
     ["Submitted as", owner],
     ["Deployed by", application],
-    ["If the last job is unfinished", OVERLAP_LABELS[overlap]],
+    ["If the last job is unfinished", OVERLAP_LABELS[overlapChoice({ overlap, whole_run })]],
     ["After an outage", MISSED_LABELS[missed]],
   ];
   return card(

@@ -8,6 +8,7 @@ import { styled } from "./render.js";
 import { jobHref } from "./routes.js";
 
 /** @typedef {import("../../../clients/typescript/src/schemas.js").Schedule} Schedule */
+/** @typedef {{ id: number, state: Job["state"], at: number, runMs: number | null, problem: string }} Run */
 
 const RUN_FIELDS = "id,state,exit_code,fail_reason,signal,error_line,received_at,run_ms";
 /** The height of the shortest bar, as a percentage of the tallest. */
@@ -16,38 +17,60 @@ const MIN_BAR_PERCENT = 35;
 /** Why an occurrence submitted no job. */
 const SKIP_REASONS = {
   missed: "the cluster was unavailable",
-  overlapped: "the previous job was unfinished",
+  overlapped: "an earlier run was unfinished",
   existed: "a job with the same unique key was unfinished",
   refused: "the job was rejected",
 };
 
 /**
- * Returns a function that looks up the stored jobs of a schedule, oldest first.
+ * Returns a function that looks up the runs of a schedule, oldest first.
  * @param {Schedule[]} schedules
+ * @returns {Promise<(schedule: Schedule) => Run[]>}
  */
 export async function loadRuns(schedules) {
-  const runIds = (/** @type {Schedule} */ schedule) => schedule.recent_jobs ?? [];
-  const jobs = await fetchJobs([...new Set(schedules.flatMap(runIds))], RUN_FIELDS);
+  const jobIds = (/** @type {Schedule} */ { runs, recent_jobs: ids = [] }) => runs?.map((run) => run.job) ?? ids;
+  const jobs = await fetchJobs([...new Set(schedules.flatMap(jobIds))], RUN_FIELDS);
   const byId = new Map(jobs.map((job) => [job.id, job]));
-  return (/** @type {Schedule} */ schedule) => runIds(schedule).flatMap((id) => byId.get(id) ?? []);
+
+  // Until the cluster has recorded a run, only the jobs are known.
+  return (schedule) =>
+    schedule.runs?.map((run) => recordedRun(run, byId.get(run.job))) ??
+    jobIds(schedule)
+      .flatMap((id) => byId.get(id) ?? [])
+      .map((job) => ({ id: job.id, state: job.state, at: job.received_at, runMs: job.run_ms, problem: errorOf(job) }));
 }
 
 /**
- * Returns a bar for each run. The color shows the job's state, and the height its run time.
- * @param {Job[]} runs
+ * @param {NonNullable<Schedule["runs"]>[number]} run
+ * @param {Job | undefined} job Absent if the job was deleted.
+ * @returns {Run}
+ */
+function recordedRun(run, job) {
+  const problems = [
+    job && errorOf(job),
+    run.failed > 0 && `${digits(run.failed)} of its jobs failed`,
+    run.reused && "only reused earlier jobs in a group",
+  ];
+  const problem = problems.filter(Boolean).join(" · ");
+  return { id: run.job, state: run.state, at: run.slot_at ?? run.submitted_at, runMs: job?.run_ms ?? null, problem };
+}
+
+/**
+ * Returns a bar for each run. The color shows its state, and the height the run time of its job.
+ * @param {Run[]} runs
  */
 export function runBars(runs) {
-  const longestMs = Math.max(1, ...runs.map((job) => job.run_ms ?? 0));
+  const longestMs = Math.max(1, ...runs.map((run) => run.runMs ?? 0));
   // The newest run comes first, so that the style sheet can cut off the oldest.
-  const bars = runs.toReversed().map((job) => {
-    const share = job.run_ms === null ? 0 : job.run_ms / longestMs;
-    const facts = [date(job.received_at), job.run_ms !== null && duration(job.run_ms), runError(job)];
-    const label = `Job ${job.id}: ${stateLabel(job.state)}`;
+  const bars = runs.toReversed().map((run) => {
+    const share = run.runMs === null ? 0 : run.runMs / longestMs;
+    const facts = [date(run.at), run.runMs !== null && duration(run.runMs), run.problem];
+    const label = `Job ${run.id}: ${stateLabel(run.state)}`;
     return h(
-      `a.run-bar.${toneOf(job.state)}`,
+      `a.run-bar.${toneOf(run.state)}`,
       {
-        href: jobHref(job.id),
-        "data-key": job.id,
+        href: jobHref(run.id),
+        "data-key": run.id,
         "aria-label": label,
         title: [label, ...facts].filter(Boolean).join(" · "),
       },
@@ -59,16 +82,16 @@ export function runBars(runs) {
 
 /**
  * Returns a text such as "18 succeeded · 2 failed".
- * @param {Job[]} runs
+ * @param {Run[]} runs
  */
 export function runSummary(runs) {
-  return [...Map.groupBy(runs, (job) => job.state)]
-    .map(([state, jobs]) => `${digits(jobs.length)} ${stateLabel(state)}`)
+  return [...Map.groupBy(runs, (run) => run.state)]
+    .map(([state, alike]) => `${digits(alike.length)} ${stateLabel(state)}`)
     .join(" · ");
 }
 
 /** @param {Job} job */
-export function runError(job) {
+function errorOf(job) {
   return ["failed", "retrying"].includes(job.state) ? failureSummary(job) : "";
 }
 

@@ -5,10 +5,11 @@ import { button, capitalize, emptyState, pageHeader, searchField } from "./contr
 import { digits, firstCommand, h, when } from "./dom.js";
 import { render } from "./render.js";
 import { newScheduleButton, runAndPauseButtons, scheduleHref } from "./schedule-actions.js";
-import { loadRuns, runBars, runError, runSummary, skipNotice } from "./schedule-runs.js";
+import { loadRuns, runBars, runSummary, skipNotice } from "./schedule-runs.js";
 import { describeTiming } from "./schedule-timing.js";
 
 /** @typedef {import("../../../clients/typescript/src/schemas.js").Schedule} Schedule */
+/** @typedef {import("./schedule-runs.js").Run} Run */
 
 /** The runs of this many schedules fit in one request. */
 const PAGE_SIZE = 50;
@@ -18,7 +19,7 @@ export function schedulesView() {
   const node = h("div.page.schedules-view");
   /** @type {Schedule[]} */
   let schedules = [];
-  /** @type {(schedule: Schedule) => Job[] | null} */
+  /** @type {(schedule: Schedule) => Run[] | null} */
   let runsOf = () => null;
   let search = "";
   let maxShown = PAGE_SIZE;
@@ -86,12 +87,12 @@ function noSchedules(isFiltered) {
 
 /**
  * @param {Schedule} schedule
- * @param {Job[] | null} runs `null` until the runs are loaded.
+ * @param {Run[] | null} runs `null` until the runs are loaded.
  */
 function scheduleRow(schedule, runs) {
   const { name, paused, next_at: nextAt } = schedule;
   const lastRun = runs?.at(-1);
-  const error = lastRun && runError(lastRun);
+  const error = lastRun?.problem;
   return h(
     "li",
     { "data-key": name },
@@ -117,7 +118,7 @@ function scheduleRow(schedule, runs) {
     h(
       "dl.figures",
       {},
-      h("div", {}, h("dt", {}, "Last run"), h("dd", {}, lastRun ? when(lastRun.received_at) : "–")),
+      h("div", {}, h("dt", {}, "Last run"), h("dd", {}, lastRun ? when(lastRun.at) : "–")),
       h("div", {}, h("dt", {}, "Next run"), h("dd", {}, nextAt === null ? "–" : when(nextAt))),
     ),
     h("div.actions", {}, runAndPauseButtons(schedule)),

@@ -39,10 +39,20 @@ def test_show_failing_schedule_names_error_and_pauses(page: Page, node: Node) ->
     page.see(".empty", "No schedules yet")
 
 
+def test_show_schedule_with_failed_batch_marks_the_run(page: Page, node: Node) -> None:
+    script = """echo '[{"shell": "false", "groups": ["night"]}]' >"$RAFTQ_JOBS_FILE" """
+    node.request("PUT", "schedules/night", {"cron": "0 0 29 2 *", "spec": {"shell": script}})
+    node.wait_for("success", node.request("POST", "schedules/night/run", {})["id"])
+    page.open("schedules/night")
+    page.see(".run-list li", "failed", "1 of its jobs failed")
+
+
 def test_edit_schedule_preserves_other_fields(page: Page, node: Node) -> None:
     op = {"shell": "echo one\necho two", "cwd": "/", "env": {"LANG": "C"}, "timeout_s": 2.5, "stdout_file": "/dev/null"}
     spec = {"ops": [op], "meta": {"big": 12345678901234567890123}, "environment": {"COLOR": "red"}, "reason": "ops"}
-    node.request("PUT", "schedules/kept", {"every_ms": 930_000, "overlap": "skip", "paused": True, "spec": spec})
+    node.request(
+        "PUT", "schedules/kept", {"every_ms": 930_000, "overlap": "skip", "whole_run": True, "paused": True, "spec": spec}
+    )
 
     def definition() -> dict[str, object]:
         return node.get("schedules/kept?whole=true") | {"version": None, "defined_at": None}
