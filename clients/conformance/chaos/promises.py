@@ -26,6 +26,8 @@ class Promise(Enum):
     ANY_SPLIT = "Independence of splitting"
     CONVERGENT_TABLES = "Convergent tables"
     CONVERGENT_PIPELINES = "Convergent pipelines"
+    CURRENT_INPUTS = "Current inputs"
+    RUN_OUTCOMES = "Outcomes of runs"
     FUNCTION_ROUTING = "Function routing"
     START_DEADLINES = "Start deadlines"
     VISIBLE_RUNS = "Visible runs"
@@ -34,7 +36,6 @@ class Promise(Enum):
 #: A violation of these promises is reported, but fails no test. When one holds, move its sentence to the guarantees page.
 NOT_YET_KEPT = {
     Promise.ANY_SIZE: "The number of jobs that a change affects alters only its duration, and never which jobs start.",
-    Promise.CONVERGENT_PIPELINES: "After any edits and repairs, a pipeline has the results of its final form submitted once.",
 }
 
 

@@ -7,6 +7,7 @@ from chaos.promises import Promise
 #: A command fails for this value, or while the file `outage` exists.
 BAD = "bad"
 CASES = 6
+KEYED = ["--key", "as"]
 
 
 def run_pipeline(terminal, versions, *options):
@@ -23,14 +24,14 @@ def run_pipeline(terminal, versions, *options):
 
 
 def edit_pipeline(choices, versions):
-    return versions | {choices.choice("abcd"): choices.choice(["1", "2", BAD])}
+    return versions | {choices.choice("abcd"): choices.choice(["0", "1", "2", BAD])}
 
 
 def run_through_outage(terminal, run, form, repair):
     outage = terminal.directory / "outage"
     outage.touch()
-    # A failed job keeps its unique key, so `rerun` cannot copy a job that was submitted with `--once`.
-    run(terminal, form, *(["--once"] if repair == "retry" else []))
+    # A failed job keeps its unique key, so `rerun` cannot copy a job that was submitted with `--key`.
+    run(terminal, form, *(KEYED if repair == "retry" else []))
     terminal.wait_until_idle()
     outage.unlink()
 
@@ -58,7 +59,7 @@ def compare_histories(terminal, choices, run, edit):
         elif choices.random() < 0.2:
             run_through_outage(terminal, run, form, "retry")
         else:
-            run(terminal, form, "--once")
+            run(terminal, form, *KEYED)
         terminal.wait_until_idle()
     edited = outcome_of(terminal, forms[-1])
 

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use raftq_core::rows::RowKey;
 use raftq_types::{
     access::Role,
     command::{Command, Definition, DueSlot, LeaseAction, ScheduleChange},
     ids::{JobId, WallMs},
-    job::{Origin, Spec, Status},
+    job::{JobState, Origin, Spec, Status},
+    limits::{RECENT_RUNS, RUNS_KEPT},
     schedule::{Missed, Overlap, Timing},
 };
 
@@ -103,6 +105,34 @@ fn submit_from_runs_with_tokens_of_other_users_starts_a_batch_for_each_run_and_u
     replica.run_to_failure(unrelated);
     replica.run_to_success(work);
     assert_eq!((replica.status(on_success), replica.results(Some(on_success))), (Status::Queued, vec![work]));
+}
+
+#[test]
+fn run_outcome_outlives_its_batch_until_newer_runs_displace_it() {
+    let name: Arc<str> = "nightly".into();
+    let mut replica = Replica::new();
+    let run = start_run(&mut replica, &name);
+    replica.call(run, success_with(vec![member()]));
+    let failed = replica.last_job();
+    replica.run_to_failure(failed);
+
+    replica.accept(Command::Delete { ids: vec![run, failed] });
+    replica.accept(Command::StartBatch { group: GROUP.into(), sender: None, only_for_run: false });
+    replica.accept(Command::Tick { hold_wall: false });
+    replica.reload();
+    assert!(!replica.rows.rows.contains_key(&RowKey::Batch(1)));
+    assert_eq!(replica.state.schedule_run(&replica.rows, run).map(|run| run.state), Some(JobState::Failed));
+
+    for _ in 0..RUNS_KEPT {
+        replica.accept(Command::Schedule(ScheduleChange::Run { name: name.clone() }));
+        replica.accept(Command::Delete { ids: vec![replica.last_job()] });
+    }
+    let history = replica.state.run_history(&replica.rows, &name);
+    assert_eq!((history.count, history.recent.len()), (RUNS_KEPT, RECENT_RUNS));
+    assert_eq!(history.unknown_through, Some(WallMs(0)));
+
+    replica.accept(Command::Schedule(ScheduleChange::Remove { name }));
+    assert!(!replica.rows.rows.keys().any(|key| matches!(key, RowKey::RunRecord(_) | RowKey::RunOfSchedule(..))));
 }
 
 /// Backfills a run of the schedule, and starts its job.

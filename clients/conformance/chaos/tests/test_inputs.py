@@ -1,0 +1,157 @@
+"""A job runs again exactly if its inputs have changed, and it reads the current jobs in their places."""
+
+import json
+import random
+
+from chaos.harness.terminal import finish
+from chaos.promises import Promise
+from runner.polling import until
+
+CASES = 2
+STEPS = 8
+
+
+def work(terminal, failing=()):
+    """Runs the queue's jobs, and returns the results by payload. A result is a job's payload and its inputs' results."""
+    results = {}
+    while grants := terminal.worker_api.call("POST", "/v1/claim", terminal.claim(100))["jobs"]:
+        for grant in grants:
+            payload = grant["op"]["args"]
+            inputs = terminal.worker_api.pages(f"/v1/jobs/{grant['job']['id']}/inputs", "results", lease=grant["lease"])
+            result = [payload, *sorted(entry.get("result") or ["missing"] for entry in inputs)]
+            assert payload not in results, terminal.take_transcript()
+
+            results[payload] = result
+            if payload in failing:
+                end(terminal, grant, outcome="failure", exit_code=1)
+            else:
+                end(terminal, grant, outcome="success", result=result)
+    return results
+
+
+def end(terminal, grant, **fields):
+    response = terminal.worker_api.call("POST", "/v1/leases", {"items": [finish(grant, **fields)]})
+    assert response["results"][0]["ok"], response
+
+
+def job(terminal, payload, inputs=(), **fields):
+    depends = [[other, ["success"]] for other in inputs]
+    return {"queue": terminal.name, "kind": terminal.name, "args": payload, "depends": depends, **fields}
+
+
+def random_graph(choices, size):
+    return [sorted(choices.sample(range(step), min(step, choices.randint(0, 2)))) for step in range(size)]
+
+
+def pipeline(terminal, graph, payloads):
+    return [job(terminal, payloads[step], [other - step for other in inputs]) for step, inputs in enumerate(graph)]
+
+
+def evaluate(graph, payloads):
+    results = []
+    for payload, inputs in zip(payloads, graph, strict=True):
+        results.append([payload, *sorted(results[other] for other in inputs)])
+    return dict(zip(payloads, results, strict=True))
+
+
+def test_resubmit_edited_pipeline_runs_exactly_what_lies_downstream(terminal, verdict, seed, repetitions):
+    for case in range(CASES * repetitions):
+        choices = random.Random(f"{seed}.{case}")
+        size = STEPS * (10 if case == 0 else 1)
+        graph = random_graph(choices, size)
+        payloads = [f"step {step}" for step in range(size)]
+        terminal.start_over()
+
+        before = {}
+        for version in range(4):
+            # The last submission changes nothing.
+            if version < 3:
+                payloads[choices.randrange(size // 2)] += f", edit {version}"
+            terminal.submit_list(pipeline(terminal, graph, payloads), "--once", "--batch", str(choices.choice([3, 1000])))
+
+            after = evaluate(graph, payloads)
+            downstream = {payload: result for payload, result in after.items() if before.get(payload) != result}
+            verdict.compare(Promise.CURRENT_INPUTS, {"expected": downstream, "ran": work(terminal)}, terminal.take_transcript())
+            before = after
+
+
+def test_resubmit_callback_runs_it_only_after_its_batch_has_changed(terminal, verdict, seed, repetitions):
+    for case in range(CASES * repetitions):
+        changes = ["none", "extend", "rerun", "extend while waiting", "extend while running"]
+        random.Random(f"{seed}.{case}").shuffle(changes)
+        terminal.start_over()
+
+        rows = []
+        for change in ["extend", *changes, "none"]:
+            running = change_batch(terminal, rows, change)
+            submit_script(terminal, rows)
+            early = work(terminal) if running else {}
+            for grant in running:
+                end(terminal, grant, outcome="success", result=["stale"])
+
+            report = work(terminal).get("report")
+            expected = None if change == "none" else ["report", ["merge", *sorted([row] for row in rows)]]
+            outcomes = {change: (expected, False), "report and overlap": (report, "merge" in early)}
+            verdict.compare(Promise.CURRENT_INPUTS, outcomes, terminal.take_transcript())
+
+
+def submit_script(terminal, rows):
+    def submit(payload, inputs=(), **fields):
+        return terminal.api.submit([job(terminal, payload, inputs, unique=f"{terminal.name} {payload}", **fields)], once=True)[0]
+
+    members = [submit(row, groups=[terminal.name]) for row in rows]
+    submit("report", [submit("merge", [f"group:{terminal.name}"])])
+    return members
+
+
+def change_batch(terminal, rows, change):
+    """Returns the grants that it leaves running."""
+    running = []
+    if change == "rerun":
+        terminal.run("rerun", str(submit_script(terminal, rows)[0]))
+    if change.startswith("extend while"):
+        rows.append(f"row {len(rows)}")
+        submit_script(terminal, rows)
+    if change == "extend while running":
+        for grant in terminal.worker_api.call("POST", "/v1/claim", terminal.claim(1))["jobs"]:
+            end(terminal, grant, outcome="success", result=[rows[-1]])
+        running = terminal.worker_api.call("POST", "/v1/claim", terminal.claim(1))["jobs"]
+    if change.startswith("extend"):
+        rows.append(f"row {len(rows)}")
+    return running
+
+
+def test_rerun_by_selection_repairs_dependents_and_copies_each_place_once(terminal, verdict, seed, repetitions):
+    for case in range(CASES * repetitions):
+        choices = random.Random(f"{seed}.{case}")
+        graph = random_graph(choices, STEPS)
+        payloads = [f"step {step}" for step in range(STEPS)]
+        terminal.start_over()
+        terminal.api.submit(pipeline(terminal, graph, payloads))
+
+        failing = {choices.choice(payloads[: STEPS // 2])}
+        repaired = work(terminal, failing)
+        for still_failing in (failing, ()):
+            terminal.run("rerun", "--queue", terminal.name, "--state", "failed", "--yes")
+            repaired |= work(terminal, still_failing)
+
+        terminal.run("rerun", "--queue", terminal.name, "--yes")
+        outcomes = {"expected": evaluate(graph, payloads), "repaired": repaired, "repeated": work(terminal)}
+        verdict.compare(Promise.CURRENT_INPUTS, outcomes, terminal.take_transcript())
+
+
+def test_retention_spares_inputs_until_their_reader_has_ended(node, terminal, verdict):
+    def stored_jobs():
+        return {entry["id"] for entry in terminal.api.pages("/v1/jobs", "jobs", queue=terminal.name, archived="true")}
+
+    graph = [[], [], [0, 1], []]
+    payloads = ["early", "late", "total", "unread"]
+    _, late, _, unread = terminal.api.submit(pipeline(terminal, graph, payloads))
+    results = work(terminal, failing={"late"})
+    node.administer("queue", "set", terminal.name, "--delete-after", "1s")
+    until("retention to pass the first input", lambda: unread not in stored_jobs())
+
+    terminal.run("retry", str(late))
+    outcomes = {"expected": evaluate(graph, payloads), "read": results | work(terminal)}
+    verdict.compare(Promise.CURRENT_INPUTS, outcomes, json.dumps(graph))
+    until("retention to delete the inputs", lambda: not stored_jobs())

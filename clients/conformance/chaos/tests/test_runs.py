@@ -1,0 +1,116 @@
+"""A schedule's history, its failure hook, its overlap policy and its backfills agree on the outcome of each run."""
+
+import json
+import random
+import shlex
+
+from chaos.harness.terminal import finish
+from chaos.promises import Promise
+from runner.polling import until
+
+DAY_MS = 86_400_000
+#: What happens in a night, and the resulting state of its run.
+NIGHTS = {"good": "succeeded", "empty": "succeeded", "bad": "failed", "crashed": "failed", "canceled": "canceled", "missed": None}
+
+
+def claim(terminal, kind):
+    return terminal.worker_api.call("POST", "/v1/claim", terminal.claim(100, kinds=[kind]))["jobs"]
+
+
+def end(terminal, grants, outcome="success", **fields):
+    items = [finish(grant, outcome=outcome, exit_code=int(outcome == "failure"), **fields) for grant in grants]
+    terminal.worker_api.call("POST", "/v1/leases", {"items": items})
+
+
+def member(terminal, **fields):
+    return {"queue": terminal.name, "kind": "member", "args": 0, "groups": [terminal.name], **fields}
+
+
+def add_schedule(node, terminal, *options):
+    node.administer("schedule", "add", terminal.name, "--queue", terminal.name, "--kind", "run", "--args", "0", *options)
+
+
+def schedule(node, terminal, command, *options):
+    return json.loads(node.administer("--json", "schedule", command, terminal.name, *options))
+
+
+def backfill(node, terminal, first, last, *options):
+    days = ["--from", f"1970-01-{first + 1:02}T00:00:00Z", "--to", f"1970-01-{last + 1:02}T00:00:00Z"]
+    return [run["slot_at"] // DAY_MS for run in schedule(node, terminal, "backfill", *days, *options)["runs"]]
+
+
+def play_night(node, terminal, night):
+    runs = claim(terminal, "run")
+    if night == "crashed":
+        end(terminal, runs, "failure")
+        return
+
+    end(terminal, runs, jobs=[member(terminal)] * (0 if night == "empty" else 3))
+    if night == "canceled":
+        node.administer("cancel", "--queue", terminal.name, "--state", "waiting", "--yes")
+    elif members := claim(terminal, "member"):
+        end(terminal, members[1:], "failure" if night == "bad" else "success")
+        end(terminal, members[:1])
+
+
+def test_runs_have_one_outcome_through_repairs_and_deletion(node, terminal, verdict, seed):
+    nights = dict(enumerate(random.Random(seed).sample(list(NIGHTS), len(NIGHTS)), 1))
+    states = {day: NIGHTS[night] for day, night in nights.items() if night != "missed"}
+    reports = terminal.directory / "reports"
+    reports.touch()
+    hook = f'echo "$RAFTQ_FAILED_REASON" >>{shlex.quote(str(reports))}'
+    add_schedule(node, terminal, "--cron", "@daily", "--paused", "--on-failure-run", hook)
+
+    def check(moment):
+        shown = {run["slot_at"] // DAY_MS: run["state"] for run in schedule(node, terminal, "show")["runs"]}
+        missing = backfill(node, terminal, 1, len(nights), "--missing", "--dry-run")
+        expected = (states, [day for day in nights if states.get(day) != "succeeded"])
+        verdict.compare(Promise.RUN_OUTCOMES, {"expected": expected, moment: (shown, missing)}, str(nights))
+
+    for day in states:
+        backfill(node, terminal, day, day)
+        play_night(node, terminal, nights[day])
+    check("after the nights")
+    until("a report for the bad night", lambda: "in the run of" in reports.read_text())
+
+    days = {night: day for day, night in nights.items()}
+    node.administer("retry", "--group", terminal.name, "--state", "failed", "--yes")
+    end(terminal, claim(terminal, "member"))
+    states[days["bad"]] = "succeeded"
+    check("after the repair")
+
+    node.administer("delete", "--queue", terminal.name, "--state", "succeeded,failed,canceled", "--yes")
+    check("after the deletion")
+
+    backfill(node, terminal, 1, len(nights), "--missing")
+    end(terminal, claim(terminal, "run"))
+    states = dict.fromkeys(nights, "succeeded")
+    check("after the backfill")
+
+    reported = [line.split()[-1] for line in reports.read_text().splitlines() if "in the run of" in line]
+    assert reported == [f"1970-01-{days['bad'] + 1:02}T00:00:00Z"]
+
+
+def test_postponed_run_keeps_its_slot_and_reports_reused_jobs(node, terminal):
+    add_schedule(node, terminal, "--cron", "@daily", "--paused")
+    for day in (1, 2):
+        backfill(node, terminal, day, day)
+        node.administer("edit", "--queue", terminal.name, "--state", "waiting", "--delay", "1ms", "--yes")
+        runs = until("the postponed run", lambda: claim(terminal, "run"))
+        assert runs[0]["job"]["scheduled_at"] == day * DAY_MS
+        end(terminal, runs, jobs=[member(terminal, unique=terminal.name)])
+
+    assert [run["reused"] for run in schedule(node, terminal, "show")["runs"]] == [False, True]
+
+
+def test_skip_run_waits_for_the_batch_but_not_for_its_failure(node, terminal):
+    add_schedule(node, terminal, "--every", "1s", "--overlap", "skip-run")
+    end(terminal, until("the first run", lambda: claim(terminal, "run")), jobs=[member(terminal)])
+
+    last_slot = schedule(node, terminal, "show")["last"]
+    until("the next slot", lambda: schedule(node, terminal, "show")["last"] != last_slot)
+    assert not claim(terminal, "run")
+
+    end(terminal, claim(terminal, "member"), "failure")
+    until("the second run", lambda: claim(terminal, "run"))
+    node.administer("schedule", "remove", terminal.name)
