@@ -52,13 +52,13 @@ class BulkResult(NamedTuple):
 
 def submit(spec: Mapping[str, Any]) -> Request[Submitted]:
     body = to_json(serialize_spec(spec))
-    return Request("POST", "/v1/jobs", body, lambda response: _submitted(response["results"][0]), 0, False, parent_header())
+    return Request("POST", "/v1/jobs", body, _only_result, 0, False, parent_header())
 
 
 def submit_encoded(jobs: list[bytes], key: str) -> Request[list[Submitted | ApiError]]:
     """Submits JSON-encoded specs, which the server accepts or rejects independently."""
     if len(jobs) == 1:
-        return Request("POST", "/v1/jobs", jobs[0], lambda response: [_submitted(response["results"][0])], 0, False, key=key)
+        return Request("POST", "/v1/jobs", jobs[0], lambda response: [_only_result(response)], 0, False, key=key)
     return Request("POST", "/v1/jobs", b'{"jobs":[%b]}' % b",".join(jobs), _results, 0, False, key=key)
 
 
@@ -78,7 +78,15 @@ def _batch(specs: Iterable[Mapping[str, Any]], atomic: bool, once: bool) -> Requ
     return Request("POST", "/v1/jobs", body, _results, 0, False, parent_header())
 
 
+def _only_result(response: Fields) -> Submitted:
+    for warning in response.get("warnings", ()):
+        _warn_once(warning)
+    return _submitted(response["results"][0])
+
+
 def _results(response: Fields) -> list[Submitted | ApiError]:
+    for warning in response.get("warnings", ()):
+        _warn_once(warning)
     return [_submitted_or_error(result) for result in response["results"]]
 
 
@@ -88,6 +96,11 @@ def _submitted(result: Fields) -> Submitted:
     submitted = Submitted((result["id"], result["existed"]))
     submitted.result = result
     return submitted
+
+
+@functools.lru_cache(WARNINGS_REMEMBERED)
+def _warn_once(warning: str) -> None:
+    logger.warning("%s", warning)
 
 
 @functools.lru_cache(WARNINGS_REMEMBERED)

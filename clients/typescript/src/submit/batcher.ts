@@ -9,10 +9,11 @@
 import { hasCode } from "../errors.js";
 import { onAbort } from "../signals.js";
 import { afterCurrentTurn, monotonicNow } from "../timers.js";
-import { Call, resultsOf, type Transport } from "../transport/call.js";
+import { Call, type Transport } from "../transport/call.js";
 import { MIN_TRY_MS } from "../transport/connection.js";
 import { type Arrival, neverSentError, QueueClock } from "../transport/queue-clock.js";
 import type { SubmitResult } from "../wire.js";
+import { readSubmission } from "./response.js";
 
 export const MAX_BATCH_ITEMS = 1_000;
 /** Leaves room for the JSON around the items within 8 MiB. */
@@ -112,7 +113,7 @@ export class SubmitBatcher {
     for (let waiting = batch; waiting.length > 0; waiting = waiting.filter((entry) => !entry.settled)) {
       const deadline = Math.min(...waiting.map((entry) => entry.deadline));
       try {
-        const results = resultsOf<SubmitResult>(await this.transport.send(call, deadline), batch.length);
+        const results = readSubmission(await this.transport.send(call, deadline), batch.length);
         this.#clock.recordResponse();
         results.forEach((result, index) => batch[index]?.resolve(result));
         return;

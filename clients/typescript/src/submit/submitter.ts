@@ -5,7 +5,7 @@ import { type JobRequest, parsePayload } from "../definition.js";
 import { Job } from "../job.js";
 import { runMiddleware } from "../middleware.js";
 import { runningJobId } from "../running-job.js";
-import { Call, resultsOf } from "../transport/call.js";
+import { Call } from "../transport/call.js";
 import { errorFromWire, type SubmitResult, type Submitted } from "../wire.js";
 import { SubmitBatcher } from "./batcher.js";
 import {
@@ -18,6 +18,7 @@ import {
 } from "./draft.js";
 import { DuplicateWarnings } from "./duplicate-warnings.js";
 import { LimitWarnings } from "./limit-warnings.js";
+import { readSubmission } from "./response.js";
 
 interface WriteSettings {
   idempotencyKey?: string | undefined;
@@ -157,7 +158,7 @@ export class Submitter {
 
   async #post(body: string, count: number, { idempotencyKey, signal }: WriteSettings): Promise<SubmitResult[]> {
     const call = new Call("POST", "/v1/jobs", { body, key: idempotencyKey, parentJob: runningJobId() });
-    return resultsOf(await this.api.dispatch(call, signal), count);
+    return readSubmission(await this.api.dispatch(call, signal), count);
   }
 
   #toJob<Result>(submitted: Submitted): Job<Result> {
