@@ -88,7 +88,6 @@ def _start_span(task: Task, attributes: dict[str, str]) -> Any:
 
 def _start_transaction(task: Task, continued: Any, attributes: dict[str, str]) -> Any:
     transaction = sentry_sdk.start_transaction(continued)
-    transaction.origin = ORIGIN
     transaction.set_status("ok")
     for name, value in attributes.items():
         transaction.set_data(name, value)
