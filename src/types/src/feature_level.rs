@@ -332,8 +332,10 @@ rules! {
         /// A cancellation reaches a workflow between its steps, and a workflow that compensates either succeeds, is
         /// told why not, or fails. A child's failure belongs to the parent that received it.
         reliable_compensation,
-        /// A claim holds a job whose batch has reached its failure limit, if that hold was postponed.
-        claims_respect_halts,
+        /// A claim holds a job whose batch has reached its failure limit, if that hold was postponed, and waits
+        /// for postponed wakeups that could outrank its jobs. A split change wakes no workflow before its turn.
+        /// Retention finds the readers of results in memory.
+        splits_preserve_results,
         /// A job fails without a claim once it has missed its start deadline.
         start_deadlines,
         /// A claim that lists only the generic Python kind receives the calls of every function.

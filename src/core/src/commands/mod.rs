@@ -33,6 +33,8 @@ pub mod totals;
 pub mod worker;
 pub mod workflow;
 
+use std::collections::BTreeSet;
+
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::panic_record,
@@ -74,7 +76,25 @@ fn apply_to_each(
 fn can_postpone(context: &ApplyContext, id: JobId) -> bool {
     let waits = &context.state.waits;
     let has_ended_child = || waits.children_of(id).any(|child| waits.outcome(child.id).is_some());
-    !context.state.dependencies.has_pending(id) && !has_ended_child()
+    let can_wake_early = || context.state.rules().splits_preserve_results && has_exposed_descendant(context, id);
+    !context.state.dependencies.has_pending(id) && !has_ended_child() && !can_wake_early()
+}
+
+/// Returns whether the rest of the entry could end one of a workflow's descendants, and thereby resume the workflow.
+fn has_exposed_descendant(context: &ApplyContext, id: JobId) -> bool {
+    let state = &*context.state;
+    let mut visited = BTreeSet::new();
+    let mut unvisited = vec![id];
+
+    while let Some(parent) = unvisited.pop() {
+        for child in state.waits.children_of(parent).filter(|child| visited.insert(child.id)) {
+            if state.dependencies.has_pending(child.id) || state.waits.outcome(child.id).is_some() {
+                return true;
+            }
+            unvisited.push(child.id);
+        }
+    }
+    false
 }
 
 /// Runs the part of a request that concerns one job, so that a panic rejects only that part.

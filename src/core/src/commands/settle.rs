@@ -29,6 +29,16 @@ pub fn settle_before_claim(context: &mut ApplyContext) {
     }
 }
 
+/// Returns whether [`settle`] has left work that can make a blocked job ready. Work that is suspended after a panic
+/// stays on its list for an hour, so nothing may wait for it.
+pub fn has_postponed_wakeups(context: &ApplyContext) -> bool {
+    let state = &*context.state;
+    let has_work = state.dependencies.has_pending_wakeups()
+        || state.waits.ended_children().next().is_some()
+        || state.waits.first_orphan(state.rules()).is_some();
+    has_work && state.faults.suspended().is_empty()
+}
+
 fn run_work_lists(context: &mut ApplyContext) {
     loop {
         while advance_workflows(context) {}

@@ -60,6 +60,10 @@ impl ApplyContext<'_> {
     /// Returns whether more work can begin. Older feature levels have [other bounds](super::legacy::counters).
     pub fn has_budget(&self) -> bool {
         let spent = self.spent();
+        #[cfg(test)]
+        if let Some(rows) = self.state.entry_rows {
+            return spent.rows < rows;
+        }
         !self.state.rules().entry_budget || spent.is_below(BASE) || spent.is_below(self.budget.limit())
     }
 

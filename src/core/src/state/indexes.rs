@@ -69,6 +69,8 @@ pub struct IndexChanges {
 pub struct QueueIndex {
     by_status: BTreeMap<Status, JobIdSet>,
     ready: BTreeMap<JobClass, PriorityJobSet>,
+    /// The jobs that wait for other jobs or for their steps.
+    pub blocked: PriorityJobSet,
     /// The failed jobs that retention can finish, by the time of their last change.
     pub failed: BTreeSet<(WallMs, JobId)>,
     pub states: StateCounts,
@@ -387,6 +389,9 @@ impl QueueIndex {
     fn insert(&mut self, job: &Job, status: Status) {
         self.by_status.entry(status).or_default().insert(job.id);
         self.states[job.state_with(status)] += 1;
+        if status == Status::Blocked {
+            self.blocked.insert(job.priority(), job.id);
+        }
         // A failed compensation still owes its work, so retention must not finish it.
         if job.awaits_retry() && !job.is_compensating() {
             self.failed.insert((job.changed_at, job.id));
@@ -400,6 +405,9 @@ impl QueueIndex {
             self.by_status.remove(&status);
         }
         self.states[job.state_with(status)] -= 1;
+        if status == Status::Blocked {
+            self.blocked.remove(job.priority(), job.id);
+        }
         if job.awaits_retry() {
             self.failed.remove(&(job.changed_at, job.id));
         }

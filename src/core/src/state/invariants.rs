@@ -131,6 +131,8 @@ impl State {
             live_rows,
             changes: _,
             last_entry_cost: _,
+            #[cfg(test)]
+                entry_rows: _,
         } = self;
         (counters, live, live_rows) == (&other.counters, &other.live, &other.live_rows)
             && (indexes, keys, single_keys) == (&other.indexes, &other.keys, &other.single_keys)

@@ -115,6 +115,9 @@ pub struct State {
     pub(crate) live_rows: LiveRows,
     pub(crate) changes: RowChanges,
     pub(crate) last_entry_cost: Cost,
+    /// Replaces the budget of an entry, so that a test can split small changes.
+    #[cfg(test)]
+    pub(crate) entry_rows: Option<u64>,
 }
 
 /// One copy of each value that many live jobs have in common.

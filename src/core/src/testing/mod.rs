@@ -4,6 +4,8 @@
 //! equal the original.
 
 #[cfg(test)]
+mod any_budget;
+#[cfg(test)]
 mod budget;
 #[cfg(test)]
 mod chunks;

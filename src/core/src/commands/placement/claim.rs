@@ -100,6 +100,9 @@ fn claim_for_slots(context: &mut ApplyContext, claim_context: &mut ClaimContext,
         let Some(next) = Search::new(context.state, claim_context.claim, &claim_context.capacity).next_job() else {
             break;
         };
+        if claim_context.yield_to_wakeups(context, next) {
+            break;
+        }
         if claim_context.withdraw_if_due(context, next) {
             continue;
         }
@@ -126,6 +129,7 @@ pub(in crate::commands) fn prefetch(
         && let Some(next) = first_of_any_size(context, claim_context.claim, queues)
         && can_prefetch(context, next.id)
         && !follows_constrained_job(context, queues, next)
+        && !claim_context.yield_to_wakeups(context, next.id)
     {
         if !claim_context.withdraw_if_due(context, next.id) {
             grants.extend(claim_context.try_grant(context, next.id));

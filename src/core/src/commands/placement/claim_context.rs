@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raftq_types::{
     applied::ClaimGrant,
     command::{Claim, ClaimTarget, panic_record::BackgroundTask},
-    ids::JobId,
+    ids::{JobId, Priority},
     job::{Job, Lease, LeaseOwner, Needs, WaitState},
     limits,
 };
@@ -13,7 +13,7 @@ use raftq_types::{
 use crate::{
     commands::{
         admin::{fair, limit},
-        start_deadline,
+        settle, start_deadline,
         workflow::orphans,
     },
     context::{ApplyContext, authorized_job::AuthorizedJob, job_log, writer::JobRowWriter},
@@ -27,6 +27,9 @@ pub struct ClaimContext<'a> {
     pub capacity: Capacity,
     granted_bytes: u64,
     has_withdrawn_jobs: bool,
+    /// The highest priority that a postponed wakeup could add to the claim's queues.
+    waking_priority: Option<Priority>,
+    awaits_wakeups: bool,
 }
 
 impl<'a> ClaimContext<'a> {
@@ -41,7 +44,15 @@ impl<'a> ClaimContext<'a> {
             step_outcomes: claim.step_outcomes,
         };
         let holder = context.state.indexes.shared_holder(holder);
-        Self { claim, holder, capacity: Capacity::of_claim(claim), granted_bytes: 0, has_withdrawn_jobs: false }
+        Self {
+            claim,
+            holder,
+            capacity: Capacity::of_claim(claim),
+            granted_bytes: 0,
+            has_withdrawn_jobs: false,
+            waking_priority: waking_priority(context, claim),
+            awaits_wakeups: false,
+        }
     }
 
     /// Returns how many jobs the claim wants to start now.
@@ -72,9 +83,16 @@ impl<'a> ClaimContext<'a> {
         is_large || self.has_run_out_of_budget(context)
     }
 
-    /// The claim itself bounds its grants, so only the jobs that it withdraws can exhaust the budget.
+    /// The claim itself bounds its grants, so only withdrawals and wakeups can exhaust the budget.
     pub fn has_run_out_of_budget(&self, context: &ApplyContext) -> bool {
-        self.has_withdrawn_jobs && !context.has_budget()
+        self.awaits_wakeups || (self.has_withdrawn_jobs && !context.has_budget())
+    }
+
+    /// Ends the claim if a postponed wakeup could outrank this job, and returns whether it did. Holding back every
+    /// claim instead would stop unrelated work during a large change.
+    pub fn yield_to_wakeups(&mut self, context: &ApplyContext, id: JobId) -> bool {
+        self.awaits_wakeups = self.waking_priority.is_some_and(|waking| waking < context.state.live[&id].priority());
+        self.awaits_wakeups
     }
 
     /// Applies the job's postponed cancellation, hold or expiry, and returns whether it had one.
@@ -125,6 +143,16 @@ pub fn can_prefetch(context: &ApplyContext, id: JobId) -> bool {
         job.limits().is_empty() && job.shape.resources.is_empty() && context.state.needs(job) == Needs::default();
     let can_rerun = if context.state.rules().recalls { job.survives_loss() } else { job.policy.rerun_on_loss };
     needs_only_a_slot && can_rerun && job.policy.max_fails.is_none() && job.expires_at().is_none()
+}
+
+fn waking_priority(context: &ApplyContext, claim: &Claim) -> Option<Priority> {
+    let (ClaimTarget::Queues(queues) | ClaimTarget::Ahead { queues, .. }) = &claim.wanted else { return None };
+    if !context.state.rules().splits_preserve_results || !settle::has_postponed_wakeups(context) {
+        return None;
+    }
+
+    let first_blocked = queues.iter().filter_map(|queue| context.state.indexes.queue_index(queue)?.blocked.first());
+    first_blocked.map(|(priority, _)| priority).min()
 }
 
 fn begin_lease(job: &mut Job, writer: &mut JobRowWriter, claim: &Claim, lease: Lease) {

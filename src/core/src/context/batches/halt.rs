@@ -45,7 +45,7 @@ impl ApplyContext<'_> {
     pub fn hold_if_due(&mut self, id: JobId) -> bool {
         // Once a halt is complete, a member is ready only because a user has lifted its hold.
         let pending = &self.state.dependencies.batches.halting.pending;
-        if !self.state.rules().claims_respect_halts || pending.is_empty() {
+        if !self.state.rules().splits_preserve_results || pending.is_empty() {
             return false;
         }
         let Some(batch) = self.halted_batch(id, |batch| pending.contains(&batch)) else { return false };
@@ -68,10 +68,14 @@ impl ApplyContext<'_> {
 
     fn halt(&mut self, batch: &Batch) {
         let failures = self.failures(batch);
+
+        // Reading the batch may have spent the budget, and every attempt must make progress.
+        let mut can_wait = !self.state.rules().splits_preserve_results;
         while let Some(id) = self.state.dependencies.batches.first_stoppable(batch.id, failures) {
-            if !self.can_wake() {
+            if can_wait && !self.can_wake() {
                 return;
             }
+            can_wait = true;
             self.count_wake();
             self.hold(id, batch);
         }

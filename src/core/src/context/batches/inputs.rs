@@ -53,6 +53,7 @@ impl ApplyContext<'_> {
         let state = &mut *self.state;
         state.ended_index.remove_archived(&mut state.changes, self.rows, ended_at, id);
         state.changes.mark(keys::RetainedInput(reader, id));
+        state.dependencies.batches.retained_inputs.insert((reader, id));
     }
 
     /// Returns some inputs of a callback that has ended to retention, and returns whether there was anything to do.
@@ -64,6 +65,7 @@ impl ApplyContext<'_> {
         }
         for id in inputs {
             self.state.changes.delete(keys::RetainedInput(JobId(reader), id));
+            self.state.dependencies.batches.retained_inputs.remove(&(JobId(reader), id));
             // A user may have deleted or retried the job in the meantime.
             let archived = self.finished_job(id).filter(|job| job.archived);
             if let Some((job, ended_at)) = archived.as_ref().and_then(|job| Some((job, job.ended_at.time()?))) {
@@ -77,7 +79,10 @@ impl ApplyContext<'_> {
 
     pub(super) fn start_reading_batches(&mut self, id: JobId, bindings: &[(Arc<str>, BatchId)]) {
         if self.state.rules().membership_defines_batches {
-            bindings.iter().for_each(|(_, batch)| self.state.changes.mark(keys::BatchReader(*batch, id)));
+            for (_, batch) in bindings {
+                self.state.changes.mark(keys::BatchReader(*batch, id));
+                self.state.dependencies.batches.readers.insert((*batch, id));
+            }
         }
     }
 
@@ -87,7 +92,11 @@ impl ApplyContext<'_> {
             return;
         }
         let bindings = self.state.bindings(self.rows, job.id);
-        bindings.iter().for_each(|(_, batch)| self.state.changes.delete(keys::BatchReader(*batch, job.id)));
+        for (_, batch) in &bindings {
+            self.state.changes.delete(keys::BatchReader(*batch, job.id));
+            self.state.dependencies.batches.readers.remove(&(*batch, job.id));
+        }
+
         let can_have_inputs = !bindings.is_empty() || self.state.rules().dependencies_follow_repairs;
         if can_have_inputs && !self.retained_inputs(job.id, 1).is_empty() {
             self.state.dependencies.batches.ended_readers.pending.insert(job.id.0);
@@ -97,11 +106,14 @@ impl ApplyContext<'_> {
     /// Returns a live callback of the batch whose ID is above `rank`.
     pub(super) fn first_reader(&self, batch: BatchId, rank: JobId) -> Option<JobId> {
         let first = JobId(rank.0 + 1);
-        match self.state.changes.scan_prefix(self.rows, keys::BatchReader(batch, first)).first_key() {
-            Some(keys::BatchReader(_, reader)) => Some(reader),
-            // A callback that was submitted at feature level 12 has no row.
-            None => self.state.dependencies.batches.callbacks(batch, first..=JobId(u64::MAX)).next().map(|(id, ..)| id),
-        }
+        let index = &self.state.dependencies.batches;
+        let reader = match self.state.rules().splits_preserve_results {
+            true => index.readers.range((batch, first)..=(batch, JobId(u64::MAX))).next().map(|(_, id)| *id),
+            false => self.scan_first_reader(batch, first),
+        };
+
+        // A callback that was submitted at feature level 12 has no row.
+        reader.or_else(|| index.callbacks(batch, first..=JobId(u64::MAX)).next().map(|(id, ..)| id))
     }
 
     fn has_readers(&self) -> bool {
@@ -109,12 +121,19 @@ impl ApplyContext<'_> {
         if !self.state.rules().membership_defines_batches || index.last_id == 0 {
             return false;
         }
-        self.state.changes.scan_from(self.rows, keys::BatchReader::default()).first_key().is_some()
-            || index.has_callbacks()
+        let has_rows = if self.state.rules().splits_preserve_results {
+            !index.readers.is_empty()
+        } else {
+            self.scan_for_any_reader()
+        };
+        has_rows || index.has_callbacks()
     }
 
     fn retained_inputs(&self, reader: JobId, limit: usize) -> Vec<JobId> {
-        let inputs = self.state.changes.scan_prefix(self.rows, keys::RetainedInput(reader, JobId(0)));
-        inputs.map_first(limit, |keys::RetainedInput(_, id), ()| id)
+        if !self.state.rules().splits_preserve_results {
+            return self.scan_retained_inputs(reader, limit);
+        }
+        let inputs = &self.state.dependencies.batches.retained_inputs;
+        inputs.range((reader, JobId(0))..=(reader, JobId(u64::MAX))).take(limit).map(|(_, id)| *id).collect()
     }
 }

@@ -5,3 +5,4 @@ mod batch_upgrade;
 pub mod counters;
 mod group_totals;
 mod outcomes;
+mod reader_scans;

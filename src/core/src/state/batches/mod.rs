@@ -83,6 +83,10 @@ pub struct BatchIndex {
     pub halting: WorkList,
     /// The IDs of the callbacks that have ended, and whose inputs retention still spares.
     pub ended_readers: WorkList,
+    /// Copies of the `BatchReader` and `RetainedInput` rows. Those rows are short-lived, so a scan of the store would
+    /// pass a tombstone for every reader that has ended.
+    pub readers: BTreeSet<(BatchId, JobId)>,
+    pub retained_inputs: BTreeSet<(JobId, JobId)>,
 }
 
 impl Activity {
@@ -110,6 +114,9 @@ impl BatchIndex {
             }
         });
         index.changed.clear();
+
+        index.readers.extend(rows.scan_all().map_all(|keys::BatchReader(batch, reader), ()| (batch, reader)));
+        index.retained_inputs.extend(rows.scan_all().map_all(|keys::RetainedInput(reader, id), ()| (reader, id)));
         index
     }
 
