@@ -39,6 +39,8 @@ use crate::{
 const CONCURRENT_CALLS_MAX: usize = 32;
 /// The maximum number of job IDs per request.
 const IDS_PER_CALL_MAX: usize = 1000;
+/// A node can cancel waiters before the jobs that they wait for only if it knows all of them.
+const IDS_PER_CANCEL_MAX: usize = 100_000;
 
 /// A selection that must not be empty: `raftq cancel` alone selects no jobs, not all of them.
 #[derive(Debug, clap::Args)]
@@ -307,6 +309,8 @@ async fn call_in_chunks(
     BatchOutcome { results, dependents, .. }: &mut BatchOutcome,
 ) -> Result<(), CliError> {
     let is_delete = matches!(action.operation, Operation::Delete);
+    let mut ids_max =
+        if matches!(action.operation, Operation::Cancel(_)) { IDS_PER_CANCEL_MAX } else { IDS_PER_CALL_MAX };
     let mut remaining = ids.to_vec();
     remaining.sort_unstable();
     remaining.dedup();
@@ -318,15 +322,22 @@ async fn call_in_chunks(
         if is_delete {
             remaining.reverse();
         }
-        for chunk in remaining.chunks(IDS_PER_CALL_MAX) {
+        let mut unsent = &remaining[..];
+        while !unsent.is_empty() {
+            let mut chunk = &unsent[..unsent.len().min(ids_max)];
             match call_batch(context, chunk, action).await {
                 Ok(response) => {
+                    if response.counts.next.is_some() {
+                        ids_max = IDS_PER_CALL_MAX;
+                    }
+                    chunk = handled_ids(chunk, &response);
                     results.extend(response.results.into_iter().map(|result| (result.id.0, result)));
                     dependents.extend(response.counts.dependents);
                 }
                 Err(failure) => break 'passes Err(failure),
             }
             progress.inc(chunk.len() as u64);
+            unsent = &unsent[chunk.len()..];
         }
         let attempted = remaining.len();
         // The error for a job that is still in use identifies the dependent in `by`.
@@ -349,10 +360,16 @@ async fn call_in_chunks(
 async fn call_batch(context: &CliContext, ids: &[u64], action: &JobAction) -> Result<NamedAnswer, CliError> {
     let select = Map::from_iter([("ids".to_owned(), json!(ids))]);
     let mut response = context.request(ChangeJobs).body(&action.operation.bulk_request(select)).send().await?;
+    let ids = handled_ids(ids, &response);
     if response.results.is_empty() && response.counts.matched == ids.len() as u64 {
         response.results = results_from_rejections(ids, &response.counts);
     }
     Ok(response)
+}
+
+/// Below feature level 14, a node cancels only the first jobs of a long list.
+fn handled_ids<'a>(ids: &'a [u64], response: &NamedAnswer) -> &'a [u64] {
+    if response.counts.next.is_some() { &ids[..ids.len().min(IDS_PER_CALL_MAX)] } else { ids }
 }
 
 /// Returns whether an error affects only one job, so that the command can continue. A drained or full queue, or an

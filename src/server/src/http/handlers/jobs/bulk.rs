@@ -4,7 +4,7 @@
 //! selection skips holds, and `unhold` lifts only holds. `kick` retries, and lifts holds only if the entire selection
 //! has nothing to retry.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_api::{
     BulkAnswer, BulkRefusal, BulkRequest, BulkResult, ErrorBody, Extended, NamedAnswer, Patch, WorkflowCounts,
@@ -12,15 +12,16 @@ use raftq_api::{
 };
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
-    command::Command,
+    command::{Command, IdempotencyKey},
     ids::{Index, JobId},
     refusal::Refusal,
 };
 
 use super::{
+    bulk_cancel,
     bulk_cursor::{BulkCursor, StoredCursorFormat},
     bulk_edit, bulk_forecast, bulk_restart,
-    bulk_selection::{BulkChunk, BulkSelection, Targets},
+    bulk_selection::{BulkChunk, BulkSelection, CHUNK_MAX, Targets},
     cascade::Cascade,
 };
 use crate::http::{
@@ -39,6 +40,8 @@ const REJECTIONS_MAX: usize = 100;
 pub(super) const ROUNDS_MAX: u64 = 8;
 /// Identifies the proposal that follows the rounds of a cancellation or deletion.
 const END_BATCH_PART: u64 = ROUNDS_MAX;
+/// Identifies the first of the proposals that precede the rounds of a large cancellation.
+const FIRST_WAITERS_PART: u64 = END_BATCH_PART + 1;
 
 /// One bulk request in progress.
 struct BulkCall<'a> {
@@ -56,6 +59,14 @@ struct BulkCall<'a> {
 enum PerJobAction {
     Edit(Arc<Patch>),
     RetryFrom(Arc<str>),
+}
+
+/// What one command did. For a retried request, this describes the first attempt.
+struct AppliedChunk {
+    ids: BTreeSet<JobId>,
+    /// The jobs that changed concurrently, and need another round.
+    changed: Vec<JobId>,
+    rest: Option<BulkCursor>,
 }
 
 #[derive(Default)]
@@ -76,7 +87,7 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
         _ => request.act.command(Vec::new())?,
     };
     call.leader_only().await?;
-    let cursor = BulkCursor::parse(&request, &verb)?;
+    let cursor = BulkCursor::parse(&request, &verb, call.http.node.feature_level())?;
     let mut selection = BulkSelection::parse(&call, &request, &verb, cursor)?;
     if let Some(PerJobAction::RetryFrom(step)) = &per_job {
         // Once the chunk is stored, a rejection of the whole request would look like an unknown outcome.
@@ -87,6 +98,8 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
     let is_named = selection.named.is_some();
     let cursor_format = match is_named {
         true => StoredCursorFormat::Opaque,
+        // The first attempt may have ascended, just before the feature level was raised.
+        false if cursor.takes_waiters_first => StoredCursorFormat::Flagged,
         false => StoredCursorFormat::for_selection(call.http.node.feature_level()),
     };
     let bulk = BulkCall { call: &call, request: &request, per_job, selection, cursor, cursor_format, proposals: 0 };
@@ -150,8 +163,9 @@ impl BulkCall<'_> {
     async fn process(&mut self, mut chunk: BulkChunk) -> Result<BulkOutcome, ApiError> {
         // Rejections and results are listed in ascending order, regardless of the direction of the chunks.
         chunk.chosen.sort_unstable_by_key(|(id, _)| *id);
+        let rest = chunk.next.map(|last| self.cursor.advanced_to(last));
         let answer = BulkAnswer {
-            next: chunk.next.map(|last| self.cursor.advanced_to(last).to_string()),
+            next: self.cursor.next_text(rest, chunk.chosen.iter().map(|(id, _)| *id)),
             skipped_on_hold: (self.request.act.verb() == Some("retry")).then_some(chunk.skipped_on_hold),
             ..BulkAnswer::default()
         };
@@ -231,17 +245,50 @@ impl BulkCall<'_> {
     }
 
     /// Proposes the chunk, and proposes the jobs that changed concurrently again.
-    async fn apply(&mut self, chunk: BulkChunk, outcome: &mut BulkOutcome) -> Result<(), ApiError> {
-        let changed = self.propose(chunk.chosen, chunk.next, 1, outcome).await?;
+    async fn apply(&mut self, mut chunk: BulkChunk, outcome: &mut BulkOutcome) -> Result<(), ApiError> {
+        let mut changed = Vec::new();
+        if self.cursor.takes_waiters_first && (chunk.next.is_some() || chunk.chosen.len() > CHUNK_MAX) {
+            chunk.chosen = bulk_cancel::waiters_first(self.call, &self.selection, self.cursor, &chunk).await?;
+            changed = self.cancel_excess(&mut chunk.chosen, outcome).await.map_err(|error| outcome.failure(error))?;
+        }
+        changed
+            .extend(self.propose(chunk.chosen, chunk.next, 1, outcome).await.map_err(|error| outcome.failure(error))?);
+
         // The first round has already changed some jobs, so any later failure makes the call's outcome unknown,
         // regardless of which node is the leader.
         self.repeat(changed, outcome).await.map_err(|_| ApiError::outcome_unknown())
+    }
+
+    /// Cancels the first of the ordered jobs until the rest fits into one command. Returns the jobs that need another
+    /// round.
+    async fn cancel_excess(
+        &self,
+        ordered: &mut Vec<(JobId, Index)>,
+        outcome: &mut BulkOutcome,
+    ) -> Result<Vec<JobId>, ApiError> {
+        let size = self.request.limit.unwrap_or(CHUNK_MAX);
+        let mut changed = Vec::new();
+        let mut part = FIRST_WAITERS_PART;
+
+        while ordered.len() > 2 * size {
+            let key = self.call.context.key_for_part(part, &self.call.body);
+            let applied = self.commit(key, ordered[..size].to_vec(), None, 1, outcome).await?;
+            changed.extend(applied.changed);
+            part += 1;
+
+            // A retry first receives the stored responses of its earlier parts, which can be for other jobs.
+            ordered.retain(|(id, _)| !applied.ids.contains(id));
+        }
+        Ok(changed)
     }
 
     async fn repeat(&mut self, mut changed: Vec<JobId>, outcome: &mut BulkOutcome) -> Result<(), ApiError> {
         for round in 2..=ROUNDS_MAX {
             if changed.is_empty() {
                 break;
+            }
+            if self.cursor.takes_waiters_first && self.selection.named.is_none() {
+                changed = bulk_forecast::follow_continuations(self.call, changed).await?;
             }
             let chunk = self.selection.filter_matching(self.call, changed).await?;
             changed = self.propose(chunk.chosen, None, round, outcome).await?;
@@ -270,6 +317,26 @@ impl BulkCall<'_> {
         if chosen.is_empty() && key.is_none() {
             return Ok(Vec::new());
         }
+
+        let applied = self.commit(key, chosen, next, round, outcome).await?;
+        if round == 1 {
+            outcome.was_exhausted = applied.ids.is_empty() && applied.rest.is_none();
+            outcome.answer.next = self.cursor.next_text(applied.rest, applied.ids.into_iter());
+        }
+        Ok(applied.changed)
+    }
+
+    /// Applies the action to these jobs with one command, and adds its results to `outcome`.
+    async fn commit(
+        &self,
+        key: Option<IdempotencyKey>,
+        mut chosen: Vec<(JobId, Index)>,
+        next: Option<JobId>,
+        round: u64,
+        outcome: &mut BulkOutcome,
+    ) -> Result<AppliedChunk, ApiError> {
+        let call = self.call;
+        chosen.sort_unstable();
         let (ids, versions): (Vec<_>, Vec<_>) = chosen.into_iter().unzip();
         let versions = if self.selection.is_unconditional() { Vec::new() } else { versions };
         let command = self.request.act.command(ids.clone())?;
@@ -279,22 +346,26 @@ impl BulkCall<'_> {
         let CommandResponse::Chunk { ids, results, next } = committed.answer else {
             return Err(ApiError::unexpected_result());
         };
+
         outcome.index = committed.index;
-        if round == 1 {
-            outcome.answer.next = next.map(|next| self.cursor.with_stored(next, self.cursor_format).to_string());
-            outcome.was_exhausted = ids.is_empty() && next.is_none();
-        }
         outcome.answer.dependents.extend(cascade.confirm(call, &ids, &results).await);
         let changed = tally_results(&mut outcome.answer, &ids, &results, round < ROUNDS_MAX);
         if self.selection.named.is_some() {
             let settled = ids.iter().zip(&results).filter(|(id, _)| !changed.contains(id));
             outcome.results.extend(settled.map(|(id, result)| BulkResult::new(*id, result)));
         }
-        Ok(changed)
+
+        let rest = next.map(|next| self.cursor.with_stored(next, self.cursor_format));
+        Ok(AppliedChunk { ids: ids.into_iter().take(results.len()).collect(), changed, rest })
     }
 }
 
 impl BulkOutcome {
+    /// A request can be rejected or redirected only while it has changed nothing.
+    fn failure(&self, error: ApiError) -> ApiError {
+        if self.answer.changed == 0 { error } else { ApiError::outcome_unknown() }
+    }
+
     /// Counts jobs that needed no change. A retried request finds the jobs that it changed itself among them, and
     /// reports their stored results instead.
     fn add_unchanged(&mut self, mut jobs: Vec<JobBrief>) {

@@ -5,6 +5,9 @@
 //! plain ID selects the jobs above it.
 //!
 //! A delete with a `limit` starts with the oldest jobs, because clients use it to remove the N oldest.
+//!
+//! A cancel by filter also descends ([`super::bulk_cancel`]), with the cursor `AFTER..BEFORE..NEWEST`. It then ascends
+//! from the newest job of its first chunk, because the selected workflows may have continued as new jobs meanwhile.
 
 use std::fmt;
 
@@ -24,6 +27,10 @@ pub struct BulkCursor {
     pub after: JobId,
     /// Set if the chunks go from the newest job to the oldest.
     pub before: Option<JobId>,
+    /// Where a descending cancel continues in ascending order. Its first chunk decides this.
+    newest: Option<JobId>,
+    /// The call is a cancel that takes waiters before the jobs that they wait for.
+    pub takes_waiters_first: bool,
     /// The call kicks jobs that are on hold. Later chunks and retries cannot derive this, because the jobs that decided
     /// it have been kicked by then.
     pub lifts_holds: bool,
@@ -53,17 +60,27 @@ impl StoredCursorFormat {
 }
 
 impl BulkCursor {
-    pub fn parse(request: &BulkRequest, verb: &Command) -> Result<Self, ApiError> {
+    pub fn parse(request: &BulkRequest, verb: &Command, level: FeatureLevel) -> Result<Self, ApiError> {
         let invalid = || ApiError::invalid("after", "expected the `next` value of the previous response");
         let id = |text: &str| text.parse().map(JobId).map_err(|_| invalid());
         let text = request.after.as_deref().unwrap_or("0");
+
+        // Older members reject the cursor of a descending cancel. A dry run would count some waiters twice.
+        let takes_waiters_first =
+            matches!(verb, Command::Cancel { .. }) && !request.dry_run && level.rules().splits_preserve_results;
+        let is_cancel_by_filter = takes_waiters_first && !request.select.contains_key("ids");
         let is_delete = matches!(verb, Command::Delete { .. });
-        let (after, before) = match text.split_once("..") {
-            Some((after, before)) if is_delete => (id(after)?, Some(id(before)?)),
-            Some(_) => return Err(invalid()),
-            None => (id(text)?, (is_delete && request.limit.is_none()).then_some(JobId(u64::MAX))),
+        let starts_at_newest =
+            request.limit.is_none() && (is_delete || (is_cancel_by_filter && request.after.is_none()));
+
+        let bounds: Vec<JobId> = text.split("..").map(id).collect::<Result<_, _>>()?;
+        let (after, before, newest) = match bounds[..] {
+            [after] => (after, starts_at_newest.then_some(JobId(u64::MAX)), None),
+            [after, before] if is_delete || is_cancel_by_filter => (after, Some(before), None),
+            [after, before, newest] if is_cancel_by_filter => (after, Some(before), Some(newest)),
+            _ => return Err(invalid()),
         };
-        Ok(Self { after, before, lifts_holds: text.starts_with(HELD_PREFIX) })
+        Ok(Self { after, before, newest, takes_waiters_first, lifts_holds: text.starts_with(HELD_PREFIX) })
     }
 
     pub fn is_descending(self) -> bool {
@@ -84,6 +101,15 @@ impl BulkCursor {
             Some(_) => Self { before: Some(last), ..self },
             None => Self { after: last, ..self },
         }
+    }
+
+    /// Returns the `next` of a response for these jobs. `rest` is what remains in the current direction.
+    pub fn next_text(self, rest: Option<Self>, ids: impl Iterator<Item = JobId>) -> Option<String> {
+        let Some(mut rest) = rest else { return self.newest.map(|newest| newest.to_string()) };
+        if self.takes_waiters_first {
+            rest.newest = self.newest.or_else(|| ids.chain(rest.before).max());
+        }
+        Some(rest.to_string())
     }
 
     /// Returns the last job of the previous chunk.
@@ -110,8 +136,8 @@ impl BulkCursor {
         }
         let lifts_holds = stored.0 & HELD_BIT != 0;
         match stored.0 & DESCENDING_BIT {
-            0 => Self { after: last, before: None, lifts_holds },
-            _ => Self { after: self.after, before: Some(last), lifts_holds },
+            0 => Self { after: last, before: None, lifts_holds, ..self },
+            _ => Self { before: Some(last), lifts_holds, ..self },
         }
     }
 }
@@ -119,9 +145,10 @@ impl BulkCursor {
 impl fmt::Display for BulkCursor {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let prefix = if self.lifts_holds { HELD_PREFIX } else { "" };
-        match self.before {
-            Some(before) => write!(formatter, "{}..{before}", self.after),
-            None => write!(formatter, "{prefix}{}", self.after),
+        match (self.before, self.newest) {
+            (Some(before), Some(newest)) => write!(formatter, "{}..{before}..{newest}", self.after),
+            (Some(before), None) => write!(formatter, "{}..{before}", self.after),
+            (None, _) => write!(formatter, "{prefix}{}", self.after),
         }
     }
 }

@@ -28,7 +28,9 @@ use crate::{
 };
 
 /// The number of jobs per chunk. A chunk is one log entry, and a larger entry would delay subsequent entries.
-const CHUNK_MAX: usize = 1_000;
+pub const CHUNK_MAX: usize = 1_000;
+/// The number of IDs that one cancel orders and completes.
+const CANCELED_IDS_MAX: usize = 100_000;
 /// The selection's fields that take several values.
 const LIST_FIELDS: [&str; 4] = ["ids", "state", "status", "index"];
 
@@ -182,8 +184,12 @@ impl BulkSelection {
         if limit == 0 || limit > CHUNK_MAX {
             return Err(ApiError::invalid("limit", "expected 1 to 1000 jobs per request"));
         }
+
+        // A waiter that an earlier request had taken from the list would be reported again, as already finished.
+        let takes_whole_list = cursor.takes_waiters_first && self.named.is_some() && request.limit.is_none();
+        let limit = if takes_whole_list { CANCELED_IDS_MAX } else { limit };
         let chunk = self.page(call, cursor, limit).await?;
-        if cursor.is_descending() && request.limit.is_none() {
+        if cursor.is_descending() && request.limit.is_none() && !cursor.takes_waiters_first {
             return self.extend_to_older_dependents(call, cursor, chunk).await;
         }
         Ok(chunk)
@@ -224,16 +230,19 @@ impl BulkSelection {
         let Some(named) = &self.named else {
             let (view, selection) = (call.view().await?, self.selection.clone());
             let (targets, checks_next_page) = (self.targets, self.can_fall_back_to_holds);
-            return run_blocking(move || {
-                let mut page = selection.page(&view, cursor.start(), limit, &[]);
-                page.jobs.retain(|parts| cursor.contains(parts.job.id));
-                let next = page.next.filter(|next| cursor.contains(*next));
-                let next = next.filter(|_| !checks_next_page || targets.exist_from(&page, &selection, &view));
-                let mut chunk = BulkChunk { index: page.index, next, ..BulkChunk::default() };
-                page.jobs.iter().for_each(|parts| chunk.add(&parts.job, targets.treatment(&*page.rows, &parts.job)));
-                Ok(chunk)
-            })
-            .await;
+            return call
+                .run_reader(view, move |view| {
+                    let mut page = selection.page(view, cursor.start(), limit, &[]);
+                    page.jobs.retain(|parts| cursor.contains(parts.job.id));
+                    let next = page.next.filter(|next| cursor.contains(*next));
+                    let next = next.filter(|_| !checks_next_page || targets.exist_from(&page, &selection, view));
+                    let mut chunk = BulkChunk { index: page.index, next, ..BulkChunk::default() };
+                    page.jobs
+                        .iter()
+                        .for_each(|parts| chunk.add(&parts.job, targets.treatment(&*page.rows, &parts.job)));
+                    Ok(chunk)
+                })
+                .await;
         };
         let mut ids: Vec<JobId> = named.iter().copied().filter(|id| cursor.contains(*id)).collect();
         ids.sort_unstable();
@@ -243,7 +252,14 @@ impl BulkSelection {
         }
         let next = (ids.len() > limit).then(|| ids[limit - 1]);
         ids.truncate(limit);
-        Ok(BulkChunk { next, ..self.filter_matching(call, ids).await? })
+
+        // Only a cancel has more IDs than one read should take, and it leaves no job unchanged.
+        let more = ids.split_off(ids.len().min(CHUNK_MAX));
+        let mut chunk = BulkChunk { next, ..self.filter_matching(call, ids).await? };
+        for ids in more.chunks(CHUNK_MAX) {
+            chunk.chosen.extend(self.filter_matching(call, ids.to_vec()).await?.chosen);
+        }
+        Ok(chunk)
     }
 
     /// Returns the subset of `ids` that the selection currently matches. An explicitly requested job that does not

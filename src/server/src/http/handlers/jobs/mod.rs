@@ -3,6 +3,7 @@
 pub mod actions;
 pub mod archive;
 pub mod bulk;
+mod bulk_cancel;
 mod bulk_cursor;
 mod bulk_edit;
 mod bulk_forecast;

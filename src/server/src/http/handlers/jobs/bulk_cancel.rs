@@ -1,0 +1,80 @@
+//! Orders a cancellation that takes several commands.
+//!
+//! Canceling a job releases the jobs that wait for it, so the selected waiters must go first. Most of them are newer,
+//! which a descending cursor takes care of. The others, such as parent workflows, are added to the chunk.
+
+use std::collections::BTreeMap;
+
+use raftq_core::query::waiters::Waiters;
+use raftq_raft::Consistency;
+use raftq_types::{
+    ids::{Index, JobId},
+    job::{Job, Status},
+};
+
+use super::{
+    bulk_cursor::BulkCursor,
+    bulk_selection::{BulkChunk, BulkSelection, CHUNK_MAX},
+};
+use crate::{
+    http::{error::ApiError, request::ApiRequest},
+    views::stepwise::Stepwise,
+};
+
+enum Visit {
+    Enter(JobId),
+    Leave(JobId),
+}
+
+/// Returns the jobs of the chunk and their selected waiters from later chunks. Each job follows those that wait for it.
+pub async fn waiters_first(
+    call: &ApiRequest,
+    selection: &BulkSelection,
+    cursor: BulkCursor,
+    chunk: &BulkChunk,
+) -> Result<Vec<(JobId, Index)>, ApiError> {
+    let mut versions: BTreeMap<JobId, Index> = chunk.chosen.iter().copied().collect();
+    let ids: Vec<JobId> = versions.keys().copied().collect();
+    let later_chunks = chunk.next.filter(|_| cursor.is_descending()).map(|last| cursor.advanced_to(last));
+
+    let view = call.view_at(Consistency::Local, chunk.index, call.context.deadline).await?;
+    let reader = call.run_reader(view, move |view| {
+        let order = post_order(view, ids);
+        let older = order.iter().copied().filter(|id| later_chunks.is_some_and(|range| range.contains(*id)));
+        let older = view.select(older, |state, _, id| reacts_to_outcomes(state.job(id)?).then_some(id));
+        Ok((order, older))
+    });
+    let (order, older) = reader.await?;
+
+    for ids in older.chunks(CHUNK_MAX) {
+        versions.extend(selection.filter_matching(call, ids.to_vec()).await?.chosen);
+    }
+    Ok(order.into_iter().filter_map(|id| versions.remove_entry(&id)).collect())
+}
+
+/// A running command is left to its own chunk, because a second `kill` would skip its grace period.
+fn reacts_to_outcomes(job: &Job) -> bool {
+    job.lease().is_none() || (job.has_steps() && job.status() != Status::Canceling)
+}
+
+/// Returns these jobs and everything that waits for them, in depth-first post-order.
+fn post_order(view: &impl Stepwise, ids: Vec<JobId>) -> Vec<JobId> {
+    let mut stack: Vec<Visit> = ids.into_iter().map(Visit::Enter).collect();
+    let mut visited = Waiters::default();
+    let mut order = Vec::new();
+
+    view.repeat(|state, _| {
+        match stack.pop()? {
+            Visit::Leave(id) => order.push(id),
+            Visit::Enter(id) => {
+                if visited.jobs.insert(id) {
+                    stack.push(Visit::Leave(id));
+                    stack.extend(state.waiting_parents(id).chain(state.dependents(id)).map(Visit::Enter));
+                    stack.extend(visited.visit_groups_of(state, id).map(Visit::Enter));
+                }
+            }
+        }
+        Some(())
+    });
+    order
+}
