@@ -1,12 +1,12 @@
 //! The progress of job groups, computed from counters without scanning jobs.
 
-use std::{iter::successors, sync::Arc};
+use std::{collections::VecDeque, sync::Arc};
 
 use raftq_api::{GroupCountsView, GroupListResponse, GroupView, StatusName};
 use raftq_core::{State, rows::RowReader};
 use raftq_types::ids::{JobId, WallMs};
 
-use super::{queues::count_by_state, read_scope::ReadScope};
+use super::{queues::count_by_state, read_scope::ReadScope, stepwise::Stepwise};
 
 /// No estimate is reported before the group has run for this long, because early rates are too noisy.
 const MEASUREMENT_MS_MIN: u64 = 2_000;
@@ -24,11 +24,8 @@ pub struct GroupFilter {
     pub only_active: bool,
 }
 
-/// Reads groups at one log index.
+/// Reads groups on behalf of one client.
 pub struct GroupReader<'a> {
-    pub state: &'a State,
-    /// The rows that match `state`.
-    pub rows: &'a dyn RowReader,
     pub scope: Option<&'a ReadScope>,
     /// The user whose batches the names refer to.
     pub user: Option<&'a str>,
@@ -40,15 +37,20 @@ pub struct GroupReader<'a> {
 impl GroupReader<'_> {
     /// Describes a group by its jobs in the token's queues. Returns `None` if it has no such job, unless its
     /// batch was declared and is still empty.
-    pub fn describe(&self, name: &str) -> Option<GroupView> {
-        self.describe_if(name, |_| true)
+    pub fn describe(&self, view: &impl Stepwise, name: &str) -> Option<GroupView> {
+        view.step(|state, rows| self.describe_if(state, rows, name, |_| true))
     }
 
-    fn describe_if(&self, name: &str, has_enough_live_jobs: impl Fn(u64) -> bool) -> Option<GroupView> {
+    fn describe_if(
+        &self,
+        state: &State,
+        rows: &dyn RowReader,
+        name: &str,
+        has_enough_live_jobs: impl Fn(u64) -> bool,
+    ) -> Option<GroupView> {
         let in_scope = |queue: &str| self.scope.is_none_or(|scope| scope.includes_queue(queue));
-        let run_summary =
-            self.sender.and_then(|run| self.state.group_of_run(self.rows, name, run, self.user, in_scope));
-        let summary = run_summary.or_else(|| self.state.group_for(self.rows, name, self.user, in_scope))?;
+        let run_summary = self.sender.and_then(|run| state.group_of_run(rows, name, run, self.user, in_scope));
+        let summary = run_summary.or_else(|| state.group_for(rows, name, self.user, in_scope))?;
         let counts = Some(summary.counts).filter(|counts| has_enough_live_jobs(counts.live()))?;
         let view = GroupCountsView {
             waiting: counts.ready + counts.delayed + counts.blocked + counts.unschedulable,
@@ -77,26 +79,30 @@ impl GroupReader<'_> {
 
     /// Returns one page of groups. The cursor is always the name of a listed group, so that it cannot reveal a group
     /// outside the token's scope.
-    pub fn list(&self, query: &GroupFilter) -> GroupListResponse {
+    pub fn list(&self, view: &impl Stepwise, query: &GroupFilter) -> GroupListResponse {
         // The names after a prefix do not include the prefix itself.
-        let exact = (query.prefix > query.after).then(|| Arc::from(&*query.prefix));
-        let names = exact.into_iter().chain(self.names_after(query)).take_while(|name| name.starts_with(&query.prefix));
-        let groups = names.filter_map(|name| self.describe_if(&name, |live| live > 0 || !query.only_active));
-        // An empty batch is in no queue, so a token that is limited to some queues must not learn its name.
-        let groups = groups.filter(|group| group.total > 0 || self.scope.is_none());
-        let mut groups: Vec<GroupView> = groups.take(query.limit + 1).collect();
+        let mut last: Arc<str> = query.after.as_str().max(&query.prefix).into();
+        let mut names = VecDeque::from_iter((query.prefix > query.after).then(|| Arc::clone(&last)));
+        let mut groups = Vec::new();
+
+        view.repeat(|state, rows| {
+            if names.is_empty() {
+                names.extend(match query.only_active {
+                    true => state.active_group_names(&last, NAMES_PER_READ),
+                    false => state.group_names(rows, &last, NAMES_PER_READ),
+                });
+            }
+            last = names.pop_front().filter(|name| name.starts_with(&query.prefix))?;
+
+            // An empty batch is in no queue, so a token that is limited to some queues must not learn its name.
+            let group = self.describe_if(state, rows, &last, |live| live > 0 || !query.only_active);
+            groups.extend(group.filter(|group| group.total > 0 || self.scope.is_none()));
+            (groups.len() <= query.limit).then_some(())
+        });
+
         let has_more = groups.len() > query.limit;
         groups.truncate(query.limit);
         GroupListResponse { next: groups.last().filter(|_| has_more).map(|group| group.name.clone()), groups }
-    }
-
-    fn names_after(&self, query: &GroupFilter) -> impl Iterator<Item = Arc<str>> {
-        let read = move |after: &str| match query.only_active {
-            true => self.state.active_group_names(after, NAMES_PER_READ),
-            false => self.state.group_names(self.rows, after, NAMES_PER_READ),
-        };
-        let first = read(query.after.as_str().max(&query.prefix));
-        successors(Some(first), move |names| names.last().map(|last| read(last))).flatten()
     }
 }
 
@@ -113,8 +119,8 @@ mod tests {
     use super::*;
     use crate::views::testing::{TestQueue, reader_scope};
 
-    fn reader<'a>(queue: &'a TestQueue, scope: Option<&'a ReadScope>) -> GroupReader<'a> {
-        GroupReader { state: queue.state(), rows: queue.rows(), scope, user: None, sender: None, now: WallMs(0) }
+    fn reader(scope: Option<&ReadScope>) -> GroupReader<'_> {
+        GroupReader { scope, user: None, sender: None, now: WallMs(0) }
     }
 
     #[test]
@@ -131,7 +137,7 @@ mod tests {
         queue.submit(json!({ "kind": "x", "groups": ["a", "run", "run-1", "run-2", "z"] }));
         let page = |after: &str| {
             let query = GroupFilter { prefix: "run".into(), after: after.into(), limit: 2, only_active: false };
-            let GroupListResponse { groups, next } = reader(&queue, None).list(&query);
+            let GroupListResponse { groups, next } = reader(None).list(&queue, &query);
             json!([groups.into_iter().map(|group| group.name).collect::<Vec<_>>(), next])
         };
         assert_eq!(page(""), json!([["run", "run-1"], "run-1"]));
@@ -144,8 +150,8 @@ mod tests {
         queue.submit(json!({ "kind": "x", "queue": "build", "groups": ["both"] }));
         queue.submit(json!({ "kind": "x", "queue": "prod", "groups": ["both", "secret"] }));
         let scope = reader_scope("build");
-        let page = reader(&queue, Some(&scope)).list(&GroupFilter { limit: 1, ..GroupFilter::default() });
+        let page = reader(Some(&scope)).list(&queue, &GroupFilter { limit: 1, ..GroupFilter::default() });
         assert_eq!((&*page.groups[0].name, page.groups[0].total, page.next), ("both", 1, None));
-        assert_eq!(reader(&queue, Some(&scope)).describe("secret"), None);
+        assert_eq!(reader(Some(&scope)).describe(&queue, "secret"), None);
     }
 }

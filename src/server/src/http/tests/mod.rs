@@ -3,6 +3,7 @@
 mod access;
 mod admin;
 mod anonymous_clients;
+mod any_size;
 mod applications;
 mod audit;
 mod blocking_work;

@@ -8,7 +8,6 @@ use crate::{
         ApiRequest,
         params::JobPath,
         response::{JsonResponse, JsonResult},
-        run_blocking,
     },
     views::jobs::graph::connected_graph,
 };
@@ -16,5 +15,9 @@ use crate::{
 pub async fn graph(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobGraph> {
     let (view, scope) = (call.view().await?, call.read_scope());
     let index = find(&call, &view, id, &[])?.index;
-    run_blocking(move || Ok(JsonResponse::json(&connected_graph(&view, scope.as_ref(), id)).at_index(index))).await
+    call.run_reader(
+        view,
+        move |view| Ok(JsonResponse::json(&connected_graph(view, scope.as_ref(), id)).at_index(index)),
+    )
+    .await
 }

@@ -16,8 +16,10 @@ pub async fn why(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<WhyRespon
     let view = call.view().await?;
     let mut result = find(&call, &view, id, &[Field::HeldBy])?;
     let redaction = call.redaction();
-    let context =
-        view.query(|reading| WhyContext::collect(reading.state(), &**reading.rows(), &result.value.job, &redaction));
-    Ok(JsonResponse::json(&why::explain_job(&*result.rows, &mut result.value, context, &redaction))
-        .at_index(result.index))
+    call.run_reader(view, move |view| {
+        let context = WhyContext::collect(view, &result.value.job, &redaction);
+        let response = why::explain_job(&*result.rows, &mut result.value, context, &redaction);
+        Ok(JsonResponse::json(&response).at_index(result.index))
+    })
+    .await
 }

@@ -11,7 +11,6 @@ use crate::{
             ApiRequest,
             params::QueryParams,
             response::{JsonResponse, JsonResult},
-            run_blocking,
         },
     },
     views::jobs::{
@@ -25,8 +24,8 @@ pub async fn failures(
     call: ApiRequest,
 ) -> JsonResult<FailuresResponse> {
     let (query, view) = (parse_query(&call, params)?, call.view().await?);
-    run_blocking(move || {
-        let result = group_failures(&view, &query);
+    call.run_reader(view, move |view| {
+        let result = group_failures(view, &query);
         Ok(JsonResponse::json(&result.value).at_index(result.index))
     })
     .await

@@ -32,7 +32,7 @@ use crate::{
     },
     views::{
         groups::{GroupFilter, GroupReader},
-        jobs::read::AtIndex,
+        jobs::read::{AtIndex, query_state},
         table_plan::TablePlanner,
     },
 };
@@ -48,7 +48,7 @@ pub async fn list(QueryParams(params): QueryParams<GroupListQuery>, call: ApiReq
         return Err(ApiError::invalid("limit", "expected 1 to 1000 groups per page"));
     }
     let query = GroupFilter { prefix: params.prefix, after: params.after, limit, only_active: params.active };
-    let page = read_groups(&call, call.view().await?, move |reader| reader.list(&query)).await?;
+    let page = read_groups(&call, call.view().await?, move |reader, view| reader.list(view, &query)).await?;
     Ok(JsonResponse::json(&page.value).at_index(page.index))
 }
 
@@ -65,7 +65,8 @@ pub async fn show(
     let mut view = call.view().await?;
     loop {
         let (wanted, next_read) = (name.clone(), Instant::now() + REREAD_INTERVAL);
-        let AtIndex { index, value } = read_groups(&call, view, move |reader| reader.describe(&wanted)).await?;
+        let AtIndex { index, value } =
+            read_groups(&call, view, move |reader, view| reader.describe(view, &wanted)).await?;
         let group = value.ok_or_else(|| ApiError::new("not_found", format!("there is no group '{name}'")))?;
         let is_final = group.settled || call.http.waiters.is_shut_down();
         if is_final || !matches!(call.wait(until, applied.changed()).await, Some(Ok(()))) {
@@ -129,21 +130,17 @@ pub async fn plan_rows(
 async fn read_groups<T: Send + 'static>(
     call: &ApiRequest,
     view: StateView,
-    query: impl FnOnce(&GroupReader<'_>) -> T + Send + 'static,
+    query: impl FnOnce(&GroupReader<'_>, &StateView) -> T + Send + 'static,
 ) -> Result<AtIndex<T>, ApiError> {
     let (scope, now) = (call.read_scope(), WallMs(call.http.node.clock().wall_ms()));
     let user = call.context.principal.clone();
     let sender = headers::parent_job(&call.headers)?;
-    run_blocking(move || {
-        view.with_state(|reading| {
-            let state = reading.state();
-            if !state.level().rules().group_outcomes {
-                return Err(ApiError::new("busy", "group counts can be used once all members have been upgraded"));
-            }
-            let reader =
-                GroupReader { state, rows: &**reading.rows(), scope: scope.as_ref(), user: Some(&user), sender, now };
-            Ok(AtIndex { index: reading.index(), value: query(&reader) })
-        })
+    call.run_reader(view, move |view| {
+        if !view.with_state(|reading| reading.state().rules().group_outcomes) {
+            return Err(ApiError::new("busy", "group counts can be used once all members have been upgraded"));
+        }
+        let value = query(&GroupReader { scope: scope.as_ref(), user: Some(&user), sender, now }, view);
+        Ok(query_state(view, |_| value))
     })
     .await
 }

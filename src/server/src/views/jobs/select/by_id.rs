@@ -5,7 +5,11 @@
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use raftq_api::{Field, JobDetails};
-use raftq_core::{State, query::jobs::LiveJobFilter, rows::RowKey};
+use raftq_core::{
+    State,
+    query::{jobs::LiveJobFilter, read_budget},
+    rows::RowKey,
+};
 use raftq_raft::{PinnedRows, StateView};
 use raftq_types::{ids::JobId, job::Status};
 
@@ -60,12 +64,15 @@ impl JobSelector {
         let (ids_max, jobs_max) = (self.live_ids_max(limit), if self.requires_scan() { usize::MAX } else { limit + 1 });
         let ids = self.live_ids(state, start, ids_max);
         let matching = ids.iter().filter(|id| state.job(**id).is_some_and(|job| self.matches_job(job)));
-        let jobs: Vec<_> = matching.take(jobs_max).filter_map(|id| read::read_live_job(state, *id, fields)).collect();
-        let reached = match jobs.last() {
-            Some(last) if jobs.len() == jobs_max => Some(last.job.id),
-            _ => ids.last().copied().filter(|_| ids.len() >= ids_max),
-        };
-        (jobs, reached)
+
+        let mut jobs = Vec::new();
+        for id in matching {
+            jobs.extend(read::read_live_job(state, *id, fields));
+            if jobs.len() == jobs_max || read_budget::is_spent() {
+                return (jobs, Some(*id));
+            }
+        }
+        (jobs, ids.last().copied().filter(|_| ids.len() >= ids_max))
     }
 
     pub(super) fn live_ids(&self, state: &State, start: IdCursor, count_max: usize) -> Vec<JobId> {

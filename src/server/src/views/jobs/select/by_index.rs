@@ -10,7 +10,10 @@ use raftq_raft::{PinnedRows, StateView};
 use raftq_types::ids::JobId;
 
 use super::{EXAMINED_MAX, IdCursor, JobPage, JobSelector, MemberScope};
-use crate::views::jobs::read::{self, WithRows};
+use crate::views::{
+    jobs::read::{self, WithRows},
+    stepwise::Stepwise,
+};
 
 /// A half-open range of index rows.
 type RowRange = (RowKey, RowKey);
@@ -99,10 +102,8 @@ fn stored_job(rows: &dyn RowReader, id: JobId) -> Option<JobDetails> {
 /// Adds the reasons why the jobs are waiting, computed from the current state.
 fn add_wait_reasons(view: &StateView, jobs: &mut [JobDetails], fields: &[Field]) {
     let ids: Vec<JobId> = jobs.iter().map(|parts| parts.job.id).collect();
-    let result = read::query_state(view, |state| {
-        ids.iter().map(|id| read::read_live_job(state, *id, fields)).collect::<Vec<_>>()
-    });
-    for (parts, now) in jobs.iter_mut().zip(result.value) {
+    let current = view.select(ids, |state, _, id| Some(read::read_live_job(state, id, fields)));
+    for (parts, now) in jobs.iter_mut().zip(current) {
         if let Some(now) = now {
             (parts.blocked_by, parts.held_by, parts.wait_reasons) =
                 (now.parts.blocked_by, now.parts.held_by, now.wait_reasons);

@@ -6,12 +6,12 @@ pub mod obstacles;
 mod root_causes;
 
 use raftq_api::{Blocker, BlockerView, Field, JobDetails, RootCauseView, WaitCause, WhyResponse};
-use raftq_core::{State, rows::RowReader};
+use raftq_core::rows::RowReader;
 use raftq_types::job::Job;
 
 use self::obstacles::Obstacle;
 use super::{read, released_text};
-use crate::views::redaction::Redaction;
+use crate::views::{redaction::Redaction, stepwise::Stepwise};
 
 /// The context from the state that explains a job, in addition to its own record.
 #[derive(Debug, Default)]
@@ -26,17 +26,22 @@ pub struct WhyContext {
 }
 
 impl WhyContext {
-    /// `rows` must match `state`. The job may have been read earlier.
-    pub fn collect(state: &State, rows: &dyn RowReader, job: &Job, redaction: &Redaction) -> Self {
-        let Some(job) = state.job(job.id).filter(|current| current.status() == job.status()) else {
-            return Self::default();
-        };
-        Self {
-            buried: read::buried_in_awaited_groups(state, job.id),
-            silent_holder: job.lease().map(|lease| lease.holder.worker.clone()).filter(|id| state.is_silent_holder(id)),
-            obstacles: obstacles::collect(state, job),
-            root_causes: root_causes::find(state, rows, job.id, redaction),
-        }
+    /// The job may have been read earlier.
+    pub fn collect(view: &impl Stepwise, job: &Job, redaction: &Redaction) -> Self {
+        let direct_causes = view.step(|state, _| {
+            let job = state.job(job.id).filter(|current| current.status() == job.status())?;
+            Some(Self {
+                buried: read::buried_in_awaited_groups(state, job.id),
+                silent_holder: job
+                    .lease()
+                    .map(|lease| lease.holder.worker.clone())
+                    .filter(|id| state.is_silent_holder(id)),
+                obstacles: obstacles::collect(state, job),
+                root_causes: Vec::new(),
+            })
+        });
+        let Some(context) = direct_causes else { return Self::default() };
+        Self { root_causes: root_causes::find(view, job.id, redaction), ..context }
     }
 }
 

@@ -10,7 +10,7 @@ use raftq_types::{
 };
 
 use super::obstacles::{self, Obstacle};
-use crate::views::{jobs::read, redaction::Redaction};
+use crate::views::{jobs::read, redaction::Redaction, stepwise::Stepwise};
 
 const VISITED_MAX: usize = 100_000;
 /// How many jobs have their awaited groups searched. Each search scans the suspended jobs.
@@ -20,12 +20,14 @@ const REPORTED_MAX: usize = 20;
 /// Returns the jobs that `id` waits for, directly or indirectly, and that wait for no other job. Jobs that need
 /// intervention come first. The search enters a group only through its suspended members, and stops at jobs that the
 /// token cannot see.
-pub fn find(state: &State, rows: &dyn RowReader, id: JobId, redaction: &Redaction) -> Vec<RootCauseView> {
-    let (mut visited, mut pending) = (BTreeSet::from([id]), VecDeque::from([id]));
-    let (mut roots, mut group_searches): (Vec<&Job>, usize) = (Vec::new(), 0);
-    while visited.len() < VISITED_MAX
-        && let Some(current) = pending.pop_front()
-    {
+pub fn find(view: &impl Stepwise, id: JobId, redaction: &Redaction) -> Vec<RootCauseView> {
+    let mut visited = BTreeSet::from([id]);
+    let mut pending = VecDeque::from([id]);
+    let mut roots = Vec::new();
+    let mut group_searches = 0;
+
+    view.repeat(|state, rows| {
+        let current = pending.pop_front()?;
         let mut blockers = state.blocked_by(current);
         if group_searches < GROUP_SEARCHES_MAX && awaits_group(state, current) {
             group_searches += 1;
@@ -34,12 +36,15 @@ pub fn find(state: &State, rows: &dyn RowReader, id: JobId, redaction: &Redactio
         blockers.extend(stalled_children(state, current));
         blockers.retain(|blocker| state.job(*blocker).is_some_and(|job| redaction.is_job_visible(rows, job)));
         if blockers.is_empty() && current != id {
-            roots.extend(state.job(current));
+            roots.extend(state.job(current).map(|job| (!job.awaits_retry(), job.wait.suspension.is_none(), job.id)));
         }
         pending.extend(blockers.into_iter().filter(|blocker| visited.insert(*blocker)));
-    }
-    roots.sort_unstable_by_key(|job| (!job.awaits_retry(), job.wait.suspension.is_none(), job.id));
-    roots.into_iter().take(REPORTED_MAX).filter_map(|job| describe(state, rows, job, redaction)).collect()
+        (visited.len() < VISITED_MAX).then_some(())
+    });
+
+    roots.sort_unstable();
+    roots.truncate(REPORTED_MAX);
+    view.select(roots, |state, rows, (_, _, id)| describe(state, rows, state.job(id)?, redaction))
 }
 
 /// Returns the children that a suspended job waits for, except for those that are running or only wait for their turn.

@@ -15,7 +15,7 @@ use crate::views::{
 
 fn explain(queue: &TestQueue, id: JobId, redaction: &Redaction) -> WhyResponse {
     let mut parts = queue.job(id, &[Field::HeldBy]);
-    let context = WhyContext::collect(queue.state(), queue.rows(), &parts.job, redaction);
+    let context = WhyContext::collect(queue, &parts.job, redaction);
     explain_job(queue.rows(), &mut parts, context, redaction)
 }
 

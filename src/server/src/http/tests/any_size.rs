@@ -1,0 +1,205 @@
+//! The number of jobs changes only how long a request takes, and at most in proportion.
+
+use std::{
+    collections::BTreeMap,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
+
+use raftq_api::endpoints::{self, ROUTES, Route};
+use raftq_core::query::read_budget::{self, BUDGET};
+use raftq_raft::{Consistency, ReadAborted, ReadWork, StateView};
+use serde_json::json;
+
+use super::*;
+use crate::{http::request::read::abort_error, views::stepwise::Stepwise};
+
+const SMALL: u64 = 300;
+const ANY_OUTCOME: [&str; 3] = ["success", "error", "canceled"];
+
+async fn local_view(stage: &TestCluster) -> StateView {
+    let node = stage.nodes[0].node.as_ref().expect("it runs");
+    node.view(Consistency::Local, 0, Instant::now() + TEST_TIMEOUT).await.expect("is readable")
+}
+
+async fn post_json(stage: &TestCluster, path: &str, body: Value) -> Value {
+    stage.post(0, path, &body.to_string()).await.ok()
+}
+
+async fn submit_all(stage: &TestCluster, jobs: impl Iterator<Item = Value>) -> Vec<u64> {
+    let response = post_json(stage, "/v1/jobs", json!({ "jobs": jobs.collect::<Vec<_>>() })).await;
+    let results = response["results"].as_array().expect("a list");
+    results.iter().map(|job| job["id"].as_u64().unwrap_or_else(|| panic!("{job}"))).collect()
+}
+
+async fn claim(stage: &TestCluster, queue: &str, max: u64) -> Vec<Value> {
+    let request = json!({ "worker": { "id": "w" }, "queues": [queue], "start": true, "max": max });
+    post_json(stage, "/v1/claim", request).await["jobs"].as_array().expect("a list").clone()
+}
+
+/// Returns the paths and bodies with which a route is measured.
+fn requests_for(route: &Route, size: u64) -> Vec<(String, String)> {
+    // The event stream never ends, and its events do not come from the state.
+    let is_read = route.method == endpoints::Method::Get && route.path != "/v1/events";
+    let bodies = match route.path {
+        "/v1/jobs/bulk" => ["cancel", "retry", "delete", "bury"]
+            .map(|verb| json!({ "do": verb, "select": { "group": "g" }, "dry_run": true }).to_string())
+            .to_vec(),
+        // The other changes either need a body or concern the cluster instead of its jobs.
+        path if is_read || (path.starts_with("/v1/jobs/") && !route.requires_body) => vec![String::new()],
+        _ => Vec::new(),
+    };
+
+    let mut requests = Vec::new();
+    for id in if route.path.contains("{id}") { vec![size, 1] } else { vec![1] } {
+        let path = route.path.replace("{id}", &id.to_string()).replace("{name}", "g").replace("{file}", "main.js");
+        requests.extend(bodies.iter().map(|body| (path.clone(), body.clone())));
+    }
+    requests
+}
+
+/// Measures the routes on a graph whose first job has failed. `spec` receives a job's ID and the graph's size.
+async fn measure_routes(size: u64, spec: fn(u64, u64) -> Value) -> BTreeMap<String, ReadWork> {
+    let stage = TestCluster::formed(1).await;
+    submit_all(&stage, (1..=size).map(|id| spec(id, size))).await;
+    let lease = claim(&stage, "default", 1).await[0]["lease"].clone();
+    let failure = json!({ "job": 1, "lease": lease, "do": "finish", "outcome": "failure", "fail_reason": "error", "retryable": false });
+    assert_eq!(post_json(&stage, "/v1/leases", json!({ "items": [failure] })).await["results"][0]["ok"], true);
+
+    // Reads come first, while the graph is intact.
+    let mut routes = ROUTES.to_vec();
+    routes.sort_by_key(|route| route.method != endpoints::Method::Get);
+
+    let view = local_view(&stage).await;
+    let mut work = BTreeMap::new();
+    view.counters().take();
+    for route in routes {
+        let method: Method = route.method.as_str().parse().expect("a method");
+        for (number, (path, body)) in requests_for(&route, size).into_iter().enumerate() {
+            let response = stage.send(0, method.clone(), &path, &[], &body).await;
+            let is_aborted = response.status.is_server_error() || response.status == StatusCode::PAYLOAD_TOO_LARGE;
+            assert!(!is_aborted, "{path}: {}", response.text);
+            work.insert(format!("{method} {} #{number}", route.path), view.counters().take());
+        }
+    }
+    drop(view);
+    stage.end().await;
+    work
+}
+
+async fn assert_linear_and_bounded(spec: fn(u64, u64) -> Value) {
+    let small = measure_routes(SMALL, spec).await;
+    let large = measure_routes(10 * SMALL, spec).await;
+    assert!(large.values().any(|work| work.total > BUDGET), "the graph must exceed the budget");
+
+    let mut violations = Vec::new();
+    for (request, work) in large {
+        // The last step of a reader can overdraw its budget.
+        if work.total > 15 * small[&request].total.max(read_budget::ROW) || work.longest_hold > BUDGET + BUDGET / 4 {
+            violations.push(format!("{request}: {:?}, then {work:?}", small[&request]));
+        }
+    }
+    assert!(violations.is_empty(), "{violations:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_route_on_a_wide_graph_does_linear_work() {
+    assert_linear_and_bounded(|id, size| match id <= size / 3 {
+        true => json!({ "kind": "x", "groups": ["g"] }),
+        false => json!({ "kind": "x", "groups": [format!("own-{id}")], "depends": [["group:g", ["success"]]] }),
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_route_on_a_chain_does_linear_work() {
+    assert_linear_and_bounded(|id, _| match id {
+        1 => json!({ "kind": "x", "groups": ["g"] }),
+        _ => json!({ "kind": "x", "groups": ["g"], "depends": [[-1, ["success"]]] }),
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_route_on_keyed_jobs_does_linear_work() {
+    assert_linear_and_bounded(|_, _| json!({ "kind": "x", "groups": ["g"], "depends": [["group:g", []]] })).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn endless_reader_lets_writes_pass_and_stops_with_its_client_or_its_access() {
+    let stage = TestCluster::formed(1).await;
+    let read_forever = |view: StateView| tokio::task::spawn_blocking(move || view.repeat(|_, _| Some(())));
+    let mut view = local_view(&stage).await;
+    let client = view.abort_on_drop();
+    let abandoned = read_forever(view);
+    let unauthorized = read_forever(local_view(&stage).await.guarded(|state| state.live_count() == 0));
+
+    stage.submit(r#"{"kind": "x"}"#).await;
+    drop(client);
+    for (reader, cause) in [(abandoned, ReadAborted::Abandoned), (unauthorized, ReadAborted::Unauthorized)] {
+        assert_eq!(reader.await.expect_err("is aborted").into_panic().downcast_ref::<ReadAborted>(), Some(&cause));
+    }
+
+    // A reader that never releases the lock fails instead.
+    let view = local_view(&stage).await.guarded(|_| true);
+    let keep_lock = || view.step(|state, _| while state.job(JobId(1)).is_some() {});
+    assert!(abort_error(&*catch_unwind(AssertUnwindSafe(keep_lock)).expect_err("is aborted")).is_some());
+    drop(view);
+    stage.submit(r#"{"kind": "x"}"#).await;
+    stage.end().await;
+}
+
+/// Submits jobs that wait for older and for newer jobs. Only the waiting jobs are in the queue `served`.
+async fn submit_follow_ups(stage: &TestCluster, size: usize) -> Vec<u64> {
+    let middle = size / 2;
+    let spec = |position: usize| {
+        let label = format!("j{position}");
+        if position == middle {
+            return json!({ "kind": "x", "as": label });
+        }
+        let awaited = if position < middle { (position + 2).min(middle) } else { position - 1 };
+        json!({ "kind": "x", "as": label, "queue": "served", "depends": [[format!("@j{awaited}"), ANY_OUTCOME]] })
+    };
+    submit_all(stage, (0..size).map(spec)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bulk_cancel_with_any_chunk_size_starts_no_selected_job() {
+    let stage = TestCluster::formed(1).await;
+    for limit in 1..=12 {
+        submit_follow_ups(&stage, 12).await;
+        let mut after = json!(format!("0..{}", u64::MAX));
+        let mut requests = 0;
+        let mut changed = 0;
+
+        while !after.is_null() {
+            requests += 1;
+            let key = format!("cancel-{limit}-{requests}");
+            let headers = [("idempotency-key", key.as_str())];
+            let body = json!({ "do": "cancel", "select": {}, "limit": limit, "after": after }).to_string();
+            let response = stage.send(0, Method::POST, "/v1/jobs/bulk", &headers, &body).await.ok();
+            assert!(claim(&stage, "served", 1).await.is_empty(), "chunks of {limit}");
+            changed += response["changed"].as_u64().expect("a count");
+            after = response["next"].clone();
+
+            // A job that appears meanwhile, as a workflow's continuation does, must not escape.
+            if requests == 1 && !after.is_null() {
+                stage.submit(r#"{"kind": "x"}"#).await;
+            }
+        }
+        assert_eq!(changed, 12 + u64::from(requests > 1), "chunks of {limit}");
+    }
+    stage.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bulk_cancel_of_many_ids_reports_each_job_once_even_if_retried() {
+    let stage = TestCluster::formed(1).await;
+    let ids = submit_follow_ups(&stage, 2_200).await;
+    let body = json!({ "do": "cancel", "select": { "ids": ids } }).to_string();
+
+    for _ in 0..2 {
+        let response = stage.send(0, Method::POST, "/v1/jobs/bulk", &[("idempotency-key", "cancel")], &body).await.ok();
+        assert_eq!(json!([response["matched"], response["changed"], response["next"]]), json!([2_200, 2_200, null]));
+    }
+    stage.end().await;
+}
