@@ -173,8 +173,14 @@ impl HttpState {
         leader.filter(|leader| leader.id != self.node.id())
     }
 
-    /// Returns a view that is at least as recent as `index`.
-    pub async fn view(&self, consistency: Consistency, index: u64, deadline: Instant) -> Result<StateView, ApiError> {
+    /// Returns a view that is at least as recent as `index`. Handlers use `ApiRequest::view` instead, except in the
+    /// body of a stream, which outlives its handler and authorizes each chunk.
+    pub async fn unguarded_view(
+        &self,
+        consistency: Consistency,
+        index: u64,
+        deadline: Instant,
+    ) -> Result<StateView, ApiError> {
         self.node.view(consistency, index, deadline).await.map_err(|error| self.read_error(error))
     }
 
@@ -305,7 +311,7 @@ impl HttpState {
         let Some(IndexToken { index, .. }) = &context.min_index else { return Ok(()) };
         if *index > self.applied_index() {
             // Boxed, because few requests wait here, but every request's future would otherwise reserve the memory.
-            Box::pin(self.view(Consistency::Local, *index, context.deadline)).await?;
+            Box::pin(self.unguarded_view(Consistency::Local, *index, context.deadline)).await?;
         }
         Ok(())
     }

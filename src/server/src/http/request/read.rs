@@ -54,7 +54,7 @@ impl ApiRequest {
         index: u64,
         deadline: Instant,
     ) -> Result<StateView, ApiError> {
-        Ok(self.http.view(consistency, index, deadline).await?.counted())
+        Ok(self.http.unguarded_view(consistency, index, deadline).await?.counted())
     }
 
     /// Runs a long read on a blocking thread, and stops it if the client leaves.

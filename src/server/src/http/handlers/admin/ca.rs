@@ -152,7 +152,7 @@ fn require_administrator(call: &ApiRequest) -> Result<(), ApiError> {
 /// Returns the members that do not confirm that they use exactly this keyring.
 async fn members_without(call: &ApiRequest, keyring: &Keyring) -> Result<Vec<u64>, ApiError> {
     // The list of members must be current.
-    call.http.view(Consistency::Linearizable, 0, call.context.deadline).await?;
+    call.view_at(Consistency::Linearizable, 0, call.context.deadline).await?;
     let mut members: Vec<u64> = call.http.node.status().members.iter().map(|member| member.id).collect();
     let reports = call.http.node.certificate_reports(&members).await;
     members.retain(|id| reports.get(id).and_then(|report| report.keyring_version) != Some(keyring.version));

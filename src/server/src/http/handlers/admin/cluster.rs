@@ -33,7 +33,7 @@ pub async fn status(call: ApiRequest) -> JsonResult<ClusterStatus> {
         return Err(relay_to_member(&call, id).await);
     }
 
-    let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
+    let view = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
     let scope = call.read_scope();
     let (pool, auth) =
         view.with_state(|reading| (pool_view(reading.state(), scope.as_ref()), reading.state().access().mode));

@@ -68,7 +68,7 @@ pub async fn enroll_node(call: ApiRequest) -> JsonResult<NodeEnrollment> {
     call.leader_only().await?;
     active_keyring(&call)?;
     loop {
-        let view = call.http.view(Consistency::Linearizable, 0, call.context.deadline).await?;
+        let view = call.view_at(Consistency::Linearizable, 0, call.context.deadline).await?;
         let reserved = view.with_state(|reading| reading.state().access().last_reserved_node());
         drop(view);
         let id = reserved.max(call.http.node.last_node_id()) + 1;
@@ -89,8 +89,7 @@ pub async fn join_node(WithBody(call, request): WithBody<JoiningNode>) -> JsonRe
     AddMember { peer: request.peer.clone(), ..AddMember::default() }.check()?;
     call.leader_only().await?;
     // The token may have been revoked in an entry that this node has not applied yet.
-    call.http.view(Consistency::Linearizable, 0, call.context.deadline).await?;
-    call.authorize_read()?;
+    call.view_at(Consistency::Linearizable, 0, call.context.deadline).await?;
     let node = &call.http.node;
     let deadline = call.context.deadline;
     let id = Some(request.id);

@@ -69,7 +69,7 @@ pub async fn set_limit(
     };
     call.check_level(&command)?;
     let committed = call.propose(command).await?;
-    let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
+    let view = call.command_view(Consistency::Local, committed.index, call.context.deadline).await?;
     let result = query_state(&view, |state| changed_view(state, &name, change));
     Ok(JsonResponse::json(&result.value).at_index(result.index))
 }

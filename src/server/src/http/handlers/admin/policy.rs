@@ -58,7 +58,7 @@ pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) ->
     }
     call.check_level(&command)?;
     let committed = call.propose(command).await?;
-    let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
+    let view = call.command_view(Consistency::Local, committed.index, call.context.deadline).await?;
     let result = query_state(&view, read_policy);
     let FullPolicy { common: policy, limit_delay_max_ms } = result.value;
     // Raising only the archive age is allowed. Capping it would delete jobs that the operator wants to keep longer.
@@ -84,7 +84,7 @@ async fn lower_archive_age(call: &ApiRequest, request: &mut PolicyRequest) -> Re
         Some(requested) => requested,
         None => {
             call.leader_only().await?;
-            let view = call.http.view(Consistency::Linearizable, 0, call.context.deadline).await?;
+            let view = call.command_view(Consistency::Linearizable, 0, call.context.deadline).await?;
             query_state(&view, |state| state.settings().archive_after_ms).value
         }
     };

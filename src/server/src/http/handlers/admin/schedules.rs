@@ -141,7 +141,7 @@ async fn set_paused(name: &str, call: ApiRequest, paused: bool) -> JsonResult<Sc
 
 async fn propose_change(call: &ApiRequest, change: ScheduleChange, name: &str) -> JsonResult<ScheduleView> {
     let committed = call.propose(Command::Schedule(change)).await?;
-    let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
+    let view = call.command_view(Consistency::Local, committed.index, call.context.deadline).await?;
     reply(call, &view, name, false)
 }
 

@@ -55,7 +55,7 @@ pub async fn set_pool(WithBody(call, request): WithBody<PoolRequest>) -> JsonRes
     call.wait_for_initial_settings().await?;
     let committed = call.propose(Command::Pool(PoolChange { active, size, queues })).await?;
     let CommandResponse::Pool(pool) = committed.answer else { return Err(ApiError::unexpected_result()) };
-    let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
+    let view = call.command_view(Consistency::Local, committed.index, call.context.deadline).await?;
     // Use this call's `pool`, so that a retry with the same idempotency key gets the original response.
     let result =
         query_state(&view, |state| PoolView { running: state.pool_slots_taken() as u64, ..PoolView::from(&pool) });
@@ -92,7 +92,7 @@ pub async fn set_queue(
         PauseResponse { name, paused: paused.unwrap_or_default(), fair: request.fair, ..PauseResponse::default() };
     let retention = request.retention_change();
     if paused.is_none() || request.for_ms.is_some() || retention.is_some() {
-        let view = call.http.view(Consistency::Local, index, call.context.deadline).await?;
+        let view = call.command_view(Consistency::Local, index, call.context.deadline).await?;
         let queue = queue.as_deref().unwrap_or("");
         let (is_paused, end) = query_state(&view, |state| (state.is_paused(queue), state.pause_end(queue))).value;
         response.paused = paused.unwrap_or(is_paused);

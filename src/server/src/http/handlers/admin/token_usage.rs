@@ -36,7 +36,7 @@ pub async fn last_used_on_peers(call: &ApiRequest) -> BTreeMap<TokenId, WallMs> 
 /// Requeues the jobs that the workers of this token's user hold. The state machine does not let another user's token
 /// release those leases, so this node proposes the release without a token, on the administrator's behalf.
 pub async fn release_jobs(call: &ApiRequest, token: &str, revoked_at: u64) -> Result<(), ApiError> {
-    let view = call.http.view(Consistency::Local, revoked_at, call.context.deadline).await?;
+    let view = call.command_view(Consistency::Local, revoked_at, call.context.deadline).await?;
     let leased = view.with_state(|reading| user_leases(reading, token));
     for items in leased.chunks(RELEASES_PER_ENTRY_MAX) {
         let command = Command::Leases { items: items.to_vec(), claim: None };

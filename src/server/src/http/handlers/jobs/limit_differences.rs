@@ -26,7 +26,7 @@ impl RequestedLimits {
         if self.0.is_empty() {
             return;
         }
-        let Ok(view) = call.http.view(Consistency::Local, index, call.context.deadline).await else { return };
+        let Ok(view) = call.command_view(Consistency::Local, index, call.context.deadline).await else { return };
         read::query_state(&view, |state| {
             for (at, spec) in &self.0 {
                 if let Some(result) = results.get_mut(*at).filter(|result| result.ok) {

@@ -67,7 +67,7 @@ async fn store_chunk(job: JobId, stream: Stream, params: UploadQuery, call: ApiR
 /// Checks that the client is the lease holder, since only the holder can upload output. This node may not have applied
 /// the lease yet.
 async fn check_lease_holder(call: &ApiRequest, run: AttemptId) -> Result<(), ApiError> {
-    let known = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
+    let known = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
     if matches!(lease_ownership(call, &known, run), LeaseOwnership::Owned) {
         return Ok(());
     }

@@ -127,7 +127,7 @@ pub async fn report_differences(
     if existing.is_empty() {
         return;
     }
-    let Ok(view) = call.http.view(Consistency::Local, index, call.context.deadline).await else { return };
+    let Ok(view) = call.command_view(Consistency::Local, index, call.context.deadline).await else { return };
     let (scope, redaction) = (call.read_scope(), call.redaction());
     let compared = run_blocking(move || {
         let live =

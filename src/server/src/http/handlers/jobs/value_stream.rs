@@ -83,8 +83,10 @@ impl StreamReader {
             // Created before the read, so that no change is missed.
             let changed = waiter.changed().notified();
             let page = {
-                let view =
-                    call.http.view(Consistency::Local, self.index, Instant::now() + call.context.timeout).await?;
+                let view = call
+                    .http
+                    .unguarded_view(Consistency::Local, self.index, Instant::now() + call.context.timeout)
+                    .await?;
                 let found = find(call, &view, self.job, &[])?;
                 self.index = found.index;
                 read_events(&*found.rows, &found.value.job, self.after, self.limit)

@@ -43,7 +43,7 @@ pub async fn health_report(call: ApiRequest) -> JsonResult<HealthResponse> {
         None => None,
     };
     let certificates = certificate_problems(&call).await;
-    let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
+    let view = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
     let (node, scope) = (&call.http.node, call.read_scope());
     let no_outputs = node.outputs().local_store().recent_problem();
     let notes = security_notes(call.http.authenticator.access().mode, call.http.local_users.as_ref(), &call.http.tls);
@@ -83,7 +83,7 @@ pub async fn failing_queues(call: &ApiRequest) -> Result<Vec<FailingQueue>, ApiE
     if ratios.is_empty() {
         return Ok(Vec::new());
     }
-    let view = http.view(Consistency::Local, 0, call.context.deadline).await?;
+    let view = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
     run_blocking(move || Ok(failing::failing_queues(&view, ratios, scope.as_ref(), now))).await
 }
 

@@ -85,7 +85,7 @@ pub async fn metrics(call: ApiRequest) -> Response {
     let failing = &failing_queues(&call).await.unwrap_or_default();
     let attempts = &http.activity.read(&http.node, |record| record.counters.series().clone()).await;
     // A local view: metrics don't need the newest state, and must work without a majority.
-    let view = http.view(Consistency::Local, 0, Instant::now()).await.ok();
+    let view = call.view_at(Consistency::Local, 0, Instant::now()).await.ok();
     let (node, waiters, tls) = (&http.node, &http.waiters, &http.tls);
     let mut text = PrometheusWriter::default();
     metrics::write(

@@ -127,7 +127,7 @@ async fn current_attempt(http: &HttpState, run: AttemptId) -> io::Result<Option<
     if http.waiters.is_shut_down() {
         return Err(io::Error::other("this node is stopping"));
     }
-    let view = http.view(Consistency::Local, 0, Instant::now() + VIEW_TIMEOUT).await;
+    let view = http.unguarded_view(Consistency::Local, 0, Instant::now() + VIEW_TIMEOUT).await;
     let view = view.map_err(|_| io::Error::other("this node cannot serve reads"))?;
     let result = read::read_job(&view, run.job, &[]);
     let Some(mut parts) = result.value else { return Ok(None) };

@@ -159,7 +159,7 @@ async fn wait_for_attempt(
         if call.http.waiters.is_shut_down() {
             return Err(io::Error::other("this node is stopping"));
         }
-        let view = call.http.view(Consistency::Local, 0, Instant::now() + VIEW_TIMEOUT).await;
+        let view = call.http.unguarded_view(Consistency::Local, 0, Instant::now() + VIEW_TIMEOUT).await;
         let view = view.map_err(|_| io::Error::other("this node cannot serve reads"))?;
         match find_output(call, &view, id, params) {
             Ok((_, AttemptLookup::Found(chosen))) => return Ok(Some(chosen)),

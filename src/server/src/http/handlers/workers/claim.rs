@@ -170,7 +170,7 @@ async fn end_wait(call: &ApiRequest, offer: &Offer, queued: &QueuedClaim<'_>) ->
 }
 
 async fn open_view(call: &ApiRequest, consistency: Consistency) -> Result<StateView, ApiError> {
-    Box::pin(call.http.view(consistency, 0, Instant::now() + call.context.timeout)).await
+    Box::pin(call.command_view(consistency, 0, Instant::now() + call.context.timeout)).await
 }
 
 /// Returns an empty attempt if proposing the claim would change nothing. Only the leader can tell, and only after it
@@ -227,7 +227,7 @@ async fn waited_ms(call: &ApiRequest, attempt: &Attempt, arrived_at: Instant) ->
         return Ok(None);
     }
 
-    let view = call.http.view(Consistency::Local, attempt.index, Instant::now() + call.context.timeout).await?;
+    let view = call.command_view(Consistency::Local, attempt.index, Instant::now() + call.context.timeout).await?;
     let age_ms = view.with_state(|reading| claimed::oldest_lease_ms(reading.state(), &attempt.grants));
     Ok(Some(((attempt.began_at - arrived_at).as_millis() as u64).saturating_sub(age_ms)))
 }
@@ -249,7 +249,7 @@ pub(crate) async fn reply_with<A: 'static>(
         return Ok(reply(Vec::new()));
     }
 
-    let view = call.http.view(Consistency::Local, index, call.context.deadline).await?;
+    let view = call.command_view(Consistency::Local, index, call.context.deadline).await?;
     let is_small = grants.len() <= INLINE_GRANTS_MAX;
     let history = HistoryReader::new(&call.http.node, &view);
     let describe = move || Ok(reply(claimed::describe_grants(&view, history, &named_ids, grants)));

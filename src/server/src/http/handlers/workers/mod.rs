@@ -83,7 +83,7 @@ async fn wait_for_other_heartbeats(
     call: &ApiRequest,
     registration: &WorkerRegistration,
 ) -> Result<Option<u64>, ApiError> {
-    let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
+    let view = call.command_view(Consistency::Local, 0, call.context.deadline).await?;
     let last_seen = |state: &State| state.workers().get(&registration.id).map(|known| known.seen_at);
     let seen_at = view.with_state(|reading| {
         let state = reading.state();

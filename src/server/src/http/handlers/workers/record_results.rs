@@ -53,7 +53,7 @@ pub async fn complete(
         return Ok(results);
     }
 
-    let view = call.http.view(Consistency::Local, index, call.context.deadline).await?;
+    let view = call.command_view(Consistency::Local, index, call.context.deadline).await?;
     let history = HistoryReader::new(&call.http.node, &view);
     let is_small = records.len() <= INLINE_CALLS_MAX;
     let read = move || {

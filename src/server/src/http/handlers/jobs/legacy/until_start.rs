@@ -58,7 +58,7 @@ pub async fn submit_next(
         if existed.is_empty() {
             break;
         }
-        let view = call.http.view(Consistency::Local, index, call.context.deadline).await?;
+        let view = call.command_view(Consistency::Local, index, call.context.deadline).await?;
         let has_started = |state: &State, id| state.job(id).is_none_or(|job| job.lease().is_some());
         let snapshot = read::query_state(&view, |state| {
             existed.iter().filter(|(_, id)| has_started(state, *id)).map(|(at, _)| *at).collect::<Vec<_>>()
