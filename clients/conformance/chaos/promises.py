@@ -34,9 +34,7 @@ class Promise(Enum):
 
 
 #: A violation of these promises is reported, but fails no test. When one holds, move its sentence to the guarantees page.
-NOT_YET_KEPT = {
-    Promise.ANY_SIZE: "The number of jobs that a change affects alters only its duration, and never which jobs start.",
-}
+NOT_YET_KEPT: dict[Promise, str] = {}
 
 
 @dataclass(frozen=True)

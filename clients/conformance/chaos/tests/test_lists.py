@@ -58,14 +58,24 @@ def test_growing_list_in_any_parts_reaches_callback(terminal, verdict, seed, rep
 
 
 def cancel_group(terminal, size):
+    return cancel_with_follow_ups(terminal, size, lambda ids: ["--group", terminal.name])
+
+
+def cancel_ids(terminal, size):
+    return cancel_with_follow_ups(terminal, size, lambda ids: map(str, ids))
+
+
+def cancel_with_follow_ups(terminal, size, select):
     """Each job has a follow-up that accepts any outcome, and a worker is waiting for those."""
     group = {"groups": [terminal.name]}
     firsts = submit(terminal, jobs(terminal, size // 2, queue="unserved", **group))
-    submit(terminal, [jobs(terminal, 1, depends=[[job, ["success", "error", "canceled"]]], **group)[0] for job in firsts])
+    follow_ups = submit(
+        terminal, [jobs(terminal, 1, depends=[[job, ["success", "error", "canceled"]]], **group)[0] for job in firsts]
+    )
 
     with ThreadPoolExecutor() as pool:
         claim = pool.submit(terminal.worker_api.call, "POST", "/v1/claim", terminal.claim(10, wait_ms=30_000))
-        terminal.run("cancel", "--group", terminal.name, "--yes", exit_codes=(0, 1))
+        terminal.run("cancel", *select(firsts + follow_ups), "--yes", exit_codes=(0, 1))
         (unrelated,) = submit(terminal, jobs(terminal, 1))
     return f"{sum(grant['job']['id'] != unrelated for grant in claim.result()['jobs'])} selected jobs started"
 
@@ -91,7 +101,9 @@ def finish_first_and_claim(terminal, **outcome):
 
 
 # The large sizes exceed what one request or one log entry can change.
-@pytest.mark.parametrize(("change", "large"), [(cancel_group, 2000), (halt_batch, 7000), (release_dependents, 10_000)])
+@pytest.mark.parametrize(
+    ("change", "large"), [(cancel_group, 2000), (cancel_ids, 2000), (halt_batch, 7000), (release_dependents, 10_000)]
+)
 def test_change_of_any_size_starts_same_jobs(terminal, verdict, seed, change, large):
     choices = random.Random(seed)
     outcomes = {}
