@@ -58,6 +58,7 @@ export type Attempt = {
   peak_ram_mb: number | null;
   pid: number | null;
   process_started?: boolean | null;
+  run?: number;
   shell: string | null;
   signal?: number | null;
   started_at: number | null;
@@ -79,6 +80,7 @@ export type AuthMode = "off" | "observe" | "require";
 export type Backfill = {
   dry_run?: boolean;
   from: number;
+  missing?: boolean;
   to: number;
 };
 
@@ -116,6 +118,7 @@ export type Batch = {
   jobs: Spec[];
   on_conflict?: OnConflict;
   once?: boolean;
+  revisions?: string[];
 };
 
 export type BatchStarted = {
@@ -176,6 +179,7 @@ export type CaAdoption = {
 
 export type CaProgress = {
   ca: string;
+  departed_workers?: string[];
   done: boolean;
   waiting_for_nodes: number[];
   waiting_for_workers: string[];
@@ -346,6 +350,7 @@ export type Deploy = {
   dry_run?: boolean;
   limits?: Record<string, string | number | (string | number)[]>;
   prune?: boolean;
+  queues?: Record<string, SetQueue>;
   schedules?: Record<string, ScheduleEntry>;
 };
 
@@ -361,7 +366,7 @@ export type Deployed = {
   changes: DeployChange[];
 };
 
-export type DeployedType = "schedule" | "limit";
+export type DeployedType = "schedule" | "limit" | "queue";
 
 export type Drain = {
   by: string | null;
@@ -382,11 +387,13 @@ export type Edit = {
   depends?: Depends[] | null;
   env?: Record<string, string | null> | null;
   env_file?: string | null;
+  expire_ms?: number | null;
   grace_s?: number | null;
   groups?: Name[] | null;
   index?: number | null;
   keep_output?: boolean | null;
   kind?: Name | null;
+  later_expire_ms?: (number | null)[] | null;
   lease_ms?: number | null;
   limits?: string[] | null;
   lost_limit?: number | null;
@@ -463,10 +470,13 @@ export type ErrorDetails = {
   cycle?: string[];
   feature?: string;
   field?: string;
+  grace_ms?: number;
   held?: number;
+  interrupted?: number[];
   kind?: string;
   leader?: Leader;
   lease?: number;
+  leaving?: number;
   limit?: number;
   max?: number;
   min?: number;
@@ -603,6 +613,8 @@ export type Grant = {
       failures: number;
       wait_ms: number;
     }[];
+    checksum?: number;
+    emitted?: number;
     received?: number;
     unread?: string[];
   };
@@ -735,6 +747,8 @@ export type Job = {
   ended_at?: number | null;
   error_line?: string | null;
   exit_code?: number | null;
+  expire_ms?: number;
+  expires_at?: number;
   fail_reason?: string | null;
   failed_at?: number | null;
   failure_owner?: number;
@@ -746,6 +760,7 @@ export type Job = {
   keep_output?: boolean;
   kicks?: number;
   kind?: string;
+  later_expire_ms?: (number | null)[];
   lease_ms?: number;
   lease_phase?: LeasePhase | null;
   limits?: string[];
@@ -940,7 +955,9 @@ export type LeaseItem = {
   receipt?: {
     backoff?: string[];
     canceled?: boolean;
+    checksum?: number;
     compensating?: boolean;
+    emitted?: number;
     held?: string[];
     read?: string[];
     received?: number;
@@ -1078,6 +1095,7 @@ export type NeedsOverride = 0 | 1 | 2;
 export type NewJoinToken = {
   kind: "node" | "worker";
   lifetime_ms: number;
+  queues?: string[];
   token: TokenDigest;
 };
 
@@ -1167,6 +1185,17 @@ export type Percentiles = {
   p50: number | null;
   p95: number | null;
   p99: number | null;
+};
+
+export type PlanRequest = {
+  rows: RowVersion[];
+};
+
+export type PlanResponse = {
+  deleted: number;
+  members: number;
+  reset: boolean;
+  rows: RowPlan[];
 };
 
 export type Policy = {
@@ -1375,6 +1404,20 @@ export type RootCause = {
   wait_reasons: WaitReason[];
 };
 
+export type RowPlan = {
+  id: number | null;
+  action: "keep" | "retry" | "add" | "replace";
+  finished: boolean;
+  index: number | null;
+  member: boolean;
+  unique: string;
+};
+
+export type RowVersion = {
+  key: string;
+  revision?: string;
+};
+
 export type RowsHash = {
   index: number;
   slice: string;
@@ -1415,11 +1458,21 @@ export type Schedule = {
   overlap: Overlap;
   paused: boolean;
   recent_jobs?: number[];
+  runs?: {
+    failed: number;
+    job: number;
+    jobs: number;
+    reused: boolean;
+    slot_at: number | null;
+    state: JobState;
+    submitted_at: number;
+  }[];
   skipped: number;
   spec?: Spec;
   submitted: number;
   time_zone?: string;
   version: number;
+  whole_run?: boolean;
 };
 
 export type ScheduleEntry = {
@@ -1432,6 +1485,7 @@ export type ScheduleEntry = {
   spec: Spec;
   time_zone?: Name;
   unless_deployed?: boolean;
+  whole_run?: boolean;
 };
 
 export type ScheduleList = {
@@ -1539,11 +1593,13 @@ export type Spec = {
   env?: Record<string, string>;
   env_file?: string;
   environment?: Record<string, string>;
+  expire_ms?: number;
   grace_s?: number;
   groups?: Name[];
   index?: number;
   keep_output?: boolean;
   kind?: Name;
+  later_expire_ms?: (number | null)[];
   lease_ms?: number;
   limits?: string[];
   lost_limit?: number;
@@ -1599,6 +1655,7 @@ export type Stats = {
     ended_per_s: number;
     submitted_per_s: number;
   };
+  skipped_ms?: number;
   states?: Counts;
   totals: {
     archived: number;
@@ -1916,10 +1973,12 @@ export type Worker = {
   last_seen_at: number;
   metadata?: Record<string, unknown>;
   named_resources?: NamedResources;
+  on_leader?: boolean;
   paused?: boolean;
   pid?: number;
   queues?: string[];
   resources: Free | null;
+  silent?: boolean;
   slots?: number;
   trouble?: string;
   unhealthy?: Unhealthy | null;
