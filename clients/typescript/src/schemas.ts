@@ -1784,6 +1784,7 @@ export type Submission = Spec | Batch;
 export type SubmitAnswer = {
   error?: ErrorBody;
   results: SubmitResult[];
+  warnings?: string[];
 };
 
 export type SubmitRefusal = {
