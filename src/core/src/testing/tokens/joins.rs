@@ -104,6 +104,12 @@ fn join_for_long(bench: &mut TestReplica, id: &str, host: &str) {
     assert!(is_done(bench, JoinChange::AddWorker { by: "workersa".into(), token, host: host.into(), ca_version: 1 }));
 }
 
+fn claim_for_long(bench: &mut TestReplica, token: &str) {
+    submitted(apply_command(bench, submission("build")));
+    let claim = Claim { lease_ms: Some(3_600_000), ..Claim::of(token, ClaimTarget::Queues(vec!["build".into()])) };
+    by(bench, token, Command::Claim(claim));
+}
+
 fn registers(bench: &mut TestReplica, token: &str, name: &str) -> bool {
     let info = Json("{}".into());
     let put = WorkerChange::Put { id: name.into(), info, ttl_ms: 10 * WORKER_SILENCE_MS, resources: None };
@@ -132,9 +138,7 @@ fn new_token_at_the_limit_evicts_only_departed_workers() {
         join_for_long(&mut bench, id, "w1");
     }
     assert!(registers(&mut bench, "machinea", "w1"));
-    submitted(apply_command(&mut bench, submission("build")));
-    let long_claim = Claim { lease_ms: Some(3_600_000), ..Claim::of("w2", ClaimTarget::Queues(vec!["build".into()])) };
-    by(&mut bench, "machineb", Command::Claim(long_claim));
+    claim_for_long(&mut bench, "machined");
 
     let filler = Token::clone(&bench.state.access.tokens["nodesaaa"]);
     for number in bench.state.access.tokens.len()..TOKENS_MAX {
@@ -146,6 +150,8 @@ fn new_token_at_the_limit_evicts_only_departed_workers() {
     assert!(!is_done(&mut bench, renew("machinec", "machinef")), "the others may be starting");
 
     bench.advance(WORKER_SILENCE_MS);
+    claim_for_long(&mut bench, "machineb");
+    assert!(bench.state.is_silent_holder("machined") && !bench.state.is_silent_holder("machineb"));
     assert!(is_done(&mut bench, renew("machinec", "machinef")));
     token(&mut bench, "operator", &[Role::Read], &[]);
     assert!(!is_done(&mut bench, renew("machinea", "machineg")), "no departed worker is left");
