@@ -9,7 +9,7 @@ use super::placeholders::{self, SHELLS, Segment, variable_name};
 /// Syntax that has its own rules for quotes, or that evaluates a value as arithmetic.
 const UNSUPPORTED_SYNTAX: [&str; 6] = ["`", "<<", "((", "[[", "$[", "$'"];
 /// Commands that parse their arguments again.
-const EVALUATING_COMMANDS: [&str; 4] = ["eval", "let", "ssh", "trap"];
+const EVALUATING_COMMANDS: [&str; 3] = ["eval", "let", "ssh"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Enclosure {
@@ -54,7 +54,9 @@ fn evaluating_command(text: &str) -> Option<&'static str> {
 
     // The patterns of `case` have unmatched parentheses, which would appear to end a command substitution.
     let nested_case = Some("case").filter(|name| text.contains("$(") && has_word(name));
-    EVALUATING_COMMANDS.into_iter().find(has_word).or(nested_shell).or(nested_case)
+    let expanded_trap =
+        words.windows(2).any(|pair| pair[0] == "trap" && pair[1].starts_with(['"', '{'])).then_some("trap");
+    EVALUATING_COMMANDS.into_iter().find(has_word).or(nested_shell).or(nested_case).or(expanded_trap)
 }
 
 impl QuoteTracker {
@@ -133,7 +135,7 @@ mod tests {
     fn reference_column_in_any_supported_position_yields_one_unchanged_word() {
         const VALUE: &str = "a  * 'b' \"c\" $(echo d) `echo e`; \\";
         for (text, expected) in [
-            ("printf '<%s>' {v}.bam", "<V.bam>"),
+            ("trap 'true' EXIT; printf '<%s>' {v}.bam", "<V.bam>"),
             (r#"printf '<%s>' "it's {v}" \"{v}"#, "<it's V><\"V>"),
             (r#"printf '<%s>' "$(printf %s {v} "({v})") {v}""#, "<V(V) V>"),
             ("# it's {v}\n(printf '<%s>' '[[$' {v})", "<[[$><V>"),
@@ -157,6 +159,7 @@ mod tests {
             "cat <<END\n{v}\nEND",
             "echo ${x:{v}}",
             "eval ls {v}",
+            "trap \"ls {v}\" EXIT",
             "ssh host ls {v}",
             "cd out;/bin/bash -c \"ls {v}\"",
         ] {

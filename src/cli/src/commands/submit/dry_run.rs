@@ -14,6 +14,7 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output::format::pluralize,
     requests::legacy,
+    spec_args::placeholders::VARIABLE_PREFIX,
 };
 
 const JOBS_PRINTED_MAX: u64 = 10;
@@ -90,11 +91,22 @@ fn print_list(context: &CliContext, list: &JobList) -> Result<u64, CliError> {
 
 fn print(context: &CliContext, spec: &JobSpec) -> Result<(), CliError> {
     let command = spec.argv.as_ref().map(|argv| format_command_line(argv.iter().map(String::as_str)));
-    match command.or_else(|| spec.shell.clone()).filter(|_| !context.output.is_json()) {
+    match command.or_else(|| shell_line(spec)).filter(|_| !context.output.is_json()) {
         Some(command) => context.output.line(&command)?,
         None => context.output.json(&json!(spec))?,
     }
     Ok(())
+}
+
+/// All rows have the same shell text, so a comment shows the values of its placeholders.
+fn shell_line(spec: &JobSpec) -> Option<String> {
+    let text = spec.shell.as_ref()?;
+    let describe = |(variable, value): (&String, &String)| {
+        let column = variable.strip_prefix(VARIABLE_PREFIX).filter(|_| text.contains(&format!("${{{variable}}}")))?;
+        Some(format!("{column}={}", json!(value)))
+    };
+    let values: Vec<String> = spec.env.iter().flatten().filter_map(describe).collect();
+    Some(if values.is_empty() { text.clone() } else { format!("{text}  # {}", values.join(" ")) })
 }
 
 fn note_count(context: &CliContext, count: u64) {

@@ -308,6 +308,14 @@ mod tests {
     }
 
     #[test]
+    fn prune_without_key_is_rejected() {
+        for flags in ["--once", "--on-conflict keep", "--debounce 1s"] {
+            let line = format!("submit -g g --table t.csv --prune {flags} -- ls");
+            assert!(TestCli::try_parse_from(line.split(' ')).is_err(), "{line}");
+        }
+    }
+
+    #[test]
     fn job_file_rejects_spec_flags() {
         for line in ["submit --file jobs.jsonl -q etl", "submit --file jobs.jsonl -- ls", "submit -f - --retries 2"] {
             assert!(TestCli::try_parse_from(line.split(' ')).is_err(), "{line}");

@@ -25,7 +25,13 @@ pub struct KeyArgs {
     )]
     pub key: Vec<String>,
     /// Treat the table as complete: remove the group's other rows from the batch, and stop their jobs
-    #[arg(help_heading = "Multiple jobs", long, requires = "key", conflicts_with_all = ["file", "commands", "array"])]
+    // clap waives a requirement that conflicts with another flag, so the conflicts of --key are repeated here.
+    #[arg(
+        help_heading = "Multiple jobs",
+        long,
+        requires = "key",
+        conflicts_with_all = ["file", "commands", "array", "on_conflict", "debounce", "until_start"]
+    )]
     pub prune: bool,
 }
 
