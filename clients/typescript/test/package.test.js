@@ -22,7 +22,20 @@ let installed;
 
 before(async () => {
   project = mkdtempSync(join(tmpdir(), "raftq-application-"));
-  cluster = await startProductionCluster(WORKER);
+  // The cluster starts while npm runs.
+  const starting = startProductionCluster(WORKER);
+  try {
+    await install();
+  } finally {
+    cluster = await starting;
+  }
+});
+after(async () => {
+  rmSync(project, { recursive: true });
+  await cluster.stop();
+});
+
+async function install() {
   writeFileSync(join(project, "package.json"), "{}");
   cpSync(join(PACKAGE, "test/consumer"), project, { recursive: true });
   await run(`npm install --offline --no-audit --ignore-scripts ./${await pack()}`);
@@ -31,16 +44,12 @@ before(async () => {
   await run(
     "cp -r node_modules/raftq node_modules/raftq-copy && cd node_modules/raftq-copy && npm pkg set version=0.0.1",
   );
-});
-after(async () => {
-  rmSync(project, { recursive: true });
-  await cluster.stop();
-});
+}
 
 /** Runs a shell command in the application's directory, with this package's development tools on the path. */
 async function run(command) {
   const env = {
-    ...cluster.environments[WORKER],
+    ...(cluster?.environments[WORKER] ?? process.env),
     RAFTQ_BIN: process.env.RAFTQ_BIN,
     PATH: `${PACKAGE}/node_modules/.bin:${process.env.PATH}`,
   };
