@@ -31,6 +31,7 @@ class Promise(Enum):
     FUNCTION_ROUTING = "Function routing"
     START_DEADLINES = "Start deadlines"
     VISIBLE_RUNS = "Visible runs"
+    ATOMIC_DEPLOYS = "Atomic deploys"
 
 
 #: A violation of these promises is reported, but fails no test. When one holds, move its sentence to the guarantees page.

@@ -82,6 +82,7 @@ class Deployment:
         self.web_api = self._api(web_token)
         self.worker_api = self._api(self._worker_token)
         self.operator_api = self._api(self.cluster.token_file("operator", "operate"))
+        self.admin_api = self._api(self.cluster.admin_token_file)
 
         #: The web process of each language.
         self.callers = {name: resources.enter_context(closing(self._driver(name, web_token))) for name in self._clients}

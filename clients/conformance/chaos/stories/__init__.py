@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from ..harness.story import STREAM_LANGUAGES, Story
 from ..promises import Promise
-from . import commands, programs, sagas, signals
+from . import commands, deploys, programs, sagas, signals
 
 LANGUAGES = ("python", "typescript", "go", "rust")
 
@@ -34,6 +34,7 @@ PLOTS = [
     Plot(commands.canceled_command, Promise.FINAL_CANCELLATION),
     Plot(commands.late_job, Promise.START_DEADLINES),
     Plot(commands.schedule, Promise.SCHEDULED_ONCE),
+    Plot(deploys.declared_queue, Promise.ATOMIC_DEPLOYS, languages=("python",)),
 ]
 #: These would starve the other stories, so only a soak plays them, one at a time after the faults.
 HEAVY_PLOTS = [Plot(sagas.saga_with_full_history, Promise.COMPENSATION)]
