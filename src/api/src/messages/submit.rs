@@ -283,7 +283,7 @@ pub fn decode_spec(text: &[u8]) -> Result<Arc<job::Spec>, Refusal> {
 super::extended::extra_fields! {
     pub struct SubmitWarnings {
         /// Advice for people, such as that the pool may restart a long command. Omitted if empty.
-        #[cfg_attr(test, schemars(transform = crate::openapi::schema::list_marker))]
+        #[cfg_attr(test, schemars(transform = schema::list_marker))]
         pub warnings: Option<Vec<String>>,
     }
 }
@@ -291,7 +291,7 @@ super::extended::extra_fields! {
 /// The response to a submission, with one result per job, in order.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[cfg_attr(test, schemars(transform = crate::openapi::schema::add_fields::<SubmitWarnings>))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<SubmitWarnings>))]
 pub struct SubmitAnswer {
     /// One result per job, in order.
     pub results: Vec<SubmitResult>,
