@@ -1,7 +1,7 @@
 //! The admin socket in the data directory. A user who can open the socket owns the node's files, and is therefore an
 //! administrator without a token. The socket is used to create the first token and to replace a lost token.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -53,13 +53,17 @@ async fn serve_connection(stream: UnixStream, middleware: Middleware, shutdown: 
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new());
-    let served = builder.serve_connection(TokioIo::new(stream), service);
-    tokio::select! {
-        served = served => {
-            if let Err(error) = served {
-                tracing::debug!(%error, "a connection to the admin socket failed");
-            }
+
+    let mut serving = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let served = tokio::select! {
+        served = serving.as_mut() => served,
+        () = shutdown.cancelled() => {
+            // The request in flight can be the removal that is stopping this node, and its client has no other node.
+            serving.as_mut().graceful_shutdown();
+            tokio::time::timeout(SHUTDOWN_GRACE, serving).await.unwrap_or(Ok(()))
         }
-        () = shutdown.cancelled() => {}
+    };
+    if let Err(error) = served {
+        tracing::debug!(%error, "a connection to the admin socket failed");
     }
 }
