@@ -32,7 +32,7 @@ async fn submit_all(stage: &TestCluster, jobs: impl Iterator<Item = Value>) -> V
 }
 
 async fn claim(stage: &TestCluster, queue: &str, max: u64) -> Vec<Value> {
-    let request = json!({ "worker": { "id": "w" }, "queues": [queue], "start": true, "max": max });
+    let request = json!({ "worker": { "id": "w" }, "queues": [queue], "start": true, "steps": true, "max": max });
     post_json(stage, "/v1/claim", request).await["jobs"].as_array().expect("a list").clone()
 }
 
@@ -201,5 +201,29 @@ async fn bulk_cancel_of_many_ids_reports_each_job_once_even_if_retried() {
         let response = stage.send(0, Method::POST, "/v1/jobs/bulk", &[("idempotency-key", "cancel")], &body).await.ok();
         assert_eq!(json!([response["matched"], response["changed"], response["next"]]), json!([2_200, 2_200, null]));
     }
+    stage.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancel_of_workflows_predicts_their_shared_child_and_resumes_none() {
+    let stage = TestCluster::formed(1).await;
+    let parents = submit_all(&stage, (0..5).map(|_| json!({ "kind": "x", "queue": "served" }))).await;
+    let steps = json!([{ "name": "load", "type": "children", "jobs": [{ "kind": "x", "unique": "shared" }] }]);
+    for (position, grant) in claim(&stage, "served", 5).await.iter().enumerate() {
+        // The first workflow keeps running while it waits.
+        let action = if position == 0 { "record" } else { "suspend" };
+        let item = json!({ "job": grant["job"]["id"], "lease": grant["lease"], "do": action, "steps": steps });
+        assert_eq!(post_json(&stage, "/v1/leases", json!({ "items": [item] })).await["results"][0]["ok"], true);
+    }
+
+    for (ids, dependents) in [(&parents[1..], Value::Null), (&parents[..], json!([parents[4] + 1]))] {
+        let request = json!({ "do": "cancel", "select": { "ids": ids }, "dry_run": true });
+        assert_eq!(post_json(&stage, "/v1/jobs/bulk", request).await["dependents"], dependents);
+    }
+
+    // This chunk has only the child, and must take all of its parents along.
+    let request = json!({ "do": "cancel", "select": {}, "limit": 1, "after": format!("0..{}", u64::MAX) });
+    assert_eq!(post_json(&stage, "/v1/jobs/bulk", request).await["changed"], 6);
+    assert!(claim(&stage, "served", 1).await.is_empty());
     stage.end().await;
 }
