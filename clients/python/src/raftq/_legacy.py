@@ -41,7 +41,7 @@ STATES = {
 
 def requires_upgrade(error: ApiError) -> bool:
     """Returns whether the cluster's feature level is too low for a request. An overloaded node returns the same error code."""
-    return isinstance(error, Busy) and "once all members" in error.message
+    return isinstance(error, Busy) and ("once all members" in error.message or "no longer pinned" in error.message)
 
 
 def rejects_policy(error: ApiError) -> bool:
