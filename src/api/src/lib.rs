@@ -48,6 +48,8 @@ pub use inferred_facts::{attempt_process_started, attempt_signal};
 #[doc(hidden)]
 pub use json::decode::FieldNameError;
 pub use json::decode::decode;
+#[doc(hidden)]
+pub use json::extended::Extended;
 pub use json::number::{Cores, Priority, parse_priority};
 pub use json::raw::raw_value;
 pub use json::suggest::near;
@@ -78,8 +80,6 @@ pub use messages::cluster_status::{
     ClusterStatus, LeaderView, LevelPinView, MemberView, StateHashView, TlsPortView, TlsView, VoterChangeView,
 };
 pub use messages::demand::{DemandAnswer, DemandView};
-#[doc(hidden)]
-pub use messages::extended::Extended;
 pub use messages::failures::{FailureGroupView, FailureSelector, FailuresResponse};
 pub use messages::groups::{
     GroupCountsView, GroupListResponse, GroupResetResponse, GroupView, ReplaceMembersRequest, ReplaceMembersResponse,
@@ -132,6 +132,8 @@ pub use messages::retention::{DeleteAfter, QueueRetentionView};
 #[doc(hidden)]
 pub use messages::runs::RunNumber;
 pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
+#[doc(hidden)]
+pub use messages::schedule::{ScheduleSpec, ScheduledJob};
 pub use messages::schedule_runs::{BackfillFilter, ScheduleRunView, ScheduleRuns};
 pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
 #[doc(hidden)]
@@ -188,7 +190,7 @@ pub use spec::command_key::{Inherited, command_key, does_the_same, inherited, is
 #[doc(hidden)]
 pub use spec::command_key::{revision_digest, text_digest};
 #[doc(hidden)]
-pub use spec::extras::{JobBatch, JobSpec, ScheduleSpec, ScheduledJob, SpecExtras};
+pub use spec::extras::{JobBatch, JobSpec, SpecExtras};
 pub use spec::from_model::{Patch, differences};
 pub use spec::inline_environment::write_environment;
 pub use spec::redact::{hidden, hide_values};

@@ -11,7 +11,6 @@ pub mod cluster;
 pub mod cluster_changes;
 pub mod cluster_status;
 pub mod demand;
-pub mod extended;
 pub mod failures;
 pub mod field_type;
 pub mod groups;
@@ -51,3 +50,5 @@ pub mod title;
 pub mod wait_reason;
 pub mod workers;
 pub mod workflow_summary;
+
+use crate::json::extended;

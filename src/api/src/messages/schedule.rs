@@ -18,7 +18,10 @@ use super::submit::encode_environment;
 use crate::openapi::schema;
 use crate::{
     error::ErrorBody,
-    json::object,
+    json::{
+        extended::{Extended, extra_fields},
+        object,
+    },
     spec::{Spec, extras::JobSpec},
 };
 
@@ -66,10 +69,36 @@ pub struct ScheduleRequest {
     pub spec: Option<Box<Spec>>,
 }
 
+/// A schedule's definition, whose `spec` is in the extra fields instead of the base.
+pub type ScheduleSpec = Extended<ScheduleRequest, ScheduledJob>;
+
+extra_fields! {
+    pub struct ScheduledJob {
+        #[cfg_attr(test, schemars(with = "Spec"))]
+        pub spec: Option<Box<JobSpec>>,
+        /// Whether `overlap: skip` also considers the batches of earlier runs.
+        pub whole_run: Option<bool>,
+    }
+}
+
 /// A decoded definition, and the environment that has to be stored before it.
 pub struct ScheduleDefinition {
     pub definition: command::Definition,
     pub environment: Option<(u128, Json)>,
+}
+
+impl ScheduleSpec {
+    pub fn with_job(settings: ScheduleRequest, job: JobSpec) -> Self {
+        Self::new(
+            ScheduleRequest { spec: None, ..settings },
+            ScheduledJob { spec: Some(Box::new(job)), whole_run: None },
+        )
+    }
+
+    /// See [`ScheduleRequest::into_queue`].
+    pub fn into_queue(self) -> Result<ScheduleDefinition, Refusal> {
+        self.base.define(self.extra.spec.map(|spec| *spec))
+    }
 }
 
 impl ScheduleRequest {
@@ -79,7 +108,7 @@ impl ScheduleRequest {
         self.define(spec)
     }
 
-    pub(crate) fn define(&self, spec: Option<JobSpec>) -> Result<ScheduleDefinition, Refusal> {
+    fn define(&self, spec: Option<JobSpec>) -> Result<ScheduleDefinition, Refusal> {
         let timing = self.timing()?;
         let Some(mut spec) = spec else {
             return Err(Refusal::invalid("spec", "expected the spec of the schedule's jobs"));

@@ -268,6 +268,14 @@ pub(crate) fn encode_environment(environment: &Environment) -> Result<(u128, Jso
     Ok((xxh3_128(text.as_bytes()), Json(text.into())))
 }
 
+impl JobSpec {
+    /// Checks whatever does not depend on the cluster's state.
+    pub fn check(mut self) -> Result<(), Refusal> {
+        self.base.environment.take().as_ref().map(encode_environment).transpose()?;
+        self.into_queue()?.check()
+    }
+}
+
 impl Spec {
     /// Checks whatever does not depend on the cluster's state.
     pub fn check(self) -> Result<(), Refusal> {

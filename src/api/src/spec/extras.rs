@@ -1,4 +1,4 @@
-//! The job fields that [`Spec`] cannot gain because it is released, and the requests that carry them.
+//! The job fields that [`Spec`] cannot gain because it is released, and the batch that carries them.
 
 use std::collections::BTreeMap;
 
@@ -11,19 +11,10 @@ use raftq_types::{
 use serde::{Deserialize, Serialize};
 
 use super::{Spec, inline_environment::Environment};
-use crate::{
-    ScheduleDefinition, ScheduleRequest,
-    messages::{
-        extended::{Extended, extra_fields},
-        submit::encode_environment,
-    },
-};
+use crate::json::extended::{Extended, extra_fields};
 
 /// A spec with all of its fields.
 pub type JobSpec = Extended<Spec, SpecExtras>;
-
-/// A schedule's definition, whose `spec` is in the extra fields instead of the base.
-pub type ScheduleSpec = Extended<ScheduleRequest, ScheduledJob>;
 
 extra_fields! {
     pub struct SpecExtras {
@@ -35,15 +26,6 @@ extra_fields! {
         pub expire_ms: Option<u64>,
         /// Like `expire_ms`, for each op after the first. Null means that an op has no deadline.
         pub later_expire_ms: Option<Vec<Option<u64>>>,
-    }
-}
-
-extra_fields! {
-    pub struct ScheduledJob {
-        #[cfg_attr(test, schemars(with = "Spec"))]
-        pub spec: Option<Box<JobSpec>>,
-        /// Whether `overlap: skip` also considers the batches of earlier runs.
-        pub whole_run: Option<bool>,
     }
 }
 
@@ -91,25 +73,5 @@ impl JobSpec {
         let mut spec = self.base.into_queue()?;
         spec.policy.start_deadlines_ms = self.extra.into_deadlines(spec.ops.len())?;
         Ok(spec)
-    }
-
-    /// Checks whatever does not depend on the cluster's state.
-    pub fn check(mut self) -> Result<(), Refusal> {
-        self.base.environment.take().as_ref().map(encode_environment).transpose()?;
-        self.into_queue()?.check()
-    }
-}
-
-impl ScheduleSpec {
-    pub fn with_job(settings: ScheduleRequest, job: JobSpec) -> Self {
-        Self::new(
-            ScheduleRequest { spec: None, ..settings },
-            ScheduledJob { spec: Some(Box::new(job)), whole_run: None },
-        )
-    }
-
-    /// See [`ScheduleRequest::into_queue`].
-    pub fn into_queue(self) -> Result<ScheduleDefinition, Refusal> {
-        self.base.define(self.extra.spec.map(|spec| *spec))
     }
 }

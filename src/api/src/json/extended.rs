@@ -42,7 +42,7 @@ macro_rules! extra_fields {
             $($(#[$field_meta])* #[serde(skip_serializing_if = "Option::is_none")] pub $field: $type,)+
         }
 
-        impl $crate::messages::extended::ExtraFields for $name {
+        impl $crate::json::extended::ExtraFields for $name {
             fn read_field<'de, A>(&mut self, name: &str, map: &mut A) -> Result<bool, A::Error>
             where
                 A: serde::de::MapAccess<'de>,
