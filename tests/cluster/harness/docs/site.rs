@@ -93,7 +93,7 @@ impl Site {
             ["systemctl", "enable", "--now", "raftq-backup.timer"] | ["systemctl", "start", "raftq-backup"] => {
                 self.back_up();
             }
-            ["raftq" | "mv" | "install", ..] => return self.shell(&command),
+            ["raftq" | "mv" | "install" | "(umask", ..] => return self.shell(&command),
             _ => panic!("`{typed}`: tests/cluster/harness/docs/site.rs does not know what this means here"),
         }
         String::new()
