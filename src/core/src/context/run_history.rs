@@ -91,8 +91,10 @@ impl ApplyContext<'_> {
         if self.state.rules().run_outcomes
             && self.live_job(run).is_none_or(|job| self.has_queue_access(&job.shape.queue))
         {
-            let last_job = self.state.counters.last_job;
-            self.state.changes.put(keys::CountedRunBatch(run, batch), last_job.0);
+            // A job that starts the batch already has its ID, but does not exist yet.
+            let newest = self.state.counters.last_job;
+            let last_older_job = newest.0 - u64::from(self.find_unchecked(newest).is_none());
+            self.state.changes.put(keys::CountedRunBatch(run, batch), last_older_job);
         }
     }
 
