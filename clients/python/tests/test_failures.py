@@ -90,6 +90,12 @@ def settle(pending: raftq.Pending[Any]) -> raftq.Job:
     return pending.job.refresh()
 
 
+def expired_call_of_older_client(function: Any) -> Any:
+    spec = function.spec("expire")
+    spec["args"]["expires_at"] = 1
+    return raftq.Pending(function.client.submit(**spec))
+
+
 @pytest.mark.parametrize("mode", [(), ("--preload",), ("--threads",)], ids=["processes", "preload", "threads"])
 def test_each_failed_attempt_reaches_log_and_hook_once(app: App, tmp_path: pathlib.Path, mode: tuple[str, ...]) -> None:
     tasks = app.load(FUNCTIONS)
@@ -105,7 +111,7 @@ def test_each_failed_attempt_reaches_log_and_hook_once(app: App, tmp_path: pathl
         (misbehave.delay("exit"), [("SystemExit", True, "Fail", "ann")]),
         (misbehave.delay("snooze"), []),
         (misbehave.delay("suspend"), []),
-        (misbehave.using(expire_ms=-1).delay("expire"), [("expired", True, "Fail", None)]),
+        (expired_call_of_older_client(misbehave), [("expired", True, "Fail", None)]),
         (raftq.Pending(tasks.client.submit(**undecodable)), [("invalid_args", True, "Fail", None)]),
         (tasks.hang.using(timeout_s=0.2).delay(), [("time", True, "TimeoutError", None)]),
     ]
