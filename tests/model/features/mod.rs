@@ -12,5 +12,6 @@ mod group_counts;
 mod group_outcomes;
 mod permissions;
 mod rates;
+mod replacements;
 mod search_index;
 mod states;

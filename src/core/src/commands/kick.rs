@@ -286,7 +286,10 @@ fn check_key(context: &ApplyContext, job: &Job) -> Result<(), Refusal> {
 fn check_revival(context: &ApplyContext, job: &Job) -> Result<(), Refusal> {
     context.authorize_new_job(&job.shape.queue, job.extras().unique.as_deref())?;
     // The successor has taken over the work, so a kick would run the work twice.
-    if let Some(id) = job.extras().replaced_by {
+    // An old revision of a row would also overwrite the files of the current one, which a resubmission then keeps.
+    let is_keyed_row =
+        || context.state.rules().keyed_rows && context.spec(job.id).is_some_and(|spec| spec.revision.is_some());
+    if let Some(id) = job.extras().replaced_by.or(job.extras().place_taken_by.filter(|_| is_keyed_row())) {
         return Err(StateCause::Replaced { id }.into());
     }
     legacy::kick::check_not_replaced(context, job)?;
