@@ -6,11 +6,16 @@ use raftq_types::{
     applied::CommandResponse,
     command::Command,
     ids::JobId,
-    job::{Spec, Status},
+    job::{JobRef, Spec, Status},
     refusal::StateCause,
 };
 
-use crate::harness::{batches::member, replica::Replica};
+use crate::harness::{
+    batches::member,
+    log::{after, spec},
+    replica::Replica,
+    workflows::{continue_as, succeed},
+};
 
 fn row(revision: u64) -> Spec {
     Spec { unique: Some("row".into()), revision: Some(revision), ..member() }
@@ -33,4 +38,23 @@ fn retry_replaced_row_is_rejected() {
     let response = replica.run(Command::Kick { ids: vec![old] });
     assert_eq!(response, CommandResponse::Jobs(vec![Err(StateCause::Replaced { id: new }.into())]));
     assert_eq!(replica.status(old), Status::Canceled);
+}
+
+#[test]
+fn resubmit_row_that_has_continued_repeats_nothing_until_it_changes() {
+    let pipeline = || [row(1), Spec { unique: Some("load".into()), ..after(JobRef::Back(1)) }];
+    let mut replica = Replica::new();
+    let [first, dependent] = resubmit(&mut replica, pipeline());
+    replica.end(first, continue_as(spec()));
+    let last = replica.job(first).continued_as().expect("the job has continued");
+    replica.reload();
+    assert_eq!(resubmit(&mut replica, pipeline()), [last, dependent]);
+
+    replica.end(last, succeed("7"));
+    replica.run_to_success(dependent);
+    assert_eq!(resubmit(&mut replica, pipeline()), [last, dependent]);
+
+    let [changed] = resubmit(&mut replica, [row(2)]);
+    let late = replica.submit(after(JobRef::Id(first)));
+    assert_eq!(replica.state.blocked_by(late), [changed]);
 }

@@ -61,7 +61,11 @@ impl ApplyContext<'_> {
     }
 
     fn holder_of_place(&self, id: JobId) -> Option<JobId> {
-        self.current_job(self.find_unchecked(id)?.job())
+        let found = self.find_unchecked(id)?;
+        self.current_job(found.job()).or_else(|| {
+            let continuation = self.find_unchecked(self.latest_continuation(found.job())?)?;
+            self.current_job(continuation.job())
+        })
     }
 
     fn move_dependent(&mut self, dependent: JobId, old: JobId) {

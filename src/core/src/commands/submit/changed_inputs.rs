@@ -80,8 +80,18 @@ fn has_other_inputs(
 
     let mut stored = BTreeSet::new();
     stored.extend(context.spec(id).expect("each job has a spec").awaited().cloned());
-    stored != declared
+    (stored != declared && with_continuations(context, &stored) != with_continuations(context, &declared))
         || declared.iter().any(|on| matches!(on, JobRef::Group(group) if context.has_other_members(id, line, group)))
+}
+
+/// A job and its continuations are one input.
+fn with_continuations(context: &ApplyContext, inputs: &BTreeSet<JobRef>) -> BTreeSet<JobRef> {
+    let mut latest = BTreeSet::new();
+    latest.extend(inputs.iter().map(|on| match on {
+        JobRef::Id(id) => JobRef::Id(context.follow_continuations(*id)),
+        _ => on.clone(),
+    }));
+    latest
 }
 
 /// A hold, a workflow's steps and an unknown outcome each need a user's decision.

@@ -126,6 +126,15 @@ fn extend_chain(context: &mut ApplyContext, id: JobId, successor: JobId) {
 
     context.state.changes.put(keys::LatestContinuation(chain), successor.0);
     context.pass_batches_to(id, successor);
+    pass_on_revision(context, id, successor);
+}
+
+/// A continuation does the work of the same keyed row. If it were submitted with the revision, it would replace the job.
+fn pass_on_revision(context: &mut ApplyContext, id: JobId, successor: JobId) {
+    let Some(revision) = context.spec(id).and_then(|spec| spec.revision) else { return };
+    let mut stored = context.read(keys::Spec(successor)).expect("a live job has a spec");
+    Arc::make_mut(&mut stored.spec).revision = Some(revision);
+    context.put_spec(successor, stored.spec, stored.submitted_at);
 }
 
 /// Without this, an endless workflow would escape any cancellation that arrives during its last step.
