@@ -58,3 +58,17 @@ fn resubmit_row_that_has_continued_repeats_nothing_until_it_changes() {
     let late = replica.submit(after(JobRef::Id(first)));
     assert_eq!(replica.state.blocked_by(late), [changed]);
 }
+
+#[test]
+fn rerun_twice_outside_a_group_moves_dependents_to_the_last_copy() {
+    let mut replica = Replica::new();
+    let original = replica.submit(spec());
+    let dependent = replica.submit(after(JobRef::Id(original)));
+    replica.run_to_success(original);
+
+    for _ in 0..2 {
+        let copy = replica.rerun(original, spec());
+        assert_eq!(replica.state.blocked_by(dependent), [copy]);
+        replica.run_to_success(copy);
+    }
+}

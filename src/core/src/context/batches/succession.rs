@@ -71,6 +71,11 @@ impl ApplyContext<'_> {
                 own.iter().any(|own| own.batch == membership.batch && own.standing == Standing::Replaced)
             });
             places.extend(self.give_up_places(&current, passed_on, copy));
+
+            // The original's dependents have moved to that job, even if it is in no batch.
+            if self.state.rules().dependencies_follow_repairs {
+                self.record_successor(current.id, copy);
+            }
         }
         self.record_successor(original, copy);
         places
