@@ -42,6 +42,29 @@ impl ApplyContext<'_> {
         true
     }
 
+    /// Applies the job's postponed moves before a claim grants it, and returns whether its status has changed.
+    pub fn move_if_due(&mut self, id: JobId) -> bool {
+        let index = &self.state.dependencies;
+        if !index.inputs.has_moves() {
+            return false;
+        }
+        let replaced: Vec<JobId> =
+            index.for_job(id).iter().map(|dep| dep.on).filter(|on| index.inputs.is_moving(*on)).collect();
+        let status = self.live_job(id).map(Job::status);
+
+        // A move is not the claimant's request, so the claimant's permissions must not restrict it.
+        let rights = self.rights.take();
+        for old in replaced {
+            // A successor that has failed can end the job.
+            if self.live_job(id).is_some() {
+                self.run_unit(|context| context.move_dependent(id, old));
+            }
+        }
+        self.rights = rights;
+
+        self.live_job(id).map(Job::status) != status
+    }
+
     /// Updates the spec of a retried job whose dependencies have moved to the current jobs.
     pub fn record_current_inputs(&mut self, dependent: JobId, deps: &[Dependency]) {
         if !self.state.rules().dependencies_follow_repairs || deps.is_empty() {

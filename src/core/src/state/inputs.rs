@@ -44,6 +44,10 @@ impl InputIndex {
         !self.moves.is_empty()
     }
 
+    pub fn is_moving(&self, replaced: JobId) -> bool {
+        self.moves.contains_key(&replaced)
+    }
+
     pub fn start_move(&mut self, changes: &mut RowChanges, replaced: JobId) {
         if self.last_reader(replaced).is_some() {
             self.continue_at(changes, replaced, JobId(0));

@@ -1,18 +1,18 @@
 //! The budget of an entry decides only how many entries a change takes, and never what the change does.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
     applied::CommandResponse,
     command::Command,
     ids::{JobId, Priority},
-    job::Status,
+    job::{Origin, Status},
 };
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::testing::{
     apply_completely,
-    leader::{TestLeader, await_children, cancel, claim, fail, granted_ids, succeed},
+    leader::{TestLeader, await_children, cancel, claim, fail, granted_ids, jobs, succeed},
 };
 
 const GRAPHS: u64 = 12;
@@ -154,4 +154,24 @@ fn bulk_changes_with_any_budget_leave_the_same_jobs() {
         }
         history
     });
+}
+
+#[test]
+fn rerun_with_any_budget_starts_no_dependent_with_the_old_input() {
+    for rows in BUDGETS {
+        let mut leader = TestLeader::default();
+        leader.submit(&["queue=root"]);
+        leader.submit(&["depends=0:1:success"; 60]);
+        leader.claim("queues=root");
+        leader.call(&[ROOT], &succeed(None));
+
+        let mut copy = jobs(&["queue=root"]);
+        Arc::make_mut(copy[0].as_mut().expect("is valid")).origin = Some(Origin::Rerun(ROOT));
+        leader.replica.state.entry_rows = Some(rows);
+        leader.apply_once(Command::Submit { jobs: copy, atomic: true });
+        assert!(leader.count(Status::Blocked) < 60, "a budget of {rows} rows splits the change");
+
+        run(&mut leader, Command::Claim(claim("max=1")), |_| ());
+        assert_eq!(leader.count(Status::Blocked), 60, "with a budget of {rows} rows");
+    }
 }

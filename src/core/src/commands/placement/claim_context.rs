@@ -95,10 +95,11 @@ impl<'a> ClaimContext<'a> {
         self.awaits_wakeups
     }
 
-    /// Applies the job's postponed cancellation, hold or expiry, and returns whether it had one.
+    /// Applies the job's postponed cancellation, hold, change of inputs or expiry, and returns whether that withdrew it.
     pub fn withdraw_if_due(&mut self, context: &mut ApplyContext, id: JobId) -> bool {
         let is_withdrawn = orphans::cancel_if_due(context, id)
             || context.hold_if_due(id)
+            || context.move_if_due(id)
             || start_deadline::expire_if_due(context, id);
         self.has_withdrawn_jobs |= is_withdrawn;
         is_withdrawn
