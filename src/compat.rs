@@ -198,8 +198,30 @@ pub mod queue {
         pub use raftq_types::fail_reason::{
             CWD_MISSING, DEPENDENCY, ENV_INVALID, EXIT_NONZERO, INTERRUPTED, INVALID_EXIT, KILLED, LOST_CONTACT,
             NO_SPACE, NOT_EXECUTABLE, NOT_FOUND, OTHER, PRECEDING_OP, RAM, RESOURCES_IMPOSSIBLE, SIGNAL, START_FAILED,
-            TERMINAL_REASONS as OF_GIVEN_UP, TIME, terminal_category as of_given_up,
+            TIME,
         };
+
+        /// The length is a part of the released type, so newer reasons count as `OTHER`.
+        pub const OF_GIVEN_UP: [&str; 14] = [
+            EXIT_NONZERO,
+            SIGNAL,
+            RAM,
+            TIME,
+            NOT_EXECUTABLE,
+            NOT_FOUND,
+            INVALID_EXIT,
+            KILLED,
+            CWD_MISSING,
+            ENV_INVALID,
+            START_FAILED,
+            LOST_CONTACT,
+            RESOURCES_IMPOSSIBLE,
+            OTHER,
+        ];
+
+        pub fn of_given_up(reason: &str) -> &'static str {
+            OF_GIVEN_UP.into_iter().find(|known| *known == reason).unwrap_or(OTHER)
+        }
     }
 
     pub mod faults {
