@@ -340,6 +340,13 @@ def declare_batches(contract: Contract) -> None:
     ask("startBatch", "empty", body={"only_for_run": 1}, expect=400)
     ask("listJobs", group="empty", members="batch")
 
+    table = {"rows": [{"key": "a", "revision": "1"}]}
+    (row,) = ask("planRows", "keyed", body=table)["rows"]
+    job = {"queue": "sweep", "body": "", "groups": ["keyed"], "unique": row["unique"]}
+    ask("submitJobs", body={"jobs": [job], "once": True, "revisions": ["0"]})
+    assert ask("planRows", "keyed", body=table)["rows"][0]["action"] == "replace"
+    ask("planRows", "keyed", body={"rows": [{"key": ""}]}, expect=400)
+
 
 def schedule(contract: Contract) -> None:
     ask = contract.ask
