@@ -60,7 +60,10 @@ fn requests_for(route: &Route, size: u64) -> Vec<(String, String)> {
 /// Measures the routes on a graph whose first job has failed. `spec` receives a job's ID and the graph's size.
 async fn measure_routes(size: u64, spec: fn(u64, u64) -> Value) -> BTreeMap<String, ReadWork> {
     let stage = TestCluster::formed(1).await;
-    submit_all(&stage, (1..=size).map(|id| spec(id, size))).await;
+    for part in 0..size / SMALL {
+        submit_all(&stage, (1..=SMALL).map(|position| spec(part * SMALL + position, size))).await;
+    }
+
     let lease = claim(&stage, "default", 1).await[0]["lease"].clone();
     let failure = json!({ "job": 1, "lease": lease, "do": "finish", "outcome": "failure", "fail_reason": "error", "retryable": false });
     assert_eq!(post_json(&stage, "/v1/leases", json!({ "items": [failure] })).await["results"][0]["ok"], true);
@@ -114,6 +117,8 @@ async fn every_route_on_a_wide_graph_does_linear_work() {
 async fn every_route_on_a_chain_does_linear_work() {
     assert_linear_and_bounded(|id, _| match id {
         1 => json!({ "kind": "x", "groups": ["g"] }),
+        // An ID can refer only to a job of an earlier request.
+        _ if id % SMALL == 1 => json!({ "kind": "x", "groups": ["g"], "depends": [[id - 1, ["success"]]] }),
         _ => json!({ "kind": "x", "groups": ["g"], "depends": [[-1, ["success"]]] }),
     })
     .await;
