@@ -38,7 +38,8 @@ fn follow_deployment_guide_runs_jobs_through_failover_and_renewal() {
     let application = "raftq --server 10.0.0.2:7401 --ca api-ca.pem";
     run(1, &format!("{application} --token-file ci-token submit --queue later -- true"));
     for (line, error) in [(application, "requires a token"), ("raftq --server 10.0.0.2:7401", "TLS")] {
-        let rejected = machines.shell(1, &format!("{line} list")).run();
+        // The login in this user's home directory would supply the CA and a token.
+        let rejected = machines.shell(1, &format!("HOME=/nonexistent {line} list")).run();
         assert!(rejected.code != 0 && rejected.stderr.contains(error), "{rejected:?}");
     }
 
