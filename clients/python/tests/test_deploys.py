@@ -107,7 +107,7 @@ def test_dev_starts_node_and_worker_and_reloads(run: Run, tmp_path: pathlib.Path
     module = tmp_path / "developed.py"
     module.write_text(MODULE.format(name="developed", options='cron="@yearly"', result="first"))
     address = _reserve_address()
-    dev = run("-m", "raftq", "dev", "developed", "--api", address, "--slots", "1", "--ready-file", "ready")
+    dev = run("-m", "raftq", "dev", "--slots", "1", "developed", "--api", address, "--ready-file", "ready")
     try:
         assert dev.stdout is not None
         assert dev.stdout.readline() == f"The web UI is at http://{address}/\n"

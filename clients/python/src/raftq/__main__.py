@@ -38,11 +38,14 @@ def main(arguments: list[str] | None = None) -> int:
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
     worker = commands.add_parser("worker", help="run the functions that the modules register with @client.task")
     dev = commands.add_parser(
-        "dev", help="run a temporary node, and a worker that reloads on changes", epilog="Also accepts the options of `worker`."
+        "dev",
+        help="run a temporary node, and a worker that reloads on changes",
+        usage="%(prog)s [-h] [--api HOST:PORT] [OPTION ...] [MODULE ...]",
+        epilog="Accepts the modules and options of `worker`.",
     )
     deploy = commands.add_parser("deploy", help="declare the application's schedules, limits and queue settings")
     count = "*" if os.environ.get("DJANGO_SETTINGS_MODULE") else "+"
-    for command in (worker, dev, deploy):
+    for command in (worker, deploy):
         command.add_argument("modules", nargs=count, metavar="MODULE", help="a module to import (default: the Django project)")
     _add_worker_options(worker)
     dev.add_argument(
@@ -54,10 +57,11 @@ def main(arguments: list[str] | None = None) -> int:
     deploy.add_argument("--dry-run", action="store_true", help="list the changes without making them")
     # The address of the node that `dev` has started.
     deploy.add_argument("--only-at", help=argparse.SUPPRESS)
-    args, worker_options = parser.parse_known_args(arguments)
+    args, worker_arguments = parser.parse_known_args(arguments)
     if args.command == "dev":
-        _check_arguments(parser, worker.parse_args([*args.modules, *worker_options]))
-        return _commands.dev(args, worker_options)
+        # Only the worker's parser can tell a module from the value of a worker's option.
+        _check_arguments(parser, worker.parse_args(worker_arguments, args))
+        return _commands.dev(args, worker_arguments)
     args = parser.parse_args(arguments)
     return _commands.deploy(args) if args.command == "deploy" else _work(parser, args, arguments)
 

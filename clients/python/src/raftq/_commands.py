@@ -42,7 +42,7 @@ class DevNode(Node):
         return self._api
 
 
-def dev(args: argparse.Namespace, worker_options: list[str]) -> int:
+def dev(args: argparse.Namespace, worker_arguments: list[str]) -> int:
     """Runs a node and a worker until the worker is stopped. Each change restarts the worker and deploys again."""
     logging.basicConfig(level=logging.INFO, format=log_setup.FORMAT)
     try:
@@ -57,7 +57,7 @@ def dev(args: argparse.Namespace, worker_options: list[str]) -> int:
 
             program = [sys.executable, "-m", "raftq"]
             redeploy = [*program, "deploy", *args.modules, "--app", "dev", "--prune", "--force", "--only-at", node.address]
-            return autoreload.run([*program, "worker", *args.modules, *worker_options], redeploy)
+            return autoreload.run([*program, "worker", *worker_arguments], redeploy)
     except (OSError, RuntimeError, ValueError) as error:
         return _fail(error)
 
