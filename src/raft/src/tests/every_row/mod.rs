@@ -35,7 +35,7 @@ use super::*;
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
-const UNSET_FIELDS: [&str; 27] = [
+const UNSET_FIELDS: [&str; 34] = [
     ".Batch.finished.fair.error",
     ".Batch.legacy",
     ".Batch.owner",
@@ -57,6 +57,13 @@ const UNSET_FIELDS: [&str; 27] = [
     ".LearnedProportionally[].cores_milli",
     ".LearnedProportionally[].disk_mb",
     ".QueueRetention.unindexed_span",
+    ".RunHistory.unknown_through",
+    ".RunRecord.deleted_as",
+    ".RunRecord.expired_batches.canceled",
+    ".RunRecord.expired_batches.failed",
+    ".RunRecord.expired_batches.jobs",
+    ".RunRecord.expired_batches.reused_batches",
+    ".RunRecord.is_reported",
     ".Step.op",
     ".StreamEvent.op",
     ".Upgrade.last_job",
