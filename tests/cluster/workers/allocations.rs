@@ -12,7 +12,7 @@ fn worker_at_its_deadline_interrupts_job_unless_allocation_was_extended() {
     fs::set_permissions(&squeue, fs::Permissions::from_mode(0o755)).expect("ours");
 
     let directory = cluster.directory();
-    let server = &cluster.node(1).api.to_string();
+    let server = &cluster.node(1).api.clone();
     thread::scope(|scope| {
         for (queue, time_left, flags, is_saved) in [
             ("extended", "2:00:00", "--max-time 2h", true),

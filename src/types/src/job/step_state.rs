@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use super::workflow::{StepType, Workflow};
 use crate::{
     codec::extension::extended_layout,
+    command::receipt::EmittedValues,
     fail_reason,
     ids::{ClusterMs, LeaseId, WallMs},
     job::{Job, NotBefore},
     limits,
-    workflow::EmittedValues,
 };
 
 /// Extends [`Workflow`], whose stored layout cannot gain fields.
