@@ -1,4 +1,4 @@
-"""What an application can rely on, and the one list of promises that do not hold yet."""
+"""What an application can rely on, and how a test reports a violation."""
 
 from dataclasses import dataclass
 from enum import Enum
@@ -32,10 +32,6 @@ class Promise(Enum):
     START_DEADLINES = "Start deadlines"
     VISIBLE_RUNS = "Visible runs"
     ATOMIC_DEPLOYS = "Atomic deploys"
-
-
-#: A violation of these promises is reported, but fails no test. When one holds, move its sentence to the guarantees page.
-NOT_YET_KEPT: dict[Promise, str] = {}
 
 
 @dataclass(frozen=True)

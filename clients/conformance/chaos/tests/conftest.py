@@ -7,7 +7,7 @@ import pytest
 from joined_cluster import JoinedCluster
 
 from chaos.harness.terminal import Terminal
-from chaos.promises import NOT_YET_KEPT, Verdict
+from chaos.promises import Verdict
 
 HISTORIES_SHOWN = 5
 
@@ -16,7 +16,6 @@ def pytest_addoption(parser):
     parser.addoption("--seed", type=int, default=1, help="determines the workloads and the faults, but not their timing")
     parser.addoption("--soak", type=float, default=0, metavar="MINUTES", help="inject faults for this long, and check for leaks")
     parser.addoption("--story", default="", metavar="TEXT", help="play only the stories whose names contain this text")
-    parser.addoption("--all-promises", action="store_true", help="also fail for the promises that do not hold yet")
 
 
 @pytest.fixture(scope="session")
@@ -56,15 +55,14 @@ def verdict(note, tmp_path):
 
     (tmp_path / "violations.txt").write_text("\n".join(map(str, verdict.violations)))
     for promise, count in Counter(violation.promise for violation in verdict.violations).items():
-        note(f"'{promise.value}' {'does not hold yet' if promise in NOT_YET_KEPT else 'is broken'} (violations: {count})")
+        note(f"'{promise.value}' is broken (violations: {count})")
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item):
     yield
 
-    tolerated = () if item.config.getoption("--all-promises") else NOT_YET_KEPT
-    violations = [found for found in item.funcargs.get("verdict", Verdict()).violations if found.promise not in tolerated]
+    violations = item.funcargs.get("verdict", Verdict()).violations
     if violations:
         heading = f"violations with --seed {item.config.getoption('--seed')}, all kept in {item.funcargs['tmp_path']}:"
         summaries = [violation.summary for violation in violations]
