@@ -295,7 +295,7 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::Pool(args) => pool::run(&context, args).await,
         Command::Runners(args) => Box::pin(runners::run(&context, args)).await,
         Command::Schedule(args) => schedule::run(&context, args).await,
-        Command::Cluster(args) => cluster::run(&context, args).await,
+        Command::Cluster(args) => Box::pin(cluster::run(&context, args)).await,
         Command::Token(args) => token::token(&context, args).await,
         Command::Auth(args) => auth::auth(&context, args).await,
         Command::Drill(args) => bench::drill::run(&context, args).await,

@@ -158,7 +158,7 @@ impl ClientStream {
         let (bridge, stop) = (Arc::clone(bridge), stop.clone());
         match self {
             ClientStream::Tcp(stream) => drop(sessions.spawn(async move {
-                if stop.run_until_cancelled(bridge.admits(&stream)).await == Some(true) {
+                if stop.run_until_cancelled(Box::pin(bridge.admits(&stream))).await == Some(true) {
                     connection::serve(bridge, stream, stop).await;
                 }
             })),

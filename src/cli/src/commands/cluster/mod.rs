@@ -243,7 +243,13 @@ pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
         }
         ClusterCommand::Remove { id } => {
             let remove = async || {
-                call_with_handover(context, context.client.endpoint(RemoveMember(id)), HANDOVER_WAIT, Some(id)).await
+                Box::pin(call_with_handover(
+                    context,
+                    context.client.endpoint(RemoveMember(id)),
+                    HANDOVER_WAIT,
+                    Some(id),
+                ))
+                .await
             };
             let (removed, has_keys) =
                 tokio::join!(remove_after_copying(context, remove), ca::nodes_hold_keys(&context.client));
@@ -255,7 +261,7 @@ pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
         ClusterCommand::Transfer { to, now } => {
             let wait = if now { Duration::ZERO } else { HANDOVER_WAIT };
             let call = context.client.endpoint(endpoints::Transfer).body(&Transfer { to, now });
-            match call_with_handover(context, call, wait, None).await {
+            match Box::pin(call_with_handover(context, call, wait, None)).await {
                 Ok(response) => response,
                 Err(failure) => serde_json::json!(late_transfer::wait(context, failure).await?),
             }
