@@ -374,6 +374,17 @@ def test_backend_with_invalid_option_is_improperly_configured(options: dict[str,
         RaftqBackend("mail", {"OPTIONS": options})
 
 
+@pytest.mark.parametrize("setting", ["JOB", "DEFAULTS"])
+def test_option_of_none_removes_the_value_of_the_backend(tasks: Any, setting: str) -> None:
+    backend = RaftqBackend("default", {"OPTIONS": {setting: {"expire_ms": 1000, "timeout_s": 5}}})
+    with mock.patch("raftq.django.backend.submit_with_policy") as submit:
+        for task in (tasks.read, with_options(tasks.read, expire_ms=None), with_options(timeout_s=None)(tasks.read)):
+            backend.enqueue(task, [1], {})
+
+    sent = [call.args[1].keys() & {"expire_ms", "timeout_s"} for call in submit.call_args_list]
+    assert sent == [{"expire_ms", "timeout_s"}, {"timeout_s"}, {"expire_ms"}]
+
+
 def test_worker_with_unknown_backend_explains_the_error(tasks: Any) -> None:
     done = subprocess.run([sys.executable, MANAGE, "raftq_worker", "--backend", "x"], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (2, "cannot find the backend 'x' in the TASKS setting\n")

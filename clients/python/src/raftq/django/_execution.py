@@ -34,11 +34,11 @@ def register_tasks(client: Client, backend: Any, tasks: Iterable[Any]) -> None:
     """Registers each task as a function, whatever its default backend is, because `using(backend=...)` can change that."""
     for task in tasks:
         if not client.functions.knows({"function": task.module_path}):
-            client.task(task.module_path, **_function_options(backend, as_declared(task)))(_body_of(task))
+            client.task(task.module_path, **_function_options(client, backend, as_declared(task)))(_body_of(task))
     _send_signals(client, backend.alias)
 
 
-def _function_options(backend: Any, task: Any) -> dict[str, Any]:
+def _function_options(client: Client, backend: Any, task: Any) -> dict[str, Any]:
     # The worker must not serve the queues of another backend.
     is_served = task.queue_name in backend.queues if backend.queues else is_valid_queue(task.queue_name)
     queue = task.queue_name if is_served else min(backend.queues, default="default")
@@ -48,6 +48,9 @@ def _function_options(backend: Any, task: Any) -> dict[str, Any]:
     declared = backend._options_of(task)  # noqa: SLF001  The method is private to this package.
     # Only `enqueue` can turn a unique key into the ID of a result.
     options = {name: value for name, value in declared.items() if name not in ("unique", "on_conflict")}
+    # A function accepts `None` only to remove one of the client's defaults, which don't include `JOB`.
+    defaults = client.functions.application.defaults
+    options = {name: value for name, value in options.items() if value is not None or name in defaults}
     return {**options, "queue": queue, "priority": -int(task.priority)}
 
 

@@ -34,7 +34,12 @@ def with_options(task: Any = None, /, **options: Any) -> Any:
     Raises `ValueError` or `TypeError` if an option is unknown or invalid.
     """
     reject_unknown(options, (*TASK_OPTIONS, *SCHEDULE_OPTIONS))
-    validated = function_options.validate(options)
+
+    # `None` must stay to override the backend's value. A call can't remove a time limit, because its worker has the task's.
+    removable = {"expire_ms", "timeout_s"} if task is None else {"expire_ms"}
+    removed = {name: None for name in removable & options.keys() if options[name] is None}
+    validated = function_options.validate({name: value for name, value in options.items() if name not in removed}) | removed
+
     if task is None:
         return partial(_copy_with, validated)
     for name in sorted(validated.keys() & SCHEDULE_OPTIONS):

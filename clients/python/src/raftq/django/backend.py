@@ -132,7 +132,7 @@ def _result_id(task: Any, unique: str | None) -> str:
 
 def _spec(task: Any, call: dict[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
     function_options.write(options, call)
-    spec = {name: value for name, value in options.items() if name not in function_options.CLIENT_OPTIONS}
+    spec = {name: value for name, value in options.items() if name not in function_options.CLIENT_OPTIONS and value is not None}
     spec.update(
         kind=kind_of(task.module_path),
         args=call,
