@@ -77,6 +77,13 @@ def test_deploy_declares_queue_settings(client: raftq.Client, queue: str) -> Non
     assert (listed["fair"], listed["retention"]["delete_after_ms"]) == (True, 86_400_000)
 
 
+def test_fixture_applies_queue_settings() -> None:
+    client = raftq.Client("127.0.0.1:1", queue_settings={"mail": {"fair": True}})
+    client.task("send", queue="mail")(lambda: None)
+    with Node(binary()) as node, node.worker(client):
+        assert [queue["name"] for queue in client.queues() if queue.get("fair")] == ["mail"]
+
+
 def test_defaults_apply_unless_a_function_or_a_call_overrides_them() -> None:
     client = raftq.Client("127.0.0.1:1", defaults={"queue": "shop", "retries": 3, "time_zone": "Asia/Tokyo"})
     plain = client.task("plain")(lambda: None)

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from .._transport.clock import now
+from .._transport.request import segment
 from ..errors import Error
 from ..functions.startup import started
 from .reset import reset
@@ -89,10 +90,14 @@ class Node:
 
     @contextmanager
     def worker(self, client: Client, *, queues: str | Iterable[str] | None = None, slots: int = 4) -> Iterator[Client]:
-        """Redirects `client` to this node, creates its schedules, and runs its functions in threads of this process."""
+        """Redirects `client` to this node, sets up its schedules and queues, and runs its functions in local threads."""
         functions = client.functions
         with self.connect(client):
             functions.application.discover()
+            for queue, settings in functions.application.queue_settings.items():
+                if settings:
+                    client.request("PUT", f"/v1/queues/{segment(queue)}", settings)
+
             worker = client.worker(queues or functions.queues, functions.kinds, slots, grace=GRACE_S)
             thread = threading.Thread(target=worker.run, args=(functions.run_in_thread,), name="raftq test worker", daemon=True)
             with functions.lifespan.running(worker.stop), started(client, worker, functions.schedules) as schedules:
