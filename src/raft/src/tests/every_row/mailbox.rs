@@ -1,6 +1,6 @@
 //! The rows of a workflow that has continued as a new job, with signals and a step in backoff.
 
-use raftq_types::workflow::Receipt;
+use raftq_types::workflow::{EmittedValues, Receipt};
 
 use super::*;
 
@@ -25,8 +25,13 @@ pub async fn continued_entity(leader: &Node) {
         report: report(),
     };
 
-    let receipt =
-        Receipt { received: u64::MAX, compensating: true, retrying: vec!["pay".into()], ..Receipt::default() };
+    let receipt = Receipt {
+        received: u64::MAX,
+        emitted: EmittedValues { count: 2, checksum: 7 },
+        compensating: true,
+        retrying: vec!["pay".into()],
+        ..Receipt::default()
+    };
     for action in [LeaseAction::Record(NewSteps { steps, jobs: Vec::new() }), failure] {
         let modifier = LeaseActionModifier::Receipt(Box::new(receipt.clone()));
         call(leader, second, lease, LeaseAction::With(Box::new(action), modifier)).await;
