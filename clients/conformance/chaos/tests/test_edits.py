@@ -1,6 +1,7 @@
 """A pipeline that went through edits, failures and repairs ends like its final form, submitted once."""
 
 import random
+import re
 
 from chaos.promises import Promise
 
@@ -8,6 +9,7 @@ from chaos.promises import Promise
 BAD = "bad"
 CASES = 6
 KEYED = ["--key", "as"]
+SUMMARY = re.compile(r"jobs: \d+ kept.*")
 
 
 def run_pipeline(terminal, versions, *options):
@@ -20,7 +22,15 @@ def run_pipeline(terminal, versions, *options):
         script = f'[ {version} != {BAD} ] && [ ! -e outage ] && echo "{text}" >{name}'
         depends = [[f"@{other}", ["success"]] for other in inputs]
         specs.append({"as": name, "shell": script, "cwd": str(terminal.directory), "depends": depends})
-    terminal.submit_list(specs, *options)
+
+    if options:
+        terminal.submit_list(specs, *options, "--dry-run")
+        plan = SUMMARY.findall(terminal.last_notes)
+        terminal.submit_list(specs, *options)
+        assert plan, terminal.take_transcript()
+        assert SUMMARY.findall(terminal.last_notes) == plan, terminal.take_transcript()
+    else:
+        terminal.submit_list(specs)
 
 
 def edit_pipeline(choices, versions):
@@ -74,3 +84,20 @@ def test_pipeline_after_edits_and_repairs_equals_final_pipeline(terminal, verdic
     for case in range(CASES * repetitions):
         outcomes = compare_histories(terminal, random.Random(f"{seed}.{case}"), run_pipeline, edit_pipeline)
         verdict.compare(Promise.CONVERGENT_PIPELINES, outcomes, terminal.take_transcript())
+
+
+def test_dry_run_after_rerun_of_input_plans_the_dependents(terminal):
+    source = terminal.run("submit", "--group", terminal.name, "--", "true").strip()
+    commands = ["--once", "--depends", source, "--env-inherit", "--commands", "-"]
+    table = ["--key", "id", "--group", f"{terminal.name}.rows", "--depends", f"group:{terminal.name}", "--table", "-", "--", "true"]
+
+    def submit(plan):
+        for options, text in ((commands, ":\n"), (table, "id\nrow\n")):
+            terminal.run("submit", "--dry-run", *options, stdin=text)
+            assert plan in terminal.last_notes, terminal.take_transcript()
+            terminal.run("submit", "--wait", *options, stdin=text)
+
+    submit("0 kept, 1 new, 0 replaced")
+    terminal.run("rerun", source)
+    submit("0 kept, 0 new, 1 replaced")
+    submit("1 kept, 0 new, 0 replaced")

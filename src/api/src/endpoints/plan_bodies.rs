@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::JobId;
+use crate::{Depends, JobId};
 
 /// Rows of a table.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -25,6 +25,12 @@ pub struct RowVersion {
     /// Any text that changes with what the row runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<String>,
+    /// Whether `key` is a job's unique key even if the row has a revision.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unique_key: bool,
+    /// The row's dependencies on job IDs and groups. If there are any, a job with other inputs is replaced.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub depends: Vec<Depends>,
 }
 
 /// What submitting the rows with `once` would do.

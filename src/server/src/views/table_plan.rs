@@ -1,23 +1,25 @@
 //! Compares the rows of a table with their jobs, by the rules of [`raftq_core::query::revisions`].
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_api::{
-    JobDetails,
+    Depends, JobDetails,
     endpoints::{PlanResponse, RowAction, RowPlan, RowVersion},
     revision_digest, text_digest,
 };
 use raftq_core::{
     State,
-    query::{once, revisions},
-    rows::{
-        RowChanges, RowReader, TypedRows,
-        batches::{BatchId, read_memberships},
-        keys,
+    query::{
+        once,
+        revisions::{self, TableBatch},
     },
+    rows::{RowChanges, RowReader, TypedRows, batches::read_memberships, keys},
 };
 use raftq_raft::StateView;
-use raftq_types::{ids::JobId, job::Job};
+use raftq_types::{
+    ids::JobId,
+    job::{Job, JobRef, Spec, Status},
+};
 
 use super::{
     jobs::read::{self, AtIndex},
@@ -26,6 +28,8 @@ use super::{
 
 /// How many live jobs are copied while the state is locked.
 const ROWS_PER_LOCK: usize = 256;
+/// How many replacements of an input are followed.
+const SUCCESSORS_MAX: usize = 64;
 
 pub struct TablePlanner {
     pub group: Arc<str>,
@@ -42,7 +46,7 @@ impl TablePlanner {
         let batch = table.batch.as_ref();
 
         // Unique keys are global, whereas each user has separate rows in each group.
-        for version in versions.iter_mut().filter(|version| version.revision.is_some()) {
+        for version in versions.iter_mut().filter(|version| version.revision.is_some() && !version.is_unique_key) {
             version.key = format!("row-{}", text_digest(&(&table.owner, &self.group, &version.key))).into();
         }
 
@@ -53,7 +57,7 @@ impl TablePlanner {
                 chunk.iter().map(|version| holder(state, &version.key)).collect::<Vec<_>>()
             });
             for (version, job) in chunk.iter().zip(live.value) {
-                let plan = self.compare(&*live.rows, version, job, batch.map(|batch| batch.id));
+                let plan = self.compare(view, &*live.rows, version, job, &table);
                 rows.push(plan.unwrap_or_else(|| new_row(version)));
             }
         }
@@ -66,10 +70,11 @@ impl TablePlanner {
     /// Returns `None` if the row has no current job that the reader can see.
     fn compare(
         &self,
+        view: &StateView,
         rows: &dyn RowReader,
         version: &RowVersion,
         live: Option<Job>,
-        batch: Option<BatchId>,
+        table: &TableBatch,
     ) -> Option<RowPlan> {
         let mut details = live.map(JobDetails::new).or_else(|| finished_job(rows, version))?;
         if self.scope.as_ref().is_some_and(|scope| scope.is_enforced() && !scope.is_visible(rows, &mut details)) {
@@ -89,15 +94,59 @@ impl TablePlanner {
             None => !finished || revisions::is_reusable(job, &[]),
         };
 
+        let can_repeat = job.status() == Status::Success || !(job.is_on_hold() || job.has_steps() || job.is_in_doubt());
         let action = match is_up_to_date {
+            true if can_repeat && self.has_other_inputs(view, job.id, &spec, &version.depends, table) => {
+                RowAction::Replace
+            }
             true if job.awaits_retry() && !job.is_in_doubt() => RowAction::Retry,
             true => RowAction::Keep,
             false => RowAction::Replace,
         };
+        let batch = table.batch.as_ref().map(|batch| batch.id);
         let member =
             memberships.iter().any(|place| Some(place.batch) == batch && place.is_counted() && place.is_in_group());
         Some(RowPlan { action, unique: version.key.clone(), id: Some(job.id), index: spec.index, finished, member })
     }
+
+    /// Compares a row's dependencies with those of job `id`, whose spec is `stored`.
+    fn has_other_inputs(
+        &self,
+        view: &StateView,
+        id: JobId,
+        stored: &Spec,
+        depends: &[Depends],
+        table: &TableBatch,
+    ) -> bool {
+        let mut declared = BTreeSet::new();
+        declared.extend(depends.iter().map(|depends| match &depends.on {
+            JobRef::Id(input) => JobRef::Id(current_input(view, *input)),
+            on => on.clone(),
+        }));
+        if declared.is_empty() || declared.contains(&JobRef::Id(id)) {
+            return false;
+        }
+
+        let mut inputs = BTreeSet::new();
+        inputs.extend(stored.awaited().cloned());
+        let has_other_members = |group: &Arc<str>| {
+            view.with_state(|reading| {
+                let batches = reading.state().input_batches(&**reading.rows(), group, &table.owner, self.sender);
+                reading.state().has_other_members(&**reading.rows(), id, stored, &batches)
+            })
+        };
+        inputs != declared || declared.iter().any(|on| matches!(on, JobRef::Group(group) if has_other_members(group)))
+    }
+}
+
+/// Returns the job that holds this job's place by now.
+fn current_input(view: &StateView, id: JobId) -> JobId {
+    let successor = |id: &JobId| {
+        let details = read::read_jobs(view, &[*id], &[]).value.pop().flatten()?;
+        let extras = details.job.extras();
+        extras.place_taken_by.or(extras.replaced_by)
+    };
+    std::iter::successors(Some(id), successor).take(SUCCESSORS_MAX).last().unwrap_or(id)
 }
 
 /// Without a revision, an earlier success also counts, unless it has a successor.

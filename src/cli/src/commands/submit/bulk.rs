@@ -118,10 +118,16 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
         }
         let lines = &batch.lines;
         let next = lines.first().map(|first| (options.jobs.position_name(), *first));
+        if let Some(keys) = &mut batches.step_keys {
+            keys.plan.find_jobs(context).await.map_err(|failure| tally.add_progress(failure, next))?;
+        }
         let response = submit(context, &batch).await.map_err(|failure| tally.add_progress(failure, next))?;
         tally.ignored_settings.add_warnings(response.extra);
         let mut answer = response.base;
         batches.links.record_results(&mut answer.results);
+        if let Some(keys) = &mut batches.step_keys {
+            lines.iter().zip(&answer.results).for_each(|(line, result)| keys.plan.record(*line, result));
+        }
         let (result_lines, results) = match (&mut plan, &options.jobs) {
             (Some(plan), JobList::Table { jobs, .. }) => plan.record(jobs, answer.results),
             _ => (lines.clone(), answer.results),
@@ -134,6 +140,9 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
         start_empty_batches(context, &options).await?;
     }
     tally.report(context, &options)?;
+    if let Some(keys) = &batches.step_keys {
+        keys.plan.print_summary(context, options.jobs.position_name());
+    }
     if let Some(first) = tally.ids.first().filter(|_| tally.existed == 0) {
         batches.references.warn(context, *first).await;
     }
@@ -417,7 +426,7 @@ impl<'p> BatchReader<'p> {
             list.push_str(if lines.is_empty() { "" } else { "," });
             list.push_str(&text);
             lines.push(job.line);
-            revisions.extend(self.next_revision(&job.what));
+            revisions.extend(self.next_revision(&job));
             self.links.add(&job.what);
             if self.atomic && list.len() > ATOMIC_BYTES_MAX {
                 let message = "cannot submit these jobs atomically: they exceed 16 MiB; split them into smaller lists";
@@ -439,9 +448,9 @@ impl<'p> BatchReader<'p> {
     }
 
     /// Only the jobs of a submission with `--key` have revisions.
-    fn next_revision(&mut self, job: &ParsedJob) -> Option<String> {
-        match (&self.step_keys, job) {
-            (Some(_), ParsedJob::Spec(spec)) => Some(step_keys::revision_of(spec)),
+    fn next_revision(&mut self, job: &InputJob) -> Option<String> {
+        match (&mut self.step_keys, &job.what) {
+            (Some(keys), ParsedJob::Spec(spec)) => Some(keys.plan_job(spec, job.line)),
             (Some(_), ParsedJob::Invalid(..)) => Some(String::new()),
             (None, _) => self.revisions.next().map(str::to_owned),
         }

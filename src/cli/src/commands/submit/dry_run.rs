@@ -1,4 +1,4 @@
-//! `raftq submit --dry-run`: prints the first commands, and the plan of a table that may have been submitted before.
+//! `raftq submit --dry-run`: prints the first commands, and the plan for jobs that may have been submitted before.
 
 use std::time::Duration;
 
@@ -8,13 +8,15 @@ use serde_json::json;
 use super::{
     bulk::{self, BulkOptions},
     job_reader::{JobList, JobReader, ParsedJob},
+    list_plan::{ListPlan, environment_digest, stored_key},
+    step_keys::StepKeys,
 };
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::format::pluralize,
     requests::legacy,
-    spec_args::placeholders::VARIABLE_PREFIX,
+    spec_args::{conflict_args::ConflictArgs, placeholders::VARIABLE_PREFIX},
 };
 
 const JOBS_PRINTED_MAX: u64 = 10;
@@ -22,25 +24,35 @@ const JOBS_PRINTED_MAX: u64 = 10;
 const CLUSTER_WAIT: Duration = Duration::from_secs(3);
 const NOT_COMPARED: &str = "these jobs were not compared with the cluster's; --once skips those that already exist";
 
-pub fn print_job(context: &CliContext, spec: JobSpec) -> CliResult {
+pub async fn print_job(context: &CliContext, spec: JobSpec, conflict: ConflictArgs) -> CliResult {
     spec.clone().check().map_err(|rejection| CliError::Rejected(rejection.into()).with_flag_names())?;
     print(context, &spec)?;
-    note_count(context, 1);
+
+    if conflict.once && can_compare(context).await {
+        let mut plan = ListPlan::default();
+        plan.add(1, &spec, stored_key(&spec, None), None);
+        plan.predict(context).await?;
+        context.output.note(if plan.runs(0) { "would run 1 job" } else { "would keep the existing job" });
+    } else {
+        note_count(context, 1, conflict);
+    }
     Ok(ExitKind::Ok)
 }
 
 pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
-    let plan = match has_plan(context, &options).await {
-        true => bulk::prepare(context, &mut options).await?.1,
-        false => bulk::validate(context, &options).map(|_| None)?,
-    };
-    let (Some(plan), JobList::Table { jobs, .. }) = (plan, &options.jobs) else {
-        note_count(context, print_list(context, &options.jobs)?);
-        if options.conflict.once {
-            context.output.note(NOT_COMPARED);
-        }
+    // Only `--key` requires a cluster that can compare jobs.
+    let has_plan = options.keys.is_keyed() || (options.conflict.once && can_compare(context).await);
+    if !has_plan {
+        bulk::validate(context, &options)?;
+        note_count(context, print_list(context, &options.jobs, |_, _| {})?, options.conflict);
         return Ok(ExitKind::Ok);
+    }
+
+    let (_, plan) = bulk::prepare(context, &mut options).await?;
+    let (Some(mut plan), JobList::Table { jobs, .. }) = (plan, &options.jobs) else {
+        return print_list_plan(context, &options).await;
     };
+    plan.compare_inputs(context, jobs).await?;
 
     if options.keys.is_keyed() {
         for (_, position) in (0..JOBS_PRINTED_MAX).zip(plan.rows_to_run()) {
@@ -48,45 +60,83 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
             print(context, &JobSpec::new(spec, jobs.template.extras.clone()))?;
         }
     } else {
-        print_list(context, &options.jobs)?;
+        print_list(context, &options.jobs, |_, _| {})?;
     }
 
     plan.print_summary(context, jobs);
-    if !jobs.template.spec.depends.is_empty() {
-        context.output.note("a kept row also runs again if the jobs that it depends on have changed");
-    }
     Ok(ExitKind::Ok)
 }
 
-/// Only `--key` requires a cluster that can compare rows.
-async fn has_plan(context: &CliContext, options: &BulkOptions) -> bool {
-    if options.keys.is_keyed() {
-        return true;
-    }
-    if !options.conflict.once || !matches!(options.jobs, JobList::Table { .. }) {
-        return false;
-    }
+async fn can_compare(context: &CliContext) -> bool {
     let rules = tokio::time::timeout(CLUSTER_WAIT, legacy::cluster_rules(context)).await;
     matches!(rules, Ok(Ok(rules)) if rules.keyed_rows)
 }
 
-/// Returns the number of jobs.
-fn print_list(context: &CliContext, list: &JobList) -> Result<u64, CliError> {
+async fn print_list_plan(context: &CliContext, options: &BulkOptions) -> CliResult {
+    let list = &options.jobs;
+    let plan =
+        if options.keys.is_keyed() { plan_steps(context, list).await? } else { plan_lines(context, list).await? };
+
+    plan.print_summary(context, list.position_name());
+    if !list.is_sweep() && !options.new_batch {
+        plan.print_repairs(context).await?;
+    }
+    Ok(ExitKind::Ok)
+}
+
+/// Plans a list with `--once`, and prints its first commands.
+async fn plan_lines(context: &CliContext, list: &JobList) -> Result<ListPlan, CliError> {
+    let environment = list.template().and_then(|template| environment_digest(template.environment.as_ref()?));
+    let mut plan = ListPlan::default();
+    print_list(context, list, |line, spec| plan.add(line, spec, stored_key(spec, environment), None))?;
+    plan.predict(context).await?;
+    Ok(plan)
+}
+
+/// Plans a file with `--key as`, and prints the first commands that would run.
+async fn plan_steps(context: &CliContext, list: &JobList) -> Result<ListPlan, CliError> {
+    let mut keys = StepKeys::for_user(context).await?;
+    let mut jobs = JobReader::open(list)?;
+
+    // Standard input cannot be read again.
+    let mut specs = Vec::new();
+    while let Some((line, spec)) = next_spec(&mut jobs)? {
+        keys.key_of(&spec, line).map_err(|fault| invalid_line(line, &fault.message))?;
+        keys.plan_job(&spec, line);
+        specs.push(spec);
+    }
+    keys.plan.predict(context).await?;
+
+    for (_, position) in (0..JOBS_PRINTED_MAX).zip((0..specs.len()).filter(|position| keys.plan.runs(*position))) {
+        print(context, &specs[position])?;
+    }
+    Ok(keys.plan)
+}
+
+/// Passes each job and its line to `visit`, and returns the number of jobs.
+fn print_list(context: &CliContext, list: &JobList, mut visit: impl FnMut(u64, &JobSpec)) -> Result<u64, CliError> {
     let mut jobs = JobReader::open(list)?;
     let mut count = 0;
-    while let Some(job) =
-        jobs.next().map_err(|error| CliError::usage(format!("line {}: {}", error.line, error.what)))?
-    {
-        match job.what {
-            ParsedJob::Spec(spec) if count < JOBS_PRINTED_MAX => print(context, &spec)?,
-            ParsedJob::Spec(_) => {}
-            ParsedJob::Invalid(_, fault) => {
-                return Err(CliError::usage(format!("line {}: {}", job.line, fault.message)));
-            }
+    while let Some((line, spec)) = next_spec(&mut jobs)? {
+        if count < JOBS_PRINTED_MAX {
+            print(context, &spec)?;
         }
+        visit(line, &spec);
         count += 1;
     }
     Ok(count)
+}
+
+fn next_spec(jobs: &mut JobReader<'_>) -> Result<Option<(u64, Box<JobSpec>)>, CliError> {
+    let Some(job) = jobs.next().map_err(|error| invalid_line(error.line, &error.what))? else { return Ok(None) };
+    match job.what {
+        ParsedJob::Spec(spec) => Ok(Some((job.line, spec))),
+        ParsedJob::Invalid(_, fault) => Err(invalid_line(job.line, &fault.message)),
+    }
+}
+
+fn invalid_line(line: u64, cause: &str) -> CliError {
+    CliError::usage(format!("line {line}: {cause}"))
 }
 
 fn print(context: &CliContext, spec: &JobSpec) -> Result<(), CliError> {
@@ -109,8 +159,11 @@ fn shell_line(spec: &JobSpec) -> Option<String> {
     Some(if values.is_empty() { text.clone() } else { format!("{text}  # {}", values.join(" ")) })
 }
 
-fn note_count(context: &CliContext, count: u64) {
+fn note_count(context: &CliContext, count: u64, conflict: ConflictArgs) {
     let shown =
         if count > JOBS_PRINTED_MAX { format!(", starting with these {JOBS_PRINTED_MAX}") } else { String::new() };
     context.output.note(&format!("would submit {}{shown}", pluralize(count, "job")));
+    if conflict.once {
+        context.output.note(NOT_COMPARED);
+    }
 }

@@ -9,6 +9,7 @@ mod groups;
 mod ignored_settings;
 mod job_reader;
 mod json_splitter;
+mod list_plan;
 mod no_worker_warning;
 mod repair;
 mod spec_size;
@@ -89,8 +90,8 @@ pub struct SubmitArgs {
     /// Start a new batch in each group of the jobs, even if there are no jobs or the previous batch is unfinished
     #[arg(help_heading = "Multiple jobs", long)]
     new_batch: bool,
-    /// Check the jobs and print the first ten commands, without submitting anything. For a table with --key or --once,
-    /// also print which rows would be kept, added, replaced and removed
+    /// Check the jobs and print the first ten commands, without submitting anything. With --key or --once,
+    /// also print which jobs would be kept, added, replaced and removed
     #[arg(help_heading = "Multiple jobs", long)]
     dry_run: bool,
     #[command(flatten)]
@@ -159,7 +160,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
                 return Err(CliError::usage(NO_GROUP));
             }
             if dry_run {
-                return dry_run::print_job(context, spec);
+                return Box::pin(dry_run::print_job(context, spec, conflict)).await;
             }
             if new_batch {
                 start_batches(context, &spec).await?;

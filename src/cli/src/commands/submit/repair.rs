@@ -3,7 +3,7 @@
 //!
 //! A missing job can belong to another list, so without a key, it leaves only if it has failed and a line replaces it.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use futures::TryStreamExt;
 use raftq_api::{
@@ -34,6 +34,14 @@ pub struct Repair {
     pub added: Vec<usize>,
 }
 
+/// The failed members of a batch that a list lacks.
+pub struct LackingFailures {
+    pub failed: Vec<u64>,
+    listed_members: Vec<u64>,
+    /// Other work in the group means that the failures can belong to another list.
+    is_shared: bool,
+}
+
 pub fn is_unsuccessful(job: &JobJson) -> bool {
     matches!(job.state(), Some(JobState::Failed | JobState::Canceled))
 }
@@ -57,32 +65,52 @@ pub async fn read_members(
 /// Repairs one group of a list whose lines have no parameters. `ids` has the job of each line, and the submission has
 /// created those from `first_new` on.
 pub async fn repair_list(context: &CliContext, group: &str, ids: &[u64], first_new: u64) -> Result<(), CliError> {
-    let fields = [Field::Id, Field::Status, Field::State, Field::Index];
-    let positions: HashMap<u64, usize> = ids.iter().enumerate().map(|(position, id)| (*id, position)).collect();
-    // The jobs of an array or a table are not lines of this list.
-    let is_missing = |job: &&JobJson| !positions.contains_key(&job.id()) && job.index.is_none();
-    let failed = read_members(context, group, &[JobState::Failed], &fields).await?;
-    if !failed.iter().any(|job| is_missing(&job)) {
-        return Ok(());
+    let Some(lacking) = read_lacking(context, group, &ids.iter().copied().collect()).await? else { return Ok(()) };
+    let (old, new): (Vec<u64>, Vec<u64>) = lacking.listed_members.iter().partition(|id| **id < first_new);
+    if lacking.check_correction(context, group, old.len(), new.len()) {
+        let positions: HashMap<u64, usize> = ids.iter().enumerate().map(|(position, id)| (*id, position)).collect();
+        let repair = Repair::pair(&lacking.failed, new.iter().map(|id| positions[id]).collect());
+        note_replaced(context, group, &repair.apply(context, group, ids).await?);
     }
-    let members = read_members(context, group, &[], &fields).await?;
-    let (listed, others): (Vec<_>, Vec<_>) = members.iter().partition(|job| positions.contains_key(&job.id()));
-    let (old, new): (Vec<&JobJson>, Vec<_>) = listed.into_iter().partition(|job| job.id() < first_new);
-    let failed: Vec<u64> = failed.iter().filter(is_missing).map(JobJson::id).collect();
-    // Other work in the group means that the failures can belong to another list.
-    let is_shared = others.iter().any(|job| matches!(job.state(), Some(JobState::Succeeded | JobState::Running)));
-    if old.is_empty() || is_shared || new.len() < failed.len() {
-        context.output.note(&format!(
-            "group `{group}` has {} outside this list ({}), so its outcome stays failed; to start over, add --new-batch",
-            pluralize(failed.len() as u64, "failed job"),
-            list_ids(&failed),
-        ));
-        return Ok(());
+    Ok(())
+}
+
+/// Compares a batch with the jobs of a list. Returns `None` if the list lacks no failed member.
+pub async fn read_lacking(
+    context: &CliContext,
+    group: &str,
+    ids: &HashSet<u64>,
+) -> Result<Option<LackingFailures>, CliError> {
+    let fields = [Field::Id, Field::Status, Field::State, Field::Index];
+    let mut failed = read_members(context, group, &[JobState::Failed], &fields).await?;
+    // The jobs of an array or a table are not lines of this list.
+    failed.retain(|job| !ids.contains(&job.id()) && job.index.is_none());
+    if failed.is_empty() {
+        return Ok(None);
     }
 
-    let repair = Repair::pair(&failed, new.iter().map(|job| positions[&job.id()]).collect());
-    note_replaced(context, group, &repair.apply(context, group, ids).await?);
-    Ok(())
+    let members = read_members(context, group, &[], &fields).await?;
+    let (listed, others): (Vec<&JobJson>, Vec<_>) = members.iter().partition(|job| ids.contains(&job.id()));
+    Ok(Some(LackingFailures {
+        failed: failed.iter().map(JobJson::id).collect(),
+        listed_members: listed.into_iter().map(JobJson::id).collect(),
+        is_shared: others.iter().any(|job| matches!(job.state(), Some(JobState::Succeeded | JobState::Running))),
+    }))
+}
+
+impl LackingFailures {
+    /// Returns whether a list with these numbers of old and new jobs corrects the failures. Warns if it does not.
+    pub fn check_correction(&self, context: &CliContext, group: &str, old: usize, new: usize) -> bool {
+        let is_correction = old > 0 && !self.is_shared && new >= self.failed.len();
+        if !is_correction {
+            context.output.note(&format!(
+                "group `{group}` has {} outside this list ({}), so its outcome stays failed; to start over, add --new-batch",
+                pluralize(self.failed.len() as u64, "failed job"),
+                list_ids(&self.failed),
+            ));
+        }
+        is_correction
+    }
 }
 
 impl Repair {

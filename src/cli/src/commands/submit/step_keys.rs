@@ -6,11 +6,10 @@ use std::{collections::HashMap, sync::Arc};
 use raftq_api::{
     ErrorBody, Release, Spec,
     endpoints::{PlanRequest, PlanRows, RowVersion},
-    inherited, job_key, text_digest, whole_key,
+    job_key, text_digest, whole_key,
 };
-use raftq_types::job::Json;
-use serde_json::json;
 
+use super::list_plan::{ListPlan, environment_digest};
 use crate::{context::CliContext, error::CliError, requests::legacy};
 
 const KEY_FIELD: &str = "as";
@@ -21,6 +20,7 @@ pub struct StepKeys {
     namespace: Arc<str>,
     /// The line of each key so far.
     lines: HashMap<String, u64>,
+    pub plan: ListPlan,
 }
 
 pub fn check_flag(key: &[String]) -> Result<(), CliError> {
@@ -38,7 +38,7 @@ impl StepKeys {
         }
 
         // Only the cluster knows whether users share their batches, and the key of any row reflects that.
-        let rows = vec![RowVersion { key: KEY_FIELD.into(), revision: Some(String::new()) }];
+        let rows = vec![RowVersion { key: KEY_FIELD.into(), revision: Some(String::new()), ..RowVersion::default() }];
         let plan = context.request(PlanRows(KEY_FIELD.to_owned())).body(&PlanRequest { rows }).send().await?;
         let row = plan.rows.into_iter().next().ok_or_else(|| anyhow::anyhow!("invalid plan: expected one row"))?;
         Ok(Self { namespace: row.unique, ..Self::default() })
@@ -53,19 +53,30 @@ impl StepKeys {
             ));
         }
 
-        let key = format!("step-{}", text_digest(&(&self.namespace, &spec.groups, &spec.batch_name)));
+        let key = self.unique_key(spec);
         match self.lines.insert(key.clone(), line).filter(|first| *first != line) {
             Some(first) => Err(ErrorBody::new("invalid", format!("line {first} has the same `as`; rename one job"))),
             None => Ok(key.into()),
         }
     }
+
+    /// Adds a job that [`Self::key_of`] has accepted to the plan, and returns its revision.
+    pub fn plan_job(&mut self, spec: &Spec, line: u64) -> String {
+        let revision = revision_of(spec);
+        let key = self.unique_key(spec);
+        self.plan.add(line, spec, key.into(), Some(revision.clone()));
+        revision
+    }
+
+    fn unique_key(&self, spec: &Spec) -> String {
+        format!("step-{}", text_digest(&(&self.namespace, &spec.groups, &spec.batch_name)))
+    }
 }
 
 /// Returns a text that changes with what the job runs. The cluster compares the inputs, provided that there are any.
-pub fn revision_of(spec: &Spec) -> String {
+fn revision_of(spec: &Spec) -> String {
     let first_part = job_key(spec);
-    let variables =
-        spec.environment.as_ref().and_then(|variables| inherited(&Json(json!(variables).to_string().into())));
+    let variables = spec.environment.as_ref().and_then(environment_digest);
     let keyed = Spec { unique: Some(first_part.as_str().into()), environment: None, ..spec.clone() };
 
     // The cluster rejects an invalid spec, whatever its revision is.

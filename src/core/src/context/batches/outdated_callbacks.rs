@@ -31,23 +31,9 @@ impl ApplyContext<'_> {
 
     /// Returns whether a new job with this spec would receive other members of the group than job `id`.
     pub fn has_other_members(&self, id: JobId, spec: &Spec, group: &Arc<str>) -> bool {
-        let owner = self.owner_of(spec);
-        let run_batch = match spec.origin {
-            Some(Origin::RunningJob(run)) => self.state.run_batch(self.rows, run, group, &owner),
-            _ => None,
-        };
-        let current =
-            run_batch.map_or_else(|| self.state.batches_for(self.rows, group, Some(&*owner)), |batch| vec![batch]);
-
-        let bindings = self.state.bindings(self.rows, id);
-        current.iter().any(|batch| {
-            if bindings.iter().any(|(_, bound)| *bound == batch.id) {
-                self.read(keys::OutdatedCallbacks(batch.id)).is_some_and(|last| id.0 <= last)
-            } else {
-                // A job that depends on its own group can have started the batch.
-                batch.first_member != id || !spec.groups.contains(group)
-            }
-        })
+        let sender = if let Some(Origin::RunningJob(run)) = spec.origin { Some(run) } else { None };
+        let batches = self.state.input_batches(self.rows, group, &self.owner_of(spec), sender);
+        self.state.has_other_members(self.rows, id, spec, &batches)
     }
 
     /// Starts to record the changes of a callback's batches, if a resubmission can find that callback.

@@ -63,7 +63,7 @@ impl TableJobs {
             }
 
             let revision = Some(text_digest(&(&command, &values)));
-            versions.push(RowVersion { key: text_digest(&identity).into(), revision });
+            versions.push(RowVersion { key: text_digest(&identity).into(), revision, ..RowVersion::default() });
             if let Some(first) = lines.insert(identity, row.line) {
                 return Err(invalid(&format!(
                     "line {first} has the same key, so remove a row or add a column to --key"

@@ -20,7 +20,7 @@ use raftq_common::{encoding, small_file};
 pub use self::{
     jobs::TableJobs,
     keyed::KeyArgs,
-    plan::{TablePlan, TargetBatch},
+    plan::{TablePlan, TargetBatch, action_taken, compare, describe},
 };
 use super::json_splitter::SyntaxError;
 use crate::{error::CliError, parse::input::InputFile};

@@ -65,6 +65,31 @@ impl TablePlan {
         Ok(plan)
     }
 
+    /// Finds the rows that run again because their inputs have changed. A submission learns this from its results.
+    pub async fn compare_inputs(&mut self, context: &CliContext, jobs: &TableJobs) -> Result<(), CliError> {
+        if jobs.template.spec.depends.is_empty() {
+            return Ok(());
+        }
+
+        let version = |position: usize| {
+            let spec = jobs.spec(position).map_err(CliError::usage)?;
+            let revision = jobs.keyed.get(position).map(|row| row.revision.clone());
+            Ok(RowVersion {
+                key: spec.unique.unwrap_or_default(),
+                revision,
+                is_unique_key: true,
+                depends: spec.depends,
+            })
+        };
+        let versions = (0..jobs.count()).map(version).collect::<Result<Vec<_>, CliError>>()?;
+        for (action, row) in self.actions.iter_mut().zip(compare(context, &self.group, &versions).await?.rows) {
+            if row.action == RowAction::Replace {
+                *action = Some(row.action);
+            }
+        }
+        Ok(())
+    }
+
     /// Takes the results of the next request, and returns them with their lines, together with those of the skipped rows.
     pub fn record(&mut self, jobs: &TableJobs, results: Vec<SubmitResult>) -> (Vec<u64>, Vec<SubmitResult>) {
         let existing = |id: JobId| SubmitResult::from(Ok(Submitted { id, outcome: SubmitOutcome::Existing }));
@@ -74,13 +99,7 @@ impl TablePlan {
         while let Some(action) = self.actions.get_mut(self.recorded)
             && let Some(result) = jobs.finished_job(self.recorded).map(existing).or_else(|| submitted.next())
         {
-            *action = match result.existed {
-                _ if result.id.is_none() => None,
-                Some(true) if result.outcome == Some(SubmitOutcome::Retried) => Some(RowAction::Retry),
-                Some(true) => Some(RowAction::Keep),
-                _ if *action == Some(RowAction::Add) => Some(RowAction::Add),
-                _ => Some(RowAction::Replace),
-            };
+            *action = action_taken(*action, &result);
             rows.push((jobs.line(self.recorded), result));
             self.recorded += 1;
         }
@@ -181,7 +200,7 @@ impl TablePlan {
         if legacy::cluster_rules(context).await?.keyed_rows {
             let version = |position: usize| {
                 let key = jobs.spec(position).map_err(CliError::usage)?.unique.clone().unwrap_or_default();
-                Ok(RowVersion { key, revision: None })
+                Ok(RowVersion { key, ..RowVersion::default() })
             };
             let versions = (0..jobs.count()).map(version).collect::<Result<Vec<_>, CliError>>()?;
             self.actions =
@@ -261,7 +280,18 @@ impl TablePlan {
     }
 }
 
-async fn compare(context: &CliContext, group: &str, versions: &[RowVersion]) -> Result<PlanResponse, CliError> {
+/// Returns what a submission has done with a row, or `None` if the row was rejected.
+pub fn action_taken(planned: Option<RowAction>, result: &SubmitResult) -> Option<RowAction> {
+    match result.existed {
+        _ if result.id.is_none() => None,
+        Some(true) if result.outcome == Some(SubmitOutcome::Retried) => Some(RowAction::Retry),
+        Some(true) => Some(RowAction::Keep),
+        _ if planned == Some(RowAction::Add) => planned,
+        _ => Some(RowAction::Replace),
+    }
+}
+
+pub async fn compare(context: &CliContext, group: &str, versions: &[RowVersion]) -> Result<PlanResponse, CliError> {
     let send = async |rows: &[RowVersion]| {
         let request = context.request(PlanRows(group.to_owned())).body(&PlanRequest { rows: rows.to_vec() });
         request.map_call(|call| call.map_call(|call| call.sent_by_job(running_job()))).send().await
@@ -277,10 +307,11 @@ async fn compare(context: &CliContext, group: &str, versions: &[RowVersion]) -> 
 }
 
 /// Returns a text such as `2 replaced (lines 3, 7)`.
-fn describe(action: &str, noun: &str, numbers: &[u64]) -> String {
+pub fn describe(action: &str, noun: &str, numbers: &[u64]) -> String {
     match numbers {
         [] => format!("0 {action}"),
         [number] => format!("1 {action} ({noun} {number})"),
+        _ if noun == "index" => format!("{} {action} (indexes {})", numbers.len(), list_ids(numbers)),
         _ => format!("{} {action} ({noun}s {})", numbers.len(), list_ids(numbers)),
     }
 }

@@ -1,0 +1,204 @@
+//! What a list with `--once` or `--key as` does with the existing jobs (docs/reference/tables.md, The plan).
+//!
+//! The cluster compares each line and its inputs with the line's job. It cannot know which inputs are about to be replaced,
+//! so this module marks the lines downstream of a change.
+
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    sync::Arc,
+};
+
+use raftq_api::{
+    Depends, Inherited, JobId, JobRef, Spec, SubmitResult,
+    endpoints::{RowAction, RowVersion},
+    inherited, job_key, whole_key,
+};
+use raftq_types::job::Json;
+use serde_json::json;
+
+use super::{
+    batch_deps::depends,
+    repair::{self, GROUPS_REPAIRED_MAX},
+    table::{action_taken, compare, describe},
+};
+use crate::{context::CliContext, error::CliError};
+
+/// The route requires a group, but unique keys are global.
+const ANY_GROUP: &str = "list";
+
+#[derive(Default)]
+pub struct ListPlan {
+    lines: Vec<PlannedLine>,
+    /// The position of the line with each `as` name.
+    names: HashMap<Box<str>, usize>,
+    /// The position of the first line with each unique key.
+    keys: HashMap<Arc<str>, usize>,
+    /// The number of lines that have a result.
+    recorded: usize,
+}
+
+struct PlannedLine {
+    number: u64,
+    version: RowVersion,
+    depends: Vec<Depends>,
+    groups: Vec<Arc<str>>,
+    job: Option<JobId>,
+    /// `None` if the line was rejected, or has not been compared.
+    action: Option<RowAction>,
+}
+
+/// Returns the unique key that a node would store. `shared` is the digest of the environment that all lines inherit.
+pub fn stored_key(spec: &Spec, shared: Option<Inherited>) -> Arc<str> {
+    let first_part = spec.unique.clone().unwrap_or_else(|| job_key(spec).into());
+    let variables = spec.environment.as_ref().map_or(shared, environment_digest);
+    let keyed = Spec { unique: Some(first_part.clone()), environment: None, ..spec.clone() };
+    keyed.into_queue().ok().and_then(|job| whole_key(&job, variables)).map_or(first_part, Into::into)
+}
+
+pub fn environment_digest(variables: &impl serde::Serialize) -> Option<Inherited> {
+    inherited(&Json(json!(variables).to_string().into()))
+}
+
+impl ListPlan {
+    pub fn add(&mut self, number: u64, spec: &Spec, key: Arc<str>, revision: Option<String>) {
+        let position = self.lines.len();
+        self.names.extend(spec.batch_name.clone().map(|name| (name, position)));
+        self.keys.entry(key.clone()).or_insert(position);
+
+        self.lines.push(PlannedLine {
+            number,
+            version: RowVersion { key, revision, is_unique_key: true, depends: Vec::new() },
+            depends: depends(spec).cloned().collect(),
+            groups: spec.groups.clone(),
+            job: None,
+            action: None,
+        });
+    }
+
+    /// Finds the jobs of the lines that have no result yet.
+    pub async fn find_jobs(&mut self, context: &CliContext) -> Result<(), CliError> {
+        let lines = &mut self.lines[self.recorded..];
+        let versions: Vec<RowVersion> = lines.iter().map(|line| line.version.clone()).collect();
+        for (line, row) in lines.iter_mut().zip(compare(context, ANY_GROUP, &versions).await?.rows) {
+            line.job = row.id;
+            line.action = Some(row.action);
+        }
+        Ok(())
+    }
+
+    /// Takes the result of a submitted line. A line that could not be parsed is not in the plan.
+    pub fn record(&mut self, number: u64, result: &SubmitResult) {
+        if let Some(line) = self.lines.get_mut(self.recorded).filter(|line| line.number == number) {
+            line.action = action_taken(line.action, result);
+            self.recorded += 1;
+        }
+    }
+
+    /// Completes the plan without submitting anything.
+    pub async fn predict(&mut self, context: &CliContext) -> Result<(), CliError> {
+        self.find_jobs(context).await?;
+
+        // Inputs are compared by their IDs, which are known only now.
+        if self.lines.iter().any(|line| !line.depends.is_empty()) {
+            for position in 0..self.lines.len() {
+                self.lines[position].version.depends = self.existing_inputs(position);
+            }
+            self.find_jobs(context).await?;
+        }
+
+        for (position, line) in self.lines.iter_mut().enumerate() {
+            if self.keys[&line.version.key] != position {
+                line.action = Some(RowAction::Keep);
+                line.depends.clear();
+            }
+        }
+
+        // A line can depend on a later line, so one pass is not always enough.
+        while self.replace_downstream() {}
+        Ok(())
+    }
+
+    pub fn runs(&self, position: usize) -> bool {
+        self.lines[position].action != Some(RowAction::Keep)
+    }
+
+    /// `noun` is what the lines' numbers count.
+    pub fn print_summary(&self, context: &CliContext, noun: &str) {
+        let numbers = |action: RowAction| -> Vec<u64> {
+            self.lines.iter().filter(|line| line.action == Some(action)).map(|line| line.number).collect()
+        };
+        let mut parts = vec![
+            format!("{} kept", numbers(RowAction::Keep).len()),
+            format!("{} new", numbers(RowAction::Add).len()),
+            describe("replaced", noun, &numbers(RowAction::Replace)),
+        ];
+        let retried = numbers(RowAction::Retry);
+        parts.extend((!retried.is_empty()).then(|| describe("retried", noun, &retried)));
+        context.output.note(&format!("jobs: {}", parts.join(", ")));
+    }
+
+    /// Names the failed jobs whose places the corrected lines would take.
+    pub async fn print_repairs(&self, context: &CliContext) -> Result<(), CliError> {
+        let groups: BTreeSet<&Arc<str>> = self.lines.iter().flat_map(|line| &line.groups).collect();
+        let listed: HashSet<u64> = self.lines.iter().filter_map(|line| Some(line.job?.0)).collect();
+
+        for group in groups.into_iter().take(GROUPS_REPAIRED_MAX) {
+            let members = self.lines.iter().filter(|line| line.groups.contains(group));
+            let (new, old): (Vec<_>, Vec<_>) = members.partition(|line| line.gets_new_job());
+            let Some(lacking) = repair::read_lacking(context, group, &listed).await? else { continue };
+            if lacking.check_correction(context, group, old.len(), new.len()) {
+                repair::note_replaced(context, group, &lacking.failed);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns a line's dependencies, with the jobs of other lines in place of those lines.
+    fn existing_inputs(&self, position: usize) -> Vec<Depends> {
+        let resolve = |depends: &Depends| match &depends.on {
+            JobRef::Id(_) | JobRef::Group(_) => Some(depends.clone()),
+            on => Some(Depends { on: JobRef::Id(self.awaited_line(position, on)?.job?), accept: depends.accept }),
+        };
+        self.lines[position].depends.iter().filter_map(resolve).collect()
+    }
+
+    fn awaited_line(&self, position: usize, on: &JobRef) -> Option<&PlannedLine> {
+        let awaited = match on {
+            JobRef::Back(distance) => position.checked_sub(*distance as usize)?,
+            JobRef::Named(name) => *self.names.get(name)?,
+            JobRef::Id(_) | JobRef::Group(_) => return None,
+        };
+        Some(&self.lines[self.keys[&self.lines[awaited].version.key]])
+    }
+
+    /// Marks the lines with an input that gets a new job. Returns whether it found any.
+    fn replace_downstream(&mut self) -> bool {
+        let mut changed_groups: HashSet<Arc<str>> = HashSet::new();
+        let mut has_replaced = false;
+
+        for position in 0..self.lines.len() {
+            let has_new_input = self.lines[position].depends.iter().any(|depends| match &depends.on {
+                JobRef::Group(group) => changed_groups.contains(group),
+                on => self.awaited_line(position, on).is_some_and(PlannedLine::gets_new_job),
+            });
+            let line = &mut self.lines[position];
+            if has_new_input && !line.gets_new_job() {
+                line.action = Some(RowAction::Replace);
+                has_replaced = true;
+            }
+
+            // A cleanup that was not needed is new in every submission, but gives its group no new result.
+            let is_cleanup = line.depends.iter().any(|depends| depends.accept.wants_failure());
+            if has_new_input || (line.gets_new_job() && !is_cleanup) {
+                changed_groups.extend(line.groups.iter().cloned());
+            }
+        }
+        has_replaced
+    }
+}
+
+impl PlannedLine {
+    fn gets_new_job(&self) -> bool {
+        matches!(self.action, Some(RowAction::Add | RowAction::Replace))
+    }
+}
