@@ -69,6 +69,10 @@ pub fn shell_warnings(text: &str, columns: &[String]) -> Vec<String> {
     for (column, variable) in columns.iter().zip(&known) {
         if text.contains(&format!("{{{column}}}")) && !used.contains(&variable.as_str()) {
             warnings.push(format!("`{{{column}}}` is not replaced in shell text; use \"${variable}\" instead"));
+        } else if text.match_indices(&format!("{{{column}}}")).any(|(at, _)| !text[..at].ends_with(['$', '\\'])) {
+            warnings.push(format!(
+                "`{{{column}}}` is not replaced in shell text that also uses {variable}; use the variable everywhere"
+            ));
         }
     }
     for variable in used.into_iter().filter(|variable| known.iter().all(|known| known != variable)) {

@@ -153,6 +153,7 @@ fn check_table_reports_probable_mistakes() {
         ("n,sample id\n1,2\n", "-- ./run {n} '{Sample id}'", "did you mean `sample id`?"),
         ("n,learning-rate\n1,2\n", "-- ./run {n} {learning-rat}", "did you mean `learning-rate`?"),
         ("lr\n1\n", "-- bash -c 'run {lr}'", "use \"$RAFTQ_PARAM_lr\""),
+        ("lr\n1\n", "--shell 'run $RAFTQ_PARAM_lr > {lr}.log'", "also uses RAFTQ_PARAM_lr"),
         ("lr\n1\n", "--shell 'run $RAFTQ_PARAM_LR'", "did you mean `RAFTQ_PARAM_lr`?"),
         ("lr\n1\n", "-g run-{lr} -- ./run", "`run-{lr}` is used as written"),
         ("lr\n1\n", "--shell 'run {LR}'", "did you mean `lr`?"),
