@@ -45,9 +45,10 @@ class Terminal:
         self._transcript.clear()
         return transcript
 
-    def run(self, *arguments: str, stdin: str = "", exit_codes: tuple[int, ...] = (0,)) -> str:
+    def run(self, *arguments: str, stdin: str = "", exit_codes: tuple[int, ...] = (0,), in_job: int | None = None) -> str:
+        environment = {**self._environment, "RAFTQ_JOB_ID": str(in_job)} if in_job else self._environment
         result = subprocess.run(
-            [*self._command, *arguments], cwd=self.directory, env=self._environment, input=stdin, capture_output=True, text=True
+            [*self._command, *arguments], cwd=self.directory, env=environment, input=stdin, capture_output=True, text=True
         )
         self.last_notes = result.stderr
         texts = (f"$ raftq {shlex.join(arguments)}", stdin, result.stdout, result.stderr)

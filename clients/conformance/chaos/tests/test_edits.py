@@ -89,7 +89,18 @@ def test_pipeline_after_edits_and_repairs_equals_final_pipeline(terminal, verdic
 def test_dry_run_after_rerun_of_input_plans_the_dependents(terminal):
     source = terminal.run("submit", "--group", terminal.name, "--", "true").strip()
     commands = ["--once", "--depends", source, "--env-inherit", "--commands", "-"]
-    table = ["--key", "id", "--group", f"{terminal.name}.rows", "--depends", f"group:{terminal.name}", "--table", "-", "--", "true"]
+    table = [
+        "--key",
+        "id",
+        "--group",
+        f"{terminal.name}.rows",
+        "--depends",
+        f"group:{terminal.name}",
+        "--table",
+        "-",
+        "--",
+        "true",
+    ]
 
     def submit(plan):
         for options, text in ((commands, ":\n"), (table, "id\nrow\n")):

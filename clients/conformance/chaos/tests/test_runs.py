@@ -103,6 +103,23 @@ def test_postponed_run_keeps_its_slot_and_reports_reused_jobs(node, terminal):
     assert [run["reused"] for run in schedule(node, terminal, "show")["runs"]] == [False, True]
 
 
+def test_keyed_rows_replace_only_the_rows_of_their_own_night(node, terminal, verdict):
+    add_schedule(node, terminal, "--cron", "@daily", "--paused")
+    table = ["--group", terminal.name, "--queue", terminal.name, "--key", "sample", "--prune", "--table", "-", "--", "true"]
+    states = {}
+    for day, state, summary in [(1, "failed", "1 new"), (2, "succeeded", "1 new"), (1, "succeeded", "1 replaced")]:
+        backfill(node, terminal, day, day)
+        runs = claim(terminal, "run")
+        terminal.run("submit", *table, stdin=f"sample,file\na,{state}{day}\n", in_job=runs[0]["job"]["id"])
+        end(terminal, runs)
+        end(terminal, claim(terminal, "exec"), "failure" if state == "failed" else "success")
+
+        states[day] = state
+        shown = {run["slot_at"] // DAY_MS: run["state"] for run in schedule(node, terminal, "show")["runs"]}
+        verdict.compare(Promise.RUN_OUTCOMES, {"expected": states, "shown": shown}, terminal.take_transcript())
+        assert summary in terminal.last_notes
+
+
 def test_skip_run_waits_for_the_batch_but_not_for_its_failure(node, terminal):
     add_schedule(node, terminal, "--every", "1s", "--overlap", "skip-run")
     end(terminal, until("the first run", lambda: claim(terminal, "run")), jobs=[member(terminal)])

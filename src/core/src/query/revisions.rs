@@ -48,6 +48,8 @@ pub fn last_finished(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc<st
 /// The batch that a user's table would continue.
 pub struct TableBatch {
     pub owner: Arc<str>,
+    /// Identifies the run of a schedule that submits the table. A backfill has the same text as the run that it repeats.
+    pub run: Option<String>,
     pub batch: Option<Batch>,
     /// The number of the batch's members, including deleted ones.
     pub members: u64,
@@ -57,9 +59,12 @@ impl State {
     /// `sender` is the running job that submits the table. A run of a schedule has its own batch.
     pub fn table_batch(&self, rows: &dyn RowReader, group: &Arc<str>, user: &str, sender: Option<JobId>) -> TableBatch {
         let owner: Arc<str> = self.batch_owner(Some(user)).into();
-        let is_run =
-            |id: &JobId| self.changes.read(rows, keys::Spec(*id)).is_some_and(|stored| stored.spec.schedule.is_some());
-        let batch = match sender.filter(is_run) {
+        let run = sender.and_then(|id| {
+            let spec = self.changes.read(rows, keys::Spec(id))?.spec;
+            let schedule = spec.schedule.as_ref()?;
+            Some(spec.slot.map_or_else(|| format!("job {id}"), |slot| format!("slot {} of {schedule}", slot.0)))
+        });
+        let batch = match sender.filter(|_| run.is_some()) {
             Some(run) => self.run_batch(rows, run, group, &owner),
             None => {
                 self.changes.read(rows, keys::CurrentBatch(group.clone(), owner.clone())).map(|id| self.batch(rows, id))
@@ -67,7 +72,7 @@ impl State {
         };
 
         let members = batch.as_ref().map_or(0, |batch| self.batch_counts(batch, |_| true).total());
-        TableBatch { owner, batch, members }
+        TableBatch { owner, run, batch, members }
     }
 
     /// Returns the batches to which a new dependency on the group would be bound.

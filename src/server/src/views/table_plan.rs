@@ -45,9 +45,10 @@ impl TablePlanner {
             .with_state(|reading| reading.state().table_batch(&**reading.rows(), &self.group, &self.user, self.sender));
         let batch = table.batch.as_ref();
 
-        // Unique keys are global, whereas each user has separate rows in each group.
+        // Unique keys are global, whereas each user has separate rows in each group. So does each run of a schedule,
+        // or one night's rows would replace those of another night, which would then report their outcome.
         for version in versions.iter_mut().filter(|version| version.revision.is_some() && !version.is_unique_key) {
-            version.key = format!("row-{}", text_digest(&(&table.owner, &self.group, &version.key))).into();
+            version.key = format!("row-{}", text_digest(&(&table.owner, &table.run, &self.group, &version.key))).into();
         }
 
         let mut rows = Vec::with_capacity(versions.len());

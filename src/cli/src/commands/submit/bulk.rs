@@ -24,7 +24,7 @@ use super::{
     table::{KeyArgs, TablePlan, TargetBatch},
 };
 use crate::{
-    context::CliContext,
+    context::{CliContext, running_job},
     error::{CliError, CliResult, ExitKind, exit_for_code},
     job_output::{self, OutputFilter},
     output::format::pluralize,
@@ -142,6 +142,8 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     tally.report(context, &options)?;
     if let Some(keys) = &batches.step_keys {
         keys.plan.print_summary(context, options.jobs.position_name());
+    } else if batches.once && batches.has_unkeyed_steps && tally.existed > 0 {
+        context.output.note(step_keys::UNKEYED_STEPS);
     }
     if let Some(first) = tally.ids.first().filter(|_| tally.existed == 0) {
         batches.references.warn(context, *first).await;
@@ -216,6 +218,14 @@ async fn repair_table(
         let replaced = plan.repair.apply(context, group, ids).await?;
         if !options.keys.is_keyed() {
             repair::note_replaced(context, group, &replaced);
+        } else if running_job().is_some()
+            && sweep_group(options) == Some(&**group)
+            && replaced.len() < plan.repair.replaced.len()
+        {
+            // Only the current batch can lose members, and a later run of the schedule may have started another.
+            let message =
+                format!("cannot prune group `{group}`: its batch has changed; repeat a scheduled run with a backfill");
+            return Err(CliError::Rejected(ErrorBody::new("conflict", message)));
         }
     }
     Ok(())
@@ -351,6 +361,8 @@ struct BatchReader<'p> {
     omits_sweep_fields: bool,
     revisions: std::vec::IntoIter<&'p str>,
     step_keys: Option<StepKeys>,
+    /// Whether a job with an `as` name is identified only by its command.
+    has_unkeyed_steps: bool,
     links: DependencyResolver,
     references: References,
     groups: SubmittedGroups,
@@ -377,6 +389,7 @@ impl<'p> BatchReader<'p> {
             omits_sweep_fields: false,
             revisions: revisions.into_iter(),
             step_keys: None,
+            has_unkeyed_steps: false,
             links: DependencyResolver::default(),
             references,
             groups: SubmittedGroups::default(),
@@ -414,6 +427,7 @@ impl<'p> BatchReader<'p> {
                         linked.unique = Some(key.map_err(|fault| CliError::Rejected(at_line(job.line, fault)))?);
                     } else if (self.once || self.options.conflict.needs_key()) && spec.unique.is_none() {
                         linked.unique = Some(job_key(spec).into());
+                        self.has_unkeyed_steps |= spec.batch_name.is_some();
                     }
                     serialize_spec(&linked)
                 }

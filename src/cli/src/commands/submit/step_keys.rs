@@ -3,20 +3,20 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use raftq_api::{
-    ErrorBody, Release, Spec,
-    endpoints::{PlanRequest, PlanRows, RowVersion},
-    job_key, text_digest, whole_key,
-};
+use raftq_api::{ErrorBody, Release, Spec, endpoints::RowVersion, job_key, text_digest, whole_key};
 
-use super::list_plan::{ListPlan, environment_digest};
+use super::{
+    list_plan::{ListPlan, environment_digest},
+    table::compare,
+};
 use crate::{context::CliContext, error::CliError, requests::legacy};
 
 const KEY_FIELD: &str = "as";
+pub const UNKEYED_STEPS: &str = "--once recognizes a job by its command, so undoing an edit does not run that job again; to edit a pipeline, use --key as";
 
 #[derive(Default)]
 pub struct StepKeys {
-    /// Differs between users who have separate batches, because unique keys are global.
+    /// Differs between users and between runs that have separate batches, because unique keys are global.
     namespace: Arc<str>,
     /// The line of each key so far.
     lines: HashMap<String, u64>,
@@ -38,8 +38,8 @@ impl StepKeys {
         }
 
         // Only the cluster knows whether users share their batches, and the key of any row reflects that.
-        let rows = vec![RowVersion { key: KEY_FIELD.into(), revision: Some(String::new()), ..RowVersion::default() }];
-        let plan = context.request(PlanRows(KEY_FIELD.to_owned())).body(&PlanRequest { rows }).send().await?;
+        let rows = [RowVersion { key: KEY_FIELD.into(), revision: Some(String::new()), ..RowVersion::default() }];
+        let plan = compare(context, KEY_FIELD, &rows).await?;
         let row = plan.rows.into_iter().next().ok_or_else(|| anyhow::anyhow!("invalid plan: expected one row"))?;
         Ok(Self { namespace: row.unique, ..Self::default() })
     }
