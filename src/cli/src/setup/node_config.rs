@@ -82,7 +82,7 @@ fn set_addresses(root: &mut Table, addresses: &NodeAddresses) {
 fn set_port(root: &mut Table, key: &str, port: &PortAddresses) {
     let advertise_key = format!("advertise_{key}");
     let advertised = port.advertised.as_str();
-    let is_unmoved = root.get(&advertise_key).and_then(Item::as_str) == Some(advertised);
+    let is_unmoved = root.get(&advertise_key).or_else(|| root.get(key)).and_then(Item::as_str) == Some(advertised);
 
     match &port.listen {
         Some(listen) => set(root, key, listen.as_str()),
@@ -90,7 +90,7 @@ fn set_port(root: &mut Table, key: &str, port: &PortAddresses) {
         None if is_unmoved && root.contains_key(key) => {}
         None => set(root, key, port.all_interfaces()),
     }
-    if port.listen.as_ref() != Some(&port.advertised) || root.contains_key(&advertise_key) {
+    if root.get(key).and_then(Item::as_str) != Some(advertised) || root.contains_key(&advertise_key) {
         set(root, &advertise_key, advertised);
     }
 }
@@ -145,5 +145,24 @@ fn set(table: &mut dyn TableLike, key: &str, value: impl Into<Value>) {
             *old_value = value;
         }
         None => drop(table.insert(key, Item::Value(value))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn setup_keeps_chosen_interface_until_node_moves() {
+        let text = "api = \"192.0.2.1:7401\"\npeer = \"192.0.2.1:7501\"\n";
+        let mut document: DocumentMut = text.parse().expect("valid");
+
+        set_addresses(document.as_table_mut(), &NodeAddresses::new("192.0.2.1", None, None).expect("valid"));
+        assert_eq!(document.to_string(), text);
+
+        let moved = NodeAddresses::new("192.0.2.2", None, None).expect("valid");
+        set_addresses(document.as_table_mut(), &moved);
+        assert_eq!(document["api"].as_str(), Some(moved.api.all_interfaces().as_str()));
+        assert_eq!(document["advertise_api"].as_str(), Some("192.0.2.2:7401"));
     }
 }
