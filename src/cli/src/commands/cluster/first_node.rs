@@ -7,7 +7,7 @@ use std::{path::Path, time::Duration};
 
 use raftq_api::{
     AuthRequest,
-    endpoints::{InitCluster, MachineKind, RestoreQuery, SetAuth, ShowAuth, ShowCluster},
+    endpoints::{InitCluster, MachineKind, RestoreQuery, SetAuth, ShowAuth, ShowCluster, ShowHealth},
 };
 use raftq_client::Client;
 use raftq_common::{
@@ -70,6 +70,9 @@ pub fn run(output: Console, timeout: Option<Duration>, args: InitArgs) -> CliRes
         let node = join_ticket::create_join_command(&client, MachineKind::Node, lifetime, deadline).await?;
         let worker = join_ticket::create_join_command(&client, MachineKind::Worker, lifetime, deadline).await?;
 
+        if args.keys.is_some() {
+            warn_about_keys(output, &client, deadline).await?;
+        }
         warn_if_unreachable(output, &advertised).await;
         if output.is_json() {
             let keys = keyring_file::path(&layout.state_dir);
@@ -127,6 +130,15 @@ async fn restore(
     let query = RestoreQuery { after_job: None, paused: Some(true), tokens: None };
     let restored = backup.upload(output, client, &query, None).await?;
     print_next_steps(output, &serde_json::from_value(restored).map_err(anyhow::Error::from)?);
+    Ok(())
+}
+
+/// The keys may have been saved before or during a rotation.
+async fn warn_about_keys(output: Console, client: &Client, deadline: Instant) -> Result<(), CliError> {
+    let health = persist(deadline, async || client.endpoint(ShowHealth).send().await).await?;
+    for problem in health.problems.iter().filter(|problem| problem.code == "ca_rotation") {
+        output.note(&format!("warning: {}", problem.text));
+    }
     Ok(())
 }
 

@@ -36,6 +36,19 @@ pub fn certificate_problems(
     problems
 }
 
+/// Detects a restore with keys from before a rotation. Backups omit the CAs, but a worker's token records their version.
+pub fn outdated_keys_problem(access: &AccessState, keyring: &Keyring, now: WallMs) -> Option<HealthProblemView> {
+    let is_ahead =
+        |token: &Token| matches!(token.purpose, TokenPurpose::Worker { ca_version } if ca_version > keyring.version);
+    let text = "The CA keys are older than those that the workers last saw, so workers and applications might reject \
+                the nodes. Restore again with the newest keyring.json. If it is lost, run `raftq cluster rotate-ca`, \
+                and join the workers again.";
+
+    joined_workers::newest_tokens(access, now)
+        .any(|(_, token)| is_ahead(token))
+        .then(|| HealthProblemView::warning("ca_rotation", text.to_owned()))
+}
+
 fn node_problems(node: u64, report: &CertificateReport, should_renew: bool, now_s: u64) -> Vec<HealthProblemView> {
     let mut problems = Vec::new();
     for (purpose, ends) in &report.expiring {

@@ -42,13 +42,19 @@ pub async fn health_report(call: ApiRequest) -> JsonResult<HealthResponse> {
         Some(leader) => Some(reachability_unknown(&leader, "was not queried")),
         None => None,
     };
-    let certificates = certificate_problems(&call).await;
+    let mut certificates = certificate_problems(&call).await;
     let view = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
     let (node, scope) = (&call.http.node, call.read_scope());
     let no_outputs = node.outputs().local_store().recent_problem();
     let notes = security_notes(call.http.authenticator.access().mode, call.http.local_users.as_ref(), &call.http.tls);
     let (failing, is_shedding) = (failing_queues(&call).await?, call.http.overload.is_shedding());
     let now = WallMs(node.clock().wall_ms());
+    if let Some(keyring) = call.http.tls.keyring.active() {
+        let outdated =
+            query_state(&view, |state| health::credentials::outdated_keys_problem(state.access(), &keyring, now));
+        certificates.extend(outdated.value);
+    }
+
     let inputs = HealthInputs {
         now,
         scope: scope.as_ref(),
