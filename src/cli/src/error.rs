@@ -209,7 +209,7 @@ pub fn exit_for_code(code: &str) -> ExitKind {
 fn add_hint(error: &ClientError) -> String {
     match error {
         ClientError::Unreachable { cause, .. } if cause.contains("not signed by any CA") => {
-            format!("{error}: specify the CA of the nodes with --ca or RAFTQ_CA")
+            format!("{error}: specify the CA of the nodes with --ca or RAFTQ_CA, or store it with `raftq login --ca`")
         }
         ClientError::Unreachable { cause, .. } if cause.contains("Permission denied") => {
             format!("{error}: only the node's user can use its socket; for a packaged node, use `sudo -u raftq`")

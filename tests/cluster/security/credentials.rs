@@ -71,3 +71,34 @@ fn stored_tokens_go_only_to_their_own_clusters() {
     assert_eq!(user_with(&cluster, &flags), "bob");
     assert_eq!(user_with(&cluster, ""), "admin");
 }
+
+#[test]
+fn bundle_with_cas_of_two_clusters_keeps_their_logins_apart() {
+    let cluster = JoinedCluster::init("90d");
+    cluster.run(&format!("raftq cluster init --host 127.0.0.1 {}", cluster.node_flags(2)));
+    cluster.run("cat m1/admin/ca.pem m2/admin/ca.pem > both.pem; raftq token create ann --role read > ann");
+    let [first, second] = [1, 2].map(|id| format!("--server {} --ca both.pem", cluster.layout.node(id).api));
+
+    laptop(&cluster, &format!("raftq {first} login < ann")).run_ok();
+    let rejected = laptop(&cluster, &format!("raftq {second} list")).run();
+    assert!(rejected.stderr.contains("this cluster requires a token"), "{rejected:?}");
+
+    laptop(&cluster, &format!("raftq {second} login < m2/admin/token")).run_ok();
+    assert_eq!(user_with(&cluster, &second), "admin");
+    assert_eq!(user_with(&cluster, &first), "ann");
+    assert_eq!(user_with(&cluster, ""), "ann");
+}
+
+#[test]
+fn restore_with_keys_from_before_rotation_warns() {
+    let cluster = JoinedCluster::init("90d");
+    cluster.run("cp m1/data/pki/keyring.json old.json && raftq cluster rotate-ca");
+    cluster.run("$(raftq cluster join-command --worker) --dir w1 && raftq cluster backup --out backup");
+    cluster.kill("m1");
+
+    for (machine, keys, warns) in [(2, "old.json", true), (3, "m1/data/pki/keyring.json", false)] {
+        let flags = format!("--restore backup --keys {keys} {}", cluster.node_flags(machine));
+        let restored = cluster.shell(&format!("raftq cluster init --host 127.0.0.1 {flags}")).run_ok();
+        assert_eq!(restored.stderr.contains("The CA keys are older"), warns, "{restored:?}");
+    }
+}

@@ -10,7 +10,7 @@ use raftq_api::{
     endpoints::{ClusterTrust, LogIn, ShowCa},
 };
 use raftq_client::{Client, ClientError, Options};
-use raftq_common::{small_file, token::Secret};
+use raftq_common::{small_file, tls::CaFingerprint, token::Secret};
 use tokio::time::Instant;
 
 use crate::{
@@ -139,9 +139,15 @@ async fn fetch_cluster_ca(
 ) -> Result<Option<ClusterTrust>, CliError> {
     let verifier = connect(common, secret)?;
     let Some(store) = verifier.trust_store() else { return Ok(None) };
+
+    // A node with a company's certificate would also pass the check below, because it has both certificates.
+    let chosen = common.ca.as_ref().and_then(|path| small_file::read_to_string(path).ok());
+    let chosen = CaFingerprint::all_in(&chosen.unwrap_or_default());
     match client.endpoint(ShowCa).send().await {
-        Ok(trust) => store.replace(&trust.ca)?,
-        Err(ClientError::Refused(_)) => return Ok(None),
+        Ok(trust) if CaFingerprint::all_in(&trust.ca).iter().any(|ca| chosen.contains(ca)) => {
+            store.replace(&trust.ca)?;
+        }
+        Ok(_) | Err(ClientError::Refused(_)) => return Ok(None),
         Err(error) => return Err(error.into()),
     }
 

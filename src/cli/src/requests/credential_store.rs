@@ -124,10 +124,11 @@ fn is_for(directory: &CredentialsDir, servers: &[String], ca: Option<&str>) -> b
     }
 
     // A cluster's own CA rejects all other servers. Any other CA might also have signed for another cluster.
+    let knows_all = servers.iter().all(|server| server.trim().is_empty() || directory.knows(server));
     match (directory.has_cluster_ca(), ca) {
-        (true, Some(ca)) => directory.trusts_any(ca),
+        (true, Some(ca)) => directory.trusts_all(ca) || (knows_all && directory.trusts_any(ca)),
         (true, None) => servers.iter().any(|server| directory.knows(server)),
-        (false, _) => servers.iter().all(|server| server.trim().is_empty() || directory.knows(server)),
+        (false, _) => knows_all,
     }
 }
 
