@@ -75,6 +75,11 @@ impl TestQueue {
         self.apply(Command::Worker(entry.into_queue(worker.into(), level).expect("valid")));
     }
 
+    /// Moves the clocks of the next command forward.
+    pub fn advance(&mut self, ms: u64) {
+        self.0.advance(ms);
+    }
+
     pub fn set_policy(&mut self, policy: &Value) {
         let policy: PolicyRequest = decode(policy.to_string().as_bytes()).expect("valid");
         self.apply(policy.into());

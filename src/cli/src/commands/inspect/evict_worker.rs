@@ -28,7 +28,8 @@ pub async fn evict_worker(context: &CliContext, worker: &str, force: bool) -> Cl
         let jobs = pluralize(lost.len() as u64, "job");
         context.output.note(&format!("released {jobs} from worker {worker}; jobs that may run again are waiting"));
     }
-    context.output.outcome(&format!("Removed worker {worker}."), &document)?;
+    let action = if removed { "Removed" } else { "Evicted a process of" };
+    context.output.outcome(&format!("{action} worker {worker}."), &document)?;
     Ok(ExitKind::Ok)
 }
 

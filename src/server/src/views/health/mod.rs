@@ -15,19 +15,19 @@ use std::sync::Arc;
 use raftq_api::{HealthLevel, HealthProblemView, HealthResponse, NoticeView, PoolView};
 use raftq_core::{State, rows::StartFailureStreak};
 use raftq_raft::{DiskState, LeaderInfo, MemberStatus, RaftStatus};
-use raftq_types::{command::panic_record::PanicRecord, ids::WallMs, limits::TOKENS_MAX, settings::Drain};
+use raftq_types::{command::panic_record::PanicRecord, ids::WallMs, job::Job, limits::TOKENS_MAX, settings::Drain};
 
 use super::{
     cluster::{self, clock_skew},
     health::{
         failing::{FailingQueue, failing_queue_problems},
         gpus::{paused_gpu_problem, suspected_gpu_problems},
-        queues::{paused_queue_problems, unserved_queue_problems},
+        queues::{largest_problems, paused_queue_problems, unserved_queue_problems},
         stalled_queue::stalled_queue_problem,
     },
     joined_workers::departed_tokens,
     queues::{
-        pool_view,
+        pool_view, predecessors,
         workers::{format_unhealthy_reason, unhealthy_reason},
     },
     read_scope::ReadScope,
@@ -250,13 +250,24 @@ fn panic_problem(faults: &PanicRecord, scope: Option<&ReadScope>) -> Option<Heal
 
 /// Reports the workers that hold leases without a sign of life, each with one of its jobs.
 fn silent_worker_problems(state: &State, is_seen: impl Fn(&str) -> bool) -> Vec<HealthProblemView> {
-    let problem = |worker: &str| {
-        let job = state.leased_jobs(worker).find(|job| is_seen(&job.shape.queue))?;
-        let text = format!("Worker {worker} is silent, and {}.", raftq_api::eviction_advice(worker));
-        Some(HealthProblemView { job: Some(job.id), ..HealthProblemView::warning("worker_silent", text) })
+    let problem = |mut jobs: Vec<&Job>, text: String| {
+        jobs.retain(|job| is_seen(&job.shape.queue));
+        let job = Some(jobs.first()?.id);
+        Some((jobs.len(), HealthProblemView { job, ..HealthProblemView::warning("worker_silent", text) }))
     };
-    let silent = state.unregistered_holders().into_iter().filter(|worker| state.is_silent_holder(worker));
-    silent.filter_map(problem).take(LISTED_MAX).collect()
+
+    let mut found = Vec::new();
+    for worker in state.unregistered_holders().into_iter().filter(|worker| state.is_silent_holder(worker)) {
+        let text = format!("Worker {worker} is silent, and {}.", raftq_api::eviction_advice(worker));
+        found.extend(problem(state.leased_jobs(worker).collect(), text));
+    }
+    for worker in state.workers().keys() {
+        let jobs = predecessors::abandoned_jobs(state, worker);
+        if !jobs.is_empty() {
+            found.extend(problem(jobs, format!("Worker {worker} was replaced: {}.", predecessors::describe(worker))));
+        }
+    }
+    largest_problems(found, "workers are silent")
 }
 
 /// Reports unhealthy workers.

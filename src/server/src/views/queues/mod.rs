@@ -3,6 +3,7 @@
 
 pub mod activity;
 pub mod demand;
+pub mod predecessors;
 pub mod schedule_runs;
 pub mod schedules;
 pub mod stats;

@@ -13,6 +13,7 @@ use raftq_types::{
 };
 use serde_json::{Map, Value, json};
 
+use super::predecessors;
 use crate::views::read_scope::ReadScope;
 
 /// The context of a registry query.
@@ -46,6 +47,10 @@ pub fn list_workers(state: &State, viewer: &ViewerContext<'_>) -> Vec<Value> {
         let streak = unhealthy_reason(state, id, worker).filter(|_| viewer.scope.is_none());
         fields.insert("unhealthy".to_owned(), json!(streak.map(unhealthy_view)));
         fields.extend(streak.map(|streak| ("trouble".into(), format_unhealthy_reason(streak).into())));
+        let abandoned = predecessors::abandoned_jobs(state, id);
+        if abandoned.iter().any(|job| viewer.scope.is_none_or(|scope| scope.includes_queue(&job.shape.queue))) {
+            fields.insert("trouble".to_owned(), predecessors::describe(id).into());
+        }
         if worker.is_pool() {
             let seen_at = if viewer.leader_pool == Some(id) { viewer.now } else { pool_stopped_at(state, worker).0 };
             fields.insert("last_seen_at".to_owned(), seen_at.into());

@@ -34,7 +34,10 @@ use crate::{
     },
     views::{
         jobs::read::query_state,
-        queues::workers::{ViewerContext, list_workers},
+        queues::{
+            predecessors,
+            workers::{ViewerContext, list_workers},
+        },
     },
 };
 
@@ -154,8 +157,16 @@ async fn set_paused(
 /// Removes a dead worker and expires its leases in one log entry.
 pub async fn evict(
     NamePath(id): NamePath,
-    WithBody(call, request): WithBody<EvictRequest>,
+    WithBody(call, mut request): WithBody<EvictRequest>,
 ) -> JsonResult<EvictResponse> {
+    // If a live process has taken over the name, only its silent predecessor is evicted.
+    if !request.force && request.instance.is_none() {
+        let view = call.command_view(Consistency::Local, 0, call.context.deadline).await?;
+        request.instance = view.query(|reading| {
+            predecessors::abandoned_jobs(reading.state(), &id).into_iter().find_map(predecessors::instance_of)
+        });
+    }
+
     let command = Command::Worker(match request {
         EvictRequest { instance: Some(instance), .. } => {
             WorkerChange::EvictInstance { id: id.as_str().into(), instance }

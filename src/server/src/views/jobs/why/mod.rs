@@ -6,12 +6,12 @@ pub mod obstacles;
 mod root_causes;
 
 use raftq_api::{Blocker, BlockerView, Field, JobDetails, RootCauseView, WaitCause, WhyResponse};
-use raftq_core::rows::RowReader;
+use raftq_core::{State, rows::RowReader};
 use raftq_types::job::Job;
 
 use self::obstacles::Obstacle;
 use super::{read, released_text};
-use crate::views::{redaction::Redaction, stepwise::Stepwise};
+use crate::views::{queues::predecessors, redaction::Redaction, stepwise::Stepwise};
 
 /// The context from the state that explains a job, in addition to its own record.
 #[derive(Debug, Default)]
@@ -20,8 +20,8 @@ pub struct WhyContext {
     /// listed.
     buried: Vec<Blocker>,
     obstacles: Vec<Obstacle>,
-    /// The job's worker, if it shows no sign of life.
-    silent_holder: Option<Box<str>>,
+    /// What to do about the job's worker, if it shows no sign of life.
+    silence: Option<String>,
     root_causes: Vec<RootCauseView>,
 }
 
@@ -32,10 +32,7 @@ impl WhyContext {
             let job = state.job(job.id).filter(|current| current.status() == job.status())?;
             Some(Self {
                 buried: read::buried_in_awaited_groups(state, job.id),
-                silent_holder: job
-                    .lease()
-                    .map(|lease| lease.holder.worker.clone())
-                    .filter(|id| state.is_silent_holder(id)),
+                silence: describe_silence(state, job),
                 obstacles: obstacles::collect(state, job),
                 root_causes: Vec::new(),
             })
@@ -45,6 +42,15 @@ impl WhyContext {
     }
 }
 
+fn describe_silence(state: &State, job: &Job) -> Option<String> {
+    let worker = &*job.lease()?.holder.worker;
+    if state.is_silent_holder(worker) {
+        return Some(format!("worker {worker} is silent, and {}", raftq_api::eviction_advice(worker)));
+    }
+    let is_abandoned = predecessors::abandoned_jobs(state, worker).iter().any(|abandoned| abandoned.id == job.id);
+    is_abandoned.then(|| predecessors::describe(worker))
+}
+
 /// Builds the explanation for a job that was read with [`Field::HeldBy`].
 pub fn explain_job(
     rows: &dyn RowReader,
@@ -52,11 +58,10 @@ pub fn explain_job(
     context: WhyContext,
     redaction: &Redaction,
 ) -> WhyResponse {
-    let WhyContext { buried, obstacles, silent_holder, root_causes } = context;
+    let WhyContext { buried, obstacles, silence, root_causes } = context;
     parts.blocked_by.extend(buried);
     redaction.redact_blockers(rows, parts);
     read::load_fields(rows, parts, &[Field::Ops, Field::Reasons]);
-    let silence = silent_holder.map(|id| format!("worker {id} is silent, and {}", raftq_api::eviction_advice(&id)));
     let why = released_text::why(parts, &obstacles).into_iter().chain(silence.clone()).collect();
     parts.wait_reasons.extend(obstacles.iter().map(Obstacle::to_view));
     let failure_limit = history::reached_failure_limit(parts);
