@@ -17,6 +17,9 @@ use crate::{
     requests::failures::{DISPLAYED_FIELDS, fetch_examples, fetch_groups},
 };
 
+/// The number of groups at which the server ends its report.
+const GROUPS_MAX: usize = 50;
+
 #[derive(Debug, clap::Args)]
 pub struct FailuresArgs {
     #[command(flatten)]
@@ -54,6 +57,11 @@ pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
             piped_row(group).into_iter().chain(state).collect()
         };
         context.output.rows(&[], &response.groups.iter().map(row).collect::<Vec<_>>())?;
+    }
+    if response.groups.len() == GROUPS_MAX {
+        context
+            .output
+            .note(&format!("the report ends at {GROUPS_MAX} causes; for all jobs, see `raftq list --state failed`"));
     }
     if let Some(after) = &response.after {
         context.output.note(&format!(

@@ -1,7 +1,7 @@
 //! Reads the candidates for a page from the search index, if the selection has a name, a queue or a final status.
 
 use raftq_api::{Field, JobDetails};
-use raftq_core::{State, rows::search::SearchTerm};
+use raftq_core::{State, query::read_budget, rows::search::SearchTerm};
 use raftq_raft::PinnedRows;
 use raftq_types::{ids::JobId, job::Status};
 
@@ -45,7 +45,7 @@ impl JobSelector {
             if state.job(id).is_some_and(|job| self.matches_job(job)) {
                 jobs.extend(read::read_live_job(state, id, fields));
             }
-            jobs.len() < candidates_max && examined < EXAMINED_MAX
+            jobs.len() < candidates_max && examined < EXAMINED_MAX && !read_budget::is_spent()
         });
         (jobs, reached.filter(|id| next_live(start.advanced_past(*id)).is_some()))
     }

@@ -5,13 +5,15 @@ pub(super) mod history;
 pub mod obstacles;
 mod root_causes;
 
-use raftq_api::{Blocker, BlockerView, Field, JobDetails, RootCauseView, WaitCause, WhyResponse};
+use raftq_api::{Blocker, BlockerView, Field, JobDetails, WaitCause, WhyResponse};
 use raftq_core::{State, rows::RowReader};
 use raftq_types::job::Job;
 
 use self::obstacles::Obstacle;
 use super::{read, released_text};
 use crate::views::{queues::predecessors, redaction::Redaction, stepwise::Stepwise};
+
+const PARTIAL_SEARCH: &str = "the job has too many dependencies to search them all; see also `raftq failures`";
 
 /// The context from the state that explains a job, in addition to its own record.
 #[derive(Debug, Default)]
@@ -22,7 +24,7 @@ pub struct WhyContext {
     obstacles: Vec<Obstacle>,
     /// What to do about the job's worker, if it shows no sign of life.
     silence: Option<String>,
-    root_causes: Vec<RootCauseView>,
+    root_causes: root_causes::RootCauses,
 }
 
 impl WhyContext {
@@ -34,7 +36,7 @@ impl WhyContext {
                 buried: read::buried_in_awaited_groups(state, job.id),
                 silence: describe_silence(state, job),
                 obstacles: obstacles::collect(state, job),
-                root_causes: Vec::new(),
+                root_causes: root_causes::RootCauses::default(),
             })
         });
         let Some(context) = direct_causes else { return Self::default() };
@@ -66,13 +68,14 @@ pub fn explain_job(
     parts.wait_reasons.extend(obstacles.iter().map(Obstacle::to_view));
     let failure_limit = history::reached_failure_limit(parts);
     parts.wait_reasons.extend(failure_limit.map(|max_fails| WaitCause::MaxFails { max_fails }.into()));
+    let caveat = root_causes.is_partial.then(|| PARTIAL_SEARCH.to_owned());
     WhyResponse {
         id: parts.job.id.0,
         status: parts.job.status().name().to_owned(),
         why,
-        explanation: explanation::explain(rows, parts).into_iter().chain(silence).collect(),
+        explanation: explanation::explain(rows, parts).into_iter().chain(silence).chain(caveat).collect(),
         wait_reasons: std::mem::take(&mut parts.wait_reasons),
-        root_causes,
+        root_causes: root_causes.listed,
         ready_at: parts.ready_at.map(|at| at.0),
         blocked_by: parts.blocked_by.iter().map(blocker_view).collect(),
         version: parts.job.version.0,

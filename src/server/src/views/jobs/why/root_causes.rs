@@ -17,10 +17,17 @@ const VISITED_MAX: usize = 100_000;
 const GROUP_SEARCHES_MAX: usize = 20;
 const REPORTED_MAX: usize = 20;
 
+#[derive(Debug, Default)]
+pub struct RootCauses {
+    pub listed: Vec<RootCauseView>,
+    /// Whether the search reached a limit, so that it may have missed the job that needs intervention.
+    pub is_partial: bool,
+}
+
 /// Returns the jobs that `id` waits for, directly or indirectly, and that wait for no other job. Jobs that need
 /// intervention come first. The search enters a group only through its suspended members, and stops at jobs that the
 /// token cannot see.
-pub fn find(view: &impl Stepwise, id: JobId, redaction: &Redaction) -> Vec<RootCauseView> {
+pub fn find(view: &impl Stepwise, id: JobId, redaction: &Redaction) -> RootCauses {
     let mut visited = BTreeSet::from([id]);
     let mut pending = VecDeque::from([id]);
     let mut roots = Vec::new();
@@ -29,9 +36,11 @@ pub fn find(view: &impl Stepwise, id: JobId, redaction: &Redaction) -> Vec<RootC
     view.repeat(|state, rows| {
         let current = pending.pop_front()?;
         let mut blockers = state.blocked_by(current);
-        if group_searches < GROUP_SEARCHES_MAX && awaits_group(state, current) {
+        if awaits_group(state, current) {
             group_searches += 1;
-            blockers.extend(state.buried_in_awaited_groups(current));
+            if group_searches <= GROUP_SEARCHES_MAX {
+                blockers.extend(state.buried_in_awaited_groups(current));
+            }
         }
         blockers.extend(stalled_children(state, current));
         blockers.retain(|blocker| state.job(*blocker).is_some_and(|job| redaction.is_job_visible(rows, job)));
@@ -44,7 +53,10 @@ pub fn find(view: &impl Stepwise, id: JobId, redaction: &Redaction) -> Vec<RootC
 
     roots.sort_unstable();
     roots.truncate(REPORTED_MAX);
-    view.select(roots, |state, rows, (_, _, id)| describe(state, rows, state.job(id)?, redaction))
+    RootCauses {
+        listed: view.select(roots, |state, rows, (_, _, id)| describe(state, rows, state.job(id)?, redaction)),
+        is_partial: !pending.is_empty() || group_searches > GROUP_SEARCHES_MAX,
+    }
 }
 
 /// Returns the children that a suspended job waits for, except for those that are running or only wait for their turn.

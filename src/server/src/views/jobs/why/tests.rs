@@ -355,3 +355,17 @@ fn explanation_of_canceled_dependent_says_to_retry_the_dependency_first() {
     assert_eq!(next_step(dependency), "retry the job with `raftq retry 1`");
     assert_eq!(next_step(dependent), "retry the dependency first, and then retry the job with `raftq retry 2`");
 }
+
+#[test]
+fn explain_beyond_search_limit_says_that_it_is_partial() {
+    let mut queue = TestQueue::default();
+    queue.submit(json!({ "sleep": 1, "groups": ["g"] }));
+    let waiters = queue.submit_all(&vec![json!({ "sleep": 1, "depends": [["group:g", []]] }); 21]);
+
+    for (count, is_partial) in [(20, false), (21, true)] {
+        let depends: Vec<_> = waiters[..count].iter().map(|id| json!([id, []])).collect();
+        let id = queue.submit(json!({ "sleep": 1, "depends": depends }));
+        let lines = explain(&queue, id, &Redaction::default()).explanation;
+        assert_eq!(lines.iter().any(|line| line == PARTIAL_SEARCH), is_partial, "{lines:?}");
+    }
+}
