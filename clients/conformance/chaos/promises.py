@@ -30,6 +30,7 @@ class Promise(Enum):
     RUN_OUTCOMES = "Outcomes of runs"
     FUNCTION_ROUTING = "Function routing"
     START_DEADLINES = "Start deadlines"
+    VISIBLE_HOLDERS = "Visible lease holders"
     VISIBLE_RUNS = "Visible runs"
     ATOMIC_DEPLOYS = "Atomic deploys"
 
