@@ -135,3 +135,22 @@ async fn backfill_of_a_month_takes_few_entries_and_a_retry_adds_no_job() {
     assert!(indexes[1] - indexes[0] <= 10 && indexes[2] - indexes[1] <= 10, "{indexes:?}");
     stage.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backfill_of_missing_runs_when_retried_lists_the_same_jobs() {
+    let stage = TestCluster::formed(1).await;
+    let node = stage.nodes[0].node.as_ref().expect("it runs");
+    stage.until("runs have outcomes", async || node.feature_level().rules().run_outcomes).await;
+    stage.put(0, "/v1/schedules/hourly", r#"{"cron": "0 * * * *", "spec": {"kind": "x"}}"#).await.ok();
+    let path = "/v1/schedules/hourly/backfill";
+    stage.send(0, Method::POST, path, &[], r#"{"from": 7200000, "to": 7200000}"#).await.ok();
+
+    let three_hours = r#"{"from": 3600000, "to": 10800000, "missing": true}"#;
+    let headers = [("idempotency-key", "repair")];
+    let first = stage.send(0, Method::POST, path, &headers, three_hours).await;
+    let retried = stage.send(0, Method::POST, path, &headers, three_hours).await;
+
+    assert_eq!(first.ok()["runs"].as_array().map(Vec::len), Some(2));
+    assert_eq!(retried.ok(), first.ok());
+    stage.end().await;
+}

@@ -5,7 +5,8 @@ use std::iter::successors;
 use futures::future::join_all;
 use raftq_api::{BackfillFilter, BackfillRequest, BackfillResponse, BackfillRun, Extended};
 use raftq_calendar::Calendar;
-use raftq_raft::CommittedResponse;
+use raftq_core::{rows::TypedRows, state::idempotency_keys::response_row_key};
+use raftq_raft::{CommittedResponse, StateView};
 use raftq_types::{
     applied::{CommandResponse, Submitted},
     command::{Command, DueSlot, ScheduleChange},
@@ -25,7 +26,10 @@ use crate::{
             response::{JsonResponse, JsonResult},
         },
     },
-    views::queues::{schedule_runs::missing_slots, schedules::ScheduleWithRows},
+    views::{
+        queues::{schedule_runs::missing_slots, schedules::ScheduleWithRows},
+        stepwise::Stepwise,
+    },
 };
 
 /// Each slot has its own proposal and idempotency key, which bounds the entries and lets a retry continue.
@@ -39,7 +43,13 @@ pub async fn backfill(
     let mut times = range.clone();
     if request.extra.missing == Some(true) {
         call.require_level(|level| require(level.rules().run_outcomes, "a backfill of missing runs"))?;
-        times = missing_slots(&call.view().await?, &name.as_str().into(), &calendar, &range)?;
+        let view = call.view().await?;
+        times = missing_slots(&view, &name.as_str().into(), &calendar, &range)?;
+
+        // The slots that an earlier attempt has filled are no longer missing, but the response must list their jobs.
+        times.extend(answered_slots(&call, &view, &range));
+        times.sort_unstable();
+        times.dedup();
     }
     let mut runs: Vec<BackfillRun> =
         times.iter().map(|at| BackfillRun { slot_at: at.0, id: None, existed: false }).collect();
@@ -50,7 +60,7 @@ pub async fn backfill(
     let mut commands = Vec::new();
     for at in times {
         let slot = DueSlot { at, text: calendar.format_slot(at).into(), missed: false };
-        // A retry can find fewer missing slots, so each key comes from the slot's position in the whole range.
+        // A retry can find other missing slots, so each key comes from the slot's position in the whole range.
         let part = range.partition_point(|other| *other <= at) as u64;
         commands.push((part, Command::Schedule(ScheduleChange::Backfill { name: name.as_str().into(), slot })));
     }
@@ -101,6 +111,15 @@ fn slots(calendar: &Calendar, request: BackfillRequest, now: WallMs) -> Result<V
         }
         None => Ok(slots),
     }
+}
+
+/// Returns the slots that have a stored response to this request, so that proposing them again changes nothing.
+fn answered_slots(call: &ApiRequest, view: &StateView, range: &[WallMs]) -> Vec<WallMs> {
+    view.select((1..).zip(range), |_, rows, (part, slot)| {
+        let key = call.context.key_for_part(part, &call.body)?;
+        let stored = rows.read(response_row_key(&call.context.principal, &key.name, key.number))?;
+        (stored.digest == key.digest).then_some(*slot)
+    })
 }
 
 async fn propose_all(call: &ApiRequest, commands: Vec<(u64, Command)>) -> Result<Vec<CommittedResponse>, ApiError> {
