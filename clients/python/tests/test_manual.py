@@ -20,7 +20,7 @@ from production import cluster as cluster  # noqa: PLC0414
 
 import raftq
 
-PAGES = ["python.md", "python-jobs.md", "python-workers.md", "python-integrations.md"]
+PAGES = ["python.md", "python-workers.md", "python-integrations.md"]
 PAGE = "\n".join((ROOT / "docs/clients" / name).read_text() for name in PAGES)
 
 # The examples in page order. The last example is not run or type-checked, because TaskFlow has separate tests and no types.
