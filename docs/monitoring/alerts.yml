@@ -286,7 +286,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: The last backup is {{ $value | humanizeDuration }} old.
-          help: "operations/automatic-backups.md#automatic-backups"
+          help: "operations/backup.md#automatic-backups"
 
       - alert: RaftqNeverBackedUp
         expr: max(raftq_has_leader) == 1 unless max(max_over_time(raftq_last_backup_seconds[7d]))
@@ -294,4 +294,4 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: No node knows of a backup within the last seven days.
-          help: "operations/automatic-backups.md#automatic-backups"
+          help: "operations/backup.md#automatic-backups"

@@ -3,13 +3,19 @@
 use crate::harness::docs::operations::{PAGES, commands_below, read_page};
 
 /// The sections whose commands are covered by other tests.
-const ELSEWHERE: [(&str, &str); 9] = [
+const ELSEWHERE: [(&str, &str); 15] = [
     ("Three machines from scratch", "tests/cluster/security/deployment.rs"),
     ("Add or replace machines", "tests/cluster/security/deployment.rs"),
     ("Connect applications", "tests/cluster/security/deployment.rs"),
     ("Running without TLS", "tests/cluster/security/insecure.rs"),
     ("Without the package", "tests/system/package/upgrade-scenario"),
     ("Catching up after a long outage", "tests/cluster/faults/catch_up.rs"),
+    ("Create a backup", "tests/cluster/docs/readme/mod.rs"),
+    ("Verify a backup", "tests/cluster/docs/operations/safety.rs"),
+    ("Restore a single node", "tests/cluster/docs/readme/mod.rs"),
+    ("Restore a deployed cluster", "tests/cluster/docs/operations/joined.rs"),
+    ("Restore a multi-node cluster", "tests/cluster/admin/backup.rs"),
+    ("Effects of a restore", "tests/cluster/admin/backup.rs"),
     ("Upgrades", "tests/cluster/upgrade/rolling.rs"),
     ("Pin the feature level", "tests/cluster/upgrade/level_pin.rs"),
     ("Downgrade", "tests/system/package/upgrade-scenario"),

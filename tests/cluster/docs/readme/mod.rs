@@ -122,7 +122,9 @@ fn failure_examples_have_documented_outcomes() {
 
 #[test]
 fn backup_examples_restore_the_jobs_on_a_new_node() {
-    let examples: Vec<Example> = console_blocks("docs/operations/backup.md", "").into_iter().flatten().collect();
+    let page = "docs/operations/backup.md";
+    let mut examples: Vec<Example> = console_blocks(page, "\n## Create a backup\n").remove(0);
+    examples.extend(console_blocks(page, "\n## Restore\n").into_iter().flatten());
     let [backup, restore, resume] = &examples[..] else { panic!("expected 3 commands, found {}", examples.len()) };
     let (old, new) = (Cluster::of_one(), Cluster::of_one());
     run_example(&old, "raftq submit -q later -- true");

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use super::examples::console_blocks;
 
 pub const PAGES: [&str; 8] = [
-    "docs/operations/automatic-backups.md",
+    "docs/operations/backup.md",
     "docs/operations/deployment.md",
     "docs/operations/maintenance.md",
     "docs/operations/membership.md",
