@@ -1414,6 +1414,8 @@ export type RowPlan = {
 };
 
 export type RowVersion = {
+  depends?: Depends[];
+  is_unique_key?: boolean;
   key: string;
   revision?: string;
 };
