@@ -232,3 +232,22 @@ async fn cancel_of_workflows_predicts_their_shared_child_and_resumes_none() {
     assert!(claim(&stage, "served", 1).await.is_empty());
     stage.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn kill_in_chunks_signals_a_running_parent_once() {
+    let stage = TestCluster::formed(1).await;
+    let parent = stage.submit(r#"{"kind": "x", "queue": "served"}"#).await;
+    let grants = claim(&stage, "served", 1).await;
+    let steps = json!([{ "name": "load", "type": "children", "jobs": [{ "kind": "x" }] }]);
+    let item = json!({ "job": parent, "lease": grants[0]["lease"], "do": "record", "steps": steps });
+    assert_eq!(post_json(&stage, "/v1/leases", json!({ "items": [item] })).await["results"][0]["ok"], true);
+
+    let mut after = json!(format!("0..{}", u64::MAX));
+    for changed in [2, 0] {
+        let request = json!({ "do": "cancel", "kill": true, "select": {}, "limit": 1, "after": after });
+        let mut response = post_json(&stage, "/v1/jobs/bulk", request).await;
+        assert_eq!(response["changed"], changed, "{response}");
+        after = response["next"].take();
+    }
+    stage.end().await;
+}

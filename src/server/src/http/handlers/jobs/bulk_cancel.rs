@@ -10,6 +10,7 @@ use raftq_raft::Consistency;
 use raftq_types::{
     ids::{Index, JobId},
     job::{Job, Status},
+    workflow::Compensation,
 };
 
 use super::{
@@ -50,6 +51,15 @@ pub async fn waiters_first(
         versions.extend(selection.filter_matching(call, ids.to_vec()).await?.chosen);
     }
     Ok(order.into_iter().filter_map(|id| versions.remove_entry(&id)).collect())
+}
+
+/// Returns whether an earlier chunk may have killed the job as a waiter, so that its own chunk would cut its grace
+/// period short. The core already protects a workflow that has yet to compensate.
+pub fn is_stopping_waiter(cursor: BulkCursor, job: &Job) -> bool {
+    cursor.follows_canceled_waiters()
+        && job.has_steps()
+        && job.status() == Status::Canceling
+        && job.compensation() == Compensation::Off
 }
 
 /// A running command is left to its own chunk, because a second `kill` would skip its grace period.

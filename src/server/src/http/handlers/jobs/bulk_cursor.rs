@@ -87,6 +87,11 @@ impl BulkCursor {
         self.before.is_some()
     }
 
+    /// Returns whether earlier chunks of a cancel may have taken waiters from the remaining range.
+    pub fn follows_canceled_waiters(self) -> bool {
+        self.is_descending() && self.newest.is_some()
+    }
+
     pub fn contains(self, id: JobId) -> bool {
         id > self.after && self.before.is_none_or(|before| id < before)
     }

@@ -15,7 +15,7 @@ use raftq_types::{
 };
 use serde_json::{Map, Value};
 
-use super::bulk_cursor::BulkCursor;
+use super::{bulk_cancel, bulk_cursor::BulkCursor};
 use crate::{
     http::{
         error::ApiError,
@@ -237,9 +237,13 @@ impl BulkSelection {
                     let next = page.next.filter(|next| cursor.contains(*next));
                     let next = next.filter(|_| !checks_next_page || targets.exist_from(&page, &selection, view));
                     let mut chunk = BulkChunk { index: page.index, next, ..BulkChunk::default() };
-                    page.jobs
-                        .iter()
-                        .for_each(|parts| chunk.add(&parts.job, targets.treatment(&*page.rows, &parts.job)));
+                    for parts in &page.jobs {
+                        let treatment = match bulk_cancel::is_stopping_waiter(cursor, &parts.job) {
+                            true => Treatment::ReportUnchanged,
+                            false => targets.treatment(&*page.rows, &parts.job),
+                        };
+                        chunk.add(&parts.job, treatment);
+                    }
                     Ok(chunk)
                 })
                 .await;
