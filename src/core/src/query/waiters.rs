@@ -9,7 +9,7 @@ use raftq_types::ids::JobId;
 
 use crate::{
     query::read_budget,
-    rows::{Cost, batches::BatchId},
+    rows::{Cost, RowReader, batches::BatchId},
     state::State,
 };
 
@@ -68,6 +68,19 @@ impl Waiters {
         let callbacks = by_batch.into_iter().flatten().map(|(callback, _)| callback);
         let waiters = by_group.into_iter().flatten().chain(callbacks);
         waiters.filter(move |waiter| *waiter != id).inspect(|_| read_budget::charge(read_budget::EDGE))
+    }
+}
+
+impl State {
+    /// Returns whether a member of a batch that this callback reads depends on the callback, directly or indirectly.
+    pub fn blocks_own_batch(&self, rows: &dyn RowReader, callback: JobId) -> bool {
+        let bindings = self.bindings(rows, callback);
+        if bindings.is_empty() {
+            return false;
+        }
+
+        let waiters = Waiters::of_all(self, self.dependents(callback).collect());
+        bindings.iter().any(|(_, batch)| waiters.batches.contains_key(batch))
     }
 }
 

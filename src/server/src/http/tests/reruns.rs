@@ -79,6 +79,33 @@ async fn rerun_callback_keeps_its_inputs_after_the_group_runs_again() {
 }
 
 #[tokio::test]
+async fn rerun_after_replacement_of_input_failed_waits_for_the_replacement() {
+    let cluster = TestCluster::single_at_newest_level().await;
+    cluster.submit_json(&json!({ "jobs": [{ "body": "" }, { "body": "", "depends": [[-1, ["success"]]] }] })).await;
+    cluster.run_job(&json!(1), SUCCESS).await;
+    cluster.run_job(&json!(2), SUCCESS).await;
+    let replacement = rerun(&cluster, &[1]).await[0]["id"].take();
+    cluster.run_job(&replacement, FAILURE).await;
+
+    let results = rerun(&cluster, &[2]).await;
+    assert_eq!(dependencies(&cluster, &results[0]).await, json!([[replacement, ["success"]]]));
+    cluster.end().await;
+}
+
+#[tokio::test]
+async fn rerun_failed_callback_that_a_member_awaits_is_rejected() {
+    let cluster = TestCluster::single_at_newest_level().await;
+    let callback = json!({ "body": "", "depends": [["group:sweep", ["success"]]] });
+    let dependent = json!({ "body": "", "groups": ["sweep"], "depends": [[-1, ["success"]]] });
+    cluster.submit_json(&json!({ "jobs": [{ "body": "", "groups": ["sweep"] }, callback, dependent] })).await;
+    cluster.run_job(&json!(1), SUCCESS).await;
+    cluster.run_job(&json!(2), FAILURE).await;
+
+    assert_eq!(rerun(&cluster, &[2]).await[0]["error"]["code"], "conflict");
+    cluster.end().await;
+}
+
+#[tokio::test]
 async fn rerun_with_taken_key_rejects_dependents_and_runs_the_rest() {
     let cluster = TestCluster::single_at_newest_level().await;
     let jobs = json!([{ "body": "", "unique": "key" }, { "body": "", "depends": [[-1]] }, { "body": "" }]);

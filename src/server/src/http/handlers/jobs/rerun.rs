@@ -16,7 +16,7 @@ use raftq_types::{
     applied::{CommandResponse, Submitted},
     command::{BatchItem, Command},
     ids::JobId,
-    job::{Depends, JobRef, OpSpec, Origin, Spec, StartTime, Status},
+    job::{Depends, Job, JobRef, OpSpec, Origin, Spec, StartTime, Status},
     refusal::Refusal,
 };
 use serde::Deserialize;
@@ -135,6 +135,7 @@ fn read_original(call: &ApiRequest, view: &StateView, id: JobId) -> Result<Arc<S
     let row = find(call, view, id, &[]).ok().and_then(|result| result.rows.get(&RowKey::Spec(id)));
     let (spec, _) = row.and_then(Row::into_spec).ok_or(Refusal::NotFound { id })?;
     check_submitter(call, id, &spec)?;
+    check_copy_can_start(view, id)?;
     Ok(spec)
 }
 
@@ -173,8 +174,8 @@ fn retain_input(call: &ApiRequest, view: &StateView, id: JobId, original: &Spec,
     }
 
     let status = find(call, view, input, &[]).ok()?.value.job.status();
-    let is_being_repaired = input > id && !status.is_final() && status != Status::Buried;
-    (status == Status::Success || is_being_repaired).then(|| depends.clone())
+    // A replacement is newer than the job. It counts even if it has failed, or the copy would run without its input.
+    (status == Status::Success || input > id).then(|| depends.clone())
 }
 
 /// Checks that the requester is the submitter or an operator, because the requester owns the copy and can read its
@@ -196,6 +197,21 @@ fn check_submitter(call: &ApiRequest, id: JobId, spec: &Spec) -> Result<(), Refu
         call.http.observe(&call.context, &call.principal, "submitter");
     }
     Ok(())
+}
+
+/// The copy of a failed callback would wait for all members of its batch, including those that wait for the callback.
+fn check_copy_can_start(view: &StateView, id: JobId) -> Result<(), Refusal> {
+    let would_deadlock = view.query(|reading| {
+        let state = reading.state();
+        state.job(id).is_some_and(Job::awaits_retry) && state.blocks_own_batch(&**reading.rows(), id)
+    });
+    if !would_deadlock {
+        return Ok(());
+    }
+
+    let message =
+        format!("cannot rerun job {id}: a member of the group that it waits for depends on it; retry it instead");
+    Err(Refusal::Conflict { message: message.into() })
 }
 
 /// Rejects a copy whose unique key is taken. The core would instead let the copy's dependents wait for the key's holder.
