@@ -12,9 +12,10 @@ use raftq_types::{
 
 use crate::harness::{
     batches::member,
+    generate::StateView,
     log::{after, spec},
     replica::Replica,
-    workflows::{continue_as, succeed},
+    workflows::{continue_as, json, succeed},
 };
 
 fn row(revision: u64) -> Spec {
@@ -71,4 +72,28 @@ fn rerun_twice_outside_a_group_moves_dependents_to_the_last_copy() {
         assert_eq!(replica.state.blocked_by(dependent), [copy]);
         replica.run_to_success(copy);
     }
+}
+
+#[test]
+fn continue_row_keeps_its_index_and_params() {
+    let params = Some(json(r#"{"sample":"a"}"#));
+    let mut replica = Replica::new();
+    let [first] = resubmit(&mut replica, [Spec { index: Some(3), params: params.clone(), ..row(1) }]);
+    replica.end(first, continue_as(spec()));
+
+    let last = replica.job(first).continued_as().expect("the job has continued");
+    let [kept] = resubmit(&mut replica, [row(1)]);
+    let stored = replica.spec(kept).expect("each job has a spec");
+    assert_eq!((kept, stored.index, &stored.params), (last, Some(3), &params));
+}
+
+#[test]
+fn resubmit_row_without_its_last_dependency_replaces_it_once() {
+    let mut replica = Replica::new();
+    let input = replica.submit(spec());
+    let [old] = resubmit(&mut replica, [Spec { ops: after(JobRef::Id(input)).ops, ..row(1) }]);
+
+    let [new] = resubmit(&mut replica, [row(1)]);
+    assert_eq!([old, new].map(|id| replica.status(id)), [Status::Canceled, Status::Queued]);
+    assert_eq!(resubmit(&mut replica, [row(1)]), [new]);
 }

@@ -89,7 +89,7 @@ impl ApplyContext<'_> {
     /// has access to the run's queue.
     pub(super) fn count_run_batch(&mut self, run: JobId, batch: BatchId) {
         if self.state.rules().run_outcomes
-            && self.live_job(run).is_none_or(|job| self.has_queue_access(&job.shape.queue))
+            && self.live_job(self.follow_continuations(run)).is_none_or(|job| self.has_queue_access(&job.shape.queue))
         {
             // A job that starts the batch already has its ID, but does not exist yet.
             let newest = self.state.counters.last_job;

@@ -95,6 +95,7 @@ impl State {
     }
 
     pub(crate) fn run_batch(&self, rows: &dyn RowReader, run: JobId, group: &Arc<str>, owner: &str) -> Option<Batch> {
+        let run = self.first_job_of_run(run);
         self.changes.read(rows, keys::RunBatch(run, group.clone(), owner.into())).map(|batch| self.batch(rows, batch))
     }
 

@@ -41,7 +41,9 @@ fn find_succeeded_after(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc
 
 /// Returns the last finished job with this key, if that job failed with a lost attempt and must not run twice.
 fn find_in_doubt(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc<str>) -> Option<JobId> {
-    let id = super::revisions::last_finished(changes, rows, unique)?;
+    // Released feature levels charge the entry for the whole history, so this cannot use a search.
+    let history = changes.scan_prefix(rows, keys::Unique(unique.clone(), JobId(0)));
+    let id = history.map_all(|keys::Unique(_, id), ()| id).pop()?;
     let job = changes.read_finished(rows, id)?.job;
     (job.status() == Status::Error && job.is_in_doubt()).then_some(id)
 }

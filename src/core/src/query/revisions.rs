@@ -20,6 +20,9 @@ use crate::{
     state::State,
 };
 
+/// How many jobs of a key are read in order, which is cheaper than a search for a short history.
+const SCANNED_JOBS_MAX: usize = 16;
+
 /// Returns whether the job has done its work or can still do it, and has not lost its place.
 pub fn is_reusable(job: &Job, memberships: &[Membership]) -> bool {
     let can_deliver = match job.status() {
@@ -38,11 +41,25 @@ pub fn is_displaced(job: &Job, memberships: &[Membership]) -> bool {
 
 /// Returns the newest finished job with this unique key.
 pub fn last_finished(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc<str>) -> Option<JobId> {
-    let mut last = None;
-    changes
-        .scan_prefix(rows, keys::Unique(unique.clone(), JobId(0)))
-        .for_each(|keys::Unique(_, id), ()| last = Some(id));
-    last
+    let scan_from = |id: u64| changes.scan_prefix(rows, keys::Unique(unique.clone(), JobId(id)));
+    let oldest = scan_from(0).map_first(SCANNED_JOBS_MAX, |keys::Unique(_, id), ()| id);
+    let mut last = *oldest.last()?;
+    if oldest.len() < SCANNED_JOBS_MAX {
+        return Some(last);
+    }
+
+    // The store scans only forward, so an exponential search finds the end of a long history.
+    let first_from = |id: u64| scan_from(id).first_key().map(|keys::Unique(_, id)| id);
+    let mut step = 1;
+    while let Some(id) = first_from(last.0 + step) {
+        last = id;
+        step *= 2;
+    }
+    while step > 1 {
+        step /= 2;
+        last = first_from(last.0 + step).unwrap_or(last);
+    }
+    Some(last)
 }
 
 /// The batch that a user's table would continue.
@@ -62,7 +79,8 @@ impl State {
         let run = sender.and_then(|id| {
             let spec = self.changes.read(rows, keys::Spec(id))?.spec;
             let schedule = spec.schedule.as_ref()?;
-            Some(spec.slot.map_or_else(|| format!("job {id}"), |slot| format!("slot {} of {schedule}", slot.0)))
+            let first = self.first_job_of_run(id);
+            Some(spec.slot.map_or_else(|| format!("job {first}"), |slot| format!("slot {} of {schedule}", slot.0)))
         });
         let batch = match sender.filter(|_| run.is_some()) {
             Some(run) => self.run_batch(rows, run, group, &owner),
@@ -98,5 +116,25 @@ impl State {
                 batch.first_member != id || !spec.groups.contains(&batch.group)
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{rows::Meter, testing::MemoryRows};
+
+    #[test]
+    fn last_finished_with_long_history_reads_few_rows() {
+        let unique: Arc<str> = "row".into();
+        let rows = MemoryRows::default();
+        let mut changes = RowChanges::default();
+
+        for id in (1..500).map(|count| JobId(3 * count)) {
+            changes.mark(keys::Unique(unique.clone(), id));
+            changes.meter = Meter::running();
+            assert_eq!(last_finished(&changes, &rows, &unique), Some(id));
+            assert!(changes.meter.total().rows < 80, "job {id}");
+        }
     }
 }

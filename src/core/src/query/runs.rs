@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
     ids::{JobId, WallMs},
-    job::{JobState, Status},
+    job::{Job, JobState, Status},
 };
 
 use crate::{
@@ -64,6 +64,11 @@ impl State {
             runs.extend(self.changes.read(rows, keys::RunRecord(job)).and_then(|record| Some((record.slot?, job))));
         }
         runs
+    }
+
+    /// Returns the job that identifies the run of a live job, which may be a continuation.
+    pub(crate) fn first_job_of_run(&self, id: JobId) -> JobId {
+        self.job(id).and_then(Job::chain).unwrap_or(id)
     }
 
     /// Describes the run that began with this job.

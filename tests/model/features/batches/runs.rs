@@ -19,6 +19,7 @@ use crate::harness::{
     jobs::in_group,
     log::spec,
     replica::Replica,
+    workflows::continue_as,
 };
 
 #[test]
@@ -133,6 +134,24 @@ fn run_outcome_outlives_its_batch_until_newer_runs_displace_it() {
 
     replica.accept(Command::Schedule(ScheduleChange::Remove { name }));
     assert!(!replica.rows.rows.keys().any(|key| matches!(key, RowKey::RunRecord(_) | RowKey::RunOfSchedule(..))));
+}
+
+#[test]
+fn submit_from_continued_run_joins_its_batch_and_decides_its_outcome() {
+    let mut replica = Replica::new();
+    let run = start_run(&mut replica, "nightly");
+    let early = replica.submit(from(run, member()));
+    replica.run_to_success(early);
+    replica.call(run, continue_as(spec()));
+    let continuation = replica.last_job();
+    replica.reload();
+
+    replica.start(continuation);
+    replica.call(continuation, success_with(vec![member(), in_group("other")]));
+    let failed = replica.last_job();
+    replica.run_to_failure(failed);
+    let summary = replica.state.schedule_run(&replica.rows, run).expect("the run is recorded");
+    assert_eq!((summary.state, summary.batches.jobs), (JobState::Failed, 3));
 }
 
 /// Backfills a run of the schedule, and starts its job.

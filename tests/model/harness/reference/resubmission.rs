@@ -200,7 +200,9 @@ impl List<'_> {
         };
         let Some(declared) = spec.awaited().map(resolve).collect::<Option<BTreeSet<_>>>() else { return true };
         let stored: BTreeSet<_> = job.spec.awaited().cloned().collect();
-        !declared.is_empty() && !declared.contains(&JobRef::Id(job.id)) && declared != stored
+        (spec.revision.is_some() || !declared.is_empty())
+            && !declared.contains(&JobRef::Id(job.id))
+            && declared != stored
     }
 
     /// Returns the rejected lines and their dependents.

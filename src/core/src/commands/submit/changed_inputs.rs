@@ -23,7 +23,7 @@ pub fn extend_outdated(
 ) {
     let job_of = |position: usize| if let LineOutcome::Job(id) = lines[position] { Some(id) } else { None };
     let reuses_dependent = |(position, job): (usize, &BatchItem)| {
-        job_of(position).is_some() && job.as_ref().is_ok_and(|spec| spec.awaited().next().is_some())
+        job_of(position).zip(job.as_ref().ok()).is_some_and(|(id, line)| has_inputs_to_compare(context, id, line))
     };
     if !context.state.rules().dependencies_follow_repairs || !jobs.iter().enumerate().any(reuses_dependent) {
         return;
@@ -53,6 +53,12 @@ pub fn extend_outdated(
         .extend(list.with_transitive_dependents(changed, &links, true, gets_new_job).into_iter().filter_map(job_of));
 }
 
+/// A keyed row describes its job completely. Any other line without dependencies says nothing about inputs.
+fn has_inputs_to_compare(context: &ApplyContext, id: JobId, line: &Spec) -> bool {
+    let has_inputs = |spec: &Spec| spec.awaited().next().is_some();
+    has_inputs(line) || (line.revision.is_some() && context.spec(id).is_some_and(|stored| has_inputs(&stored)))
+}
+
 /// Compares the dependencies of a line with those of job `id`. `input_of` returns the existing job of another line.
 fn has_other_inputs(
     context: &ApplyContext,
@@ -72,9 +78,8 @@ fn has_other_inputs(
         });
     }
 
-    // A line without dependencies says nothing about inputs. Nor does a script that names the job itself, as the last
-    // job that it submitted.
-    if declared.is_empty() || declared.contains(&JobRef::Id(id)) {
+    // A script can name the job itself, as the last job that it submitted, which says nothing about inputs.
+    if !has_inputs_to_compare(context, id, line) || declared.contains(&JobRef::Id(id)) {
         return false;
     }
 

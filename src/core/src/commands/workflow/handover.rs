@@ -126,14 +126,24 @@ fn extend_chain(context: &mut ApplyContext, id: JobId, successor: JobId) {
 
     context.state.changes.put(keys::LatestContinuation(chain), successor.0);
     context.pass_batches_to(id, successor);
-    pass_on_revision(context, id, successor);
+    pass_on_identity(context, id, successor);
 }
 
-/// A continuation does the work of the same keyed row. If it were submitted with the revision, it would replace the job.
-fn pass_on_revision(context: &mut ApplyContext, id: JobId, successor: JobId) {
-    let Some(revision) = context.spec(id).and_then(|spec| spec.revision) else { return };
+/// A continuation does the work of the same row and the same run of a schedule. If it were submitted with these fields,
+/// it would replace the job, or count as another run.
+fn pass_on_identity(context: &mut ApplyContext, id: JobId, successor: JobId) {
+    let own = context.spec(id).expect("a live job has a spec");
+    if own.revision.is_none() && own.schedule.is_none() && own.index.is_none() && own.params.is_none() {
+        return;
+    }
+
     let mut stored = context.read(keys::Spec(successor)).expect("a live job has a spec");
-    Arc::make_mut(&mut stored.spec).revision = Some(revision);
+    let spec = Arc::make_mut(&mut stored.spec);
+    spec.revision = own.revision.or(spec.revision);
+    spec.index = spec.index.or(own.index);
+    spec.params = spec.params.take().or_else(|| own.params.clone());
+    spec.schedule.clone_from(&own.schedule);
+    spec.slot = own.slot;
     context.put_spec(successor, stored.spec, stored.submitted_at);
 }
 

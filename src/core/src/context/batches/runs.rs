@@ -30,12 +30,13 @@ impl ApplyContext<'_> {
 
     /// Gives a run its batch in the group, unless it has one. Returns false if `sender` is not a run of a schedule.
     pub fn declare_run_batch(&mut self, group: &Arc<str>, sender: Option<JobId>) -> bool {
-        let Some(run) = self.sending_run(sender.map(Origin::RunningJob)) else { return false };
+        let Some(sender) = sender else { return false };
+        let Some(run) = self.sending_run(Some(Origin::RunningJob(sender))) else { return false };
         let owner = self.state.batch_owner(Some(&self.principal)).into();
         // In a group to which the run's own job belongs, the run's submissions join the batch of that job.
         let is_member =
-            self.batch_memberships(run.job).iter().any(|membership| self.batch(membership.batch).group == *group);
-        if !(is_member && self.can_submit_for(run.job)) {
+            self.batch_memberships(sender).iter().any(|membership| self.batch(membership.batch).group == *group);
+        if !(is_member && self.can_submit_for(sender)) {
             self.open_run_batch(&run, group, &owner);
         }
         true
@@ -140,6 +141,14 @@ impl ApplyContext<'_> {
             self.batches.last_sender = Some((job, schedule));
         }
         let (_, schedule) = self.batches.last_sender.clone()?;
-        Some(ScheduleRun { job, schedule: schedule? })
+        let schedule = schedule?;
+
+        // A run keeps the ID of its first job when it continues. The parent of deferred children has already finished.
+        let chain = match self.live_job(job) {
+            Some(sender) => sender.chain(),
+            None if self.state.rules().run_outcomes => self.finished_job(job).and_then(|sender| sender.chain()),
+            None => None,
+        };
+        Some(ScheduleRun { job: chain.unwrap_or(job), schedule })
     }
 }

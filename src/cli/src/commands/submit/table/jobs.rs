@@ -125,7 +125,9 @@ impl TableJobs {
         let spec = &self.template.spec;
         let context = self.keys.as_ref().map(|keys| (&keys.directory, keys.inherited));
         let files = [&spec.env_file, &spec.stdin_file, &spec.stdout_file, &spec.stderr_file];
-        text_digest(&(&spec.argv, &spec.shell, &spec.env, &spec.run_as, files, context))
+
+        // Finished rows without dependencies are not sent, so only the revision shows that the last one was removed.
+        text_digest(&(&spec.argv, &spec.shell, &spec.env, &spec.run_as, files, context, spec.depends.is_empty()))
     }
 
     /// Like [`Self::spec`], for a row of any table.
