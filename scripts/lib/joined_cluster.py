@@ -40,7 +40,7 @@ class JoinedCluster(Cluster):
             self.ca.write_text(self.administer("cluster", "ca") + "\n")
         finally:
             for pid_file in self.directory.glob("node*/node.pid"):
-                _kill_background_process(pid_file)
+                kill_background_process(pid_file)
 
         self._tls = ssl.create_default_context(cafile=self.ca)
         self._token = self.admin_token_file.read_text().strip()
@@ -93,7 +93,7 @@ class JoinedCluster(Cluster):
         return result.stdout.strip()
 
 
-def _kill_background_process(pid_file: Path) -> None:
+def kill_background_process(pid_file: Path) -> None:
     """The process locks its PID file. The lock shows that the ID is still its own, and later that it has exited."""
     with pid_file.open() as file:
         try:

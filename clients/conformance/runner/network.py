@@ -58,7 +58,7 @@ def silent_address(host: str, port: int) -> Iterator[None]:
         yield
 
 
-def certificate_chain(directory: Path, host: str) -> tuple[ssl.SSLContext, Path]:
+def certificate_chain(directory: Path, host: str, name_type: str = "IP") -> tuple[ssl.SSLContext, Path]:
     """Returns a server's settings with a certificate from an intermediate CA, and a file with only that CA."""
 
     def issue(name: str, issuer: str | None, *extensions: str) -> None:
@@ -72,7 +72,7 @@ def certificate_chain(directory: Path, host: str) -> tuple[ssl.SSLContext, Path]
     authority = ("basicConstraints=critical,CA:TRUE", "keyUsage=critical,keyCertSign")
     issue("root", None, *authority)
     issue("intermediate", "root", *authority)
-    issue("node", "intermediate", "basicConstraints=critical,CA:FALSE", f"subjectAltName=IP:{host}")
+    issue("node", "intermediate", "basicConstraints=critical,CA:FALSE", f"subjectAltName={name_type}:{host}")
     intermediate, chain = directory / "intermediate.pem", directory / "chain.pem"
     chain.write_text((directory / "node.pem").read_text() + intermediate.read_text())
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
