@@ -62,7 +62,7 @@ fn follow_deployment_guide_runs_jobs_through_failover_and_renewal() {
     // The dead node gets a new disk.
     let [new_node, new_worker] = commands("Add or replace machines");
     run(1, "sudo rm -r /var/lib/raftq");
-    let joined = run(1, &format!("sudo {}", run(1, &new_node)));
+    let joined = run(1, &format!("sudo {}", run(2, &new_node)));
     assert!(joined.contains("replaced\t1\n"), "{joined}");
     run(1, &format!("sudo {}", run(1, &new_worker)));
     assert_eq!(run(1, &status.command).matches("\tvoter\t").count(), 3);
