@@ -80,6 +80,8 @@ pub use messages::cluster_status::{
     ClusterStatus, LeaderView, LevelPinView, MemberView, StateHashView, TlsPortView, TlsView, VoterChangeView,
 };
 pub use messages::demand::{DemandAnswer, DemandView};
+#[doc(hidden)]
+pub use messages::failures::FailureTruncation;
 pub use messages::failures::{FailureGroupView, FailureSelector, FailuresResponse};
 pub use messages::groups::{
     GroupCountsView, GroupListResponse, GroupResetResponse, GroupView, ReplaceMembersRequest, ReplaceMembersResponse,

@@ -1,5 +1,6 @@
 //! The response of `GET /v1/failures`.
 
+use crate::json::extended::extra_fields;
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{JobState, MaybeKnown};
@@ -10,10 +11,20 @@ use serde::{Deserialize, Serialize};
 #[cfg(test)]
 const FAILURE_STATUSES: [Status; 3] = [Status::Buried, Status::Error, Status::Delayed];
 
+extra_fields! {
+    pub struct FailureTruncation {
+        /// The number of groups beyond the first 50, which are not listed. Omitted if 0.
+        pub omitted_groups: Option<u64>,
+        /// True if there were too many dependencies to follow, so that `blocks` is a lower bound. Otherwise omitted.
+        pub blocks_capped: Option<bool>,
+    }
+}
+
 /// Failed jobs in groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Failures"))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<FailureTruncation>))]
 pub struct FailuresResponse {
     /// The groups that block the most jobs come first.
     pub groups: Vec<FailureGroupView>,

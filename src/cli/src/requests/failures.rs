@@ -1,7 +1,7 @@
 //! Reads failure groups and their example jobs.
 
 use raftq_api::{
-    FailureGroupView, FailuresResponse, Field,
+    Extended, FailureGroupView, FailureTruncation, FailuresResponse, Field,
     endpoints::{FailuresQuery, JobListQuery, ListFailures},
 };
 
@@ -23,16 +23,18 @@ pub const EXAMPLE_FIELDS: &[Field] = &[
     Field::Ops,
 ];
 
+pub type FailureReport = Decoded<Extended<FailuresResponse, FailureTruncation>>;
+
 /// Fetches the failure groups. On a terminal, they include retrying jobs if the node can report those.
-pub async fn fetch_groups(context: &CliContext, query: &FailuresQuery) -> Result<Decoded<FailuresResponse>, CliError> {
+pub async fn fetch_groups(context: &CliContext, query: &FailuresQuery) -> Result<FailureReport, CliError> {
     if context.output.is_terminal() {
         let query = FailuresQuery { retrying: Some(true), ..query.clone() };
-        match context.request(ListFailures).query(&query).send_decoded().await {
+        match context.request(ListFailures).query(&query).send_as().await {
             Err(failure) if legacy::rejects_field(&failure, "retrying") => {}
             response => return response.map_err(legacy::explain_missing_selector),
         }
     }
-    context.request(ListFailures).query(query).send_decoded().await.map_err(legacy::explain_missing_selector)
+    context.request(ListFailures).query(query).send_as().await.map_err(legacy::explain_missing_selector)
 }
 
 /// Fetches the example job of each group. Omits jobs that were deleted in the meantime.

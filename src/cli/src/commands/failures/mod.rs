@@ -17,9 +17,6 @@ use crate::{
     requests::failures::{DISPLAYED_FIELDS, fetch_examples, fetch_groups},
 };
 
-/// The number of groups at which the server ends its report.
-const GROUPS_MAX: usize = 50;
-
 #[derive(Debug, clap::Args)]
 pub struct FailuresArgs {
     #[command(flatten)]
@@ -58,10 +55,15 @@ pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
         };
         context.output.rows(&[], &response.groups.iter().map(row).collect::<Vec<_>>())?;
     }
-    if response.groups.len() == GROUPS_MAX {
+    if let Some(omitted) = response.extra.omitted_groups {
+        let listed = response.groups.len() as u64;
+        let total = listed + omitted;
         context
             .output
-            .note(&format!("the report ends at {GROUPS_MAX} causes; for all jobs, see `raftq list --state failed`"));
+            .note(&format!("showing {listed} of {total} causes; for all jobs, see `raftq list --state failed`"));
+    }
+    if response.extra.blocks_capped == Some(true) {
+        context.output.note("more jobs may be blocked than shown, because there are too many dependencies to follow");
     }
     if let Some(after) = &response.after {
         context.output.note(&format!(

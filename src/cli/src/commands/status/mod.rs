@@ -226,7 +226,7 @@ async fn fetch_failures(context: &CliContext) -> Result<(Vec<FailureGroupView>, 
             let jobs = fetch_failures_legacy(context).await?;
             return Ok((jobs.iter().map(legacy_failure_group).collect(), jobs));
         }
-        response => response?.typed,
+        response => response?.typed.base,
     };
     let fields = if context.output.is_terminal() { failures::DISPLAYED_FIELDS } else { failures::EXAMPLE_FIELDS };
     let mut jobs = failures::fetch_examples(context, &response.groups, fields).await?;

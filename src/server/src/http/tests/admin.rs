@@ -284,6 +284,26 @@ async fn queues_report_job_outcomes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn failures_beyond_group_limit_are_counted() {
+    let stage = TestCluster::formed(1).await;
+    for causes in 1..=51 {
+        let id = stage.submit(r#"{"kind": "x"}"#).await;
+        let claim = format!(r#"{{"worker": {{"id": "w"}}, "ids": [{id}], "start": true}}"#);
+        let lease = stage.post(0, "/v1/claim", &claim).await.ok()["jobs"][0]["lease"].clone();
+        let finish = json!({ "items": [{ "job": id, "lease": lease, "do": "finish", "outcome": "failure",
+                                         "fail_reason": "mine", "exit_code": causes }] });
+        stage.post(0, "/v1/leases", &finish.to_string()).await.ok();
+
+        if causes >= 50 {
+            let report = stage.get(0, "/v1/failures").await.ok();
+            assert_eq!(report["groups"].as_array().map(Vec::len), Some(50));
+            assert_eq!(report["omitted_groups"].as_u64(), (causes == 51).then_some(1));
+        }
+    }
+    stage.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn failures_are_limited_to_requested_period() {
     let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;

@@ -94,14 +94,27 @@ pub fn canceled_with(view: &impl Stepwise, ids: &[JobId], how: CancelHow, redact
     view.select(cascade.dependents, |state, rows, id| redaction.is_job_visible(rows, state.job(id)?).then_some(id))
 }
 
+#[derive(Debug, PartialEq, Eq)]
+pub struct BlockedJobs {
+    pub count: u64,
+    /// Whether some dependencies were not followed.
+    pub is_capped: bool,
+}
+
 /// Counts the jobs that wait for these jobs, directly or through other jobs and groups. Follows at most `edges_max`
 /// dependencies, so the count is a lower bound in a very large graph.
-pub fn count_blocked(view: &impl Stepwise, ids: &[JobId], edges_max: usize, is_counted: impl Fn(&Job) -> bool) -> u64 {
+pub fn count_blocked(
+    view: &impl Stepwise,
+    ids: &[JobId],
+    edges_max: usize,
+    is_counted: impl Fn(&Job) -> bool,
+) -> BlockedJobs {
     let roots: BTreeSet<JobId> = ids.iter().copied().collect();
     let mut visited = Waiters::default();
     let mut pending = ids.to_vec();
     let mut edges_left = edges_max;
     let mut count = 0;
+    let mut is_capped = false;
 
     view.repeat(|state, _| {
         let id = pending.pop()?;
@@ -109,12 +122,14 @@ pub fn count_blocked(view: &impl Stepwise, ids: &[JobId], edges_max: usize, is_c
             count += u64::from(!roots.contains(&id) && state.job(id).is_some_and(&is_counted));
 
             let known = pending.len();
-            pending.extend(state.dependents(id).chain(visited.visit_groups_of(state, id)).take(edges_left));
+            let mut waiters = state.dependents(id).chain(visited.visit_groups_of(state, id));
+            pending.extend(waiters.by_ref().take(edges_left));
+            is_capped = is_capped || waiters.next().is_some();
             edges_left -= pending.len() - known;
         }
         Some(())
     });
-    count
+    BlockedJobs { count, is_capped }
 }
 
 /// Returns the jobs that wait for this live job or for one of its groups. The iterator is lazy.
@@ -359,7 +374,7 @@ mod tests {
             let third = queue.submit_all(&vec![member_after("c", "b", &["success"]); size]);
             queue.submit_all(&vec![after("group:c", &["canceled"]); size]);
 
-            assert_eq!(count_blocked(&queue, &first, 3 * size, |_| true), 3 * size as u64);
+            assert_eq!(count_blocked(&queue, &first, 3 * size, |_| true).count, 3 * size as u64);
             assert_eq!(cancel(&mut queue, &first), [second, third].concat());
         }
     }
@@ -374,8 +389,8 @@ mod tests {
         queue.submit(after(cleanup.0, &["success"]));
         let held = queue.submit(after(root.0, &["success"]));
         queue.apply(Command::Bury { ids: vec![held], reason: None });
-        assert_eq!(count_blocked(&queue, &[root], usize::MAX, |_| true), 5);
-        assert_eq!(count_blocked(&queue, &[root], 2, |_| true), 2);
+        assert_eq!(count_blocked(&queue, &[root], 5, |_| true), BlockedJobs { count: 5, is_capped: false });
+        assert_eq!(count_blocked(&queue, &[root], 2, |_| true), BlockedJobs { count: 2, is_capped: true });
         assert_eq!(cancel(&mut queue, &[root]), [second, third]);
     }
 

@@ -1,17 +1,21 @@
 //! The newest failures, grouped by what they have in common.
 //!
-//! Jobs that fail for the same reason print almost the same error, apart from numbers such as IDs, times and ports.
-//! Grouping therefore ignores digits in the last line of the error, except for a signal number. Each group includes a
-//! selection that a bulk request can use to act on all of its jobs.
+//! Jobs that fail for the same reason print almost the same error, apart from values such as IDs, times and addresses.
+//! Grouping therefore masks those in the last line of the error, except for a signal number. Other quoted text counts,
+//! because it often names the cause, as in `No module named 'numpy'`. Each group includes a selection that a bulk
+//! request can use to act on all of its jobs.
 
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     ops::Range,
+    sync::LazyLock,
     time::{Duration, Instant},
 };
 
-use raftq_api::{FailureGroupView, FailureSelector, FailuresResponse, Field, JobDetails, attempt_signal};
+use raftq_api::{
+    Extended, FailureGroupView, FailureSelector, FailureTruncation, FailuresResponse, Field, JobDetails, attempt_signal,
+};
 use raftq_core::{query::jobs::LiveJobFilter, rows::RowReader};
 use raftq_raft::StateView;
 use raftq_types::{
@@ -19,6 +23,7 @@ use raftq_types::{
     ids::JobId,
     job::{Job, JobState, Status},
 };
+use regex::{Captures, Regex};
 
 use super::{
     dependents::{count_blocked, waiters_of},
@@ -42,11 +47,20 @@ const WAITERS_EXAMINED_MAX: usize = 100;
 const EDGES_MAX: usize = 1_000_000;
 const GROUPS_MAX: usize = 50;
 const QUEUES_MAX: usize = 5;
-/// The length of the line prefix that must match, after each number is replaced by `0`.
+/// The length of the line prefix that must match, after masking.
 const LINE_CHARS_MAX: usize = 160;
 
+/// A word that contains a digit. It spans hyphens, because a part of a UUID can consist of letters.
+const IDENTIFIER: &str = "[A-Za-z_-]*[0-9][0-9A-Za-z_-]*";
+const EMAIL_ADDRESS: &str = "[0-9A-Za-z_.+-]+@[0-9A-Za-z_.-]+";
+/// The masks are digits, because no other digit remains in a masked line.
+const IDENTIFIER_MASK: char = '0';
+const EMAIL_ADDRESS_MASK: char = '1';
+static VARIABLE_TOKEN: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(&format!("({EMAIL_ADDRESS})|{IDENTIFIER}")).expect("the pattern is valid"));
+
 /// The grouping key: the state, the status of failed jobs, the reason, the exit code, the signal, and the error line with
-/// each number replaced by `0`.
+/// its variable tokens masked.
 type FailureKey = (JobState, Status, Box<str>, Option<i32>, Option<Box<str>>, Option<String>);
 
 /// Which failures to group.
@@ -77,7 +91,10 @@ struct FailureGroup {
 }
 
 /// Groups the selected failures. This reads rows, so call it on a blocking thread.
-pub fn group_failures(view: &StateView, query: &FailureQuery) -> AtIndex<FailuresResponse> {
+pub fn group_failures(
+    view: &StateView,
+    query: &FailureQuery,
+) -> AtIndex<Extended<FailuresResponse, FailureTruncation>> {
     let selection = &query.selection;
     let is_visible = |job: &Job| selection.scope.as_ref().is_none_or(|scope| scope.includes_queue(&job.shape.queue));
     let mut grouper = FailureGrouper {
@@ -98,8 +115,8 @@ pub fn group_failures(view: &StateView, query: &FailureQuery) -> AtIndex<Failure
         }
     }
     let after = grouper.scan_newest(view).map(|id| id.to_string());
-    let groups = grouper.rank(view, is_visible);
-    read::query_state(view, |_| FailuresResponse { groups, after })
+    let (groups, truncation) = grouper.rank(view, is_visible);
+    read::query_state(view, |_| Extended::new(FailuresResponse { groups, after }, truncation))
 }
 
 impl FailureGrouper<'_> {
@@ -228,20 +245,28 @@ impl FailureGrouper<'_> {
     }
 
     /// Sorts the groups by the number of jobs that they block, and then by size.
-    fn rank(self, view: &StateView, is_visible: impl Fn(&Job) -> bool) -> Vec<FailureGroupView> {
+    fn rank(self, view: &StateView, is_visible: impl Fn(&Job) -> bool) -> (Vec<FailureGroupView>, FailureTruncation) {
         let blocking_groups = view.select(self.groups.values(), |state, _, group| {
             group.live.iter().find_map(|id| waiters_of(state, *id).next())
         });
         let edges_max = EDGES_MAX / blocking_groups.len().max(1);
-        let with_blocks = |group: FailureGroup| FailureGroupView {
-            blocks: count_blocked(view, &group.live, edges_max, &is_visible),
-            ..group.view
-        };
-        let mut groups: Vec<FailureGroupView> = self.groups.into_values().map(with_blocks).collect();
+
+        let mut truncation = FailureTruncation::default();
+        let mut groups = Vec::new();
+        for group in self.groups.into_values() {
+            let blocked = count_blocked(view, &group.live, edges_max, &is_visible);
+            if blocked.is_capped {
+                truncation.blocks_capped = Some(true);
+            }
+            groups.push(FailureGroupView { blocks: blocked.count, ..group.view });
+        }
+
         let is_root_cause = |group: &FailureGroupView| &*group.fail_reason != DEPENDENCY;
         groups.sort_by_key(|group| Reverse((group.blocks, is_root_cause(group), group.count, group.example)));
+
+        truncation.omitted_groups = (groups.len() > GROUPS_MAX).then(|| (groups.len() - GROUPS_MAX) as u64);
         groups.truncate(GROUPS_MAX);
-        groups
+        (groups, truncation)
     }
 }
 
@@ -259,14 +284,12 @@ impl FailureGroup {
     }
 }
 
-/// The beginning of the line, with `0` for each number.
+/// The beginning of the line, with a mask for each variable token.
 fn normalize_line(line: &str) -> String {
-    let mut is_number = false;
-    let normalized = line.chars().filter_map(|letter| {
-        let is_first = !std::mem::replace(&mut is_number, letter.is_ascii_digit());
-        if letter.is_ascii_digit() { is_first.then_some('0') } else { Some(letter) }
+    let masked = VARIABLE_TOKEN.replace_all(line, |token: &Captures<'_>| {
+        String::from(if token.get(1).is_some() { EMAIL_ADDRESS_MASK } else { IDENTIFIER_MASK })
     });
-    normalized.take(LINE_CHARS_MAX).collect()
+    masked.chars().take(LINE_CHARS_MAX).collect()
 }
 
 /// Builds the `filter` expression that selects a group's jobs. In a filter string, only quotes and backslashes need
@@ -285,9 +308,14 @@ fn group_filter(reason: &str, exit_code: Option<i32>, signal: Option<&str>, line
     format!("fail_reason = {} and exit_code = {code} and {line}", quoted(reason))
 }
 
-/// A regular expression for lines that begin like this, whatever their numbers.
+/// A regular expression for lines that begin like this, whatever their variable tokens.
 fn line_pattern(plain: &str) -> String {
-    let escaped = plain.split('0').map(regex::escape).collect::<Vec<_>>().join("[0-9]+");
+    let unmask = |letter: char| match letter {
+        IDENTIFIER_MASK => IDENTIFIER.to_owned(),
+        EMAIL_ADDRESS_MASK => EMAIL_ADDRESS.to_owned(),
+        _ => regex::escape(&letter.to_string()),
+    };
+    let escaped: String = plain.chars().map(unmask).collect();
     let end = if plain.chars().count() < LINE_CHARS_MAX { "$" } else { "" };
     format!("^{escaped}{end}")
 }
@@ -312,6 +340,28 @@ mod tests {
     }
 
     #[test]
+    fn group_and_filter_agree_on_variable_tokens() {
+        let lines = [
+            ("account", "no account 3f2b8c1e-9a4d-4e7b-8c21-0d5e6f7a8b9c"),
+            ("account", "no account abcdefab-face-4bad-beef-00c0ffee1234"),
+            ("account", "no account cus_Nx8aB"),
+            ("missing", "no account given"),
+            ("mail", "cannot reach sales@example.com from 0x7f3a"),
+            ("mail", "cannot reach ops.2+eu@mail.example.org from 0xbeef"),
+            ("numpy", "No module named 'numpy'"),
+            ("torch", "No module named 'torch'"),
+        ];
+        for (cause, line) in lines {
+            let masked = normalize_line(line);
+            let pattern = Regex::new(&line_pattern(&masked)).expect("a pattern");
+            for (other_cause, other) in lines {
+                assert_eq!(normalize_line(other) == masked, cause == other_cause, "{line} and {other}");
+                assert_eq!(pattern.is_match(other), cause == other_cause, "{line} and {other}");
+            }
+        }
+    }
+
+    #[test]
     fn signals_are_distinguished() {
         let job = |signal: &str, line: &str| serde_json::json!({ "fail_reason": "signal", "exit_code": null, "error_line": line, "ops": [{ "history": [{ "error": signal }] }] });
         let (killed, crashed) = ("ended by signal 9", "ended by signal 11");
@@ -325,7 +375,8 @@ mod tests {
     #[test]
     fn group_filter_matches_any_line() {
         let long = format!("job 7 {}", "x".repeat(200));
-        for line in ["\tat com.x.Y(Y.java:12)", "\u{1b}[31mfailed\u{1b}[0m at 3", "ends with \\", &long] {
+        let numbers = "1.".repeat(100);
+        for line in ["\tat com.x.Y(Y.java:12)", "\u{1b}[31mfailed\u{1b}[0m at 3", "ends with \\", &long, &numbers] {
             let filter = group_filter("exit_nonzero", Some(1), None, Some(&normalize_line(line)));
             let filter = Filter::parse(&filter).unwrap_or_else(|error| panic!("{filter}: {error:?}"));
             let job = serde_json::json!({ "fail_reason": "exit_nonzero", "exit_code": 1, "error_line": line });

@@ -26,7 +26,7 @@ pub async fn failures(
     let (query, view) = (parse_query(&call, params)?, call.view().await?);
     call.run_reader(view, move |view| {
         let result = group_failures(view, &query);
-        Ok(JsonResponse::json(&result.value).at_index(result.index))
+        Ok(JsonResponse::equivalent(&result.value).at_index(result.index))
     })
     .await
 }
