@@ -207,6 +207,12 @@ impl State {
         buried.into_iter().filter(is_awaited).take(BURIED_REPORTED_MAX).collect()
     }
 
+    /// Returns whether there are more buried jobs than [`Self::buried_in_awaited_groups`] examines.
+    pub fn is_buried_search_partial(&self) -> bool {
+        let buried = LiveJobFilter { queue: None, status: Some(Status::Buried) };
+        self.ids(buried, JobId(0), BURIED_EXAMINED_MAX + 1).len() > BURIED_EXAMINED_MAX
+    }
+
     /// Every dependency of a live job, with the outcomes known so far.
     pub fn dependencies(&self, id: JobId) -> &[Dependency] {
         self.dependencies.for_job(id)

@@ -13,7 +13,8 @@ use self::obstacles::Obstacle;
 use super::{read, released_text};
 use crate::views::{queues::predecessors, redaction::Redaction, stepwise::Stepwise};
 
-const PARTIAL_SEARCH: &str = "the job has too many dependencies to search them all; see also `raftq failures`";
+const PARTIAL_SEARCH: &str =
+    "there are too many dependencies, failed jobs or jobs on hold to search them all; see also `raftq failures`";
 
 /// The context from the state that explains a job, in addition to its own record.
 #[derive(Debug, Default)]

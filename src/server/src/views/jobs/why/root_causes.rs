@@ -51,11 +51,12 @@ pub fn find(view: &impl Stepwise, id: JobId, redaction: &Redaction) -> RootCause
         (visited.len() < VISITED_MAX).then_some(())
     });
 
+    let has_skipped_buried = group_searches > 0 && view.step(|state, _| state.is_buried_search_partial());
     roots.sort_unstable();
     roots.truncate(REPORTED_MAX);
     RootCauses {
         listed: view.select(roots, |state, rows, (_, _, id)| describe(state, rows, state.job(id)?, redaction)),
-        is_partial: !pending.is_empty() || group_searches > GROUP_SEARCHES_MAX,
+        is_partial: !pending.is_empty() || group_searches > GROUP_SEARCHES_MAX || has_skipped_buried,
     }
 }
 

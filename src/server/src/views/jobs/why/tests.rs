@@ -369,3 +369,21 @@ fn explain_beyond_search_limit_says_that_it_is_partial() {
         assert_eq!(lines.iter().any(|line| line == PARTIAL_SEARCH), is_partial, "{lines:?}");
     }
 }
+
+#[test]
+fn explain_beyond_buried_limit_says_that_it_is_partial() {
+    let mut queue = TestQueue::default();
+    let member = queue.submit(json!({ "sleep": 1, "groups": ["g"] }));
+    let waiter = queue.submit(json!({ "sleep": 1, "depends": [["group:g", []]] }));
+    let batch = vec![json!({ "kind": "x" }); 500];
+    let unrelated: Vec<JobId> = (0..20).flat_map(|_| queue.submit_all(&batch)).collect();
+
+    for (ids, is_partial) in [(unrelated, false), (vec![member], true)] {
+        // One entry's budget does not cover all jobs.
+        for chunk in ids.chunks(500) {
+            queue.apply(Command::Bury { ids: chunk.to_vec(), reason: None });
+        }
+        let lines = explain(&queue, waiter, &Redaction::default()).explanation;
+        assert_eq!(lines.iter().any(|line| line == PARTIAL_SEARCH), is_partial, "{lines:?}");
+    }
+}
