@@ -210,6 +210,9 @@ pub struct Worker {
     /// renewed a lease for 70 seconds, so that it may be dead.
     #[schemars(transform = schema::optional)]
     silent: bool,
+    /// The jobs that a silent earlier process with this name still holds. Omitted if there are none.
+    #[schemars(transform = schema::optional)]
+    abandoned_jobs: Vec<JobId>,
     /// Present only for a pool. A pool runs jobs only while its node is the leader.
     #[schemars(transform = schema::optional)]
     on_leader: bool,

@@ -49,7 +49,10 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::views::testing::TestQueue;
+    use crate::views::{
+        queues::workers::{ViewerContext, list_workers},
+        testing::TestQueue,
+    };
 
     #[test]
     fn abandoned_jobs_after_replacement_are_those_of_the_silent_process() {
@@ -69,5 +72,9 @@ mod tests {
         assert!(abandoned_after(WORKER_SILENCE_MS - 1, "runner").is_empty());
         assert_eq!(abandoned_after(1, "runner"), [ids[0]]);
         assert!(abandoned_after(0, "mailer").is_empty());
+
+        queue.register("w", &json!({ "kind": "runner", "instance": "2" }));
+        let workers = list_workers(queue.state(), &ViewerContext { leader_pool: None, now: 0, scope: None });
+        assert_eq!(workers[0]["abandoned_jobs"], json!([ids[0]]));
     }
 }

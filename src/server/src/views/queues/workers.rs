@@ -47,8 +47,10 @@ pub fn list_workers(state: &State, viewer: &ViewerContext<'_>) -> Vec<Value> {
         let streak = unhealthy_reason(state, id, worker).filter(|_| viewer.scope.is_none());
         fields.insert("unhealthy".to_owned(), json!(streak.map(unhealthy_view)));
         fields.extend(streak.map(|streak| ("trouble".into(), format_unhealthy_reason(streak).into())));
-        let abandoned = predecessors::abandoned_jobs(state, id);
-        if abandoned.iter().any(|job| viewer.scope.is_none_or(|scope| scope.includes_queue(&job.shape.queue))) {
+        let mut abandoned = predecessors::abandoned_jobs(state, id);
+        abandoned.retain(|job| viewer.scope.is_none_or(|scope| scope.includes_queue(&job.shape.queue)));
+        if !abandoned.is_empty() {
+            fields.insert("abandoned_jobs".to_owned(), abandoned.iter().map(|job| job.id.0).collect());
             fields.insert("trouble".to_owned(), predecessors::describe(id).into());
         }
         if worker.is_pool() {
