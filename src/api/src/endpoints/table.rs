@@ -259,7 +259,8 @@ endpoints! {
     "operate" {
         /// Groups the newest failures by reason, exit code and last line.
         ///
-        /// Lines that differ only in numbers belong to one group. Each request examines up to 2,000 failed jobs.
+        /// Lines that differ only in numbers, IDs or addresses belong to one group. Each request examines up to
+        /// 2,000 failed jobs.
         ListFailures = Get "/failures", ReadCluster, query: queries::FailuresQuery => api::FailuresResponse;
 
         /// Counts jobs by queue and status.
