@@ -61,7 +61,7 @@ export class Attention {
   }
 
   render() {
-    const { groups, after } = this.#failures;
+    const { groups, after, omitted_groups: omitted, blocks_capped: isCapped } = this.#failures;
     const visible = groups.filter((group, index) => this.#showsAll || index < INITIAL_GROUPS || group.blocks > 0);
     const scope = this.#scope;
     const problems = latest.problems
@@ -87,6 +87,8 @@ export class Attention {
     const footer = [
       groups.length > visible.length &&
         button(`Show ${count(groups.length - visible.length, "more cause")}`, showAll, { kind: "quiet" }),
+      !!omitted && h("span.dim", {}, `This report omits ${count(omitted, "more cause")}.`),
+      isCapped && h("span.dim", {}, "More jobs may be blocked than shown."),
       after &&
         h("span.dim", {}, "Only the newest failures are grouped. ", h("a", { href: olderHref }, "Show older failures")),
       ranged(this.#query) &&

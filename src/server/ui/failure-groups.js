@@ -11,6 +11,8 @@ import { queryString } from "./routes.js";
  * @typedef {object} RankedFailures
  * @property {(Omit<FailureGroup, "signal"> & Failure & { job: Job | undefined })[]} groups `job` is the group's example.
  * @property {string | null} after Failed jobs up to this ID were examined only if they block other jobs.
+ * @property {number | null} [omitted_groups] The number of groups that the server left out.
+ * @property {boolean | null} [blocks_capped] Whether `blocks` is a lower bound.
  */
 
 /**
@@ -21,7 +23,7 @@ import { queryString } from "./routes.js";
 export async function loadFailures(query, scope) {
   const [since, until] = span(query).map((at) => at && Math.round(at));
   /** @type {FailureList} */
-  const { groups, after } = await ask(`/v1/failures?${queryString({ ...scope, retrying: true, since, until })}`);
+  const { groups, ...coverage } = await ask(`/v1/failures?${queryString({ ...scope, retrying: true, since, until })}`);
   const examples = await fetchJobs(
     groups.map((group) => group.example),
     "id,name,title",
@@ -34,7 +36,7 @@ export async function loadFailures(query, scope) {
       error_line: group.error_line === group.signal ? null : group.error_line,
       job: examples.find((job) => job.id === group.example),
     })),
-    after,
+    ...coverage,
   };
 }
 

@@ -29,7 +29,7 @@ import { findRootCause, rootCauseCallout } from "./root-cause.js";
 import { currentRoute, href, jobHref } from "./routes.js";
 import { limitsOf, memoryTaken, runTime } from "./usage.js";
 import { evictButton } from "./worker-eviction.js";
-import { fetchUnresponsiveWorkers, workerWarning } from "./worker-status.js";
+import { fetchLateWorker, workerWarning } from "./worker-status.js";
 
 const MAX_CHILDREN = 100;
 
@@ -112,14 +112,14 @@ export class JobPanel {
 
   /** @param {Job} job */
   async #refreshProgress(job) {
-    const [workflow, children, lateWorkers] = await Promise.all([
+    const [workflow, children, lateWorker] = await Promise.all([
       this.#workflow.get(String(job.version), () => fetchWorkflow(job)),
       fetchJobs(childIds(job).slice(0, MAX_CHILDREN), BRIEF_FIELDS),
-      fetchUnresponsiveWorkers([job]),
+      fetchLateWorker(job),
       (isRunning(job) || job.version !== this.#outputVersion) && this.#output.refresh(job),
     ]);
     this.#outputVersion = job.version;
-    Object.assign(this.#related, { workflow, lateWorker: lateWorkers.find(({ id }) => id === job.worker) });
+    Object.assign(this.#related, { workflow, lateWorker });
     this.#renderSummary(job);
     render(this.#children, childrenSection(job, children));
   }

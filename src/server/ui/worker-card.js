@@ -13,7 +13,7 @@ import { runningJobs } from "./running-jobs.js";
 import { change } from "./settings.js";
 import { deviceList } from "./worker-devices.js";
 import { evictButton } from "./worker-eviction.js";
-import { unresponsiveText } from "./worker-status.js";
+import { unresponsiveText, workerWarning } from "./worker-status.js";
 
 /** A worker with more slots gets a continuous bar instead of one mark per slot. */
 const MAX_SLOT_MARKS = 32;
@@ -45,7 +45,7 @@ export function workerCard(worker, { title, queues, jobs, shownJobs, isDisabled,
       "header",
       {},
       h("h2.truncate", {}, icon("workers"), title),
-      h("div.actions", {}, workerBadge(worker, isDisabled), evictButton(worker) ?? pauseButton(worker)),
+      h("div.actions", {}, workerBadge(worker, isDisabled), worker.silent ? evictButton(worker) : pauseButton(worker)),
     ),
     h(
       "div.worker-facts",
@@ -58,6 +58,7 @@ export function workerCard(worker, { title, queues, jobs, shownJobs, isDisabled,
         labelsOf(worker).map((label) => h("span.tag.resource", { title: `Label ${label}` }, label)),
       ),
       worker.unhealthy && unhealthyText(worker.unhealthy),
+      worker.abandoned_jobs && h("div.callout.failed", {}, h("p", {}, workerWarning(worker)), evictButton(worker)),
       functionList(worker),
       h(
         "dl.capacity",

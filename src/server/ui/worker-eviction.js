@@ -6,21 +6,25 @@ import { guarded } from "./permissions.js";
 import { change } from "./settings.js";
 
 /**
- * Returns `null` while the cluster presumes that the worker is alive.
+ * Returns `null` while the cluster presumes that the worker is alive, unless an earlier process left jobs behind.
  * @param {RegisteredWorker} worker
  */
-export function evictButton({ id, held, silent }) {
-  if (!silent) return null;
+export function evictButton({ id, held, silent, abandoned_jobs: abandoned }) {
+  if (!silent && !abandoned) return null;
+
+  const holder = abandoned ? "earlier process" : "worker";
+  const label = `Evict ${holder}`;
+  const question = abandoned ? `Evict the earlier process of ${id}?` : `Evict worker ${id}?`;
 
   const evict = async () => {
     const about = h(
       "p",
       {},
-      `The worker loses ${count(held, "job")}, which other workers can then run. `,
-      "If the worker is only disconnected, a job can run twice at the same time.",
+      `The ${holder} loses ${count(abandoned?.length ?? held, "job")}, which other workers can then run. `,
+      `If the ${holder} is only disconnected, a job can run twice at the same time.`,
     );
-    if (await confirm(`Evict worker ${id}?`, "Evict worker", null, { destroys: true, about }))
+    if (await confirm(question, label, null, { destroys: true, about }))
       await change(`/v1/workers/${encodeURIComponent(id)}/evict`, "POST", {})();
   };
-  return guarded(button("Evict worker", evict, { kind: "danger" }), "administer");
+  return guarded(button(label, evict, { kind: "danger" }), "administer");
 }

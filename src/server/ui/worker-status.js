@@ -1,7 +1,7 @@
 // Detects workers that have stopped sending heartbeats.
 
 import { ask, now, number } from "./api.js";
-import { duration } from "./dom.js";
+import { count, duration } from "./dom.js";
 import { latest } from "./health.js";
 import { isRunning } from "./job-state.js";
 
@@ -30,27 +30,38 @@ export function unresponsiveText(worker) {
  * @returns {Promise<Map<string | null, string>>}
  */
 export async function fetchWorkerWarnings(jobs) {
-  const workers = await fetchUnresponsiveWorkers(jobs);
+  const workers = (await fetchWorkers(jobs)).filter(unresponsiveText);
   return new Map(workers.map((worker) => [worker.id, workerWarning(worker)]));
 }
 
 /** @param {RegisteredWorker} worker */
 export function workerWarning(worker) {
-  return `${worker.id} is ${unresponsiveText(worker)}`;
+  const lateness = unresponsiveText(worker);
+  if (lateness || !worker.abandoned_jobs) return `${worker.id} is ${lateness}`;
+  return `An earlier process of ${worker.id} is silent and holds ${count(worker.abandoned_jobs.length, "job")}`;
 }
 
 /**
- * Returns all unresponsive workers, if any of the jobs is running.
+ * Returns the job's worker if the process that holds the job is unresponsive.
+ * @param {Job} job
+ */
+export async function fetchLateWorker(job) {
+  const worker = (await fetchWorkers([job])).find(({ id }) => id === job.worker);
+  return worker && (unresponsiveText(worker) || worker.abandoned_jobs?.includes(job.id)) ? worker : undefined;
+}
+
+/**
+ * Returns all workers, if any of the jobs is running.
  * @param {Job[]} jobs
  * @returns {Promise<RegisteredWorker[]>}
  */
-export async function fetchUnresponsiveWorkers(jobs) {
+async function fetchWorkers(jobs) {
   if (latest.isBarred || !jobs.some(isRunning)) return [];
   // The warnings are supplementary, so a failed request must not hide the jobs.
   const { workers } = await /** @type {Promise<WorkerList>} */ (ask("/v1/workers")).catch(() => ({
     workers: [],
   }));
-  return workers.filter(unresponsiveText);
+  return workers;
 }
 
 /**
