@@ -108,6 +108,14 @@ def test_retry_all_failed_skips_held_jobs(page: Page, node: Node) -> None:
     page.expect(lambda: node.field("attempts", *jobs, held), [2, 2, 1])
 
 
+def test_list_truncated_failures_says_what_is_missing(page: Page, node: Node) -> None:
+    node.submit_failure("boom")
+    page.open("cluster")
+    page.stub("/v1/failures", node.get("failures") | {"omitted_groups": 7, "blocks_capped": True})
+    page.open()
+    page.see(".attention footer", "omits 7 more causes", "More jobs may be blocked")
+
+
 def test_list_failures_puts_blocking_failure_first(page: Page, node: Node) -> None:
     root = node.submit_failure("no such column", name="extract")
     middle = [node.submit_after(root) for _ in range(2)]

@@ -129,3 +129,19 @@ def test_list_100000_limits_shows_busiest_and_finds_any(page: Page) -> None:
     page.see(".limits li:first-child", "customer-99999", "1 of 2 running")
     page.fill("input[aria-label='Find a limit']", "54321")
     page.see_all(".limits b", ["customer-54321"])
+
+
+def test_show_replaced_worker_offers_to_evict_earlier_process(page: Page, cluster: Cluster, node: Node) -> None:
+    cluster.start_worker("studio", "--queue", "films")
+    job = node.submit(sleep=3600, queue="films")
+    node.wait_for("running", job)
+    listing = node.get("workers")
+    next(worker for worker in listing["workers"] if worker["id"] == "studio")["abandoned_jobs"] = [job]
+
+    page.open("cluster")
+    page.stub("/v1/workers", listing)
+    page.open("workers")
+    page.see(".worker[aria-label=studio]", "Pause", "Evict earlier process")
+    page.open(f"jobs/{job}")
+    page.click(".panel button", "Evict earlier process")
+    page.see("dialog", "The earlier process loses 1 job")
