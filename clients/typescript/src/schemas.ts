@@ -550,7 +550,9 @@ export type FailureGroup = {
 
 export type Failures = {
   after: string | null;
+  blocks_capped?: boolean;
   groups: FailureGroup[];
+  omitted_groups?: number;
 };
 
 export type FinalRun = {
@@ -1967,6 +1969,7 @@ export type Withdrawn = {
 export type Worker = {
   id: string;
   type?: "pool" | "remote";
+  abandoned_jobs?: number[];
   expires_in_ms: number | null;
   gpus?: Gpu[];
   held: number;
