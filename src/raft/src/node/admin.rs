@@ -90,6 +90,12 @@ impl Node {
         self.core.transfer_leadership(to, deadline).await
     }
 
+    /// Whether a member responds to a request now.
+    #[doc(hidden)]
+    pub async fn is_responsive(&self, id: u64) -> bool {
+        self.core.is_responsive(id).await
+    }
+
     /// Checks that the remaining voters could continue without `id`.
     ///
     /// # Errors

@@ -13,7 +13,7 @@ use raftq_api::{
     },
 };
 use raftq_common::tls::CaFingerprint;
-use raftq_raft::{Consistency, MemberStatus};
+use raftq_raft::{Consistency, Node};
 use raftq_types::{
     access::{TokenId, TokenPurpose},
     applied::CommandResponse,
@@ -93,7 +93,7 @@ pub async fn join_node(WithBody(call, request): WithBody<JoiningNode>) -> JsonRe
     let node = &call.http.node;
     let deadline = call.context.deadline;
     let id = Some(request.id);
-    let replaced = member_to_replace(&node.status().members, &request)?;
+    let replaced = member_to_replace(node, &request).await?;
     let added = match replaced {
         Some(old) => node.replace_member(old, id, &request.peer, deadline).await.map(drop),
         None => node.add_member(id, &request.peer).await.map(drop),
@@ -107,22 +107,26 @@ pub async fn join_node(WithBody(call, request): WithBody<JoiningNode>) -> JsonRe
 
 /// A member at the new node's address cannot be running. Any other member is replaced only on request, because it may
 /// merely be restarting.
-fn member_to_replace(members: &[MemberStatus], request: &JoiningNode) -> Result<Option<u64>, ApiError> {
+async fn member_to_replace(node: &Node, request: &JoiningNode) -> Result<Option<u64>, ApiError> {
+    let members = node.status().members;
     if members.iter().any(|member| member.id == request.id && member.voter) {
         return Ok(None);
     }
-    let mut others = members.iter().filter(|member| member.id != request.id);
-    if let Some(same) = others.clone().find(|member| member.peer == request.peer) {
+    let others: Vec<_> = members.into_iter().filter(|member| member.id != request.id).collect();
+    if let Some(same) = others.iter().find(|member| member.peer == request.peer) {
         return Ok(Some(same.id));
     }
+
     let Some(old) = request.replaces else { return Ok(None) };
-    match others.find(|member| member.id == old) {
-        Some(member) if member.reachable == Some(true) => {
-            Err(ApiError::new("conflict", format!("cannot replace node {old}: it is running; stop it first")))
-        }
-        Some(_) => Ok(Some(old)),
-        None => Err(ApiError::new("not_found", format!("cannot replace node {old}: it is not a member"))),
+    let Some(member) = others.iter().find(|member| member.id == old) else {
+        return Err(ApiError::new("not_found", format!("cannot replace node {old}: it is not a member")));
+    };
+
+    // A member that has just stopped still counts as reachable.
+    if member.reachable == Some(true) && node.is_responsive(old).await {
+        return Err(ApiError::new("conflict", format!("cannot replace node {old}: it is running; stop it first")));
     }
+    Ok(Some(old))
 }
 
 pub async fn join_worker(WithBody(call, request): WithBody<JoiningWorker>) -> JsonResult<ClusterTrust> {
