@@ -114,7 +114,7 @@ pub use snapshot::{SnapshotFile, TempSnapshotFile};
 pub use state::panic_recovery::RecoveryPolicy;
 pub use state::replica::{AppliedBatch, AppliedEntry, ReadGuard};
 pub use state::rows::PinnedRows;
-pub use state::view::{ReadAborted, ReadCounters, ReadWork, StateView};
+pub use state::view::{ReadAbandoned, ReadCounters, ReadWork, StateView};
 pub use status::KnownLeader;
 pub use status::{LeaderInfo, Leadership, MemberStatus, RaftRole, RaftStatus, RangeHashStatus, SyncStatus};
 pub use types::Member;

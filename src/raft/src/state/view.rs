@@ -4,6 +4,7 @@
 //! read that must stop unwinds, and the server converts the payload to a response.
 
 use std::{
+    any::Any,
     panic::resume_unwind,
     sync::{
         Arc, Weak,
@@ -15,7 +16,7 @@ use raftq_core::{State, query::read_budget};
 
 use crate::state::replica::{ReadGuard, Replica};
 
-type Authorizer = Box<dyn Fn(&State) -> bool + Send + Sync>;
+type Authorizer = Box<dyn Fn(&State) -> Result<(), Box<dyn Any + Send>> + Send + Sync>;
 
 /// The state at an index that satisfies the requested consistency.
 pub struct StateView {
@@ -27,12 +28,9 @@ pub struct StateView {
     interest: Option<Weak<()>>,
 }
 
-/// The payload with which a read unwinds before it sees the state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadAborted {
-    Unauthorized,
-    Abandoned,
-}
+/// The payload with which a read unwinds once nobody waits for its result.
+#[derive(Debug)]
+pub struct ReadAbandoned;
 
 /// Accumulates the [`ReadWork`] of a node's requests.
 #[derive(Debug, Default)]
@@ -76,10 +74,12 @@ impl StateView {
         Self { is_counted: true, ..self }
     }
 
-    /// Aborts a read if `is_authorized` rejects the state that it would see, or if it passes [`read_budget::LIMIT`].
+    /// Aborts a read if it passes [`read_budget::LIMIT`], or if `authorize` rejects the state that it would see. In that
+    /// case, the read unwinds with the error.
     #[must_use]
-    pub fn guarded(self, is_authorized: impl Fn(&State) -> bool + Send + Sync + 'static) -> Self {
-        Self { authorizer: Some(Box::new(is_authorized)), ..self }
+    pub fn guarded<E: Any + Send>(self, authorize: impl Fn(&State) -> Result<(), E> + Send + Sync + 'static) -> Self {
+        let authorizer: Authorizer = Box::new(move |state| authorize(state).map_err(|error| Box::new(error) as _));
+        Self { authorizer: Some(authorizer), ..self }
     }
 
     /// Aborts the reads that begin after the returned value is dropped.
@@ -123,13 +123,13 @@ impl StateView {
 
     fn begin_read(&self) -> ReadGuard<'_> {
         if self.interest.as_ref().is_some_and(|interest| interest.strong_count() == 0) {
-            resume_unwind(Box::new(ReadAborted::Abandoned));
+            resume_unwind(Box::new(ReadAbandoned));
         }
 
         let mut reading = self.replica.read();
         assert!(reading.index() >= self.at_least, "the applied index never decreases");
-        if self.authorizer.as_ref().is_some_and(|is_authorized| !is_authorized(reading.state())) {
-            resume_unwind(Box::new(ReadAborted::Unauthorized));
+        if let Some(Err(rejection)) = self.authorizer.as_ref().map(|authorize| authorize(reading.state())) {
+            resume_unwind(rejection);
         }
         reading.counters = self.is_counted.then_some(&self.replica.read_counters);
         reading

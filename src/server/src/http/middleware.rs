@@ -230,7 +230,7 @@ fn panic_to_response<T>(
 ) -> impl Future<Output = Result<T, ApiError>> {
     AssertUnwindSafe(handler).catch_unwind().map(move |result| {
         result.unwrap_or_else(|payload| {
-            if let Some(error) = abort_error(&*payload) {
+            if let Ok(error) = abort_error(payload) {
                 return Err(error);
             }
             tracing::error!(route, "a handler panicked");

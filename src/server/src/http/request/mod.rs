@@ -117,7 +117,7 @@ async fn run_blocking_erased(work: Box<dyn FnOnce() -> ErasedResult + Send>) -> 
     match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(result) => Ok(result),
         // The middleware converts a real panic into a response and logs the route.
-        Err(Ok(panic)) => Err(read::abort_error(&*panic).unwrap_or_else(|| std::panic::resume_unwind(panic))),
+        Err(Ok(panic)) => Err(read::abort_error(panic).unwrap_or_else(|panic| std::panic::resume_unwind(panic))),
         Err(Err(_)) => Err(ApiError::internal()),
     }
 }

@@ -3,7 +3,7 @@
 use std::{any::Any, sync::Arc, time::Duration};
 
 use raftq_core::{State, query::read_budget::LimitExceeded};
-use raftq_raft::{Consistency, ReadAborted, StateView};
+use raftq_raft::{Consistency, ReadAbandoned, StateView};
 use tokio::time::Instant;
 
 use super::{ApiRequest, run_blocking};
@@ -26,23 +26,16 @@ impl ApiRequest {
         deadline: Instant,
     ) -> Result<StateView, ApiError> {
         let view = self.command_view(consistency, index, deadline).await?;
-        if self.http.is_still_authorized(&self.principal) {
-            let http = Arc::clone(&self.http);
-            let principal = self.principal.clone();
-            return Ok(
-                view.guarded(move |state: &State| http.authenticator.is_authorized_in(state.access(), &principal))
-            );
-        }
-
-        // The permissions have changed since the request was admitted, but the new ones can still be sufficient.
         self.authorize_read()?;
+
+        // The permissions can change again before any read through the view.
         let http = Arc::clone(&self.http);
         let principal = self.principal.clone();
         let context = self.context.clone();
         let permission = self.permission;
         Ok(view.guarded(move |state: &State| {
             let sender = (&principal, &context.credentials);
-            http.authenticator.authorize_read(state, sender, request_summary(&context, permission)).is_ok()
+            http.authenticator.authorize_read(state, sender, request_summary(&context, permission))
         }))
     }
 
@@ -89,18 +82,18 @@ impl ApiRequest {
     }
 }
 
-/// Returns the response to a read that unwound with this payload, or `None` for a real panic.
-pub fn abort_error(payload: &(dyn Any + Send)) -> Option<ApiError> {
+/// Returns the response to a read that unwound with this payload, or the payload of a real panic.
+pub fn abort_error(payload: Box<dyn Any + Send>) -> Result<ApiError, Box<dyn Any + Send>> {
     if payload.is::<LimitExceeded>() {
-        return Some(ApiError::new(
+        return Ok(ApiError::new(
             "too_large",
             "this read would delay writes for too long; select fewer jobs or fields",
         ));
     }
-    Some(match payload.downcast_ref::<ReadAborted>()? {
-        ReadAborted::Unauthorized => ApiError::new("busy", "the token's permissions changed during the request; retry"),
-        ReadAborted::Abandoned => abandoned_error(),
-    })
+    if payload.is::<ReadAbandoned>() {
+        return Ok(abandoned_error());
+    }
+    payload.downcast::<ApiError>().map(|error| *error)
 }
 
 fn abandoned_error() -> ApiError {

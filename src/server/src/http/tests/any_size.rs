@@ -7,7 +7,7 @@ use std::{
 
 use raftq_api::endpoints::{self, ROUTES, Route};
 use raftq_core::query::read_budget::{self, BUDGET};
-use raftq_raft::{Consistency, ReadAborted, ReadWork, StateView};
+use raftq_raft::{Consistency, ReadAbandoned, ReadWork, StateView};
 use serde_json::json;
 
 use super::*;
@@ -136,18 +136,19 @@ async fn endless_reader_lets_writes_pass_and_stops_with_its_client_or_its_access
     let mut view = local_view(&stage).await;
     let client = view.abort_on_drop();
     let abandoned = read_forever(view);
-    let unauthorized = read_forever(local_view(&stage).await.guarded(|state| state.live_count() == 0));
+    let unauthorized = read_forever(
+        local_view(&stage).await.guarded(|state| (state.live_count() == 0).then_some(()).ok_or("revoked")),
+    );
 
     stage.submit(r#"{"kind": "x"}"#).await;
     drop(client);
-    for (reader, cause) in [(abandoned, ReadAborted::Abandoned), (unauthorized, ReadAborted::Unauthorized)] {
-        assert_eq!(reader.await.expect_err("is aborted").into_panic().downcast_ref::<ReadAborted>(), Some(&cause));
-    }
+    assert!(abandoned.await.expect_err("is aborted").into_panic().is::<ReadAbandoned>());
+    assert_eq!(unauthorized.await.expect_err("is aborted").into_panic().downcast_ref::<&str>(), Some(&"revoked"));
 
     // A reader that never releases the lock fails instead.
-    let view = local_view(&stage).await.guarded(|_| true);
+    let view = local_view(&stage).await.guarded(|_| Ok::<(), ()>(()));
     let keep_lock = || view.step(|state, _| while state.job(JobId(1)).is_some() {});
-    assert!(abort_error(&*catch_unwind(AssertUnwindSafe(keep_lock)).expect_err("is aborted")).is_some());
+    assert!(abort_error(catch_unwind(AssertUnwindSafe(keep_lock)).expect_err("is aborted")).is_ok());
     drop(view);
     stage.submit(r#"{"kind": "x"}"#).await;
     stage.end().await;
