@@ -133,7 +133,7 @@ filterable! {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         #[cfg_attr(test, schemars(transform = schema::optional))]
         pub gpus: Vec<String>,
-    }
+    } adds { run: Option<u32> }
 
     /// A job that another job waits for.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
