@@ -82,9 +82,9 @@ fn continue_row_keeps_its_index_and_params() {
     replica.end(first, continue_as(spec()));
 
     let last = replica.job(first).continued_as().expect("the job has continued");
-    let [kept] = resubmit(&mut replica, [row(1)]);
-    let stored = replica.spec(kept).expect("each job has a spec");
-    assert_eq!((kept, stored.index, &stored.params), (last, Some(3), &params));
+    let stored = replica.spec(last).expect("each job has a spec");
+    assert_eq!((stored.index, &stored.params), (Some(3), &params));
+    assert_eq!(resubmit(&mut replica, [Spec { index: Some(3), params, ..row(1) }]), [last]);
 }
 
 #[test]

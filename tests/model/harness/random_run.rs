@@ -96,6 +96,10 @@ impl RandomRun {
             replica.advance(DAY_MS);
             let canceling = ids(replica, |job| job.status() == Status::Canceling);
             replica.run(Command::Cancel { ids: canceling, how: CancelHow::Kill, reason: None });
+            // No retry can meet a start deadline of zero.
+            let expired =
+                ids(replica, |job| job.awaits_retry() && job.policy.start_deadlines_ms.values().any(|ms| *ms == 0));
+            replica.run(Command::Cancel { ids: expired, how: CancelHow::Waiting, reason: None });
             replica.run(Command::Kick {
                 ids: ids(replica, |job| matches!(job.status(), Status::Buried | Status::Delayed)),
             });
