@@ -37,7 +37,7 @@ use raftq_core::{RestorePoint, state::invariants};
 use raftq_types::ids::{Index, JobId, LeaseId, NUMBER_LIMIT, WallMs};
 use tokio::{
     sync::MutexGuard,
-    time::{Instant, timeout},
+    time::{Instant, sleep_until, timeout},
 };
 
 use crate::{
@@ -65,9 +65,10 @@ const ID_JUMP_MIN: u64 = 1_000_000_000;
 /// IDs also jump by this much per millisecond since the backup was taken, because no cluster issues a million IDs per
 /// second. A second restore of the same backup therefore starts above every ID that the first restored cluster issued.
 const ID_JUMP_PER_MS: u64 = 1_000;
-/// The range of an additional random jump, which separates restores whose clocks show the same time. It equals the jump
-/// for 250 ms, and a restore is never repeated that quickly.
-const ID_JUMP_JITTER: u64 = 250 * ID_JUMP_PER_MS;
+/// The range of an additional random jump, which separates restores whose clocks show the same time.
+const ID_JUMP_JITTER: u64 = JITTER_MS * ID_JUMP_PER_MS;
+/// How far the random jump can run ahead of the clock.
+const JITTER_MS: u64 = 250;
 /// A jump must stay below half of the limit of 2^53, so that the other half remains available.
 const ID_JUMP_MAX: u64 = NUMBER_LIMIT / 2;
 /// Files of about the backup's size: the backup, the scratch store, the founding snapshot and the new store. The first
@@ -223,15 +224,21 @@ impl NodeCore {
         let path = backup.path().to_path_buf();
         let summary = run_blocking(move || Ok(verify_backup(&path, &mut |_| {})?)).await?;
         self.check_restore_space(summary.bytes)?;
+
         let BackupSummary { index, taken: wall, last_job, last_lease, .. } = summary;
         let marks = HighWaterMarks { index, wall, last_job, last_lease };
         let restoration = choose_initial_counters(marks, options, WallMs(self.options.clock.wall_ms()))?;
+        let jitter_ends = Instant::now() + Duration::from_millis(JITTER_MS);
+
         let (cluster, leases_ended) = match self.is_bootstrapped() {
             true => self.restore_over_unused(backup, restoration, options).await?,
             false => self.restore_on_pristine(backup, restoration, options).await?,
         };
         tracing::info!(%cluster, from = %summary.cluster, index = restoration.index.0, "cluster restored from a backup");
         let led = self.elect_first_leader(restoration.index.0).await;
+
+        // Until the clock has caught up with the random jump, a repeated restore could draw lower numbers.
+        sleep_until(jitter_ends).await;
         let RestorePoint { index, last_job, last_lease, paused, .. } = restoration;
         Ok(RestoreOutcome { cluster, backup: summary, index: index.0, last_job, last_lease, leases_ended, paused, led })
     }
