@@ -61,6 +61,12 @@ impl From<&Refusal> for ErrorBody {
                 merged.extend(details);
             }
         }
+
+        // A rejection records only the status, and its stored form cannot change.
+        let status = merged.get("status").and_then(Value::as_str);
+        let state = status.and_then(|status| crate::StateField::implied_by(&status.into()).state);
+        merged.extend(state.map(|state| ("state".to_owned(), json!(state))));
+
         Self { code: Cow::Borrowed(refusal.code()), message: refusal.to_string(), details: merged }
     }
 }
@@ -160,7 +166,7 @@ mod tests {
         let refusal = Refusal::StaleLease { status: Status::Running, owner: Some("w2".into()) };
         assert_eq!(
             serde_json::to_string(&ErrorEnvelope { error: ErrorBody::from(&refusal) }).unwrap(),
-            r#"{"error":{"code":"stale_lease","message":"the lease is no longer valid: the job is running and leased to w2","details":{"owner":"w2","status":"running"}}}"#
+            r#"{"error":{"code":"stale_lease","message":"the lease is no longer valid: the job is running and leased to w2","details":{"owner":"w2","state":"running","status":"running"}}}"#
         );
         assert_eq!(status_of("stale_lease"), 409);
     }

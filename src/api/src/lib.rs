@@ -105,6 +105,8 @@ pub use messages::job_links::JobLinks;
 pub use messages::job_record::{
     AttemptRecord, BackoffRecord, BlockerRecord, NeedsRecord, OpRecord, ReasonRecord, UserJson,
 };
+#[doc(hidden)]
+pub use messages::job_state::{StateField, WithState};
 pub use messages::job_status::{JobStatus, MaybeKnown};
 pub use messages::job_view::{
     AttemptView, BlockerView, EffectiveNeedsView, JobActionResponse, JobView, OpView, OutputView, RootCauseView,

@@ -23,7 +23,7 @@ use super::{
     op::OpDoc,
     title::title,
 };
-use crate::{WaitReasonView, attempt_error_line, json::number::to_seconds};
+use crate::{JobDetails, JobState, WaitReasonView, WithState, attempt_error_line, json::number::to_seconds};
 
 /// The data of one job, limited to what the client requested and what has been read so far.
 #[derive(Clone, Debug)]
@@ -91,18 +91,24 @@ impl JobParts {
 pub struct JobDoc<'a> {
     pub(super) parts: &'a JobParts,
     pub(super) wait_reasons: &'a [WaitReasonView],
+    blocker_states: Option<&'a BTreeMap<JobId, JobState>>,
     fields: &'a [Field],
     similar: Option<u64>,
 }
 
 impl<'a> JobDoc<'a> {
-    /// Leaves `wait_reasons` empty. To include the reasons, use [`JobDetails::to_doc`](crate::JobDetails::to_doc).
+    /// Leaves `wait_reasons` empty. To include the reasons, use [`JobDetails::to_doc`].
     pub fn new(parts: &'a JobParts, fields: &'a [Field]) -> Self {
-        Self { parts, wait_reasons: &[], fields, similar: None }
+        Self { parts, wait_reasons: &[], blocker_states: None, fields, similar: None }
     }
 
-    pub(super) fn with_wait_reasons(self, wait_reasons: &'a [WaitReasonView]) -> Self {
-        Self { wait_reasons, ..self }
+    pub(super) fn with_details(self, details: &'a JobDetails) -> Self {
+        Self { wait_reasons: &details.wait_reasons, blocker_states: Some(&details.blocker_states), ..self }
+    }
+
+    pub(super) fn blockers(&self) -> Vec<WithState<&'a Blocker>> {
+        let state = |id: JobId| self.blocker_states.and_then(|states| states.get(&id)).copied();
+        self.parts.blocked_by.iter().map(|blocker| WithState::new(blocker, state(blocker.id).into())).collect()
     }
 
     /// Marks the job as an example of `count` similar ones.

@@ -131,6 +131,7 @@ schema::same_as!(CancelResponse, JobAnswer);
 /// A job's status after a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::StateField>))]
 pub struct JobBrief {
     pub id: JobId,
     pub status: StatusName,

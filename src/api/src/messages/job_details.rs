@@ -1,10 +1,13 @@
 //! A job as a node reads it to build a response.
 
-use std::ops::{Deref, DerefMut};
+use std::{
+    collections::BTreeMap,
+    ops::{Deref, DerefMut},
+};
 
 use raftq_types::job::Job;
 
-use crate::{Field, JobDoc, JobParts, WaitReasonView};
+use crate::{Field, JobDoc, JobId, JobParts, JobState, WaitReasonView};
 
 /// Extends [`JobParts`], which cannot gain fields because released programs may list all of its fields.
 #[derive(Clone, Debug)]
@@ -13,16 +16,18 @@ pub struct JobDetails {
     pub parts: JobParts,
     /// The typed form of each reason in [`JobParts::held_by`].
     pub wait_reasons: Vec<WaitReasonView>,
+    /// The states of the jobs in [`JobParts::blocked_by`].
+    pub blocker_states: BTreeMap<JobId, JobState>,
 }
 
 impl JobDetails {
     pub fn new(job: Job) -> Self {
-        Self { parts: JobParts::new(job), wait_reasons: Vec::new() }
+        Self { parts: JobParts::new(job), wait_reasons: Vec::new(), blocker_states: BTreeMap::new() }
     }
 
     /// Selects the fields to serialize.
     pub fn to_doc<'a>(&'a self, fields: &'a [Field]) -> JobDoc<'a> {
-        JobDoc::new(&self.parts, fields).with_wait_reasons(&self.wait_reasons)
+        JobDoc::new(&self.parts, fields).with_details(self)
     }
 }
 

@@ -14,7 +14,7 @@ use super::{
 };
 #[cfg(test)]
 use crate::openapi::schema;
-use crate::{Body, Cores, Depends, Priority, inferred_facts};
+use crate::{Body, Cores, Depends, JobState, Priority, inferred_facts};
 
 filterable! {
     /// One step of a job.
@@ -139,12 +139,13 @@ filterable! {
     #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(default)]
     #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Blocker"))]
+    #[cfg_attr(test, schemars(transform = schema::add_fields::<crate::StateField>))]
     pub struct BlockerRecord {
         /// The job ID.
         pub id: JobId,
         /// Null if the job finished while the node built the response.
         pub status: Option<JobStatus>,
-    }
+    } adds { state: Option<JobState> }
 
     /// A reason that a user gave for an action on a job.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -144,6 +144,7 @@ schema::same_as!(BlockerView, super::job_record::BlockerRecord);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Why"))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::StateField>))]
 pub struct WhyResponse {
     /// The jobs that this job waits for.
     pub blocked_by: Vec<BlockerView>,
@@ -172,6 +173,7 @@ pub struct WhyResponse {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RootCause"))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::StateField>))]
 pub struct RootCauseView {
     pub id: u64,
     #[cfg_attr(test, schemars(with = "crate::StatusName"))]

@@ -22,6 +22,7 @@ pub mod job_details;
 pub mod job_fields;
 pub mod job_links;
 pub mod job_record;
+pub mod job_state;
 pub mod job_status;
 pub mod job_view;
 pub mod lease_calls;

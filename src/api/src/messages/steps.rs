@@ -224,6 +224,7 @@ pub struct StepPage {
     /// In the order in which they were first recorded, or with `since`, in which they last changed.
     pub steps: Vec<StepRecord>,
     /// By step, and then by index.
+    #[serde(serialize_with = "super::job_state::serialize_children")]
     pub children: Vec<ChildRecord>,
     /// The `after` parameter for the next page, or null after the last page.
     pub next: Option<String>,
@@ -287,6 +288,7 @@ pub struct StepRecord {
 /// A job that a step waits for, with the parent's copy of its outcome.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "StepChild"))]
+#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::StateField>))]
 pub struct ChildRecord {
     /// The op and name of the step.
     pub op: u32,

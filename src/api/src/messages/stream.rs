@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use super::{extended::extra_fields, job_status::JobStatus};
 #[cfg(test)]
 use crate::openapi::schema;
+use crate::{JobState, MaybeKnown};
 
 /// A part of a job's stream.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -25,6 +26,8 @@ pub struct StreamPage {
 
 extra_fields! {
     pub struct StreamEnd {
+        /// The job's state.
+        pub state: Option<MaybeKnown<JobState>>,
         /// With `done`: the job whose stream continues this one.
         pub successor: Option<JobId>,
     }

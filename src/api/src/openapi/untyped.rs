@@ -16,6 +16,7 @@ use crate::{
 /// Details that depend on the error code.
 #[derive(JsonSchema)]
 #[schemars(transform = schema::optional_fields, transform = schema::add_fields::<crate::CauseDetails>)]
+#[schemars(transform = schema::add_fields::<crate::StateField>)]
 pub struct ErrorDetails {
     /// `invalid`: the invalid field, parameter or header.
     field: String,

@@ -198,7 +198,7 @@ fields! {
         from Checkpoint => doc.parts.checkpoint.as_ref().map(RawJson);
     /// The jobs that this job waits for.
     blocked_by: Vec<BlockerRecord> = BlockedBy, since 1, display [Dedicated],
-        from State => &doc.parts.blocked_by;
+        from State => doc.blockers();
     /// Why the job waits, in the wording of earlier releases. Prefer `wait_reasons`.
     held_by: Vec<String> = HeldBy, since 1, display [Dedicated],
         from State => &doc.parts.held_by;

@@ -1,9 +1,12 @@
 //! Reads jobs at one log index. The live part comes from the in-memory state, and the rest from rows pinned at the same
 //! index. Only the data for the requested fields is read.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
-use raftq_api::{Blocker, Field, Inherited, JobDetails, JobParts, Source, StatusName};
+use raftq_api::{Blocker, Field, Inherited, JobDetails, JobParts, JobState, Source, StatusName};
 use raftq_core::{
     State,
     rows::{FinishedJob, JobLogEntry, RowReader, TypedRows, batches::read_memberships, keys},
@@ -79,6 +82,7 @@ pub fn read_live_job(state: &State, id: JobId, fields: &[Field]) -> Option<JobDe
     parts.heard_at = state.last_heartbeat_at(&parts.job);
     if fields.iter().any(|field| field.source() == Source::State) {
         parts.blocked_by = state.blocked_by(id).into_iter().map(|id| blocker(state, id)).collect();
+        parts.blocker_states = blocker_states(state, &parts.blocked_by);
         (parts.wait_reasons, parts.held_by) = wait_reasons::describe(state, &parts.job).into_iter().unzip();
         parts.ready_at = state.ready_at(id);
     }
@@ -88,6 +92,10 @@ pub fn read_live_job(state: &State, id: JobId, fields: &[Field]) -> Option<JobDe
 fn blocker(state: &State, id: JobId) -> Blocker {
     let (status, queue) = state.job(id).map(|job| (StatusName(job.status()), job.shape.queue.clone())).unzip();
     Blocker { id, status, queue }
+}
+
+pub fn blocker_states(state: &State, blockers: &[Blocker]) -> BTreeMap<JobId, JobState> {
+    blockers.iter().filter_map(|blocker| Some((blocker.id, state.job(blocker.id)?.state()))).collect()
 }
 
 pub fn buried_in_awaited_groups(state: &State, id: JobId) -> Vec<Blocker> {

@@ -17,6 +17,7 @@ pub fn read_events(rows: &dyn RowReader, job: &Job, after: u64, limit: usize) ->
     let done = has_ended && next >= newest;
 
     let mut page = EventPage::from(StreamPage { events, next, done, status: job.status().into() });
+    page.extra.state = Some(job.state().into());
     page.extra.successor = job.successor().filter(|_| done);
     page
 }

@@ -7,7 +7,7 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use super::cascade::Cascade;
+use super::{action_response::ActionResponse, cascade::Cascade};
 use crate::http::{
     error::ApiError,
     request::{
@@ -34,9 +34,10 @@ pub async fn cancel(
         CommandResponse::Chunk { ids, results, .. } => (ids, results),
         _ => return Err(ApiError::unexpected_result()),
     };
-    let job_result = single_result(&call, results.clone())?;
-    let dependents = cascade.confirm(&call, &ids, &results).await;
-    Ok(JsonResponse::json(&CancelResponse { answer: job_result, dependents }).at_index(committed.index))
+    let answer = single_result(&call, results.clone())?;
+    let mut response = ActionResponse::read(&call, answer).await;
+    response.dependents = cascade.confirm(&call, &ids, &results).await;
+    Ok(JsonResponse::equivalent(&response).at_index(committed.index))
 }
 
 pub async fn retry(JobPath(id): JobPath, WithBody(call, request): WithBody<RetryRequest>) -> JsonResult<JobAnswer> {
@@ -77,7 +78,9 @@ pub async fn delete(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAns
 pub(crate) async fn propose_for_job(call: &ApiRequest, command: Command) -> JsonResult<JobAnswer> {
     let committed = call.propose(command).await?;
     let CommandResponse::Jobs(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
-    Ok(JsonResponse::json(&single_result(call, results)?).at_index(committed.index))
+    let answer = single_result(call, results)?;
+    let response = ActionResponse::read(call, answer).await;
+    Ok(JsonResponse::equivalent(&response).at_index(committed.index))
 }
 
 pub(super) fn single_result(

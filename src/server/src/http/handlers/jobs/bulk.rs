@@ -18,6 +18,7 @@ use raftq_types::{
 };
 
 use super::{
+    action_response::NamedResponse,
     bulk_cancel,
     bulk_cursor::{BulkCursor, StoredCursorFormat},
     bulk_edit, bulk_forecast, bulk_restart,
@@ -109,7 +110,8 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
     }
     if is_named && !request.dry_run {
         results.sort_by_key(|result| result.id);
-        return Ok(JsonResponse::json(&NamedAnswer { counts: answer, results }).at_index(index));
+        let response = NamedResponse::read(&call, answer, results).await;
+        return Ok(JsonResponse::equivalent(&response).at_index(index));
     }
     Ok(JsonResponse::equivalent(&Extended::new(answer, workflows)).at_index(index))
 }

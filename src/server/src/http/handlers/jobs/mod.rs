@@ -1,5 +1,6 @@
 //! Routes that submit, read and change jobs.
 
+mod action_response;
 pub mod actions;
 pub mod archive;
 pub mod bulk;

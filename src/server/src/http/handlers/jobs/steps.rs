@@ -10,6 +10,7 @@ use raftq_types::{
 };
 
 use super::{
+    action_response::ActionResponse,
     actions::single_result,
     paging::{parse_cursor, parse_limit},
     read::find,
@@ -61,9 +62,14 @@ pub async fn signal(JobPath(id): JobPath, WithBody(call, request): WithBody<Sign
     call.check_level(&command)?;
 
     let committed = call.propose(command).await?;
-    let response: Extended<JobAnswer, Recipient> = match committed.answer {
-        CommandResponse::Delivered(delivery) => Extended::new(delivery.job.into(), delivery.into()),
-        CommandResponse::Jobs(results) => single_result(&call, results)?.into(),
+    let response: Extended<ActionResponse, Recipient> = match committed.answer {
+        CommandResponse::Delivered(delivery) => {
+            Extended::new(ActionResponse::new(delivery.job.into(), Some(delivery.state).into()), delivery.into())
+        }
+        CommandResponse::Jobs(results) => {
+            let answer = single_result(&call, results)?;
+            ActionResponse::read(&call, answer).await.into()
+        }
         _ => return Err(ApiError::unexpected_result()),
     };
     Ok(JsonResponse::equivalent(&response).at_index(committed.index))

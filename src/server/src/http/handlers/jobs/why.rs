@@ -19,7 +19,7 @@ pub async fn why(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<WhyRespon
     call.run_reader(view, move |view| {
         let context = WhyContext::collect(view, &result.value.job, &redaction);
         let response = why::explain_job(&*result.rows, &mut result.value, context, &redaction);
-        Ok(JsonResponse::json(&response).at_index(result.index))
+        Ok(JsonResponse::equivalent(&response).at_index(result.index))
     })
     .await
 }

@@ -107,6 +107,7 @@ fn add_wait_reasons(view: &StateView, jobs: &mut [JobDetails], fields: &[Field])
         if let Some(now) = now {
             (parts.blocked_by, parts.held_by, parts.wait_reasons) =
                 (now.parts.blocked_by, now.parts.held_by, now.wait_reasons);
+            parts.blocker_states = now.blocker_states;
             parts.ready_at = now.parts.ready_at;
         }
     }

@@ -5,9 +5,12 @@ pub(super) mod history;
 pub mod obstacles;
 mod root_causes;
 
-use raftq_api::{Blocker, BlockerView, Field, JobDetails, WaitCause, WhyResponse};
+use std::collections::BTreeMap;
+
+use raftq_api::{Blocker, BlockerView, Field, JobDetails, JobId, JobState, WaitCause, WhyResponse, WithState};
 use raftq_core::{State, rows::RowReader};
 use raftq_types::job::Job;
+use serde_json::{Value, json};
 
 use self::obstacles::Obstacle;
 use super::{read, released_text};
@@ -22,6 +25,7 @@ pub struct WhyContext {
     /// The buried jobs in awaited groups. A group can be arbitrarily large, so only jobs that need intervention are
     /// listed.
     buried: Vec<Blocker>,
+    buried_states: BTreeMap<JobId, JobState>,
     obstacles: Vec<Obstacle>,
     /// What to do about the job's worker, if it shows no sign of life.
     silence: Option<String>,
@@ -33,8 +37,10 @@ impl WhyContext {
     pub fn collect(view: &impl Stepwise, job: &Job, redaction: &Redaction) -> Self {
         let direct_causes = view.step(|state, _| {
             let job = state.job(job.id).filter(|current| current.status() == job.status())?;
+            let buried = read::buried_in_awaited_groups(state, job.id);
             Some(Self {
-                buried: read::buried_in_awaited_groups(state, job.id),
+                buried_states: read::blocker_states(state, &buried),
+                buried,
                 silence: describe_silence(state, job),
                 obstacles: obstacles::collect(state, job),
                 root_causes: root_causes::RootCauses::default(),
@@ -54,15 +60,12 @@ fn describe_silence(state: &State, job: &Job) -> Option<String> {
     is_abandoned.then(|| predecessors::describe(worker))
 }
 
-/// Builds the explanation for a job that was read with [`Field::HeldBy`].
-pub fn explain_job(
-    rows: &dyn RowReader,
-    parts: &mut JobDetails,
-    context: WhyContext,
-    redaction: &Redaction,
-) -> WhyResponse {
-    let WhyContext { buried, obstacles, silence, root_causes } = context;
+/// Builds the explanation for a job that was read with [`Field::HeldBy`]. The result is a [`WhyResponse`] in which
+/// every job also has its state.
+pub fn explain_job(rows: &dyn RowReader, parts: &mut JobDetails, context: WhyContext, redaction: &Redaction) -> Value {
+    let WhyContext { buried, buried_states, obstacles, silence, root_causes } = context;
     parts.blocked_by.extend(buried);
+    parts.blocker_states.extend(buried_states);
     redaction.redact_blockers(rows, parts);
     read::load_fields(rows, parts, &[Field::Ops, Field::Reasons]);
     let why = released_text::why(parts, &obstacles).into_iter().chain(silence.clone()).collect();
@@ -70,21 +73,26 @@ pub fn explain_job(
     let failure_limit = history::reached_failure_limit(parts);
     parts.wait_reasons.extend(failure_limit.map(|max_fails| WaitCause::MaxFails { max_fails }.into()));
     let caveat = root_causes.is_partial.then(|| PARTIAL_SEARCH.to_owned());
-    WhyResponse {
+
+    let mut response = json!(WhyResponse {
         id: parts.job.id.0,
         status: parts.job.status().name().to_owned(),
         why,
         explanation: explanation::explain(rows, parts).into_iter().chain(silence).chain(caveat).collect(),
         wait_reasons: std::mem::take(&mut parts.wait_reasons),
-        root_causes: root_causes.listed,
         ready_at: parts.ready_at.map(|at| at.0),
-        blocked_by: parts.blocked_by.iter().map(blocker_view).collect(),
         version: parts.job.version.0,
-    }
+        ..WhyResponse::default()
+    });
+    response["state"] = json!(parts.job.state());
+    response["root_causes"] = json!(root_causes.listed);
+    response["blocked_by"] = parts.blocked_by.iter().map(|blocker| json!(blocker_view(parts, blocker))).collect();
+    response
 }
 
-fn blocker_view(blocker: &Blocker) -> BlockerView {
-    BlockerView { id: blocker.id.0, status: blocker.status.map(|status| status.0.name().to_owned()) }
+fn blocker_view(parts: &JobDetails, blocker: &Blocker) -> WithState<BlockerView> {
+    let view = BlockerView { id: blocker.id.0, status: blocker.status.map(|status| status.0.name().to_owned()) };
+    WithState::new(view, parts.blocker_states.get(&blocker.id).copied().into())
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use crate::views::{
 fn explain(queue: &TestQueue, id: JobId, redaction: &Redaction) -> WhyResponse {
     let mut parts = queue.job(id, &[Field::HeldBy]);
     let context = WhyContext::collect(queue, &parts.job, redaction);
-    explain_job(queue.rows(), &mut parts, context, redaction)
+    serde_json::from_value(explain_job(queue.rows(), &mut parts, context, redaction)).expect("a valid response")
 }
 
 /// Returns the released sentences for a job as an unrestricted reader sees them.
