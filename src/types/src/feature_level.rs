@@ -352,6 +352,8 @@ rules! {
         run_outcomes,
         /// A deploy can declare the settings of queues.
         declared_queues,
+        /// The role `operate` can pause and resume a queue.
+        operators_pause_queues,
     }
 }
 

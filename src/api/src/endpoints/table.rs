@@ -268,8 +268,8 @@ endpoints! {
 
         /// Pauses or resumes a queue, or changes its fairness or retention.
         ///
-        /// The name `*` means all queues.
-        SetQueue(String) = Put "/queues/{queue}", Administer, body: api::PauseRequest => api::PauseResponse;
+        /// The name `*` means all queues. Anything but pausing or resuming a single queue requires the role `admin`.
+        SetQueue(String) = Put "/queues/{queue}", Operate, body: api::PauseRequest => api::PauseResponse;
 
         /// Removes a queue's totals, so that the queue no longer counts toward the limit on queues.
         ForgetQueue(String) = Delete "/queues/{queue}", Operate => api::ResetResponse;

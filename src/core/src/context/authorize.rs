@@ -22,7 +22,7 @@ use raftq_types::{
 };
 
 use crate::{
-    context::{ApplyContext, observe, permissions::RequestPermissions},
+    context::{ApplyContext, legacy::pause_role, observe, permissions::RequestPermissions},
     rows::{WorkerRecord, keys},
     state::State,
 };
@@ -86,6 +86,8 @@ fn token_permissions(state: &State, wall: WallMs, id: &str, command: &Command) -
         TokenValidity::Revoked => return Err(Denial::Revoked { at: token.revoked_at.unwrap_or_default() }),
     }
     let (action, queues) = AccessAction::for_command(command);
+    let action =
+        if state.rules().operators_pause_queues { action } else { pause_role::required_action(command, action) };
     if enforces_cluster_scope(state, command) {
         check_action(token, action)?;
     } else {

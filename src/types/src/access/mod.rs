@@ -120,8 +120,10 @@ impl Role {
             Self::Read => "see jobs, queues, workers, schedules, settings, events and metrics",
             Self::Submit => "submit jobs, and see, change, cancel and delete the user's own jobs",
             Self::Work => "claim jobs, and report on the jobs that the user has claimed",
-            Self::Operate => "read, submit and change any user's jobs, and manage schedules, limits and archiving",
-            Self::Admin => "do everything, including pausing and draining, and manage the policy, members and tokens",
+            Self::Operate => {
+                "read, submit and change any user's jobs, pause a queue, and manage schedules, limits and archiving"
+            }
+            Self::Admin => "do everything, including draining, and manage the policy, members and tokens",
             Self::Backup => "download backups, which contain every job and its secrets",
         }
     }

@@ -50,9 +50,9 @@ impl AccessAction {
             Self::Submit => "Submit jobs",
             Self::ChangeJobs => "Change jobs",
             Self::Work => "Claim and run jobs",
-            Self::Operate => "Change schedules, and reset a queue's totals",
+            Self::Operate => "Pause a queue, reset its totals, and change schedules",
             Self::OperateAll => "Set limits, archive by age, and reset learned resource usage",
-            Self::Administer => "Pause a queue",
+            Self::Administer => "Change a queue's fairness or retention",
             Self::AdministerAll => "Change anything else",
             Self::BackUp => "Download a backup",
         }

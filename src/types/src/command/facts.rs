@@ -274,7 +274,7 @@ fn leases_facts<'a>(items: &[LeaseItem], claim: Option<&'a Claim>) -> CommandFac
 
 fn pause_facts(queue: Option<&Arc<str>>) -> CommandFacts<'_> {
     match queue {
-        Some(queue) => setting(AccessAction::Administer).in_queues(slice::from_ref(queue)),
+        Some(queue) => setting(AccessAction::Operate).in_queues(slice::from_ref(queue)),
         None => setting(AccessAction::AdministerAll),
     }
 }

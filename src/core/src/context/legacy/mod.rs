@@ -5,4 +5,5 @@ mod batch_upgrade;
 pub mod counters;
 mod group_totals;
 mod outcomes;
+pub(super) mod pause_role;
 mod reader_scans;

@@ -25,6 +25,9 @@ fn global_operations_require_token_for_all_queues() {
         ("aaaaaaaa", pause(None), true),
         ("aaaaaaaa", pause(Some("prod")), true),
         ("aaaaaaaa", pause(Some("build")), false),
+        ("oooooooo", pause(Some("build")), false),
+        ("oooooooo", pause(Some("prod")), true),
+        ("pppppppp", pause(None), true),
         ("pppppppp", limit(), false),
         ("pppppppp", forget(), false),
     ] {

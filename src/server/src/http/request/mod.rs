@@ -179,6 +179,15 @@ impl ApiRequest {
         }
     }
 
+    /// Admits the request again, because its body asks for more than its route requires.
+    pub async fn require_action(&mut self, action: AccessAction) -> Result<(), ApiError> {
+        self.permission = Permission::Action(action);
+        if self.principal.verified_token().is_some() {
+            self.principal = self.http.admit(&mut self.context, &self.caller, self.permission).await?;
+        }
+        Ok(())
+    }
+
     /// Decodes the body and rejects unknown fields.
     pub fn decode<T: DeserializeOwned + Send + 'static>(&self) -> impl Future<Output = Result<T, ApiError>> {
         self.decode_json(EmptyBody::Invalid)

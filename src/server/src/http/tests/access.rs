@@ -95,7 +95,7 @@ const NEEDS: &[(&str, &str, &str)] = &[
     ("POST", "/v1/schedules/{name}/run", "operate"),
     ("POST", "/v1/schedules/{name}/backfill", "operate"),
     ("PUT", "/v1/applications/{name}", "operate"),
-    ("PUT", "/v1/queues/{queue}", "admin"),
+    ("PUT", "/v1/queues/{queue}", "operate"),
     ("POST", "/v1/workers/{id}/pause", "admin"),
     ("POST", "/v1/workers/{id}/resume", "admin"),
     ("PUT", "/v1/drain", "admin"),

@@ -7,6 +7,7 @@ use raftq_api::{
 };
 use raftq_raft::Consistency;
 use raftq_types::{
+    access::permissions::AccessAction,
     applied::CommandResponse,
     command::{Command, PoolChange},
 };
@@ -71,9 +72,14 @@ pub async fn queues(call: ApiRequest) -> JsonResult<QueueList> {
 
 pub async fn set_queue(
     NamePath(name): NamePath,
-    WithBody(call, request): WithBody<PauseRequest>,
+    WithBody(mut call, request): WithBody<PauseRequest>,
 ) -> JsonResult<PauseResponse> {
     let queue = (name != ALL_QUEUES).then(|| Arc::from(name.as_str()));
+    let only_pauses_one = queue.is_some() && request.fair.is_none() && request.retention_change().is_none();
+    if !(only_pauses_one && call.http.node.feature_level().rules().operators_pause_queues) {
+        call.require_action(AccessAction::Administer).await?;
+    }
+
     let commands = request.into_commands(queue.clone())?;
     commands.iter().try_for_each(|command| call.check_level(command))?;
     let mut index = 0;
