@@ -52,6 +52,8 @@ pub use json::decode::decode;
 pub use json::extended::Extended;
 pub use json::number::{Cores, Priority, parse_priority};
 pub use json::raw::raw_value;
+#[doc(hidden)]
+pub use json::suggest::closest;
 pub use json::suggest::near;
 pub use messages::access::{
     AuthRequest, EditTokenRequest, LoginRequest, RevokeRequest, TokenRequest, TokenView, UserView,

@@ -1,6 +1,5 @@
 // Converts what the user types and the parameters of the URL into a selection of jobs.
 
-import { FILTER_FIELDS } from "./job-fields.js";
 import { withFilter } from "./job-queries.js";
 import { STATES, toneOf } from "./job-state.js";
 import { ended, timeOf } from "./range.js";
@@ -9,16 +8,10 @@ import { href } from "./routes.js";
 /** The URL parameters that can be typed as `NAME:VALUE`. */
 export const QUALIFIERS = ["state", "queue", "group", "worker", "name", "tenant", "index"];
 
-const QUALIFIER = new RegExp(`(?:^|\\s)(status|${QUALIFIERS.join("|")}):(?:"((?:[^"\\\\]|\\\\.)+)"|(\\S+))`, "g");
-const COMPARISON = /^\s*(?:not\b\s*|\(\s*)*([a-z]\w*)[\w.]*\s*(?:[=<>~]|!=|!~|in\s*\()/i;
-
-/**
- * Returns whether the text starts with a comparison of a job field. `DAY=1 ./load` is searched as words instead.
- * @param {string} text
- */
-export function isFilter(text) {
-  return FILTER_FIELDS.includes(COMPARISON.exec(text)?.[1] ?? "");
-}
+/** What a comparison compares with. It stays in the search text, even if it looks like a qualifier. */
+const OPERAND = /[=<>~]\s*(?:"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[^\s=~]+)|\bin\s*\([^)]*\)/;
+const QUALIFIER = `(?:^|\\s)(status|${QUALIFIERS.join("|")}):(?:"((?:[^"\\\\]|\\\\.)+)"|(\\S+))`;
+const OPERAND_OR_QUALIFIER = new RegExp(`${OPERAND.source}|${QUALIFIER}`, "g");
 
 /**
  * Returns the ID in `191`, `#191` or `job 191`.
@@ -38,13 +31,12 @@ export function searchHref(text, { path, query }) {
   if (id) return href(`jobs/${id}`);
   /** @type {Params} */
   const params = path[0] === "jobs" ? Object.fromEntries(query) : timeOf(query);
-  const words = isFilter(text)
-    ? text
-    : text.replace(QUALIFIER, (_, name, quoted, bare) => {
-        if (name === "state" || name === "status") Object.assign(params, { state: null, status: null });
-        params[name] = bare ?? quoted.replace(/\\(.)/g, "$1");
-        return "";
-      });
+  const words = text.replace(OPERAND_OR_QUALIFIER, (match, name, quoted, bare) => {
+    if (!name) return match;
+    if (name === "state" || name === "status") Object.assign(params, { state: null, status: null });
+    params[name] = bare ?? quoted.replace(/\\(.)/g, "$1");
+    return "";
+  });
   // A number in quotes is text to search for, such as an order number.
   const q = words.trim().replace(/^"(\d+)"$/, "$1");
   return href("jobs", { ...params, q, after: null, ids: null });
@@ -62,8 +54,7 @@ export function selectionOf(query) {
     if (value) selection[name] = value;
   }
   const text = query.get("q")?.trim();
-  if (text && isFilter(text)) selection.filter = text;
-  else if (text) selection.words = text;
+  if (text) selection.search = text;
   if (query.get("archived") || impliesArchived(query)) selection.archived = "true";
   return withFilter(selection, ended(query));
 }

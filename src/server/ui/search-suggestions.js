@@ -5,7 +5,7 @@ import { QueryCache } from "./cache.js";
 import { FILTER_FIELDS } from "./job-fields.js";
 import { fetchPage, quote } from "./job-queries.js";
 import { STATES } from "./job-state.js";
-import { isFilter, jobIdIn, QUALIFIERS } from "./search-query.js";
+import { jobIdIn, QUALIFIERS } from "./search-query.js";
 
 const MAX_SUGGESTIONS = 8;
 const RECENT_JOBS = 500;
@@ -69,7 +69,8 @@ export function suggest(text, knownValues) {
     ];
   }
   const [, before = "", word = ""] = /^(.*?)(\S*)$/s.exec(text) ?? [];
-  if (isFilter(text)) return /\b(and|or|not)\s+$/i.test(before) ? fieldSuggestions(before, word) : [];
+  if (/\b(and|or|not)\s+$/i.test(before)) return fieldSuggestions(before, word);
+  if (/[=<>~(,]\s+$/.test(before)) return [];
 
   const qualifiers = QUALIFIERS.filter((name) => name.startsWith(word.toLowerCase())).map((name) => ({
     label: `${name}:`,

@@ -34,8 +34,10 @@ pub struct JobListQuery {
     pub worker: Option<String>,
     /// The job with this unique key.
     pub unique: Option<String>,
-    /// Selects jobs whose name, queue, groups, arguments or error line contain all of these words.
+    /// Selects jobs that contain all of these words in what their submitter attached, or in their error line.
     pub words: Option<String>,
+    /// What a person typed into a search box. It is a filter if it begins by comparing a field, and words otherwise.
+    pub search: Option<String>,
     /// Jobs for which this expression is true, such as `priority < 0 and name =~ "night"`.
     #[cfg_attr(test, schemars(length(max = 4_096)))]
     pub filter: Option<String>,
@@ -243,7 +245,7 @@ pub struct FailuresQuery {
     pub name: Option<String>,
     /// Selects the jobs of this tenant.
     pub tenant: Option<String>,
-    /// Selects jobs whose name, queue, groups, arguments or error line contain all of these words.
+    /// Selects jobs that contain all of these words in what their submitter attached, or in their error line.
     pub words: Option<String>,
     /// Jobs for which this expression is true.
     #[cfg_attr(test, schemars(length(max = 4_096)))]

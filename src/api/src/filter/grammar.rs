@@ -64,6 +64,17 @@ pub fn parse(text: &str) -> Result<ParsedExpression, String> {
     })
 }
 
+/// Returns the name in the comparison with which the text begins, and the text after that name.
+pub fn first_compared_name(mut text: &str) -> Option<(String, &str)> {
+    let (): () = repeat(0.., alt((whole_word("not"), symbol("(")))).parse_next(&mut text).ok()?;
+    let compared = preceded(multispace0, name).parse_next(&mut text).ok()?;
+    let rest = text;
+
+    // Without a list, `in` is an ordinary word.
+    let is_comparison = operator(&mut text).ok()? != Operator::In || text.trim_start().starts_with('(');
+    is_comparison.then_some((compared, rest))
+}
+
 /// What the innermost rule expected. The rules around it would only repeat that.
 fn expectation(error: &ContextError) -> String {
     let expected = error.context().find_map(|context| match context {

@@ -98,6 +98,17 @@ impl Filter {
         Ok(Self { expression, fields: fields.into_iter().collect() })
     }
 
+    /// Whether the text of a search is meant as a filter, valid or not. `DAY=1 ./load` is not.
+    #[doc(hidden)]
+    pub fn is_meant_by(text: &str) -> bool {
+        let Some((name, rest)) = grammar::first_compared_name(text) else { return false };
+        let field = name.split('.').next().unwrap_or_default();
+        let known = field_names();
+
+        // As words, `prority = 3` would silently find nothing.
+        known.contains(&field) || (rest.starts_with(' ') && near(field, &known).is_some())
+    }
+
     /// The fields that the filter needs.
     pub fn fields(&self) -> &[Field] {
         &self.fields
@@ -135,14 +146,17 @@ fn compile(parsed: ParsedExpression, times: Times<'_>, fields: &mut BTreeSet<Fie
     }
 }
 
+fn field_names() -> Vec<&'static str> {
+    Field::ALL.iter().map(|field| field.name()).chain(OP_SHORTHANDS).collect()
+}
+
 fn unknown_field_message(name: &str) -> String {
     // `raftq list` has a column with this name, so users expect a field.
     if name == "command" {
         return "cannot filter by `command`: use title, or use ops.args.argv or ops.args.shell, as in title =~ \"sort\""
             .to_owned();
     }
-    let known: Vec<_> = Field::ALL.iter().map(|field| field.name()).chain(OP_SHORTHANDS).collect();
-    let hint = match near(name, &known) {
+    let hint = match near(name, &field_names()) {
         Some(suggestion) => format!("did you mean {suggestion}?"),
         None => format!("try args.{name}, params.{name} or meta.{name}, or a field such as state, queue or title"),
     };
@@ -453,6 +467,16 @@ mod tests {
             "params.seed = 18446744073709551614",
         ] {
             assert!(!fits(text), "{text}");
+        }
+    }
+
+    #[test]
+    fn search_is_a_filter_only_if_it_compares_a_field() {
+        for text in ["result.loss<0.5", "not (args.to = x)", "state in (failed)", "state =", "prority = 3"] {
+            assert!(Filter::is_meant_by(text), "{text}");
+        }
+        for text in ["DAY=1 ./load", "name in use", "state", "--queue=etl", "sort < input", "not found", ""] {
+            assert!(!Filter::is_meant_by(text), "{text}");
         }
     }
 

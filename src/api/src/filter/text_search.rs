@@ -1,16 +1,23 @@
-//! Searches for plain words in a job's name, queue, groups, payload, parameters or error. For most jobs, the search reads only the
-//! spec.
+//! Searches for plain words in the labels and values that a submitter attached to a job. Environment variables are not
+//! searched, because a reader could use the search to guess the secrets in them.
 
-use raftq_types::job::{OpSpec, Payload, Spec};
+use std::borrow::Cow;
+
+use raftq_types::job::{Json, OpSpec, Payload, Spec};
 use regex::{Regex, RegexBuilder};
+use serde_json::Value;
 
-use crate::spec::exec_args::ExecArgs;
+use crate::spec::{exec_args::ExecArgs, op_args::command_of};
 
 #[derive(Clone, Debug)]
 pub struct Words(Vec<Regex>);
 
 /// More words make a search slow, and never find more.
 const WORDS_MAX: usize = 10;
+/// A generated unique key contains a digest with this many hexadecimal digits.
+const DIGEST_DIGITS: usize = 32;
+/// A shorter word would occur in some job's digest by chance.
+const DIGEST_MATCH_BYTES_MIN: usize = 12;
 
 impl Words {
     /// Splits the text at whitespace. Matching is case-insensitive.
@@ -30,31 +37,73 @@ impl Words {
 
     /// Like `fit`, but also searches the job's error.
     pub fn fit_with(&self, spec: &Spec, error: &str) -> bool {
-        let groups = spec.groups.iter().map(|group| &**group);
-        let mut texts: Vec<&str> = [&*spec.queue].into_iter().chain(spec.name.as_deref()).chain(groups).collect();
-        let inputs: Vec<String> = spec.ops.iter().flat_map(input).collect();
-        texts.extend(spec.ops.iter().map(|op| &*op.kind).chain(spec.params.as_ref().map(|params| &*params.0)));
-        texts.extend(inputs.iter().map(String::as_str).chain([error]));
-        self.0.iter().all(|word| texts.iter().any(|text| word.is_match(text)))
+        let mut texts: Vec<Cow<'_, str>> = labels(spec).chain([error]).map(Cow::Borrowed).collect();
+        texts.extend(spec.params.iter().chain(&spec.meta).flat_map(json_texts));
+        texts.extend(spec.ops.iter().flat_map(input));
+
+        let key = spec.unique.as_deref().unwrap_or_default();
+        self.0.iter().all(|word| texts.iter().any(|text| word.is_match(text)) || is_in_key(word, key))
     }
 }
 
-/// Returns an op's input as the user wrote it. For a command, that is the command line and its directory.
-fn input(op: &OpSpec) -> Vec<String> {
-    match &op.payload {
-        Payload::Text(text) => vec![text.to_string()],
-        Payload::Binary(_) => Vec::new(),
-        Payload::Args(json) => match serde_json::from_str::<ExecArgs>(&json.0) {
-            Ok(ExecArgs { argv, shell, cwd, .. }) => argv.into_iter().flatten().chain(shell).chain(cwd).collect(),
-            Err(_) => vec![json.0.to_string()],
-        },
+fn labels(spec: &Spec) -> impl Iterator<Item = &str> {
+    // The default tenant is the submitter, whose name would match all of that user's jobs.
+    let tenant = spec.tenant.as_deref().filter(|tenant| Some(*tenant) != spec.submitted_by.as_deref());
+    let single =
+        [Some(&*spec.queue), spec.name.as_deref(), spec.batch_name.as_deref(), spec.comment.as_deref(), tenant];
+
+    single
+        .into_iter()
+        .flatten()
+        .chain(spec.groups.iter().map(|group| &**group))
+        .chain(spec.limits.iter().map(|(name, _)| &**name))
+        .chain(spec.resources.keys().map(|name| &**name))
+        .chain(spec.reasons.iter().map(|reason| &*reason.text))
+        .chain(spec.ops.iter().map(|op| &*op.kind))
+}
+
+/// Returns an op's input as the user wrote it. For a command, that is the command line, its directory and its files.
+fn input(op: &OpSpec) -> Vec<Cow<'_, str>> {
+    if let Some(ExecArgs { argv, shell, cwd, stdin_file, stdout_file, stderr_file, .. }) = command_of(op) {
+        let others = [shell, cwd, stdin_file, stdout_file, stderr_file].into_iter().flatten();
+        return argv.into_iter().flatten().chain(others).map(Cow::Owned).collect();
     }
+
+    match &op.payload {
+        Payload::Text(text) => vec![Cow::Borrowed(&**text)],
+        Payload::Binary(bytes) => std::str::from_utf8(bytes).into_iter().map(Cow::Borrowed).collect(),
+        Payload::Args(json) => json_texts(json),
+    }
+}
+
+/// Returns the JSON text, and its decoded strings if any has an escape. Many encoders escape all non-ASCII letters.
+fn json_texts(json: &Json) -> Vec<Cow<'_, str>> {
+    let mut texts = vec![Cow::Borrowed(&*json.0)];
+    if !json.0.contains('\\') {
+        return texts;
+    }
+
+    let mut pending: Vec<Value> = serde_json::from_str::<Value>(&json.0).into_iter().collect();
+    while let Some(value) = pending.pop() {
+        match value {
+            Value::String(text) => texts.push(Cow::Owned(text)),
+            Value::Array(items) => pending.extend(items),
+            Value::Object(fields) => {
+                pending.extend(fields.into_iter().flat_map(|(name, value)| [Value::String(name), value]))
+            }
+            Value::Null | Value::Bool(_) | Value::Number(_) => {}
+        }
+    }
+    texts
+}
+
+fn is_in_key(word: &Regex, key: &str) -> bool {
+    let has_digest = || key.split(|letter: char| !letter.is_ascii_hexdigit()).any(|run| run.len() >= DIGEST_DIGITS);
+    word.find(key).is_some_and(|found| found.len() >= DIGEST_MATCH_BYTES_MIN || !has_digest())
 }
 
 #[cfg(test)]
 mod tests {
-    use raftq_types::job::Json;
-
     use super::*;
 
     #[test]

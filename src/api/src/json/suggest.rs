@@ -67,7 +67,7 @@ fn strip_unit(name: &str) -> &str {
 }
 
 /// The most similar known name. At most a third of the letters may differ, and two swapped letters count as one.
-fn closest<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
+pub fn closest<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
     let most = (name.chars().count() / 3).max(1);
     let slips = known.iter().map(|ours| (strsim::osa_distance(name, ours), *ours));
     slips.filter(|(slips, _)| *slips <= most).min_by_key(|(slips, _)| *slips).map(|(_, ours)| ours)

@@ -114,8 +114,10 @@ pub struct Selection {
     /// The worker that holds the jobs.
     worker: Option<String>,
     unique: Option<String>,
-    /// Words in the name, queue, groups or command.
+    /// Words in what the submitter attached, or in the error line.
     words: Option<String>,
+    /// Words or a filter expression.
+    search: Option<String>,
     /// A filter expression.
     filter: Option<String>,
     /// Includes archived jobs.

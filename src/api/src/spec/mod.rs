@@ -11,7 +11,7 @@ pub(crate) mod extras;
 pub mod from_model;
 pub mod inline_environment;
 mod limit_groups;
-mod op_args;
+pub(crate) mod op_args;
 pub mod redact;
 pub mod resources;
 pub mod run_as;

@@ -164,6 +164,7 @@ fn selector(params: JobListQuery, times: Times<'_>) -> Result<JobSelector, ApiEr
         worker: params.worker,
         unique: params.unique,
         words: params.words,
+        search: params.search,
         filter: params.filter,
         archived: params.archived,
         unclaimed: params.unclaimed,

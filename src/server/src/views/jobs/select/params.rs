@@ -29,6 +29,7 @@ pub struct SelectorParams {
     pub worker: Option<String>,
     pub unique: Option<String>,
     pub words: Option<String>,
+    pub search: Option<String>,
     pub filter: Option<String>,
     pub archived: Option<bool>,
     pub unclaimed: Option<bool>,
@@ -39,7 +40,9 @@ pub struct SelectorParams {
 pub struct IndexSet(Vec<(RangeInclusive<i64>, u64)>);
 
 impl SelectorParams {
-    pub fn parse(self, times: Times<'_>) -> Result<JobSelector, Refusal> {
+    pub fn parse(mut self, times: Times<'_>) -> Result<JobSelector, Refusal> {
+        self.resolve_search(times)?;
+
         let mut statuses = self.status.as_deref().map(parse_statuses).transpose()?.unwrap_or_default();
         if self.unclaimed == Some(true) {
             statuses = if statuses.is_empty() || statuses.contains(&Status::Queued) {
@@ -66,6 +69,24 @@ impl SelectorParams {
             archived: self.archived.unwrap_or(false),
             ..JobSelector::default()
         })
+    }
+
+    /// Adds `search` to the filter or to the words. Each part is parsed alone first, so that an error refers to the text
+    /// as it was typed.
+    fn resolve_search(&mut self, times: Times<'_>) -> Result<(), Refusal> {
+        let Some(search) = self.search.take() else { return Ok(()) };
+        if !Filter::is_meant_by(&search) {
+            Words::parse(&search).map_err(|message| Refusal::invalid("search", message))?;
+            self.words = Some(format!("{search} {}", self.words.as_deref().unwrap_or_default()));
+            return Ok(());
+        }
+
+        Filter::parse_at(&search, times).map_err(|message| Refusal::invalid("search", message))?;
+        self.filter = Some(match &self.filter {
+            Some(filter) => parse_filter(filter, times).map(|_| format!("({search}) and ({filter})"))?,
+            None => search,
+        });
+        Ok(())
     }
 }
 
