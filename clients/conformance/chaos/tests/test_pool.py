@@ -46,7 +46,13 @@ def kill(cluster):
 
 
 def transfer_now(cluster):
-    operate(cluster, "cluster", "transfer", "--now")
+    result = operate(cluster, "cluster", "transfer", "--now")
+    assert result.returncode == 0, result.stderr
+
+
+def transfer_now_impatiently(cluster):
+    """The request's time runs out while the command is stopping."""
+    operate(cluster, "--timeout", "1900ms", "cluster", "transfer", "--now")
 
 
 def check_warnings(cluster, verdict, long):
@@ -62,8 +68,8 @@ def check_warnings(cluster, verdict, long):
 
 def test_long_pool_command_accounts_for_every_run(tmp_path, verdict, seed, soak_s):
     choices = random.Random(seed)
-    # The other events each take about ten seconds.
-    events = [transfer, transfer_now, *([stop, freeze, kill] if soak_s else [])]
+    # The other events each take up to ten seconds.
+    events = [transfer, transfer_now_impatiently, *([transfer_now, stop, freeze, kill] if soak_s else [])]
     choices.shuffle(events)
 
     with JoinedCluster(tmp_path / "c") as cluster, closing(Terminal(cluster, tmp_path)) as terminal:
@@ -77,6 +83,7 @@ def test_long_pool_command_accounts_for_every_run(tmp_path, verdict, seed, soak_
 
         for event in events:
             before = starts.read_text().split()
+            old_leader = cluster.leader()
             event(cluster)
             until("the next run", lambda before=before: starts.read_text().split() != before)
             cluster.start()
@@ -88,6 +95,10 @@ def test_long_pool_command_accounts_for_every_run(tmp_path, verdict, seed, soak_
                 "number": run.get("run"),
                 "has a reason": run["fail_reason"] == "lost_contact" or "because" in str(run["error"]),
             }
+
+            if event not in (freeze, kill):
+                expected |= {"restarts": 1, "has moved": True}
+                found |= {"restarts": len(starts.read_text().split()) - len(before), "has moved": cluster.leader() != old_leader}
 
             # A dead node takes the output with it.
             if run["fail_reason"] != "lost_contact":

@@ -1,7 +1,13 @@
 //! Planned leadership transfer: the pool stops claiming jobs, running jobs get time to finish, and then another node
 //! becomes the leader.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::{Duration, Instant},
+};
 
 use raftq_types::{ids::JobId, job::LeaderTerm};
 use tokio::sync::watch;
@@ -25,6 +31,8 @@ pub struct PoolDrainHandle {
     leader_term: watch::Receiver<Option<LeaderTerm>>,
     mode: watch::Sender<PoolMode>,
     progress: watch::Receiver<DrainProgress>,
+    /// The drains that have not been resumed. It changes only under the lock of `mode`.
+    open_drains: Arc<AtomicUsize>,
 }
 
 impl PoolDrainHandle {
@@ -33,12 +41,12 @@ impl PoolDrainHandle {
         mode: watch::Sender<PoolMode>,
         progress: watch::Receiver<DrainProgress>,
     ) -> Self {
-        Self { leader_term, mode, progress }
+        Self { leader_term, mode, progress, open_drains: Arc::default() }
     }
 
     /// Drains the pool. Returns when no job is running here and the queue has all reports, or a few seconds after
     /// `wait` and the jobs' grace periods at the latest. Can be called again with a different `wait` while draining.
-    /// The pool stops claiming jobs until [`Self::resume`].
+    /// The pool stops claiming jobs until each call has had its [`Self::resume`].
     pub async fn drain(&self, wait: Duration) -> DrainOutcome {
         self.drain_with(wait, DrainGrace::Full).await
     }
@@ -54,7 +62,10 @@ impl PoolDrainHandle {
 
     async fn drain_with(&self, wait: Duration, grace: DrainGrace) -> DrainOutcome {
         // A follower sets the mode too, so that it claims nothing if it is elected in the meantime.
-        self.mode.send_replace(PoolMode::Draining { until: Instant::now() + wait, grace });
+        self.mode.send_modify(|mode| {
+            self.open_drains.fetch_add(1, Ordering::Relaxed);
+            *mode = PoolMode::Draining { until: Instant::now() + wait, grace };
+        });
         if self.leader_term.borrow().is_none() {
             return DrainOutcome::default();
         }
@@ -95,9 +106,15 @@ impl PoolDrainHandle {
         }
     }
 
-    /// Lets the pool claim jobs again after the transfer has failed or completed, provided that this node is the
-    /// leader.
+    /// Ends one drain. The pool claims jobs again only after the last one, because an overlapping transfer or shutdown
+    /// would kill those jobs without their grace periods.
     pub fn resume(&self) {
-        self.mode.send_replace(PoolMode::Running);
+        self.mode.send_if_modified(|mode| {
+            let is_last = self.open_drains.fetch_sub(1, Ordering::Relaxed) == 1;
+            if is_last {
+                *mode = PoolMode::Running;
+            }
+            is_last
+        });
     }
 }

@@ -38,6 +38,8 @@ use crate::{
 
 /// The time for a leadership transfer: ten seconds for running jobs, and the rest for the transfer itself.
 const HANDOVER_WAIT: Duration = Duration::from_secs(14);
+/// The time for the commands to exit in a transfer with `--now`. An earlier retry could move the leadership twice.
+const INTERRUPT_WAIT: Duration = Duration::from_secs(5);
 
 /// If a request takes longer than this, the command prints what it is waiting for.
 const PROGRESS_NOTE_AFTER: Duration = Duration::from_millis(300);
@@ -259,7 +261,7 @@ pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
             removed?
         }
         ClusterCommand::Transfer { to, now } => {
-            let wait = if now { Duration::ZERO } else { HANDOVER_WAIT };
+            let wait = if now { INTERRUPT_WAIT } else { HANDOVER_WAIT };
             let call = context.client.endpoint(endpoints::Transfer).body(&Transfer { to, now });
             match Box::pin(call_with_handover(context, call, wait, None)).await {
                 Ok(response) => response,
@@ -317,7 +319,7 @@ async fn call_with_handover(
         Ok(response) => response,
         Err(_) => {
             let progress_note = async {
-                if !wait.is_zero() && is_leader(context, leaving).await {
+                if wait == HANDOVER_WAIT && is_leader(context, leaving).await {
                     context.output.note(&time_limit_message(Transfer::time_for_jobs(within)));
                 }
             };

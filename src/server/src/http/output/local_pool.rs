@@ -26,7 +26,7 @@ pub trait LocalPool: Send + Sync {
     /// Returns the jobs that a drain has interrupted so far, and their longest grace period.
     fn interruptions(&self) -> (Vec<JobId>, Duration);
 
-    /// Resumes normal operation, if this node is the leader, after a leadership transfer has completed or failed.
+    /// Ends one call of [`Self::drain`] or [`Self::interrupt`]. The pool claims jobs again after the last one.
     fn resume(&self);
 }
 

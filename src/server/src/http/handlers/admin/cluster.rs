@@ -8,7 +8,10 @@ use raftq_raft::{Consistency, InsecurePolicy, LeaderInfo, MembershipError};
 use raftq_types::access::Role;
 use tokio::time::Instant;
 
-use super::{handover::drain_pool, test_clock};
+use super::{
+    handover::{drain_pool, interrupt_pool},
+    test_clock,
+};
 use crate::{
     http::{
         error::ApiError,
@@ -95,35 +98,40 @@ pub async fn promote(MemberPath(id): MemberPath, call: ApiRequest) -> JsonResult
 /// in any transfer.
 pub async fn remove(MemberPath(id): MemberPath, call: ApiRequest) -> JsonResult<RemoveMemberResponse> {
     let Nothing {} = call.decode_or_empty().await?;
-    let (node, pool) = (&call.http.node, &call.http.pool);
+    let node = &call.http.node;
     let removes_leader = id == node.id() && node.leader_term().is_some();
-    if removes_leader {
+    let drain = if removes_leader {
         check_membership_result(&call, node.check_removable(id).await).await?;
-        drain_pool(&call, None).await?;
-    }
+        Some(drain_pool(&call, None).await?)
+    } else {
+        None
+    };
     let removed = node.remove_member(id, call.context.deadline).await;
-    if removes_leader {
-        pool.resume();
-    }
+    drop(drain);
+
     let output_left = check_membership_result(&call, removed).await?;
     Ok(JsonResponse::json(&RemoveMemberResponse { id, output_left, removed: true }))
 }
 
 /// Transfers leadership. Running jobs can finish first, within the request's remaining time.
 pub async fn transfer(WithBody(call, request): WithBody<Transfer>) -> JsonResult<TransferResponse> {
-    let (node, pool) = (&call.http.node, &call.http.pool);
+    let node = &call.http.node;
     // A transfer that names no other voter must not interrupt anything.
     let members = node.status().members;
     let has_target = members
         .iter()
         .any(|member| member.voter && member.id != node.id() && request.to.is_none_or(|to| to == member.id));
-    let interrupted = match node.leader_term() {
-        Some(_) if has_target && request.now => pool.interrupt().await,
-        Some(_) if has_target => drain_pool(&call, request.to).await?,
-        _ => Vec::new(),
+    let drain = match node.leader_term() {
+        Some(_) if has_target && request.now => Some(interrupt_pool(&call).await),
+        Some(_) if has_target => Some(drain_pool(&call, request.to).await?),
+        _ => None,
     };
-    let transferred = node.transfer_leadership(request.to, call.context.deadline).await;
-    pool.resume();
+
+    let requested = call.context.deadline;
+    let deadline = drain.as_ref().map_or(requested, |drain| drain.transfer_deadline(requested));
+    let transferred = node.transfer_leadership(request.to, deadline).await;
+    let interrupted = drain.map(|drain| drain.interrupted.clone()).unwrap_or_default();
+
     let leader = check_membership_result(&call, transferred).await?;
     Ok(JsonResponse::json(&TransferResponse { interrupted, leader }))
 }

@@ -12,30 +12,55 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::http::{error::ApiError, request::ApiRequest};
+use crate::http::{error::ApiError, request::ApiRequest, state::HttpState};
 
 /// The part of the request's time that is reserved for the response.
 const RESPONSE_MARGIN: Duration = Duration::from_millis(500);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Returns the interrupted jobs once no command runs. The caller must then resume the pool.
-pub(super) async fn drain_pool(call: &ApiRequest, successor: Option<u64>) -> Result<Vec<JobId>, ApiError> {
+/// Keeps the pool from claiming jobs until it is dropped.
+pub(super) struct PoolDrain {
+    http: Arc<HttpState>,
+    pub interrupted: Vec<JobId>,
+}
+
+impl PoolDrain {
+    /// Extends the request's deadline if commands were stopped, because a retry would have to stop them again.
+    pub fn transfer_deadline(&self, requested: Instant) -> Instant {
+        if self.interrupted.is_empty() { requested } else { requested.max(Instant::now() + TRANSFER_TIMEOUT) }
+    }
+}
+
+impl Drop for PoolDrain {
+    fn drop(&mut self) {
+        self.http.pool.resume();
+    }
+}
+
+/// Stops the commands without waiting for them to finish.
+pub(super) async fn interrupt_pool(call: &ApiRequest) -> PoolDrain {
+    // The guard comes first, so that a canceled request also resumes the pool.
+    let mut drain = PoolDrain { http: Arc::clone(&call.http), interrupted: Vec::new() };
+    drain.interrupted = call.http.pool.interrupt().await;
+    drain
+}
+
+/// Returns once no command runs.
+pub(super) async fn drain_pool(call: &ApiRequest, successor: Option<u64>) -> Result<PoolDrain, ApiError> {
     let time_left = call.context.deadline.saturating_duration_since(Instant::now());
     let (sender, mut receiver) = oneshot::channel();
     let http = Arc::clone(&call.http);
     task::spawn(async move {
         let interrupted = http.pool.drain(Transfer::time_for_jobs(time_left)).await;
-        if sender.send(interrupted).is_err() {
-            if let Err(error) = http.node.transfer_leadership(successor, Instant::now() + TRANSFER_TIMEOUT).await {
-                tracing::warn!(%error, "cannot transfer leadership");
-            }
-            http.pool.resume();
+        let Err(drain) = sender.send(PoolDrain { http, interrupted }) else { return };
+        if let Err(error) = drain.http.node.transfer_leadership(successor, Instant::now() + TRANSFER_TIMEOUT).await {
+            tracing::warn!(%error, "cannot transfer leadership");
         }
     });
 
     let wait = time_left.saturating_sub(RESPONSE_MARGIN).max(time_left / 2);
-    if let Ok(Ok(interrupted)) = timeout(wait, &mut receiver).await {
-        return Ok(interrupted);
+    if let Ok(Ok(drain)) = timeout(wait, &mut receiver).await {
+        return Ok(drain);
     }
 
     // Closing the channel decides whether the task or the caller continues.
