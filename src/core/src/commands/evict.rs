@@ -81,8 +81,7 @@ pub fn evict(context: &mut ApplyContext, id: &Arc<str>, force: bool) -> Result<C
 
 /// Expires the leases that one process claimed. The registration stays, because a successor may have taken it over.
 pub fn evict_instance(context: &mut ApplyContext, id: &str, instance: u64) -> CommandResponse {
-    let is_of_instance =
-        |job: &Job| instance != 0 && job.lease().is_some_and(|lease| lease.holder.instance == instance);
+    let is_of_instance = |job: &Job| context.state.holder_instance(job) == Some(instance);
     let held = context.state.jobs_leased_by(id).filter_map(|job| context.live_job(job));
     let jobs: Vec<JobId> =
         held.filter(|job| is_of_instance(job) && context.can_revoke_lease(job)).map(|job| job.id).collect();

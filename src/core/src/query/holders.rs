@@ -5,6 +5,7 @@ use raftq_types::{
     job::{Job, Lease},
     limits::WORKER_SILENCE_MS,
 };
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::state::State;
 
@@ -27,6 +28,17 @@ impl State {
     /// Like [`Self::jobs_leased_by`], but returns the jobs instead of their IDs.
     pub fn leased_jobs(&self, worker: &str) -> impl Iterator<Item = &Job> {
         self.jobs_leased_by(worker).filter_map(|id| self.live.get(&id)).map(AsRef::as_ref)
+    }
+
+    /// Identifies the process that holds the job: by its claim's instance, or else by its host and process ID.
+    pub fn holder_instance(&self, job: &Job) -> Option<u64> {
+        let holder = &job.lease()?.holder;
+        if holder.instance != 0 {
+            return Some(holder.instance);
+        }
+
+        let is_identifiable = holder.pid != 0 && self.rules().replaceable_workers;
+        is_identifiable.then(|| xxh3_64_with_seed(holder.host.as_bytes(), holder.pid.into()))
     }
 
     fn is_unregistered_holder(&self, worker: &str) -> bool {

@@ -1,37 +1,35 @@
-//! Leases of a dead `raftq worker` process whose name a new process has taken, as after a machine is replaced.
+//! Leases of a dead worker process whose name a new process has taken, as after a machine is replaced.
 //!
 //! The new registration makes the name look alive, but nobody renews those leases.
 
 use std::collections::BTreeSet;
 
 use raftq_core::{State, rows::WorkerRecord};
-use raftq_types::{job::Job, limits::WORKER_SILENCE_MS};
+use raftq_types::{
+    job::{Job, LeaseOwner},
+    limits::WORKER_SILENCE_MS,
+};
 use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Returns the jobs of the worker's earlier processes that show no sign of life.
 pub fn abandoned_jobs<'s>(state: &'s State, worker: &'s str) -> Vec<&'s Job> {
     let Some(registration) = state.workers().get(worker) else { return Vec::new() };
-    let is_registered = |instance: u64| xxh3_64(instance.to_string().as_bytes()) == registration.capabilities.instance;
-    let mut jobs: Vec<&Job> = state
-        .leased_jobs(worker)
-        .filter(|job| instance_of(job).is_some_and(|instance| !is_registered(instance)))
-        .collect();
-    if jobs.is_empty() || !is_command_worker(registration) {
-        return Vec::new();
+    let now = state.position().clocks.wall;
+    let is_recent = |job: &&Job| state.last_heartbeat_at(job).is_none_or(|at| now.0 < at.0 + WORKER_SILENCE_MS);
+    let mut jobs: Vec<&Job> = state.leased_jobs(worker).filter(|job| !is_recent(job)).collect();
+    if jobs.is_empty() {
+        return jobs;
     }
 
-    // An eviction takes all leases of a process, so one recent renewal vouches for all of them.
-    let now = state.position().clocks.wall;
-    let is_recent = |job: &Job| state.last_heartbeat_at(job).is_none_or(|at| now.0 < at.0 + WORKER_SILENCE_MS);
-    let alive: BTreeSet<Option<u64>> = jobs.iter().filter(|job| is_recent(job)).map(|job| instance_of(job)).collect();
-    jobs.retain(|job| !alive.contains(&instance_of(job)));
-    jobs
-}
+    let info: Value = serde_json::from_str(&registration.info.0).unwrap_or_default();
+    jobs.retain(|job| job.lease().is_some_and(|lease| is_other_process(&lease.holder, registration, &info)));
 
-/// Returns the process that holds the job, if its claim named one.
-pub fn instance_of(job: &Job) -> Option<u64> {
-    job.lease().map(|lease| lease.holder.instance).filter(|instance| *instance != 0)
+    // An eviction takes all leases of a process, so one recent renewal vouches for all of them.
+    let alive: BTreeSet<u64> =
+        state.leased_jobs(worker).filter(is_recent).filter_map(|job| state.holder_instance(job)).collect();
+    jobs.retain(|job| state.holder_instance(job).is_some_and(|instance| !alive.contains(&instance)));
+    jobs
 }
 
 /// Says what to do about a worker that has abandoned jobs.
@@ -39,13 +37,23 @@ pub fn describe(worker: &str) -> String {
     format!("an earlier process with the name {worker} is silent, and {}", raftq_api::eviction_advice(worker))
 }
 
-/// Only `raftq worker` is known to use the same instance in its registration and in its claims.
-fn is_command_worker(registration: &WorkerRecord) -> bool {
-    serde_json::from_str::<Value>(&registration.info.0).is_ok_and(|info| info["kind"] == "runner")
+/// Only raftq's own workers are known to describe the same process in their registrations and in their claims.
+fn is_other_process(holder: &LeaseOwner, registration: &WorkerRecord, info: &Value) -> bool {
+    match info["kind"].as_str() {
+        Some("runner") if holder.instance != 0 => {
+            xxh3_64(holder.instance.to_string().as_bytes()) != registration.capabilities.instance
+        }
+        Some("runner" | "python" | "typescript" | "go" | "rust") => {
+            let registered = info["host"].as_str().zip(info["pid"].as_u64());
+            registered.is_some_and(|(host, pid)| host != &*holder.host || pid != u64::from(holder.pid))
+        }
+        _ => false,
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use raftq_types::command::{Command, WorkerChange};
     use serde_json::json;
 
     use super::*;
@@ -76,5 +84,27 @@ mod tests {
         queue.register("w", &json!({ "kind": "runner", "instance": "2" }));
         let workers = list_workers(queue.state(), &ViewerContext { leader_pool: None, now: 0, scope: None });
         assert_eq!(workers[0]["abandoned_jobs"], json!([ids[0]]));
+    }
+
+    #[test]
+    fn evict_predecessors_of_library_worker_spares_the_registered_process() {
+        let mut queue = TestQueue::default();
+        let ids = [("old", 7), ("new", 6), ("new", 7)].map(|(host, pid)| {
+            let id = queue.submit(json!({ "queue": "q", "body": "" }));
+            let worker = json!({ "id": "w", "host": host, "pid": pid });
+            queue.claim(&json!({ "worker": worker, "queues": ["q"], "lease_ms": 3_600_000 }));
+            id
+        });
+        queue.advance(WORKER_SILENCE_MS);
+        queue.register("w", &json!({ "kind": "python", "host": "new", "pid": 7, "instance": "abc" }));
+
+        for remaining in [2, 1] {
+            let abandoned = abandoned_jobs(queue.state(), "w");
+            assert_eq!(abandoned.len(), remaining);
+
+            let instance = queue.state().holder_instance(abandoned[0]).expect("the claim named its process");
+            queue.apply(Command::Worker(WorkerChange::EvictInstance { id: "w".into(), instance }));
+        }
+        assert_eq!(queue.state().jobs_leased_by("w").collect::<Vec<_>>(), [ids[2]]);
     }
 }

@@ -163,7 +163,8 @@ pub async fn evict(
     if !request.force && request.instance.is_none() {
         let view = call.command_view(Consistency::Local, 0, call.context.deadline).await?;
         request.instance = view.query(|reading| {
-            predecessors::abandoned_jobs(reading.state(), &id).into_iter().find_map(predecessors::instance_of)
+            let state = reading.state();
+            predecessors::abandoned_jobs(state, &id).into_iter().find_map(|job| state.holder_instance(job))
         });
     }
 
