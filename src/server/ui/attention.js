@@ -147,10 +147,11 @@ export class Attention {
     const time = timeOf(this.#query);
     const cause = capitalize(failureCause(group));
     const line = group.error_line?.trim();
+    const repeatsCause = line?.startsWith(failureCause(group));
     const { state } = group;
     const retry = state === "retrying" ? ACTIONS.retryNow : ACTIONS.retry;
     const targets = group.queues.map((queue) => ({ queue }));
-    const context = () => h("p", {}, h("b", {}, cause), line && [": ", h("code", {}, line)]);
+    const context = () => h("p", {}, joined([!repeatsCause && h("b", {}, cause), line && h("code", {}, line)], ": "));
     // A job that finished as `error` cannot be canceled, but archiving also removes the job from this list.
     const dismiss = group.status === "error" ? ACTIONS.archive : ACTIONS.cancel;
     const example = group.job && (group.job.name ? plain(group.job.name) : shorten(group.job.title ?? "", 44));
@@ -184,7 +185,7 @@ export class Attention {
           "p.dim.truncate",
           {},
           joined([
-            line && !line.startsWith(failureCause(group)) && cause,
+            line && !repeatsCause && cause,
             !this.#scope.queue &&
               joined(
                 group.queues.map((queue) => h("a", { href: queueHref(queue) }, queue)),
