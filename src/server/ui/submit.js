@@ -3,12 +3,13 @@
 import { ask } from "./api.js";
 import { action, form } from "./dom.js";
 import { guarded } from "./permissions.js";
+import { functionForm, jobTypeSwitch } from "./submit-function.js";
 
-export const newJob = () => guarded(action("New job", async () => {
+export const newJob = () => guarded(action("New job", async function commandForm() {
   const fields = [{ name: "shell", label: "Command", hint: "./extract --all" }, { name: "cwd", label: "Working directory", hint: "/srv/etl" }, { name: "queue", label: "Queue", value: "default" }];
   await form("New job", "Submit", fields, async ({ shell, cwd, queue }) => {
     const { results: [job] } = await ask("/v1/jobs", "POST", { shell, cwd: cwd.trim() || undefined, queue: queue.trim() });
     if (!job.ok) throw new Error(job.error.message);
     location.hash = `#/jobs/${job.id}`;
-  });
+  }, { about: jobTypeSwitch("Command", () => functionForm(commandForm)) });
 }), "submit");
