@@ -6,6 +6,7 @@ import { jobBadge } from "./job-state.js";
 import { isCommand } from "./job-text.js";
 import { styled } from "./render.js";
 import { href, jobHref } from "./routes.js";
+import { SweepResults } from "./sweep-results.js";
 import { limitsOf, liveMemory, memoryTaken, runTime } from "./usage.js";
 import { QueuePositions } from "./wait-estimate.js";
 import { fetchWorkerWarnings } from "./worker-status.js";
@@ -20,6 +21,9 @@ export class JobTable {
   #positions = new QueuePositions();
   #memory = liveMemory();
   #hasMemoryColumn = true;
+  #results = new SweepResults();
+  /** @type {string[]} */
+  #resultColumns = [];
   /** @type {Map<string | null, string>} */
   #workerWarnings = new Map();
   #onSelect;
@@ -34,7 +38,7 @@ export class JobTable {
    * @param {Job[]} rows
    */
   async refreshDetails(rows) {
-    await Promise.allSettled([this.#positions.refresh(rows), this.#memory.refresh(rows)]);
+    await Promise.allSettled([this.#positions.refresh(rows), this.#memory.refresh(rows), this.#results.refresh(rows)]);
     this.#workerWarnings = await fetchWorkerWarnings(rows);
   }
 
@@ -44,6 +48,7 @@ export class JobTable {
    */
   build(rows, { openId, timeColumn }) {
     this.#rows = rows;
+    this.#resultColumns = this.#results.columns(rows);
     // Only the workers that run commands measure memory, unless an application reports it.
     this.#hasMemoryColumn = rows.some((job) => isCommand(job.kind) || Boolean(job.peak_ram_mb));
     for (const job of rows) if (this.selected.has(job.id)) this.selected.set(job.id, job);
@@ -60,9 +65,9 @@ export class JobTable {
       ["id", "ID"],
       ["status", "State"],
       ["job", "Job"],
-      ["queue", "Queue"],
-      ["timing", "Run time"],
     ];
+    for (const name of this.#resultColumns) columns.push(["result", h("div.truncate", { title: name }, name)]);
+    columns.push(["queue", "Queue"], ["timing", "Run time"]);
     if (this.#hasMemoryColumn) columns.push(["memory", "Memory"]);
     columns.push(["time", timeColumn]);
     const body = rows.map((job) =>
@@ -154,8 +159,9 @@ export class JobTable {
             .slice(0, 2)
             .map((group) => h("a.tag", { href: href("jobs", { group }), title: `Group ${group}` }, group)),
         ),
-        h("div.details.truncate", {}, details),
+        h("div.details.truncate", {}, details, this.#results.summary(job, this.#resultColumns)),
       ),
+      this.#results.cells(job, this.#resultColumns),
       h("td.queue", {}, job.queue),
       h("td.timing", {}, runTime(job, limits)),
       this.#hasMemoryColumn && h("td.memory", {}, memoryTaken(job, limits, this.#memory.of(job))),

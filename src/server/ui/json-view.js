@@ -62,7 +62,7 @@ export function parseTypedJson(text) {
  * @param {unknown} value
  * @returns {value is string}
  */
-function isText(value) {
+export function isText(value) {
   return typeof value === "string" && plain(value) === value;
 }
 
