@@ -1,4 +1,4 @@
-// The output and log sections of the job panel.
+// The output, stream and log sections of the job panel.
 
 import { ask, plain } from "./api.js";
 import { h } from "./dom.js";
@@ -6,6 +6,7 @@ import { isRunning } from "./job-state.js";
 import { isCommand } from "./job-text.js";
 import { OutputView } from "./output-view.js";
 import { files, written } from "./output.js";
+import { StreamView } from "./stream-view.js";
 
 export class JobOutput {
   /**
@@ -20,12 +21,14 @@ export class JobOutput {
   #placeholder = h("p.dim", { hidden: true });
   #stdoutTools;
   #stderrTools;
+  #stream;
 
   /** @param {number} id */
   constructor(id) {
     this.#stdoutTools = written(id, "stdout");
     this.#stderrTools = written(id, "stderr");
-    const parts = [this.#stdout, this.#stdoutTools, this.#stderr, this.#stderrTools, this.#log];
+    this.#stream = new StreamView(id);
+    const parts = [this.#stdout, this.#stdoutTools, this.#stderr, this.#stderrTools, this.#stream, this.#log];
     this.node = h(
       "div",
       {},
@@ -37,9 +40,9 @@ export class JobOutput {
   /** @param {Job} job */
   async refresh(job) {
     if (!job.ops.some((op) => op.history.length > 0) && !job.attempts) return;
-    const [output, { log }] = await Promise.all([
+    const [output] = await Promise.all([
       /** @type {Promise<OutputResponse>} */ (ask(`/v1/jobs/${job.id}/output?all=true`)),
-      /** @type {Promise<LogResponse>} */ (ask(`/v1/jobs/${job.id}/log?after=${this.#logSerial}`)),
+      this.#refreshLog(job),
     ]);
     // An interrupted attempt passes its number on to the next attempt, so only the lease is unique.
     const attempt = String(output.lease ?? `${output.op}.${output.attempt}`);
@@ -54,9 +57,27 @@ export class JobOutput {
     const expectsOutput = job.ops.some(({ kind }) => isCommand(kind)) && !writesToFiles;
     this.#placeholder.hidden = !expectsOutput || !this.#stdout.node.hidden || !this.#stderr.node.hidden;
     this.#placeholder.textContent = isRunning(job) ? "No output yet." : "The job produced no output.";
+  }
 
-    if (log.length === 0) return;
-    this.#log.append(log.map((line) => `${new Date(line.at).toLocaleTimeString()}  ${plain(line.text)}\n`).join(""));
-    this.#logSerial = Math.max(...log.map((line) => line.serial));
+  /**
+   * Reads as many pages as the job's log had, because a finished job is not refreshed again.
+   * @param {Job} job
+   */
+  async #refreshLog(job) {
+    do {
+      /** @type {LogResponse} */
+      const { log } = await ask(`/v1/jobs/${job.id}/log?after=${this.#logSerial}`);
+      if (log.length === 0) return;
+
+      // The log also has the stream's values, but without their steps and gaps.
+      if (log.some(({ type }) => type === "value")) await this.#stream.refresh();
+      const unread = log.filter(({ serial }) => serial > this.#logSerial);
+      const lines = this.#stream.node.hidden ? unread : unread.filter(({ type }) => type !== "value");
+
+      this.#log.append(
+        lines.map((line) => `${new Date(line.at).toLocaleTimeString()}  ${plain(line.text)}\n`).join(""),
+      );
+      this.#logSerial = unread.at(-1)?.serial ?? this.#logSerial;
+    } while (this.#logSerial < job.log_serial);
   }
 }

@@ -55,13 +55,13 @@ export class OutputView {
 
   /** @param {string} text */
   append(text) {
-    this.#write(this.#filter?.push(text) ?? text);
+    followEnd(this.#screen, () => this.#write(this.#filter?.push(text) ?? text));
   }
 
   /** Shows any text that was held back because it could have been the start of a control line. */
   finish() {
     const rest = this.#filter?.flush();
-    if (rest) this.#write(rest);
+    if (rest) followEnd(this.#screen, () => this.#write(rest));
   }
 
   /**
@@ -71,7 +71,6 @@ export class OutputView {
   #write(text) {
     const screen = this.#screen;
     const terminal = this.#terminal;
-    const isFollowing = screen.scrollTop + screen.clientHeight >= screen.scrollHeight - FOLLOW_DISTANCE;
     terminal.write(text);
     const removed = terminal.truncate(MAX_LINES);
     if (removed > 0) this.#truncated.hidden = false;
@@ -83,8 +82,18 @@ export class OutputView {
     }
     terminal.firstChangedLine = terminal.lines.length - 1;
     this.node.hidden = !screen.textContent?.trim();
-    if (isFollowing) screen.scrollTop = screen.scrollHeight;
   }
+}
+
+/**
+ * Changes an element's content, and scrolls to the new end unless the user has scrolled up.
+ * @param {HTMLElement} screen
+ * @param {() => void} change
+ */
+export function followEnd(screen, change) {
+  const isFollowing = screen.scrollTop + screen.clientHeight >= screen.scrollHeight - FOLLOW_DISTANCE;
+  change();
+  if (isFollowing) screen.scrollTop = screen.scrollHeight;
 }
 
 /**

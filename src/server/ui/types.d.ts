@@ -49,6 +49,8 @@ declare global {
   type RunningStep = Schema.RunningStepSummary;
   type StepPage = Schema.StepPage;
   type StepChild = Schema.ChildSummary;
+  type StreamEvent = Schema.StreamEvent;
+  type StreamPage = Schema.StreamPage;
   type Suspension = Schema.Suspension;
   type WaitReason = Schema.WaitReason;
   type Why = Required<Schema.Why>;
