@@ -24,6 +24,7 @@ const MAX_REPORTED_ERRORS = 3;
  * @property {boolean} [kill]
  * @property {boolean} [dry_run]
  * @property {string | number} [priority]
+ * @property {string} [from_step]
  * @property {object} [set] The patch of an edit.
  */
 

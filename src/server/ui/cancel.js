@@ -40,7 +40,7 @@ export async function cancelJobs(jobs, context) {
  * @returns {Promise<CancelPlan>}
  */
 async function planCancel(jobs) {
-  const unfinished = (await fetchJobs(idsOf(jobs), `${BRIEF_FIELDS},step_count`)).filter((job) => !isFinished(job));
+  const unfinished = (await fetchJobs(idsOf(jobs), BRIEF_FIELDS)).filter((job) => !isFinished(job));
   // Ops can be large, and `areRestorable` needs them only for a job on hold that is canceled with other jobs.
   const held = unfinished.length > 1 ? unfinished.filter((job) => job.state === "on_hold") : [];
   const opsById = new Map((await fetchJobs(idsOf(held), "id,ops")).map(({ id, ops }) => [id, ops]));

@@ -25,7 +25,10 @@ const PREFER_CURRENT_MS = 5000;
  * @property {ObservedMember[]} members
  */
 
-/** @typedef {{ id: number, at: number, state: MemberState, title: string, detail?: string }} ClusterEvent */
+/**
+ * `at` is null for what was already the case when the page loaded.
+ * @typedef {{ id: number, at: number | null, state: MemberState, title: string, detail?: string }} ClusterEvent
+ */
 
 /** @type {Snapshot[]} Oldest first. */
 export const snapshots = [];
@@ -40,6 +43,8 @@ let lastLeader = null;
 const lastPositions = new Map();
 /** @type {Map<number, number>} When each unreachable member was first seen to be down. */
 const downSince = new Map();
+/** @type {Set<number>} The members that the page has seen join or respond, so that it can date their outages. */
+const watchedMembers = new Set();
 let lastRequestAt = 0;
 let lastStatusAt = 0;
 
@@ -205,7 +210,7 @@ function noteLeader({ at, leader, status: { term } }) {
     }
     return;
   }
-  if (!lastLeader) addEvent("leader", `Node ${leader} is the leader`, `Term ${term}`);
+  if (!lastLeader) addEvent("leader", `Node ${leader} is the leader`, `Term ${term}`, snapshots.length > 0 ? at : null);
   else if (lastLeader.term !== term || lastLeader.lostAt !== undefined) {
     const details = [
       `Term ${term}`,
@@ -224,15 +229,30 @@ function noteLeader({ at, leader, status: { term } }) {
 function noteMembers(previous, { at, members }) {
   for (const { id, state, api } of members) {
     const since = downSince.get(id);
-    if (previous && !previous.members.some((member) => member.id === id))
+    if (previous && !previous.members.some((member) => member.id === id)) {
+      watchedMembers.add(id);
       addEvent("learner", `Node ${id} joined the cluster`, api);
+    }
+
+    const isWatched = watchedMembers.has(id);
+    const isUp = state !== "unreachable" && state !== "unknown";
+    if (isUp) watchedMembers.add(id);
     if (state === "unreachable" && since === undefined) {
       downSince.set(id, at);
       const up = members.filter((member) => member.state !== "unreachable" && member.state !== "unknown");
-      addEvent(state, `Node ${id} is unreachable`, `${up.length} of ${count(members.length, "member")} up`);
-    } else if (state !== "unreachable" && state !== "unknown" && since !== undefined) {
+      addEvent(
+        state,
+        `Node ${id} is unreachable`,
+        `${up.length} of ${count(members.length, "member")} up`,
+        isWatched ? at : null,
+      );
+    } else if (isUp && since !== undefined) {
       downSince.delete(id);
-      addEvent("follower", `Node ${id} is back`, `Down for about ${duration(at - since)}`);
+      addEvent(
+        "follower",
+        `Node ${id} is back`,
+        `Down for ${isWatched ? "about" : "at least"} ${duration(at - since)}`,
+      );
     }
   }
   for (const { id } of previous?.members ?? [])
@@ -246,8 +266,9 @@ function noteMembers(previous, { at, members }) {
  * @param {MemberState} state Selects the event's color.
  * @param {string} title
  * @param {string} [detail]
+ * @param {number | null} [at]
  */
-function addEvent(state, title, detail) {
-  clusterEvents.unshift({ id: (clusterEvents[0]?.id ?? 0) + 1, at: now(), state, title, detail });
+function addEvent(state, title, detail, at = now()) {
+  clusterEvents.unshift({ id: (clusterEvents[0]?.id ?? 0) + 1, at, state, title, detail });
   clusterEvents.splice(MAX_EVENTS);
 }

@@ -133,12 +133,14 @@ function figure(label, value, note, tone) {
 
 /** @param {import("./cluster-state.js").ClusterEvent} event */
 function eventItem({ id, at, state, title, detail }) {
-  const time = new Date(at);
+  const time = at !== null && new Date(at);
   return h(
     `li.${state}`,
     { "data-key": id },
     h("b", {}, title),
-    h("time.dim", { datetime: time.toISOString() }, time.toLocaleTimeString("en-GB")),
+    time
+      ? h("time.dim", { datetime: time.toISOString() }, time.toLocaleTimeString("en-GB"))
+      : h("span.dim", {}, "earlier"),
     detail && h("p.dim", {}, detail),
   );
 }

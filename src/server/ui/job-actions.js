@@ -6,15 +6,14 @@ import { cancelJobs } from "./cancel.js";
 import { button } from "./controls.js";
 import { findEndedDependents } from "./dependencies.js";
 import { confirm, count, date, form, h, refreshSoon, typed } from "./dom.js";
-import { idsOf } from "./job-queries.js";
+import { idsOf, readEach } from "./job-queries.js";
 import { isFinished, isPending, PENDING_STATES } from "./job-state.js";
 import { done } from "./notice.js";
 import { denial, guarded } from "./permissions.js";
 import { jobHref } from "./routes.js";
+import { checkRetry, chooseRestart, confirmRetry } from "./workflow-restart.js";
 
 const HOUR_MS = 3_600_000;
-/** Leaves some of the browser's six connections to the page's refresh. */
-const CONCURRENT_READS = 4;
 
 /**
  * @typedef {object} JobAction
@@ -133,8 +132,14 @@ async function retry(selected, context) {
     affectedJobs("These dependent jobs could not run, and will also be retried:", dependents),
     affectedJobs("These jobs are skipped, because their parents have received their failures:", skipped),
   ];
-  if ((all.length > 1 || isSelection) && !(await confirm(question, `Retry ${describeJobs(all)}`, null, { about })))
-    return false;
+
+  const check = await checkRetry(jobs);
+  if (all.length > 1 || isSelection || check.failures.length > 0) {
+    const answer = await confirmRetry({ question, verb: `Retry ${describeJobs(all)}`, about }, check);
+    if (Array.isArray(answer)) return chooseRestart(answer);
+    if (!answer) return false;
+  }
+
   const result = await requeue(idsOf(all), ["failed", "canceled"]);
   // A retry cannot be undone, but a hold stops the jobs that have not started yet.
   report(result, {
@@ -153,15 +158,9 @@ async function retry(selected, context) {
  */
 async function findReceivedFailures(jobs) {
   const children = jobs.filter((job) => job.parent);
-  const received = [];
   // No list names the owner of a failure, so each child needs its own request.
-  while (children.length > 0) {
-    /** @type {Promise<Job>[]} */
-    const reads = children.splice(0, CONCURRENT_READS).map(({ id }) => ask(`/v1/jobs/${id}`));
-    const details = await Promise.all(reads);
-    received.push(...details.filter((child) => child.failure_owner));
-  }
-  return received;
+  const details = await readEach(children, ({ id }) => /** @type {Promise<Job>} */ (ask(`/v1/jobs/${id}`)));
+  return details.filter((child) => child.failure_owner);
 }
 
 /** @type {JobAction["run"]} */

@@ -11,7 +11,7 @@ export const PAGE_ROWS = 50;
 const SEARCH_MS = 4000;
 
 /** These fields have a bounded size. `ops` would include each job's payload and output. */
-const ROW_FIELDS = `${BRIEF_FIELDS},title,index,timeout_s,max_ram_mb,kind,groups,received_at,started_at,run_started_at,run_ms,peak_ram_mb,ended_at,changed_at,exit_code,error_line,signal,failed_at,wait_reasons,reasons,max_fails,tenant,resources,progress,worker,lease_phase`;
+const ROW_FIELDS = `${BRIEF_FIELDS},title,index,timeout_s,max_ram_mb,groups,received_at,started_at,run_started_at,run_ms,peak_ram_mb,ended_at,changed_at,exit_code,error_line,signal,failed_at,wait_reasons,reasons,max_fails,tenant,resources,progress,worker,lease_phase`;
 
 /** @type {Record<string, string>} The API's `order` for each `sort` parameter. */
 const ORDERS = { oldest: "id", next: "priority" };

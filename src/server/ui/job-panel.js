@@ -22,11 +22,12 @@ import {
   resultSection,
 } from "./job-sections.js";
 import { isFinished, isPending, isRunning, jobBadge } from "./job-state.js";
-import { fetchWorkflow, stepsSection } from "./job-steps.js";
+import { stepsSection } from "./job-steps.js";
 import { bar, runsSince } from "./progress.js";
 import { render } from "./render.js";
 import { findRootCause, rootCauseCallout } from "./root-cause.js";
 import { currentRoute, href, jobHref } from "./routes.js";
+import { fetchWorkflow } from "./step-queries.js";
 import { limitsOf, memoryTaken, runTime } from "./usage.js";
 import { evictButton } from "./worker-eviction.js";
 import { fetchLateWorker, workerWarning } from "./worker-status.js";

@@ -5,10 +5,12 @@ import { queryString } from "./routes.js";
 
 /** The most jobs in one page, and the most IDs in one request. */
 const PAGE_SIZE = 1000;
+/** Leaves some of the browser's six connections to the page's refresh. */
+const CONCURRENT_READS = 4;
 
 /** The fields needed to name a job, show its state and decide which actions apply. */
 export const BRIEF_FIELDS =
-  "id,name,queue,submitted_by,priority,archived,state,status,suspended,replaced_by,fail_reason,blocked_by,ready_at,parent";
+  "id,name,queue,submitted_by,priority,archived,state,status,suspended,replaced_by,fail_reason,blocked_by,ready_at,parent,kind,step_count";
 
 /**
  * @param {Params} params
@@ -50,6 +52,18 @@ export async function fetchJobs(ids, fields, selection = {}) {
     jobs.push(...page.jobs.filter((job) => !job.missing));
   }
   return jobs;
+}
+
+/**
+ * Runs a read for each item, a few at a time, and returns the responses in order.
+ * @template Item, Value
+ * @param {Item[]} items
+ * @param {(item: Item) => Promise<Value>} read
+ */
+export async function readEach(items, read) {
+  const values = [];
+  for (const batch of batches(items, CONCURRENT_READS)) values.push(...(await Promise.all(batch.map(read))));
+  return values;
 }
 
 /**

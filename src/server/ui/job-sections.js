@@ -58,7 +58,11 @@ export function explanation(job, why) {
 export function handoverCallout(job) {
   /** @type {(text: string, id: number) => Content} */
   const callout = (text, id) =>
-    h("div.callout", { "data-key": "handover" }, h("p", {}, text, h("a", { href: jobHref(id) }, `job ${id}`), "."));
+    h(
+      "div.callout.canceled",
+      { "data-key": "handover" },
+      h("p", {}, text, h("a", { href: jobHref(id) }, `job ${id}`), "."),
+    );
 
   if (job.continued_as) return callout("Continued as ", job.continued_as);
   if (job.successor) return callout("Unread signals were handed over to ", job.successor);

@@ -1,6 +1,6 @@
 // The section of the job panel that lists a workflow's steps and their children.
 
-import { ask, now, Refusal } from "./api.js";
+import { ask } from "./api.js";
 import { button, joined } from "./controls.js";
 import { coming, count, digits, duration, form, h, refreshSoon } from "./dom.js";
 import { changeButton } from "./job-actions.js";
@@ -10,17 +10,9 @@ import { jsonBlock, parseTypedJson } from "./json-view.js";
 import { done } from "./notice.js";
 import { render } from "./render.js";
 import { href, jobHref } from "./routes.js";
-
-/** @type {Record<Step["status"], [JobState, string]>} The color and label of each step status. */
-const STEP_STATUSES = {
-  waiting: ["waiting", "waiting"],
-  success: ["succeeded", "succeeded"],
-  error: ["failed", "failed"],
-  timeout: ["failed", "timed out"],
-  canceled: ["canceled", "canceled"],
-  reopened: ["canceled", "discarded"],
-  abandoned: ["canceled", "abandoned"],
-};
+import { fetchAllSteps, STEP_STATUSES } from "./step-queries.js";
+import { StepTimeline, timestamp } from "./step-timeline.js";
+import { restartFrom } from "./workflow-restart.js";
 
 /** @type {Record<RunningStep["status"], JobState>} The color of each status of a step without an outcome. */
 const RUNNING_STATES = { running: "running", retrying: "retrying", interrupted: "failed" };
@@ -32,40 +24,25 @@ const RESTARTABLE_STATUSES = ["buried", "delayed", "error", "canceled"];
 const CHILD_STATES = /** @type {const} */ (["failed", "on_hold", "canceled", "running", "waiting", "succeeded"]);
 
 /**
- * Returns `null` if the job has neither steps nor unread signals.
- * @param {Job} job
- * @returns {Promise<Workflow | null>}
- */
-export async function fetchWorkflow(job) {
-  try {
-    /** @type {Workflow} */
-    const workflow = await ask(`/v1/jobs/${job.id}/steps/summary`);
-    return job.step_count > 0 || workflow.running?.length || workflow.signals?.length ? workflow : null;
-  } catch (error) {
-    // The job was just deleted, or the leader is too old to have workflows.
-    if (error instanceof Refusal && error.code === "not_found") return null;
-    throw error;
-  }
-}
-
-/**
  * @param {Job} job
  * @param {Workflow} workflow
  */
 export function stepsSection(job, workflow) {
   const { steps, omitted, running = [], signals = [] } = workflow;
+  const timeline = new StepTimeline([...steps, ...running]);
   return h(
-    "section",
+    "section.workflow",
     { "data-key": "steps" },
     h("h3", {}, "Steps"),
     recoveryCallout(job, workflow),
     signals.length > 0 && unreadSignals(job, signals),
     omitted > 0 && h("p.dim", {}, `${count(omitted, "earlier step")} not shown`),
+    timeline.axis(),
     h(
       "ol.steps",
-      {},
-      steps.map((step) => stepItem(job, step, restartButton(job, workflow, step))),
-      running.map(runningItem),
+      { "data-key": "list" },
+      steps.map((step) => stepItem(job, step, timeline, restartButton(job, workflow, step))),
+      running.map((step) => runningItem(step, timeline)),
     ),
     steps.length > 0 && button("Show all results", () => showAllResults(job, workflow)),
   );
@@ -88,7 +65,7 @@ function unreadSignals(job, signals) {
  */
 function recoveryCallout(job, { final_run: finalRun, compensating, stored_failure: failedStep }) {
   /** @type {(text: string, action?: Content) => Content} */
-  const callout = (text, action) => h("div.callout", {}, h("p", {}, text), action);
+  const callout = (text, action) => h("div.callout.on-hold", {}, h("p", {}, text), action);
   if (compensating) {
     const label = "Skip compensation";
     const send = () => ask(`/v1/jobs/${job.id}/cancel`, "POST", { force: true });
@@ -106,13 +83,18 @@ function recoveryCallout(job, { final_run: finalRun, compensating, stored_failur
   );
 }
 
-/** @param {RunningStep} step */
-function runningItem({ name, status, started_at: startedAt }) {
-  const ms = status === "running" ? now() - startedAt : null;
+/**
+ * @param {RunningStep} step
+ * @param {StepTimeline} timeline
+ */
+function runningItem(step, timeline) {
+  const { name, status } = step;
+  const state = RUNNING_STATES[status];
   return h(
     "li",
     { "data-key": `running ${name}` },
-    row(stateBadge(RUNNING_STATES[status], status), h("b", {}, name), ms, [
+    row(stateBadge(state, status), name, timeline.cells(step, state), [
+      status === "running" && h("span.dim", {}, timestamp(step.started_at)),
       status === "retrying" && h("span.dim", {}, "runs again after its backoff"),
     ]),
   );
@@ -132,22 +114,6 @@ async function showAllResults(job, workflow) {
 }
 
 /**
- * @param {number} id
- * @returns {Promise<StepPage["steps"]>}
- */
-async function fetchAllSteps(id) {
-  const steps = [];
-  for (let after = "0"; ;) {
-    /** @type {StepPage} */
-    const page = await ask(`/v1/jobs/${id}/steps?after=${after}`);
-    steps.push(...page.steps);
-    // The remaining pages have only children.
-    if (page.next === null || page.children.length > 0) return steps;
-    after = page.next;
-  }
-}
-
-/**
  * Every step gets the same button, because only the workflow's author knows which steps are safe to repeat.
  * @param {Job} job
  * @param {Workflow} workflow
@@ -156,34 +122,7 @@ async function fetchAllSteps(id) {
 function restartButton(job, workflow, step) {
   const isStopped = RESTARTABLE_STATUSES.includes(job.status) && !job.replaced_by && !workflow.compensating;
   const isCurrent = step.op === job.ops.findIndex((op) => op.status !== "success");
-  return isStopped && isCurrent && changeButton([job], "Retry from here", () => restartFrom(job.id, step));
-}
-
-/**
- * @param {number} id
- * @param {Pick<Step, "op" | "name">} first
- */
-async function restartFrom(id, { op, name }) {
-  // The summary omits steps of a long workflow.
-  const steps = (await fetchAllSteps(id)).filter((step) => step.op === op);
-  const discarded = steps.slice(steps.findIndex((step) => step.name === name));
-  const title = `This discards ${count(discarded.length, "step")}, without undoing any effects:`;
-  const items = discarded.map((step) =>
-    h("li", {}, h("span.truncate", {}, step.name), stateBadge(...STEP_STATUSES[step.status])),
-  );
-  const about = [h("p", {}, title), h("ul.affected", { tabindex: "0", "aria-label": title }, items)];
-
-  const send = async () => {
-    /** @type {{ changed: boolean }} */
-    const { changed } = await ask(`/v1/jobs/${id}/retry`, "POST", { from_step: name });
-    if (!changed) throw new Error(`cannot retry job ${id}: its state has changed; check the current state`);
-  };
-  const isSent = await form(`Retry job ${id} from step ${name}?`, "Discard and retry", [], send, {
-    destroys: true,
-    about,
-  });
-  if (isSent) done(`Job ${id} queued for retry from step ${name}.`);
-  refreshSoon();
+  return isStopped && isCurrent && changeButton([job], "Retry from here", () => restartFrom(job, workflow, step.name));
 }
 
 /**
@@ -199,13 +138,15 @@ function resultItem({ name, status, result = null, error }, action) {
 /**
  * @param {Job} job
  * @param {Step} step
+ * @param {StepTimeline} timeline
  * @param {Content} action
  */
-function stepItem(job, step, action) {
+function stepItem(job, step, timeline, action) {
   const [state, label] = STEP_STATUSES[step.status];
   const { signal, until, counts } = step;
   const total = counts ? CHILD_STATES.reduce((sum, name) => sum + counts[name], 0) : 0;
   const facts = [
+    timestamp(step.started_at),
     job.ops.length > 1 && `op ${step.op}`,
     step.type === "sleep" && "sleep",
     signal !== null && `signal ${signal}`,
@@ -215,8 +156,8 @@ function stepItem(job, step, action) {
   return h(
     "li",
     { "data-key": `${step.op} ${step.name}` },
-    row(stateBadge(state, label), h("b", {}, step.name), (step.ended_at ?? now()) - step.started_at, [
-      facts.some(Boolean) && h("span.dim", {}, joined(facts)),
+    row(stateBadge(state, label), step.name, timeline.cells(step, state), [
+      h("span.dim", {}, joined(facts)),
       outcome(step.result_preview, step.error),
       signal !== null &&
         step.status === "waiting" &&
@@ -232,32 +173,29 @@ function stepItem(job, step, action) {
 /** @param {StepChild} child */
 function childItem(child) {
   const cause = child.fail_reason && failureCause({ exit_code: null, fail_reason: child.fail_reason });
+  const name = [h("a", { href: jobHref(child.id) }, `job ${child.id}`), child.name !== null && ` ${child.name}`];
   return h(
-    "li",
+    "li.step",
     { "data-key": String(child.id) },
-    row(
-      child.state ? stateBadge(child.state) : h("span.badge.canceled", {}, "unknown"),
-      [h("a", { href: jobHref(child.id) }, `job ${child.id}`), child.name !== null && ` ${child.name}`],
-      child.run_ms,
-      [outcome(child.result_preview, child.summary ?? child.error ?? cause)],
+    child.state ? stateBadge(child.state) : h("span.badge.canceled", {}, "unknown"),
+    h(
+      "div.step-details",
+      {},
+      h("span", {}, name),
+      outcome(child.result_preview, child.summary ?? child.error ?? cause),
     ),
+    child.run_ms !== null && h("span.step-duration.dim", {}, duration(child.run_ms)),
   );
 }
 
 /**
  * @param {Content} status
- * @param {Content} name
- * @param {number | null} ms
+ * @param {string} name
+ * @param {Content} timing
  * @param {Content[]} details
  */
-function row(status, name, ms, details) {
-  return h(
-    "div.step",
-    {},
-    status,
-    h("div", {}, h("span", {}, name), details),
-    h("span.dim", {}, ms !== null && duration(ms)),
-  );
+function row(status, name, timing, details) {
+  return h("div.step", {}, status, h("b", {}, name), timing, h("div.step-details", { "data-key": "details" }, details));
 }
 
 /**
