@@ -5,6 +5,9 @@
 //! (args, results, meta) passes through as text. The core's types know nothing about JSON except the names of plain
 //! enums, so the conversions live here. The core checks ranges and counts.
 //!
+//! End a struct literal with `..Default::default()` wherever the type allows it, and a struct pattern with `..`.
+//! Code that lists every field can fail to compile with another release.
+//!
 //! Each optional field has its own attribute to omit it when absent. `serde_with` could declare that once per struct,
 //! but every build would compile another macro, and fields that are serialized as `null` would need annotations.
 //!
@@ -140,6 +143,7 @@ pub use messages::runs::RunNumber;
 pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
 #[doc(hidden)]
 pub use messages::schedule::{ScheduleSpec, ScheduledJob};
+#[doc(hidden)]
 pub use messages::schedule_runs::{BackfillFilter, ScheduleRunView, ScheduleRuns};
 pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
 #[doc(hidden)]

@@ -17,6 +17,7 @@ pub struct JobDetails {
     /// The typed form of each reason in [`JobParts::held_by`].
     pub wait_reasons: Vec<WaitReasonView>,
     /// The states of the jobs in [`JobParts::blocked_by`].
+    #[doc(hidden)]
     pub blocker_states: BTreeMap<JobId, JobState>,
 }
 

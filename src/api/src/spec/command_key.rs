@@ -94,6 +94,7 @@ pub fn does_the_same(new: (&job::Spec, Option<Inherited>), old: (&job::Spec, Opt
 }
 
 /// Returns the stored form of a revision.
+#[doc(hidden)]
 pub fn revision_digest(revision: &str) -> u64 {
     xxh3_64(revision.as_bytes())
 }
@@ -106,6 +107,7 @@ pub(crate) fn edited_revision(old: &job::Spec, new: &job::Spec) -> Option<u64> {
 }
 
 /// Returns a short text that identifies strings, or collections of strings.
+#[doc(hidden)]
 pub fn text_digest(what: &impl serde::Serialize) -> String {
     format!("{:032x}", digest(what))
 }
