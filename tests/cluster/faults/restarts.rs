@@ -1,4 +1,4 @@
-//! What a node knows after a crash, before it has heard from a leader (docs/guarantees.md, P1).
+//! What a node knows after a crash, before it has heard from a leader (docs/about/guarantees.md, P1).
 
 use std::{
     fs::{self, File},
