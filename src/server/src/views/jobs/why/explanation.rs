@@ -1,4 +1,4 @@
-//! Words the explanation of a job for people: what it waits for, how its last attempt ended, and what to do next.
+//! Builds the text of `raftq why` for a job: what it waits for, how its last attempt ended, and what to do next.
 
 use raftq_api::{
     JobDetails, StepStatus, WaitCause, attempt_error_line, attempt_signal, spec::exec_args::format_command_line,
@@ -21,7 +21,7 @@ use crate::views::jobs::{
 
 const STEPS_LISTED_MAX: usize = 20;
 
-/// Explains a job whose wait reasons, attempts and reasons are loaded.
+/// Returns the lines of the explanation. `parts` must include the job's wait reasons, attempts and `reasons` field.
 pub fn explain(rows: &dyn RowReader, parts: &JobDetails) -> Vec<String> {
     let job = &parts.job;
     let mut lines = describe_wait(parts);
@@ -29,7 +29,7 @@ pub fn explain(rows: &dyn RowReader, parts: &JobDetails) -> Vec<String> {
     lines.extend(describe_workflow(parts));
     lines.extend(describe_waits_during_backoff(rows, job));
     lines.extend(describe_unread_signals(rows, parts));
-    // A suspension records no attempt, so the last attempt of a suspended job is an error that it has recovered from.
+    // Suspending a workflow records no attempt, so its last attempt would show an old failure that no longer matters.
     if job.lease().is_none() && !job.awaits_steps() {
         lines.extend(describe_last_attempt(parts));
     }
@@ -57,12 +57,12 @@ fn describe_wait(parts: &JobDetails) -> Vec<String> {
             .map(str::to_owned)
             .collect();
     }
-    // The last attempt describes a failure more precisely.
+    // Failures are omitted here, because `describe_last_attempt` gives more detail.
     let reasons = parts.wait_reasons.iter().filter(|reason| reason.cause != WaitCause::Failed);
     reasons.map(|reason| reason.message.clone()).collect()
 }
 
-/// Says what a workflow needs in order to continue.
+/// Describes what a workflow needs in order to continue.
 fn describe_workflow(parts: &JobDetails) -> Vec<String> {
     let job = &parts.job;
     if let Some(continuation) = job.continued_as() {
@@ -89,7 +89,7 @@ fn describe_workflow(parts: &JobDetails) -> Vec<String> {
         ];
     }
     if job.status() == Status::Queued && job.shape.has_steps {
-        // Workers declare their support in each claim, so the cluster does not know whether such a worker exists.
+        // Workers declare workflow support only when they claim, so the cluster cannot tell whether one exists.
         return vec!["the job has steps, so only a worker whose client supports workflows can claim it".to_owned()];
     }
     let signals = parts.wait_reasons.iter().filter_map(|reason| match &reason.cause {
@@ -99,7 +99,7 @@ fn describe_workflow(parts: &JobDetails) -> Vec<String> {
     signals.map(|signal| format!("send the signal with `raftq signal {} {signal} [VALUE]`", job.id)).collect()
 }
 
-/// A backoff delays only its step, so the job's start time is only an upper bound.
+/// Lists the waiting steps that can resume a workflow before another step's retry delay is over.
 fn describe_waits_during_backoff(rows: &dyn RowReader, job: &Job) -> Option<String> {
     let workflow = job.workflow().filter(|_| job.status() == Status::Delayed && !job.step_backoffs().is_empty())?;
 
@@ -114,7 +114,7 @@ fn describe_waits_during_backoff(rows: &dyn RowReader, job: &Job) -> Option<Stri
     (!waits.is_empty()).then(|| format!("the job resumes sooner if one of its waits ends: {}", waits.join(", ")))
 }
 
-/// Reveals a signal that was sent under the wrong name.
+/// Lists the unread signals of a job that waits for a signal, so that the user can spot a misspelled name.
 fn describe_unread_signals(rows: &dyn RowReader, parts: &JobDetails) -> Option<String> {
     if !parts.wait_reasons.iter().any(|reason| matches!(reason.cause, WaitCause::Signal { .. })) {
         return None;
@@ -160,7 +160,7 @@ fn describe_last_attempt(parts: &JobDetails) -> Vec<String> {
         Some(reason) => format!("the last attempt failed: {}", describe_failure(attempt, reason)),
     }];
     let stderr_line = attempt.stderr.as_deref().and_then(summary_line);
-    // The first line already has the worker's error.
+    // Standard output is shown only if there is no error message and nothing on standard error.
     let stdout_line = attempt_error_line(attempt)
         .filter(|_| stderr_line.is_none() && attempt.error.is_none() && attempt.summary.is_none());
     lines.extend(stderr_line.map(|line| format!("last line of stderr: {line}")));
@@ -219,7 +219,7 @@ fn describe_retry(rows: &dyn RowReader, job: &Job) -> String {
         );
     }
 
-    // Only the workflow's author knows which effects a later step has undone, so no step is recommended.
+    // The user must choose the step to retry from, because a later step may have undone the work of earlier ones.
     if let Some(step) = stored_failure(rows, job) {
         return format!(
             "a plain retry only replays the stored failure of step {step}; `raftq retry {id} --from STEP` discards a \
