@@ -38,7 +38,9 @@ impl ApplyContext<'_> {
             history.count += 1;
         }
 
-        let record = RunRecord { slot: spec.slot, submitted_at: self.wall(), ..RunRecord::default() };
+        let earlier = history.recent.iter().find(|(at, other)| Some(*at) == spec.slot && *other != job);
+        let slot_has_jobs = earlier.is_some_and(|(_, earlier)| self.slot_has_jobs(*earlier));
+        let record = RunRecord { slot: spec.slot, submitted_at: self.wall(), slot_has_jobs, ..RunRecord::default() };
         self.state.changes.put(keys::RunRecord(job), Box::new(record));
         self.state.changes.mark(keys::RunOfSchedule(name.clone(), job));
 
@@ -123,6 +125,15 @@ impl ApplyContext<'_> {
             record.is_reported = true;
             self.state.changes.put(keys::RunRecord(run.job), record);
         }
+    }
+
+    /// Returns whether this run, or an earlier run of its slot, has submitted jobs of its own.
+    fn slot_has_jobs(&self, run: JobId) -> bool {
+        self.read(keys::RunRecord(run)).is_some_and(|record| record.slot_has_jobs)
+            || self
+                .state
+                .schedule_run(self.rows, run)
+                .is_some_and(|run| run.batches.jobs > 0 && run.batches.reused_batches == 0)
     }
 
     /// Returns the run whose outcome includes the batch, and the last job that is older than the batch.

@@ -95,6 +95,9 @@ impl State {
                 .into_iter()
                 .any(|activity| index.first_rank(id, activity).is_some());
         }
+        if record.slot_has_jobs {
+            batches.reused_batches = 0;
+        }
 
         // Without a failure or a hold to explain it, a blocked member waits for a job outside the run.
         let awaits_other_work = live.blocked > 0 && batches.failed + live.on_hold == 0;

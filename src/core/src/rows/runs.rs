@@ -31,6 +31,8 @@ pub struct RunRecord {
     pub expired_batches: BatchTotals,
     /// Whether the schedule's failure hook was told of a failure in the batches.
     pub is_reported: bool,
+    /// Whether an earlier run of the same slot has submitted jobs of its own, which this run is expected to reuse.
+    pub slot_has_jobs: bool,
 }
 
 /// What the batches of a run add up to.

@@ -37,6 +37,7 @@ pub fn execute_plans(context: &mut ApplyContext, plans: JobPlans, default_policy
             }
             JobPlan::Existing { spec, id } => {
                 merge_groups(context, &spec, id);
+                context.resume_callback(id, spec.origin);
                 conflict::resolve(context, id, &spec, spec.on_conflict.unwrap_or(default_policy))
             }
             JobPlan::Completed { spec, id } => {

@@ -127,6 +127,9 @@ pub fn resubmit(
         let replacements = update_or_replace(context, &plans, &lines, outdated);
         let results = execute_plans(context, plans, submission.default_policy);
         replacements.finish(context);
+
+        let origin = jobs.iter().flatten().next().and_then(|spec| spec.origin);
+        context.postpone_earlier_callbacks(origin, results.iter().flatten().map(|job| job.id));
         CommandResponse::Submitted(results)
     })
 }

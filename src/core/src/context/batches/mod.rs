@@ -25,6 +25,7 @@ mod inputs;
 mod join;
 mod outdated_callbacks;
 mod reopen;
+mod repeated_runs;
 mod runs;
 mod succession;
 

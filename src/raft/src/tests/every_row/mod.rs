@@ -35,7 +35,7 @@ use super::*;
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
-const UNSET_FIELDS: [&str; 34] = [
+const UNSET_FIELDS: [&str; 35] = [
     ".Batch.finished.fair.error",
     ".Batch.legacy",
     ".Batch.owner",
@@ -64,6 +64,7 @@ const UNSET_FIELDS: [&str; 34] = [
     ".RunRecord.expired_batches.jobs",
     ".RunRecord.expired_batches.reused_batches",
     ".RunRecord.is_reported",
+    ".RunRecord.slot_has_jobs",
     ".Step.op",
     ".StreamEvent.op",
     ".Upgrade.last_job",

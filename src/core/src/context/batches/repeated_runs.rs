@@ -1,0 +1,91 @@
+//! Keeps the backfill of a failed run from running a callback twice. Applies since feature level 14.
+//!
+//! A backfill that retries the failed jobs also repairs the earlier run's batch, whose callback could start before the
+//! script submits its replacement. That callback therefore also waits for the script to end. Canceling it instead would
+//! start or cancel its dependents, which should move to the replacement.
+
+use std::collections::BTreeSet;
+
+use raftq_types::{
+    ids::JobId,
+    job::{Dependency, FinalStatuses, JobRef, Origin},
+};
+
+use crate::{
+    context::{ApplyContext, authorized_job::AuthorizedJob},
+    rows::{
+        batches::{BatchId, ScheduleRun},
+        keys,
+    },
+};
+
+/// The maximum number of callbacks that one submission examines.
+const CALLBACKS_MAX: usize = 64;
+
+impl ApplyContext<'_> {
+    /// Call this with the jobs of a resubmitted list.
+    pub fn postpone_earlier_callbacks(&mut self, origin: Option<Origin>, ids: impl Iterator<Item = JobId>) {
+        let Some(Origin::RunningJob(sender)) = origin else { return };
+        // A later op of the sender could be waiting for one of the callbacks.
+        if !self.state.rules().run_outcomes || self.state.dependencies.has_pending(sender) {
+            return;
+        }
+        let Some(run) = self.sending_run(origin) else { return };
+
+        let index = &self.state.dependencies.batches;
+        let mut listed = BTreeSet::new();
+        listed.extend(ids);
+        let mut batches = BTreeSet::new();
+        batches.extend(listed.iter().flat_map(|id| index.counted_memberships(*id)).map(|place| place.batch));
+        batches.retain(|batch| self.is_repeated_by(*batch, &run));
+
+        let waiting = batches.iter().flat_map(|batch| index.callbacks(*batch, JobId(0)..=JobId(u64::MAX)));
+        let callbacks: Vec<JobId> = waiting.take(CALLBACKS_MAX).map(|(id, _)| id).collect();
+        for callback in callbacks.into_iter().filter(|id| !listed.contains(id)) {
+            self.postpone_callback(callback, sender);
+        }
+    }
+
+    /// Call this when a submission reuses a live job. A script that keeps a postponed callback may go on to wait for it.
+    pub fn resume_callback(&mut self, id: JobId, origin: Option<Origin>) {
+        let Some(Origin::RunningJob(sender)) = origin.filter(|_| self.state.rules().run_outcomes) else { return };
+        let Some((last, others)) = self.state.dependencies.for_job(id).split_last() else { return };
+        if last.on != sender || !last.is_pending() || self.shares_key(&self.state.live[&id], sender) {
+            return;
+        }
+
+        let is_sender = |on: &JobRef| matches!(on, JobRef::Id(input) if self.follow_continuations(*input) == sender);
+        if self.spec(id).is_some_and(|spec| spec.names_a_group() && !spec.awaited().any(is_sender)) {
+            let others: Box<[Dependency]> = others.into();
+            self.set_callback_dependencies(id, others);
+        }
+    }
+
+    /// Returns whether the batch belongs to an earlier run for the same scheduled time.
+    fn is_repeated_by(&self, batch: BatchId, run: &ScheduleRun) -> bool {
+        let Some(earlier) = self.read(keys::DeclaredBatch(batch)).flatten() else { return false };
+        let slot_of = |run: &ScheduleRun| self.read(keys::RunRecord(run.job))?.slot;
+        earlier.job < run.job
+            && earlier.schedule == run.schedule
+            && slot_of(run).is_some_and(|slot| slot_of(&earlier) == Some(slot))
+    }
+
+    fn postpone_callback(&mut self, id: JobId, sender: JobId) {
+        let mut deps = self.state.dependencies.for_job(id).to_vec();
+        let is_waiting = deps.iter().any(|dep| dep.op == 0 && dep.is_pending());
+        let is_replaceable = self.state.live[&id].extras().unique.is_some() && self.can_change(id);
+
+        // The new dependency is not in the spec, because it is not an input.
+        if is_waiting && is_replaceable && deps.iter().all(|dep| dep.on != sender) {
+            deps.push(Dependency { op: 0, on: sender, accept: FinalStatuses::ANY, outcome: None });
+            self.set_callback_dependencies(id, deps.into());
+        }
+    }
+
+    fn set_callback_dependencies(&mut self, id: JobId, deps: Box<[Dependency]>) {
+        self.state.dependencies.replace_targets(&mut self.state.changes, id, deps);
+
+        // Every change evaluates the dependencies.
+        self.change(AuthorizedJob::system(id), |_, _| {});
+    }
+}
