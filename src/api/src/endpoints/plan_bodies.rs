@@ -28,7 +28,8 @@ pub struct RowVersion {
     /// Whether `key` is a job's unique key even if the row has a revision.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unique_key: bool,
-    /// The row's dependencies on job IDs and groups. If there are any, a job with other inputs is replaced.
+    /// The row's dependencies on job IDs and groups. A job with other inputs is replaced, unless the row has neither
+    /// dependencies nor a revision.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub depends: Vec<Depends>,
 }
@@ -62,6 +63,8 @@ pub struct RowPlan {
     pub finished: bool,
     /// Whether that job is in the user's current batch.
     pub member: bool,
+    /// Whether that job would be replaced if one of its inputs got a new job.
+    pub repeatable: bool,
 }
 
 /// Whether a row keeps its job, retries its failed job, gets its first job, or gets another job.

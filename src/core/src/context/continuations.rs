@@ -9,11 +9,7 @@ use raftq_types::{
     workflow::Child,
 };
 
-use crate::{
-    context::ApplyContext,
-    rows::{keys, workflow::StoredChild},
-    state::workflows::ChildSlot,
-};
+use crate::{context::ApplyContext, rows::workflow::StoredChild, state::workflows::ChildSlot};
 
 /// Returns the status with which a finished job enters the work lists.
 pub fn status_of_work(job: &Job) -> Status {
@@ -23,22 +19,12 @@ pub fn status_of_work(job: &Job) -> Status {
 impl ApplyContext<'_> {
     /// Returns the job that does this job's work by now, or `None` if the job has not continued or that job was deleted.
     pub fn latest_continuation(&self, job: &Job) -> Option<JobId> {
-        job.continued_as()?;
-        self.read(keys::LatestContinuation(job.chain()?)).map(JobId)
+        self.state.latest_continuation(self.rows, job)
     }
 
     /// Returns the job whose outcome counts in place of job `id`, which is usually that job itself.
     pub fn follow_continuations(&self, id: JobId) -> JobId {
-        if !self.state.rules().receipts || self.live_job(id).is_some() {
-            return id;
-        }
-
-        let latest = match self.finished_job(id) {
-            Some(job) => self.latest_continuation(&job),
-            // The first job of a chain is the first that retention deletes, but the chain is still stored under its ID.
-            None => self.read(keys::LatestContinuation(id)).map(JobId),
-        };
-        latest.unwrap_or(id)
+        self.state.follow_continuations(self.rows, id)
     }
 
     /// Makes a step wait for the continuation of its child. Returns false if that job was deleted.

@@ -23,7 +23,7 @@ impl ApplyContext<'_> {
         if !self.state.rules().dependencies_follow_repairs {
             return id;
         }
-        self.holder_of_place(id).filter(|current| self.is_visible(*current)).unwrap_or(id)
+        self.state.holder_of_place(self.rows, id).filter(|current| self.is_visible(*current)).unwrap_or(id)
     }
 
     /// Call this when a job may have gained a successor.
@@ -83,16 +83,10 @@ impl ApplyContext<'_> {
         key.is_some() && self.find_unchecked(other).is_some_and(|found| found.job().extras().unique.as_ref() == key)
     }
 
-    fn holder_of_place(&self, id: JobId) -> Option<JobId> {
-        let found = self.find_unchecked(id)?;
-        self.current_job(found.job()).or_else(|| {
-            let continuation = self.find_unchecked(self.latest_continuation(found.job())?)?;
-            self.current_job(continuation.job())
-        })
-    }
-
     fn move_dependent(&mut self, dependent: JobId, old: JobId) {
-        let Some(new) = self.holder_of_place(old).map(|id| self.follow_continuations(id)) else { return };
+        let Some(new) = self.state.holder_of_place(self.rows, old).map(|id| self.follow_continuations(id)) else {
+            return;
+        };
         let mut deps: Box<[Dependency]> = self.state.dependencies.for_job(dependent).into();
         let job = &self.state.live[&dependent];
         if self.shares_key(job, old) {

@@ -3,6 +3,7 @@
 pub mod batches;
 mod callbacks;
 mod deadline;
+pub mod declared_inputs;
 pub mod deferred_children;
 pub mod demand;
 pub mod groups;
@@ -20,6 +21,7 @@ pub mod revisions;
 pub mod runs;
 mod state_counts;
 mod stops;
+mod successors;
 pub mod wait_reasons;
 pub mod waiters;
 mod workflows;

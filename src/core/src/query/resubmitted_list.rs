@@ -16,7 +16,7 @@ use std::{
 use raftq_types::{
     command::BatchItem,
     ids::JobId,
-    job::{FinalStatuses, Job, JobRef, OpStatus, Spec},
+    job::{Depends, FinalStatuses, Job, JobRef, OnConflict, OpStatus, Spec},
 };
 
 use crate::state::State;
@@ -38,10 +38,10 @@ pub enum LineOutcome {
     Job(JobId),
 }
 
-/// Returns whether a resubmission can change the job. A job that is leased, is on hold, has steps or has an unknown
-/// outcome is left unchanged.
+/// Returns whether a resubmission can change the job. A job that is leased, is on hold, has steps, is a continuation or
+/// has an unknown outcome is left unchanged.
 fn is_updatable(job: &Job) -> bool {
-    job.lease().is_none() && !job.is_on_hold() && !job.has_steps() && !job.is_in_doubt()
+    job.lease().is_none() && !job.is_on_hold() && !job.has_steps() && job.chain().is_none() && !job.is_in_doubt()
 }
 
 /// Merges the new spec with the parts of the old spec that cannot change. Returns `None` if the job is left unchanged.
@@ -49,12 +49,17 @@ pub fn updated_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
     merged_spec(job, old, new).filter(|spec| is_updatable(job) && spec != old)
 }
 
-/// Like [`updated_spec`], regardless of the job's state. Returns `None` only if the number of ops differs.
+/// Like [`updated_spec`], regardless of the job's state. Returns `None` if the job cannot take the new ops.
 pub fn merged_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
     // A new payload must not be combined with the results of old steps.
     if new.ops.len() != old.ops.len() || job.has_steps() {
         return None;
     }
+    // The payload of a continuation holds its progress, which only an explicit replacement may discard.
+    if job.chain().is_some() && new.on_conflict != Some(OnConflict::Replace) {
+        return None;
+    }
+
     let tenant = new.tenant.clone().or_else(|| old.tenant.clone());
     let mut spec = Spec { tenant, on_conflict: None, unique_until_start: false, origin: None, ..new.clone() };
     for ((new, old), op) in spec.ops.iter_mut().zip(&old.ops).zip(&job.ops) {
@@ -117,8 +122,10 @@ pub fn outdated_jobs(
             LineOutcome::Job(id) => Some(id),
             LineOutcome::New | LineOutcome::Rejected => None,
         };
+        let depends = spec.ops.iter().flat_map(|op| &op.depends);
         found.extend(
-            (spec.awaited().any(misses) || has_stale_failed_dependency(state, job, spec, job_of)).then_some(position),
+            (spec.awaited().any(misses) || has_stale_failed_dependency(state, job, depends, job_of))
+                .then_some(position),
         );
         for group in &spec.groups {
             let member = newest.entry(group).or_default();
@@ -144,6 +151,12 @@ pub fn outdated_jobs(
         .collect()
 }
 
+/// Returns whether [`outdated_jobs`] includes this job because its line has dropped a dependency that failed. `depends`
+/// must refer to jobs by ID.
+pub fn awaits_dropped_failure(state: &State, job: &Job, depends: &[Depends]) -> bool {
+    is_updatable(job) && job.current() == 0 && has_stale_failed_dependency(state, job, depends.iter(), |_| None)
+}
+
 /// Returns whether a new dependency on an ID outside the list causes the job to be replaced. A script can pass
 /// different IDs on each run, so the job is replaced only if it would otherwise wait forever, or if it has failed and
 /// has no dependents.
@@ -161,15 +174,15 @@ fn has_failed(state: &State, id: JobId) -> bool {
 
 /// Returns whether the job waits for a failed job that its line no longer depends on. A group is represented by its
 /// oldest live member.
-fn has_stale_failed_dependency(
+fn has_stale_failed_dependency<'a>(
     state: &State,
     job: &Job,
-    line: &Spec,
+    depends: impl Iterator<Item = &'a Depends>,
     job_of: impl Fn(&JobRef) -> Option<JobId>,
 ) -> bool {
     let groups = &state.dependencies.groups;
     let statuses = |accept: FinalStatuses| [accept.success, accept.error, accept.canceled];
-    let declared = line.ops.iter().flat_map(|op| &op.depends).map(|declared| match &declared.on {
+    let declared = depends.map(|declared| match &declared.on {
         JobRef::Group(group) => (None, Some(group), statuses(declared.accept)),
         JobRef::Id(id) => (Some(*id), None, statuses(declared.accept)),
         on => (job_of(on), None, statuses(declared.accept)),

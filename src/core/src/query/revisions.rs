@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use raftq_types::{
     ids::JobId,
-    job::{Job, Spec, Status},
+    job::{Job, Status},
 };
 
 use crate::{
@@ -91,31 +91,6 @@ impl State {
 
         let members = batch.as_ref().map_or(0, |batch| self.batch_counts(batch, |_| true).total());
         TableBatch { owner, run, batch, members }
-    }
-
-    /// Returns the batches to which a new dependency on the group would be bound.
-    pub fn input_batches(
-        &self,
-        rows: &dyn RowReader,
-        group: &Arc<str>,
-        owner: &str,
-        sender: Option<JobId>,
-    ) -> Vec<Batch> {
-        let run_batch = sender.and_then(|run| self.run_batch(rows, run, group, owner));
-        run_batch.map_or_else(|| self.batches_for(rows, group, Some(owner)), |batch| vec![batch])
-    }
-
-    /// Returns whether a new job with this spec would receive other members from these batches than job `id`.
-    pub fn has_other_members(&self, rows: &dyn RowReader, id: JobId, spec: &Spec, batches: &[Batch]) -> bool {
-        let bindings = self.bindings(rows, id);
-        batches.iter().any(|batch| {
-            if bindings.iter().any(|(_, bound)| *bound == batch.id) {
-                self.changes.read(rows, keys::OutdatedCallbacks(batch.id)).is_some_and(|last| id.0 <= last)
-            } else {
-                // A job that depends on its own group can have started the batch.
-                batch.first_member != id || !spec.groups.contains(&batch.group)
-            }
-        })
     }
 }
 

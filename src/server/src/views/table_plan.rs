@@ -1,16 +1,18 @@
 //! Compares the rows of a table with their jobs, by the rules of [`raftq_core::query::revisions`].
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use raftq_api::{
-    Depends, JobDetails,
+    JobDetails,
     endpoints::{PlanResponse, RowAction, RowPlan, RowVersion},
     revision_digest, text_digest,
 };
 use raftq_core::{
     State,
     query::{
+        declared_inputs::{DeclaredInputs, is_repeatable},
         once,
+        resubmitted_list::awaits_dropped_failure,
         revisions::{self, TableBatch},
     },
     rows::{RowChanges, RowReader, TypedRows, batches::read_memberships, keys},
@@ -18,7 +20,7 @@ use raftq_core::{
 use raftq_raft::StateView;
 use raftq_types::{
     ids::JobId,
-    job::{Job, JobRef, Spec, Status},
+    job::{Depends, Job, JobRef},
 };
 
 use super::{
@@ -28,8 +30,6 @@ use super::{
 
 /// How many live jobs are copied while the state is locked.
 const ROWS_PER_LOCK: usize = 256;
-/// How many replacements of an input are followed.
-const SUCCESSORS_MAX: usize = 64;
 
 pub struct TablePlanner {
     pub group: Arc<str>,
@@ -95,9 +95,11 @@ impl TablePlanner {
             None => !finished || revisions::is_reusable(job, &[]),
         };
 
-        let can_repeat = job.status() == Status::Success || !(job.is_on_hold() || job.has_steps() || job.is_in_doubt());
+        let repeatable = is_repeatable(job);
+        // Most rows have no dependencies, and need no lock.
+        let may_have_inputs = !version.depends.is_empty() || spec.awaited().next().is_some() || job.chain().is_some();
         let action = match is_up_to_date {
-            true if can_repeat && self.has_other_inputs(view, job.id, &spec, &version.depends, table) => {
+            true if repeatable && may_have_inputs && self.has_other_inputs(view, job, version, table) => {
                 RowAction::Replace
             }
             true if job.awaits_retry() && !job.is_in_doubt() => RowAction::Retry,
@@ -107,47 +109,36 @@ impl TablePlanner {
         let batch = table.batch.as_ref().map(|batch| batch.id);
         let member =
             memberships.iter().any(|place| Some(place.batch) == batch && place.is_counted() && place.is_in_group());
-        Some(RowPlan { action, unique: version.key.clone(), id: Some(job.id), index: spec.index, finished, member })
+        Some(RowPlan {
+            action,
+            unique: version.key.clone(),
+            id: Some(job.id),
+            index: spec.index,
+            finished,
+            member,
+            repeatable,
+        })
     }
 
-    /// Compares a row's dependencies with those of job `id`, whose spec is `stored`.
-    fn has_other_inputs(
-        &self,
-        view: &StateView,
-        id: JobId,
-        stored: &Spec,
-        depends: &[Depends],
-        table: &TableBatch,
-    ) -> bool {
-        let mut declared = BTreeSet::new();
-        declared.extend(depends.iter().map(|depends| match &depends.on {
-            JobRef::Id(input) => JobRef::Id(current_input(view, *input)),
-            on => on.clone(),
-        }));
-        if declared.is_empty() || declared.contains(&JobRef::Id(id)) {
-            return false;
-        }
+    fn has_other_inputs(&self, view: &StateView, job: &Job, version: &RowVersion, table: &TableBatch) -> bool {
+        let depends: Vec<Depends> = version.depends.iter().cloned().map(Into::into).collect();
+        view.with_state(|reading| {
+            let state = reading.state();
+            let rows = &**reading.rows();
+            let current = |depends: &Depends| match &depends.on {
+                JobRef::Id(id) => JobRef::Id(state.holder_of_place(rows, *id).unwrap_or(*id)),
+                on => on.clone(),
+            };
 
-        let mut inputs = BTreeSet::new();
-        inputs.extend(stored.awaited().cloned());
-        let has_other_members = |group: &Arc<str>| {
-            view.with_state(|reading| {
-                let batches = reading.state().input_batches(&**reading.rows(), group, &table.owner, self.sender);
-                reading.state().has_other_members(&**reading.rows(), id, stored, &batches)
-            })
-        };
-        inputs != declared || declared.iter().any(|on| matches!(on, JobRef::Group(group) if has_other_members(group)))
+            let declared = DeclaredInputs {
+                inputs: depends.iter().map(current).collect(),
+                is_keyed: version.revision.is_some(),
+                owner: &table.owner,
+                sender: self.sender,
+            };
+            declared.differ_from(state, rows, job) || awaits_dropped_failure(state, job, &depends)
+        })
     }
-}
-
-/// Returns the job that holds this job's place by now.
-fn current_input(view: &StateView, id: JobId) -> JobId {
-    let successor = |id: &JobId| {
-        let details = read::read_jobs(view, &[*id], &[]).value.pop().flatten()?;
-        let extras = details.job.extras();
-        extras.place_taken_by.or(extras.replaced_by)
-    };
-    std::iter::successors(Some(id), successor).take(SUCCESSORS_MAX).last().unwrap_or(id)
 }
 
 /// Without a revision, an earlier success also counts, unless it has a successor.
@@ -171,5 +162,6 @@ fn new_row(version: &RowVersion) -> RowPlan {
         index: None,
         finished: false,
         member: false,
+        repeatable: false,
     }
 }

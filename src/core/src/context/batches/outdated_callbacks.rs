@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
     ids::JobId,
-    job::{JobRef, Origin, Spec},
+    job::{JobRef, Spec},
 };
 
 use super::join::awaits_group;
@@ -27,13 +27,6 @@ impl ApplyContext<'_> {
         let result = submit(self);
         self.batches.last_job_before_list = None;
         result
-    }
-
-    /// Returns whether a new job with this spec would receive other members of the group than job `id`.
-    pub fn has_other_members(&self, id: JobId, spec: &Spec, group: &Arc<str>) -> bool {
-        let sender = if let Some(Origin::RunningJob(run)) = spec.origin { Some(run) } else { None };
-        let batches = self.state.input_batches(self.rows, group, &self.owner_of(spec), sender);
-        self.state.has_other_members(self.rows, id, spec, &batches)
     }
 
     /// Starts to record the changes of a callback's batches, if a resubmission can find that callback.

@@ -124,7 +124,7 @@ impl ApplyContext<'_> {
         self.read(keys::DeclaredBatch(batch)).flatten().is_some_and(|run| run.schedule == *schedule)
     }
 
-    pub(super) fn owner_of(&self, spec: &Spec) -> Arc<str> {
+    pub fn owner_of(&self, spec: &Spec) -> Arc<str> {
         self.state.batch_owner(Some(spec.submitted_by.as_deref().unwrap_or(&self.principal))).into()
     }
 

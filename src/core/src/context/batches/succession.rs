@@ -26,9 +26,6 @@ use crate::{
     state::workflows::ChildSlot,
 };
 
-/// The maximum length of a chain of replacements. A job with a longer chain is treated as having no successor.
-const SUCCESSORS_MAX: usize = 64;
-
 impl ApplyContext<'_> {
     /// Takes a job out of a batch, whatever its status, and returns the membership for the job that takes its place.
     pub(in crate::context) fn give_up_place(
@@ -147,7 +144,7 @@ impl ApplyContext<'_> {
 
     /// Returns the job that holds this job's place by now, or `None` if there is no successor or one was deleted.
     pub fn current_job(&self, job: &Job) -> Option<JobId> {
-        self.last_successor(job, |job| job.extras().place_taken_by.or_else(|| direct_successor(job)))
+        self.state.current_job(self.rows, job)
     }
 
     /// Transfers a live job's memberships to the job's successor, if there is one.
@@ -198,18 +195,7 @@ impl ApplyContext<'_> {
 
     /// Returns the last job in the chain of replacements, or `None` if there is no successor or one was deleted.
     pub(super) fn successor(&self, job: &Job) -> Option<JobId> {
-        self.last_successor(job, direct_successor)
-    }
-
-    fn last_successor(&self, job: &Job, next_of: impl Fn(&Job) -> Option<JobId>) -> Option<JobId> {
-        let mut id = next_of(job).filter(|_| self.state.rules().successors_take_places)?;
-        for _ in 0..SUCCESSORS_MAX {
-            match next_of(self.find_unchecked(id)?.job()) {
-                Some(next) => id = next,
-                None => return Some(id),
-            }
-        }
-        None
+        self.state.last_replacement(self.rows, job)
     }
 
     /// A job that has not failed stays in the batches of other users, who may rely on its result.
@@ -275,10 +261,4 @@ impl ApplyContext<'_> {
         let submitter = self.spec(parent).and_then(|spec| spec.submitted_by.clone());
         self.with_permissions_of(submitter.as_deref(), |context| context.is_visible(id))
     }
-}
-
-/// A superseded job that has failed is not retried, unless it has steps, so its work also passes to the newer job.
-fn direct_successor(job: &Job) -> Option<JobId> {
-    let extras = job.extras();
-    extras.replaced_by.or(extras.superseded_by.filter(|_| job.has_failed() && !job.has_steps()))
 }

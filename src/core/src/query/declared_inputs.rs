@@ -1,0 +1,92 @@
+//! Compares the dependencies of a resubmitted line with those of its existing job (docs/reference/jobs.md, Replaced
+//! jobs). Submissions and dry runs share these rules.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use raftq_types::{
+    ids::JobId,
+    job::{Job, JobRef, Spec, Status},
+};
+
+use crate::{
+    rows::{RowReader, keys},
+    state::State,
+};
+
+/// The dependencies of a resubmitted line.
+pub struct DeclaredInputs<'a> {
+    /// Groups, and the IDs of current jobs.
+    pub inputs: BTreeSet<JobRef>,
+    /// A keyed line describes its job completely. Any other line can omit its dependencies, and still reuse its job.
+    pub is_keyed: bool,
+    /// The user whose batches the groups refer to.
+    pub owner: &'a str,
+    /// The running job that submits the line.
+    pub sender: Option<JobId>,
+}
+
+/// Returns whether a change of inputs replaces this job. Only a user can release a hold, discard a workflow's steps or
+/// repeat a job whose outcome is unknown.
+pub fn is_repeatable(job: &Job) -> bool {
+    if job.status().is_final() {
+        return job.status() == Status::Success;
+    }
+    !job.is_on_hold() && !job.has_steps() && !job.is_in_doubt()
+}
+
+impl DeclaredInputs<'_> {
+    /// Returns whether the line accepts a job with any inputs.
+    pub fn are_omitted(&self) -> bool {
+        self.inputs.is_empty() && !self.is_keyed
+    }
+
+    /// Returns whether a new job for the line would have other inputs than this job.
+    pub fn differ_from(&self, state: &State, rows: &dyn RowReader, job: &Job) -> bool {
+        // A script that depends on the last job that it submitted can pass the job's own ID, which is not a change.
+        if self.are_omitted() || self.inputs.contains(&JobRef::Id(job.id)) {
+            return false;
+        }
+
+        // Only the first job of a chain of continuations has dependencies. If it was deleted, they are unknown.
+        let first = job.chain().unwrap_or(job.id);
+        let Some(submitted) = state.changes.read(rows, keys::Spec(first)) else { return !self.inputs.is_empty() };
+        let mut stored = BTreeSet::new();
+        stored.extend(submitted.spec.awaited().cloned());
+        if stored != self.inputs
+            && last_continuations(state, rows, &stored) != last_continuations(state, rows, &self.inputs)
+        {
+            return true;
+        }
+
+        self.inputs.iter().any(|on| match on {
+            JobRef::Group(group) => self.has_other_members(state, rows, group, first, &submitted.spec),
+            _ => false,
+        })
+    }
+
+    /// Returns whether a new job would receive other members of the group than job `id`, which has this spec.
+    fn has_other_members(&self, state: &State, rows: &dyn RowReader, group: &Arc<str>, id: JobId, spec: &Spec) -> bool {
+        let run_batch = self.sender.and_then(|run| state.run_batch(rows, run, group, self.owner));
+        let batches = run_batch.map_or_else(|| state.batches_for(rows, group, Some(self.owner)), |batch| vec![batch]);
+
+        let bindings = state.bindings(rows, id);
+        batches.iter().any(|batch| {
+            if bindings.iter().any(|(_, bound)| *bound == batch.id) {
+                state.changes.read(rows, keys::OutdatedCallbacks(batch.id)).is_some_and(|last| id.0 <= last)
+            } else {
+                // A job that depends on its own group can have started the batch.
+                batch.first_member != id || !spec.groups.contains(group)
+            }
+        })
+    }
+}
+
+/// Replaces each job with its last continuation, because a chain of continuations counts as one input.
+fn last_continuations(state: &State, rows: &dyn RowReader, inputs: &BTreeSet<JobRef>) -> BTreeSet<JobRef> {
+    let mut latest = BTreeSet::new();
+    latest.extend(inputs.iter().map(|on| match on {
+        JobRef::Id(id) => JobRef::Id(state.follow_continuations(rows, *id)),
+        _ => on.clone(),
+    }));
+    latest
+}
