@@ -2,6 +2,7 @@
 
 pub mod claimed;
 pub mod dependents;
+mod downstream_members;
 pub mod failures;
 pub mod graph;
 pub mod list;

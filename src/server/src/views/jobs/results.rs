@@ -13,7 +13,7 @@ use raftq_types::{
     job::{JobRef, Status},
 };
 
-use super::{page::PageBudget, read, select::current_members};
+use super::{downstream_members::DownstreamMembers, page::PageBudget, read, select::current_members};
 use crate::views::read_scope::ReadScope;
 
 /// The number of group members that are read at a time.
@@ -122,6 +122,7 @@ impl<'a> ResultReader<'a> {
     /// Returns the last member that was examined, if the page is full.
     fn add_group(&mut self, name: &Arc<str>, mut after: JobId) -> Option<JobId> {
         let members = self.members(name);
+        let mut downstream = self.dependent.map(|id| DownstreamMembers::new(self.view, name.clone(), id));
         loop {
             let ids = members.candidates_after(&*read::query_and_pin(self.view, |_| ()).rows, after, MEMBERS_PER_READ);
             if ids.is_empty() {
@@ -133,6 +134,10 @@ impl<'a> ResultReader<'a> {
             for (id, parts) in ids.into_iter().zip(jobs.value) {
                 self.examined += 1;
                 let parts = parts.filter(|parts| members.contains(&*jobs.rows, id, !parts.job.status().is_final()));
+                let parts = parts.filter(|parts| {
+                    !parts.job.extras().waits
+                        || downstream.as_mut().is_none_or(|later| !later.contains(&*jobs.rows, id))
+                });
                 let record = parts.and_then(|parts| self.describe_member(&*jobs.rows, name, parts));
                 if self.examined > EXAMINED_MAX || record.is_some_and(|record| !self.push(record)) {
                     return Some(after);

@@ -93,6 +93,8 @@ pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> 
 
 fn build_copy(call: &ApiRequest, view: &StateView, id: JobId, request: RerunBody) -> Result<Spec, Refusal> {
     let original = with_current_inputs(call, view, read_original(call, view, id)?, &BTreeSet::new());
+    check_copy_can_start(view, id)?;
+
     let retain = |depends: &Depends| retain_input(call, view, id, &original, depends);
     let mut copy = copy_spec(id, &original, |op| RerunSet::default().translate(id, op, retain));
     if let Some(set) = &request.set {
@@ -113,6 +115,9 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usiz
     for id in selected.iter().copied() {
         let original = read_original(call, view, id).map(|spec| with_current_inputs(call, view, spec, &selected));
         original.iter().for_each(|spec| set.insert(id, spec));
+
+        // A job that fails these checks stays in the set, so that its dependents are rejected instead of losing an input.
+        let original = original.and_then(|spec| check_copy_can_start(view, id).map(|()| spec));
         originals.insert(id, original.and_then(|spec| check_key_is_free(call, view, &spec).map(|()| spec)));
     }
     let (positions, mut jobs, mut named) = (set.order(ids), Vec::new(), BTreeSet::new());
@@ -135,7 +140,6 @@ fn read_original(call: &ApiRequest, view: &StateView, id: JobId) -> Result<Arc<S
     let row = find(call, view, id, &[]).ok().and_then(|result| result.rows.get(&RowKey::Spec(id)));
     let (spec, _) = row.and_then(Row::into_spec).ok_or(Refusal::NotFound { id })?;
     check_submitter(call, id, &spec)?;
-    check_copy_can_start(view, id)?;
     Ok(spec)
 }
 
