@@ -19,6 +19,7 @@ use super::{
     ignored_settings::IgnoredSettings,
     job_reader::{InputJob, JobList, JobReader, ParsedJob},
     json_splitter::SyntaxError,
+    list_plan::ListPlan,
     repair::{self, GROUPS_REPAIRED_MAX},
     step_keys::{self, StepKeys},
     table::{KeyArgs, TablePlan, TargetBatch},
@@ -110,6 +111,7 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     let mut tally = SubmitProgress::default();
     let step_keys = if has_named_steps(&options) { Some(StepKeys::for_user(context).await?) } else { None };
     let mut batches = BatchReader { omits_sweep_fields, step_keys, ..BatchReader::open(&options)? };
+    batches.plan = ListPlan::for_submission(context, &options).await?;
     let mut started = BTreeSet::new();
     while let Some(batch) = batches.next().map_err(|failure| tally.add_progress(failure, None))? {
         if options.new_batch {
@@ -118,15 +120,15 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
         }
         let lines = &batch.lines;
         let next = lines.first().map(|first| (options.jobs.position_name(), *first));
-        if let Some(keys) = &mut batches.step_keys {
-            keys.plan.find_jobs(context).await.map_err(|failure| tally.add_progress(failure, next))?;
+        if let Some(list_plan) = &mut batches.plan {
+            list_plan.find_jobs(context).await.map_err(|failure| tally.add_progress(failure, next))?;
         }
         let response = submit(context, &batch).await.map_err(|failure| tally.add_progress(failure, next))?;
         tally.ignored_settings.add_warnings(response.extra);
         let mut answer = response.base;
         batches.links.record_results(&mut answer.results);
-        if let Some(keys) = &mut batches.step_keys {
-            lines.iter().zip(&answer.results).for_each(|(line, result)| keys.plan.record(*line, result));
+        if let Some(list_plan) = &mut batches.plan {
+            lines.iter().zip(&answer.results).for_each(|(line, result)| list_plan.record(*line, result));
         }
         let (result_lines, results) = match (&mut plan, &options.jobs) {
             (Some(plan), JobList::Table { jobs, .. }) => plan.record(jobs, answer.results),
@@ -140,18 +142,18 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
         start_empty_batches(context, &options).await?;
     }
     tally.report(context, &options)?;
-    if let Some(keys) = &batches.step_keys {
-        keys.plan.print_summary(context, options.jobs.position_name());
-    } else if batches.once && batches.has_unkeyed_steps && tally.existed > 0 {
-        context.output.note(step_keys::UNKEYED_STEPS);
+    if let Some(list_plan) = &batches.plan {
+        list_plan.report(context, &options).await;
     }
     if let Some(first) = tally.ids.first().filter(|_| tally.existed == 0) {
         batches.references.warn(context, *first).await;
     }
     if batches.once {
-        repair_batches(context, &options, &batches.groups, plan, &tally)
-            .await
-            .map_err(|failure| failure.with_progress("the jobs were submitted; submit the list again".to_owned()))?;
+        repair_batches(context, &options, &batches.groups, plan, &tally).await.map_err(|failure| match failure {
+            // Submitting again helps only if a request has failed.
+            CliError::Rejected(_) => failure.with_progress("the jobs were submitted"),
+            _ => failure.with_progress("the jobs were submitted; submit the list again"),
+        })?;
     }
     if let Some((first, _)) = tally.created.filter(|_| !batches.once && tally.existed == 0) {
         warn_if_joined(context, &batches.groups, first, tally.ids.len() as u64).await;
@@ -361,8 +363,7 @@ struct BatchReader<'p> {
     omits_sweep_fields: bool,
     revisions: std::vec::IntoIter<&'p str>,
     step_keys: Option<StepKeys>,
-    /// Whether a job with an `as` name is identified only by its command.
-    has_unkeyed_steps: bool,
+    plan: Option<ListPlan>,
     links: DependencyResolver,
     references: References,
     groups: SubmittedGroups,
@@ -389,7 +390,7 @@ impl<'p> BatchReader<'p> {
             omits_sweep_fields: false,
             revisions: revisions.into_iter(),
             step_keys: None,
-            has_unkeyed_steps: false,
+            plan: None,
             links: DependencyResolver::default(),
             references,
             groups: SubmittedGroups::default(),
@@ -427,7 +428,6 @@ impl<'p> BatchReader<'p> {
                         linked.unique = Some(key.map_err(|fault| CliError::Rejected(at_line(job.line, fault)))?);
                     } else if (self.once || self.options.conflict.needs_key()) && spec.unique.is_none() {
                         linked.unique = Some(job_key(spec).into());
-                        self.has_unkeyed_steps |= spec.batch_name.is_some();
                     }
                     serialize_spec(&linked)
                 }
@@ -440,7 +440,7 @@ impl<'p> BatchReader<'p> {
             list.push_str(if lines.is_empty() { "" } else { "," });
             list.push_str(&text);
             lines.push(job.line);
-            revisions.extend(self.next_revision(&job));
+            revisions.extend(self.plan_job(&job));
             self.links.add(&job.what);
             if self.atomic && list.len() > ATOMIC_BYTES_MAX {
                 let message = "cannot submit these jobs atomically: they exceed 16 MiB; split them into smaller lists";
@@ -461,13 +461,15 @@ impl<'p> BatchReader<'p> {
         Ok(Some(Batch { lines, fields, earlier: self.links.earlier.filter(|_| self.once) }))
     }
 
-    /// Only the jobs of a submission with `--key` have revisions.
-    fn next_revision(&mut self, job: &InputJob) -> Option<String> {
-        match (&mut self.step_keys, &job.what) {
-            (Some(keys), ParsedJob::Spec(spec)) => Some(keys.plan_job(spec, job.line)),
-            (Some(_), ParsedJob::Invalid(..)) => Some(String::new()),
-            (None, _) => self.revisions.next().map(str::to_owned),
+    /// Adds a job to the plan, and returns its revision if the submission has `--key`.
+    fn plan_job(&mut self, job: &InputJob) -> Option<String> {
+        let Some(plan) = &mut self.plan else { return self.revisions.next().map(str::to_owned) };
+        let ParsedJob::Spec(spec) = &job.what else { return self.step_keys.is_some().then(String::new) };
+        if let Some(keys) = &self.step_keys {
+            return Some(keys.plan_job(plan, spec, job.line));
         }
+        plan.add_unkeyed(job.line, spec);
+        None
     }
 
     /// Returns the next job. If reading fails mid-batch, the batch stops here and the next call returns the error.

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::{
     bulk::{self, BulkOptions},
     job_reader::{JobList, JobReader, ParsedJob},
-    list_plan::{ListPlan, environment_digest, stored_key},
+    list_plan::ListPlan,
     step_keys::StepKeys,
 };
 use crate::{
@@ -30,7 +30,7 @@ pub async fn print_job(context: &CliContext, spec: JobSpec, conflict: ConflictAr
 
     if conflict.once && can_compare(context).await {
         let mut plan = ListPlan::default();
-        plan.add(1, &spec, stored_key(&spec, None), None);
+        plan.add_unkeyed(1, &spec);
         plan.predict(context).await?;
         context.output.note(if plan.runs(0) { "would run 1 job" } else { "would keep the existing job" });
     } else {
@@ -74,27 +74,23 @@ async fn can_compare(context: &CliContext) -> bool {
 
 async fn print_list_plan(context: &CliContext, options: &BulkOptions) -> CliResult {
     let list = &options.jobs;
-    let plan =
-        if options.keys.is_keyed() { plan_steps(context, list).await? } else { plan_lines(context, list).await? };
+    let mut plan = ListPlan::new(options);
+    if options.keys.is_keyed() {
+        plan_steps(context, list, &mut plan).await?;
+    } else {
+        print_list(context, list, |line, spec| plan.add_unkeyed(line, spec))?;
+        plan.predict(context).await?;
+    }
 
-    plan.print_summary(context, list.position_name());
+    plan.report(context, options).await;
     if !list.is_sweep() && !options.new_batch {
         plan.print_repairs(context).await?;
     }
     Ok(ExitKind::Ok)
 }
 
-/// Plans a list with `--once`, and prints its first commands.
-async fn plan_lines(context: &CliContext, list: &JobList) -> Result<ListPlan, CliError> {
-    let environment = list.template().and_then(|template| environment_digest(template.environment.as_ref()?));
-    let mut plan = ListPlan::default();
-    print_list(context, list, |line, spec| plan.add(line, spec, stored_key(spec, environment), None))?;
-    plan.predict(context).await?;
-    Ok(plan)
-}
-
 /// Plans a file with `--key as`, and prints the first commands that would run.
-async fn plan_steps(context: &CliContext, list: &JobList) -> Result<ListPlan, CliError> {
+async fn plan_steps(context: &CliContext, list: &JobList, plan: &mut ListPlan) -> Result<(), CliError> {
     let mut keys = StepKeys::for_user(context).await?;
     let mut jobs = JobReader::open(list)?;
 
@@ -102,15 +98,15 @@ async fn plan_steps(context: &CliContext, list: &JobList) -> Result<ListPlan, Cl
     let mut specs = Vec::new();
     while let Some((line, spec)) = next_spec(&mut jobs)? {
         keys.key_of(&spec, line).map_err(|fault| invalid_line(line, &fault.message))?;
-        keys.plan_job(&spec, line);
+        keys.plan_job(plan, &spec, line);
         specs.push(spec);
     }
-    keys.plan.predict(context).await?;
+    plan.predict(context).await?;
 
-    for (_, position) in (0..JOBS_PRINTED_MAX).zip((0..specs.len()).filter(|position| keys.plan.runs(*position))) {
+    for (_, position) in (0..JOBS_PRINTED_MAX).zip((0..specs.len()).filter(|position| plan.runs(*position))) {
         print(context, &specs[position])?;
     }
-    Ok(keys.plan)
+    Ok(())
 }
 
 /// Passes each job and its line to `visit`, and returns the number of jobs.

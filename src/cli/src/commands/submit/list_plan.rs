@@ -11,17 +11,20 @@ use std::{
 use raftq_api::{
     Depends, Inherited, JobId, JobRef, Spec, SubmitResult,
     endpoints::{RowAction, RowVersion},
-    inherited, job_key, whole_key,
+    inherited, job_key, text_digest, whole_key,
 };
-use raftq_types::job::Json;
+use raftq_types::{job::Json, limits};
 use serde_json::json;
 
 use super::{
     batch_deps::depends,
+    bulk::BulkOptions,
+    job_reader::JobList,
     repair::{self, GROUPS_REPAIRED_MAX},
+    reused_jobs::{ReusedJobs, Scope},
     table::{action_taken, compare, describe},
 };
-use crate::{context::CliContext, error::CliError};
+use crate::{context::CliContext, error::CliError, output::format::pluralize, requests::legacy};
 
 /// The route requires a group, but unique keys are global.
 const ANY_GROUP: &str = "list";
@@ -35,6 +38,9 @@ pub struct ListPlan {
     keys: HashMap<Arc<str>, usize>,
     /// The number of lines that have a result.
     recorded: usize,
+    /// The digest of the environment that all lines inherit.
+    environment: Option<Inherited>,
+    starts_batches: bool,
 }
 
 struct PlannedLine {
@@ -42,13 +48,16 @@ struct PlannedLine {
     version: RowVersion,
     depends: Vec<Depends>,
     groups: Vec<Arc<str>>,
+    scope: Scope,
     job: Option<JobId>,
+    is_finished: bool,
+    is_repeatable: bool,
     /// `None` if the line was rejected, or has not been compared.
     action: Option<RowAction>,
 }
 
 /// Returns the unique key that a node would store. `shared` is the digest of the environment that all lines inherit.
-pub fn stored_key(spec: &Spec, shared: Option<Inherited>) -> Arc<str> {
+fn stored_key(spec: &Spec, shared: Option<Inherited>) -> Arc<str> {
     let first_part = spec.unique.clone().unwrap_or_else(|| job_key(spec).into());
     let variables = spec.environment.as_ref().map_or(shared, environment_digest);
     let keyed = Spec { unique: Some(first_part.clone()), environment: None, ..spec.clone() };
@@ -60,6 +69,25 @@ pub fn environment_digest(variables: &impl serde::Serialize) -> Option<Inherited
 }
 
 impl ListPlan {
+    pub fn new(options: &BulkOptions) -> Self {
+        let environment =
+            options.jobs.template().and_then(|template| environment_digest(template.environment.as_ref()?));
+        Self { environment, starts_batches: options.new_batch, ..Self::default() }
+    }
+
+    /// Returns `None` unless the jobs are a list with `--once`, and the cluster can compare them.
+    pub async fn for_submission(context: &CliContext, options: &BulkOptions) -> Result<Option<Self>, CliError> {
+        let applies = options.conflict.once && !matches!(options.jobs, JobList::Table { .. });
+        Ok((applies && legacy::cluster_rules(context).await?.keyed_rows).then(|| Self::new(options)))
+    }
+
+    pub fn add_unkeyed(&mut self, number: u64, spec: &Spec) {
+        // An invalid key would fail the whole comparison, whereas the submission rejects only its line.
+        let key = stored_key(spec, self.environment);
+        let key = if limits::check_name("unique", &key).is_ok() { key } else { text_digest(&key).into() };
+        self.add(number, spec, key, None);
+    }
+
     pub fn add(&mut self, number: u64, spec: &Spec, key: Arc<str>, revision: Option<String>) {
         let position = self.lines.len();
         self.names.extend(spec.batch_name.clone().map(|name| (name, position)));
@@ -70,7 +98,10 @@ impl ListPlan {
             version: RowVersion { key, revision, is_unique_key: true, depends: Vec::new() },
             depends: depends(spec).cloned().collect(),
             groups: spec.groups.clone(),
+            scope: Scope::of(spec),
             job: None,
+            is_finished: false,
+            is_repeatable: false,
             action: None,
         });
     }
@@ -81,6 +112,8 @@ impl ListPlan {
         let versions: Vec<RowVersion> = lines.iter().map(|line| line.version.clone()).collect();
         for (line, row) in lines.iter_mut().zip(compare(context, ANY_GROUP, &versions).await?.rows) {
             line.job = row.id;
+            line.is_finished = row.finished;
+            line.is_repeatable = row.repeatable;
             line.action = Some(row.action);
         }
         Ok(())
@@ -122,8 +155,18 @@ impl ListPlan {
         self.lines[position].action != Some(RowAction::Keep)
     }
 
+    /// Prints the summary, and the reasons to doubt the list's results.
+    pub async fn report(&self, context: &CliContext, options: &BulkOptions) {
+        self.print_summary(context, options.jobs.position_name());
+        if !options.keys.is_keyed() {
+            Box::pin(self.reused_jobs().warn_if_doubtful(context)).await;
+        } else if !self.starts_batches {
+            Box::pin(self.warn_about_deleted(context)).await;
+        }
+    }
+
     /// `noun` is what the lines' numbers count.
-    pub fn print_summary(&self, context: &CliContext, noun: &str) {
+    fn print_summary(&self, context: &CliContext, noun: &str) {
         let numbers = |action: RowAction| -> Vec<u64> {
             self.lines.iter().filter(|line| line.action == Some(action)).map(|line| line.number).collect()
         };
@@ -151,6 +194,36 @@ impl ListPlan {
             }
         }
         Ok(())
+    }
+
+    fn reused_jobs(&self) -> ReusedJobs<'_> {
+        let mut reused = ReusedJobs::default();
+        for line in &self.lines {
+            reused.listed_keys.insert(&line.version.key);
+            let Some(JobId(id)) = line.job else { continue };
+            reused.listed_ids.insert(id);
+
+            if line.is_finished && line.action == Some(RowAction::Keep) {
+                let oldest = reused.oldest.entry(line.scope.clone()).or_insert(id);
+                *oldest = id.min(*oldest);
+            }
+        }
+        reused
+    }
+
+    /// A deleted job's key is gone, so only the user knows whether the file has a line for it. Ignores read errors.
+    async fn warn_about_deleted(&self, context: &CliContext) {
+        let groups: BTreeSet<&Arc<str>> = self.lines.iter().flat_map(|line| &line.groups).collect();
+        for group in groups.into_iter().take(GROUPS_REPAIRED_MAX) {
+            if let Ok(batch) = compare(context, group, &[]).await
+                && batch.deleted > 0
+                && !batch.reset
+            {
+                let count = pluralize(batch.deleted, "deleted job");
+                let hint = "if the file is complete, submit it with --new-batch";
+                context.output.note(&format!("group `{group}` still counts {count}; {hint}"));
+            }
+        }
     }
 
     /// Returns a line's dependencies, with the jobs of other lines in place of those lines.
@@ -182,14 +255,14 @@ impl ListPlan {
                 on => self.awaited_line(position, on).is_some_and(PlannedLine::gets_new_job),
             });
             let line = &mut self.lines[position];
-            if has_new_input && !line.gets_new_job() {
+            if has_new_input && line.is_repeatable && !line.gets_new_job() {
                 line.action = Some(RowAction::Replace);
                 has_replaced = true;
             }
 
-            // A cleanup that was not needed is new in every submission, but gives its group no new result.
+            // A failure handler is canceled if nothing fails, so every submission creates it again. That is not a change.
             let is_cleanup = line.depends.iter().any(|depends| depends.accept.wants_failure());
-            if has_new_input || (line.gets_new_job() && !is_cleanup) {
+            if self.starts_batches || (line.gets_new_job() && (has_new_input || !is_cleanup)) {
                 changed_groups.extend(line.groups.iter().cloned());
             }
         }

@@ -12,6 +12,7 @@ mod json_splitter;
 mod list_plan;
 mod no_worker_warning;
 mod repair;
+mod reused_jobs;
 mod spec_size;
 mod step_keys;
 mod table;

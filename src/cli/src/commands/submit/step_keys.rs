@@ -12,7 +12,6 @@ use super::{
 use crate::{context::CliContext, error::CliError, requests::legacy};
 
 const KEY_FIELD: &str = "as";
-pub const UNKEYED_STEPS: &str = "--once recognizes a job by its command, so undoing an edit does not run that job again; to edit a pipeline, use --key as";
 
 #[derive(Default)]
 pub struct StepKeys {
@@ -20,7 +19,6 @@ pub struct StepKeys {
     namespace: Arc<str>,
     /// The line of each key so far.
     lines: HashMap<String, u64>,
-    pub plan: ListPlan,
 }
 
 pub fn check_flag(key: &[String]) -> Result<(), CliError> {
@@ -61,10 +59,10 @@ impl StepKeys {
     }
 
     /// Adds a job that [`Self::key_of`] has accepted to the plan, and returns its revision.
-    pub fn plan_job(&mut self, spec: &Spec, line: u64) -> String {
+    pub fn plan_job(&self, plan: &mut ListPlan, spec: &Spec, line: u64) -> String {
         let revision = revision_of(spec);
         let key = self.unique_key(spec);
-        self.plan.add(line, spec, key.into(), Some(revision.clone()));
+        plan.add(line, spec, key.into(), Some(revision.clone()));
         revision
     }
 
@@ -73,7 +71,7 @@ impl StepKeys {
     }
 }
 
-/// Returns a text that changes with what the job runs. The cluster compares the inputs, provided that there are any.
+/// Returns a text that changes with what the job runs. The cluster compares the inputs.
 fn revision_of(spec: &Spec) -> String {
     let first_part = job_key(spec);
     let variables = spec.environment.as_ref().and_then(environment_digest);
@@ -81,6 +79,5 @@ fn revision_of(spec: &Spec) -> String {
 
     // The cluster rejects an invalid spec, whatever its revision is.
     let Ok(job) = keyed.into_queue() else { return first_part };
-    let has_inputs = job.awaited().next().is_some();
-    text_digest(&(whole_key(&job, variables).unwrap_or(first_part), &job.params, has_inputs))
+    text_digest(&(whole_key(&job, variables).unwrap_or(first_part), &job.params))
 }

@@ -65,7 +65,7 @@ impl TablePlan {
         Ok(plan)
     }
 
-    /// Finds the rows that run again because their inputs have changed. A submission learns this from its results.
+    /// Compares the rows again, this time with their dependencies. A submission learns this from its results.
     pub async fn compare_inputs(&mut self, context: &CliContext, jobs: &TableJobs) -> Result<(), CliError> {
         if jobs.template.spec.depends.is_empty() {
             return Ok(());
@@ -83,7 +83,7 @@ impl TablePlan {
         };
         let versions = (0..jobs.count()).map(version).collect::<Result<Vec<_>, CliError>>()?;
         for (action, row) in self.actions.iter_mut().zip(compare(context, &self.group, &versions).await?.rows) {
-            if row.action == RowAction::Replace {
+            if row.id.is_some() {
                 *action = Some(row.action);
             }
         }
@@ -170,7 +170,7 @@ impl TablePlan {
         }
         self.assign_indexes(context, jobs, &response.rows).await?;
 
-        // The comparison covers neither inputs, nor other groups, nor the batches that a running job passes on.
+        // The comparison covers neither `depends`, nor other groups, nor the batches that a running job passes on.
         let spec = &jobs.template.spec;
         let can_skip = continues_batch && spec.depends.is_empty() && spec.groups.len() == 1 && running_job().is_none();
         for (position, (row, version)) in response.rows.into_iter().zip(versions).enumerate() {
