@@ -13,60 +13,40 @@ pub const WIDTH_MAX: usize = 110;
 /// The headings and their commands, in display order. Every visible command belongs to exactly one group.
 pub const GROUPS: [(&str, &[&str]); 6] = [
     ("Run jobs", &["submit", "wait", "watch", "schedule"]),
-    ("Inspect jobs", &["status", "list", "show", "logs", "results", "why", "failures", "groups", "events", "stats"]),
     (
-        "Change jobs",
+        "Inspect jobs",
         &[
-            "retry",
-            "rerun",
-            "hold",
-            "unhold",
-            "cancel",
-            "signal",
-            "edit",
-            "priority",
-            "archive",
-            "autoarchive",
-            "delete",
+            "status", "list", "show", "logs", "result", "results", "inputs", "why", "failures", "group", "events",
+            "stats",
         ],
     ),
-    ("Queues and workers", &["queues", "pause", "resume", "limit", "worker", "workers", "pool", "runners"]),
+    ("Change jobs", &["retry", "rerun", "hold", "unhold", "cancel", "signal", "edit", "archive", "delete"]),
+    ("Queues and workers", &["queue", "pause", "resume", "limit", "worker", "pool", "runners"]),
     ("Cluster and security", &["node", "cluster", "join", "policy", "drain", "login", "token", "auth", "certs"]),
     ("Tools", &["beanstalkd", "bench", "drill", "completions", "man"]),
 ];
 
-/// The flags that `-h` shows for a command that takes the flags of a job.
-const COMMON_FLAGS: [&str; 25] = [
-    "shell",
-    "cwd",
-    "env",
-    "time-limit",
-    "cores",
-    "gpus",
-    "ram",
-    "queue",
-    "priority",
-    "limit",
-    "delay",
-    "run-at",
-    "depends",
-    "name",
-    "group",
-    "retries",
-    "max-fails",
-    "once",
-    "commands",
-    "array",
-    "table",
-    "wait",
-    "follow",
-    "set",
-    "dry-run",
+/// The flags that `-h` shows for a command that takes the flags of a job, with descriptions that fit on one line.
+/// `raftq submit -h` must fit on a screen of 80 by 24 characters.
+const COMMON_FLAGS: [(&str, &str); 13] = [
+    ("shell", "Run this command line in a shell"),
+    ("queue", "Queue to submit the job to"),
+    ("group", "Group for selecting or awaiting jobs together"),
+    ("priority", "Lower numbers run first"),
+    ("depends", "Wait for another job to finish"),
+    ("retries", "Number of automatic retries after a failure"),
+    ("time-limit", "Stop each attempt after this time"),
+    ("cores", "CPU cores to reserve"),
+    ("gpus", "GPUs to reserve"),
+    ("ram", "Memory to reserve"),
+    ("table", "Submit one job per row of a table"),
+    ("follow", "Print the job's output until the job finishes"),
+    ("set", "Set any field of the job"),
 ];
-/// The headings that `-h` shows with all of their flags. The other common flags form one list.
+/// The headings that `-h` shows with all of their flags. The common flags form one list.
 const COMMON_HEADINGS: [&str; 2] = ["Schedule", "Job selection"];
 /// The number of examples that an abridged help keeps.
-const ABRIDGED_EXAMPLES_MAX: usize = 3;
+const ABRIDGED_EXAMPLES_MAX: usize = 2;
 
 /// The text below the options of `raftq --help`.
 pub const NOTES: &str = "\
@@ -76,8 +56,8 @@ Examples:
   raftq list --state failed
   raftq retry 17
 
-Run `raftq help COMMAND` for the flags and examples of a command. You can list jobs, queues, workers, schedules, \
-tokens and nodes in two forms, such as `raftq workers` and `raftq worker list`.
+Run `raftq help COMMAND` for the flags and examples of a command. Queues, groups, limits, schedules, workers, nodes \
+and tokens all have `list` and `show`, as in `raftq worker list`.
 
 Exit codes: 0 success, 1 a job failed or could not be changed, 2 invalid usage, 3 cluster unreachable or no leader, \
 4 request rejected, 5 outcome unknown, 6 timeout. For a job with one command, `submit --wait`, `submit --follow` and \
@@ -110,34 +90,36 @@ pub fn with_groups(error: clap::Error) -> clap::Error {
 }
 
 /// Reduces the help of each command that takes the flags of a job to the common flags and a few examples.
-fn abridge(command: Command) -> Command {
+pub fn abridge(command: Command) -> Command {
     if !command.get_arguments().any(|flag| flag.get_long() == Some("shell")) {
         return command.mut_subcommands(abridge);
     }
     let notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     let examples: Vec<&str> = notes.lines().filter(|line| line.starts_with("  ")).take(ABRIDGED_EXAMPLES_MAX).collect();
     let notes = format!("Examples:\n{}\n\nUse --help to see all flags and their defaults.", examples.join("\n"));
-    command.mut_args(abridge_flag).after_help(notes)
+
+    // The usage line explains the job's command, and would lose it once that argument is hidden.
+    let usage = command.clone().render_usage().to_string();
+    let usage = usage.trim_start_matches("Usage: ").to_owned();
+    command.override_usage(usage).mut_args(abridge_flag).after_help(notes)
 }
 
-/// Hides an uncommon flag, and cuts the description of a common flag to its first sentence.
+/// Hides an uncommon flag, and shortens the description of a common flag.
 fn abridge_flag(flag: Arg) -> Arg {
-    let flag = if flag.get_help_heading().is_some_and(|heading| COMMON_HEADINGS.contains(&heading)) {
-        flag
-    } else if flag.is_positional() || flag.get_long().is_some_and(|name| COMMON_FLAGS.contains(&name)) {
-        flag.help_heading(None::<&str>)
-    } else {
+    if flag.get_help_heading().is_some_and(|heading| COMMON_HEADINGS.contains(&heading)) {
+        let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
+        let end = [". ", " [default: "].iter().filter_map(|mark| help.find(mark)).min().unwrap_or(help.len());
+        return flag.help(help[..end].to_owned());
+    }
+
+    let Some(position) = COMMON_FLAGS.iter().position(|(name, _)| flag.get_long() == Some(*name)) else {
         return flag.hide(true);
     };
-    let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
-    let end = [". ", " [default: "].iter().filter_map(|mark| help.find(mark)).min().unwrap_or(help.len());
-    // The full syntax of these values would push each description onto a line of its own.
-    let flag = match flag.get_long() {
-        Some("depends") => flag.value_name("ID"),
-        Some("limit") => flag.value_name("NAME:MAX"),
-        _ => flag,
-    };
-    flag.help(help[..end].to_owned())
+    let (name, summary) = COMMON_FLAGS[position];
+
+    // The full syntax of a dependency would push each description onto a line of its own.
+    let flag = if name == "depends" { flag.value_name("ID") } else { flag };
+    flag.help(summary).help_heading(None::<&str>).display_order(position)
 }
 
 /// Renders one heading with its commands. clap removes the styles later if the output does not support them.

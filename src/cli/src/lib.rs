@@ -44,14 +44,14 @@ use std::{
     time::Duration,
 };
 
-use clap::Parser;
+use clap::{Parser, builder::FalseyValueParser};
 use raftq_api::ErrorBody;
 
 use self::{
     commands::{
         auth, beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, join, list, login, logs,
-        modify, node, pool, priority, queues, rerun, results, runners, schedule, show, signal, stats, status, submit,
-        token, wait, watch, worker,
+        modify, node, pool, priority, queues, rerun, result, results, runners, schedule, show, show_entry, signal,
+        stats, status, submit, token, wait, watch, worker,
     },
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -121,6 +121,9 @@ struct GlobalArgs {
     /// Print results as JSON, and print notes and errors as JSON on standard error
     #[arg(long, global = true)]
     json: bool,
+    /// Print the tables and words of a terminal even in a pipe or a log. --json takes precedence
+    #[arg(long, global = true, env = "RAFTQ_HUMAN", hide_env_values = true, value_parser = FalseyValueParser::new())]
+    human: bool,
     /// Stop waiting after this time, such as 90s, 5m, 6h or 2d [default: 10s per request, unlimited when waiting for
     /// jobs]
     #[arg(long, global = true, value_name = "TIME", value_parser = units::parse_timeout, hide_default_value = true)]
@@ -154,12 +157,17 @@ fn unset_empty_variables() {
 pub fn run() -> ExitCode {
     unset_empty_variables();
     completion::complete_if_requested();
-    let as_meant =
-        |error| implicit_separator::insert_separator(error, &std::env::args_os().skip(1).collect::<Vec<_>>());
-    let cli = match Cli::try_parse().or_else(as_meant) {
+    let cli = match parse_words(&std::env::args_os().collect::<Vec<_>>()) {
         Ok(cli) => cli,
         Err(error) => return handle_usage_error(&help::with_groups(error)),
     };
+    if cli.common.human && !cli.common.json {
+        output::request_human();
+    }
+    // Jobs that inherit this environment may parse the output of raftq.
+    // SAFETY: no other thread runs yet.
+    unsafe { std::env::remove_var("RAFTQ_HUMAN") };
+
     let command = nouns::resolve(cli.command);
     let output = match command {
         Command::Node(_) | Command::Worker(_) | Command::Beanstalkd(_) => {
@@ -201,6 +209,15 @@ pub fn run() -> ExitCode {
             failure.exit().into()
         }
     }
+}
+
+/// Parses a command line that starts with the program's name.
+fn parse_words(words: &[OsString]) -> Result<Cli, clap::Error> {
+    if let Some(cli) = nouns::parse_limit_change(words) {
+        return Ok(cli);
+    }
+    let arguments = words.get(1..).unwrap_or_default();
+    Cli::try_parse_from(words).or_else(|error| implicit_separator::insert_separator(error, arguments))
 }
 
 /// Handles a command line that clap did not accept. Requests for help or the version also come here, and clap prints
@@ -263,6 +280,9 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::Logs(args) => logs::run(&context, args).await,
         Command::Tail(args) => logs::follow(&context, args).await,
         Command::Show(args) => show::run(&context, args).await,
+        Command::ShowEntry(entry) => show_entry::run(&context, entry).await,
+        Command::Result(args) => result::run(&context, args).await,
+        Command::Inputs(args) => results::inputs(&context, args).await,
         Command::Results(args) => results::run(&context, args).await,
         Command::Signal(args) => signal::run(&context, args).await,
         Command::Wait(args) => wait::run(&context, args).await,
@@ -281,7 +301,7 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::Groups(args) => groups::run(&context, args).await,
         Command::Pause(args) => queues::pause(&context, args).await,
         Command::Resume(args) => queues::resume(&context, args).await,
-        Command::Limit(args) => queues::limit(&context, args).await,
+        Command::Limits(args) => queues::limit(&context, args).await,
         Command::Policy(args) => queues::policy(&context, args).await,
         Command::Why(args) => inspect::why(&context, args).await,
         Command::Stats(args) => stats::stats(&context, args).await,
@@ -302,6 +322,8 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::Bench(args) => bench::run(&context, args).await,
         Command::Node(_)
         | Command::Nodes
+        | Command::Group(_)
+        | Command::Limit(_)
         | Command::Jobs(_)
         | Command::Worker(_)
         | Command::Beanstalkd(_)

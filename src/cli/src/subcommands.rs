@@ -5,8 +5,8 @@ use clap::Subcommand;
 use crate::{
     commands::{
         auth, beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, join, list, logs, modify,
-        pool, priority, queues, rerun, results, runners, schedule, show, signal, stats, status, submit, token, wait,
-        watch,
+        pool, priority, queues, rerun, result, results, runners, schedule, show, show_entry, signal, stats, status,
+        submit, token, wait, watch,
     },
     nouns,
 };
@@ -24,7 +24,7 @@ pub enum Command {
     )]
     Node(Box<nouns::NodeNoun>),
     /// List the cluster's nodes, like `raftq cluster status`
-    #[command(hide = true, after_help = "Examples:\n  raftq nodes")]
+    #[command(hide = true, after_help = "Examples:\n  raftq node list")]
     Nodes,
     /// Show cluster health, queues and recent failures
     #[command(after_help = "Examples:\n  raftq status\n  raftq status --watch")]
@@ -62,11 +62,20 @@ pub enum Command {
         after_help = "Examples:\n  raftq show 17\n  raftq show 17 --output\n  raftq show 17 --steps\n  raftq show 17-19 --json"
     )]
     Show(show::ShowArgs),
-    /// Print the results of selected jobs, or of a job's dependencies
+    /// `raftq queue show` and its siblings, which have no top-level form.
+    #[command(skip)]
+    ShowEntry(show_entry::ListEntry),
+    /// Print a job's result as JSON
+    #[command(after_help = "Exits with 1 if the job has not succeeded.\n\nExamples:\n  raftq result 17")]
+    Result(result::ResultArgs),
+    /// Print the results of the jobs and groups that a job depends on
+    #[command(after_help = "The output and the exit code follow `raftq results`.\n\nExamples:\n  raftq inputs 17")]
+    Inputs(results::InputsArgs),
+    /// Print the results of selected jobs
     #[command(
         after_help = "A pipe gets one JSON object per job, with its id, status, and result or error. Exits with \
                             1 if any job has not succeeded or was deleted.\n\n\
-                            Examples:\n  raftq results --group nightly\n  raftq results 17"
+                            Examples:\n  raftq results --group nightly"
     )]
     Results(results::ResultsArgs),
     /// Wait for jobs to finish
@@ -154,7 +163,7 @@ pub enum Command {
                             so use --filter to select by tenant.\n\n\
                             Examples:\n  \
                             raftq edit 17 --time-limit 2h --retries 3\n  \
-                            raftq edit 17 --delay 3h\n  \
+                            raftq edit 17 --delay 3h --priority high\n  \
                             raftq edit --group sweep --gpus 1\n  \
                             raftq edit 17 --if-version 4711 --set queue=slow")]
     Edit(modify::EditArgs),
@@ -167,14 +176,18 @@ pub enum Command {
     )]
     Delete(modify::DeleteArgs),
     /// Change the priority of jobs
-    #[command(after_help = "Examples:\n  raftq priority 17 20-29 --to high\n  raftq priority --group nightly --to -5")]
+    #[command(
+        hide = true,
+        after_help = "Examples:\n  raftq priority 17 20-29 --to high\n  raftq priority --group nightly --to -5"
+    )]
     Priority(priority::PriorityArgs),
     /// Hide finished jobs from the default list
     #[command(after_help = "Archived jobs remain available by ID and with `raftq list --archived`.\n\n\
-                            Examples:\n  raftq archive 17-99\n  raftq archive --state succeeded --group nightly")]
+                            Examples:\n  raftq archive 17-99\n  raftq archive --state succeeded --group nightly\n  \
+                            raftq archive --filter 'ended_at < 6h'")]
     Archive(modify::ArchiveArgs),
     /// Archive all finished jobs older than a given age
-    #[command(after_help = "Examples:\n  raftq autoarchive 6h\n  raftq autoarchive all")]
+    #[command(hide = true, after_help = "Examples:\n  raftq autoarchive 6h\n  raftq autoarchive all")]
     Autoarchive(modify::AutoarchiveArgs),
     /// Reject or accept new submissions
     #[command(after_help = "Examples:\n  \
@@ -182,10 +195,11 @@ pub enum Command {
                             raftq drain on --wait --timeout 1h\n  \
                             raftq drain off")]
     Drain(drain::DrainArgs),
-    /// List queues with their job counts
+    /// Manage queues
     #[command(
-        visible_alias = "queue",
-        after_help = "Examples:\n  raftq queues\n  raftq queue set etl --fair\n  raftq queues --forget etl"
+        name = "queue",
+        alias = "queues",
+        after_help = "Examples:\n  raftq queue list\n  raftq queue set etl --fair\n  raftq queue reset etl"
     )]
     Queues(nouns::QueueNoun),
     /// `raftq queue set`, which has no top-level form.
@@ -199,14 +213,14 @@ pub enum Command {
     /// Resume a paused queue or worker
     #[command(after_help = "Examples:\n  raftq resume etl\n  raftq resume --all\n  raftq resume --worker builder-7")]
     Resume(queues::ResumeArgs),
-    /// Show or set the concurrency and rate of limit groups
-    #[command(
-        visible_alias = "limits",
-        after_help = "Add a job to a limit group with `raftq submit --limit NAME`.\n\n\
-                      Examples:\n  raftq limit db 2\n  raftq limit smtp --rate 100/m\n  raftq limit smtp --delay 30s\n  \
-                      raftq limit db --remove\n  raftq limits"
-    )]
-    Limit(queues::LimitArgs),
+    /// Manage the concurrency and rate of limit groups
+    #[command(after_help = "Add a job to a limit group with `raftq submit --limit NAME`.\n\n\
+                            Examples:\n  raftq limit list\n  raftq limit set db 2\n  \
+                            raftq limit set smtp --rate 100/m\n  raftq limit delete db")]
+    Limit(nouns::LimitNoun),
+    /// Like `raftq limit`, without verbs
+    #[command(hide = true, after_help = "Examples:\n  raftq limits db 2")]
+    Limits(queues::LimitArgs),
     /// Show or change cluster-wide limits and retention
     #[command(
         after_help = "Without flags, prints the current policy. Omitted settings keep their values. The defaults \
@@ -220,12 +234,11 @@ pub enum Command {
     Pool(pool::PoolArgs),
     /// Manage recurring jobs
     #[command(
-        visible_alias = "schedules",
+        alias = "schedules",
         after_help = "Without a subcommand, lists the schedules.\n\n\
                       Examples:\n  \
-                      raftq schedule add nightly --cron '30 2 * * *' --time-zone Europe/Berlin -- ./extract\n  \
-                      raftq schedule list\n  \
-                      raftq schedules"
+                      raftq schedule create nightly --cron '30 2 * * *' --time-zone Europe/Berlin -- ./extract\n  \
+                      raftq schedule list"
     )]
     Schedule(schedule::ScheduleArgs),
     /// Initialize, inspect, change and back up the cluster
@@ -253,7 +266,7 @@ pub enum Command {
     Certs(certs::CertsArgs),
     /// Manage API tokens
     #[command(
-        visible_alias = "tokens",
+        alias = "tokens",
         after_help = "Without a subcommand, lists the tokens.\n\n\
                       Examples:\n  \
                       raftq token create ops --role admin\n  \
@@ -280,17 +293,19 @@ pub enum Command {
                       raftq failures --since yesterday --verbose"
     )]
     Failures(failures::FailuresArgs),
-    /// Show the progress of job groups
+    /// Show the progress of job groups, and start new batches
     #[command(after_help = "Add a job to a group with `raftq submit --group NAME`.\n\n\
-                      Examples:\n  raftq groups --active\n  raftq groups nightly")]
+                      Examples:\n  raftq group list --active\n  raftq group show nightly")]
+    Group(groups::GroupArgs),
+    /// Like `raftq group`, without verbs
+    #[command(hide = true, after_help = "Examples:\n  raftq groups nightly")]
     Groups(groups::GroupsArgs),
     /// Show totals, throughput and learned resource usage
     #[command(after_help = "Examples:\n  raftq stats\n  raftq stats -q mail\n  \
-                            raftq stats --history day\n  raftq stats --forget assembly")]
+                            raftq stats --history day\n  raftq stats --reset assembly")]
     Stats(stats::StatsArgs),
-    /// List workers
-    #[command(after_help = "Examples:\n  raftq workers\n  raftq workers --gpus\n  raftq worker list\n  \
-                      raftq workers --forget builder-7")]
+    /// List workers, like `raftq worker list`
+    #[command(hide = true, after_help = "Examples:\n  raftq workers")]
     Workers(nouns::WorkersNoun),
     /// Stream job events
     #[command(after_help = "Examples:\n  raftq events\n  raftq events --kind finished --json")]
@@ -298,7 +313,7 @@ pub enum Command {
     /// Serve the beanstalkd protocol
     #[command(after_help = beanstalkd::NOTES)]
     Beanstalkd(beanstalkd::BeanstalkdArgs),
-    /// Run jobs on this machine
+    /// Run jobs on this machine, or manage workers
     #[command(after_help = "On SIGTERM or Ctrl-C, the worker stops its commands and requeues their jobs.\n\n\
                             Examples:\n  \
                             raftq worker --queue etl --slots 4 --ram 8G\n  \
@@ -319,7 +334,7 @@ pub enum Command {
     /// Measure throughput and latency
     #[command(after_help = "Examples:\n  \
                             raftq bench submit --in-flight 1,16,64,256\n  \
-                            raftq bench life --take-next --batch 100 --in-flight 8\n  \
+                            raftq bench life --take-next --per-request 100 --in-flight 8\n  \
                             raftq bench exec --jobs 2000")]
     Bench(bench::BenchArgs),
     /// Submit a job and follow its output, like `raftq submit --follow`

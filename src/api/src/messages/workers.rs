@@ -124,7 +124,7 @@ pub struct EvictRequest {
 
 /// Says what to do about a worker that holds leases without a sign of life.
 pub fn eviction_advice(worker: &str) -> String {
-    let command = crate::spec::exec_args::format_command_line(["raftq", "workers", "--forget", worker]);
+    let command = crate::spec::exec_args::format_command_line(["raftq", "worker", "evict", worker]);
     format!("its jobs wait for their leases to expire; if it is dead, evict it with `{command}`")
 }
 

@@ -23,11 +23,13 @@ pub mod pool;
 pub mod priority;
 pub mod queues;
 pub mod rerun;
+pub mod result;
 pub mod results;
 #[cfg(feature = "server")]
 pub mod runners;
 pub mod schedule;
 pub mod show;
+pub mod show_entry;
 pub mod signal;
 pub mod stats;
 pub mod status;

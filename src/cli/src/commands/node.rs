@@ -262,7 +262,7 @@ impl NodeArgs {
 
 /// Variables and prefixes (`TOKEN` covers `TOKEN_FILE`) that belong to clients, commands, tests and packages. They can
 /// legitimately be set in a node's environment.
-const NON_NODE_VARIABLES: [&str; 34] = [
+const NON_NODE_VARIABLES: [&str; 35] = [
     "ATTEMPT",
     "BACKUP",
     "BENCH",
@@ -282,6 +282,7 @@ const NON_NODE_VARIABLES: [&str; 34] = [
     "DRILL",
     "FAILED",
     "FAILURE",
+    "HUMAN",
     "INDEX",
     "INSTALL",
     "JOB",

@@ -1,4 +1,4 @@
-//! `raftq results`: prints the results of selected jobs, or of the jobs that a job depends on.
+//! `raftq results` and `raftq inputs`: print the results of selected jobs, or of the jobs that a job depends on.
 
 use raftq_api::{
     ApiFeature, Field, JobId, JobState, JobStatus, MaybeKnown, ResultRecord, Suspension,
@@ -28,14 +28,25 @@ const COLUMNS: [(&str, ColumnWidth); 4] = [
 
 /// The page size for a selection, which is small because ops can contain output.
 const JOBS_PER_REQUEST: usize = 100;
-const ID_HELP: &str =
-    "Print the results of the jobs and groups that this job depends on [default: the job that runs this command]";
 
 #[derive(Debug, clap::Args)]
-#[command(mut_arg("ids", |id| id.help(ID_HELP).conflicts_with_all(SelectorArgs::PROPERTIES)))]
+#[command(mut_arg("ids", |id| id.hide(true).conflicts_with_all(SelectorArgs::PROPERTIES)))]
 pub struct ResultsArgs {
     #[command(flatten)]
     select: SelectorArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct InputsArgs {
+    /// Job ID [default: the job that runs this command]
+    id: Option<u64>,
+}
+
+/// Whether the JSON of a result has the job's state.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ResultFields {
+    All,
+    Released,
 }
 
 /// The list to read.
@@ -66,12 +77,23 @@ struct Totals {
     deleted: u64,
 }
 
-/// Exits with 1 unless every result is available, so that a script cannot mistake a partial list for a complete list.
 pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
     let source = match Source::select(&args.select)? {
         Source::Selection(_) => Source::select(&batches::with_members(context, &args.select, Members::Batch).await?)?,
         source => source,
     };
+
+    // Scripts rely on the released fields, so only `--json` adds the state.
+    let shown = if context.output.is_json() { ResultFields::All } else { ResultFields::Released };
+    print(context, source, shown).await
+}
+
+pub async fn inputs(context: &CliContext, args: InputsArgs) -> CliResult {
+    print(context, Source::inputs_of(args.id.as_slice())?, ResultFields::All).await
+}
+
+/// Exits with 1 unless every result is available, so that a script cannot mistake a partial list for a complete list.
+async fn print(context: &CliContext, source: Source, shown: ResultFields) -> CliResult {
     let render_context = context.output.render_context();
     let (mut totals, mut rows, mut after) = (Totals::default(), Vec::new(), None);
     loop {
@@ -84,8 +106,7 @@ pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
                 rows.push(to_row(&result, render_context.width));
                 continue;
             }
-            // Scripts rely on the released fields, so only `--json` adds the state.
-            if let Some(fields) = result.raw.as_object_mut().filter(|_| !context.output.is_json()) {
+            if let Some(fields) = result.raw.as_object_mut().filter(|_| shown == ResultFields::Released) {
                 fields.remove("state");
             }
             context.output.json(&result.raw)?;
@@ -106,21 +127,24 @@ pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
 
 impl Source {
     fn select(selection: &SelectorArgs) -> Result<Self, CliError> {
-        let variable = |name: &str| std::env::var(name).ok()?.parse::<u64>().ok();
         match (&selection.group, selection.property_count()) {
-            (_, 0) => {}
-            (Some(group), 1) => return Ok(Self::Group(group.clone())),
-            _ => return Ok(Self::Selection(Box::new(selection.properties()))),
+            (_, 0) => Self::inputs_of(&selection.ids()),
+            (Some(group), 1) => Ok(Self::Group(group.clone())),
+            _ => Ok(Self::Selection(Box::new(selection.properties()))),
         }
-        match (&*selection.ids(), variable("RAFTQ_JOB_ID"), variable("RAFTQ_LEASE")) {
+    }
+
+    fn inputs_of(ids: &[u64]) -> Result<Self, CliError> {
+        let variable = |name: &str| std::env::var(name).ok()?.parse::<u64>().ok();
+        match (ids, variable("RAFTQ_JOB_ID"), variable("RAFTQ_LEASE")) {
             (&[id], ..) | (&[], Some(id), None) => Ok(Self::Dependencies(id)),
             ([], Some(id), Some(lease)) => Ok(Self::OwnJob { id, lease }),
             ([_, _, ..], ..) => Err(CliError::usage(
                 "cannot read the dependencies of several jobs; for their own results, use `raftq list -o id,result`",
             )),
-            ([], None, _) => {
-                Err(CliError::usage("cannot read results: this command runs outside a job; specify an ID or --group"))
-            }
+            ([], None, _) => Err(CliError::usage(
+                "cannot read results: this command runs outside a job; specify an ID, or use `raftq results --group NAME`",
+            )),
         }
     }
 
@@ -163,7 +187,7 @@ impl Totals {
                 Source::Group(name) => format!("group {name} has no jobs"),
                 Source::Selection(_) => "no job matches the selection".to_owned(),
                 Source::Dependencies(id) | Source::OwnJob { id, .. } => {
-                    format!("job {id} has no dependency results; for its own result and steps, run `raftq show {id}`")
+                    format!("job {id} has no dependency results; for its own result, run `raftq result {id}`")
                 }
             });
         }

@@ -30,6 +30,7 @@ use crate::{
     output::{confirm, error_messages},
     parse::selector::SelectorArgs,
     requests::{
+        decoded::Decoded,
         legacy::bulk::{rejection_to_error, results_from_rejections},
         pagination::BulkCounts,
     },
@@ -249,6 +250,8 @@ pub async fn apply_individually(context: &CliContext, ids: &[u64], action: &JobA
 #[derive(Default)]
 struct BatchOutcome {
     results: HashMap<u64, BulkResult>,
+    /// The `job` of each result as the node sent it. The typed result lacks the state.
+    raw_jobs: HashMap<u64, serde_json::Value>,
     /// The other jobs that a cancel affected.
     dependents: Vec<JobId>,
     /// What the statuses in `results` leave open.
@@ -274,14 +277,16 @@ fn report_batch(
     context: &CliContext,
     ids: &[u64],
     action: &JobAction,
-    BatchOutcome { mut results, dependents, details }: BatchOutcome,
+    BatchOutcome { mut results, mut raw_jobs, dependents, details }: BatchOutcome,
     mut stopped_by: Option<CliError>,
 ) -> CliResult {
     let mut reported = Vec::new();
     let mut failed = false;
     for result in ids.iter().filter_map(|id| results.remove(id)) {
         let Some(error) = &result.error else {
-            let accepted = OperationResult::deserialize(json!(result)).map_err(anyhow::Error::from)?;
+            let mut raw = json!(result);
+            raw["job"] = raw_jobs.remove(&result.id.0).unwrap_or_default();
+            let accepted = OperationResult::deserialize(raw).map_err(anyhow::Error::from)?;
             let details = accepted.job.as_ref().and_then(|job| details.get(&job.id())).cloned();
             let accepted = OperationResult { details, ..accepted };
             reported.push(report_result(context, result.id.0, action, &accepted)?);
@@ -306,7 +311,7 @@ async fn call_in_chunks(
     context: &CliContext,
     ids: &[u64],
     action: &JobAction,
-    BatchOutcome { results, dependents, .. }: &mut BatchOutcome,
+    BatchOutcome { results, raw_jobs, dependents, .. }: &mut BatchOutcome,
 ) -> Result<(), CliError> {
     let is_delete = matches!(action.operation, Operation::Delete);
     let mut ids_max =
@@ -326,7 +331,10 @@ async fn call_in_chunks(
         while !unsent.is_empty() {
             let mut chunk = &unsent[..unsent.len().min(ids_max)];
             match call_batch(context, chunk, action).await {
-                Ok(response) => {
+                Ok(Decoded { raw, typed: response }) => {
+                    let raw_results = raw["results"].as_array().into_iter().flatten();
+                    raw_jobs
+                        .extend(raw_results.filter_map(|result| Some((result["id"].as_u64()?, result["job"].clone()))));
                     if response.counts.next.is_some() {
                         ids_max = IDS_PER_CALL_MAX;
                     }
@@ -357,12 +365,12 @@ async fn call_in_chunks(
     outcome
 }
 
-async fn call_batch(context: &CliContext, ids: &[u64], action: &JobAction) -> Result<NamedAnswer, CliError> {
+async fn call_batch(context: &CliContext, ids: &[u64], action: &JobAction) -> Result<Decoded<NamedAnswer>, CliError> {
     let select = Map::from_iter([("ids".to_owned(), json!(ids))]);
-    let mut response = context.request(ChangeJobs).body(&action.operation.bulk_request(select)).send().await?;
+    let mut response = context.request(ChangeJobs).body(&action.operation.bulk_request(select)).send_decoded().await?;
     let ids = handled_ids(ids, &response);
     if response.results.is_empty() && response.counts.matched == ids.len() as u64 {
-        response.results = results_from_rejections(ids, &response.counts);
+        response.typed.results = results_from_rejections(ids, &response.counts);
     }
     Ok(response)
 }

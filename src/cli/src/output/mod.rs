@@ -86,10 +86,22 @@ pub struct Console {
     waits_for_reader: bool,
 }
 
+/// Whether `--human` is set. Like the presence of a terminal, this is a fact about the whole process.
+static HUMAN_REQUESTED: AtomicBool = AtomicBool::new(false);
+
+/// Selects a terminal's words and layout for a pipe. Colors, prompts and progress bars still need a real terminal.
+pub fn request_human() {
+    HUMAN_REQUESTED.store(true, Ordering::Relaxed);
+}
+
+pub fn is_human_requested() -> bool {
+    HUMAN_REQUESTED.load(Ordering::Relaxed)
+}
+
 impl Console {
     pub fn detect(json: bool) -> Self {
         let terminal = io::stdout().is_terminal();
-        let format = match (json, terminal) {
+        let format = match (json, terminal || is_human_requested()) {
             (true, _) => OutputFormat::Json,
             (false, true) => OutputFormat::Table,
             (false, false) => OutputFormat::Plain,
@@ -117,6 +129,12 @@ impl Console {
         self.format == OutputFormat::Json
     }
 
+    /// Returns whether output can be overwritten, which is never the case in a pipe.
+    pub fn can_redraw(&self) -> bool {
+        self.is_terminal() && io::stdout().is_terminal()
+    }
+
+    /// Returns whether the output is for people: on a terminal, or with `--human`.
     pub fn is_terminal(&self) -> bool {
         self.format == OutputFormat::Table
     }
@@ -378,6 +396,11 @@ pub fn format_cell(name: &str, value: &Value) -> String {
         Value::Array(items) if items.is_empty() => "-".into(),
         Value::Array(items) if items.iter().all(|item| !item.is_object() && !item.is_array()) => {
             items.iter().map(|item| format_cell("", item)).collect::<Vec<_>>().join(",")
+        }
+        Value::Array(blockers) if name == "blocked_by" => {
+            // Piped text keeps the released fields.
+            let released = blockers.iter().map(|blocker| json!({ "id": blocker["id"], "status": blocker["status"] }));
+            released.collect::<Value>().to_string()
         }
         other => big_numbers::restore_numbers(other.to_string()),
     }

@@ -24,7 +24,7 @@ pub struct SelectorArgs {
     pub state: Vec<JobState>,
     /// Select jobs by API status, separated by commas: queued, delayed, blocked, buried, reserved, running, canceling,
     /// success, error or canceled. Prefer --state
-    #[arg(help_heading = HELP_HEADING, long, value_name = "STATUS,...", value_parser = parse_statuses)]
+    #[arg(help_heading = HELP_HEADING, long, hide = true, value_name = "STATUS,...", value_parser = parse_statuses)]
     pub status: Option<String>,
     /// Select jobs in this queue
     #[arg(help_heading = HELP_HEADING, long, short)]

@@ -45,22 +45,22 @@ pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
 /// Commands of other tools that have no single counterpart here, or one with a different name.
 const FOREIGN_COMMANDS: [(&str, &str); 17] = [
     ("sbatch", "use `raftq submit job.sh`"),
-    ("srun", "use `raftq run COMMAND`"),
+    ("srun", "use `raftq submit --follow -- COMMAND`"),
     ("squeue", "use `raftq list`, and `raftq list --waiting` shows only waiting jobs"),
-    ("scancel", "use `raftq cancel ID...`, and `raftq kill ID...` for running jobs"),
+    ("scancel", "use `raftq cancel ID...`, and `raftq cancel --kill ID...` for running jobs"),
     ("sacct", "use `raftq list --since today`"),
-    ("sinfo", "use `raftq workers`"),
+    ("sinfo", "use `raftq worker list`"),
     ("scontrol", "`raftq show ID...` shows a job, and `raftq edit ID...` changes it"),
     ("follow", "use `raftq watch ID...`"),
     ("restart", "use `raftq retry ID...`"),
-    ("stop", "`raftq kill ID...` stops a job, `raftq pause QUEUE` a queue"),
+    ("stop", "`raftq cancel --kill ID...` stops a job, `raftq pause QUEUE` a queue"),
     ("start", "`raftq retry ID...` starts a job again, `raftq resume QUEUE` a queue"),
     ("top", "use `raftq status --watch`"),
-    ("clean", "`raftq autoarchive all` hides finished jobs, `raftq delete --state succeeded` deletes them"),
+    ("clean", "`raftq archive --state succeeded` hides successful jobs, `raftq delete --state succeeded` deletes them"),
     ("get", "`raftq list` shows jobs, `raftq show ID` one of them"),
     ("describe", "use `raftq show ID`"),
     ("cron", "use `raftq schedule`"),
-    ("exec", "use `raftq run -- COMMAND`"),
+    ("exec", "use `raftq submit --follow -- COMMAND`"),
 ];
 
 /// Returns the arguments after `word` if `word` is the top-level command, unlike `stop` in `raftq cluster stop`.
@@ -135,7 +135,7 @@ pub fn submit_command(words: &[OsString]) -> Option<&'static str> {
         "submit" => Some("submit"),
         "run" => Some("run"),
         "add" => Some("add"),
-        "schedule" | "schedules" => words.any(|word| word == "add").then_some("schedule add"),
+        "schedule" | "schedules" => words.any(|word| word == "create" || word == "add").then_some("schedule create"),
         _ => None,
     }
 }
@@ -195,7 +195,7 @@ fn command_before_dashes(word: &str, words: &[OsString]) -> Option<String> {
     if let Some(line) = unquoted_line(&around) {
         return Some(quote(command, &line));
     }
-    let command = if command == "schedule add" { "schedule add NAME" } else { command };
+    let command = if command == "schedule create" { "schedule create NAME" } else { command };
     Some(if is_shell_command(word) {
         format!("`{word}` is a shell command line; use `raftq {command} ... --shell {}`", shell_quote(word))
     } else {
@@ -211,7 +211,21 @@ fn command_before_dashes(word: &str, words: &[OsString]) -> Option<String> {
 
 /// Flags that the releases did not have. After a job's command, they remain arguments of that command, so that a script
 /// with `raftq submit ./train --gpus 2` keeps its meaning.
-const NEWER_FLAGS: [&str; 8] = ["array", "debounce", "gpus", "max-fails", "on-conflict", "resource", "table", "tenant"];
+const NEWER_FLAGS: &[&str] = &[
+    "array",
+    "debounce",
+    "expire",
+    "gpus",
+    "human",
+    "key",
+    "max-fails",
+    "on-conflict",
+    "per-request",
+    "prune",
+    "resource",
+    "table",
+    "tenant",
+];
 
 /// Splits the words of a job's command into long `raftq submit` flags with their values, and the remaining command.
 pub fn trailing_flags(words: &[OsString], at: usize) -> (Vec<String>, Vec<String>) {
@@ -250,7 +264,7 @@ mod tests {
     #[test]
     fn foreign_commands_get_a_suggestion() {
         for (line, expected) in [
-            ("stop 17", "raftq kill"),
+            ("stop 17", "raftq cancel --kill 17"),
             (
                 "submit python3 train.py --name run1 --epochs 5",
                 "raftq submit --name run1 -- python3 train.py --epochs 5.",

@@ -15,6 +15,7 @@ pub const DISPLAYED_FIELDS: &[Field] =
 pub const EXAMPLE_FIELDS: &[Field] = &[
     Field::Id,
     Field::Status,
+    Field::State,
     Field::Name,
     Field::ExitCode,
     Field::FailReason,

@@ -10,6 +10,7 @@ pub mod job_json;
 pub mod join_record;
 pub mod join_ticket;
 pub mod legacy;
+pub mod list_entry;
 pub mod node_statuses;
 pub mod output_reader;
 pub mod pagination;

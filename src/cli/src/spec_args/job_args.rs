@@ -1,4 +1,4 @@
-//! The flags that `submit`, `schedule add` and `edit` share.
+//! The flags that `submit`, `schedule create` and `edit` share.
 
 use std::time::Duration;
 
@@ -178,12 +178,12 @@ pub struct JobArgs {
     /// Do not retry an attempt that ran longer than this before failing [default: no limit]
     #[arg(help_heading = "Failure handling", long, value_name = "TIME", value_parser = units::parse_duration)]
     pub(super) no_retry_after: Option<Duration>,
-    /// Status after the last attempt fails. With `bury`, dependent jobs keep waiting until you retry or cancel the job.
-    /// With `error`, the job finishes [default: bury]
+    /// What happens after the last attempt fails. `keep` keeps the job for `raftq retry`, and dependent jobs wait until
+    /// you retry or cancel it. With `finish`, the failure is final [default: keep]
     #[arg(help_heading = "Failure handling", long, value_name = "WHAT")]
     pub(super) on_failure: Option<OnFailureArg>,
     /// Shell command to run if the job fails, with a report on standard input. An empty string disables the command
-    /// [default: the command from `raftq policy --on-failure`]
+    /// [default: the command from `raftq policy --on-failure-run`]
     #[arg(help_heading = "Failure handling", long, value_name = "COMMAND", allow_hyphen_values = true)]
     pub(super) on_failure_run: Option<String>,
     /// Put the waiting jobs in the group on hold once this many of its jobs have failed with no retries left. Requires
@@ -233,23 +233,36 @@ pub struct JobArgs {
     /// Learn memory and time requests from earlier jobs in this resource group [default: none]
     #[arg(help_heading = "Resources", long, value_name = "NAME")]
     pub(super) resource_group: Option<String>,
-    /// Memory and time to reserve in a resource group: 0 prefers the learned values, 1 uses the larger of the learned
-    /// and requested values, and 2 uses the requested values [default: 0]
-    #[arg(help_heading = "Resources", long, value_name = "0|1|2", value_parser = clap::value_parser!(u8).range(0..=2))]
-    pub(super) needs_override: Option<u8>,
+    /// Memory and time to reserve in a resource group: the learned values if there are any, the larger of the learned
+    /// and requested values, or the requested values [default: learned]
+    #[arg(help_heading = "Resources", long, value_name = "WHICH")]
+    pub(super) needs_override: Option<NeedsOverrideArg>,
+}
+
+/// The discriminants are the API's values.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(super) enum NeedsOverrideArg {
+    #[value(alias = "0")]
+    Learned = 0,
+    #[value(alias = "1")]
+    Larger = 1,
+    #[value(alias = "2")]
+    Requested = 2,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum OnFailureArg {
-    Bury,
-    Error,
+    #[value(alias = "bury")]
+    Keep,
+    #[value(alias = "error")]
+    Finish,
 }
 
 impl From<OnFailureArg> for OnFailure {
     fn from(arg: OnFailureArg) -> Self {
         match arg {
-            OnFailureArg::Bury => OnFailure::Bury,
-            OnFailureArg::Error => OnFailure::Error,
+            OnFailureArg::Keep => OnFailure::Bury,
+            OnFailureArg::Finish => OnFailure::Error,
         }
     }
 }

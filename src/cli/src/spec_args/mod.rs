@@ -258,7 +258,7 @@ impl JobArgs {
             lease_ms: self.lease.map(milliseconds),
             grace_s: self.grace.map(seconds),
             keep_output: self.keep_output.then_some(true),
-            needs_override: self.needs_override,
+            needs_override: self.needs_override.map(|choice| choice as u8),
             priority: self.priority,
             limits: self.limit.iter().map(|limit| with_short_rate(limit).into()).collect(),
             meta: self.meta.clone(),

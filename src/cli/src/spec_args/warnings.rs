@@ -166,7 +166,7 @@ fn limit_warnings(named: &[&str], known: &LimitListResponse) -> Vec<String> {
     let remark = |name: &str| {
         let meant = near(name, &known).map(|meant| format!("; did you mean {meant}?"));
         format!(
-            "the limit group `{name}` does not exist, so it limits nothing; `raftq limit {name} N` creates it{}",
+            "the limit group `{name}` does not exist, so it limits nothing; `raftq limit set {name} N` creates it{}",
             meant.unwrap_or_default()
         )
     };
@@ -196,7 +196,7 @@ fn settled_group_warning(group: &str, accept: FinalStatuses) -> String {
 /// A hint about `--body -`, which is the text `-` and not standard input. Programs that read a list line by line rely
 /// on that.
 pub fn body_hint(body: Option<&str>) -> Option<String> {
-    let is_meant_for_people = io::stderr().is_terminal();
+    let is_meant_for_people = crate::output::is_human_requested() || io::stderr().is_terminal();
     (body == Some("-") && is_meant_for_people)
         .then(|| "the body is the text `-`; to read standard input, use --body @-".to_owned())
 }

@@ -10,9 +10,9 @@ use std::{
     ffi::OsString,
 };
 
-use clap::{Arg, ArgAction, Command, CommandFactory, Parser};
+use clap::{Arg, ArgAction, Command, CommandFactory};
 
-use crate::{Cli, parse::implicit_separator::insert_separator};
+use crate::{Cli, parse_words};
 
 const RELEASED: [&str; 6] = [
     include_str!("../../../../tests/fixtures/released/0ea4714/cli.txt"),
@@ -48,7 +48,9 @@ fn describe(path: &str, command: &Command, facts: &mut CliSurface) {
         }
     }
     for below in command.get_subcommands().filter(|below| below.get_name() != "help") {
-        describe(&format!("{path} {}", below.get_name()), below, facts);
+        for name in below.get_all_aliases().chain([below.get_name()]) {
+            describe(&format!("{path} {name}"), below, facts);
+        }
     }
 }
 
@@ -62,7 +64,9 @@ fn describe_argument(argument: &Arg) -> impl Iterator<Item = String> {
     let written = |value: &std::ffi::OsStr| value.to_string_lossy().into_owned();
     facts.extend(argument.get_default_values().iter().map(|value| format!("default {}", written(value))));
     facts.extend(argument.get_env().map(|name| format!("variable {}", written(name))));
-    facts.extend(argument.get_possible_values().iter().map(|value| format!("value {}", value.get_name())));
+    for value in argument.get_possible_values() {
+        facts.extend(value.get_name_and_aliases().map(|name| format!("value {name}")));
+    }
     facts.extend(argument.is_required_set().then(|| REQUIRED.to_owned()));
     facts.into_iter()
 }
@@ -115,9 +119,20 @@ fn parse_released_command_lines_succeeds() {
         assert!(!lines.is_empty(), "a release has command lines");
         for line in lines {
             let words: Vec<OsString> = super::words(line).into_iter().map(OsString::from).collect();
-            Cli::try_parse_from(&words)
-                .or_else(|error| insert_separator(error, &words[1..]))
-                .unwrap_or_else(|error| panic!("{line}: {error}"));
+            parse_words(&words).unwrap_or_else(|error| panic!("{line}: {error}"));
         }
+    }
+}
+
+/// In `raftq submit ./report --human`, a flag that the last release lacked belongs to the job's command.
+#[test]
+fn parse_new_flag_after_job_command_leaves_it_to_the_command() {
+    let latest = RELEASED[RELEASED.len() - 1];
+    for name in cli_surface().keys().filter(|name| !latest.contains(&format!("{name}:"))) {
+        let Some(flag) = name.strip_prefix("raftq submit --").or_else(|| name.strip_prefix("raftq --")) else {
+            continue;
+        };
+        let words = ["raftq", "submit", "./report", &format!("--{flag}")].map(OsString::from);
+        assert!(parse_words(&words).is_ok(), "add {flag} to NEWER_FLAGS");
     }
 }

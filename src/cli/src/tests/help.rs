@@ -6,7 +6,7 @@ use super::words;
 use crate::{Cli, help, nouns};
 
 /// Returns every command, including hidden commands, with its full name.
-fn all_commands() -> Vec<(String, Command)> {
+pub(super) fn all_commands() -> Vec<(String, Command)> {
     let mut pending = vec![("raftq".to_owned(), Cli::command())];
     let mut commands = Vec::new();
     while let Some((path, command)) = pending.pop() {
@@ -16,8 +16,9 @@ fn all_commands() -> Vec<(String, Command)> {
     commands
 }
 
-fn resolved(line: &str) -> String {
-    let cli = Cli::try_parse_from(words(&format!("raftq {line}"))).unwrap_or_else(|error| panic!("{line}: {error}"));
+pub(super) fn resolved(line: &str) -> String {
+    let words: Vec<_> = words(&format!("raftq {line}")).into_iter().map(std::ffi::OsString::from).collect();
+    let cli = crate::parse_words(&words).unwrap_or_else(|error| panic!("{line}: {error}"));
     format!("{:?}", nouns::resolve(cli.command))
 }
 
@@ -91,25 +92,15 @@ fn parse_examples_every_command_has_a_valid_example() {
 }
 
 #[test]
-fn resolve_noun_either_form_selects_the_same_command() {
-    for (line, equivalent) in [
-        ("worker list", "workers"),
-        ("workers list", "workers"),
-        ("worker list --forget w1 --json", "workers --forget w1"),
-        ("queue list", "queues"),
-        ("queue pause etl", "pause etl"),
-        ("queue resume etl", "resume etl"),
-        ("jobs 17 --running", "list 17 --running"),
-        ("job list -q etl", "list -q etl"),
-        ("job show 17", "show 17"),
-        ("node list", "cluster"),
-        ("nodes", "cluster"),
-        ("schedules list", "schedule list"),
-        ("tokens list", "token list"),
-        ("limits", "limit"),
-    ] {
-        assert_eq!(resolved(line), resolved(equivalent), "{line}");
-    }
+fn render_short_help_of_submit_fits_on_one_screen() {
+    let mut tree = Cli::command().term_width(80);
+    tree.build();
+    let shown = help::abridge(tree).try_get_matches_from(["raftq", "submit", "-h"]);
+
+    // The next prompt needs a line too.
+    let text = shown.expect_err("help is an error").to_string();
+    assert!(text.lines().count() < 24 && text.lines().all(|line| line.len() <= 80), "{text}");
+    assert_in_order(&text, &["<COMMAND>", "--retries", "--help"]);
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn parse_manual_inline_commands_and_flags_exist() {
 }
 
 /// Returns the path and text of each handwritten page, with continuation lines joined and table escapes removed.
-fn pages() -> Vec<(String, String)> {
+pub(super) fn pages() -> Vec<(String, String)> {
     let mut directories = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")];
     let mut pages = Vec::new();
     while let Some(directory) = directories.pop() {

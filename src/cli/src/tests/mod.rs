@@ -4,6 +4,7 @@ mod compat;
 mod help;
 mod manual;
 mod migration_guide;
+mod vocabulary;
 
 use clap::CommandFactory;
 

@@ -38,7 +38,7 @@ fn subject(job: &JobJson) -> String {
 
 /// Logs keep the API's values, which scripts search for.
 pub fn is_for_people() -> bool {
-    io::stdout().is_terminal() || io::stderr().is_terminal()
+    crate::output::is_human_requested() || io::stdout().is_terminal() || io::stderr().is_terminal()
 }
 
 fn describe_with_status(job: &JobJson, status: &str) -> String {

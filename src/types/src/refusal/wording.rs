@@ -167,7 +167,7 @@ fn describe_constraint(constraint: Constraint) -> String {
         Constraint::ScheduleWithBatchName => "scheduled jobs cannot have a batch name; omit this field",
         Constraint::SlotNotDue => "the occurrence is not due, or was already processed",
         Constraint::GpuIds => "expected one distinct ID for each GPU in `named_resources`",
-        Constraint::UnknownGpu => "expected GPUs of this worker; list them with `raftq workers`",
+        Constraint::UnknownGpu => "expected GPUs of this worker; list them with `raftq worker list`",
         Constraint::ForeignLimitGroup => "expected a limit group of this job",
         Constraint::NoRoles => {
             return format!("expected at least one of the roles {}", Role::ALL.map(Role::name).join(", "));
@@ -221,7 +221,7 @@ fn describe_state(cause: &StateCause) -> String {
             "cannot retry the job: a dependency did not have the required outcome; submit the job again".to_owned()
         }
         StateCause::NoBatch { group } => {
-            format!("there is no group '{group}' whose jobs you may change; `raftq groups` lists the groups")
+            format!("there is no group '{group}' whose jobs you may change; `raftq group list` lists the groups")
         }
         StateCause::NodeIsBehind => "the node is still catching up with the cluster; retry shortly".to_owned(),
         StateCause::BudgetSpent => "the cluster is busy with other work; retry shortly".to_owned(),

@@ -123,7 +123,7 @@ impl Registration<'_> {
                 biased;
                 _ = heartbeat.tick() => {
                     if let Err(error) = self.renew().await {
-                        self.context.observer.note(&format!("cannot register this worker, so `raftq workers` might not list it: {error}"));
+                        self.context.observer.note(&format!("cannot register this worker, so `raftq worker list` might not list it: {error}"));
                     } else if let Some(gpus) = unchecked_gpus.take() {
                         gpus.warn_about_overlap(self.context).await;
                     }

@@ -211,7 +211,7 @@ pub async fn run(
     }
     runner.stop().await;
     if registration.remove().await.is_err() && registration.was_confirmed.get() {
-        context.observer.note("`raftq workers` will list this worker for another minute");
+        context.observer.note("`raftq worker list` will list this worker for another minute");
     }
     result
 }

@@ -22,10 +22,10 @@ pub enum BenchCommand {
     /// Measure acknowledged submissions per second
     #[command(after_help = "Examples:\n  \
                             raftq bench submit --in-flight 1,16,64,256\n  \
-                            raftq bench submit --total 1000000 --batch 1000 --keep")]
+                            raftq bench submit --total 1000000 --per-request 1000 --keep")]
     Submit(LoadArgs),
     /// Measure the full job lifecycle: submit, claim and finish
-    #[command(after_help = "Examples:\n  raftq bench life --take-next --batch 100 --in-flight 8")]
+    #[command(after_help = "Examples:\n  raftq bench life --take-next --per-request 100 --in-flight 8")]
     Life(LifecycleArgs),
     /// Measure linearizable reads from every node
     #[command(after_help = "Examples:\n  raftq bench read --what page")]
@@ -44,7 +44,8 @@ pub struct LoadArgs {
     /// Number of jobs per request
     #[arg(
         help_heading = "Load",
-        long,
+        long = "per-request",
+        alias = "batch",
         value_name = "N",
         default_value_t = 1,
         value_parser = clap::value_parser!(u32).range(1..=10_000)
@@ -167,7 +168,7 @@ pub struct LifecycleArgs {
 pub struct ReadArgs {
     #[command(flatten)]
     pub load: LoadArgs,
-    /// Data that each request reads: `--batch` jobs by ID, a page of 100 jobs, or the statistics
+    /// Data that each request reads: `--per-request` jobs by ID, a page of 100 jobs, or the statistics
     #[arg(long = "what", value_name = "WHAT", default_value = "job")]
     pub kind: ReadKind,
     /// Number of jobs to create and read

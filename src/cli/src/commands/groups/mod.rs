@@ -1,5 +1,6 @@
 //! `raftq groups`: shows the progress of job groups, and starts or ends a batch.
 
+mod verbs;
 mod view;
 
 use raftq_api::{
@@ -8,6 +9,7 @@ use raftq_api::{
 };
 use serde_json::{Value, json};
 
+pub use self::verbs::GroupArgs;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -19,7 +21,8 @@ use crate::{
 /// The number of groups to show on a terminal. Piped output is complete, because a program cannot detect truncation.
 const TERMINAL_GROUPS_MAX: usize = 1000;
 
-#[derive(Debug, clap::Args)]
+/// The arguments of `raftq groups`, to which each verb of `raftq group` is reduced.
+#[derive(Debug, Default, clap::Args)]
 pub struct GroupsArgs {
     /// Group name [default: list all groups]
     #[arg(value_parser = units::parse_name)]

@@ -1,4 +1,4 @@
-//! The GPUs in `raftq workers`.
+//! The GPUs in `raftq worker list`.
 
 use raftq_api::{GpuView, WorkerView};
 
@@ -34,7 +34,7 @@ pub fn render_section(devices: &[WorkerDevice], context: RenderContext) -> Strin
     let table = if listed.is_empty() { String::new() } else { format!("\n{}", render(&listed, context)) };
     match devices.len() - listed.len() {
         0 => table,
-        omitted => format!("{table}{}: raftq workers --gpus\n", pluralize(omitted as u64, "more GPU")),
+        omitted => format!("{table}{}: raftq worker list --gpus\n", pluralize(omitted as u64, "more GPU")),
     }
 }
 

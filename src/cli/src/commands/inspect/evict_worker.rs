@@ -1,4 +1,4 @@
-//! `raftq workers --forget W`: removes a dead worker from the registry and releases its jobs to other workers.
+//! `raftq worker evict W`: removes a dead worker from the registry and releases its jobs to other workers.
 //!
 //! Otherwise, the jobs stay `running` until their leases expire, which can take a day. If the worker is still alive,
 //! its commands would run concurrently with the retries, so the cluster requires `--force` for a recently active worker.

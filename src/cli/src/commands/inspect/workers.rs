@@ -28,15 +28,15 @@ type WorkerJson = Decoded<WorkerView>;
 
 #[derive(Debug, clap::Args)]
 pub struct WorkersArgs {
-    /// Remove a worker that is permanently gone, and requeue its jobs. A live worker registers again
-    #[arg(long, value_name = "ID", value_parser = units::parse_name)]
-    forget: Option<String>,
+    /// Like `raftq worker evict`
+    #[arg(long, hide = true, value_name = "ID", value_parser = units::parse_name)]
+    pub forget: Option<String>,
     /// With --forget, requeue the jobs even if the worker was seen recently
-    #[arg(long, requires = "forget")]
-    force: bool,
+    #[arg(long, hide = true, requires = "forget")]
+    pub force: bool,
     /// List every GPU with its jobs, instead of the workers
     #[arg(long, conflicts_with = "forget")]
-    gpus: bool,
+    pub gpus: bool,
 }
 
 /// What the table shows in addition to the registry entries.

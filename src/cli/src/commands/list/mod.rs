@@ -47,7 +47,7 @@ Examples:
   raftq list --queue mail --search ann@example.org
   raftq list --group sweep --format csv -o index,params,result > results.csv
   raftq list --group sweep --sort result.loss --limit 5 -o index,params,result
-  raftq list --group nightly --failed -o +worker,run_ms,peak_ram_mb
+  raftq list --group nightly --state failed -o +worker,run_ms,peak_ram_mb
   raftq list --filter 'priority < 0 and name =~ \"night\"'";
 
 #[derive(Debug, clap::Args)]
@@ -88,9 +88,9 @@ pub struct ListArgs {
     #[arg(help_heading = "Job selection", long, conflicts_with_all = ["error", "finished"])]
     running: bool,
     /// Show only jobs that failed or are on hold
-    #[arg(help_heading = "Job selection", long = "failed", alias = "error", conflicts_with = "finished")]
+    #[arg(help_heading = "Job selection", long = "failed", alias = "error", hide = true, conflicts_with = "finished")]
     error: bool,
-    /// Show only finished jobs, with the API status success, error or canceled
+    /// Show only finished jobs. A failed job that waits for `raftq retry` is not finished
     #[arg(help_heading = "Job selection", long)]
     finished: bool,
     /// Show only jobs that no worker has claimed
@@ -139,6 +139,9 @@ pub async fn run(context: &CliContext, mut args: ListArgs) -> CliResult {
         (None, None) => &FIELDS,
     };
     let mut fields = chosen_fields(defaults, args.fields.as_deref());
+    if context.output.is_json() && args.has_standard_fields() {
+        fields.push("state".to_owned());
+    }
     if args.similar.is_none() && fields.iter().any(|field| field == SIMILAR) {
         return Err(CliError::usage("the field `similar` requires --similar N, which groups similar jobs"));
     }
@@ -274,6 +277,11 @@ fn chosen_fields(defaults: &[&str], typed: Option<&str>) -> Vec<String> {
 }
 
 impl ListArgs {
+    /// Returns false if `-o` lists exactly the fields to print.
+    fn has_standard_fields(&self) -> bool {
+        self.fields.as_deref().is_none_or(|fields| fields.starts_with('+'))
+    }
+
     /// An export has the same rows as the group's results. A list also shows earlier batches, which may need a repair.
     fn members(&self) -> Members {
         match (self.history, self.format) {

@@ -14,7 +14,8 @@ use crate::{
     parse::units,
 };
 
-#[derive(Debug, clap::Args)]
+/// The form without a verb, to which each [`LimitVerb`] is reduced.
+#[derive(Debug, Default, clap::Args)]
 pub struct LimitArgs {
     /// Name of the limit group [default: list all limit groups]
     #[arg(value_parser = units::parse_name)]
@@ -34,12 +35,74 @@ pub struct LimitArgs {
     remove: bool,
 }
 
+#[derive(Debug, clap::Subcommand)]
+pub enum LimitVerb {
+    /// List limit groups
+    #[command(after_help = "Examples:\n  raftq limit list")]
+    List,
+    /// Show a limit group's settings and running jobs
+    #[command(after_help = "Examples:\n  raftq limit show db")]
+    Show {
+        /// Name of the limit group
+        #[arg(value_parser = units::parse_name)]
+        name: String,
+    },
+    /// Create or change a limit group
+    #[command(alias = "create", after_help = "Examples:\n  raftq limit set db 2\n  raftq limit set smtp --rate 100/m")]
+    Set(LimitSetArgs),
+    /// Delete a limit group's concurrency limit and its rate
+    #[command(after_help = "Examples:\n  raftq limit delete db")]
+    Delete {
+        /// Name of the limit group
+        #[arg(value_parser = units::parse_name)]
+        name: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("settings").required(true).multiple(true))]
+#[command(override_usage = "raftq limit set [OPTIONS] <NAME> [MAX]")]
+pub struct LimitSetArgs {
+    /// Name of the limit group
+    #[arg(value_parser = units::parse_name)]
+    name: String,
+    /// Maximum number of concurrent jobs. With 0, the group's jobs cannot start [default: unchanged]
+    #[arg(group = "settings", value_parser = parse_concurrency)]
+    max: Option<u32>,
+    /// Maximum rate at which jobs start across all workers, such as 5/s, 100/m or 5/10s. `none` removes the rate
+    /// [default: unchanged]
+    #[arg(long, group = "settings", value_parser = parse_rate)]
+    rate: Option<RateArg>,
+    /// Start none of the group's jobs for this long, such as 30s. 0 ends a delay [default: unchanged]
+    #[arg(long, group = "settings", value_name = "TIME", value_parser = units::parse_duration)]
+    delay: Option<Duration>,
+}
+
+impl LimitArgs {
+    pub fn is_change(&self) -> bool {
+        self.max.is_some() || self.rate.is_some() || self.delay.is_some() || self.remove
+    }
+}
+
+impl From<LimitVerb> for LimitArgs {
+    fn from(verb: LimitVerb) -> Self {
+        match verb {
+            LimitVerb::List => Self::default(),
+            LimitVerb::Show { name } => Self { name: Some(name), ..Self::default() },
+            LimitVerb::Set(LimitSetArgs { name, max, rate, delay }) => {
+                Self { name: Some(name), max, rate, delay, remove: false }
+            }
+            LimitVerb::Delete { name } => Self { name: Some(name), remove: true, ..Self::default() },
+        }
+    }
+}
+
 /// A rate, or `none`.
 #[derive(Clone, Debug)]
 struct RateArg(Option<Rate>);
 
 fn parse_concurrency(text: &str) -> Result<u32, String> {
-    let hint = "specify the group's name first, as in `raftq limit db 4`, and set a rate with --rate";
+    let hint = "specify the group's name first, as in `raftq limit set db 4`, and set a rate with --rate";
     text.parse().map_err(|_| format!("expected a number of jobs; {hint}"))
 }
 
@@ -87,7 +150,7 @@ async fn list(context: &CliContext) -> CliResult {
     if !context.output.is_terminal() {
         context.output.listing(&["name", "max", "running"], &response.raw, "limits")?;
     } else if response.limits.is_empty() {
-        context.output.line("No limit groups. Create a group with `raftq limit NAME MAX`.")?;
+        context.output.line("No limit groups. Create a group with `raftq limit set NAME MAX`.")?;
     } else {
         context.output.raw(render(&response.limits, context.output.render_context()).as_bytes())?;
     }

@@ -13,7 +13,7 @@ use raftq_api::{
 use serde_json::json;
 
 pub use self::{
-    limit::{LimitArgs, limit},
+    limit::{LimitArgs, LimitVerb, limit},
     pause::{PauseArgs, ResumeArgs, pause, resume},
     policy::{PolicyArgs, policy},
     set::{QueueSetArgs, set},
@@ -27,10 +27,9 @@ use crate::{
 
 #[derive(Debug, clap::Args)]
 pub struct QueuesArgs {
-    /// Merge this queue's totals into the shared totals for other queues. raftq tracks separate totals for up to
-    /// 10,000 queues
-    #[arg(long, value_name = "QUEUE", value_parser = units::parse_name)]
-    forget: Option<String>,
+    /// Like `raftq queue reset`
+    #[arg(long, hide = true, value_name = "QUEUE", value_parser = units::parse_name)]
+    pub forget: Option<String>,
 }
 
 pub async fn queues(context: &CliContext, args: QueuesArgs) -> CliResult {

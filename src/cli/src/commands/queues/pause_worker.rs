@@ -94,7 +94,7 @@ async fn resolve(context: &CliContext, name: &str, gpus: &[String]) -> Result<Ve
     }
     let has_gpu = |worker: &WorkerView, gpu: &String| worker.gpus.iter().any(|device| device.id == *gpu);
     if let Some(gpu) = gpus.iter().find(|gpu| !on_host.iter().any(|worker| has_gpu(worker, gpu))) {
-        return Err(CliError::usage(format!("no worker on host {name} has GPU {gpu}; see `raftq workers --gpus`")));
+        return Err(CliError::usage(format!("no worker on host {name} has GPU {gpu}; see `raftq worker list --gpus`")));
     }
     let targets = on_host.iter().map(|worker| Target {
         worker: worker.id.clone(),

@@ -1,4 +1,4 @@
-//! `raftq runners`: starts workers through a batch system, scaled to the available work.
+//! `raftq runners`: starts workers through a workload manager, scaled to the available work.
 
 mod shape;
 
@@ -26,16 +26,16 @@ enum BatchSystemArg {
 
 #[derive(Debug, clap::Args)]
 pub struct RunnersArgs {
-    /// Batch system that starts the workers. `local` starts processes on this machine
+    /// Workload manager that starts the workers. `local` starts processes on this machine
     #[arg(long, value_enum)]
     via: BatchSystemArg,
     /// Comma-separated queues to start workers for
     #[arg(long, short, default_value = "default", value_delimiter = ',')]
     queue: Vec<String>,
-    /// Maximum number of workers, including workers that are pending in the batch system
+    /// Maximum number of workers, including workers that are pending in the workload manager
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=100_000))]
     max: u32,
-    /// Maximum number of workers that are pending in the batch system
+    /// Maximum number of workers that are pending in the workload manager
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     max_pending: u32,
     /// Slurm partitions or LSF queues to use [default: all]
@@ -68,7 +68,7 @@ pub struct RunnersArgs {
     /// Append the workers' messages to this file [default: none]
     #[arg(long, value_name = "FILE", value_parser = units::parse_path())]
     log: Option<PathBuf>,
-    /// Path of the raftq binary on the batch system's machines [default: the path of this binary]
+    /// Path of the raftq binary on the workload manager's machines [default: the path of this binary]
     #[arg(long, value_name = "PATH", value_parser = units::parse_path())]
     program: Option<PathBuf>,
     /// Named resource or label that every worker offers. GPUs are requested automatically. Can be repeated [default:

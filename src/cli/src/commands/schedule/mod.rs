@@ -38,11 +38,12 @@ enum ScheduleCommand {
                             measured from the scheduled time. If the cluster is draining or full, the run is skipped, \
                             and `raftq schedule show` reports the cause.\n\n\
                             Examples:\n  \
-                            raftq schedule add nightly --cron '30 2 * * *' --time-zone Europe/Berlin -- ./extract\n  \
-                            raftq schedule add poll --every 5m --overlap skip -q fetch -- ./poll --all")]
-    Add(Box<AddArgs>),
+                            raftq schedule create nightly --cron '30 2 * * *' --time-zone Europe/Berlin -- ./extract\n  \
+                            raftq schedule create poll --every 5m --overlap skip -q fetch -- ./poll --all")]
+    #[command(alias = "add")]
+    Create(Box<AddArgs>),
     /// List schedules with their next run and last result
-    #[command(alias = "ls", after_help = "Examples:\n  raftq schedule list\n  raftq schedules")]
+    #[command(alias = "ls", after_help = "Examples:\n  raftq schedule list")]
     List,
     /// Show a schedule's recent and upcoming runs, and its job
     #[command(after_help = "Examples:\n  raftq schedule show nightly")]
@@ -52,8 +53,9 @@ enum ScheduleCommand {
         name: String,
     },
     /// Delete a schedule, but keep the jobs that it submitted
-    #[command(after_help = "Examples:\n  raftq schedule remove nightly")]
-    Remove {
+    #[command(after_help = "Examples:\n  raftq schedule delete nightly")]
+    #[command(alias = "remove")]
+    Delete {
         /// Schedule name
         #[arg(value_parser = units::parse_name)]
         name: String,
@@ -166,12 +168,12 @@ impl AddArgs {
 
 pub async fn run(context: &CliContext, args: ScheduleArgs) -> CliResult {
     match args.command.unwrap_or(ScheduleCommand::List) {
-        ScheduleCommand::Add(args) => add(context, args).await,
+        ScheduleCommand::Create(args) => add(context, args).await,
         ScheduleCommand::List => list(context).await,
         ScheduleCommand::Show { name } => show(context, &context.request(ShowSchedule(name)).send_as().await?),
-        ScheduleCommand::Remove { name } => {
+        ScheduleCommand::Delete { name } => {
             let response = context.request(RemoveSchedule(name.clone())).send_json().await?;
-            context.output.outcome(&format!("Removed schedule {name}."), &response)?;
+            context.output.outcome(&format!("Deleted schedule {name}."), &response)?;
             Ok(ExitKind::Ok)
         }
         ScheduleCommand::Pause { name } => show(context, &context.request(PauseSchedule(name)).send_as().await?),

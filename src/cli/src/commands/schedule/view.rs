@@ -22,7 +22,7 @@ pub type ShownSchedule = Extended<ScheduleView, ScheduledJob>;
 
 pub fn render_list(schedules: &[ScheduleWithRuns], context: RenderContext) -> String {
     if schedules.is_empty() {
-        return "No schedules. Create a schedule with `raftq schedule add`.\n".to_owned();
+        return "No schedules. Create a schedule with `raftq schedule create`.\n".to_owned();
     }
     let time = |at: Option<u64>| Cell::from(at.map_or_else(|| "-".to_owned(), |at| relative_time(at, context.now)));
     let row = |schedule: &ScheduleWithRuns| {

@@ -29,7 +29,7 @@ pub struct StatsArgs {
     #[arg(long, value_name = "hour|day|week|year", num_args = 0..=1, default_missing_value = "hour", conflicts_with = "forget")]
     history: Option<HistoryRange>,
     /// Delete this resource group and its learned resource usage
-    #[arg(long, value_name = "RESOURCE_GROUP", value_parser = units::parse_name)]
+    #[arg(long = "reset", alias = "forget", value_name = "RESOURCE_GROUP", value_parser = units::parse_name)]
     forget: Option<String>,
 }
 

@@ -84,7 +84,7 @@ pub async fn run(context: &CliContext, args: StatusArgs) -> CliResult {
         match Box::pin(StatusSnapshot::fetch(context)).await {
             Ok(snapshot) => print(context, &snapshot, true)?,
             // Keep watching, because an outage is exactly what the user wants to see.
-            Err(failure) if context.output.is_terminal() => {
+            Err(failure) if context.output.can_redraw() => {
                 redraw(context, &format!("Cannot read the status: {}\n", sanitize(&failure.to_string())))?;
             }
             Err(failure) => context.output.note(&failure.to_string()),
@@ -106,7 +106,7 @@ fn print(context: &CliContext, snapshot: &StatusSnapshot, again: bool) -> Result
     } else {
         piped::render(snapshot, render_context)
     };
-    match again && context.output.is_terminal() {
+    match again && context.output.can_redraw() {
         true => redraw(context, &rendered),
         false => Ok(context.output.raw(rendered.as_bytes())?),
     }

@@ -63,7 +63,7 @@ fn job_summary(snapshot: &StatusSnapshot) -> String {
 fn queue_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<String> {
     let busy = busy_queues(&snapshot.queues);
     let backlogs: Vec<Backlog> = busy.iter().take(QUEUES_MAX).map(|queue| backlog(snapshot, queue)).collect();
-    let more = more_line(busy.len().saturating_sub(QUEUES_MAX), "more queue", "raftq queues");
+    let more = more_line(busy.len().saturating_sub(QUEUES_MAX), "more queue", "raftq queue list");
     (!busy.is_empty()).then(|| render_backlogs(&snapshot.queues, &backlogs, context) + &more)
 }
 

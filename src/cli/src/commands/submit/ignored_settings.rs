@@ -15,8 +15,9 @@ pub struct IgnoredSettings {
 
 impl IgnoredSettings {
     pub fn add(&mut self, result: &SubmitResult) {
-        let warning =
-            |difference: &LimitDifference| format!("{difference}; to change it, use `raftq limit {}`", difference.name);
+        let warning = |difference: &LimitDifference| {
+            format!("{difference}; to change it, use `raftq limit set {}`", difference.name)
+        };
         self.messages.extend(result.limit_differences.iter().map(warning));
         if let Some(id) = result.id.filter(|_| !result.differs.is_empty()) {
             self.jobs.entry(result.differs.clone()).or_default().push(id.0);

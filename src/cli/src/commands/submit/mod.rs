@@ -100,7 +100,8 @@ pub struct SubmitArgs {
     /// Number of jobs per request, up to 10000
     #[arg(
         help_heading = "Multiple jobs",
-        long,
+        long = "per-request",
+        alias = "batch",
         value_name = "N",
         default_value_t = 1000,
         value_parser = clap::value_parser!(u32).range(1..=10_000)

@@ -18,6 +18,7 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::units,
+    requests::list_entry,
 };
 
 #[derive(Debug, clap::Args)]
@@ -39,16 +40,24 @@ enum TokenCommand {
                             Examples:\n  raftq token draw > first-token")]
     Draw,
     /// List tokens
-    #[command(alias = "ls", after_help = "Examples:\n  raftq token list\n  raftq tokens")]
+    #[command(alias = "ls", after_help = "Examples:\n  raftq token list")]
     List,
+    /// Show a token's permissions and lifetime
+    #[command(after_help = "Examples:\n  raftq token show k3f9x2ab")]
+    Show {
+        /// Token ID from `raftq token list`
+        #[arg(value_parser = units::parse_name)]
+        id: String,
+    },
     /// Revoke tokens immediately, or revoke all of a user's access
     #[command(after_help = "Examples:\n  raftq token revoke k3f9x2ab\n  raftq token revoke --user ann")]
     Revoke(revoke::RevokeArgs),
     /// Change the permissions of tokens without changing their secrets
     #[command(after_help = "Examples:\n  \
-                            raftq token edit k3f9x2ab --role submit,read\n  \
-                            raftq token edit k3f9x2ab --queue '*'")]
-    Edit(EditArgs),
+                            raftq token set k3f9x2ab --role submit,read\n  \
+                            raftq token set k3f9x2ab --queue '*'")]
+    #[command(alias = "edit")]
+    Set(EditArgs),
     /// Replace a token with a new token that has the same permissions
     #[command(after_help = "Examples:\n  raftq token renew k3f9x2ab --overlap 24h > new-token")]
     Renew {
@@ -161,12 +170,17 @@ pub async fn token(context: &CliContext, args: TokenArgs) -> CliResult {
     match args.command.unwrap_or(TokenCommand::List) {
         TokenCommand::Create(args) => create(context, args).await,
         TokenCommand::List => list(context).await,
+        TokenCommand::Show { id } => {
+            let list = context.request(ListTokens).send_json().await?;
+            context.output.document(list_entry::find(&list["tokens"], "token", &id)?)?;
+            Ok(ExitKind::Ok)
+        }
         TokenCommand::Draw => {
             context.output.line(Secret::draw().reveal())?;
             Ok(ExitKind::Ok)
         }
         TokenCommand::Revoke(args) => revoke::revoke(context, args).await,
-        TokenCommand::Edit(args) => edit(context, args).await,
+        TokenCommand::Set(args) => edit(context, args).await,
         TokenCommand::Renew { id, overlap, expires } => renew(context, &id, overlap, expires).await,
         TokenCommand::Delete { ids } => {
             for id in ids {
@@ -250,7 +264,7 @@ fn restricted_tokens_note(tokens: &[TokenView]) -> Vec<String> {
         (
             "admin",
             "admin rights for some queues only, which allows little more than pausing them; grant all rights with \
-             `raftq token edit ID --queue '*'`",
+             `raftq token set ID --queue '*'`",
         ),
         (
             "operate",

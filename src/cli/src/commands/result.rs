@@ -1,0 +1,36 @@
+//! `raftq result`: prints the result of one job.
+
+use raftq_api::Field;
+use serde_json::Value;
+
+use crate::{
+    context::CliContext,
+    error::{CliResult, ExitKind},
+    output::vocabulary::state_label,
+};
+
+const FIELDS: [Field; 4] = [Field::Id, Field::Status, Field::State, Field::Ops];
+
+#[derive(Debug, clap::Args)]
+pub struct ResultArgs {
+    /// Job ID
+    id: u64,
+}
+
+pub async fn run(context: &CliContext, args: ResultArgs) -> CliResult {
+    // A job that has continued has no result of its own.
+    let mut job = context.read_job(args.id, &FIELDS).await?;
+    while let Some(next) = job.links().continued_as {
+        job = context.read_job(next.0, &FIELDS).await?;
+    }
+
+    if !job.succeeded() {
+        let id = job.id();
+        context.output.note(&format!("job {id} has no result ({}); see `raftq why {id}`", state_label(job.state())));
+        return Ok(ExitKind::Failed);
+    }
+
+    let last_op = job.raw["ops"].as_array().and_then(|ops| ops.last());
+    context.output.json(last_op.map_or(&Value::Null, |op| &op["result"]))?;
+    Ok(ExitKind::Ok)
+}
