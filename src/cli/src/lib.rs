@@ -131,6 +131,10 @@ struct GlobalArgs {
     /// Read from the connected node without consulting the leader. The data can be stale
     #[arg(long, global = true)]
     local: bool,
+    /// Fail instead of warning if a queue, group or limit group does not exist, or if a table is blank
+    #[arg(long, global = true, env = "RAFTQ_STRICT", hide_env_values = true, hide_short_help = true)]
+    #[arg(value_parser = clap::builder::BoolishValueParser::new())]
+    strict: bool,
     /// When to use color. `auto` uses color on a terminal unless NO_COLOR is set
     #[arg(long, global = true, value_name = "WHEN", value_enum, default_value_t = ColorWhen::Auto)]
     color: ColorWhen,

@@ -187,7 +187,7 @@ fn unknown_group_or_queue_prints_warning() {
     assert_eq!(submit(&["-d", "group:night"]).stderr, "");
     let paused = raftq(&cluster, &["pause", "defaul"]);
     assert_eq!(paused.code, 0);
-    assert_says(&paused, "queue `defaul` has had no jobs yet");
+    assert_says(&paused, "there is no queue `defaul`; did you mean `default`?");
     assert_eq!(raftq(&cluster, &["pause", "default"]).stderr, "");
 }
 

@@ -10,7 +10,7 @@ use crate::{
     parse::selector::Members,
     parse::selector::SelectorArgs,
     requests::output_reader::StreamName,
-    requests::{batches, resolve_selector},
+    requests::{batches, lookup, resolve_selector},
 };
 
 #[derive(Debug, clap::Args)]
@@ -78,6 +78,7 @@ pub async fn run(context: &CliContext, args: LogsArgs) -> CliResult {
     if args.follow {
         return follow(context, args).await;
     }
+    lookup::check_selection(context, &args.select).await?;
     let selection = batches::with_members(context, &args.select, Members::Current).await?;
     let filter = match args.run {
         Some(number) => select_run(context, &selection, args.output_filter(), number).await?,
@@ -113,6 +114,7 @@ pub async fn follow(context: &CliContext, args: LogsArgs) -> CliResult {
     if args.run.is_some() {
         return Err(CliError::usage("cannot follow a run that has ended; use `raftq logs --run`"));
     }
+    lookup::check_selection(context, &args.select).await?;
     let selection = batches::with_members(context, &args.select, Members::Current).await?;
     job_output::follow_selection(context, &selection, &args.output_filter()).await
 }

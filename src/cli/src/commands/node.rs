@@ -262,7 +262,7 @@ impl NodeArgs {
 
 /// Variables and prefixes (`TOKEN` covers `TOKEN_FILE`) that belong to clients, commands, tests and packages. They can
 /// legitimately be set in a node's environment.
-const NON_NODE_VARIABLES: [&str; 35] = [
+const NON_NODE_VARIABLES: [&str; 36] = [
     "ATTEMPT",
     "BACKUP",
     "BENCH",
@@ -295,6 +295,7 @@ const NON_NODE_VARIABLES: [&str; 35] = [
     "ROCKSDB",
     "SEEDS",
     "SERVER",
+    "STRICT",
     "SUBMIT",
     "TEST",
     "TOKEN",

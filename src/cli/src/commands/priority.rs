@@ -8,6 +8,7 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     job_changes::{self, JobAction, Operation, RequiredSelector},
     parse::units::IdRange,
+    requests::lookup,
 };
 
 #[derive(Debug, clap::Args)]
@@ -25,6 +26,7 @@ pub struct PriorityArgs {
 
 pub async fn run(context: &CliContext, args: PriorityArgs) -> CliResult {
     let (priority, jobs) = args.resolve().map_err(CliError::usage)?;
+    lookup::check_selection(context, &jobs.selection).await?;
     let operation = Operation::Priority(PriorityRequest { priority });
     let action = JobAction::new(operation, "change the priority of", "priority --to high");
     let priority = priority.0;

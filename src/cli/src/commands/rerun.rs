@@ -11,7 +11,7 @@ use crate::{
     job_changes::{RequiredSelector, sparing},
     output::{error_messages, summary::bulk_summary},
     parse::selector::{Members, SelectorArgs},
-    requests::{batches, legacy, resolve_selector},
+    requests::{batches, legacy, lookup, resolve_selector},
 };
 
 #[derive(Debug, clap::Args)]
@@ -23,6 +23,8 @@ pub struct RerunArgs {
 
 /// Prints the IDs of the new jobs, one per line, as `submit` does.
 pub async fn run(context: &CliContext, args: RerunArgs) -> CliResult {
+    lookup::check_selection(context, &args.select.selection).await?;
+
     let ids = Box::pin(select_jobs(context, &args.select.selection)).await?;
     if args.select.dry_run {
         return print_count(context, ids.len() as u64);

@@ -16,7 +16,7 @@ use crate::{
         vocabulary::{describe_error, state_cell},
     },
     parse::selector::{Members, SelectorArgs},
-    requests::{batches, decoded::Decoded, job_json::JobJson, legacy},
+    requests::{batches, decoded::Decoded, job_json::JobJson, legacy, lookup},
 };
 
 const COLUMNS: [(&str, ColumnWidth); 4] = [
@@ -78,6 +78,8 @@ struct Totals {
 }
 
 pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
+    lookup::check_selection(context, &args.select).await?;
+
     let source = match Source::select(&args.select)? {
         Source::Selection(_) => Source::select(&batches::with_members(context, &args.select, Members::Batch).await?)?,
         source => source,

@@ -5,6 +5,7 @@ use crate::{
     error::CliResult,
     job_output::{self, OutputFilter},
     parse::selector::SelectorArgs,
+    requests::lookup,
 };
 
 #[derive(Debug, clap::Args)]
@@ -15,5 +16,7 @@ pub struct WatchArgs {
 }
 
 pub async fn run(context: &CliContext, args: WatchArgs) -> CliResult {
+    lookup::check_selection(context, &args.select).await?;
+
     job_output::follow_selection(context, &args.select, &OutputFilter::default()).await
 }

@@ -38,6 +38,7 @@ pub struct CliContext {
     timeout: Option<Duration>,
     started: Instant,
     local: bool,
+    strict: bool,
     is_between_polls: bool,
 }
 
@@ -68,6 +69,7 @@ impl CliContext {
             timeout: common.timeout,
             started: Instant::now(),
             local: common.local,
+            strict: common.strict,
             is_between_polls: false,
         })
     }
@@ -137,6 +139,19 @@ impl CliContext {
         if self.wait_deadline().is_some() {
             self.output.note("--timeout limits how long this command waits; to limit the job, use --time-limit");
         }
+    }
+
+    /// Reports a probable mistake with which a released command succeeds. It is an error only with `--strict`.
+    pub fn warn_or_fail(&self, mistake: CliError) -> Result<(), CliError> {
+        if self.strict {
+            return Err(mistake);
+        }
+        self.output.note(&mistake.to_string());
+        Ok(())
+    }
+
+    pub fn is_strict(&self) -> bool {
+        self.strict
     }
 
     /// Whether `--local` was given.

@@ -6,7 +6,7 @@ use clap::{
     CommandFactory, Parser,
     error::{ContextKind, ContextValue, ErrorKind},
 };
-use raftq_api::{parse_priority, spec::exec_args::format_command_line};
+use raftq_api::{Field, parse_priority, spec::exec_args::format_command_line};
 
 use crate::Cli;
 
@@ -26,12 +26,12 @@ pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
             _ => None,
         },
         ErrorKind::UnknownArgument => match error.get(ContextKind::InvalidArg)? {
-            ContextValue::String(word) if !word.starts_with('-') => command_before_dashes(word, words),
+            ContextValue::String(word) if !word.starts_with('-') => job_status_hint(word, words).or_else(|| command_before_dashes(word, words)),
             ContextValue::String(_) if words.first().is_some_and(|word| word == "kill") => Some(
                 "`raftq kill ID...` takes no signal: it sends SIGTERM, and SIGKILL after 5 s; run it again to kill immediately"
                     .into(),
             ),
-            ContextValue::String(flag) => unknown_flag_hint(flag, error, words),
+            ContextValue::String(flag) => unknown_flag_hint(flag, error, words).or_else(|| field_flag_hint(flag, words)),
             _ => None,
         },
         ErrorKind::ValueValidation => match error.get(ContextKind::InvalidValue)? {
@@ -43,7 +43,7 @@ pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
 }
 
 /// Commands of other tools that have no single counterpart here, or one with a different name.
-const FOREIGN_COMMANDS: [(&str, &str); 17] = [
+const FOREIGN_COMMANDS: [(&str, &str); 18] = [
     ("sbatch", "use `raftq submit job.sh`"),
     ("srun", "use `raftq submit --follow -- COMMAND`"),
     ("squeue", "use `raftq list`, and `raftq list --waiting` shows only waiting jobs"),
@@ -59,6 +59,7 @@ const FOREIGN_COMMANDS: [(&str, &str); 17] = [
     ("clean", "`raftq archive --state succeeded` hides successful jobs, `raftq delete --state succeeded` deletes them"),
     ("get", "`raftq list` shows jobs, `raftq show ID` one of them"),
     ("describe", "use `raftq show ID`"),
+    ("version", "use `raftq --version`, and `raftq cluster status` for the nodes"),
     ("cron", "use `raftq schedule`"),
     ("exec", "use `raftq submit --follow -- COMMAND`"),
 ];
@@ -79,15 +80,35 @@ fn foreign_command_hint(word: &str, words: &[OsString]) -> Option<String> {
     Some(format!("unknown command `{word}`: {meant}"))
 }
 
+/// Handles `raftq status 17`.
+fn job_status_hint(word: &str, words: &[OsString]) -> Option<String> {
+    args_after_command("status", words)?;
+    let id: u64 = word.parse().ok()?;
+    Some(format!("`raftq status` describes the cluster; for job {id}, use `raftq show {id}` or `raftq why {id}`"))
+}
+
+/// Handles `raftq list --kind mail`, in which the flag is a field that only a filter can select by.
+fn field_flag_hint(flag: &str, words: &[OsString]) -> Option<String> {
+    let name = flag.strip_prefix("--")?.split('=').next()?;
+    // For `--groups`, clap suggests the flag in the singular.
+    let field = Field::parse(&name.replace('-', "_")).filter(|field| *field != Field::Groups)?;
+
+    let tree = Cli::command();
+    let command = words.iter().find_map(|word| tree.find_subcommand(word))?;
+    let has_filter = command.get_arguments().any(|argument| argument.get_long() == Some("filter"));
+    has_filter
+        .then(|| format!("unknown flag `--{name}`: to select by this field, use `--filter '{} = VALUE'`", field.name()))
+}
+
 /// Handles `raftq priority 17 high`.
 fn priority_order_hint(word: &str, words: &[OsString]) -> Option<String> {
     let is_meant = words.iter().any(|word| word == "priority") && parse_priority(word).is_ok();
     is_meant.then(|| format!("invalid job ID '{word}': to set a priority, use `raftq priority ID... --to {word}`"))
 }
 
-/// Slurm flags for which clap would suggest the wrong flag or nothing.
-const SLURM_FLAGS: [(&[&str], &str); 11] = [
-    (&["--mem"], "`--ram SIZE` reserves memory, and `--ram-limit SIZE` kills a job that uses more"),
+/// Flags of Slurm and other tools for which clap would suggest the wrong flag or nothing.
+const FOREIGN_FLAGS: [(&[&str], &str); 12] = [
+    (&["--mem", "--memory"], "`--ram SIZE` reserves memory, and `--ram-limit SIZE` kills a job that uses more"),
     (&["--cpus", "-c"], "use `--cores N`"),
     (&["--output", "-o"], "use `--stdout FILE`; without it, `raftq show ID --output` has the end of the output"),
     (&["--error"], "use `--stderr FILE`"),
@@ -96,6 +117,7 @@ const SLURM_FLAGS: [(&[&str], &str); 11] = [
     (&["--begin"], "use `--delay TIME` or `--run-at TIME`"),
     (&["--array", "-a"], "use `raftq submit --array INDEXES`"),
     (&["--gres", "--gpus-per-task", "-G"], "use `--gpus N` for GPUs, and `--resource NAME=AMOUNT` for other resources"),
+    (&["--cron", "--every"], "to repeat a job, use `raftq schedule create NAME` with --cron or --every"),
     (&["-J"], "use `--name NAME`"),
     (&["-D"], "use `--cwd DIR`"),
 ];
@@ -110,12 +132,12 @@ fn unknown_flag_hint(flag: &str, error: &clap::Error, words: &[OsString]) -> Opt
     if let Some(line) = line {
         return Some(quote(command, &line));
     }
-    let of_slurm = SLURM_FLAGS.iter().find(|(names, _)| names.contains(&name)).map(|(_, meant)| format!(": {meant}"));
+    let foreign = FOREIGN_FLAGS.iter().find(|(names, _)| names.contains(&name)).map(|(_, meant)| format!(": {meant}"));
     let near = match error.get(ContextKind::SuggestedArg) {
         Some(ContextValue::String(near)) if !is_alias(near) => format!("; did you mean `{near}`?"),
         _ => format!("; see `raftq {command} --help`"),
     };
-    Some(format!("unknown flag `{name}`{}", of_slurm.unwrap_or(near)))
+    Some(format!("unknown flag `{name}`{}", foreign.unwrap_or(near)))
 }
 
 /// Returns whether the flag is only an alias in `raftq submit`. Aliases resemble many unrelated flags.
@@ -223,6 +245,7 @@ const NEWER_FLAGS: &[&str] = &[
     "per-request",
     "prune",
     "resource",
+    "strict",
     "table",
     "tenant",
 ];
@@ -270,6 +293,12 @@ mod tests {
                 "raftq submit --name run1 -- python3 train.py --epochs 5.",
             ),
             ("top", "raftq status --watch"),
+            ("version", "raftq --version"),
+            ("status 2", "`raftq show 2`"),
+            ("list --kind mail", "--filter 'kind = VALUE'"),
+            ("retry --exit-code=3", "--filter 'exit_code = VALUE'"),
+            ("submit --cron @daily -- true", "raftq schedule create"),
+            ("submit --memory 4G -- true", "`--ram SIZE`"),
             ("kill -9 17", "takes no signal"),
             ("sbatch job.sh", "raftq submit job.sh"),
             ("squeue -u ann", "raftq list"),

@@ -11,6 +11,7 @@ pub mod join_record;
 pub mod join_ticket;
 pub mod legacy;
 pub mod list_entry;
+pub mod lookup;
 pub mod node_statuses;
 pub mod output_reader;
 pub mod pagination;

@@ -251,7 +251,7 @@ pub(super) enum NeedsOverrideArg {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub(super) enum OnFailureArg {
+pub enum OnFailureArg {
     #[value(alias = "bury")]
     Keep,
     #[value(alias = "error")]

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use raftq_api::{Amount, Body, JobSpec, NeedsSpec, ResourceAmounts, Spec, UniqueUntil, command_key};
+use raftq_common::clock::Clock;
 use raftq_types::{
     job::{KIND_SLEEP, is_command},
     resources::GPU,
@@ -31,7 +32,7 @@ use self::{
     warnings::References,
 };
 pub use self::{
-    job_args::JobArgs,
+    job_args::{JobArgs, OnFailureArg},
     row_requests::RowRequest,
     template::{INDEX_VARIABLE, SpecTemplate, expand_index},
 };
@@ -96,6 +97,8 @@ impl SpecArgs {
     }
 
     fn into_shared_spec(self) -> Result<JobSpec, CliError> {
+        self.job.check_deadline()?;
+
         let (work, directory) = self.build_work()?;
         let unique = match self.unique_command {
             true => Some(command_key(&work, directory.as_deref())),
@@ -267,6 +270,18 @@ impl JobArgs {
             resource_group: self.resource_group.as_deref().map(Into::into),
             ..spec
         }
+    }
+
+    /// Rejects a job that could only expire. The API accepts one, because released clients rely on that.
+    fn check_deadline(&self) -> Result<(), CliError> {
+        let until_start_ms = self.run_at.map(|at| at.saturating_sub(Clock::system().wall_ms()));
+        let delay_ms = self.delay.map(milliseconds).or(until_start_ms).unwrap_or(0);
+        if delay_ms > 0 && self.expire.is_some_and(|expire| milliseconds(expire) <= delay_ms) {
+            return Err(CliError::usage(
+                "invalid --expire: the job would expire before it can start; the time counts from now, so include the delay",
+            ));
+        }
+        Ok(())
     }
 
     /// Adds the fields that [`Spec`] lacks.

@@ -14,7 +14,15 @@ use raftq_api::{
 };
 
 use super::script::Script;
-use crate::{context::CliContext, error::CliError, parse::selector::join_ids, requests::job_json::JobJson};
+use crate::{
+    context::CliContext,
+    error::CliError,
+    parse::selector::join_ids,
+    requests::{
+        job_json::JobJson,
+        lookup::{self, NameKind},
+    },
+};
 
 /// Operators that only a shell understands. Few programs take them as arguments: `expr` and `test` do.
 const OPERATORS: &[&str] = &["|", "||", "&&", ">", ">>", "2>&1"];
@@ -80,6 +88,21 @@ impl References {
     /// Records limit groups. Skips the form `"etl:5"`, which creates the group.
     pub fn add_limits<'l>(&mut self, limits: impl IntoIterator<Item = &'l str>) {
         self.limits.extend(limits.into_iter().filter(|limit| !limit.contains(':')).map(Into::into));
+    }
+
+    /// With `--strict`, rejects unknown names before the submission. Otherwise, [`Self::warn`] reports them afterward.
+    pub async fn check_if_strict(&self, context: &CliContext) -> Result<(), CliError> {
+        if !context.is_strict() {
+            return Ok(());
+        }
+
+        let groups = self.depends.iter().filter_map(dependency_group).map(|name| (NameKind::Group, name));
+        let names: Vec<_> = groups.chain(self.limits.iter().map(|name| (NameKind::Limit, &**name))).collect();
+        // A name with a placeholder differs for each row of a table.
+        for (kind, name) in names.into_iter().filter(|(_, name)| !name.contains('{')) {
+            lookup::check(context, kind, name).await?;
+        }
+        Ok(())
     }
 
     /// Prints warnings after job `id` is submitted. Ignores read errors.

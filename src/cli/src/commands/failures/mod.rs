@@ -14,7 +14,10 @@ use crate::{
         selector::SelectorArgs,
         units::{self, IdRange},
     },
-    requests::failures::{DISPLAYED_FIELDS, fetch_examples, fetch_groups},
+    requests::{
+        failures::{DISPLAYED_FIELDS, fetch_examples, fetch_groups},
+        lookup,
+    },
 };
 
 #[derive(Debug, clap::Args)]
@@ -36,6 +39,8 @@ pub struct FailuresArgs {
 }
 
 pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
+    lookup::check_selection(context, &args.select).await?;
+
     let asks_for_retrying = args.retrying || args.select.state.contains(&JobState::Retrying);
     let query = FailuresQuery {
         since: args.since.map(|at| at.to_string()),

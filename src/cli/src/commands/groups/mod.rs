@@ -15,7 +15,12 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output::format_cell,
     parse::units,
-    requests::{batches, decoded::Decoded, pagination::PAGE_MAX},
+    requests::{
+        batches,
+        decoded::Decoded,
+        lookup::{self, NameKind},
+        pagination::PAGE_MAX,
+    },
 };
 
 /// The number of groups to show on a terminal. Piped output is complete, because a program cannot detect truncation.
@@ -42,13 +47,19 @@ pub struct GroupsArgs {
 }
 
 pub async fn run(context: &CliContext, args: GroupsArgs) -> CliResult {
-    match &args.name {
-        Some(name) if args.reset => reset(context, name).await?,
-        Some(name) if args.new_batch => start_batch(context, name).await?,
-        Some(name) => show(context, name).await?,
-        None => list(context, &args).await?,
+    let Some(name) = &args.name else { return list(context, &args).await.map(|()| ExitKind::Ok) };
+
+    let outcome = if args.reset {
+        reset(context, name).await
+    } else if args.new_batch {
+        start_batch(context, name).await
+    } else {
+        show(context, name).await
+    };
+    match outcome {
+        Ok(()) => Ok(ExitKind::Ok),
+        Err(failure) => Err(lookup::explain(context, NameKind::Group, name, failure).await),
     }
-    Ok(ExitKind::Ok)
 }
 
 async fn start_batch(context: &CliContext, name: &str) -> Result<(), CliError> {

@@ -12,7 +12,7 @@ use crate::{
         waits,
     },
     parse::{selector::SelectorArgs, units},
-    requests::{decoded::Decoded, resolve_selector, states},
+    requests::{decoded::Decoded, lookup, resolve_selector, states},
     waiting::blockers,
 };
 
@@ -27,6 +27,8 @@ pub struct WhyArgs {
 }
 
 pub async fn why(context: &CliContext, args: WhyArgs) -> CliResult {
+    lookup::check_selection(context, &args.select).await?;
+
     let selection = match args.select.restricts_state() || !args.select.ids.is_empty() {
         true => args.select,
         false => args.select.with_statuses(&JobStatus::LIVE),

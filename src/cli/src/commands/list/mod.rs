@@ -23,7 +23,7 @@ use crate::{
         selector::{Members, SelectorArgs},
         units,
     },
-    requests::{batches, pagination::PAGE_MAX},
+    requests::{batches, lookup, pagination::PAGE_MAX},
 };
 
 /// Returns the text that `--help` prints below the flags.
@@ -132,6 +132,7 @@ pub async fn run(context: &CliContext, mut args: ListArgs) -> CliResult {
     if args.format.is_some() && context.output.is_json() {
         return Err(CliError::usage("cannot combine --format with --json"));
     }
+    lookup::check_selection(context, &args.select).await?;
     args.select = batches::with_members(context, &args.select, args.members()).await?;
     let defaults: &[&str] = match (args.similar, args.format) {
         (Some(_), _) => &SIMILAR_FIELDS,

@@ -10,7 +10,7 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     job_changes::{JobAction, Operation, RequiredSelector, apply, apply_individually, report},
     parse::{field_assignment, selector::SelectorArgs, units::IdRange},
-    requests::{legacy, resolve_selector},
+    requests::{legacy, lookup, resolve_selector},
     spec_args::JobArgs,
 };
 
@@ -63,6 +63,7 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     let requests = args.job.row_requests();
     let assigned = args.set.iter().map(|(path, _)| path.clone()).collect();
     let (target, patch) = args.into_parts()?;
+    lookup::check_selection(context, &target.selection).await?;
     let row_patch = RowPatch { fields: patch.clone(), requests, assigned };
     // A version belongs to one job.
     let has_version = patch.contains_key("version");

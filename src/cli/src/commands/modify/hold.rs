@@ -8,7 +8,7 @@ use crate::{
     error::CliResult,
     job_changes::{JobAction, Operation, RequiredSelector, apply},
     parse::units,
-    requests::legacy::bulk::KickScope,
+    requests::{legacy::bulk::KickScope, lookup},
 };
 
 #[derive(Debug, clap::Args)]
@@ -27,12 +27,16 @@ pub struct UnholdArgs {
 }
 
 pub async fn hold(context: &CliContext, args: HoldArgs) -> CliResult {
+    lookup::check_selection(context, &args.select.selection).await?;
+
     let request = BuryRequest { reason: args.reason.map(Into::into) };
     let action = JobAction::new(Operation::Bury(request), "hold", "hold --state waiting");
     apply(context, &args.select, &action).await
 }
 
 pub async fn unhold(context: &CliContext, args: UnholdArgs) -> CliResult {
+    lookup::check_selection(context, &args.select.selection).await?;
+
     let action = JobAction::new(Operation::Unhold, "unhold", "unhold");
     retry::apply_or_kick(context, &args.select, &action, KickScope::OnHold).await
 }

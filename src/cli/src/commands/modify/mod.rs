@@ -19,6 +19,7 @@ use crate::{
     error::CliResult,
     job_changes::{JobAction, Operation, RequiredSelector, apply, report},
     parse::units,
+    requests::lookup,
 };
 
 #[derive(Debug, clap::Args)]
@@ -53,6 +54,8 @@ pub struct ArchiveArgs {
 }
 
 pub async fn cancel(context: &CliContext, args: CancelArgs) -> CliResult {
+    lookup::check_selection(context, &args.select.selection).await?;
+
     let kill = args.kill || args.force;
     let request =
         CancelRequest { kill, after_op: args.after_op, force: args.force, reason: args.reason.map(Into::into) };
@@ -70,9 +73,13 @@ pub async fn kill(context: &CliContext, args: CancelArgs) -> CliResult {
 }
 
 pub async fn delete(context: &CliContext, args: DeleteArgs) -> CliResult {
+    lookup::check_selection(context, &args.select.selection).await?;
+
     apply(context, &args.select, &JobAction::new(Operation::Delete, "delete", "delete --state canceled")).await
 }
 
 pub async fn archive(context: &CliContext, args: ArchiveArgs) -> CliResult {
+    lookup::check_selection(context, &args.select.selection).await?;
+
     apply(context, &args.select, &JobAction::new(Operation::Archive, "archive", "archive --state succeeded")).await
 }

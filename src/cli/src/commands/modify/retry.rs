@@ -17,6 +17,7 @@ use crate::{
             self,
             bulk::{self, KickScope},
         },
+        lookup,
         pagination::BulkCounts,
         resolve_selector,
     },
@@ -67,6 +68,8 @@ impl RetryArgs {
 }
 
 pub async fn kick(context: &CliContext, args: KickArgs) -> CliResult {
+    lookup::check_selection(context, &args.select.selection).await?;
+
     let exit = apply(context, &args.select, &kick_action("retry")).await?;
     note_finished_failures(context, &args.select.selection).await;
     Ok(exit)
@@ -75,6 +78,8 @@ pub async fn kick(context: &CliContext, args: KickArgs) -> CliResult {
 pub async fn retry(context: &CliContext, args: RetryArgs) -> CliResult {
     let from = args.from.clone();
     let select = args.into_selector();
+    lookup::check_selection(context, &select.selection).await?;
+
     if let Some(step) = from {
         return Box::pin(retry_from(context, &select, &step)).await;
     }

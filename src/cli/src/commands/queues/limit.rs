@@ -12,6 +12,7 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output::format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
     parse::units,
+    requests::lookup::{self, NameKind},
 };
 
 /// The form without a verb, to which each [`LimitVerb`] is reduced.
@@ -115,6 +116,12 @@ fn parse_rate(text: &str) -> Result<RateArg, String> {
 
 pub async fn limit(context: &CliContext, args: LimitArgs) -> CliResult {
     let Some(name) = &args.name else { return list(context).await };
+
+    if args.max.is_some() || matches!(args.rate, Some(RateArg(Some(_)))) || args.delay.is_some() {
+        lookup::warn_of_similar(context, NameKind::Limit, name).await;
+    } else if !lookup::check(context, NameKind::Limit, name).await? && context.output.is_terminal() {
+        return Ok(ExitKind::Ok);
+    }
 
     let mut change = EditLimitRequest {
         max: (args.remove || args.max.is_some()).then_some(args.max),

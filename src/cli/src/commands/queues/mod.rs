@@ -23,6 +23,7 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output::{queue_table, vocabulary::count_jobs},
     parse::units,
+    requests::lookup::{self, NameKind},
 };
 
 #[derive(Debug, clap::Args)]
@@ -34,6 +35,7 @@ pub struct QueuesArgs {
 
 pub async fn queues(context: &CliContext, args: QueuesArgs) -> CliResult {
     if let Some(queue) = &args.forget {
+        lookup::check(context, NameKind::Queue, queue).await?;
         let response = context.request(ForgetQueue(queue.clone())).send_json().await?;
         context.output.outcome(&format!("Reset the totals of queue {queue}."), &response)?;
         return Ok(ExitKind::Ok);

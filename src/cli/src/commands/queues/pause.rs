@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use raftq_api::{
-    Field, JobRecord, JobStatus, PauseRequest, QueueTotals, QueueView,
-    endpoints::{JobListQuery, ListQueues, SetQueue, ShowPool},
+    Field, JobRecord, JobStatus, PauseRequest, QueueView,
+    endpoints::{JobListQuery, ListQueues, SetQueue},
 };
 
 use super::pause_worker;
@@ -13,7 +13,10 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output::{confirm, format::pluralize, humanize, vocabulary::count_jobs},
     parse::units,
-    requests::pagination::PAGE_MAX,
+    requests::{
+        lookup::{self, NameKind},
+        pagination::PAGE_MAX,
+    },
 };
 
 #[derive(Debug, clap::Args)]
@@ -61,6 +64,18 @@ impl PauseTarget {
         SetQueue(self.queue.as_deref().unwrap_or("*").to_owned())
     }
 
+    /// Returns whether the queue exists. `job_command` is the equivalent command for a job.
+    async fn check_queue(&self, context: &CliContext, job_command: &str) -> Result<bool, CliError> {
+        let Some(queue) = self.queue.as_deref().filter(|queue| *queue != "*") else { return Ok(true) };
+        let checked = lookup::check(context, NameKind::Queue, queue).await;
+        if !matches!(checked, Ok(true)) && queue.parse::<u64>().is_ok() {
+            context
+                .output
+                .note(&format!("this command takes a queue; for job {queue}, use `raftq {job_command} {queue}`"));
+        }
+        checked
+    }
+
     fn describe(&self) -> String {
         self.queue.as_ref().map_or_else(|| "all queues".to_owned(), |name| format!("queue {name}"))
     }
@@ -81,37 +96,24 @@ pub async fn pause(context: &CliContext, args: PauseArgs) -> CliResult {
             return Ok(ExitKind::Failed);
         }
     }
+    args.target.check_queue(context, "hold").await?;
+
     match args.duration {
         Some(time) => pause_for(context, &args.target, time).await?,
         None => set_paused(context, &args.target, true).await?,
     }
-    if let Some(queue) = &args.target.queue
-        && is_unknown_queue(context, queue).await
-    {
-        context.output.note(&format!("queue `{queue}` has had no jobs yet; check the name with `raftq queues`"));
-    }
     if args.wait { wait_until_idle(context, &args.target).await } else { Ok(ExitKind::Ok) }
-}
-
-/// Returns whether the name is probably a typo: the queue has never had a job, and the pool does not serve it. Returns
-/// false if this cannot be determined.
-async fn is_unknown_queue(context: &CliContext, queue: &str) -> bool {
-    let Ok(list) = context.request(ListQueues).send().await else { return false };
-    let had_jobs =
-        |view: &QueueView| view.counts.values().any(|count| *count > 0) || view.totals != QueueTotals::default();
-    // Only a limited number of queues have individual totals.
-    let is_known = list.other_totals.is_some() || list.queues.iter().any(|view| &*view.name == queue && had_jobs(view));
-    if is_known {
-        return false;
-    }
-    context.request(ShowPool).send().await.is_ok_and(|pool| pool.queues.iter().all(|served| &**served != queue))
 }
 
 pub async fn resume(context: &CliContext, args: ResumeArgs) -> CliResult {
     if let Some(worker) = &args.target.worker {
         return pause_worker::resume(context, worker, &args.target.gpus).await;
     }
-    set_paused(context, &args.target, false).await?;
+
+    // An unknown queue is not paused, but a script still expects the response.
+    if args.target.check_queue(context, "unhold").await? || !context.output.is_terminal() {
+        set_paused(context, &args.target, false).await?;
+    }
     Ok(ExitKind::Ok)
 }
 

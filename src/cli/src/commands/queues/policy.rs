@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use clap::ValueEnum;
 use raftq_api::{
     PolicyRequest, PolicyResponse, PolicyView,
     endpoints::{FullPolicy, SetPolicy, ShowPolicy},
@@ -13,6 +14,7 @@ use crate::{
     output::{details::Details, humanize},
     parse::units,
     requests::decoded::Decoded,
+    spec_args::OnFailureArg,
 };
 
 #[derive(Debug, clap::Args)]
@@ -51,6 +53,13 @@ fn parse_duration_or_never(text: &str) -> Result<OptionalDuration, String> {
 }
 
 pub async fn policy(context: &CliContext, args: PolicyArgs) -> CliResult {
+    if let Some(word) = args.on_failure.as_deref().filter(|word| OnFailureArg::from_str(word, false).is_ok()) {
+        context.warn_or_fail(CliError::usage(format!(
+            "the policy takes a shell command, so every failure would run `{word}`; to choose what becomes of a failed \
+             job, use `raftq submit --on-failure {word}`"
+        )))?;
+    }
+
     let milliseconds = |limit: OptionalDuration| limit.0.map(|time| time.as_millis() as u64);
     let change = PolicyRequest {
         live_jobs_max: args.live_jobs_max,

@@ -7,7 +7,10 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output::queue_table::describe_retention,
     parse::units,
-    requests::decoded::Decoded,
+    requests::{
+        decoded::Decoded,
+        lookup::{self, NameKind},
+    },
 };
 
 #[derive(Debug, clap::Args)]
@@ -38,6 +41,8 @@ pub struct QueueSetArgs {
 struct Setting<T>(Option<T>);
 
 pub async fn set(context: &CliContext, args: QueueSetArgs) -> CliResult {
+    lookup::warn_of_similar(context, NameKind::Queue, &args.queue).await;
+
     let request = PauseRequest {
         fair: (args.fair || args.no_fair).then_some(args.fair),
         delete_after_ms: args.delete_after.map(|setting| setting.0),

@@ -18,7 +18,7 @@ use crate::{
 pub struct BackfillArgs {
     /// Schedule name
     #[arg(value_parser = units::parse_name)]
-    name: String,
+    pub(super) name: String,
     /// Start of the range, such as yesterday, 3d, 2026-12-20 or 2026-12-20T02:30:00Z. Dates are in your local
     /// time zone
     #[arg(long, value_name = "TIME", value_parser = units::parse_since)]

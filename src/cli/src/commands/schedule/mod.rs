@@ -19,7 +19,11 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::units,
-    requests::{decoded::Decoded, legacy},
+    requests::{
+        decoded::Decoded,
+        legacy,
+        lookup::{self, NameKind},
+    },
     spec_args::{SpecArgs, conflict_args::PolicyArg},
 };
 
@@ -166,8 +170,32 @@ impl AddArgs {
     }
 }
 
+impl ScheduleCommand {
+    /// Returns the name of the schedule that the command requires.
+    fn existing_schedule(&self) -> Option<&str> {
+        match self {
+            Self::Create(_) | Self::List => None,
+            Self::Show { name }
+            | Self::Delete { name }
+            | Self::Pause { name }
+            | Self::Resume { name }
+            | Self::Run { name } => Some(name),
+            Self::Backfill(args) => Some(&args.name),
+        }
+    }
+}
+
 pub async fn run(context: &CliContext, args: ScheduleArgs) -> CliResult {
-    match args.command.unwrap_or(ScheduleCommand::List) {
+    let command = args.command.unwrap_or(ScheduleCommand::List);
+    let name = command.existing_schedule().map(str::to_owned);
+    match (execute(context, command).await, name) {
+        (Err(failure), Some(name)) => Err(lookup::explain(context, NameKind::Schedule, &name, failure).await),
+        (outcome, _) => outcome,
+    }
+}
+
+async fn execute(context: &CliContext, command: ScheduleCommand) -> CliResult {
+    match command {
         ScheduleCommand::Create(args) => add(context, args).await,
         ScheduleCommand::List => list(context).await,
         ScheduleCommand::Show { name } => show(context, &context.request(ShowSchedule(name)).send_as().await?),

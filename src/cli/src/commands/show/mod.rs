@@ -16,7 +16,7 @@ use crate::{
     job_output::{self, OutputFilter},
     output,
     parse::selector::SelectorArgs,
-    requests::{decoded::Decoded, job_json::JobJson, resolve_selector},
+    requests::{decoded::Decoded, job_json::JobJson, lookup, resolve_selector},
 };
 
 /// Which fields of a job to show.
@@ -44,6 +44,8 @@ pub struct ShowArgs {
 }
 
 pub async fn run(context: &CliContext, args: ShowArgs) -> CliResult {
+    lookup::check_selection(context, &args.select).await?;
+
     if args.output {
         return job_output::print_selection(context, &args.select, &OutputFilter::default(), None).await;
     }

@@ -15,6 +15,7 @@ use crate::{
     error::{CliResult, ExitKind},
     output::{details::Details, format::pluralize, humanize},
     parse::units,
+    requests::lookup::{self, NameKind},
 };
 
 #[derive(Debug, clap::Args)]
@@ -63,6 +64,7 @@ impl HistoryRange {
 
 pub async fn stats(context: &CliContext, args: StatsArgs) -> CliResult {
     if let Some(queue) = &args.queue {
+        lookup::check(context, NameKind::Queue, queue).await?;
         return queue::show(context, queue, args.name.as_deref(), args.history).await;
     }
     if let Some(range) = args.history {

@@ -133,6 +133,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
         return Err(CliError::usage("cannot use --key: the table has no group; add --group NAME"));
     }
     let references = args.spec.references();
+    references.check_if_strict(context).await?;
     let queue = args.spec.queue();
     let spec_args = args.spec.with_command_key(conflict.needs_key());
     let jobs = match (args.file, args.commands, args.array, args.table) {
@@ -150,6 +151,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
         (.., Some(file)) => {
             let input = InputFile::open(&file)?;
             let jobs = Box::new(TableJobs::read(&input, spec_args)?);
+            jobs.check_not_blank(context, &keys)?;
             jobs.warnings().iter().for_each(|remark| context.output.note(remark));
             JobList::Table { input, jobs }
         }

@@ -9,7 +9,7 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output::format::pluralize,
     parse::selector::{Members, SelectorArgs},
-    requests::{batches, legacy, resolve_selector, states::Counts},
+    requests::{batches, legacy, lookup, resolve_selector, states::Counts},
     waiting::{await_all, wait_for_selected},
 };
 
@@ -25,7 +25,12 @@ pub async fn wait_for_group(context: &CliContext, name: &str, selection: &Select
         }
         response => response?,
     };
-    let Some(group) = group else { return wait_for_selected(context, &[]).await };
+    let Some(group) = group else {
+        if context.is_strict() {
+            return Err(lookup::not_found(format!("group `{name}` has no batch to wait for")));
+        }
+        return wait_for_selected(context, &[]).await;
+    };
     let selection = &batches::with_members(context, selection, Members::Batch).await?;
     let is_whole_group = selection.property_count() == 1;
     let finished: &[JobStatus] =

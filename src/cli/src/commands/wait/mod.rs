@@ -3,7 +3,10 @@
 mod group;
 
 use crate::{
-    context::CliContext, error::CliResult, parse::selector::SelectorArgs, requests::resolve_selector,
+    context::CliContext,
+    error::CliResult,
+    parse::selector::SelectorArgs,
+    requests::{lookup, resolve_selector},
     waiting::wait_for_selected,
 };
 
@@ -15,6 +18,8 @@ pub struct WaitArgs {
 }
 
 pub async fn run(context: &CliContext, args: WaitArgs) -> CliResult {
+    lookup::check_selection(context, &args.select).await?;
+
     let selection = &args.select;
     let ids = match &selection.group {
         Some(name) if selection.ids.is_empty() && !selection.restricts_state() => {

@@ -35,9 +35,7 @@ pub fn parse(text: &str, candidates: &[u8]) -> Result<Table, SyntaxError> {
     let mut table = Table::default();
     let mut records = records(text, delimiter).peekable();
     let Some(names) = records.next().transpose()? else {
-        let what =
-            "the table is empty; a table without rows needs its column names, or a file name that ends in .jsonl";
-        return Err(SyntaxError { line: 1, what: what.to_owned() });
+        return Ok(Table { is_blank: true, ..table });
     };
     if let Some(Ok(next)) = records.peek() {
         non_data::check_title(names.line, &names.texts(), &next.texts())?;

@@ -9,8 +9,9 @@ use raftq_api::{Inherited, JobId, Spec, command_key, inherited, text_digest, who
 use raftq_types::job::Json;
 use serde_json::{json, value::RawValue};
 
-use super::{Cell, CellValue, Row, Table};
+use super::{Cell, CellValue, KeyArgs, Row, Table};
 use crate::{
+    context::CliContext,
     error::CliError,
     parse::input::InputFile,
     spec_args::{
@@ -90,6 +91,18 @@ impl TableJobs {
         };
         jobs.check_placeholders()?;
         Ok(jobs)
+    }
+
+    /// Blank input usually means that the program that wrote it has failed. With keys, it could prune every row.
+    pub fn check_not_blank(&self, context: &CliContext, keys: &KeyArgs) -> Result<(), CliError> {
+        if !self.table.is_blank {
+            return Ok(());
+        }
+
+        let mistake = CliError::usage(
+            "the table is empty; a table without rows needs its column names, or a file name that ends in .jsonl",
+        );
+        if keys.is_keyed() { Err(mistake) } else { context.warn_or_fail(mistake) }
     }
 
     pub fn count(&self) -> usize {

@@ -36,6 +36,8 @@ struct Table {
     columns: Vec<String>,
     rows: Vec<Row>,
     warnings: Vec<String>,
+    /// Whether even the header is missing, in a format that has one.
+    is_blank: bool,
 }
 
 #[derive(Debug)]

@@ -88,7 +88,6 @@ fn read_table_with_special_characters_keeps_values() {
 fn read_invalid_table_reports_the_line() {
     for (bytes, start, part) in [
         (&b"a\rok\rcaf\xe9\r"[..], "line 3:", "Latin-1"),
-        (b"", "line 1:", "empty"),
         (b"a\0,\0b\0", "line 1:", "UTF-8"),
         (b"sep=,\r\na,a\r\n", "line 2:", "two columns are named `a`"),
         (b"a,b\r\n\"x\r\ny\",1\r\n\r\n1,2,3\r\n", "line 5:", "3 values"),
