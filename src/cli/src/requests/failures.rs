@@ -24,7 +24,8 @@ pub const EXAMPLE_FIELDS: &[Field] = &[
     Field::Ops,
 ];
 
-pub type FailureReport = Decoded<Extended<FailuresResponse, FailureTruncation>>;
+pub type FailureSummary = Extended<FailuresResponse, FailureTruncation>;
+pub type FailureReport = Decoded<FailureSummary>;
 
 /// Fetches the failure groups. On a terminal, they include retrying jobs if the node can report those.
 pub async fn fetch_groups(context: &CliContext, query: &FailuresQuery) -> Result<FailureReport, CliError> {

@@ -16,8 +16,9 @@ use std::{
 
 use futures::{StreamExt, TryStreamExt, stream, try_join};
 use raftq_api::{
-    ClusterStatus, DrainView, FailureGroupView, Field, HealthLevel, HealthResponse, JobId, JobStatus, PoolView,
-    QueueList, QueueView, ScheduleDueView, ScheduleListResponse, StatsResponse, WaitCause, WorkerListResponse,
+    ClusterStatus, DrainView, FailureGroupView, FailuresResponse, Field, HealthLevel, HealthResponse, JobId, JobStatus,
+    PoolView, QueueList, QueueView, ScheduleDueView, ScheduleListResponse, StatsResponse, WaitCause,
+    WorkerListResponse,
     endpoints::{
         FailuresQuery, JobListQuery, ListQueues, ListSchedules, ListWorkers, ShowDrain, ShowPool, ShowStats, WhyJob,
     },
@@ -31,7 +32,12 @@ use crate::{
         format::{RenderContext, sanitize},
         vocabulary::count_jobs,
     },
-    requests::{decoded::Decoded, failures, job_json::JobJson, node_statuses::collect_statuses},
+    requests::{
+        decoded::Decoded,
+        failures::{self, FailureSummary},
+        job_json::JobJson,
+        node_statuses::collect_statuses,
+    },
 };
 
 #[derive(Debug, clap::Args)]
@@ -70,7 +76,7 @@ struct StatusSnapshot {
     /// One job per kind of failure, most frequent first. `similar` holds the count.
     failures: Vec<JobJson>,
     /// The kinds of failure in the server's order, which starts with those that block the most jobs.
-    failure_groups: Vec<FailureGroupView>,
+    failure_report: FailureSummary,
     schedules: Decoded<ScheduleListResponse<ScheduleDueView>>,
 }
 
@@ -129,7 +135,7 @@ impl StatusSnapshot {
         if !snapshot.has_leader() {
             return Ok(snapshot);
         }
-        let (drain, pool, stats, workers, queues, schedules, (failure_groups, failures)) = try_join!(
+        let (drain, pool, stats, workers, queues, schedules, (failure_report, failures)) = try_join!(
             context.request(ShowDrain).send_decoded(),
             context.request(ShowPool).send_decoded(),
             context.request(ShowStats).send_decoded(),
@@ -142,7 +148,7 @@ impl StatusSnapshot {
 
         // A test node's timestamps are ahead of this machine's clock by the time that the node has skipped.
         let at = at.saturating_add(stats.raw["skipped_ms"].as_u64().unwrap_or(0));
-        Ok(Self { at, drain, pool, stats, workers, queues, oldest, failures, failure_groups, schedules, ..snapshot })
+        Ok(Self { at, drain, pool, stats, workers, queues, oldest, failures, failure_report, schedules, ..snapshot })
     }
 
     fn has_leader(&self) -> bool {
@@ -220,13 +226,14 @@ async fn add_busy_slots_reason(context: &CliContext, job: &mut JobJson) {
 }
 
 /// Returns the kinds of failure, and one job per kind with the count in `similar`.
-async fn fetch_failures(context: &CliContext) -> Result<(Vec<FailureGroupView>, Vec<JobJson>), CliError> {
+async fn fetch_failures(context: &CliContext) -> Result<(FailureSummary, Vec<JobJson>), CliError> {
     let response = match failures::fetch_groups(context, &FailuresQuery::default()).await {
         Err(failure) if failure.rejection().is_some_and(|error| error.code == "not_found") => {
             let jobs = fetch_failures_legacy(context).await?;
-            return Ok((jobs.iter().map(legacy_failure_group).collect(), jobs));
+            let groups = jobs.iter().map(legacy_failure_group).collect();
+            return Ok((FailuresResponse { groups, after: None }.into(), jobs));
         }
-        response => response?.typed.base,
+        response => response?.typed,
     };
     let fields = if context.output.is_terminal() { failures::DISPLAYED_FIELDS } else { failures::EXAMPLE_FIELDS };
     let mut jobs = failures::fetch_examples(context, &response.groups, fields).await?;
@@ -235,7 +242,7 @@ async fn fetch_failures(context: &CliContext) -> Result<(Vec<FailureGroupView>, 
         job.set_similar(count);
     }
     jobs.sort_by_key(|job| std::cmp::Reverse(job.similar));
-    Ok((response.groups, jobs))
+    Ok((response, jobs))
 }
 
 /// Describes the group that `job` represents, for older nodes that do not group failures.

@@ -52,7 +52,7 @@ fn job_summary(snapshot: &StatusSnapshot) -> String {
         JobState::Waiting | JobState::Running => true,
         JobState::Succeeded | JobState::Canceled => false,
         // An older node counts only live jobs, so "0 failed" could contradict the table of failures.
-        JobState::Failed if snapshot.failure_groups.is_empty() => true,
+        JobState::Failed if snapshot.failure_report.groups.is_empty() => true,
         _ => counts.get(*state) > 0,
     };
     let shown = JobState::ALL.into_iter().filter(is_shown);
@@ -85,9 +85,18 @@ fn wait_reason(job: &JobRecord) -> Option<String> {
 }
 
 fn failure_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<String> {
-    let groups = &snapshot.failure_groups;
+    let report = &snapshot.failure_report;
+    let groups = &report.groups;
     let shown = &groups[..groups.len().min(screen::ROWS_MAX)];
-    let more = more_line(groups.len() - shown.len(), "more cause", "raftq failures");
+
+    let omitted = groups.len() - shown.len() + report.extra.omitted_groups.unwrap_or(0) as usize;
+    let mut more = more_line(omitted, "more cause", "raftq failures");
+    if report.after.is_some() {
+        more.push_str("Older failures are not counted: raftq list --state failed\n");
+    }
+    if report.extra.blocks_capped == Some(true) {
+        more.push_str("More jobs may be blocked than shown.\n");
+    }
     (!shown.is_empty()).then(|| failure_groups::render_table(shown, &snapshot.failures, context) + &more)
 }
 
@@ -198,7 +207,7 @@ mod tests {
                     json!({ "id": 9, "status": "error", "fail_reason": "time", "similar": 1, "ended_at": NOW - 7_300_000, "ops": op("./report") }),
                 ),
             ],
-            failure_groups: serde_json::from_value(failure_groups).expect("valid groups"),
+            failure_report: serde_json::from_value(json!({ "groups": failure_groups })).expect("valid groups"),
             schedules: sample(json!({ "schedules": [
                 { "name": "nightly", "next_at": NOW + 20_000_000 }, { "name": "poll", "next_at": NOW + 240_000 },
                 { "name": "held", "next_at": NOW + 1, "paused": true } ] })),
@@ -214,9 +223,11 @@ mod tests {
 
     #[test]
     fn render_many_failure_groups_reports_the_omitted_groups() {
-        let snapshot = StatusSnapshot { failure_groups: vec![raftq_api::FailureGroupView::default(); 5], ..quiet() };
+        let mut snapshot = quiet();
+        snapshot.failure_report.base.groups = vec![raftq_api::FailureGroupView::default(); 5];
+        snapshot.failure_report.extra.omitted_groups = Some(60);
         let screen = render(&snapshot, RenderContext { width: 80, color: false, now: NOW });
-        assert!(screen.ends_with("\n2 more causes: raftq failures\n"), "{screen}");
+        assert!(screen.ends_with("\n62 more causes: raftq failures\n"), "{screen}");
     }
 
     #[test]

@@ -24,7 +24,13 @@ use super::{
 };
 use crate::{
     history::activity::{AttemptSource, FailureRatio},
-    views::{jobs::read, read_scope::ReadScope},
+    views::{
+        jobs::{
+            error_causes::{Causes, MaskedLine, common_text, shorten},
+            read,
+        },
+        read_scope::ReadScope,
+    },
 };
 
 /// Repeated failures of a single job do not count as an outage.
@@ -38,9 +44,6 @@ const FINAL_FAILURE_MS: u64 = 5 * 60_000;
 const SOURCES_MAX: usize = 200;
 /// How many delayed jobs are examined in total, to divide the retrying jobs of the queues among their functions.
 const DELAYED_EXAMINED_MAX: usize = 50_000;
-const ERROR_CHARS_MAX: usize = 160;
-/// Numbers with more digits are assumed to be IDs, times or ports.
-const STABLE_DIGITS_MAX: usize = 3;
 
 #[derive(Clone, Debug)]
 pub struct FailingQueue {
@@ -143,15 +146,9 @@ fn is_explained_by_functions(
 }
 
 impl FailingQueue {
-    /// Returns the most common error with `#` in place of numbers that vary, so that it can serve as a metric label.
+    /// Returns the most common error with `#` in place of the parts that vary, so that it can serve as a metric label.
     pub fn stable_error(&self) -> String {
-        let lines: Vec<Vec<&str>> = self.most_common_errors().into_iter().map(split_numbers).collect();
-        let Some(newest) = lines.first() else { return String::new() };
-        let is_stable = |position: usize, part: &str| {
-            !is_number(part)
-                || part.len() <= STABLE_DIGITS_MAX && lines.iter().all(|line| line.get(position) == Some(&part))
-        };
-        newest.iter().enumerate().map(|(position, part)| if is_stable(position, part) { *part } else { "#" }).collect()
+        common_text(&self.most_common_errors())
     }
 
     fn describe(&self) -> String {
@@ -164,17 +161,19 @@ impl FailingQueue {
         };
         match self.most_common_errors().as_slice() {
             [] => format!("{description}."),
-            all @ [newest, ..] if all.len() == self.errors.len() => format!("{description}: {newest}"),
-            [newest, ..] => format!("{description}. The most common error is: {newest}"),
+            all @ [newest, ..] if all.len() == self.errors.len() => format!("{description}: {}", shorten(newest)),
+            [newest, ..] => format!("{description}. The most common error is: {}", shorten(newest)),
         }
     }
 
-    /// Returns the largest set of errors that differ only in their numbers, newest first.
+    /// Returns the errors of the most common cause, newest first.
     fn most_common_errors(&self) -> Vec<&str> {
-        let mut groups: BTreeMap<Vec<&str>, Vec<&str>> = BTreeMap::new();
-        for error in &self.errors {
-            let words = split_numbers(error).into_iter().filter(|part| !is_number(part));
-            groups.entry(words.collect()).or_default().push(error);
+        let masked: Vec<MaskedLine> = self.errors.iter().map(|error| MaskedLine::new(error)).collect();
+        let causes = Causes::among(&masked);
+
+        let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (error, line) in self.errors.iter().zip(&masked) {
+            groups.entry(causes.of(line)).or_default().push(error);
         }
         groups.into_values().max_by_key(Vec::len).unwrap_or_default()
     }
@@ -201,28 +200,11 @@ fn is_failing(ratio: &FailureRatio, retrying: u64, examples: &[JobDetails]) -> b
 fn error_of(rows: &dyn RowReader, mut details: JobDetails) -> Option<String> {
     read::load_fields(rows, &mut details, &[Field::ErrorLine]);
     if let Some(line) = details.error_summary() {
-        return Some(line.trim().chars().take(ERROR_CHARS_MAX).collect());
+        return Some(line.trim().to_owned());
     }
     let attempt = details.last_attempt()?;
     let reason = attempt.fail_reason.as_deref()?;
     Some(attempt.exit_code.map_or_else(|| reason.replace('_', " "), |code| format!("exit code {code}")))
-}
-
-/// Splits text into runs of digits and runs of other characters.
-fn split_numbers(mut text: &str) -> Vec<&str> {
-    let mut parts = Vec::new();
-    while !text.is_empty() {
-        let starts_with_digit = is_number(text);
-        let end = text.find(|letter: char| letter.is_ascii_digit() != starts_with_digit).unwrap_or(text.len());
-        let (part, rest) = text.split_at(end);
-        parts.push(part);
-        text = rest;
-    }
-    parts
-}
-
-fn is_number(part: &str) -> bool {
-    part.starts_with(|letter: char| letter.is_ascii_digit())
 }
 
 #[cfg(test)]

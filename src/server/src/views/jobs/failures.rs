@@ -1,15 +1,13 @@
 //! The newest failures, grouped by what they have in common.
 //!
-//! Jobs that fail for the same reason print almost the same error, apart from values such as IDs, times and addresses.
-//! Grouping therefore masks those in the last line of the error, except for a signal number. Other quoted text counts,
-//! because it often names the cause, as in `No module named 'numpy'`. Each group includes a selection that a bulk
-//! request can use to act on all of its jobs.
+//! [`Causes`] decides which error lines belong together. Each group includes a selection that a bulk request can use to
+//! act on all of its jobs.
 
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     ops::Range,
-    sync::LazyLock,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -23,10 +21,10 @@ use raftq_types::{
     ids::JobId,
     job::{Job, JobState, Status},
 };
-use regex::{Captures, Regex};
 
 use super::{
     dependents::{count_blocked, waiters_of},
+    error_causes::{Causes, MaskedLine, line_pattern, shorten},
     read::{self, AtIndex},
     select::{IdCursor, JobSelector},
 };
@@ -47,21 +45,9 @@ const WAITERS_EXAMINED_MAX: usize = 100;
 const EDGES_MAX: usize = 1_000_000;
 const GROUPS_MAX: usize = 50;
 const QUEUES_MAX: usize = 5;
-/// The length of the line prefix that must match, after masking.
-const LINE_CHARS_MAX: usize = 160;
 
-/// A word that contains a digit. It spans hyphens, because a part of a UUID can consist of letters.
-const IDENTIFIER: &str = "[A-Za-z_-]*[0-9][0-9A-Za-z_-]*";
-const EMAIL_ADDRESS: &str = "[0-9A-Za-z_.+-]+@[0-9A-Za-z_.-]+";
-/// The masks are digits, because no other digit remains in a masked line.
-const IDENTIFIER_MASK: char = '0';
-const EMAIL_ADDRESS_MASK: char = '1';
-static VARIABLE_TOKEN: LazyLock<Regex> =
-    LazyLock::new(|| Regex::new(&format!("({EMAIL_ADDRESS})|{IDENTIFIER}")).expect("the pattern is valid"));
-
-/// The grouping key: the state, the status of failed jobs, the reason, the exit code, the signal, and the error line with
-/// its variable tokens masked.
-type FailureKey = (JobState, Status, Box<str>, Option<i32>, Option<Box<str>>, Option<String>);
+/// The grouping key: the state, the status, the reason, the exit code, the signal, and the cause in the error line.
+type FailureKey<'a> = (JobState, Status, &'a str, Option<i32>, Option<&'a str>, Option<&'a str>);
 
 /// Which failures to group.
 pub struct FailureQuery {
@@ -79,8 +65,22 @@ struct FailureGrouper<'a> {
     can_filter_failed_at: bool,
     /// The failures that other jobs wait for.
     blocking: BTreeSet<JobId>,
-    groups: BTreeMap<FailureKey, FailureGroup>,
+    failures: Vec<FailedJob>,
     added: BTreeSet<JobId>,
+}
+
+struct FailedJob {
+    id: JobId,
+    queue: Arc<str>,
+    state: JobState,
+    status: Status,
+    at: u64,
+    reason: Box<str>,
+    exit_code: Option<i32>,
+    signal: Option<Box<str>>,
+    signal_number: Option<i32>,
+    line: Option<String>,
+    masked_line: Option<MaskedLine>,
 }
 
 struct FailureGroup {
@@ -102,7 +102,7 @@ pub fn group_failures(
         can_filter_failed_at: view
             .with_state(|reading| Field::FailedAt.since().is_on_all_members(reading.state().level())),
         blocking: BTreeSet::new(),
-        groups: BTreeMap::new(),
+        failures: Vec::new(),
         added: BTreeSet::new(),
     };
     // A failure that blocks other jobs must be reported even if the scan would not reach it.
@@ -186,34 +186,52 @@ impl FailureGrouper<'_> {
         else {
             return;
         };
-        let (job, line, at) = (&parts.job, parts.error_summary(), self.failure_time(&parts.job));
+
+        let job = &parts.job;
+        let line = parts.error_summary();
         let signal = attempt.error.clone().filter(|_| &**reason == SIGNAL);
-        // If the command printed no error, the signal alone identifies the failure.
-        let pattern = line.as_deref().filter(|line| signal.as_deref() != Some(*line)).map(normalize_line);
-        let (state, status) = (job.state(), job.status());
-        let key = (state, status, reason.clone(), attempt.exit_code, signal.clone(), pattern.clone());
-        if !self.groups.contains_key(&key) {
-            let cause = group_filter(reason, attempt.exit_code, signal.as_deref(), pattern.as_deref());
-            let view = FailureGroupView {
-                select: self.selector(state, status, &cause),
-                state: Some(state.into()),
-                status: status.name().to_owned(),
-                fail_reason: reason.to_string(),
-                exit_code: attempt.exit_code,
-                signal_number: signal.as_ref().and_then(|_| attempt_signal(attempt)),
-                signal: signal.map(Into::into),
-                first_at: at,
-                ..FailureGroupView::default()
-            };
-            self.groups.insert(key.clone(), FailureGroup { view, is_example_blocking: false, live: Vec::new() });
+        self.failures.push(FailedJob {
+            id: job.id,
+            queue: Arc::clone(&job.shape.queue),
+            state: job.state(),
+            status: job.status(),
+            at: self.failure_time(job),
+            reason: reason.clone(),
+            exit_code: attempt.exit_code,
+            signal_number: signal.as_ref().and_then(|_| attempt_signal(attempt)),
+            line: line.as_deref().map(shorten),
+            // If the command printed no error, the signal alone identifies the failure.
+            masked_line: line.as_deref().filter(|line| signal.as_deref() != Some(*line)).map(MaskedLine::new),
+            signal,
+        });
+    }
+
+    /// Runs after the scan, because the cause of a line depends on the other lines.
+    fn group(&self) -> Vec<FailureGroup> {
+        let causes = Causes::among(self.failures.iter().filter_map(|job| job.masked_line.as_ref()));
+        let mut groups: BTreeMap<FailureKey<'_>, FailureGroup> = BTreeMap::new();
+        for job in &self.failures {
+            let cause = job.masked_line.as_ref().map(|line| causes.of(line));
+            let key = (job.state, job.status, &*job.reason, job.exit_code, job.signal.as_deref(), cause);
+            groups.entry(key).or_insert_with(|| self.empty_group(job, cause)).add(job, &self.blocking);
         }
-        let group = self.groups.get_mut(&key).expect("the group was just inserted");
-        group.add(job, at);
-        let is_blocking = self.blocking.contains(&job.id);
-        if (is_blocking, job.id.0) > (group.is_example_blocking, group.view.example) {
-            (group.is_example_blocking, group.view.example) = (is_blocking, job.id.0);
-            group.view.error_line = line.map(|line| line.chars().take(LINE_CHARS_MAX).collect());
-        }
+        groups.into_values().collect()
+    }
+
+    fn empty_group(&self, job: &FailedJob, cause: Option<&str>) -> FailureGroup {
+        let filter = group_filter(&job.reason, job.exit_code, job.signal.as_deref(), cause);
+        let view = FailureGroupView {
+            select: self.selector(job.state, job.status, &filter),
+            state: Some(job.state.into()),
+            status: job.status.name().to_owned(),
+            fail_reason: job.reason.to_string(),
+            exit_code: job.exit_code,
+            signal_number: job.signal_number,
+            signal: job.signal.as_deref().map(str::to_owned),
+            first_at: job.at,
+            ..FailureGroupView::default()
+        };
+        FailureGroup { view, is_example_blocking: false, live: Vec::new() }
     }
 
     /// Narrows the request's conditions to one group.
@@ -246,14 +264,14 @@ impl FailureGrouper<'_> {
 
     /// Sorts the groups by the number of jobs that they block, and then by size.
     fn rank(self, view: &StateView, is_visible: impl Fn(&Job) -> bool) -> (Vec<FailureGroupView>, FailureTruncation) {
-        let blocking_groups = view.select(self.groups.values(), |state, _, group| {
-            group.live.iter().find_map(|id| waiters_of(state, *id).next())
-        });
+        let unranked = self.group();
+        let blocking_groups = view
+            .select(unranked.iter(), |state, _, group| group.live.iter().find_map(|id| waiters_of(state, *id).next()));
         let edges_max = EDGES_MAX / blocking_groups.len().max(1);
 
         let mut truncation = FailureTruncation::default();
         let mut groups = Vec::new();
-        for group in self.groups.into_values() {
+        for group in unranked {
             let blocked = count_blocked(view, &group.live, edges_max, &is_visible);
             if blocked.is_capped {
                 truncation.blocks_capped = Some(true);
@@ -271,25 +289,25 @@ impl FailureGrouper<'_> {
 }
 
 impl FailureGroup {
-    fn add(&mut self, job: &Job, at: u64) {
+    fn add(&mut self, job: &FailedJob, blocking: &BTreeSet<JobId>) {
         let view = &mut self.view;
         view.count += 1;
-        (view.first_at, view.last_at) = (view.first_at.min(at), view.last_at.max(at));
+        view.first_at = view.first_at.min(job.at);
+        view.last_at = view.last_at.max(job.at);
         if view.queues.len() < QUEUES_MAX
-            && let Err(position) = view.queues.binary_search_by(|queue| queue.as_str().cmp(&job.shape.queue))
+            && let Err(position) = view.queues.binary_search_by(|queue| queue.as_str().cmp(&job.queue))
         {
-            view.queues.insert(position, job.shape.queue.to_string());
+            view.queues.insert(position, job.queue.to_string());
         }
-        self.live.extend((!job.status().is_final()).then_some(job.id));
-    }
-}
+        self.live.extend((!job.status.is_final()).then_some(job.id));
 
-/// The beginning of the line, with a mask for each variable token.
-fn normalize_line(line: &str) -> String {
-    let masked = VARIABLE_TOKEN.replace_all(line, |token: &Captures<'_>| {
-        String::from(if token.get(1).is_some() { EMAIL_ADDRESS_MASK } else { IDENTIFIER_MASK })
-    });
-    masked.chars().take(LINE_CHARS_MAX).collect()
+        let is_blocking = blocking.contains(&job.id);
+        if (is_blocking, job.id.0) > (self.is_example_blocking, view.example) {
+            self.is_example_blocking = is_blocking;
+            view.example = job.id.0;
+            view.error_line.clone_from(&job.line);
+        }
+    }
 }
 
 /// Builds the `filter` expression that selects a group's jobs. In a filter string, only quotes and backslashes need
@@ -308,23 +326,16 @@ fn group_filter(reason: &str, exit_code: Option<i32>, signal: Option<&str>, line
     format!("fail_reason = {} and exit_code = {code} and {line}", quoted(reason))
 }
 
-/// A regular expression for lines that begin like this, whatever their variable tokens.
-fn line_pattern(plain: &str) -> String {
-    let unmask = |letter: char| match letter {
-        IDENTIFIER_MASK => IDENTIFIER.to_owned(),
-        EMAIL_ADDRESS_MASK => EMAIL_ADDRESS.to_owned(),
-        _ => regex::escape(&letter.to_string()),
-    };
-    let escaped: String = plain.chars().map(unmask).collect();
-    let end = if plain.chars().count() < LINE_CHARS_MAX { "$" } else { "" };
-    format!("^{escaped}{end}")
-}
-
 #[cfg(test)]
 mod tests {
     use raftq_api::Filter;
 
     use super::*;
+
+    fn normalize_line(line: &str) -> String {
+        let masked = MaskedLine::new(line);
+        Causes::among([&masked]).of(&masked).to_owned()
+    }
 
     #[test]
     fn lines_differing_in_numbers_share_a_group() {
@@ -337,28 +348,6 @@ mod tests {
         };
         assert!(fits(line) && fits("9:59 job 2 (\"x\\y\"): refused by 10.0.0.17"));
         assert!(!fits("9:59 job 2 (\"x\\y\"): accepted by 10.0.0.17"));
-    }
-
-    #[test]
-    fn group_and_filter_agree_on_variable_tokens() {
-        let lines = [
-            ("account", "no account 3f2b8c1e-9a4d-4e7b-8c21-0d5e6f7a8b9c"),
-            ("account", "no account abcdefab-face-4bad-beef-00c0ffee1234"),
-            ("account", "no account cus_Nx8aB"),
-            ("missing", "no account given"),
-            ("mail", "cannot reach sales@example.com from 0x7f3a"),
-            ("mail", "cannot reach ops.2+eu@mail.example.org from 0xbeef"),
-            ("numpy", "No module named 'numpy'"),
-            ("torch", "No module named 'torch'"),
-        ];
-        for (cause, line) in lines {
-            let masked = normalize_line(line);
-            let pattern = Regex::new(&line_pattern(&masked)).expect("a pattern");
-            for (other_cause, other) in lines {
-                assert_eq!(normalize_line(other) == masked, cause == other_cause, "{line} and {other}");
-                assert_eq!(pattern.is_match(other), cause == other_cause, "{line} and {other}");
-            }
-        }
     }
 
     #[test]
