@@ -137,9 +137,9 @@ fn submit_table_and_edit_on_released_node_succeed() {
 }
 
 #[test]
-fn print_short_help_of_submit_fits_on_two_screens() {
+fn print_short_help_of_job_commands_omits_rare_flags() {
     let cluster = Cluster::builder().nodes(1).lay_out();
-    for command in ["submit", "edit", "schedule add"] {
+    for command in ["submit", "edit", "schedule create"] {
         let [short, long] =
             ["-h", "--help"].map(|flag| bash_ok(&cluster, &format!("COLUMNS=100 raftq {command} {flag}")));
         assert!(short.lines().count() <= 60 && short.contains("--retries") && !short.contains("--lease"), "{short}");

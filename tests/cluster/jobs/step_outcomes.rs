@@ -94,7 +94,7 @@ fn resume_stream(world: &World) {
         {"id": 4, "type": "retry", "attempt": 2},
         {"id": 5, "type": "value", "value": 2},
     ]);
-    assert_eq!(rest, json!({"events": events, "next": 5, "done": true, "status": "success"}));
+    assert_eq!(rest, json!({"events": events, "next": 5, "done": true, "status": "success", "state": "succeeded"}));
     let browser = Call::get(&format!("/v1/jobs/{id}/stream")).header("accept", "text/event-stream");
     let sent = world.call(browser.header("last-event-id", "4")).text;
     assert!(sent.starts_with("id: 5\nevent: value\ndata: {\"id\":5,") && sent.contains("\n\nevent: done\n"), "{sent}");

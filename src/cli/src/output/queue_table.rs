@@ -1,4 +1,4 @@
-//! The queue tables of `raftq queues` and `raftq status` on a terminal.
+//! The queue tables of `raftq queue list` and `raftq status` on a terminal.
 
 use raftq_api::{DeleteAfter, JobState, QueueList, QueueRetentionView, QueueView};
 

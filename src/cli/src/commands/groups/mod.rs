@@ -1,4 +1,4 @@
-//! `raftq groups`: shows the progress of job groups, and starts or ends a batch.
+//! `raftq group`: shows the progress of job groups, and starts or ends a batch.
 
 mod verbs;
 mod view;

@@ -1,4 +1,4 @@
-//! The terminal views of `raftq groups`.
+//! The terminal views of `raftq group list`.
 
 use raftq_api::{GroupView, JobState, spec::exec_args::format_command_line};
 

@@ -1,4 +1,4 @@
-//! `raftq workers`: lists the workers with their state, capacity and current jobs.
+//! `raftq worker list`: lists the workers with their state, capacity and current jobs.
 
 use raftq_api::{
     Field, JobRecord, JobStatus, PoolView, WorkerListResponse, WorkerView,

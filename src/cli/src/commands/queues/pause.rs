@@ -52,7 +52,7 @@ struct PauseTarget {
     /// starts no new jobs
     #[arg(long, value_name = "NAME", conflicts_with_all = ["queue", "all"], value_parser = units::parse_name)]
     worker: Option<String>,
-    /// Apply only to these GPUs of the worker, as `raftq workers --gpus` lists them [default: the entire worker]
+    /// Apply only to these GPUs of the worker, as `raftq worker list --gpus` lists them [default: the entire worker]
     #[arg(long, value_name = "ID,...", value_delimiter = ',', value_parser = units::parse_name)]
     #[arg(requires = "worker", conflicts_with_all = ["queue", "all"])]
     gpus: Vec<String>,
