@@ -130,7 +130,7 @@ func (s *session) setCapabilities(supported capabilities) {
 
 func (s *session) workerPath() string { return "/v1/workers/" + url.PathEscape(s.config.ID) }
 
-// stayRegistered lists the worker in `raftq workers` until ctx is done. Claims work without a registration, so errors are
+// stayRegistered lists the worker in `raftq worker list` until ctx is done. Claims work without a registration, so errors are
 // only logged.
 func (s *session) stayRegistered(ctx context.Context) {
 	path := s.workerPath()

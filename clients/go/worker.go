@@ -32,7 +32,7 @@ type WorkerConfig struct {
 	// StopTimeout is how long [Worker.Run] then waits for the handlers to return. The default is 3 seconds. A job's
 	// own [GracePeriod] applies if it is longer.
 	StopTimeout time.Duration
-	// ID is the name that `raftq workers` shows. The default is the hostname, the process ID and a random suffix.
+	// ID is the name that `raftq worker list` shows. The default is the hostname, the process ID and a random suffix.
 	ID string
 	// ContactTimeout is how long the worker's requests can fail before it logs an error. The default is 30 seconds.
 	ContactTimeout time.Duration

@@ -93,7 +93,7 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} workers have dropped output of their commands; `raftq workers --json` shows them with loses_output."
+          summary: "{{ $value }} workers have dropped output of their commands; `raftq worker list --json` shows them with loses_output."
           help: "reference/output-storage.md#output-storage"
 
       - alert: RaftqQueueFillsUp

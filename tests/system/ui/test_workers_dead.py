@@ -12,8 +12,8 @@ def cluster(cluster_with_dead_worker: Cluster) -> Cluster:
 
 
 def test_evict_dead_worker_from_overview_requeues_its_job(page: Page, cluster: Cluster, node: Node) -> None:
-    until("the worker is silent", lambda: "workers --forget gpu-1" in node.get("health")["text"], timeout_s=150)
-    assert "workers --forget gpu-1" in cluster.administer("why", "1")
+    until("the worker is silent", lambda: "worker evict gpu-1" in node.get("health")["text"], timeout_s=150)
+    assert "worker evict gpu-1" in cluster.administer("why", "1")
     assert "gpu-1" in cluster.administer("workers")
     page.open("workers")
     page.see(".worker[aria-label=gpu-1]", "unresponsive for", "Evict worker")

@@ -74,7 +74,7 @@ def _add_worker_options(worker: argparse.ArgumentParser) -> None:
     worker.add_argument(
         "--grace", type=float, default=5, help="seconds to let functions finish after SIGTERM (default: %(default)s)"
     )
-    worker.add_argument("--name", help="the name shown in `raftq workers`")
+    worker.add_argument("--name", help="the name shown in `raftq worker list`")
     worker.add_argument("--gpus", type=_gpus, default=[], metavar="IDS", help="the GPUs to assign to jobs, such as 0,1, or auto")
     worker.add_argument(
         "--resource",

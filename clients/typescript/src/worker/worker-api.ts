@@ -112,7 +112,7 @@ export class WorkerApi {
     return (await this.transport.send(call, monotonicNow() + POLL_MS, this.exiting)) as StopList;
   }
 
-  /** Keeps the worker listed in `raftq workers` until it exits. Claims work without a registration. */
+  /** Keeps the worker listed in `raftq worker list` until it exits. Claims work without a registration. */
   async stayRegistered(): Promise<void> {
     const { concurrency, queues, kinds } = this.settings;
     const entry = { kind: "typescript", host: this.#host, pid: process.pid, slots: concurrency };

@@ -40,7 +40,7 @@ export interface WorkerOptions {
   concurrency?: number | undefined;
   /** Defaults to the queues of the handled definitions. */
   queues?: readonly string[] | undefined;
-  /** The start of the worker's ID in `raftq workers`. Defaults to the host name and the process ID. */
+  /** The start of the worker's ID in `raftq worker list`. Defaults to the host name and the process ID. */
   name?: string | undefined;
   /** How long running handlers can continue after a stop before their signals abort. Defaults to 5,000. */
   graceMs?: number | undefined;
@@ -77,7 +77,7 @@ interface WorkerOwner {
 }
 
 export class Worker {
-  /** The name in `raftq workers`. A random suffix keeps the ID unique across containers. */
+  /** The name in `raftq worker list`. A random suffix keeps the ID unique across containers. */
   readonly id: string;
   readonly #owner: WorkerOwner;
   readonly #options: WorkerOptions;

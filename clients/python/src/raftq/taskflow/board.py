@@ -183,11 +183,11 @@ class RaftqJobBoard(base.NotifyingJobBoard):
 
     @base.check_who  # type: ignore[untyped-decorator]
     def trash(self, job: RaftqJob, who: str) -> None:
-        """Buries the job. `raftq kick` returns the job to the board."""
+        """Buries the job. `raftq retry` returns the job to the board."""
         self._end(job, who, '"do":"bury","reason":"trashed"')
 
     def register_entity(self, entity: Any) -> None:
-        """Registers the entity, so that `raftq workers` lists it."""
+        """Registers the entity, so that `raftq worker list` lists it."""
         metadata = entity.metadata
         self._heartbeat.enter(entity.name, kind=entity.kind, host=metadata.get("hostname"), pid=metadata.get("pid"))
 

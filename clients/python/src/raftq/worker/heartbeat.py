@@ -1,4 +1,4 @@
-"""Registers this process as a worker, so that `raftq workers` lists it."""
+"""Registers this process as a worker, so that `raftq worker list` lists it."""
 
 from __future__ import annotations
 
