@@ -33,6 +33,9 @@ class Promise(Enum):
     VISIBLE_HOLDERS = "Visible lease holders"
     VISIBLE_RUNS = "Visible runs"
     ATOMIC_DEPLOYS = "Atomic deploys"
+    UNKNOWN_NAMES = "Unknown names"
+    COMPLETE_SEARCH = "Complete search"
+    ONE_CAUSE = "One cause per bug"
 
 
 @dataclass(frozen=True)

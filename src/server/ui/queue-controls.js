@@ -15,7 +15,7 @@ export function pauseButton({ name, paused }) {
   const control = paused
     ? button("Resume", setPaused(name, false), { icon: "play", kind: "primary" })
     : button("Pause", setPaused(name, true), { icon: "pause" });
-  return guarded(control, "administer", { queue: name });
+  return guarded(control, "operate", { queue: name });
 }
 
 /**

@@ -59,6 +59,20 @@ def test_search_words_filters_and_ids_find_jobs(page: Page, node: Node) -> None:
         page.see(".panel h2", f"Job {job}")
 
 
+def test_search_by_key_or_nested_field_finds_job(page: Page, node: Node) -> None:
+    node.submit_delayed()
+    order = node.submit(kind="order", queue="shop", unique="order-A7314", args={"note": "see queue:mail"})
+    mail = node.submit(kind="mail", queue="shop", args={"kwargs": {"template": "receipt"}})
+    page.open("jobs")
+    for text, job in (
+        ("order-A7314", order),
+        ("args.kwargs.template = receipt", mail),
+        ('queue:shop args.note = "see queue:mail"', order),
+    ):
+        page.search(text)
+        page.see_jobs(job)
+
+
 def test_search_filter_fields_match_server(page: Page, node: Node) -> None:
     job = node.submit_delayed()
     page.open("jobs")

@@ -1,0 +1,87 @@
+"""A mistake never looks like success, and `--strict` stops the command before it changes anything."""
+
+import random
+import subprocess
+import uuid
+
+import pytest
+
+from chaos.promises import Promise
+
+SELECTING_COMMANDS = "list show why logs watch results failures wait cancel kill retry rerun hold unhold archive delete"
+SELECTIONS = [*SELECTING_COMMANDS.split(), "edit --retries 1", "priority --to high"]
+#: Commands that take a name, and their released exit code if the name is unknown.
+NAMED_COMMANDS = {
+    "wait -g {}": 0,
+    "resume {}": 0,
+    "stats -q {}": 0,
+    "limit {}": 0,
+    "limit {} --remove": 0,
+    "groups {}": 1,
+    "schedule show {}": 1,
+    "schedule run {}": 1,
+}
+
+
+@pytest.fixture
+def run(node):
+    def run(line, role="operate"):
+        environment = node.client_environment(node.token_file(f"typist-{role}", role))
+        return subprocess.run([node.program, *line.split()], env=environment, input="", capture_output=True, text=True)
+
+    return run
+
+
+@pytest.fixture
+def name(node):
+    """A queue, a group, a limit group and a schedule have this name."""
+    name = f"Night-{uuid.uuid4().hex[:12]}"
+    node.request("POST", "/v1/jobs", {"kind": "unserved", "queue": name, "groups": [name], "limits": [f"{name}:1"]})
+    node.request("PUT", f"/v1/schedules/{name}", {"cron": "0 0 29 2 *", "spec": {"sleep": 0}})
+    return name
+
+
+def misspell(name, choices):
+    at = choices.randrange(len(name))
+    return choices.choice([name[:at] + name[at + 1 :], name[:at] + "x" + name[at:], name.upper()])
+
+
+def test_misspelled_name_is_reported_with_nearest_name(run, name, verdict, seed, repetitions):
+    choices = random.Random(seed)
+    selections = choices.sample(SELECTIONS, min(4 * repetitions, len(SELECTIONS)))
+    commands = NAMED_COMMANDS | {f"{command} {choices.choice(['-q', '-g'])} {{}}": 0 for command in selections}
+
+    for command, released_code in commands.items():
+        line = command.format(misspell(name, choices))
+        for option, code in (("", released_code), ("--strict", 1)):
+            result = run(f"{line} {option}")
+            outcome = (result.returncode, result.stderr.count(f"did you mean `{name}`?"))
+            verdict.compare(Promise.UNKNOWN_NAMES, {f"{line} {option}": outcome, "expected": (code, 1)}, result.stderr)
+
+
+def test_strict_command_fails_only_for_mistake_and_changes_nothing(node, run, name, verdict):
+    def settings():
+        queues = node.request("GET", "/v1/queues")["queues"]
+        return node.request("GET", "/v1/policy"), [queue for queue in queues if queue["name"] == f"{name}x"]
+
+    before = settings()
+    submit = f"submit -q {name}x --shell true"
+    for line, role, code, hint in (
+        (f"--strict pause {name}x", "operate", 1, "there is no queue"),
+        (f"--strict wait -g {name}x", "submit", 1, "there is no group"),
+        (f"--strict {submit} --limit {name}x", "operate", 1, "there is no limit group"),
+        (f"--strict {submit} --table -", "submit", 2, "the table is empty"),
+        (f"{submit} --table - -g {name} --key id --prune", "submit", 2, "the table is empty"),
+        (f"{submit} --table -", "submit", 0, "the table is empty"),
+        (f"{submit} --expire 1m --delay 1h", "submit", 2, "invalid --expire"),
+        ("--strict policy --on-failure error", "admin", 2, "takes a shell command"),
+        ("resume 4", "operate", 0, "raftq unhold 4"),
+        (f"--strict pause {name} --for 1s", "operate", 0, ""),
+        (f"queue set {name} --fair", "operate", 4, "admin"),
+        (f"--strict delete -q {name} -g {name}", "operate", 0, ""),
+    ):
+        result = run(line, role)
+        outcome = (result.returncode, hint in result.stderr)
+        verdict.compare(Promise.UNKNOWN_NAMES, {line: outcome, "expected": (code, True)}, result.stderr)
+
+    verdict.compare(Promise.UNKNOWN_NAMES, {"before": before, "after": settings()}, "")
