@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, relative } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
@@ -59,9 +59,14 @@ async function run(command) {
   return stdout;
 }
 
-/** Skips the build, because other test files are reading dist/. */
+/** Packs a copy without `prepare`, which npm always runs, because other test files are reading dist/. */
 async function pack() {
-  return (await run(`npm pack --silent --ignore-scripts "${PACKAGE}"`)).trim();
+  const source = join(project, "source");
+  const filter = (path) => !/^(node_modules|build|benchmark)$/.test(relative(PACKAGE, path));
+  cpSync(PACKAGE, source, { recursive: true, filter });
+  const tarball = await run("(cd source && npm pkg delete scripts.prepare) && npm pack --silent ./source");
+  rmSync(source, { recursive: true });
+  return tarball.trim();
 }
 
 function codeBlock(heading, language, page = MANUAL) {
