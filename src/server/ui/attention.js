@@ -221,11 +221,7 @@ export class Attention {
         "div.actions",
         {},
         remedy &&
-          guarded(
-            button(remedy.label, apply, { icon: "play" }),
-            problem.queue ? "administer" : "administerAll",
-            problem,
-          ),
+          guarded(button(remedy.label, apply, { icon: "play" }), problem.queue ? "operate" : "administerAll", problem),
         problem.href && !this.#scope.queue && h("a.button", { href: problem.href }, "Show"),
       ),
     );

@@ -74,7 +74,7 @@ def test_search_skips_secrets_and_generated_values(terminal, verdict):
         verdict.compare(Promise.COMPLETE_SEARCH, {text: select(terminal, words=text), "expected": expected}, "")
 
 
-def test_one_bug_is_one_cause_whatever_its_identifiers(terminal, verdict, seed, repetitions):
+def test_one_bug_is_one_cause_whatever_its_identifiers(node, terminal, verdict, seed, repetitions):
     choices = random.Random(seed)
     for _ in range(repetitions):
         terminal.start_over()
@@ -88,16 +88,17 @@ def test_one_bug_is_one_cause_whatever_its_identifiers(terminal, verdict, seed, 
                 )
             )
 
-        causes = terminal.api.get("/v1/failures", queue=terminal.name)["groups"]
+        causes = node.request("GET", f"/v1/failures?queue={terminal.name}")["groups"]
         reported = sorted((cause["count"], select(terminal, **cause["select"])) for cause in causes)
         verdict.compare(Promise.ONE_CAUSE, {"bugs": sorted((len(jobs), jobs) for jobs in bugs), "causes": reported}, str(causes))
 
 
-def test_shortened_report_counts_omitted_causes(terminal, verdict, seed):
+def test_shortened_report_counts_omitted_causes(node, terminal, verdict, seed):
     choices = random.Random(seed)
     bugs = fail_jobs(terminal, [word(choices) for _ in range(CAUSES_LISTED + choices.randint(1, 9))])
 
-    terminal.run("failures", "-q", terminal.name)
-    if f"{CAUSES_LISTED} of {len(bugs)} causes" not in terminal.last_notes:
-        verdict.add(Promise.ONE_CAUSE, "the report does not say that it is shortened", terminal.take_transcript())
+    report = node.request("GET", f"/v1/failures?queue={terminal.name}")
+    verdict.compare(Promise.ONE_CAUSE, {"bugs": len(bugs), "causes": len(report["groups"]) + report["omitted_groups"]}, "")
+
+    # These causes would crowd out those of other tests.
     terminal.run("delete", "-q", terminal.name)
