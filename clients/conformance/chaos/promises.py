@@ -32,6 +32,7 @@ class Promise(Enum):
     START_DEADLINES = "Start deadlines"
     VISIBLE_HOLDERS = "Visible lease holders"
     VISIBLE_RUNS = "Visible runs"
+    ONE_VOCABULARY = "One vocabulary"
     ATOMIC_DEPLOYS = "Atomic deploys"
     UNKNOWN_NAMES = "Unknown names"
     COMPLETE_SEARCH = "Complete search"

@@ -57,6 +57,12 @@ class Terminal:
         assert result.returncode in exit_codes, self.take_transcript()
         return result.stdout
 
+    def run_on_screen(self, *arguments: str, columns: int) -> str:
+        """Returns what a pseudo-terminal shows, without notes."""
+        line = f"stty columns {columns} rows 50; {shlex.join([*self._command, '--color', 'never', *arguments])} 2>/dev/null"
+        script = ["script", "-qec", line, "/dev/null"]
+        return subprocess.run(script, env=self._environment, stdin=subprocess.DEVNULL, capture_output=True, text=True).stdout
+
     def submit_list(self, specs: list[Json], *options: str) -> None:
         lines = [json.dumps(spec | {"groups": [self.name]}) for spec in specs]
         self.run("submit", *options, "--file", "-", stdin="\n".join(lines))
