@@ -22,7 +22,7 @@ VIEWS = {
 }
 
 CUT_OFF = """
-const containers = [...document.querySelectorAll("html, main, .list, .panel")];
+const containers = [...document.querySelectorAll("html, main, .list, .panel, .job-table")];
 const buttons = [...document.querySelectorAll("main button, #views a")];
 return [
   ...containers.filter((element) => element.scrollWidth > element.clientWidth),
