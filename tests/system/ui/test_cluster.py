@@ -57,9 +57,14 @@ def test_watch_failover_from_follower_shows_roles_terms_and_lag(page: Page, clus
     page.open("workers")
     page.see(".worker", f"Node {old} is unreachable")
 
+    # A new page has not seen the failover, so it cannot date it.
     page.open("cluster")
+    page.reload()
+    page.see(".events li", f"Node {new} is the leader", "earlier")
+    page.see(".events li", f"Node {old} is unreachable", "earlier")
+    page.see_none(".events time")
     cluster.start()
-    page.see(".events li", f"Node {old} is back")
+    page.see(".events li:has(time)", f"Node {old} is back", "Down for at least")
     page.see(member(old, "follower"), "in sync")
     page.click(f"{member(old, 'follower')} button", "Make leader")
     page.confirm("Make leader")

@@ -1,0 +1,75 @@
+"""What jobs produce: the timeline of a workflow, a stream, and the results of a sweep."""
+
+import pytest
+from cluster import Node
+from leases import call, claim
+from page import Page, row
+
+# The edges of each bar, as fractions of the axis.
+BARS = """
+const axis = document.querySelector(".step-axis > div").getBoundingClientRect();
+return [...document.querySelectorAll(".step-track > span")]
+  .map((bar) => bar.getBoundingClientRect())
+  .flatMap(({ left, right }) => [left, right].map((edge) => (edge - axis.left) / axis.width));
+"""
+
+
+def test_open_workflow_draws_only_stored_times(page: Page, node: Node) -> None:
+    job = node.submit(kind="report", queue="reports", retries=0)
+    lease = claim(node, "reports", step_outcomes=True)
+    steps = [{"name": "query", "type": "run", "wall_ms": 80_000}, {"name": "logo", "type": "run", "wall_ms": 20_000}]
+    call(node, lease, "record", steps=steps, running=[{"name": "render"}])
+    page.open(f"jobs/{job}")
+    page.see(".step:has(.step-track[aria-label^=Since])", "running", "render")
+
+    # Nobody knows when an interrupted step stopped.
+    call(node, lease, "finish", outcome="failure", fail_reason="time")
+    page.see(".step:not(:has(.step-track))", "interrupted", "render")
+    page.see(".step-axis", "+1 min 20 s")
+    for width, theme in ((1400, "light"), (360, "dark")):
+        page.browser.emulate(width, 800, theme)
+        page.expect(lambda: page.browser.run(BARS), pytest.approx([0, 1, 0.75, 1], abs=0.01))
+    page.audit()
+
+
+def test_open_stream_joins_tokens_and_marks_repetition(page: Page, node: Node) -> None:
+    job = node.submit(kind="chat", queue="chats", retries=1, backoff={"base_ms": 1, "cap_ms": 1})
+    lease = claim(node, "chats")
+    call(node, lease, "touch", log=[{"value": "<b>Hel"}, {"text": "asking the model"}])
+    page.open(f"jobs/{job}")
+    page.see_all(".stream-text", ["<b>Hel"])
+    call(node, lease, "touch", log=[{"value": "lo"}, {"value": 2**53 + 1}])
+    first_run = ["<b>Hello", str(2**53 + 1)]
+    page.see_all(".stream-text > *", first_run)
+
+    # The second run fills more than one page.
+    call(node, lease, "finish", outcome="failure", fail_reason="error")
+    lease = claim(node, "chats", wait_ms=30_000)
+    for _ in range(11):
+        call(node, lease, "touch", log=[{"value": "ha", "step": "reply"}] * 100)
+    call(node, lease, "finish", outcome="success", log=[{"text": "all sent"}])
+    page.reload()
+    page.see_all(".stream-text > *", [*first_run, "The job ran again, so values can repeat", "Step reply", "ha" * 1100])
+    assert "Hel" not in page.see("pre[aria-label=Log]", "asking the model", "all sent")
+    page.audit()
+
+    page.click(".value-stream input")
+    page.see(".stream-text", '"<b>Hel" "lo"')
+
+
+def test_list_sweep_shows_results_and_reads_each_once(page: Page, node: Node) -> None:
+    specs = [{"kind": "train", "queue": "gpu", "index": index, "params": {"lr": f"0.{index}"}} for index in (1, 2)]
+    first, second = node.submit_all(specs)
+    call(node, claim(node, "gpu"), "finish", outcome="success", result={"loss": 1.23456789e-9, "seed": 2**53 + 1})
+    page.open("jobs")
+    page.see_all("th.result", ["loss", "seed"])
+    page.see_all(f"{row(first)} :is(.details, .result)", ["lr=0.1", "1.23457e-9", str(2**53 + 1)])
+
+    call(node, claim(node, "gpu"), "finish", outcome="success", result="diverged")
+    page.see(f"{row(second)} .result", "diverged")
+    page.wait_for_refresh("/v1/queues")
+    assert [path for path in page.browser.run("return test.requests") if path.endswith("ops")] == []
+    page.audit()
+
+    page.browser.emulate(360, 800, "dark")
+    page.see(f"{row(first)} .details", "loss 1.23457e-9", "lr=0.1")
