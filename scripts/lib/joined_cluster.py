@@ -7,6 +7,7 @@ import os
 import signal
 import ssl
 import subprocess
+from collections.abc import Mapping
 from pathlib import Path
 
 from local_cluster import FIRST_START, HOST, TIMEOUT_S, Cluster, ClusterError, MemberPorts
@@ -15,9 +16,9 @@ from local_cluster import FIRST_START, HOST, TIMEOUT_S, Cluster, ClusterError, M
 class JoinedCluster(Cluster):
     """A `with` block sets up the nodes, and then runs them as child processes, as a supervisor would."""
 
-    def __init__(self, directory: Path, size: int = 3) -> None:
+    def __init__(self, directory: Path, size: int = 3, variables: Mapping[str, str] | None = None) -> None:
         # The setup logs its user in, which must not replace the developer's own login.
-        variables = {"RAFTQ_PROFILE": "test", "XDG_CONFIG_HOME": str(directory / "config")}
+        variables = {"RAFTQ_PROFILE": "test", "XDG_CONFIG_HOME": str(directory / "config"), **(variables or {})}
         super().__init__(directory, members=0, variables=variables)
 
         self.ports: dict[int, MemberPorts] = {node: self._reserve_ports() for node in range(1, size + 1)}

@@ -19,6 +19,7 @@ from runner.proxy import Forward
 from .api import Api
 from .history import History
 from .network import ClientNetwork, PeerNetwork
+from .resources import ALLOCATOR_VARIABLES
 
 POOL_QUEUE = "default"
 COMMAND_QUEUE = "commands"
@@ -65,7 +66,7 @@ class Deployment:
         self._clients = {client.name: client for client in clients}
         self._resources = resources
 
-        self.cluster = resources.enter_context(closing(JoinedCluster(directory)))
+        self.cluster = resources.enter_context(closing(JoinedCluster(directory, variables=ALLOCATOR_VARIABLES)))
         self.cluster.set_up()
         self.peer_network = resources.enter_context(closing(PeerNetwork(self.cluster)))
         self.cluster.start()

@@ -11,6 +11,9 @@ SLOWDOWN = 0.5
 NOISE = {"MiB": 16, "descriptors": 32}
 #: A node's write buffers and caches fill steadily up to about this size, which takes hours under a light load.
 NODE_CACHES_MIB = 256
+#: After a large block is freed, glibc raises this threshold, and each arena then keeps megabytes of free memory. Large values
+#: reach the arenas one by one, which looks like a leak. A fixed threshold returns that memory, but not a block that is in use.
+ALLOCATOR_VARIABLES = {"MALLOC_MMAP_THRESHOLD_": str(128 * 1024)}
 
 
 class ResourceMonitor:
