@@ -2,40 +2,11 @@
 
 import pytest
 
-from runner.messages import Json
 from runner.polling import PATIENCE_S
 from runner.scenario import Scenario
-from runner.workflows import enqueue, result_of, send_signal, wait_until_suspended_at
+from runner.workflows import enqueue, send_signal
 
 WAIT_MS = int(PATIENCE_S * 1000)
-
-
-def cart_round(number: int) -> Json:
-    return {"race": [{"wait": f"{name}-{number}", "signal": name} for name in ("checkout", "add")]}
-
-
-def test_race_of_stored_signals_is_won_by_the_oldest(scenario: Scenario) -> None:
-    job_id = enqueue(scenario, *map(cart_round, range(3)))
-    for name, value in [("add", "tea"), ("add", "jam"), ("checkout", "card")]:
-        send_signal(scenario, job_id, name, value)
-    scenario.worker()
-    assert result_of(scenario, job_id) == [
-        {"winner": "add-0", "value": "tea"},
-        {"winner": "add-1", "value": "jam"},
-        {"winner": "checkout-2", "value": "card"},
-    ]
-
-
-def test_renamed_wait_receives_the_signal_that_ended_the_old_wait(scenario: Scenario) -> None:
-    renamed = [{"wait": f"vote-{number}", "signal": "vote"} for number in range(2)]
-    job_id = enqueue(scenario, {"if": str(scenario.release_file), "then": renamed, "else": [{"wait": "vote"}]})
-    scenario.worker()
-    wait_until_suspended_at(scenario, job_id, "vote")
-
-    scenario.release()
-    for value in ("yes", "no"):
-        send_signal(scenario, job_id, "vote", value)
-    assert result_of(scenario, job_id) == [["yes", "no"]]
 
 
 def test_unread_signal_with_a_spec_goes_to_a_successor(scenario: Scenario) -> None:

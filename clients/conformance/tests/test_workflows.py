@@ -6,10 +6,9 @@ from collections import Counter
 import pytest
 
 from runner.clients import Client
-from runner.driver import Driver
 from runner.markers import function_workers
 from runner.polling import PATIENCE_S, until
-from runner.scenario import FINAL_STATUSES, Scenario
+from runner.scenario import Scenario
 from runner.workflows import DAY_MS, enqueue, result_of, step_names, wait_until_suspended
 
 WAIT_MS = int(PATIENCE_S * 1000)
@@ -203,56 +202,3 @@ def test_parent_of_ten_thousand_children_reads_results_in_pages(scenario: Scenar
     scenario.worker()
     assert result_of(scenario, job_id) == [list(range(10_000))]
     assert len(scenario.proxy.requests(lambda request: "/replay" in request.path)) <= 20
-
-
-@pytest.mark.usefixtures("_restore_nodes")
-def test_orders_on_one_slot_survive_deploy_crash_and_failover(scenario: Scenario) -> None:
-    # One client runs the full number, because the orders are processed one commit at a time.
-    count = 1_000 if scenario.client.name == "go" else 40
-    queue = f"{scenario.queue}-children"
-    order = [{"run": "charge"}, {"all": "pack", "jobs": [scenario.spec(args="packed", queue=queue)]}, {"run": "notify"}]
-    orders = scenario.enqueue_all([scenario.spec("workflow", order, lease_ms=2 * scenario.short_ms)] * count)
-    servers = list(scenario.cluster.addresses.values())
-    workers: list[Driver] = []
-
-    def start_worker() -> Driver:
-        workers.append(scenario.worker(driver=scenario.driver(servers)))
-        return workers[-1]
-
-    def crash_worker() -> None:
-        workers[-1].close()
-        start_worker()
-
-    def count_steps() -> int:
-        return sum(len(worker.events("step")) for worker in workers)
-
-    def wait_for_steps(share: float) -> None:
-        """Fails only without progress, because the total time depends on the machine."""
-        while (done := count_steps()) < share * 2 * count:
-            until(f"a step after the first {done}", lambda: count_steps() > done)
-
-    replaced = start_worker()
-    wait_for_steps(0.1)
-    replaced.terminate()
-    replaced.assert_stops_cleanly()
-    start_worker()
-    wait_for_steps(0.2)
-    crash_worker()
-    wait_for_steps(0.3)
-    scenario.cluster.kill(scenario.cluster.leader())
-    wait_for_steps(0.5)
-    # The children have accumulated by now, so they share their commits.
-    scenario.driver(servers).ok("work", queue=queue, slots=500, grace_ms=0)
-    wait_for_steps(0.75)
-    crash_worker()
-    wait_for_steps(1)
-
-    until("all orders to finish", lambda: all(job["status"] in FINAL_STATUSES for job in scenario.jobs()))
-    results = {job["id"]: job["ops"][0].get("result") for job in scenario.jobs()}
-    runs: dict[tuple[int, str], list[int]] = {}
-    for event in (event for worker in workers for event in worker.events("step")):
-        runs.setdefault((event["job"], event["name"]), []).append(event["lease"])
-    # Each step returns its lease, and leases increase. A repeat of a recorded step would have a higher lease.
-    assert results == {job: [max(runs[job, "charge"]), ["packed"], max(runs[job, "notify"])] for job in orders}
-    assert all(len(set(leases)) == len(leases) for leases in runs.values())
-    assert len(scenario.jobs(queue)) == count

@@ -52,7 +52,7 @@ class Program:
             "wait": {"wait": name},
             "sleep": {"sleep": name, "ms": story.random.choice([1, 200, 1300])},
             "pause": {"pause": story.gate("pause")},
-            "child": {"all": name, "jobs": [{"kind": "echo", "queue": story.language, "args": name}]},
+            "child": {"all": name, "jobs": [{"kind": "echo", "queue": story.language, "name": story.key, "args": name}]},
             "deleted-child": {"all": name, "jobs": [{"kind": "exec", "queue": EPHEMERAL_QUEUE, "args": {"argv": ["true"]}}]},
         }
         return leaves[type_]
@@ -163,6 +163,10 @@ def _check_steps(story: Story, job: int, program: Program) -> None:
         leases = [event["lease"] for event in story.events(job, "step", name=name)]
         is_repeated = len(set(leases)) < len(leases) or any(lease > steps[name]["result"] for lease in leases)
         story.expect(Promise.DURABLE_STEPS, not is_repeated, f"{name} ran again after it had committed")
+
+    if parents := program.names("child"):
+        children = story.find_jobs(queue=story.language, name=story.key)
+        story.expect(Promise.DURABLE_STEPS, len(children) == len(parents), f"{parents} submitted {len(children)} children")
 
     for name in program.leaves:
         values = [event["value"] for event in story.events(job, "noted", label=name)]
