@@ -120,3 +120,28 @@ def test_retry_failed_jobs_skips_child_whose_parent_received_the_failure(page: P
     page.see(".panel .callout", f"received by the parent, job {parent}")
     page.click(".panel .actions button", "Retry")
     page.see("#notice", f"Job {child['job']} queued for retry")
+
+
+def test_restart_mixed_failures_changes_only_the_workflows_that_need_it(page: Page, node: Node) -> None:
+    def fail_workflow(kind: str, *names: str) -> int:
+        job = node.submit(kind=kind, queue="shop", retries=0)
+        lease = claim(node, "shop", step_outcomes=True)
+        steps = [{"name": name, "type": "run", **({"error": "offline"} if name == "ship" else {})} for name in names]
+        call(node, lease, "record", steps=steps, running=[])
+        call(node, lease, "finish", outcome="failure", fail_reason="step_failed", retryable=False)
+        return job
+
+    refunded = fail_workflow("order", "charge", "ship", "refund")
+    free = fail_workflow("order", "ship", "apologize")
+    still_paid = fail_workflow("order", "charge")
+    other_kind = fail_workflow("rental", "charge", "ship", "alert")
+
+    page.open("queues/shop")
+    page.click("button", "Retry failed")
+    page.see("dialog", "Retry 4 jobs?", "2 jobs (order)", f"job {other_kind} (rental)")
+    page.click("dialog button", "Retry from a step…")
+    page.choose("First step to run again", "charge")
+    page.see("dialog", "skips 1 job without that step")
+    page.confirm("Discard and retry")
+    page.see("#notice", f"Job {refunded} queued for retry from step charge")
+    assert node.field("state", refunded, free, still_paid, other_kind) == ["waiting", "failed", "failed", "failed"]
