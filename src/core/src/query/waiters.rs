@@ -10,7 +10,7 @@ use raftq_types::ids::JobId;
 use crate::{
     query::read_budget,
     rows::{Cost, RowReader, batches::BatchId},
-    state::State,
+    state::{State, batches::Activity},
 };
 
 const LAST_JOB: JobId = JobId(u64::MAX);
@@ -72,6 +72,20 @@ impl Waiters {
 }
 
 impl State {
+    /// Returns the blocked members of the callback's batches that are newer than the callback, each with its group.
+    pub fn later_blocked_members(&self, rows: &dyn RowReader, callback: JobId, limit: usize) -> Vec<(Arc<str>, JobId)> {
+        let mut members = Vec::new();
+        for (group, batch) in self.bindings(rows, callback) {
+            for activity in [Activity::Stalled, Activity::Delayed] {
+                let waiting = self.dependencies.batches.ranked_before(batch, activity, LAST_JOB);
+                let blocked = waiting.filter(|id| *id > callback && self.dependencies.has_pending(*id));
+                let room = limit - members.len();
+                members.extend(blocked.take(room).map(|id| (group.clone(), id)));
+            }
+        }
+        members
+    }
+
     /// Returns whether a member of a batch that this callback reads depends on the callback, directly or indirectly.
     pub fn blocks_own_batch(&self, rows: &dyn RowReader, callback: JobId) -> bool {
         let bindings = self.bindings(rows, callback);

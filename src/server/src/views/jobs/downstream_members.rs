@@ -19,6 +19,8 @@ use super::read;
 
 /// The maximum number of jobs that are examined for one member. Beyond that, the member counts as an input.
 const ANCESTORS_EXAMINED_MAX: usize = 32;
+/// The maximum number of blocked members that are examined for one callback.
+const BLOCKED_EXAMINED_MAX: usize = 1000;
 
 pub struct DownstreamMembers<'a> {
     view: &'a StateView,
@@ -26,6 +28,15 @@ pub struct DownstreamMembers<'a> {
     callback: JobId,
     /// The answers so far, which keep a chain of members from being read once for each link.
     is_downstream: HashMap<JobId, bool>,
+}
+
+/// Returns whether a blocked member of the callback's batches depends on the callback, and is not among `except`.
+pub fn has_blocked_dependent(view: &StateView, callback: JobId, except: &BTreeSet<JobId>) -> bool {
+    let blocked =
+        view.query(|reading| reading.state().later_blocked_members(&**reading.rows(), callback, BLOCKED_EXAMINED_MAX));
+    blocked.into_iter().filter(|(_, id)| !except.contains(id)).any(|(group, id)| {
+        DownstreamMembers::new(view, group, callback).contains(&*read::query_and_pin(view, |_| ()).rows, id)
+    })
 }
 
 impl<'a> DownstreamMembers<'a> {

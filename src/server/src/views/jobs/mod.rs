@@ -2,7 +2,7 @@
 
 pub mod claimed;
 pub mod dependents;
-mod downstream_members;
+pub mod downstream_members;
 pub mod error_causes;
 pub mod failures;
 pub mod graph;

@@ -38,7 +38,7 @@ use crate::{
             run_blocking,
         },
     },
-    views::jobs::read,
+    views::jobs::{downstream_members::has_blocked_dependent, read},
 };
 
 /// [`raftq_api::RerunRequest`] with a patch, which stays text so that the user's numbers keep their precision.
@@ -93,7 +93,7 @@ pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> 
 
 fn build_copy(call: &ApiRequest, view: &StateView, id: JobId, request: RerunBody) -> Result<Spec, Refusal> {
     let original = with_current_inputs(call, view, read_original(call, view, id)?, &BTreeSet::new());
-    check_copy_can_start(view, id)?;
+    check_copy_can_start(view, id, &original, &BTreeSet::new())?;
 
     let retain = |depends: &Depends| retain_input(call, view, id, &original, depends);
     let mut copy = copy_spec(id, &original, |op| RerunSet::default().translate(id, op, retain));
@@ -117,7 +117,7 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usiz
         original.iter().for_each(|spec| set.insert(id, spec));
 
         // A job that fails these checks stays in the set, so that its dependents are rejected instead of losing an input.
-        let original = original.and_then(|spec| check_copy_can_start(view, id).map(|()| spec));
+        let original = original.and_then(|spec| check_copy_can_start(view, id, &spec, &selected).map(|()| spec));
         originals.insert(id, original.and_then(|spec| check_key_is_free(call, view, &spec).map(|()| spec)));
     }
     let (positions, mut jobs, mut named) = (set.order(ids), Vec::new(), BTreeSet::new());
@@ -203,18 +203,21 @@ fn check_submitter(call: &ApiRequest, id: JobId, spec: &Spec) -> Result<(), Refu
     Ok(())
 }
 
-/// The copy of a failed callback would wait for all members of its batch, including those that wait for the callback.
-fn check_copy_can_start(view: &StateView, id: JobId) -> Result<(), Refusal> {
-    let would_deadlock = view.query(|reading| {
-        let state = reading.state();
-        state.job(id).is_some_and(Job::awaits_retry) && state.blocks_own_batch(&**reading.rows(), id)
-    });
-    if !would_deadlock {
+/// The copy of a callback waits for all members of its batch, including those that wait for the callback or for one of
+/// its dependents. Such a member cannot move to a copy without creating a cycle, so it could wait forever.
+fn check_copy_can_start(view: &StateView, id: JobId, spec: &Spec, selected: &BTreeSet<JobId>) -> Result<(), Refusal> {
+    if !spec.names_a_group() {
         return Ok(());
     }
 
-    let message =
-        format!("cannot rerun job {id}: a member of the group that it waits for depends on it; retry it instead");
+    let remedy = match view.with_state(|reading| reading.state().job(id).map(Job::awaits_retry)) {
+        Some(true) if view.query(|reading| reading.state().blocks_own_batch(&**reading.rows(), id)) => {
+            "retry it instead"
+        }
+        None if has_blocked_dependent(view, id, selected) => "first retry the failed members, and let the group finish",
+        _ => return Ok(()),
+    };
+    let message = format!("cannot rerun job {id}: a member of the group that it waits for depends on it; {remedy}");
     Err(Refusal::Conflict { message: message.into() })
 }
 
