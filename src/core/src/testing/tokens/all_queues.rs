@@ -25,9 +25,6 @@ fn global_operations_require_token_for_all_queues() {
         ("aaaaaaaa", pause(None), true),
         ("aaaaaaaa", pause(Some("prod")), true),
         ("aaaaaaaa", pause(Some("build")), false),
-        ("oooooooo", pause(Some("build")), false),
-        ("oooooooo", pause(Some("prod")), true),
-        ("pppppppp", pause(None), true),
         ("pppppppp", limit(), false),
         ("pppppppp", forget(), false),
     ] {
@@ -79,4 +76,21 @@ fn observe_mode_records_lease_and_child_job_denials() {
     });
     let notices: Vec<_> = notices.collect();
     assert_eq!(notices, [("aaaaaaaa", "submit", "queue"), ("vvvvvvvv", "leases", "holder")]);
+}
+
+#[test]
+fn pause_by_operator_requires_one_queue_in_scope_and_level_14() {
+    let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
+    for (level, expected) in [(13, [false, false, false]), (14, [true, false, false])] {
+        let mut bench =
+            TestReplica::at_level(FeatureLevel(level), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
+        assert_eq!(apply_command(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
+        token(&mut bench, "oooooooo", &[Role::Operate], &["build"]);
+
+        let allowed = [Some("build"), Some("prod"), None].map(|queue| {
+            let pause = Command::Pause { queue: queue.map(Into::into), paused: true };
+            !matches!(by(&mut bench, "oooooooo", pause), CommandResponse::Refused(_))
+        });
+        assert_eq!(allowed, expected, "level {level}");
+    }
 }
