@@ -9,7 +9,24 @@ permissions:
   contents: read
 
 jobs:
+  check:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+
+      - run: scripts/publish check "$GITHUB_REF_NAME"
+
+      # The scripts install the tools that the runner lacks from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+
+      - run: scripts/dev/check-advisories
+
   package:
+    needs: check
     strategy:
       matrix:
         include:
@@ -22,17 +39,13 @@ jobs:
         with:
           persist-credentials: false
 
-      - name: Check that the tag names this version
-        run: grep --quiet --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-
-      # The scripts install the tools that the runner lacks from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
 
       - run: scripts/package packages
         env:
-          RAFTQ_ALL_ARCHITECTURES: "yes"
+          RAFTQ_FOR_REGISTRIES: "yes"
 
       - run: tests/system/install/check packages
 
@@ -41,6 +54,7 @@ jobs:
           name: packages-${{ matrix.architecture }}
           path: packages
           if-no-files-found: error
+          overwrite: true
 
   # Both architectures build the same packages of the clients and the npm launcher. This job keeps one copy.
   collect:
@@ -63,6 +77,7 @@ jobs:
         with:
           name: packages
           path: packages
+          overwrite: true
 
   # Each registry has its own job, so that a failed upload can be repeated alone.
   github:
@@ -72,56 +87,70 @@ jobs:
     permissions:
       contents: write
     steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+
       - uses: actions/download-artifact@v4
         with:
           name: packages
           path: packages
 
-      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes packages/*
+      - run: scripts/publish github packages
         env:
           GH_TOKEN: ${{ github.token }}
 
+  # On PyPI, two projects that do not exist yet cannot trust the same workflow and environment.
   pypi:
     needs: collect
+    strategy:
+      fail-fast: false
+      matrix:
+        project: [raftq, raftq-server, snakemake-executor-plugin-raftq]
     runs-on: ubuntu-24.04
-    environment: release
+    environment: pypi-${{ matrix.project }}
     permissions:
+      contents: read
       id-token: write
     steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+
       - uses: actions/download-artifact@v4
         with:
           name: packages
           path: packages
 
-      - run: mkdir dist && mv packages/*.whl dist
-
-      - uses: pypa/gh-action-pypi-publish@release/v1
+      - uses: mamba-org/setup-micromamba@v2
         with:
-          skip-existing: true
+          init-shell: none
+
+      - run: scripts/publish pypi packages ${{ matrix.project }}
 
   npm:
     needs: collect
     runs-on: ubuntu-24.04
     environment: release
+    permissions:
+      contents: read
+      id-token: write
     steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+
       - uses: actions/download-artifact@v4
         with:
           name: packages
           path: packages
 
+      # Trusted publishing requires npm 11.5.1 or newer.
       - uses: actions/setup-node@v4
         with:
-          node-version: 22
-          registry-url: https://registry.npmjs.org
+          node-version: 24
 
-      # The launcher follows the binaries, or an installation in between would omit them.
-      - run: |
-          version=${GITHUB_REF_NAME#v}
-          for name in raftq-server-linux-x64 raftq-server-linux-arm64 raftq-server raftq; do
-            [ -n "$(npm view "$name@$version" version 2>/dev/null)" ] || npm publish "./packages/$name-$version.tgz"
-          done
-        env:
-          NODE_AUTH_TOKEN: ${{ secrets.NPM_TOKEN }}
+      - run: scripts/publish npm packages
 
   crates:
     needs: collect
@@ -132,12 +161,23 @@ jobs:
         with:
           persist-credentials: false
 
-      # tests/system/crates/check verifies the packaged crates before a release.
-      - run: cargo publish --workspace --locked --no-verify
+      - run: scripts/publish crates
         env:
           CARGO_REGISTRY_TOKEN: ${{ secrets.CARGO_REGISTRY_TOKEN }}
 
-  image:
+  go:
+    needs: collect
+    runs-on: ubuntu-24.04
+    environment: release
+    permissions:
+      contents: write
+    steps:
+      # This checkout keeps its credentials, which push the tags.
+      - uses: actions/checkout@v4
+
+      - run: scripts/publish go
+
+  image-and-chart:
     needs: collect
     runs-on: ubuntu-24.04
     environment: release
@@ -154,16 +194,25 @@ jobs:
           name: packages
           path: packages
 
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+
       - uses: docker/setup-qemu-action@v3
 
       - uses: docker/setup-buildx-action@v3
 
+      - run: >-
+          docker buildx build --platform linux/amd64,linux/arm64 --file packaging/container/Dockerfile
+          --provenance=false --output type=oci,dest=image.tar packages
+
+      # Skopeo and Helm also read Docker's credentials.
       - uses: docker/login-action@v3
         with:
           registry: ghcr.io
           username: ${{ github.actor }}
           password: ${{ github.token }}
 
-      - run: >-
-          docker buildx build --push --platform linux/amd64,linux/arm64 --file packaging/container/Dockerfile
-          --tag "ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" packages
+      - run: scripts/publish image image.tar
+
+      - run: scripts/publish helm
