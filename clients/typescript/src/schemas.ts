@@ -127,6 +127,7 @@ export type BatchStarted = {
 
 export type Blocker = {
   id: number;
+  state?: JobState;
   status: Status | null;
 };
 
@@ -493,6 +494,7 @@ export type ErrorDetails = {
   reason?: string | null;
   required?: string[];
   since?: number;
+  state?: JobState;
   status?: Status;
   total?: number | null;
   version?: number;
@@ -827,6 +829,7 @@ export type JobAnswer = {
 
 export type JobBrief = {
   id: number;
+  state?: JobState;
   status: Status;
   version: number;
 };
@@ -1401,6 +1404,7 @@ export type Role = "read" | "submit" | "work" | "operate" | "admin" | "backup";
 
 export type RootCause = {
   id: number;
+  state?: JobState;
   status: Status;
   suspended: Suspension | null;
   wait_reasons: WaitReason[];
@@ -1701,6 +1705,7 @@ export type StepChild = {
   op: number;
   result?: unknown;
   run_ms?: number;
+  state?: JobState;
   status: Status | null;
   step: string;
 };
@@ -1779,6 +1784,7 @@ export type StreamPage = {
   done: boolean;
   events: StreamEvent[];
   next: number;
+  state?: JobState;
   status: Status;
   successor?: number;
 };
@@ -1956,6 +1962,7 @@ export type Why = {
   explanation?: string[];
   ready_at: number | null;
   root_causes?: RootCause[];
+  state?: JobState;
   status: Status;
   version: number;
   wait_reasons?: WaitReason[];
