@@ -55,10 +55,15 @@ fn follow_tutorial_through_a_failover_prints_the_documented_output() {
 
     let transcript = run_in_terminal(&cluster, &examples, |command| match command {
         _ if command.starts_with("mkdir ") => {
-            format!("unset RAFTQ_SERVER; export RAFTQ_PROFILE=test PATH=$(dirname \"$RAFTQ_BIN\"):$PATH\n{command}")
+            format!("export RAFTQ_PROFILE=test PATH=$(dirname \"$RAFTQ_BIN\"):$PATH\n{command}")
+        }
+        // The node starts while a person types the next command.
+        _ if command.starts_with("raftq node --data-dir ") => {
+            let addresses = format!("RAFTQ_API={} RAFTQ_PEER={}", cluster.node(1).api, cluster.node(1).peer);
+            format!("{addresses} {command}\nuntil raftq list; do sleep 0.1; done")
         }
         _ if command.starts_with("raftq cluster init ") => {
-            format!("{command} --api {} --peer {}", cluster.node(1).api, cluster.node(1).peer)
+            format!("unset RAFTQ_SERVER\n{command} --api {} --peer {}", cluster.node(1).api, cluster.node(1).peer)
         }
         // A person doesn't type quickly enough to remove files that a dying process still creates.
         _ if command.starts_with("cd .. && rm ") => format!("until ({command}); do sleep 0.1; done"),
