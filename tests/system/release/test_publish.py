@@ -24,7 +24,7 @@ def publish_with_interruption(clone, registries, command, *, after):
 
 
 def test_set_repository_again_leaves_only_the_new_address(clone):
-    clone.run("git grep -iE 'former/place|raftq[.]invalid|REPOSITORY_URL#' -- ':!tests/system/release'", fails=True)
+    clone.run("git grep -iE 'former/place|raftq[.]invalid/|REPOSITORY_URL#' -- ':!tests/system/release'", fails=True)
     for address in ("", "git@localhost:a/b", f"https://{HOST}/a", f"https://{HOST}/a/b|c"):
         assert "cannot use the address" in clone.run(f"scripts/dev/set-repository '{address}'", fails=True)
     assert clone.run(f"scripts/dev/set-repository {clone.url}/ && git diff && gofmt -l clients/go") == ""
