@@ -14,6 +14,8 @@ import (
 	"log"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strings"
 )
 
 func main() {
@@ -34,7 +36,10 @@ func publish(module, version, proxyDir string) error {
 	if err != nil {
 		return err
 	}
-	dir := filepath.Join(proxyDir, module, "@v")
+
+	// The proxy protocol escapes capital letters, for file systems that ignore case.
+	escaped := strings.ToLower(regexp.MustCompile("[A-Z]").ReplaceAllString(module, "!$0"))
+	dir := filepath.Join(proxyDir, escaped, "@v")
 	return errors.Join(
 		os.MkdirAll(dir, 0o755),
 		os.WriteFile(filepath.Join(dir, "list"), []byte(version+"\n"), 0o644),
