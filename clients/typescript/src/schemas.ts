@@ -1416,6 +1416,7 @@ export type RowPlan = {
   finished: boolean;
   index: number | null;
   member: boolean;
+  repeatable: boolean;
   unique: string;
 };
 
@@ -1513,6 +1514,7 @@ export type Selection = {
   ids?: string | number | (number | string)[];
   index?: string | number | (number | string)[];
   queue?: string;
+  search?: string;
   state?: string | JobState[];
   status?: string | Status[];
   tenant?: string;
