@@ -132,7 +132,7 @@ struct GlobalArgs {
     #[arg(long, global = true)]
     local: bool,
     /// Fail instead of warning if a queue, group or limit group does not exist, or if a table is blank
-    #[arg(long, global = true, env = "RAFTQ_STRICT", hide_env_values = true, hide_short_help = true)]
+    #[arg(long, global = true, env = "RAFTQ_STRICT", hide_env_values = true)]
     #[arg(value_parser = clap::builder::BoolishValueParser::new())]
     strict: bool,
     /// When to use color. `auto` uses color on a terminal unless NO_COLOR is set

@@ -6,7 +6,11 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::queue_table,
-    requests::{list_entry, node_statuses::collect_statuses},
+    requests::{
+        list_entry,
+        lookup::{self, NameKind},
+        node_statuses::collect_statuses,
+    },
 };
 
 /// The entry to show, by its name or ID.
@@ -35,7 +39,10 @@ pub async fn run(context: &CliContext, entry: ListEntry) -> CliResult {
 async fn show_queue(context: &CliContext, name: &str) -> Result<(), CliError> {
     let output = &context.output;
     let mut list = context.request(ListQueues).send_decoded().await?;
-    let queue = list_entry::find(&list.raw["queues"], "queue", name)?;
+    let queue = match list_entry::find(&list.raw["queues"], "queue", name) {
+        Ok(queue) => queue,
+        Err(failure) => return Err(lookup::explain(context, NameKind::Queue, name, failure).await),
+    };
 
     if output.is_terminal() {
         list.typed.queues.retain(|queue| &*queue.name == name);

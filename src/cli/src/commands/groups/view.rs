@@ -1,4 +1,4 @@
-//! The terminal views of `raftq group list`.
+//! The terminal views of `raftq group`.
 
 use raftq_api::{GroupView, JobState, spec::exec_args::format_command_line};
 
