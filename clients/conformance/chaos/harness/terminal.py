@@ -1,6 +1,7 @@
 """A user of the real CLI, whose token has only the role `submit`."""
 
 import json
+import re
 import shlex
 import subprocess
 import uuid
@@ -15,6 +16,7 @@ from .api import Api
 
 TRANSCRIPT_CHARACTERS = 600
 CLAIM_MAX = 1000
+SUMMARY = re.compile(r"jobs: \d+ kept.*")
 
 
 class Terminal:
@@ -66,6 +68,15 @@ class Terminal:
     def submit_list(self, specs: list[Json], *options: str) -> None:
         lines = [json.dumps(spec | {"groups": [self.name]}) for spec in specs]
         self.run("submit", *options, "--file", "-", stdin="\n".join(lines))
+
+    def submit_as_planned(self, specs: list[Json], *options: str) -> None:
+        """Submits a list after a dry run, which must print the same summary."""
+        self.submit_list(specs, *options, "--dry-run")
+        plan = SUMMARY.findall(self.last_notes)
+        assert plan, self.take_transcript()
+
+        self.submit_list(specs, *options)
+        assert SUMMARY.findall(self.last_notes) == plan, self.take_transcript()
 
     def results(self, *selection: str) -> list[str]:
         """Returns the sorted results, with the status in place of a result that is missing."""

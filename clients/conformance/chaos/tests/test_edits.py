@@ -1,7 +1,7 @@
 """A pipeline that went through edits, failures and repairs ends like its final form, submitted once."""
 
+import json
 import random
-import re
 
 from chaos.promises import Promise
 
@@ -9,7 +9,7 @@ from chaos.promises import Promise
 BAD = "bad"
 CASES = 6
 KEYED = ["--key", "as"]
-SUMMARY = re.compile(r"jobs: \d+ kept.*")
+DOUBT = "may be stale"
 
 
 def run_pipeline(terminal, versions, *options):
@@ -24,11 +24,7 @@ def run_pipeline(terminal, versions, *options):
         specs.append({"as": name, "shell": script, "cwd": str(terminal.directory), "depends": depends})
 
     if options:
-        terminal.submit_list(specs, *options, "--dry-run")
-        plan = SUMMARY.findall(terminal.last_notes)
-        terminal.submit_list(specs, *options)
-        assert plan, terminal.take_transcript()
-        assert SUMMARY.findall(terminal.last_notes) == plan, terminal.take_transcript()
+        terminal.submit_as_planned(specs, *options)
     else:
         terminal.submit_list(specs)
 
@@ -84,6 +80,41 @@ def test_pipeline_after_edits_and_repairs_equals_final_pipeline(terminal, verdic
     for case in range(CASES * repetitions):
         outcomes = compare_histories(terminal, random.Random(f"{seed}.{case}"), run_pipeline, edit_pipeline)
         verdict.compare(Promise.CONVERGENT_PIPELINES, outcomes, terminal.take_transcript())
+
+
+def test_list_without_key_after_edits_is_right_or_doubtful(terminal, seed, repetitions):
+    choices = random.Random(seed)
+    for scope in ["groups", "queue"] * repetitions:
+        terminal.start_over()
+        first = dict.fromkeys("abc", "0")
+        edited = first | {choices.choice("abc"): "1"}
+        shared = {"groups": [terminal.name]} if scope == "groups" else {}
+
+        for count, form in enumerate([first, first, edited, first]):
+            specs = [{"shell": f"echo {version} >{name}", **shared} for name, version in form.items()]
+            specs[-1]["depends"] = [[-1, ["success"]]]
+            terminal.run("submit", "--once", "--wait", "--file", "-", stdin="\n".join(map(json.dumps, specs)))
+
+            files = {name: (terminal.directory / name).read_text().strip() for name in form}
+            assert files == form or DOUBT in terminal.last_notes, terminal.take_transcript()
+            assert count > 1 or DOUBT not in terminal.last_notes, terminal.take_transcript()
+
+
+def test_pipeline_after_deletion_names_the_flag_that_completes_it(terminal, verdict, seed):
+    form = dict.fromkeys("abc", "0")
+    run_pipeline(terminal, form, *KEYED)
+    outcomes = {"submitted once": outcome_of(terminal, form)}
+
+    choices = random.Random(seed)
+    ids = [str(job["id"]) for job in terminal.api.pages("/v1/jobs", "jobs", group=terminal.name)]
+    terminal.run("delete", *choices.sample(ids, choices.randint(1, len(ids))))
+    run_pipeline(terminal, form, *KEYED)
+    assert "--new-batch" in terminal.last_notes, terminal.take_transcript()
+
+    run_pipeline(terminal, form, *KEYED, "--new-batch")
+    outcomes["in a new batch"] = outcome_of(terminal, form)
+    terminal.run("results", "--group", terminal.name)
+    verdict.compare(Promise.CONVERGENT_PIPELINES, outcomes, terminal.take_transcript())
 
 
 def test_dry_run_after_rerun_of_input_plans_the_dependents(terminal):

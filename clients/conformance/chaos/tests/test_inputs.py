@@ -3,6 +3,8 @@
 import json
 import random
 
+import pytest
+
 from chaos.harness.terminal import finish
 from chaos.promises import Promise
 from runner.polling import until
@@ -67,12 +69,79 @@ def test_resubmit_edited_pipeline_runs_exactly_what_lies_downstream(terminal, ve
             # The last submission changes nothing.
             if version < 3:
                 payloads[choices.randrange(size // 2)] += f", edit {version}"
-            terminal.submit_list(pipeline(terminal, graph, payloads), "--once", "--batch", str(choices.choice([3, 1000])))
+            terminal.submit_as_planned(pipeline(terminal, graph, payloads), "--once", "--batch", str(choices.choice([3, 1000])))
 
             after = evaluate(graph, payloads)
             downstream = {payload: result for payload, result in after.items() if before.get(payload) != result}
             verdict.compare(Promise.CURRENT_INPUTS, {"expected": downstream, "ran": work(terminal)}, terminal.take_transcript())
             before = after
+
+
+def named_pipeline(terminal, graph, payloads):
+    return [spec | {"as": f"step{step}"} for step, spec in enumerate(pipeline(terminal, graph, payloads))]
+
+
+@pytest.mark.parametrize("flag", ["--once", "--key=as"])
+def test_resubmit_while_jobs_continue_runs_each_part_once(terminal, verdict, seed, flag):
+    graph = [*random_graph(random.Random(seed), 3), [2]]
+    payloads = [f"step {step}" for step in range(len(graph))]
+    specs = named_pipeline(terminal, graph, payloads)
+    expected = sorted([*payloads, *(f"{payload}, rest" for payload in payloads)])
+
+    ran = []
+    terminal.submit_as_planned(specs, flag)
+    while len(ran) <= len(expected) and (grants := terminal.worker_api.call("POST", "/v1/claim", terminal.claim(100))["jobs"]):
+        for grant in grants:
+            payload = grant["op"]["args"]
+            ran.append(payload)
+            fields = {"continue_as": job(terminal, f"{payload}, rest")} if payload in payloads else {}
+            end(terminal, grant, outcome="success", **fields)
+        terminal.submit_as_planned(specs, flag)
+    verdict.compare(Promise.CURRENT_INPUTS, {"expected": expected, "ran": sorted(ran)}, terminal.take_transcript())
+
+
+@pytest.mark.parametrize("flag", ["--once", "--key=as"])
+def test_dry_run_after_holds_failures_and_edits_prints_the_real_plan(terminal, seed, repetitions, flag):
+    for case in range(repetitions):
+        choices = random.Random(f"{seed}.{case}")
+        graph = [[], *([choices.randrange(step)] for step in range(1, STEPS))]
+        payloads = [f"step {step}" for step in range(STEPS)]
+        terminal.start_over()
+        terminal.submit_list(named_pipeline(terminal, graph, payloads), flag)
+
+        blocked = terminal.api.pages("/v1/jobs", "jobs", group=terminal.name, status="blocked")
+        terminal.run("hold", str(choices.choice(blocked)["id"]))
+        for change in choices.sample(["edit", "drop an input", "none"], 3):
+            work(terminal, failing={choices.choice(payloads[:2])})
+            if change == "edit":
+                payloads[0] += ", edited"
+            elif change == "drop an input":
+                graph[choices.randrange(1, STEPS // 2)] = []
+            terminal.submit_as_planned(named_pipeline(terminal, graph, payloads), flag)
+        terminal.take_transcript()
+
+
+def test_rerun_around_callback_gives_each_copy_the_inputs_of_its_original(terminal, verdict, seed, repetitions):
+    payloads = ["row", "merge", "report", "mail"]
+    expected = evaluate([[], [0], [1], [2]], payloads)
+    choices = random.Random(seed)
+    cases = [(None, {1}), (None, {1, 2}), ("mail", {1, 2, 3}), ("report", {1, 2}), ("merge", {1, 2})]
+    for failing, selected in cases * repetitions:
+        blocks_member = failing in ("merge", "report")
+        terminal.start_over()
+        inputs = [[], [f"group:{terminal.name}"], [-1], [-1]]
+        ids = terminal.api.submit([job(terminal, *step, groups=[terminal.name]) for step in zip(payloads, inputs, strict=True)])
+        results = work(terminal, {failing})
+
+        # The callback's copy would wait for a member that a failure blocks, so only a retry is accepted.
+        copied = sorted(selected | {choices.randrange(2)})
+        terminal.run("rerun", *(str(ids[step]) for step in copied), exit_codes=(1,) if blocks_member else (0,))
+        if blocks_member:
+            terminal.run("retry", str(ids[payloads.index(failing)]))
+
+        repeated = work(terminal)
+        assert payloads[max(selected)] in repeated, terminal.take_transcript()
+        verdict.compare(Promise.CURRENT_INPUTS, {"expected": expected, "read": results | repeated}, terminal.take_transcript())
 
 
 def test_resubmit_callback_runs_it_only_after_its_batch_has_changed(terminal, verdict, seed, repetitions):

@@ -4,6 +4,8 @@ import json
 import random
 import shlex
 
+import pytest
+
 from chaos.harness.terminal import finish
 from chaos.promises import Promise
 from runner.polling import until
@@ -118,6 +120,56 @@ def test_keyed_rows_replace_only_the_rows_of_their_own_night(node, terminal, ver
         shown = {run["slot_at"] // DAY_MS: run["state"] for run in schedule(node, terminal, "show")["runs"]}
         verdict.compare(Promise.RUN_OUTCOMES, {"expected": states, "shown": shown}, terminal.take_transcript())
         assert summary in terminal.last_notes
+
+
+@pytest.mark.parametrize("identity", [["--once"], ["--unique", "publish"]], ids=["replaced", "kept"])
+def test_backfill_of_failed_night_runs_its_callback_once(node, terminal, verdict, seed, identity):
+    add_schedule(node, terminal, "--cron", "@daily", "--paused")
+    submit = ["submit", "--group", terminal.name, "--queue", terminal.name]
+    callback = [
+        *identity,
+        "--depends",
+        f"group:{terminal.name}:success",
+        "--kind",
+        "publish",
+        "--args",
+        json.dumps(terminal.name),
+    ]
+    choices = random.Random(seed)
+    table = [choices.choice(["--once", "--key=id"]), "--table", "-", "--", "true"]
+
+    published = []
+    for outcome in [*["failure"] * choices.randint(1, 2), "success"]:
+        backfill(node, terminal, 1, 1, "--missing")
+        runs = claim(terminal, "run")
+
+        # Everything that can run does so before the script's next command.
+        for options in (table, callback):
+            terminal.run(*submit, *options, stdin="id\na\nb\n", in_job=runs[0]["job"]["id"])
+            for grant in claim(terminal, "exec"):
+                end(terminal, [grant], outcome)
+            for grant in claim(terminal, "publish"):
+                published.append(outcome)
+                end(terminal, [grant])
+        end(terminal, runs)
+
+    [run] = schedule(node, terminal, "show")["runs"]
+    observed = (published, claim(terminal, "publish"), run["state"], run["reused"])
+    outcomes = {"expected": (["success"], [], "succeeded", False), "observed": observed}
+    verdict.compare(Promise.RUN_OUTCOMES, outcomes, terminal.take_transcript())
+
+
+def test_prune_in_older_run_recommends_only_a_backfill(node, terminal):
+    add_schedule(node, terminal, "--cron", "@daily", "--paused")
+    table = ["--group", terminal.name, "--queue", terminal.name, "--key", "id", "--prune", "--table", "-", "--", "true"]
+    backfill(node, terminal, 1, 2)
+    runs = [grant["job"]["id"] for grant in claim(terminal, "run")]
+    for run in runs:
+        terminal.run("submit", *table, stdin="id\na\nb\n", in_job=run)
+
+    terminal.run("submit", *table, stdin="id\na\n", in_job=runs[0], exit_codes=(1, 4))
+    assert "backfill" in terminal.last_notes
+    assert "again" not in terminal.last_notes
 
 
 def test_skip_run_waits_for_the_batch_but_not_for_its_failure(node, terminal):
