@@ -6,7 +6,7 @@ from raftq.testing import Node
 client = raftq.Client()
 
 
-@client.task(name="double")
+@client.task("double")
 def double(number: int) -> int:
     return 2 * number
 
