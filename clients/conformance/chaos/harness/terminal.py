@@ -1,4 +1,4 @@
-"""A user of the real CLI, whose token has only the role `submit`."""
+"""A user of the real CLI, whose token has only the role `submit` by default."""
 
 import json
 import re
@@ -20,8 +20,8 @@ SUMMARY = re.compile(r"jobs: \d+ kept.*")
 
 
 class Terminal:
-    def __init__(self, cluster: JoinedCluster, directory: Path) -> None:
-        token_file = cluster.token_file("user", "submit")
+    def __init__(self, cluster: JoinedCluster, directory: Path, token_file: Path | None = None) -> None:
+        token_file = token_file or cluster.token_file("user", "submit")
         self.api = Api(cluster, token_file)
         self.worker_api = Api(cluster, cluster.token_file("machine", "work"))
         self._command = [str(cluster.program), "--timeout", f"{PATIENCE_S:.0f}s"]

@@ -2,12 +2,12 @@
 
 import json
 import re
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import pytest
 
 from chaos.harness.api import Rejected
-from chaos.harness.terminal import finish
+from chaos.harness.terminal import Terminal, finish
 from chaos.promises import Promise
 
 HOUR_MS = 3_600_000
@@ -18,6 +18,13 @@ NOT_JOBS = {"ops", "steps", "running", "select"}
 # What the routes and commands require in addition to the job.
 BODIES = {"priority": {"priority": 3}, "signals": {"name": "go"}}
 ARGUMENTS = {"edit": ["--priority", "3"]}
+
+
+@pytest.fixture
+def terminal(node, tmp_path):
+    """Some commands reject a submitter's token."""
+    with closing(Terminal(node, tmp_path, node.admin_token_file)) as terminal:
+        yield terminal
 
 
 @pytest.fixture
@@ -98,7 +105,7 @@ def test_every_job_route_reports_the_state(terminal, submit_jobs, verdict):
 
         body = BODIES.get(match[1], {}) if method == "post" else None
         for job in ids:
-            # Most routes reject some states, and those for workers reject this token.
+            # Most routes reject some states, and those for workers need a lease.
             with suppress(Rejected):
                 response = terminal.api.call(method.upper(), path.format(id=job), body)
                 if check_states(terminal, verdict, f"{method} {path}", response, job):
@@ -116,11 +123,12 @@ def test_every_job_command_reports_the_state(terminal, submit_jobs, verdict):
         documents = [json.loads(line, object_hook=lambda entry: entry | {"details": None}) for line in lines]
         return check_states(terminal, verdict, f"raftq {command}", documents)
 
-    submit_jobs()
-    compared = {name for name in selecting_commands(terminal, "Inspect jobs") if check(name, "--group", terminal.name)}
+    succeeded, failed, *_ = map(str, submit_jobs())
+    compared = {name for name in selecting_commands(terminal, "Run jobs") if check(name, succeeded, failed) + check(name, failed)}
+    compared |= {name for name in selecting_commands(terminal, "Inspect jobs") if check(name, "--group", terminal.name)}
     compared |= {name for name in selecting_commands(terminal, "Change jobs") if check(name, *map(str, submit_jobs()))}
 
-    assert compared >= {"list", "show", "why", "results", "failures", "retry", "hold", "cancel", "edit"}
+    assert compared >= {"wait", "watch", "list", "show", "why", "results", "failures", "retry", "hold", "cancel", "edit"}
 
 
 def test_human_output_in_a_pipe_has_the_words_of_a_terminal(terminal, submit_jobs, verdict):

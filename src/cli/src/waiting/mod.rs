@@ -396,9 +396,9 @@ pub async fn poll_once(
 /// Prints one finished job as a row.
 fn report(context: &CliContext, job: &JobJson) -> Result<(), CliError> {
     if context.output.is_json() {
-        return Ok(context
-            .output
-            .json(&json!({ "id": job.id(), "status": job.status, "exit_code": job.exit_code() }))?);
+        let outcome =
+            json!({ "id": job.id(), "status": job.status, "state": job.state(), "exit_code": job.exit_code() });
+        return Ok(context.output.json(&outcome)?);
     }
     if context.output.is_terminal() {
         return Ok(context.output.line(&describe_outcome(job))?);
