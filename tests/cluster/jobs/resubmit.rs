@@ -483,7 +483,8 @@ fn resubmit_with_removed_dependency_does_not_wait_for_failed_job() {
     let (free, error) = (r#""shell": "echo b""#, r#""shell": "echo b", "depends": [[-1, ["error"]]]"#);
     for (before, now) in [(success, free), (success, error), (group, free)] {
         let (cluster, printed) = give_again([&[before], &[now]], "", "true");
-        assert_eq!(printed, "1\n3\n", "{before}, then {now}");
+        let summary = "raftq: jobs: 0 kept, 0 new, 1 replaced (line 2), 1 retried (line 1)";
+        assert_eq!(printed, format!("1\n3\n{summary}\n"), "{before}, then {now}");
         assert_eq!(bash(&cluster, "raftq wait 3").code, 0, "{before}, then {now}");
     }
 }
@@ -491,7 +492,10 @@ fn resubmit_with_removed_dependency_does_not_wait_for_failed_job() {
 #[test]
 fn resubmit_with_inserted_line_makes_next_batch_wait_for_it() {
     let [b, x, c] = ["b", "x", "c"].map(|name| format!(r#""shell": "echo {name}", "depends": [[-1, ["success"]]]"#));
-    assert_eq!(give_again([&[&b, &c], &[&b, &x, &c]], "--batch 1", "true").1, "1\n2\n4\n5\n");
+    assert_eq!(
+        give_again([&[&b, &c], &[&b, &x, &c]], "--batch 1", "true").1,
+        "1\n2\n4\n5\nraftq: jobs: 1 kept, 1 new, 1 replaced (line 4), 1 retried (line 1)\n"
+    );
 }
 
 #[test]
@@ -528,14 +532,18 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
         )
     };
     let unchanged = format!("{0}; raftq wait 1 >&2; {0}; raftq wait 1 >&2", list("false"));
-    assert_eq!(bash(&cluster, &unchanged).stdout, "1\n2\n1\n2\n");
+    assert_eq!(
+        bash(&cluster, &unchanged).stdout,
+        "1\n2\nraftq: jobs: 0 kept, 2 new, 0 replaced\n\
+         1\n2\nraftq: jobs: 1 kept, 0 new, 0 replaced, 1 retried (line 1)\n"
+    );
     let printed = bash(&cluster, &list("echo part >> ran")).stdout;
     assert!(printed.starts_with("3\n4\n") && printed.contains("1 failed job outside this list (1)"), "{printed}");
     let live = bash(&cluster, "raftq kick 2 2>&1");
     assert!(live.code != 0 && live.stdout.contains("job 4 has replaced this job"), "{}", live.stdout);
     assert_eq!(
         bash(&cluster, &format!("raftq bury 1 >&2; {}", list("echo part >> ran"))).stdout,
-        "3\n4\n",
+        "3\n4\nraftq: jobs: 2 kept, 0 new, 0 replaced\n",
         "it is set aside"
     );
     assert_eq!(
