@@ -79,6 +79,7 @@ def test_one_bug_is_one_cause_whatever_its_identifiers(node, terminal, verdict, 
     for _ in range(repetitions):
         terminal.start_over()
         bugs = [fail_jobs(terminal, [f"No module named '{module}'"] * 2) for module in ("numpy", "torch")]
+        bugs.append(fail_jobs(terminal, [f"cat: {word(choices)}.csv: No such file or directory" for _ in range(12)]))
         for first in IDENTIFIERS:
             second = choices.choice(IDENTIFIERS)
             verb = word(choices)

@@ -3,6 +3,7 @@
 //! Jobs that fail for the same reason print almost the same error. Values, such as IDs, times and addresses, never
 //! distinguish causes. Names, which are quoted text and paths, are ambiguous: `No module named 'numpy'` names the cause,
 //! but `no such user 'ann'` names the input. They distinguish causes only while a message has few variants.
+//! A plain word, as in `user ann has no plan`, usually names the cause, so it is ignored only if it has many variants.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,6 +16,10 @@ use regex::{Captures, Regex};
 pub const LINE_CHARS_MAX: usize = 160;
 /// A message with more variants is one cause.
 const VARIANTS_MAX: usize = 3;
+/// Lines that differ in one plain word are one cause if there are more of them.
+const WORD_VARIANTS_MAX: usize = 9;
+/// A shorter line, such as `error: timeout`, says too little without one of its words.
+const WORDS_MIN: usize = 3;
 /// Values with more digits are assumed to be IDs, times or ports.
 const STABLE_DIGITS_MAX: usize = 3;
 
@@ -23,12 +28,14 @@ const IDENTIFIER: &str = "[A-Za-z_-]*[0-9][0-9A-Za-z_-]*";
 const EMAIL_ADDRESS: &str = "[0-9A-Za-z_.+-]+@[0-9A-Za-z_.-]+";
 const QUOTED: &str = r#"(?:'[^']*'|"[^"]*"|`[^`]*`)"#;
 const PATH: &str = r#"[^ '"`]*/[^ '"`]*"#;
+const WORD: &str = r#"[^ '"`/]+"#;
 
 /// The masks are digits, because no other digit remains in a masked line.
 const IDENTIFIER_MASK: char = '0';
 const EMAIL_ADDRESS_MASK: char = '1';
 const QUOTED_MASK: char = '2';
 const PATH_MASK: char = '3';
+const WORD_MASK: char = '4';
 
 static VALUE: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(&format!("({EMAIL_ADDRESS})|{IDENTIFIER}")).expect("the pattern is valid"));
@@ -43,7 +50,11 @@ pub struct MaskedLine {
 }
 
 /// The variants of each message in a set of lines.
-pub struct Causes<'a>(BTreeMap<&'a str, BTreeSet<&'a str>>);
+pub struct Causes<'a> {
+    variants: BTreeMap<&'a str, BTreeSet<&'a str>>,
+    /// The shared text of each message in which a plain word varies.
+    without_word: BTreeMap<&'a str, String>,
+}
 
 impl MaskedLine {
     pub fn new(line: &str) -> Self {
@@ -59,14 +70,55 @@ impl<'a> Causes<'a> {
         for line in lines {
             variants.entry(&line.without_names).or_default().insert(&line.without_values);
         }
-        Self(variants)
+
+        let messages: Vec<&str> = variants.keys().copied().collect();
+        Self { variants, without_word: mask_varying_words(&messages) }
     }
 
     /// Returns the masked text that the line shares with all lines of its cause.
-    pub fn of(&self, line: &'a MaskedLine) -> &'a str {
-        let names_vary = self.0.get(&*line.without_names).is_some_and(|variants| variants.len() > VARIANTS_MAX);
+    pub fn of(&self, line: &'a MaskedLine) -> &str {
+        if let Some(shared) = self.without_word.get(&*line.without_names) {
+            return shared;
+        }
+
+        let names_vary = self.variants.get(&*line.without_names).is_some_and(|variants| variants.len() > VARIANTS_MAX);
         if names_vary { &line.without_names } else { &line.without_values }
     }
+}
+
+/// Finds the sets of messages that differ in one plain word, and returns each member with that word masked.
+fn mask_varying_words<'a>(messages: &[&'a str]) -> BTreeMap<&'a str, String> {
+    let mut sets: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
+    for &message in messages {
+        for surroundings in around_plain_words(message) {
+            sets.entry(surroundings).or_default().push(message);
+        }
+    }
+
+    let mut masked = BTreeMap::new();
+    for ((before, after), members) in sets {
+        // Sets must not overlap, because a cause's pattern would then select the jobs of another cause.
+        if members.len() > WORD_VARIANTS_MAX && !members.iter().any(|member| masked.contains_key(member)) {
+            masked.extend(members.into_iter().map(|member| (member, format!("{before}{WORD_MASK}{after}"))));
+        }
+    }
+    masked
+}
+
+/// Returns the text before and after each plain word, except the first, which is usually the program or the error's type.
+fn around_plain_words(message: &str) -> Vec<(&str, &str)> {
+    // Where a shortened message ends depends on the word's length.
+    if message.split_whitespace().count() < WORDS_MIN || message.chars().count() >= LINE_CHARS_MAX {
+        return Vec::new();
+    }
+
+    let around_next_word = |(space, _): (usize, &str)| {
+        let (before, rest) = message.split_at(space + 1);
+        let (word, after) = rest.split_at(rest.find(' ').unwrap_or(rest.len()));
+        let is_plain = !word.is_empty() && !word.contains(['\'', '"', '`', QUOTED_MASK, PATH_MASK]);
+        is_plain.then_some((before, after))
+    };
+    message.match_indices(' ').filter_map(around_next_word).collect()
 }
 
 /// Returns a regular expression for the lines of a cause.
@@ -76,6 +128,7 @@ pub fn line_pattern(cause: &str) -> String {
         EMAIL_ADDRESS_MASK => EMAIL_ADDRESS.to_owned(),
         QUOTED_MASK => QUOTED.to_owned(),
         PATH_MASK => PATH.to_owned(),
+        WORD_MASK => WORD.to_owned(),
         _ => regex::escape(&letter.to_string()),
     };
     let escaped: String = cause.chars().map(unmask).collect();
@@ -85,7 +138,12 @@ pub fn line_pattern(cause: &str) -> String {
 
 /// Returns what the lines of one cause have in common, with `#` for each part that varies or is likely to.
 pub fn common_text(lines: &[&str]) -> String {
-    let variants: BTreeSet<String> = lines.iter().map(|line| MaskedLine::new(line).without_values).collect();
+    let masked: Vec<MaskedLine> = lines.iter().map(|line| MaskedLine::new(line)).collect();
+    if let Some((_, shared)) = Causes::among(&masked).without_word.pop_first() {
+        return shared.replace(|letter: char| letter.is_ascii_digit(), "#");
+    }
+
+    let variants: BTreeSet<String> = masked.into_iter().map(|line| line.without_values).collect();
     let hide_names = |line: &&str| if variants.len() > 1 { mask(line, &NAME, '#', '#') } else { (*line).to_owned() };
     let lines: Vec<String> = lines.iter().map(hide_names).collect();
     let Some(first) = lines.first() else { return String::new() };
@@ -143,6 +201,28 @@ mod tests {
                 assert_eq!(causes.of(masked_other) == cause, bug == other_bug, "{line} and {other}");
                 assert_eq!(pattern.is_match(other), bug == other_bug, "{line} and {other}");
             }
+        }
+    }
+
+    #[test]
+    fn plain_word_with_many_variants_is_one_cause() {
+        let mut lines: Vec<String> = ('a'..='j').map(|name| format!("cat: {name}.csv: not found")).collect();
+        assert_eq!(common_text(&lines.iter().map(String::as_str).collect::<Vec<_>>()), "cat: # not found");
+
+        // The first of these sets overlaps with the one above.
+        lines.extend(('a'..='j').map(|name| format!("cat: a.csv: not {name}")));
+        lines.extend(('a'..='i').map(|name| format!("the connection was {name}")));
+        lines.extend(('a'..='j').flat_map(|name| [format!("error: {name}"), format!("{name}: not found")]));
+        lines.extend(["cat: a/b: not found", "cat: 'a b': not found"].map(String::from));
+        let masked: Vec<MaskedLine> = lines.iter().map(|line| MaskedLine::new(line)).collect();
+        let causes = Causes::among(&masked);
+
+        for (position, line) in masked.iter().enumerate() {
+            let pattern = Regex::new(&line_pattern(causes.of(line))).expect("a pattern");
+            let selected = lines.iter().filter(|other| pattern.is_match(other)).count();
+            let counted = masked.iter().filter(|other| causes.of(other) == causes.of(line)).count();
+            let expected = if position < 10 { 10 } else { 1 };
+            assert_eq!([selected, counted], [expected; 2], "{pattern}");
         }
     }
 
