@@ -22,7 +22,9 @@ pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
             ))
         }
         ErrorKind::InvalidSubcommand => match error.get(ContextKind::InvalidSubcommand)? {
-            ContextValue::String(word) => foreign_command_hint(word, args_after_command(word, words)?),
+            ContextValue::String(word) => {
+                missing_verb_hint(words).or_else(|| foreign_command_hint(word, args_after_command(word, words)?))
+            }
             _ => None,
         },
         ErrorKind::UnknownArgument => match error.get(ContextKind::InvalidArg)? {
@@ -35,7 +37,7 @@ pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
             _ => None,
         },
         ErrorKind::ValueValidation => match error.get(ContextKind::InvalidValue)? {
-            ContextValue::String(word) => priority_order_hint(word, words),
+            ContextValue::String(word) => missing_verb_hint(words).or_else(|| priority_order_hint(word, words)),
             _ => None,
         },
         _ => None,
@@ -63,6 +65,28 @@ const FOREIGN_COMMANDS: [(&str, &str); 18] = [
     ("cron", "use `raftq schedule`"),
     ("exec", "use `raftq submit --follow -- COMMAND`"),
 ];
+
+/// Likely verbs that a noun lacks. clap would suggest a verb with similar letters, such as `reset` for `delete`.
+const MISSING_VERBS: [(&str, &[&str], &str); 10] = [
+    ("group", &["create", "add"], "a group appears with its first job, from `raftq submit -g NAME`"),
+    ("queue", &["create", "add"], "a queue appears with its first job, from `raftq submit -q NAME`"),
+    ("group", &["delete", "remove", "rm"], "to delete its jobs, use `raftq delete -g NAME`"),
+    ("queue", &["delete", "remove", "rm"], "to delete its jobs, use `raftq delete -q NAME`"),
+    ("group", &["cancel", "retry", "rerun", "wait", "results"], "use `raftq VERB -g NAME`"),
+    ("job", &["cancel", "retry", "rerun", "wait", "result", "logs"], "use `raftq VERB ID`"),
+    ("limit", &["remove", "rm"], "use `raftq limit delete NAME`"),
+    ("schedule", &["set", "edit", "update"], "use `raftq schedule create NAME --replace` with all of its settings"),
+    ("worker", &["delete", "remove", "rm"], "for a worker that is permanently gone, use `raftq worker evict ID`"),
+    ("worker", &["pause", "resume"], "use `raftq VERB --worker ID`"),
+];
+
+/// Handles `raftq group delete nightly`.
+fn missing_verb_hint(words: &[OsString]) -> Option<String> {
+    MISSING_VERBS.iter().find_map(|(noun, verbs, meant)| {
+        let verb = args_after_command(noun, words)?.first()?.to_str()?;
+        verbs.contains(&verb).then(|| format!("unknown command `{noun} {verb}`: {}", meant.replace("VERB", verb)))
+    })
+}
 
 /// Returns the arguments after `word` if `word` is the top-level command, unlike `stop` in `raftq cluster stop`.
 fn args_after_command<'w>(word: &str, words: &'w [OsString]) -> Option<&'w [OsString]> {
@@ -293,6 +317,12 @@ mod tests {
                 "raftq submit --name run1 -- python3 train.py --epochs 5.",
             ),
             ("top", "raftq status --watch"),
+            ("group delete nightly", "`raftq delete -g NAME`"),
+            ("--json queue create mail", "`raftq submit -q NAME`"),
+            ("job result 17", "`raftq result ID`"),
+            ("limit rm db", "`raftq limit delete NAME`"),
+            ("schedule set poll --every 2h", "--replace"),
+            ("worker pause w1", "`raftq pause --worker ID`"),
             ("version", "raftq --version"),
             ("status 2", "`raftq show 2`"),
             ("list --kind mail", "--filter 'kind = VALUE'"),

@@ -63,6 +63,7 @@ pub async fn run(context: &CliContext, args: GroupsArgs) -> CliResult {
 }
 
 async fn start_batch(context: &CliContext, name: &str) -> Result<(), CliError> {
+    lookup::warn_of_similar(context, NameKind::Group, name).await;
     batches::start(context, name).await?;
     Ok(context.output.outcome(&format!("Started a new batch in group {name}."), &json!({ "name": name }))?)
 }
