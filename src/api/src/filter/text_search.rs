@@ -1,11 +1,11 @@
 //! Searches for plain words in the labels and values that a submitter attached to a job. Environment variables are not
 //! searched, because a reader could use the search to guess the secrets in them.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use raftq_types::job::{Json, OpSpec, Payload, Spec};
 use regex::{Regex, RegexBuilder};
-use serde_json::Value;
+use serde_json::{Value, value::RawValue};
 
 use crate::spec::{exec_args::ExecArgs, op_args::command_of};
 
@@ -40,6 +40,9 @@ impl Words {
         let mut texts: Vec<Cow<'_, str>> = labels(spec).chain([error]).map(Cow::Borrowed).collect();
         texts.extend(spec.params.iter().chain(&spec.meta).flat_map(json_texts));
         texts.extend(spec.ops.iter().flat_map(input));
+        if self.0.iter().any(|word| word.as_str().contains('=')) {
+            texts.extend(spec.params.iter().flat_map(parameter_labels));
+        }
 
         let key = spec.unique.as_deref().unwrap_or_default();
         self.0.iter().all(|word| texts.iter().any(|text| word.is_match(text)) || is_in_key(word, key))
@@ -97,6 +100,16 @@ fn json_texts(json: &Json) -> Vec<Cow<'_, str>> {
     texts
 }
 
+/// Returns each parameter as a list of jobs shows it, such as `lr=0.1`.
+fn parameter_labels(params: &Json) -> Vec<Cow<'_, str>> {
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_str(&params.0).unwrap_or_default();
+    let label = |(name, value): (String, &RawValue)| {
+        let text: String = serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned());
+        Cow::Owned(format!("{name}={text}"))
+    };
+    fields.into_iter().map(label).collect()
+}
+
 fn is_in_key(word: &Regex, key: &str) -> bool {
     let has_digest = || key.split(|letter: char| !letter.is_ascii_hexdigit()).any(|run| run.len() >= DIGEST_DIGITS);
     word.find(key).is_some_and(|found| found.len() >= DIGEST_MATCH_BYTES_MIN || !has_digest())
@@ -105,6 +118,14 @@ fn is_in_key(word: &Regex, key: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn search_finds_parameter_by_its_label() {
+        let spec = Spec { params: Some(Json(r#"{"lr": 1e-3, "model": "small"}"#.into())), ..Spec::of_ops(Vec::new()) };
+        let fit = |text: &str| Words::parse(text).expect("words").fit(&spec);
+        assert!(fit("lr=1e-3 model=small"));
+        assert!(!fit("lr=small"));
+    }
 
     #[test]
     fn search_requires_each_word_in_user_supplied_fields() {
