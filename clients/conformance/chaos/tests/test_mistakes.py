@@ -10,13 +10,15 @@ from chaos.promises import Promise
 
 SELECTING_COMMANDS = "list show why logs watch results failures wait cancel kill retry rerun hold unhold archive delete"
 SELECTIONS = [*SELECTING_COMMANDS.split(), "edit --retries 1", "priority --to high"]
-#: Commands that take a name, and their released exit code if the name is unknown.
+#: Commands that take a name, and their exit code without `--strict` if the name is unknown.
 NAMED_COMMANDS = {
     "wait -g {}": 0,
     "resume {}": 0,
     "stats -q {}": 0,
     "limit {}": 0,
     "limit {} --remove": 0,
+    "limit show {}": 1,
+    "limit delete {}": 1,
     "groups {}": 1,
     "schedule show {}": 1,
     "schedule run {}": 1,

@@ -64,6 +64,11 @@ pub async fn check(context: &CliContext, kind: NameKind, name: &str) -> Result<b
     }
 }
 
+/// Fails if the name is unknown.
+pub async fn require(context: &CliContext, kind: NameKind, name: &str) -> Result<(), CliError> {
+    Box::pin(describe_absence(context, kind, name)).await?.map_or(Ok(()), |message| Err(not_found(message)))
+}
+
 /// Adds the nearest name to the cluster's own rejection of an unknown name.
 pub async fn explain(context: &CliContext, kind: NameKind, name: &str, failure: CliError) -> CliError {
     let Some(error) = failure.rejection().filter(|error| error.code == "not_found") else { return failure };

@@ -34,6 +34,9 @@ pub struct LimitArgs {
     /// Remove the group's concurrency limit and its rate. With --rate, remove only the concurrency limit
     #[arg(long, conflicts_with = "max", requires = "name")]
     remove: bool,
+    /// Without a verb, an unknown name keeps its released exit code.
+    #[arg(skip)]
+    must_exist: bool,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -89,11 +92,11 @@ impl From<LimitVerb> for LimitArgs {
     fn from(verb: LimitVerb) -> Self {
         match verb {
             LimitVerb::List => Self::default(),
-            LimitVerb::Show { name } => Self { name: Some(name), ..Self::default() },
+            LimitVerb::Show { name } => Self { name: Some(name), must_exist: true, ..Self::default() },
             LimitVerb::Set(LimitSetArgs { name, max, rate, delay }) => {
-                Self { name: Some(name), max, rate, delay, remove: false }
+                Self { name: Some(name), max, rate, delay, ..Self::default() }
             }
-            LimitVerb::Delete { name } => Self { name: Some(name), remove: true, ..Self::default() },
+            LimitVerb::Delete { name } => Self { name: Some(name), remove: true, must_exist: true, ..Self::default() },
         }
     }
 }
@@ -119,6 +122,8 @@ pub async fn limit(context: &CliContext, args: LimitArgs) -> CliResult {
 
     if args.max.is_some() || matches!(args.rate, Some(RateArg(Some(_)))) || args.delay.is_some() {
         lookup::warn_of_similar(context, NameKind::Limit, name).await;
+    } else if args.must_exist {
+        lookup::require(context, NameKind::Limit, name).await?;
     } else if !lookup::check(context, NameKind::Limit, name).await? && context.output.is_terminal() {
         return Ok(ExitKind::Ok);
     }
