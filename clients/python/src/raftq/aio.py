@@ -409,7 +409,7 @@ class Client(PicklableClient):
         return await self.call(endpoints.evict_worker(name, force))
 
     async def enter_worker(self, name: str, **entry: object) -> None:
-        """Registers a worker for `raftq worker list`. Call this method again before `ttl_ms` expires to renew the registration."""
+        """Registers a worker for `raftq worker list`. Call it again before `ttl_ms` expires to renew the registration."""
         await self.call(endpoints.enter_worker(name, entry))
 
     async def remove_worker(self, name: str) -> None:

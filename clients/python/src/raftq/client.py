@@ -435,7 +435,7 @@ class Client(BlockingTransport, PicklableClient):
         return self.call(endpoints.evict_worker(name, force))
 
     def enter_worker(self, name: str, **entry: object) -> None:
-        """Registers a worker for `raftq worker list`. Call this method again before `ttl_ms` expires to renew the registration."""
+        """Registers a worker for `raftq worker list`. Call it again before `ttl_ms` expires to renew the registration."""
         self.call(endpoints.enter_worker(name, entry))
 
     def remove_worker(self, name: str) -> None:
