@@ -92,7 +92,7 @@ fn json_texts(json: &Json) -> Vec<Cow<'_, str>> {
             Value::String(text) => texts.push(Cow::Owned(text)),
             Value::Array(items) => pending.extend(items),
             Value::Object(fields) => {
-                pending.extend(fields.into_iter().flat_map(|(name, value)| [Value::String(name), value]))
+                pending.extend(fields.into_iter().flat_map(|(name, value)| [Value::String(name), value]));
             }
             Value::Null | Value::Bool(_) | Value::Number(_) => {}
         }
