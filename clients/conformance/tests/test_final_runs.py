@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from runner.markers import function_workers
-from runner.messages import Json
+from runner.messages import Json, is_stops_poll
 from runner.polling import until
 from runner.scenario import FINAL_STATUSES, Scenario, timing_sensitive
 from runner.workflows import enqueue, held_step, result_of, step_names, step_statuses, wait_until_suspended_at
@@ -67,6 +67,21 @@ def test_cancellation_compensates_only_if_handler_opts_in(scenario: Scenario) ->
     assert [scenario.finished_job(job_id)["status"] for job_id in jobs] == ["canceled"] * 3
     assert [step_names(worker, job_id) for job_id in jobs] == [["charge"], ["charge", "refund"], ["ship", "refund"]]
     assert [(event["reason"], event["class"]) for event in worker.events("caught")] == [("canceled", "canceled")] * 2
+
+
+@function_workers
+def test_cancellation_in_result_of_record_stops_next_step(scenario: Scenario) -> None:
+    scenario.proxy.hold(is_stops_poll)
+    program = [{"try": [{"run": "charge"}, {"run": "ship"}], "undo": [{"run": "refund", "compensation": True}]}]
+    job_id = scenario.enqueue("compensating_workflow", program)
+    gate = scenario.proxy.hold(lambda request: any(call.get("steps") for call in request.lease_calls("record")))
+    worker = scenario.worker()
+    gate.wait_for_request()
+
+    scenario.cancel(job_id)
+    gate.open()
+    assert scenario.finished_job(job_id)["status"] == "canceled"
+    assert step_names(worker, job_id) == ["charge", "refund"]
 
 
 @function_workers

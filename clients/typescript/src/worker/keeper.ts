@@ -330,12 +330,16 @@ export class LeaseKeeper {
     const previousStop = lease.stopCause;
     const previousOutcome = lease.outcome;
     const event = lease.applyResult(result, sentAt);
+
+    // A stop precedes the outcome of a step, because the handler would otherwise start its next step.
+    if (lease.stopCause && !previousStop) this.#abort(lease, lease.stopCause);
+    this.#reportRecall(lease);
+
     if (event.type === "done") this.#leases.delete(lease.slot);
     else if (event.type === "lost") this.#lose(lease, "revoked");
     else if (event.type === "recorded") this.#finishRecord(lease, event.result);
     else if (event.type === "rejected") this.#reportRejection(lease, previousOutcome, event.error);
     else if (!lease.running) this.#dispatch(lease);
-    else if (lease.stopCause && !previousStop) this.#abort(lease, lease.stopCause);
   }
 
   #reportRejection({ slot, grant, attempt, outcome }: Lease, sent: Outcome | undefined, cause: WireError): void {
@@ -356,8 +360,6 @@ export class LeaseKeeper {
   }
 
   #finishRecord(lease: Lease, result: RecordResult): void {
-    // The recall goes first, because the handler would otherwise start its next step.
-    this.#reportRecall(lease);
     lease.stepCall = undefined;
     this.#outbox.push({ type: "recorded", slot: lease.slot, result });
   }

@@ -219,6 +219,12 @@ export class Lease {
   #applySuccess(result: LeaseResult & { ok: true }, sentAt: number): LeaseEvent {
     if (this.inFlight === "outcome") return { type: "done" };
     if (result.stop === "recall") this.requestRecall();
+    if ((result.cancel ?? "none") !== "none") {
+      // A `record` reports the stop too, but only a renewal starts the grace period.
+      this.#stopConfirmed ||= this.inFlight !== "record";
+      this.requestStop(result.stop === "timeout" ? "timeout" : "canceled");
+    }
+
     if (this.inFlight === "record")
       return { type: "recorded", result: { steps: result.steps, failures: result.failures } };
     this.started = true;
@@ -226,10 +232,6 @@ export class Lease {
     this.#leaseMs = result.lease_ms ?? this.#leaseMs;
     this.#renewedAt = sentAt;
     this.expiresAt = sentAt + this.#leaseMs;
-    if ((result.cancel ?? "none") !== "none") {
-      this.#stopConfirmed = true;
-      this.requestStop(result.stop === "timeout" ? "timeout" : "canceled");
-    }
     return { type: "renewed" };
   }
 
