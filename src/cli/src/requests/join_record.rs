@@ -29,7 +29,6 @@ impl JoinRecord {
         serde_json::from_str(&small_file::read_to_string(&credentials.path().join(FILE)).ok()?).ok()
     }
 
-    #[cfg(feature = "server")]
     pub fn write(&self, credentials: &CredentialsDir) -> Result<(), crate::error::CliError> {
         let path = credentials.path().join(FILE);
         small_file::replace(&path, &serde_json::json!(self).to_string(), small_file::PRIVATE_MODE)

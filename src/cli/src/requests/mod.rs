@@ -7,6 +7,7 @@ pub mod credentials;
 pub mod decoded;
 pub mod failures;
 pub mod job_json;
+#[cfg(feature = "server")]
 pub mod join_record;
 pub mod join_ticket;
 pub mod legacy;

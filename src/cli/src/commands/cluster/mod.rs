@@ -210,6 +210,7 @@ impl ClusterArgs {
 }
 
 /// Runs a command for which [`ClusterArgs::sets_up_machine`] is true.
+#[cfg_attr(not(feature = "server"), expect(unused_variables, reason = "only a server can be set up"))]
 pub fn set_up_machine(output: Console, timeout: Option<Duration>, args: ClusterArgs) -> CliResult {
     match args.command {
         #[cfg(feature = "server")]
