@@ -42,12 +42,13 @@ class Client:
             else http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
         )
 
-    def send(self, method: str, path: str, body: Json | None = None) -> str:
+    def send(self, method: str, path: str, body: Json | None = None, key: str | None = None) -> str:
+        headers = HEADERS if key is None else {**HEADERS, "idempotency-key": key}
         # An idle connection is readable only if the server has closed it.
         if self.connection.sock and is_readable(self.connection.sock):
             self.connection.close()
         try:
-            self.connection.request(method, path, None if body is None else json.dumps(body).encode(), HEADERS)
+            self.connection.request(method, path, None if body is None else json.dumps(body).encode(), headers)
             response = self.connection.getresponse()
             text = response.read().decode()
         except (OSError, http.client.HTTPException):
@@ -60,9 +61,9 @@ class Client:
     def call(self, method: str, path: str, body: Json | None = None) -> Any:
         return json.loads(self.send(method, path, body))
 
-    def call_batch(self, path: str, body: Json) -> list[Json]:
+    def call_batch(self, path: str, body: Json, key: str | None = None) -> list[Json]:
         """Posts a batch and returns its results. Raises `Rejected` if any item fails."""
-        results: list[Json] = self.call("POST", path, body)["results"]
+        results: list[Json] = json.loads(self.send("POST", path, body, key))["results"]
         for result in results:
             if "error" in result:
                 raise Rejected(result["error"]["message"])

@@ -46,6 +46,16 @@ def read_threads(pid: int, name_prefix: str = "") -> float:
     return nanoseconds / 1e9
 
 
+def count_sleeps(pid: int) -> int:
+    """Adds up how often the running threads have blocked."""
+    sleeps = 0
+    for thread in pathlib.Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            lines = (thread / "status").read_text().splitlines()
+            sleeps += next(int(line.split()[1]) for line in lines if line.startswith("voluntary_ctxt_switches:"))
+    return sleeps
+
+
 def read_descendants(root: int) -> list[ProcessStat]:
     children = collections.defaultdict(list)
     for pid in (int(name) for name in os.listdir("/proc") if name.isdecimal()):
