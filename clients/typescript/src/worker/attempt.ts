@@ -432,7 +432,8 @@ export class Attempt implements ActiveJob {
     this.#emitted ??= new EmittedValues(this.#grant.replay ?? undefined, (value) => this.#sendValue(value));
     const wasSent = this.#emitted.add(json, {
       isReplaying: this.isReplaying,
-      followsOutsideWork: !this.#work.isInTurn,
+      // Work that delayed a branch in an earlier run can be instantaneous now, so any concurrent step is a reason for doubt.
+      dependsOnTiming: !this.#work.isInTurn || this.#run?.hasPendingStep === true,
     });
     if (!wasSent) this.#run?.replay.holdOutput(() => this.#sendValue(json));
   }

@@ -26,16 +26,13 @@ export class EmittedValues {
   }
 
   /** Sends a value unless an earlier run appears to have sent it. Returns whether it was sent. */
-  add(
-    json: string,
-    { isReplaying, followsOutsideWork }: { isReplaying: boolean; followsOutsideWork: boolean },
-  ): boolean {
+  add(json: string, { isReplaying, dependsOnTiming }: { isReplaying: boolean; dependsOnTiming: boolean }): boolean {
     this.#count++;
     this.#checksum = (this.#checksum + createHash("sha256").update(json).digest().readUInt32BE()) >>> 0;
 
     const earlierCount = this.earlier?.emitted ?? Infinity;
     const isAdditional = this.#count > earlierCount;
-    this.#mightHaveNewValues ||= followsOutsideWork || (isReplaying && isAdditional);
+    this.#mightHaveNewValues ||= dependsOnTiming || (isReplaying && isAdditional);
     const isWithheld = isReplaying && !isAdditional;
     if (isWithheld && earlierCount < Infinity) this.#unconfirmed.push(json);
 

@@ -131,6 +131,10 @@ export class WorkflowRun {
     return owner instanceof StepAction && owner.owner === this ? owner : undefined;
   }
 
+  get hasPendingStep(): boolean {
+    return this.#scheduler.pending.size > 0;
+  }
+
   get ownRetries(): number | undefined {
     return this.#actions.ownRetries;
   }
