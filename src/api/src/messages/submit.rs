@@ -31,7 +31,7 @@ use crate::{
         Spec,
         command_key::revision_digest,
         exec_args::check_lengths,
-        extras::JobSpec,
+        extras::{BoxedJobSpec, JobSpec},
         inline_environment::{self, Environment},
     },
 };
@@ -130,14 +130,15 @@ pub fn decode_submission(body: &[u8], submitter: &str) -> Result<Submission, Ref
     if !is_object(body) {
         return Err(Refusal::invalid("body", "expected a JSON object: a spec, or {\"jobs\": [specs]}"));
     }
-    let lone = |spec: JobSpec| Submission { lone: true, ..Submission::of(std::iter::once(Ok(spec)), None, submitter) };
+    let lone =
+        |spec: BoxedJobSpec| Submission { lone: true, ..Submission::of(std::iter::once(Ok(spec)), None, submitter) };
     // The first field usually tells which form it is. A batch may also begin with another field.
     if !begins_with_jobs(body)
         && let Ok(spec) = serde_json::from_slice(body)
     {
         return Ok(lone(spec));
     }
-    if let Ok(batch) = serde_json::from_slice::<DecodedBatch<JobSpec>>(body) {
+    if let Ok(batch) = serde_json::from_slice::<DecodedBatch<BoxedJobSpec>>(body) {
         return Ok(Submission::from_batch(batch, Ok, submitter));
     }
     match serde_json::from_slice::<BatchProbe<'_>>(body) {
@@ -166,11 +167,15 @@ fn decode_batch(body: &[u8], submitter: &str) -> Result<Submission, Refusal> {
                 .unwrap_or(Refusal::invalid("jobs", "expected a list of specs")));
         }
     };
-    Ok(Submission::from_batch(batch, |raw| decode::<JobSpec>(raw.get().as_bytes()), submitter))
+    Ok(Submission::from_batch(batch, |raw| decode(raw.get().as_bytes()), submitter))
 }
 
 impl Submission {
-    fn from_batch<S>(batch: DecodedBatch<S>, read: impl Fn(S) -> Result<JobSpec, Refusal>, submitter: &str) -> Self {
+    fn from_batch<S>(
+        batch: DecodedBatch<S>,
+        read: impl Fn(S) -> Result<BoxedJobSpec, Refusal>,
+        submitter: &str,
+    ) -> Self {
         let specs =
             batch.jobs.into_iter().map(|job| read(job).map(|spec| with_default_policy(spec, batch.on_conflict)));
         let mut submission = Self::of(specs, batch.environment, submitter).once(batch.once);
@@ -181,7 +186,7 @@ impl Submission {
     }
 
     fn of(
-        specs: impl Iterator<Item = Result<JobSpec, Refusal>>,
+        specs: impl Iterator<Item = Result<BoxedJobSpec, Refusal>>,
         environment: Option<Environment>,
         submitter: &str,
     ) -> Self {
@@ -199,8 +204,11 @@ impl Submission {
                 None => common.clone()?,
                 own => own,
             };
-            let submitted_by = Some(submitter.into());
-            spec.into_queue().map(|spec| Arc::new(job::Spec { environment, submitted_by, ..spec }))
+
+            let mut spec = spec.extra.into_model(&mut spec.base)?;
+            spec.environment = environment;
+            spec.submitted_by = Some(submitter.into());
+            Ok(Arc::new(spec))
         });
         let mut jobs: Vec<_> = jobs.map(|job| job.map_err(Refusal::short)).collect();
         reject_cycles(&mut jobs);
@@ -254,7 +262,7 @@ impl Submission {
 
 /// Applies the batch's conflict policy to a job that has no policy. A batch can mix jobs with and without unique keys,
 /// except with `skip_succeeded`, which promises that repeating the request runs nothing twice.
-fn with_default_policy(mut spec: JobSpec, default: Option<OnConflict>) -> JobSpec {
+fn with_default_policy(mut spec: BoxedJobSpec, default: Option<OnConflict>) -> BoxedJobSpec {
     if spec.unique.is_some() || default == Some(OnConflict::SkipSucceeded) {
         spec.on_conflict = spec.on_conflict.or(default);
     }

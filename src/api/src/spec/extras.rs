@@ -15,6 +15,8 @@ use crate::json::extended::{Extended, extra_fields};
 
 /// A spec with all of its fields.
 pub type JobSpec = Extended<Spec, SpecExtras>;
+/// A [`JobSpec`] that is cheap to move. Each layer of a decoder would otherwise copy all of the spec's fields.
+pub(crate) type BoxedJobSpec = Extended<Box<Spec>, SpecExtras>;
 
 extra_fields! {
     pub struct SpecExtras {
@@ -52,6 +54,13 @@ impl SpecExtras {
         }
     }
 
+    /// Converts a spec with these fields. See [`Spec::take_model`].
+    pub(crate) fn into_model(self, base: &mut Spec) -> Result<job::Spec, Refusal> {
+        let mut spec = base.take_model()?;
+        spec.policy.start_deadlines_ms = self.into_deadlines(spec.ops.len())?;
+        Ok(spec)
+    }
+
     fn into_deadlines(self, op_count: usize) -> Result<BTreeMap<u32, u64>, Refusal> {
         let later = self.later_expire_ms.unwrap_or_default();
         if later.len() >= op_count {
@@ -69,9 +78,7 @@ impl JobSpec {
     }
 
     /// See [`Spec::into_queue`].
-    pub fn into_queue(self) -> Result<job::Spec, Refusal> {
-        let mut spec = self.base.into_queue()?;
-        spec.policy.start_deadlines_ms = self.extra.into_deadlines(spec.ops.len())?;
-        Ok(spec)
+    pub fn into_queue(mut self) -> Result<job::Spec, Refusal> {
+        self.extra.into_model(&mut self.base)
     }
 }

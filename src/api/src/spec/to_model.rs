@@ -49,6 +49,11 @@ impl Spec {
     /// Converts the spec to the form that the core stores. Errors identify fields as the submitter wrote them, by their
     /// path within the job, such as `ops[1].argv`.
     pub fn into_queue(mut self) -> Result<job::Spec, Refusal> {
+        self.take_model()
+    }
+
+    /// Like [`Spec::into_queue`], without moving this large struct. What remains of the spec is meaningless.
+    pub(super) fn take_model(&mut self) -> Result<job::Spec, Refusal> {
         if self.environment.is_some() {
             return Err(Refusal::invalid("environment", "can be set only in a submission or a schedule"));
         }
@@ -75,25 +80,25 @@ impl Spec {
         let when = self.when()?;
         let LimitGroups { limits, rates } = limit_groups::parse(&self.limits)?;
         Ok(job::Spec {
-            queue: self.queue.unwrap_or_else(|| QUEUE_DEFAULT.into()),
-            name: self.name,
-            groups: self.groups.into_iter().collect::<BTreeSet<_>>(),
+            queue: self.queue.take().unwrap_or_else(|| QUEUE_DEFAULT.into()),
+            name: self.name.take(),
+            groups: self.groups.drain(..).collect::<BTreeSet<_>>(),
             priority: self.priority.map(Into::into),
-            unique: self.unique,
+            unique: self.unique.take(),
             limits,
             needs: self.needs.map(check_cores).transpose()?.map(Needs::from),
             policy,
             when,
-            meta: self.meta.map(|meta| user_object("meta", meta)).transpose()?,
-            comment: self.comment,
-            reasons: self.reason.into_iter().map(reason).collect(),
+            meta: self.meta.take().map(|meta| user_object("meta", meta)).transpose()?,
+            comment: self.comment.take(),
+            reasons: self.reason.take().into_iter().map(reason).collect(),
             keep_output: self.keep_output.unwrap_or(false),
-            batch_name: self.batch_name,
+            batch_name: self.batch_name.take(),
             environment: None,
             ops,
             submitted_by: None,
             parent: None,
-            tenant: self.tenant,
+            tenant: self.tenant.take(),
             resources: to_requests(&self.resources),
             rates,
             on_conflict,
@@ -101,7 +106,7 @@ impl Spec {
             slot: None,
             origin: None,
             index: self.index,
-            params: self.params.map(|params| user_object("params", params)).transpose()?,
+            params: self.params.take().map(|params| user_object("params", params)).transpose()?,
             forced_user: None,
             revision: None,
             schedule: None,
@@ -333,8 +338,8 @@ impl OpSpec {
             ("env_file", self.env_file.is_some()),
             ("run_as", self.run_as.is_some()),
         ];
-        match exec.into_iter().find(|(_, present)| *present) {
-            Some((field, _)) => Some((KIND_EXEC, field)),
+        match exec.iter().find(|(_, present)| *present) {
+            Some(&(field, _)) => Some((KIND_EXEC, field)),
             None => self.sleep.is_some().then_some((KIND_SLEEP, "sleep")),
         }
     }
