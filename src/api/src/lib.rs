@@ -132,7 +132,7 @@ pub use messages::queue_admin::{
 };
 #[doc(hidden)]
 pub use messages::receipts::{
-    CallExtras, Grant, GrantExtras, GrantsResponse, LeaseCall, LeaseCallsRequest, Receipt, ReplayState, StepBackoff,
+    CallExtras, Grant, GrantExtras, GrantsResponse, LeaseCall, Receipt, ReplayState, StepBackoff,
 };
 pub use messages::rerun::{RerunJobsRequest, RerunJobsResponse, RerunResult};
 #[doc(hidden)]

@@ -6,12 +6,11 @@ use raftq_types::{command, refusal::Refusal};
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::{
-    claim::ClaimRequest,
-    leases::LeaseItem,
-    receipts::{CallExtras, LeaseCall, LeaseCallsRequest},
-};
-use crate::json::{decode::decode, object};
+use super::{claim::ClaimRequest, leases::LeaseItem, receipts::CallExtras};
+use crate::json::{decode::decode, extended::Extended, object};
+
+/// A [`crate::LeaseCall`] that is cheap to move. Each layer of the decoder would otherwise copy all of its fields.
+type BoxedCall = Extended<Box<LeaseItem>, CallExtras>;
 
 /// A decoded call.
 #[derive(Debug)]
@@ -25,18 +24,23 @@ pub struct LeaseCalls {
 }
 
 impl LeaseCalls {
-    fn new(calls: Vec<LeaseCall>, claim: Option<ClaimRequest>, malformed: BTreeMap<usize, Refusal>) -> Self {
-        let (items, extras) = calls.into_iter().map(|call| (call.base, call.extra)).unzip();
+    fn new(calls: Vec<BoxedCall>, claim: Option<ClaimRequest>, malformed: BTreeMap<usize, Refusal>) -> Self {
+        let mut items = Vec::with_capacity(calls.len());
+        let mut extras = Vec::with_capacity(calls.len());
+        for call in calls {
+            items.push(*call.base);
+            extras.push(call.extra);
+        }
         Self { items, claim, extras, malformed }
     }
 
     /// Splits the items into valid items for the core and errors by position. Rejects the entire request if no item is
     /// valid.
-    pub fn apart(self) -> Result<(Vec<command::LeaseItem>, BTreeMap<usize, Refusal>), Refusal> {
-        let mut valid = Vec::new();
+    pub fn apart(mut self) -> Result<(Vec<command::LeaseItem>, BTreeMap<usize, Refusal>), Refusal> {
+        let mut valid = Vec::with_capacity(self.items.len());
         let mut rejected = self.malformed;
         let mut extras = self.extras.into_iter();
-        for (index, item) in self.items.into_iter().enumerate() {
+        for (index, item) in self.items.iter_mut().enumerate() {
             let extra = extras.next().unwrap_or_default();
             if rejected.contains_key(&index) {
                 continue;
@@ -53,6 +57,16 @@ impl LeaseCalls {
         }
         Ok((valid, rejected))
     }
+}
+
+/// A [`crate::LeasesRequest`] whose calls have all fields.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LeaseCallsRequest {
+    #[serde(default, deserialize_with = "object::short_list_or_absent")]
+    items: Vec<BoxedCall>,
+    #[serde(default, deserialize_with = "object::optional")]
+    claim: Option<ClaimRequest>,
 }
 
 /// A request with unparsed items, so that each item can be rejected individually.
@@ -84,7 +98,7 @@ fn decode_items(RawLeasesRequest { items, claim }: RawLeasesRequest<'_>) -> Leas
     let decoded = items.into_iter().enumerate().map(|(index, item)| {
         decode(item.get().as_bytes()).unwrap_or_else(|refusal| {
             malformed.insert(index, refusal);
-            LeaseCall::default()
+            BoxedCall::default()
         })
     });
     let items = decoded.collect();

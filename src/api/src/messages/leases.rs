@@ -1,6 +1,6 @@
 //! Lease operations: start, touch, record, suspend, finish, release and bury. One request can carry many.
 
-use std::sync::Arc;
+use std::{mem, sync::Arc};
 
 use raftq_types::{
     command::{self, AttemptFacts, FinishReport, LeaseAction, LeaseActionModifier, ReleaseCause},
@@ -224,8 +224,8 @@ impl Serialize for LeaseItem {
 impl<'de> Deserialize<'de> for LeaseItem {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut item = Self::deserialize(deserializer)?;
-        if item.log_with_values.iter().all(LogItem::is_line) {
-            item.log = std::mem::take(&mut item.log_with_values).into_iter().map(LogItem::into_line).collect();
+        if !item.log_with_values.is_empty() && item.log_with_values.iter().all(LogItem::is_line) {
+            item.log = mem::take(&mut item.log_with_values).into_iter().map(LogItem::into_line).collect();
         }
         Ok(item)
     }
@@ -367,35 +367,36 @@ impl LeasesRequest {
 
 impl LeaseItem {
     /// Converts the item to the core's type. An error identifies the invalid field.
-    pub fn into_call(self) -> Result<command::LeaseItem, Refusal> {
-        self.into_call_with(Vec::new())
+    pub fn into_call(mut self) -> Result<command::LeaseItem, Refusal> {
+        self.take_call(Vec::new())
     }
 
-    pub(super) fn into_call_with(mut self, extras: Vec<LeaseActionModifier>) -> Result<command::LeaseItem, Refusal> {
+    /// Like [`LeaseItem::into_call`], without moving this large struct. What remains of the item is meaningless.
+    pub(super) fn take_call(&mut self, extras: Vec<LeaseActionModifier>) -> Result<command::LeaseItem, Refusal> {
         self.check_fields()?;
         self.truncate_texts();
-        let job = self.job;
-        let lease = self.lease;
-        let modifiers = self.take_modifiers()?.chain(extras);
+        let modifiers = self.take_modifiers()?.into_iter().chain(extras);
+
         let action = match &*self.verb {
-            "start" => LeaseAction::Start { host: self.host, pid: self.pid },
+            "start" => LeaseAction::Start { host: self.host.take(), pid: self.pid },
             "touch" => LeaseAction::Touch {
-                log: lines(self.log),
+                log: lines(mem::take(&mut self.log)),
                 log_seq: self.log_seq,
-                progress: validate_optional_json("progress", self.progress)?,
-                checkpoint: validate_optional_json("checkpoint", self.checkpoint)?,
+                progress: validate_optional_json("progress", self.progress.take())?,
+                checkpoint: validate_optional_json("checkpoint", self.checkpoint.take())?,
             },
-            "finish" => self.finish()?,
+            "finish" => self.take_finish()?,
             "release" => {
-                let (delay_ms, reason) = (self.delay_ms.unwrap_or(0), self.reason);
+                let delay_ms = self.delay_ms.unwrap_or(0);
+                let reason = self.reason.take();
                 match self.cause {
                     Some(cause) => LeaseAction::ReleaseWithCause { cause, delay_ms, reason },
                     None => LeaseAction::Release { delay_ms, reason },
                 }
             }
-            "bury" => LeaseAction::Bury { reason: self.reason },
-            "record" => LeaseAction::Record(to_new_steps(self.steps)?),
-            "suspend" => LeaseAction::Suspend(to_new_steps(self.steps)?),
+            "bury" => LeaseAction::Bury { reason: self.reason.take() },
+            "record" => LeaseAction::Record(to_new_steps(mem::take(&mut self.steps))?),
+            "suspend" => LeaseAction::Suspend(to_new_steps(mem::take(&mut self.steps))?),
             other => {
                 return Err(Refusal::invalid(
                     "do",
@@ -406,7 +407,7 @@ impl LeaseItem {
             }
         };
         let action = modifiers.fold(action, |action, modifier| LeaseAction::With(Box::new(action), modifier));
-        Ok(command::LeaseItem { job, lease, action })
+        Ok(command::LeaseItem { job: self.job, lease: self.lease, action })
     }
 
     /// Removes the facts of a finish, which nodes of older releases reject as unknown fields.
@@ -439,17 +440,24 @@ impl LeaseItem {
     }
 
     /// Returns the modifiers, starting with those that must accompany the action directly.
-    fn take_modifiers(&mut self) -> Result<impl Iterator<Item = LeaseActionModifier> + use<>, Refusal> {
-        let run = self.take_run_report()?.map(|report| LeaseActionModifier::Run(Box::new(report)));
-        let raised = self.raised_by_handler.then_some(LeaseActionModifier::RaisedByHandler);
-        let log = self.take_log_with_values()?;
-        let priority = self.priority.map(|priority| LeaseActionModifier::Priority(priority.into()));
-        let delay = self.delay_limit.take();
-        let delay = delay.map(|DelayLimit { name, delay_ms }| LeaseActionModifier::DelayLimit { name, delay_ms });
-        let failed = Some(std::mem::take(&mut self.failed_steps)).filter(|names| !names.is_empty());
-        let remove = self.remove.then_some(LeaseActionModifier::Remove);
-        let failed = failed.map(LeaseActionModifier::FailedSteps);
-        Ok([run, raised, log, priority, remove, delay, failed].into_iter().flatten())
+    fn take_modifiers(&mut self) -> Result<Vec<LeaseActionModifier>, Refusal> {
+        let mut modifiers = Vec::new();
+        modifiers.extend(self.take_run_report()?.map(|report| LeaseActionModifier::Run(Box::new(report))));
+        if self.raised_by_handler {
+            modifiers.push(LeaseActionModifier::RaisedByHandler);
+        }
+        modifiers.extend(self.take_log_with_values()?);
+        modifiers.extend(self.priority.map(|priority| LeaseActionModifier::Priority(priority.into())));
+        if self.remove {
+            modifiers.push(LeaseActionModifier::Remove);
+        }
+        if let Some(DelayLimit { name, delay_ms }) = self.delay_limit.take() {
+            modifiers.push(LeaseActionModifier::DelayLimit { name, delay_ms });
+        }
+        if !self.failed_steps.is_empty() {
+            modifiers.push(LeaseActionModifier::FailedSteps(mem::take(&mut self.failed_steps)));
+        }
+        Ok(modifiers)
     }
 
     fn take_run_report(&mut self) -> Result<Option<RunReport>, Refusal> {
@@ -472,19 +480,19 @@ impl LeaseItem {
         Ok(Some(LeaseActionModifier::Log { entries, log_seq: self.log_seq.take() }))
     }
 
-    fn finish(mut self) -> Result<LeaseAction, Refusal> {
+    fn take_finish(&mut self) -> Result<LeaseAction, Refusal> {
         let mut report = Box::new(self.take_report());
         match self.outcome.as_deref() {
             Some(Self::SUCCESS) => {
                 let mut jobs: Vec<_> = self.jobs.iter().map(|raw| decode_spec(raw.get().as_bytes())).collect();
                 reject_cycles(&mut jobs);
-                let (result, atomic_children) = (validate_optional_json("result", self.result)?, self.atomic_children);
-                Ok(LeaseAction::Success { result, jobs, atomic_children, report })
+                let result = validate_optional_json("result", self.result.take())?;
+                Ok(LeaseAction::Success { result, jobs, atomic_children: self.atomic_children, report })
             }
             Some("failure") => {
                 let by_exit_code = self.exit_code.filter(|code| *code != 0).map(|_| fail_reason::EXIT_NONZERO.into());
                 let by_signal = self.signal.map(|_| fail_reason::SIGNAL.into());
-                let Some(fail_reason) = self.fail_reason.or(by_exit_code).or(by_signal) else {
+                let Some(fail_reason) = self.fail_reason.take().or(by_exit_code).or(by_signal) else {
                     return Err(Refusal::invalid("fail_reason", "expected a reason, a nonzero exit_code or a signal"));
                 };
                 inferred_facts::complete_report(&fail_reason, &mut report);
@@ -508,7 +516,7 @@ impl LeaseItem {
             cpu_ms: self.cpu_ms,
             peak_ram_mb: self.peak_ram_mb,
             shell: self.shell.take(),
-            log: lines(std::mem::take(&mut self.log)),
+            log: lines(mem::take(&mut self.log)),
             log_seq: self.log_seq,
             facts: AttemptFacts {
                 process_started: self.process_started,

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
-    claim::{Capabilities, ClaimRequest, ClaimedJob},
+    claim::{Capabilities, ClaimedJob},
     extended::{Extended, extra_fields},
     lease_results::LeaseResult,
     leases::LeaseItem,
@@ -126,17 +126,6 @@ pub struct Receipt {
     pub resume_after_ms: Option<u64>,
 }
 
-/// A [`LeasesRequest`](crate::LeasesRequest) whose calls can have receipts.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct LeaseCallsRequest {
-    #[serde(default, deserialize_with = "object::short_list_or_absent")]
-    pub items: Vec<LeaseCall>,
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
-    pub claim: Option<ClaimRequest>,
-}
-
 /// A [`ClaimAnswer`](crate::ClaimAnswer) or a [`LeasesAnswer`](crate::LeasesAnswer) with complete grants.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -156,15 +145,9 @@ impl StepBackoff {
     }
 }
 
-impl LeaseCallsRequest {
-    pub fn new(items: Vec<LeaseCall>, claim: Option<ClaimRequest>) -> Self {
-        Self { items, claim }
-    }
-}
-
 impl CallExtras {
     /// Converts a call with these fields to the core's type.
-    pub(super) fn into_call(self, mut item: LeaseItem) -> Result<command::LeaseItem, Refusal> {
+    pub(super) fn into_call(self, item: &mut LeaseItem) -> Result<command::LeaseItem, Refusal> {
         let mut modifiers = Vec::new();
 
         if let Some(receipt) = self.receipt {
@@ -184,7 +167,7 @@ impl CallExtras {
         }
 
         let continues = modifiers.contains(&LeaseActionModifier::Continue);
-        let mut call = item.into_call_with(modifiers)?;
+        let mut call = item.take_call(modifiers)?;
         if continues && call.action.jobs_mut().iter().flatten().any(|spec| spec.awaited().next().is_some()) {
             return Err(Refusal::invalid(
                 "continue_as.depends",
