@@ -535,57 +535,58 @@ impl LeaseItem {
         let success = finish && self.is_success();
         let failure = finish && !success;
         let has_steps = verb == "record" || verb == "suspend";
-        // For each field: its name, whether it is present, and whether the verb allows it.
-        let fields = [
-            ("host", self.host.is_some(), start),
-            ("pid", self.pid.is_some(), start),
-            ("log", !self.log.is_empty() || !self.log_with_values.is_empty(), touch || finish),
-            ("log_seq", self.log_seq.is_some(), touch || finish),
-            ("progress", self.progress.is_some(), touch),
-            ("checkpoint", self.checkpoint.is_some(), touch),
-            ("output", self.output.is_some(), touch),
-            ("outcome", self.outcome.is_some(), finish),
-            ("result", self.result.is_some(), success),
-            ("jobs", !self.jobs.is_empty(), success),
-            ("atomic_children", self.atomic_children, success),
-            ("remove", self.remove, success),
-            ("fail_reason", self.fail_reason.is_some(), failure),
-            ("retryable", self.retryable.is_some(), failure),
-            ("delay_ms", self.delay_ms.is_some(), failure || verb == "release"),
-            ("priority", self.priority.is_some(), verb == "release" || verb == "bury"),
-            ("reason", self.reason.is_some(), verb == "release" || verb == "bury"),
-            ("exit_code", self.exit_code.is_some(), finish),
-            ("error", self.error.is_some(), finish),
-            ("summary", self.summary.is_some(), failure),
-            ("stdout", self.stdout.is_some(), finish),
-            ("stderr", self.stderr.is_some(), finish),
-            ("wall_ms", self.wall_ms.is_some(), finish),
-            ("cpu_ms", self.cpu_ms.is_some(), finish),
-            ("peak_ram_mb", self.peak_ram_mb.is_some(), finish),
-            ("shell", self.shell.is_some(), finish),
-            ("signal", self.signal.is_some(), finish),
-            ("process_started", self.process_started.is_some(), finish),
-            ("disk_full", self.disk_full, finish),
-            ("worker_expired", self.worker_expired, finish),
-            ("delay_limit", self.delay_limit.is_some(), failure || verb == "release"),
-            ("cause", self.cause.is_some(), verb == "release"),
-            ("steps", !self.steps.is_empty(), has_steps),
-            ("since", self.since.is_some(), has_steps),
-            ("running", self.running.is_some(), has_steps),
-            ("reached", self.reached.is_some(), has_steps),
-            ("compensate_on_cancel", self.compensate_on_cancel, has_steps),
-            ("resume", self.resume, verb == "suspend"),
-            ("raised_by_handler", self.raised_by_handler, failure),
-            ("failed_steps", !self.failed_steps.is_empty(), failure),
-        ];
-        match fields.into_iter().find(|(_, present, allowed)| *present && !allowed) {
-            Some((field, ..)) if finish => {
-                Err(Refusal::invalid(field, format!("`finish` with this outcome does not accept {field}")))
-            }
-            Some((field, ..)) => Err(Refusal::invalid(field, format!("`{verb}` does not accept {field}"))),
-            None => Ok(()),
-        }
+
+        let check = |field: &str, is_present: bool, is_allowed: bool| match is_present && !is_allowed {
+            true => Err(unaccepted_field(verb, field)),
+            false => Ok(()),
+        };
+        check("host", self.host.is_some(), start)?;
+        check("pid", self.pid.is_some(), start)?;
+        check("log", !self.log.is_empty() || !self.log_with_values.is_empty(), touch || finish)?;
+        check("log_seq", self.log_seq.is_some(), touch || finish)?;
+        check("progress", self.progress.is_some(), touch)?;
+        check("checkpoint", self.checkpoint.is_some(), touch)?;
+        check("output", self.output.is_some(), touch)?;
+        check("outcome", self.outcome.is_some(), finish)?;
+        check("result", self.result.is_some(), success)?;
+        check("jobs", !self.jobs.is_empty(), success)?;
+        check("atomic_children", self.atomic_children, success)?;
+        check("remove", self.remove, success)?;
+        check("fail_reason", self.fail_reason.is_some(), failure)?;
+        check("retryable", self.retryable.is_some(), failure)?;
+        check("delay_ms", self.delay_ms.is_some(), failure || verb == "release")?;
+        check("priority", self.priority.is_some(), verb == "release" || verb == "bury")?;
+        check("reason", self.reason.is_some(), verb == "release" || verb == "bury")?;
+        check("exit_code", self.exit_code.is_some(), finish)?;
+        check("error", self.error.is_some(), finish)?;
+        check("summary", self.summary.is_some(), failure)?;
+        check("stdout", self.stdout.is_some(), finish)?;
+        check("stderr", self.stderr.is_some(), finish)?;
+        check("wall_ms", self.wall_ms.is_some(), finish)?;
+        check("cpu_ms", self.cpu_ms.is_some(), finish)?;
+        check("peak_ram_mb", self.peak_ram_mb.is_some(), finish)?;
+        check("shell", self.shell.is_some(), finish)?;
+        check("signal", self.signal.is_some(), finish)?;
+        check("process_started", self.process_started.is_some(), finish)?;
+        check("disk_full", self.disk_full, finish)?;
+        check("worker_expired", self.worker_expired, finish)?;
+        check("delay_limit", self.delay_limit.is_some(), failure || verb == "release")?;
+        check("cause", self.cause.is_some(), verb == "release")?;
+        check("steps", !self.steps.is_empty(), has_steps)?;
+        check("since", self.since.is_some(), has_steps)?;
+        check("running", self.running.is_some(), has_steps)?;
+        check("reached", self.reached.is_some(), has_steps)?;
+        check("compensate_on_cancel", self.compensate_on_cancel, has_steps)?;
+        check("resume", self.resume, verb == "suspend")?;
+        check("raised_by_handler", self.raised_by_handler, failure)?;
+        check("failed_steps", !self.failed_steps.is_empty(), failure)
     }
+}
+
+#[cold]
+fn unaccepted_field(verb: &str, field: &str) -> Refusal {
+    let condition = if verb == "finish" { " with this outcome" } else { "" };
+    Refusal::invalid(field, format!("`{verb}`{condition} does not accept {field}"))
 }
 
 fn lines(log: Vec<LogEntry>) -> Vec<(Box<str>, Box<str>)> {
