@@ -15,7 +15,12 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
     if !is_object(body) {
         return Err(Refusal::invalid("body", "expected a JSON object"));
     }
-    serde_json::from_slice(body).or_else(|_| decode_lenient(body)).map_err(Refusal::short)
+    decode_exact(body).map_or_else(|| decode_lenient(body).map_err(Refusal::short), Ok)
+}
+
+/// The first pass of [`decode`]. It validates the UTF-8 at once, because `from_slice` would do so for each string.
+pub(crate) fn decode_exact<T: DeserializeOwned>(body: &[u8]) -> Option<T> {
+    serde_json::from_str(str::from_utf8(body).ok()?).ok()
 }
 
 pub fn is_object(body: &[u8]) -> bool {
@@ -188,6 +193,14 @@ mod tests {
         }
         assert_eq!(refused::<ClaimRequest>(r#"{"worker": "w"}"#), "worker: expected an object, not \"w\"");
         assert_eq!(refused::<ClaimRequest>("{}"), "worker: this field is required");
+    }
+
+    #[test]
+    fn submission_with_invalid_utf8_is_rejected_as_invalid_json() {
+        for body in [&b"{\"body\": \"\xff\"}"[..], b"{\"jobs\": [{\"body\": \"\xff\"}]}"] {
+            let refusal = crate::decode_submission(body, "user").expect_err("invalid UTF-8").to_string();
+            assert!(refusal.starts_with("body: invalid JSON: invalid unicode"), "{refusal}");
+        }
     }
 
     #[test]

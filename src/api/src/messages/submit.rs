@@ -24,7 +24,7 @@ use crate::openapi::schema;
 use crate::{
     error::ErrorBody,
     json::{
-        decode::{decode, is_object},
+        decode::{decode, decode_exact, is_object},
         object,
     },
     spec::{
@@ -134,11 +134,11 @@ pub fn decode_submission(body: &[u8], submitter: &str) -> Result<Submission, Ref
         |spec: BoxedJobSpec| Submission { lone: true, ..Submission::of(std::iter::once(Ok(spec)), None, submitter) };
     // The first field usually tells which form it is. A batch may also begin with another field.
     if !begins_with_jobs(body)
-        && let Ok(spec) = serde_json::from_slice(body)
+        && let Some(spec) = decode_exact(body)
     {
         return Ok(lone(spec));
     }
-    if let Ok(batch) = serde_json::from_slice::<DecodedBatch<BoxedJobSpec>>(body) {
+    if let Some(batch) = decode_exact::<DecodedBatch<BoxedJobSpec>>(body) {
         return Ok(Submission::from_batch(batch, Ok, submitter));
     }
     match serde_json::from_slice::<BatchProbe<'_>>(body) {
