@@ -15,6 +15,10 @@ const ROUNDS_MAX: usize = 10;
 
 /// Rejects cycles and their dependents before the request is appended to the log. This check does not need the state.
 pub fn reject_in_request(jobs: &mut [BatchItem]) {
+    if jobs.iter().flatten().flat_map(|spec| &spec.ops).all(|op| op.depends.is_empty()) {
+        return;
+    }
+
     let names = batch::index_names(jobs);
     let targets = |(at, job): (usize, &BatchItem)| -> Result<Vec<DependencyTarget>, Refusal> {
         let depends = job.as_ref().map_err(Refusal::clone)?.ops.iter().flat_map(|op| &op.depends);
