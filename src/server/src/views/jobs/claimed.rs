@@ -3,16 +3,18 @@
 //! A claim's result in the log has only IDs and leases. The rest is read here, from a view that is at least as new. A
 //! job that has been canceled and deleted in between is omitted, because its lease is gone too.
 
-use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, Grant, JobDetails, NeedsSpec, raw_value, to_amounts};
+use std::sync::Arc;
+
+use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, Grant, NeedsSpec, raw_value, to_amounts};
 use raftq_core::{
     State,
     rows::{RowReader, TypedRows, keys},
 };
-use raftq_raft::StateView;
+use raftq_raft::{ReadGuard, StateView};
 use raftq_types::{
     applied::ClaimGrant,
     ids::{JobId, WallMs},
-    job::{Job, LeasePhase, Payload, Spec, StartTime},
+    job::{Job, LeasePhase, Needs, Payload, Spec, StartTime},
     refusal::Refusal,
 };
 
@@ -22,6 +24,14 @@ use super::{
     steps,
 };
 
+/// The part of [`raftq_api::JobParts`] that a grant needs.
+struct GrantParts {
+    job: Job,
+    needs: Needs,
+    /// Absent unless the spec is in memory.
+    spec: Option<Arc<Spec>>,
+}
+
 /// Describes the results of a claim. If the claim listed job IDs, `named_ids` holds them, and the results follow that
 /// order.
 pub fn describe_grants(
@@ -30,16 +40,32 @@ pub fn describe_grants(
     named_ids: &[JobId],
     grants: Vec<Result<ClaimGrant, Refusal>>,
 ) -> Vec<Grant> {
-    let ids: Vec<_> = grants.iter().flatten().map(|claimed| claimed.job).collect();
-    let result = read::read_jobs(view, &ids, &[]);
-
-    // `jobs` has one element for each successful grant, in the same order.
-    let mut jobs = result.value.into_iter();
-    let described = grants.into_iter().enumerate().filter_map(|(position, grant)| match grant {
-        Ok(claimed) => jobs.next().flatten().and_then(|parts| granted_job(&*result.rows, history, &claimed, &parts)),
-        Err(refusal) => Some(rejected_job(named_ids.get(position).copied().unwrap_or_default(), &refusal).into()),
+    let (rows, mut jobs) = view.with_state(|reading| {
+        let jobs: Vec<_> = grants.iter().map(|grant| read_live(reading, grant.as_ref().ok()?.job)).collect();
+        (Arc::clone(reading.rows()), jobs)
     });
-    described.collect()
+
+    let mut described = Vec::with_capacity(grants.len());
+    for (position, (grant, parts)) in grants.into_iter().zip(&mut jobs).enumerate() {
+        let claimed = match grant {
+            Ok(claimed) => claimed,
+            Err(refusal) => {
+                described.push(rejected_job(named_ids.get(position).copied().unwrap_or_default(), &refusal).into());
+                continue;
+            }
+        };
+
+        // Finished jobs come from disk, so they are read after the state lock is released.
+        if parts.is_none() {
+            *parts = read_finished(&*rows, claimed.job);
+        }
+        if let Some(parts) = parts
+            && let Some(grant) = granted_job(&*rows, history, &claimed, parts)
+        {
+            described.push(grant);
+        }
+    }
+    described
 }
 
 /// Returns the cluster time since the oldest of these leases began. A lease that has ended is infinitely old.
@@ -51,11 +77,21 @@ pub fn oldest_lease_ms(state: &State, grants: &[Result<ClaimGrant, Refusal>]) ->
     grants.iter().flatten().map(|grant| age_ms(grant).unwrap_or(u64::MAX)).max().unwrap_or(0)
 }
 
+fn read_live(reading: &ReadGuard<'_>, id: JobId) -> Option<GrantParts> {
+    let job = reading.state().job(id)?;
+    Some(GrantParts { needs: reading.state().needs(job), spec: reading.recent_spec(id), job: job.clone() })
+}
+
+fn read_finished(rows: &dyn RowReader, id: JobId) -> Option<GrantParts> {
+    let parts = read::read_finished_job(rows, id)?.parts;
+    Some(GrantParts { job: parts.job, needs: parts.needs, spec: parts.spec })
+}
+
 fn granted_job(
     rows: &dyn RowReader,
     history: HistoryReader,
     claimed: &ClaimGrant,
-    parts: &JobDetails,
+    parts: &GrantParts,
 ) -> Option<Grant> {
     let spec = parts.spec.clone().or_else(|| read::stored_spec(rows, claimed.job))?;
 
@@ -79,7 +115,7 @@ fn job_summary(
     rows: &dyn RowReader,
     history: HistoryReader,
     claimed: &ClaimGrant,
-    parts: &JobDetails,
+    parts: &GrantParts,
     spec: &Spec,
 ) -> ClaimedSummary {
     let results = (0..claimed.op).map(|op| raftq_api::result_value(&rows.read(keys::Result(claimed.job, op))?));
