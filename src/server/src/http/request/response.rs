@@ -48,7 +48,12 @@ impl<T> JsonResponse<T> {
     /// Encodes a value of another type whose JSON is a valid `T`, such as a job that borrows from the state. The
     /// compiler cannot check that.
     pub fn equivalent(value: &impl Serialize) -> Self {
-        let mut body = Vec::with_capacity(BODY_BYTES);
+        Self::with_size_hint(value, 0)
+    }
+
+    /// Like [`JsonResponse::equivalent`], for a response whose lists take about `list_bytes`.
+    pub fn with_size_hint(value: &impl Serialize, list_bytes: usize) -> Self {
+        let mut body = Vec::with_capacity(BODY_BYTES + list_bytes);
         serde_json::to_writer(&mut body, value).expect("API types have string keys, and writing to memory succeeds");
         Self { status: StatusCode::OK, index: None, body, body_type: PhantomData }
     }

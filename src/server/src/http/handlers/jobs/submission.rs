@@ -15,6 +15,9 @@ use crate::{
     views::long_commands,
 };
 
+/// Enough for the JSON of an accepted job's result.
+const RESULT_BYTES: usize = 64;
+
 /// Builds the command for a submission.
 pub type CommandBuilder = fn(Submission) -> Command;
 
@@ -64,7 +67,8 @@ impl SubmittedJobs {
 
         let error = results.first().and_then(|result| result.error.clone()).filter(|_| is_single_job);
         let status = error.as_ref().map_or(200, |error| status_of(&error.code));
-        JsonResponse::equivalent(&Extended::new(SubmitAnswer { results, error }, extra))
+        let list_bytes = results.len() * RESULT_BYTES;
+        JsonResponse::with_size_hint(&Extended::new(SubmitAnswer { results, error }, extra), list_bytes)
             .with_status_code(status)
             .at_index(index)
     }

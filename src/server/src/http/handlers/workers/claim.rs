@@ -31,6 +31,9 @@ use crate::{
 
 /// Larger grants are serialized on a blocking thread. Each job can be megabytes in size, and must not delay heartbeats.
 const INLINE_GRANTS_MAX: usize = 16;
+/// Enough for the JSON of a typical grant with a small payload, and for that of a lease call's result.
+const GRANT_BYTES: usize = 704;
+const RESULT_BYTES: usize = 64;
 
 pub(crate) type Grants = Vec<Result<ClaimGrant, Refusal>>;
 
@@ -243,7 +246,7 @@ pub(crate) async fn reply_with<A: 'static>(
     response.capabilities = Capabilities::at(call.http.node.feature_level());
     let mut reply = move |jobs| {
         response.jobs = jobs;
-        JsonResponse::equivalent(&response).at_index(index)
+        JsonResponse::with_size_hint(&response, estimate_list_bytes(&response)).at_index(index)
     };
     if grants.is_empty() {
         return Ok(reply(Vec::new()));
@@ -254,4 +257,8 @@ pub(crate) async fn reply_with<A: 'static>(
     let history = HistoryReader::new(&call.http.node, &view);
     let describe = move || Ok(reply(claimed::describe_grants(&view, history, &named_ids, grants)));
     if is_small { describe() } else { run_blocking(describe).await }
+}
+
+fn estimate_list_bytes(response: &GrantsResponse) -> usize {
+    response.jobs.len() * GRANT_BYTES + response.results.as_ref().map_or(0, Vec::len) * RESULT_BYTES
 }

@@ -89,6 +89,10 @@ fn withdraw_stale_offers(call: &ApiRequest, workers: BTreeSet<Box<str>>) {
 
 /// Merges the results from the log with the rejections of the items that were never proposed.
 fn in_request_order(applied: Vec<CallResult>, mut rejections: BTreeMap<usize, Refusal>) -> Vec<CallResult> {
+    if rejections.is_empty() {
+        return applied;
+    }
+
     let count = applied.len() + rejections.len();
     let mut applied = applied.into_iter();
     (0..count).filter_map(|position| rejections.remove(&position).map(Err).or_else(|| applied.next())).collect()
