@@ -53,7 +53,13 @@ async fn decode(call: &ApiRequest) -> Result<Submission, ApiError> {
 /// Otherwise, the state machine of every node would copy each spec to do the same. A job with a unique key stays as it
 /// was written, because it can be compared with an existing job or replace that job.
 fn set_default_tenants(submission: &mut Submission) {
-    for spec in submission.jobs.iter_mut().flatten().filter(|spec| spec.unique.is_none()) {
-        Arc::make_mut(spec).set_default_tenant();
+    let specs = submission.jobs.iter_mut().flatten().filter(|spec| spec.unique.is_none() && spec.tenant.is_none());
+    let mut specs = specs.map(Arc::make_mut);
+    let Some(first) = specs.next() else { return };
+    first.set_default_tenant();
+
+    // The jobs of a request have the same submitter.
+    for spec in specs {
+        spec.tenant.clone_from(&first.tenant);
     }
 }
