@@ -5,10 +5,19 @@ import json
 import pytest
 
 from runner.markers import function_workers
-from runner.messages import Request, Response
+from runner.messages import Json, Request, Response
 from runner.proxy import Forward
 from runner.scenario import Scenario
-from runner.workflows import enqueue, log_lines, result_of, send_signal, step_names, wait_until_suspended_at
+from runner.workflows import (
+    DAY_MS,
+    enqueue,
+    log_lines,
+    result_of,
+    send_signal,
+    step_names,
+    step_statuses,
+    wait_until_suspended_at,
+)
 
 #: A history with this result is too large for a grant.
 LARGE_RESULT = "0123456789" * 3000
@@ -29,6 +38,27 @@ def hide_step_outcomes(_request: Request, forward: Forward) -> Response | None:
         body["capabilities"].pop("step_outcomes", None)
         response.body = json.dumps(body).encode()
     return response
+
+
+def suspend_as_released_worker(scenario: Scenario, job_id: int, outcomes: list[Json]) -> None:
+    """Records the outcomes and opens the wait `approval`, without any receipt."""
+    claim = {"worker": {"id": scenario.queue}, "queues": [scenario.queue], "kinds": ["workflow"], "start": True, "steps": True}
+    (grant,) = scenario.cluster.request("POST", "/v1/claim", claim)["jobs"]
+    calls = {"record": outcomes, "suspend": [{"name": "approval", "type": "signal", "signal": "approval"}]}
+    for verb, steps in calls.items():
+        item = {"job": job_id, "lease": grant["lease"], "do": verb, "steps": steps}
+        assert scenario.cluster.request("POST", "/v1/leases", {"items": [item]})["results"][0]["ok"]
+
+
+def values_until_end(scenario: Scenario, job_id: int) -> list[str]:
+    """Waits for the value `end`, and returns all values of the job."""
+
+    def values() -> list[str]:
+        events = scenario.cluster.request("GET", f"/v1/jobs/{job_id}/stream")["events"]
+        return [event["value"] for event in events if event["type"] == "value"]
+
+    scenario.wait_for_job(job_id, "to emit its last value", lambda _: "end" in values())
+    return values()
 
 
 def test_replay_on_same_worker_fetches_only_new_steps(scenario: Scenario) -> None:
@@ -108,23 +138,63 @@ def test_replay_sends_value_that_earlier_run_did_not_reach(scenario: Scenario) -
     assert [worker.ok("stream", job=job_id)["values"] for job_id in jobs] == [
         ["begin", "late", "end"],
         ["begin", "late", "begin", "end"],
-        ["early", "end"],
+        ["early", "late", "end"],
     ]
+
+
+@pytest.mark.only("python", "python-process", "typescript")
+def test_replay_with_fewer_values_sends_new_value_in_order_however_it_ends(scenario: Scenario) -> None:
+    deploy = {"if": str(scenario.release_file), "then": [{"emit": "new"}], "else": [{"emit": "old"}] * 3}
+    endings: dict[str, list[Json]] = {
+        "return": [],
+        "continuation": [{"continue": []}],
+        "failure": [{"run": "ship", "fail": "permanent"}],
+        "last attempt": [{"run": "ship", "fail": "retryable"}],
+        "suspension": [{"sleep": "rest", "ms": DAY_MS}],
+        "endless step": [{"run": "ship", "hold": f"{scenario.release_file}-never"}],
+    }
+    jobs = {name: enqueue(scenario, deploy, {"wait": "review"}, {"emit": "end"}, *rest) for name, rest in endings.items()}
+    scenario.worker(slots=2, pending_work_ms=100)
+    for job_id in jobs.values():
+        wait_until_suspended_at(scenario, job_id, "review")
+
+    scenario.release()
+    for name, job_id in jobs.items():
+        send_signal(scenario, job_id, "review")
+        assert values_until_end(scenario, job_id) == ["old", "old", "old", "new", "end"], name
+
+
+@pytest.mark.only("python", "python-process", "typescript")
+def test_replay_sends_value_of_branch_that_overtakes_another(scenario: Scenario) -> None:
+    slow = [{"pause": str(scenario.release_file)}, {"emit": "slow"}]
+    quick = [{"run": "draft"}, {"emit": "quick"}, {"wait": "review"}]
+    job_id = enqueue(scenario, {"parallel": [slow, quick]}, {"emit": "end"}, lease_ms=1000)
+    first = scenario.worker(pending_work_ms=100)
+    scenario.wait_for_job(job_id, "to open its wait", lambda _: "review" in step_statuses(scenario, job_id))
+    first.close()
+
+    scenario.release()
+    send_signal(scenario, job_id, "review")
+    scenario.worker()
+    assert list(dict.fromkeys(values_until_end(scenario, job_id))) == ["quick", "slow", "end"]
+
+
+@pytest.mark.only("python", "python-process", "typescript")
+def test_replay_after_worker_without_receipts_withholds_no_value(scenario: Scenario) -> None:
+    job_id = enqueue(scenario, {"emit": "begin"}, {"run": "charge"}, {"wait": "approval"}, {"emit": "end"})
+    suspend_as_released_worker(scenario, job_id, [{"name": "charge", "type": "run"}])
+
+    send_signal(scenario, job_id, "approval")
+    scenario.worker()
+    assert values_until_end(scenario, job_id) == ["begin", "end"]
 
 
 def test_workflow_that_released_worker_suspended_resumes(scenario: Scenario) -> None:
     job_id = enqueue(
         scenario, {"run": "charge"}, {"run": "pay", "catch": True}, {"wait": "approval"}, {"run": "ship", "result": 2}
     )
-    claim = {"worker": {"id": scenario.queue}, "queues": [scenario.queue], "kinds": ["workflow"], "start": True, "steps": True}
-    (grant,) = scenario.cluster.request("POST", "/v1/claim", claim)["jobs"]
-    calls = {
-        "record": [{"name": "charge", "type": "run", "result": 1}, {"name": "pay", "type": "run", "error": "declined"}],
-        "suspend": [{"name": "approval", "type": "signal", "signal": "approval"}],
-    }
-    for verb, steps in calls.items():
-        item = {"job": job_id, "lease": grant["lease"], "do": verb, "steps": steps}
-        assert scenario.cluster.request("POST", "/v1/leases", {"items": [item]})["results"][0]["ok"]
+    outcomes: list[Json] = [{"name": "charge", "type": "run", "result": 1}, {"name": "pay", "type": "run", "error": "declined"}]
+    suspend_as_released_worker(scenario, job_id, outcomes)
 
     send_signal(scenario, job_id, "approval", True)
     worker = scenario.worker()

@@ -61,9 +61,10 @@ class Program:
 def branches(story: Story) -> None:
     program = Program(story, ["run", "run", "flaky", "wait", "wait", "sleep", "sleep", "pause", "child", "deleted-child"])
     removed_by_deploy = {"if": story.gate("deploy"), "then": [], "else": [{"run": "obsolete"}]}
-    job = story.submit(
-        story.spec([removed_by_deploy, *program.instructions], retries=1000, backoff={"base_ms": 700, "cap_ms": 700})
-    )
+    old_values = [{"emit": "old"}] * story.random.choice([0, 1, 1, 3])
+    changed_by_deploy = {"if": story.gate("deploy"), "then": [{"emit": "new", "note": "new"}], "else": old_values}
+    instructions = [changed_by_deploy, removed_by_deploy, *program.instructions]
+    job = story.submit(story.spec(instructions, retries=1000, backoff={"base_ms": 700, "cap_ms": 700}))
 
     story.reaches(job, "started")
     story.hesitate(3 * PENDING_WORK_MS / 1000)
@@ -78,6 +79,11 @@ def branches(story: Story) -> None:
     story.result(job)
     _check_stream(story, job, program)
     _check_steps(story, job, program)
+
+    # A run that has lost its lease can still execute the new code, so only the last run counts.
+    last_lease = max((event["lease"] for event in story.events(job, "noted")), default=None)
+    if story.language in STREAM_LANGUAGES and story.events(job, "noted", label="new", lease=last_lease):
+        story.expect(Promise.COMPLETE_STREAMS, "new" in story.emitted_values(job), f"job {job} lost the value of a deploy")
 
 
 def any_pace(story: Story) -> None:

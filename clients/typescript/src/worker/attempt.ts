@@ -105,6 +105,7 @@ export class Attempt implements ActiveJob {
   /** Created on first use, because a signal costs more than the rest of a short job. */
   #controller: AbortController | undefined;
   #abortReason: JobAbortedError | undefined;
+  #hasHandlerEnded = false;
   #finished = false;
 
   constructor({ slot, grant, attempt, capabilities }: AttemptData, session: AttemptSession) {
@@ -160,7 +161,7 @@ export class Attempt implements ActiveJob {
     // A step that has timed out or lost a race must not mix its values with those of its successor.
     if (action?.abortReason && !action.isRunning) return;
     const json = `{"value":${valueJson}${action ? `,"step":${JSON.stringify(action.name)}` : ""}}`;
-    if (action) this.#sendValue(json);
+    if (action) this.#emitUncounted(json);
     else this.#emitOutsideSteps(json);
   };
   readonly step: ActiveJob["step"] = (name, action, options = {}) =>
@@ -259,7 +260,7 @@ export class Attempt implements ActiveJob {
       work: this.#work,
       readReplay: (query, signal) => this.#read("replay", query, signal),
       failures: () => this.failures ?? 0,
-      emittedValues: () => this.#emitted?.receiptFields,
+      flushValues: () => this.#emitted?.flushForReceipt(),
       abortReason: () => {
         session.receivePending();
         return this.#abortReason;
@@ -330,7 +331,8 @@ export class Attempt implements ActiveJob {
   /** Returns the attempt's outcome, which is the handler's only if no step has ended the run. */
   async #concludeRun(run: WorkflowRun, handlerOutcome: Outcome): Promise<Outcome> {
     const { interruption } = run;
-    if (!interruption || interruption.continuation) this.#emitted?.repeatIfInDoubt();
+    this.#hasHandlerEnded = true;
+    this.#emitted?.flush();
     if (interruption?.continuation) return this.#concludeContinuation(run, interruption.continuation);
     if (!interruption) run.replay.end();
     else if (!isCausedByRunEnd(this.failureCause)) run.suspension.onLateProgress();
@@ -429,13 +431,19 @@ export class Attempt implements ActiveJob {
   }
 
   #emitOutsideSteps(json: string): void {
-    this.#emitted ??= new EmittedValues(this.#grant.replay ?? undefined, (value) => this.#sendValue(value));
-    const wasSent = this.#emitted.add(json, {
-      isReplaying: this.isReplaying,
-      // Work that delayed a branch in an earlier run can be instantaneous now, so any concurrent step is a reason for doubt.
-      dependsOnTiming: !this.#work.isInTurn || this.#run?.hasPendingStep === true,
-    });
-    if (!wasSent) this.#run?.replay.holdOutput(() => this.#sendValue(json));
+    const { replay } = this.#grant;
+    // An older cluster stores no proof, which leaves only the position of the replay.
+    if (!replay) return this.#output({ type: "emit", slot: this.#slot, json });
+    if (this.#hasHandlerEnded || this.#run?.interruption) return this.#emitUncounted(json);
+
+    this.#emitted ??= new EmittedValues(replay, (value) => this.#sendValue(value));
+    this.#emitted.add(json, { isReplaying: this.isReplaying });
+  }
+
+  /** Sends a value that the next replay will not emit at this point: one from a step, or from a run that is unwinding. */
+  #emitUncounted(json: string): void {
+    this.#emitted?.flush();
+    this.#sendValue(json);
   }
 
   #sendValue(json: string): void {

@@ -1,7 +1,8 @@
 /**
- * Checks that earlier runs have really sent the values that a replay withholds.
+ * Keeps a replay from repeating the values that earlier runs have sent.
  *
- * The position of a replay cannot prove that, because a run can end while one of its branches is working outside steps.
+ * Only the count and the checksum in the grant prove that a value was sent. The position of the replay does not,
+ * because a deploy or the timing of branches can put a new value before a stored step.
  */
 
 import { createHash } from "node:crypto";
@@ -11,40 +12,42 @@ import type { WireReceipt, WireReplay } from "../wire.js";
 export class EmittedValues {
   #count = 0;
   #checksum = 0;
-  /** The withheld values, until the checksum confirms that an earlier run has sent them. */
-  #unconfirmed: string[] = [];
-  /** Whether a different checksum can mean a new value. Otherwise, a value has only changed, as a timestamp does. */
-  #mightHaveNewValues = false;
+  /** Whether the run can still reach the count at which the checksums are compared. */
+  #awaitsProof: boolean;
+  /** The values of the replay, which the proof discards. */
+  #withheld: string[] = [];
+  /** The values after the replay, which wait only so that they do not overtake the withheld ones. */
+  #queued: string[] = [];
 
   constructor(
-    private readonly earlier: WireReplay | undefined,
+    private readonly earlier: WireReplay,
     private readonly send: (json: string) => void,
-  ) {}
-
-  get receiptFields(): WireReceipt {
-    return { emitted: this.#count, checksum: this.#checksum };
+  ) {
+    this.#awaitsProof = Boolean(earlier.emitted);
   }
 
-  /** Sends a value unless an earlier run appears to have sent it. Returns whether it was sent. */
-  add(json: string, { isReplaying, dependsOnTiming }: { isReplaying: boolean; dependsOnTiming: boolean }): boolean {
+  add(json: string, { isReplaying }: { isReplaying: boolean }): void {
     this.#count++;
     this.#checksum = (this.#checksum + createHash("sha256").update(json).digest().readUInt32BE()) >>> 0;
+    (isReplaying ? this.#withheld : this.#queued).push(json);
 
-    const earlierCount = this.earlier?.emitted ?? Infinity;
-    const isAdditional = this.#count > earlierCount;
-    this.#mightHaveNewValues ||= dependsOnTiming || (isReplaying && isAdditional);
-    const isWithheld = isReplaying && !isAdditional;
-    if (isWithheld && earlierCount < Infinity) this.#unconfirmed.push(json);
-
-    if (this.#count === earlierCount && this.#checksum === this.earlier?.checksum) this.#unconfirmed = [];
-    else if (this.#count >= earlierCount) this.repeatIfInDoubt();
-
-    if (!isWithheld) this.send(json);
-    return !isWithheld;
+    if (this.#count === this.earlier.emitted) {
+      this.#awaitsProof = false;
+      if (this.#checksum === this.earlier.checksum) this.#withheld = [];
+    }
+    if (!this.#awaitsProof || this.#withheld.length === 0) this.flush();
   }
 
-  /** Call this when no further value can confirm the withheld ones. */
-  repeatIfInDoubt(): void {
-    if (this.#mightHaveNewValues) for (const json of this.#unconfirmed.splice(0)) this.send(json);
+  /** Stops waiting for the proof, and sends every value that is left. */
+  flush(): void {
+    this.#awaitsProof = false;
+    for (const json of this.#withheld.splice(0)) this.send(json);
+    for (const json of this.#queued.splice(0)) this.send(json);
+  }
+
+  /** A receipt is the next run's proof, so it must not count a value that is still withheld. */
+  flushForReceipt(): WireReceipt {
+    this.flush();
+    return { emitted: this.#count, checksum: this.#checksum };
   }
 }

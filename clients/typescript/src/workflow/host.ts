@@ -20,8 +20,8 @@ export interface WorkflowHost {
   readonly readReplay: ReplayReader;
   /** The retries that the job has used. */
   failures(): number;
-  /** What a receipt says about the values that the handler has emitted. */
-  emittedValues(): WireReceipt | undefined;
+  /** Sends the withheld values, and returns what a receipt says about all values of the run. */
+  flushValues(): WireReceipt | undefined;
   abortReason(): JobAbortedError | undefined;
   /** Whether a graceful stop of the worker or of this run has begun. */
   isStopping(): boolean;

@@ -131,10 +131,6 @@ export class WorkflowRun {
     return owner instanceof StepAction && owner.owner === this ? owner : undefined;
   }
 
-  get hasPendingStep(): boolean {
-    return this.#scheduler.pending.size > 0;
-  }
-
   get ownRetries(): number | undefined {
     return this.#actions.ownRetries;
   }
@@ -526,7 +522,7 @@ export class WorkflowRun {
 
     const compensating = running.some(({ options }) => options.compensation);
     const withdrawn = this.#receipts.withdrawWaitsFor(steps);
-    return { ...this.#receipts.toReceipt(), ...this.host.emittedValues(), withdrawn, compensating };
+    return { ...this.#receipts.toReceipt(), ...this.host.flushValues(), withdrawn, compensating };
   }
 
   /** Opens and follows the waits, or suspends the run. */

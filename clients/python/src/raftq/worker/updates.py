@@ -84,7 +84,7 @@ class TaskUpdates(WorkflowMethods):
             self._emit_outside_steps(to_json({"value": value}).decode())
         # A thread cannot be stopped, so it can outlive a step that has timed out or lost its race.
         elif step.stop_cause is None:
-            self._tell_once("value", to_json({"value": value, "step": step.name}).decode())
+            self._emit_uncounted(to_json({"value": value, "step": step.name}).decode())
 
     @property
     def has_news(self) -> bool:
@@ -141,9 +141,18 @@ class TaskUpdates(WorkflowMethods):
         return cast("Task", self)
 
     def _emit_outside_steps(self, text: str) -> None:
-        is_concurrent = self.scope is None or not self.scope.is_main_branch(self.asyncio_task)
-        if not self._emitted_values.add(text, is_replaying=self.is_replaying, is_concurrent=is_concurrent):
-            self._run.hold_update("value", text)
+        if not self._task.has_receipts:
+            # An older cluster stores no proof, which leaves only the position of the replay.
+            self._tell_once("value", text)
+        elif self._workflow is not None and self._workflow.is_over:
+            self._emit_uncounted(text)
+        else:
+            self._emitted_values.add(text, is_replaying=self.is_replaying)
+
+    def _emit_uncounted(self, text: str) -> None:
+        """Sends a value that the next replay will not emit at this point: one from a step, or from a run that is unwinding."""
+        self._emitted_values.flush()
+        self.tell("value", text)
 
     @property
     def _emitted_values(self) -> EmittedValues:

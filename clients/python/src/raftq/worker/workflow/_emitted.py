@@ -1,12 +1,13 @@
-"""Checks that earlier runs have really sent the values that a replay withholds.
+"""Keeps a replay from repeating the values that earlier runs have sent.
 
-The position of a replay cannot prove that, because a run can end while one of its branches is working outside steps.
+Only the count and the checksum in the grant prove that a value was sent. The position of the replay does not, because a deploy or
+the timing of branches can put a new value before a stored step.
 """
 
 from __future__ import annotations
 
+import hashlib
 import threading
-import zlib
 from collections.abc import Callable
 
 from .step import Fields
@@ -20,49 +21,42 @@ class EmittedValues:
         self._send = send
         self._earlier_count: int | None = replay.get("emitted")
         self._earlier_checksum: int | None = replay.get("checksum")
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
         self._count = 0
         self._checksum = 0
-        #: The withheld values, until the checksum confirms that an earlier run has sent them.
-        self._unconfirmed: list[str] = []
-        #: Whether a different checksum can mean a new value. Otherwise, a value has only changed, as a timestamp does.
-        self._might_have_new_values = False
+        #: Whether the run can still reach the count at which the checksums are compared.
+        self._awaits_proof = bool(self._earlier_count)
+        #: The values of the replay, which the proof discards.
+        self._withheld: list[str] = []
+        #: The values after the replay, which wait only so that they do not overtake the withheld ones.
+        self._queued: list[str] = []
 
-    def add(self, text: str, *, is_replaying: bool, is_concurrent: bool) -> bool:
-        """Sends a value unless an earlier run appears to have sent it. Returns whether it was sent."""
+    def add(self, text: str, *, is_replaying: bool) -> None:
+        # A CRC is linear, so the sums for similar values would collide too often.
+        digest = int.from_bytes(hashlib.sha256(text.encode()).digest()[:4], "big")
         with self._lock:
             self._count += 1
-            self._checksum = (self._checksum + zlib.crc32(text.encode())) % (1 << 32)
+            self._checksum = (self._checksum + digest) % (1 << 32)
+            (self._withheld if is_replaying else self._queued).append(text)
 
-            is_additional = self._earlier_count is not None and self._count > self._earlier_count
-            self._might_have_new_values |= is_concurrent or (is_replaying and is_additional)
-            is_withheld = is_replaying and not is_additional
-            if self._earlier_count is not None:
-                if is_withheld:
-                    self._unconfirmed.append(text)
-                self._compare(self._earlier_count)
+            if self._count == self._earlier_count:
+                self._awaits_proof = False
+                if self._checksum == self._earlier_checksum:
+                    self._withheld.clear()
+            if not (self._awaits_proof and self._withheld):
+                self.flush()
 
-            if not is_withheld:
+    def flush(self) -> None:
+        """Stops waiting for the proof, and sends every value that is left."""
+        with self._lock:
+            self._awaits_proof = False
+            for text in (*self._withheld, *self._queued):
                 self._send(text)
-            return not is_withheld
+            self._withheld.clear()
+            self._queued.clear()
 
-    def finish(self) -> None:
-        """The handler has ended, so no further value can confirm the withheld ones."""
+    def flush_for_receipt(self) -> Fields:
+        """A receipt is the next run's proof, so it must not count a value that is still withheld."""
         with self._lock:
-            self._repeat_if_in_doubt()
-
-    def receipt_fields(self) -> Fields:
-        with self._lock:
+            self.flush()
             return {"emitted": self._count, "checksum": self._checksum}
-
-    def _compare(self, earlier_count: int) -> None:
-        if self._count == earlier_count and self._checksum == self._earlier_checksum:
-            self._unconfirmed.clear()
-        elif self._count >= earlier_count:
-            self._repeat_if_in_doubt()
-
-    def _repeat_if_in_doubt(self) -> None:
-        if self._might_have_new_values:
-            for text in self._unconfirmed:
-                self._send(text)
-            self._unconfirmed.clear()

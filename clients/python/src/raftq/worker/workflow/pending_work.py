@@ -66,12 +66,6 @@ class HandlerScope:
                 # No code outside steps has run, so new threads belong to the step, for example to a connection pool.
                 self._unrelated_threads = threading.enumerate()
 
-    def is_main_branch(self, handler: object) -> bool:
-        """Returns whether the caller is the handler itself. `handler` is the asyncio task of an asynchronous handler."""
-        if threading.current_thread() is not self._thread:
-            return False
-        return not is_in_event_loop() or sys.modules["asyncio"].current_task() is handler
-
     @property
     def threads(self) -> list[threading.Thread]:
         """The threads that might belong to the handler."""

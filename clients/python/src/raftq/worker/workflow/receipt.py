@@ -98,8 +98,8 @@ class Receipt:
         self._read.difference_update(receipt.get("read", ()))
 
     def fields(self, **more: object) -> Fields:
-        """Returns the receipt for a `record` call or a success."""
-        optional = {"read": sorted(self._read), "canceled": self._is_canceled, **self._emitted.receipt_fields(), **more}
+        """Sends the withheld values, and returns the receipt for a `record` call or a success."""
+        optional = {"read": sorted(self._read), "canceled": self._is_canceled, **self._emitted.flush_for_receipt(), **more}
         return {"received": self._received, **{name: value for name, value in optional.items() if value}}
 
     def suspension_fields(self, **more: object) -> Fields:

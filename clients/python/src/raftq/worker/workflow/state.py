@@ -245,8 +245,8 @@ class RunState(RunRules):
         is_success = self.task.is_success(item.decode())
         with self.changed:
             self.close()
+            self._emitted.flush()
             if self.is_closed or isinstance(self.ending, Continued):
-                self._emitted.finish()
                 self.end_replay()
             if is_success:
                 self.outbox.flush_abandonments()
