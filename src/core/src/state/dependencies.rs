@@ -106,13 +106,22 @@ impl DependencyIndex {
 
     /// Adds a live job to the counts of its groups and batches, which exclude a job while it changes.
     pub fn count(&mut self, job: &Job) {
-        self.groups.count(job);
-        self.batches.count(job);
+        if self.may_be_member(job.id) {
+            self.groups.count(job);
+            self.batches.count(job);
+        }
     }
 
     pub fn uncount(&mut self, job: &Job) {
-        self.groups.uncount(job);
-        self.batches.uncount(job);
+        if self.may_be_member(job.id) {
+            self.groups.uncount(job);
+            self.batches.uncount(job);
+        }
+    }
+
+    /// Every change recounts its job, and this is much cheaper than listing the groups and batches of a job with none.
+    fn may_be_member(&self, id: JobId) -> bool {
+        self.groups.may_contain(id) || self.batches.may_contain(id)
     }
 
     pub fn has_pending(&self, id: JobId) -> bool {

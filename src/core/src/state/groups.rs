@@ -97,6 +97,10 @@ impl GroupIndex {
 
     /// Removes a job from all its groups, because the job finished, was deleted or is changing groups.
     pub fn leave(&mut self, id: JobId) {
+        if !self.may_contain(id) {
+            return;
+        }
+
         let (span, bit) = id_bitmap::span_and_bit(id);
         let own: Vec<_> = self.groups_of(id).map(|group| (group.clone(), span)).collect();
         for place in own {
@@ -104,6 +108,11 @@ impl GroupIndex {
             self.update_ready(&place.0);
             self.changed.insert(place);
         }
+    }
+
+    /// Returns whether any job in this job's span is in a group.
+    pub(super) fn may_contain(&self, id: JobId) -> bool {
+        self.of_span.contains_key(&id_bitmap::span_and_bit(id).0)
     }
 
     /// Returns the groups of a live job.

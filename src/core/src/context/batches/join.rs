@@ -144,6 +144,10 @@ impl ApplyContext<'_> {
         if !self.state.rules().membership_defines_batches {
             return self.complete_memberships_by_spec(id, spec, memberships);
         }
+        if memberships.is_empty() && spec.groups.is_empty() {
+            return self.set_memberships(id, &[]);
+        }
+
         let owner: Arc<str> = self.state.batch_owner(spec.submitted_by.as_deref()).into();
         let mut missing = spec.groups.clone();
         let mut places = Vec::new();

@@ -185,15 +185,27 @@ impl BatchIndex {
     }
 
     pub fn memberships(&self, id: JobId) -> Vec<Membership> {
-        self.all_memberships(id).filter(|membership| membership.standing != Standing::Deferred).collect()
+        self.memberships_where(id, |membership| membership.standing != Standing::Deferred)
     }
 
     pub fn deferred_memberships(&self, parent: JobId) -> Vec<Membership> {
-        self.all_memberships(parent).filter(|membership| membership.standing == Standing::Deferred).collect()
+        self.memberships_where(parent, |membership| membership.standing == Standing::Deferred)
     }
 
     pub fn counted_memberships(&self, id: JobId) -> Vec<Membership> {
-        self.all_memberships(id).filter(|membership| membership.is_counted()).collect()
+        self.memberships_where(id, Membership::is_counted)
+    }
+
+    fn memberships_where(&self, id: JobId, is_wanted: impl Fn(Membership) -> bool) -> Vec<Membership> {
+        if !self.may_contain(id) {
+            return Vec::new();
+        }
+        self.all_memberships(id).filter(|membership| is_wanted(*membership)).collect()
+    }
+
+    /// Returns whether any job in this job's span has a membership.
+    pub(super) fn may_contain(&self, id: JobId) -> bool {
+        self.spans.contains_key(&id_bitmap::span_and_bit(id).0)
     }
 
     fn all_memberships(&self, id: JobId) -> impl Iterator<Item = Membership> {
