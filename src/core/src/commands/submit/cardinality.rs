@@ -30,55 +30,31 @@ pub struct NewNames {
 impl NewNames {
     /// Adds the names that a job would create, or rejects the job if that would exceed a limit.
     pub fn add(&mut self, state: &State, spec: &Spec, shape: &Arc<JobShape>) -> Result<(), Refusal> {
-        let introduced = Self::introduced_by(state, spec, shape);
-        if introduced.is_empty() {
-            return Ok(());
-        }
-
+        let queue = state.indexes.queue_index(&spec.queue).is_none().then_some(&spec.queue);
         let existing = state.indexes.queues().len();
         let max = limits::QUEUES_MAX;
-        CardinalityLimit { existing, max, kind: ClusterLimit::Queues }.check(&self.queues, &introduced.queues)?;
+        CardinalityLimit { existing, max, kind: ClusterLimit::Queues }.check(&self.queues, queue)?;
 
-        let existing = state.shared.shapes.all().count();
+        let shapes = state.shared.shapes.all();
+        let new_shape = (!state.rules().unbounded_classes && !shapes.contains(shape)).then_some(shape);
         let max = legacy::cardinality::SHAPES_MAX;
-        CardinalityLimit { existing, max, kind: ClusterLimit::Shapes }.check(&self.shapes, &introduced.shapes)?;
+        CardinalityLimit { existing: shapes.count(), max, kind: ClusterLimit::Shapes }
+            .check(&self.shapes, new_shape)?;
 
-        check_limits(state, &self.limits, &introduced.limits)?;
+        let limit_groups = new_limits(state, spec);
+        check_limits(state, &self.limits, &limit_groups)?;
 
+        let group = shape.resource_group.as_ref().filter(|group| !state.learned.contains_key(*group));
         let existing = state.learned.len();
         let max = limits::RESOURCE_GROUPS_MAX;
-        CardinalityLimit { existing, max, kind: ClusterLimit::ResourceGroups }
-            .check(&self.resource_groups, &introduced.resource_groups)?;
+        CardinalityLimit { existing, max, kind: ClusterLimit::ResourceGroups }.check(&self.resource_groups, group)?;
 
         // A job that fails any check must not use up room for the rest of the batch.
-        self.extend(introduced);
+        self.queues.extend(queue.cloned());
+        self.shapes.extend(new_shape.cloned());
+        self.limits.extend(limit_groups);
+        self.resource_groups.extend(group.cloned());
         Ok(())
-    }
-
-    fn introduced_by(state: &State, spec: &Spec, shape: &Arc<JobShape>) -> Self {
-        let mut introduced = Self::default();
-        if state.indexes.queue_index(&spec.queue).is_none() {
-            introduced.queues.insert(spec.queue.clone());
-        }
-        introduced.limits = new_limits(state, spec);
-        let group = shape.resource_group.iter().filter(|group| !state.learned.contains_key(*group));
-        introduced.resource_groups.extend(group.cloned());
-        if !state.rules().unbounded_classes && !state.shared.shapes.all().contains(shape) {
-            introduced.shapes.insert(Arc::clone(shape));
-        }
-        introduced
-    }
-
-    fn is_empty(&self) -> bool {
-        let Self { queues, shapes, limits, resource_groups } = self;
-        queues.is_empty() && shapes.is_empty() && limits.is_empty() && resource_groups.is_empty()
-    }
-
-    fn extend(&mut self, introduced: Self) {
-        self.queues.extend(introduced.queues);
-        self.shapes.extend(introduced.shapes);
-        self.limits.extend(introduced.limits);
-        self.resource_groups.extend(introduced.resource_groups);
     }
 }
 
@@ -95,9 +71,13 @@ struct CardinalityLimit {
 }
 
 impl CardinalityLimit {
-    /// Checks that `added` fits in addition to the names that the batch has added so far.
-    fn check<T: Ord>(&self, planned: &BTreeSet<T>, added: &BTreeSet<T>) -> Result<(), Refusal> {
-        let new = added.difference(planned).count();
+    /// Checks that the distinct names in `added` fit in addition to the names that the batch has added so far.
+    fn check<'a, T: Ord + 'a>(
+        &self,
+        planned: &BTreeSet<T>,
+        added: impl IntoIterator<Item = &'a T>,
+    ) -> Result<(), Refusal> {
+        let new = added.into_iter().filter(|name| !planned.contains(*name)).count();
         if new == 0 || self.existing + planned.len() + new <= self.max {
             return Ok(());
         }
@@ -106,17 +86,17 @@ impl CardinalityLimit {
 }
 
 /// Returns the new limit groups that count toward the cap.
-fn new_limits(state: &State, spec: &Spec) -> BTreeSet<Arc<str>> {
+fn new_limits(state: &State, spec: &Spec) -> Vec<Arc<str>> {
     if state.rules().unbounded_classes {
-        return BTreeSet::new();
+        return Vec::new();
     }
     let ceilings = spec.limits.iter().filter(|(name, max)| max.is_some() && state.limits.get(name).is_none());
     let mut names = BTreeSet::new();
     names.extend(ceilings.map(|(name, _)| name.clone()));
-    names
+    names.into_iter().collect()
 }
 
-fn check_limits(state: &State, planned: &BTreeSet<Arc<str>>, added: &BTreeSet<Arc<str>>) -> Result<(), Refusal> {
+fn check_limits(state: &State, planned: &BTreeSet<Arc<str>>, added: &[Arc<str>]) -> Result<(), Refusal> {
     let existing = state.limits.all().len();
     let max = limits::LIMIT_GROUPS_MAX;
     CardinalityLimit { existing, max, kind: ClusterLimit::LimitGroups }.check(planned, added)
