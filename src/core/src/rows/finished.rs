@@ -7,7 +7,7 @@ use raftq_types::{
     job::{Attempt, Job},
 };
 
-use crate::rows::{JobSpan, Row, RowChanges, RowKey, RowReader, ScanKey, TypedKey, keys};
+use crate::rows::{JobSpan, Row, RowChanges, RowKey, RowReader, ScanKey, TypedKey, keys, typed::decode};
 
 /// A finished job, with its attempt if there was exactly one. Most jobs need only one row for both.
 pub struct FinishedJob {
@@ -59,6 +59,26 @@ impl RowChanges {
     /// Reads a finished job, which may be archived.
     pub fn read_finished(&self, rows: &dyn RowReader, id: JobId) -> Option<FinishedJob> {
         self.read(rows, keys::Ended(id)).or_else(|| self.read(rows, keys::Archived(id)))
+    }
+
+    /// Adds jobs to a row of a finish-time index with one lookup. The entry pays for a read and a write.
+    pub(crate) fn add_finish_times(&mut self, rows: &dyn RowReader, key: FinishTimeKey, bits: u64) {
+        let row = self.rows.entry(key.into()).or_insert_with_key(|key| rows.get(key));
+        self.meter.charge_row(row.as_ref());
+
+        let old_bits = row.take().map_or(0, |row| decode::<FinishTimeKey>(row).bits());
+        *row = Some(FinishTimeKey::encode(FinishTimeEntry::Bitmap(old_bits | bits)));
+        self.meter.charge_row(row.as_ref());
+    }
+}
+
+impl FinishTimeEntry {
+    /// Returns the bitmap, which never includes the job of a legacy row.
+    pub fn bits(self) -> u64 {
+        match self {
+            Self::Bitmap(bits) => bits,
+            Self::LegacyJob => 0,
+        }
     }
 }
 

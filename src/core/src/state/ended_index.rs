@@ -175,14 +175,12 @@ impl FinishedIndex {
 }
 
 fn add(changes: &mut RowChanges, rows: &dyn RowReader, place: FinishedPlace, end: WallMs, ids: JobSpan) {
-    let key = FinishTimeKey { place, end, span: ids.span };
-    let bits = read_bitmap(changes, rows, key) | ids.bits;
-    changes.put(key, FinishTimeEntry::Bitmap(bits));
+    changes.add_finish_times(rows, FinishTimeKey { place, end, span: ids.span }, ids.bits);
 }
 
 fn remove(changes: &mut RowChanges, rows: &dyn RowReader, place: FinishedPlace, end: WallMs, ids: JobSpan) {
     let key = FinishTimeKey { place, end, span: ids.span };
-    let stored = read_bitmap(changes, rows, key);
+    let stored = changes.read(rows, key).map_or(0, FinishTimeEntry::bits);
 
     // The jobs that the bitmap lacks have legacy rows, or no row while a callback or their queue retains them.
     for id in id_bitmap::ids(ids.span, ids.bits & !stored) {
@@ -196,13 +194,6 @@ fn remove(changes: &mut RowChanges, rows: &dyn RowReader, place: FinishedPlace, 
         remaining if remaining == stored => {}
         0 => changes.delete(key),
         remaining => changes.put(key, FinishTimeEntry::Bitmap(remaining)),
-    }
-}
-
-fn read_bitmap(changes: &RowChanges, rows: &dyn RowReader, key: FinishTimeKey) -> u64 {
-    match changes.read(rows, key) {
-        Some(FinishTimeEntry::Bitmap(bits)) => bits,
-        Some(FinishTimeEntry::LegacyJob) | None => 0,
     }
 }
 
