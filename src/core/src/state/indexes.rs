@@ -240,6 +240,19 @@ impl JobIndexes {
         self.changed.limits.insert(limit.clone());
     }
 
+    /// Removes and returns the changed class if there is exactly one. The set keeps its memory for the next grant.
+    pub(super) fn pop_only_changed_class(&mut self) -> Option<JobClass> {
+        if self.changed.classes.len() == 1 { self.changed.classes.pop_first() } else { None }
+    }
+
+    pub(super) fn mark_class_changed(&mut self, class: JobClass) {
+        self.changed.classes.insert(class);
+    }
+
+    pub(super) fn has_changes(&self) -> bool {
+        !self.changed.classes.is_empty() || !self.changed.limits.is_empty()
+    }
+
     pub fn take_changed(&mut self) -> IndexChanges {
         std::mem::take(&mut self.changed)
     }

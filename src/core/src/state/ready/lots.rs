@@ -125,9 +125,7 @@ impl LotTree {
 
     /// Gives a class a new rank within its lot.
     pub fn rerank(&mut self, id: LotId, old_rank: Rank, rank: Rank, summary: Summary) {
-        let lot = self.get_mut(id);
-        lot.entries.remove(old_rank);
-        lot.entries.insert(rank, summary, LotEntry::Class);
+        self.get_mut(id).entries.rekey(old_rank, rank, summary);
         self.relist(id);
     }
 
@@ -171,7 +169,8 @@ impl LotTree {
     fn relist(&mut self, mut id: LotId) {
         loop {
             let lot = self.get_mut(id);
-            let listing = lot.listing();
+            // No lot lists a root.
+            let listing = lot.parent.and_then(|_| lot.listing());
             let old_rank = std::mem::replace(&mut lot.listed_as, listing.map(|(rank, _)| rank));
             let parent = lot.parent;
 
@@ -184,11 +183,11 @@ impl LotTree {
             // The summary can change even if the rank does not, so the entry is always replaced.
             let Some(parent) = parent.map(|parent| self.get_mut(parent)) else { return };
             parent.members -= u32::from(is_empty);
-            if let Some(rank) = old_rank {
-                parent.entries.remove(rank);
-            }
-            if let Some((rank, summary)) = listing {
-                parent.entries.insert(rank, summary, LotEntry::Lot(id));
+            match (old_rank, listing) {
+                (Some(old_rank), Some((rank, summary))) => parent.entries.rekey(old_rank, rank, summary),
+                (Some(old_rank), None) => parent.entries.remove(old_rank),
+                (None, Some((rank, summary))) => parent.entries.insert(rank, summary, LotEntry::Lot(id)),
+                (None, None) => {}
             }
             id = parent.id;
         }

@@ -114,16 +114,23 @@ impl State {
 
     /// Brings the ready index up to date with the jobs and limit groups.
     pub(crate) fn refresh_ready(&mut self) {
-        let IndexChanges { mut classes, limits } = self.indexes.take_changed();
-        if classes.len() == 1 && classes.first().is_some_and(|class| self.try_rerank(class)) {
-            classes.clear();
+        if let Some(class) = self.indexes.pop_only_changed_class()
+            && !self.try_rerank(&class)
+        {
+            self.indexes.mark_class_changed(class);
         }
+
+        let shape_changes = self.shared.shapes.take_limited_changes();
+        if shape_changes.is_empty() && !self.indexes.has_changes() {
+            return;
+        }
+        let IndexChanges { classes, limits } = self.indexes.take_changed();
 
         // Remove all classes first, because an edit can move a job, and thus its key, from one class to another.
         classes.iter().for_each(|class| self.ready.unpark(class));
 
         // A limit set must outlive the classes that use it, so the sets change between unparking and parking.
-        for change in self.shared.shapes.take_limited_changes() {
+        for change in shape_changes {
             match change {
                 ShapeChange::Added(shape) => self.ready.limit_sets.add_shape(&shape),
                 ShapeChange::Removed(shape) => self.ready.limit_sets.remove_shape(&shape),

@@ -32,35 +32,23 @@ impl<K, V> Default for SizeTree<K, V> {
 impl<K: Ord + Copy, V> SizeTree<K, V> {
     /// Inserts an entry. Panics if the key is present.
     pub fn insert(&mut self, key: K, summary: Summary, value: V) {
-        let Some(node) = &mut self.0 else {
-            let children = Default::default();
-            self.0 = Some(Box::new(Node { key, value, summary, subtree_summary: summary, height: 1, children }));
-            return;
-        };
-
-        assert!(key != node.key, "each key is inserted once");
-        let side = if key < node.key { LEFT } else { RIGHT };
-        node.children[side].insert(key, summary, value);
-        self.rebalance();
+        let children = Default::default();
+        self.attach(Box::new(Node { key, value, summary, subtree_summary: summary, height: 1, children }));
     }
 
     /// Removes an entry. Panics if the key is absent.
     pub fn remove(&mut self, key: K) {
-        let node = self.0.as_mut().expect("a removed key is in the tree");
-        match key.cmp(&node.key) {
-            Ordering::Less => node.children[LEFT].remove(key),
-            Ordering::Greater => node.children[RIGHT].remove(key),
-            // The next entry in key order can take this node's place without disturbing either subtree.
-            Ordering::Equal => match node.children[RIGHT].pop_first() {
-                Some(successor) => {
-                    node.key = successor.key;
-                    node.summary = successor.summary;
-                    node.value = successor.value;
-                }
-                None => *self = std::mem::take(&mut node.children[LEFT]),
-            },
-        }
-        self.rebalance();
+        drop(self.detach(key));
+    }
+
+    /// Gives an entry another key and summary without allocating. Panics like [`Self::remove`] and [`Self::insert`].
+    pub fn rekey(&mut self, old_key: K, key: K, summary: Summary) {
+        let mut leaf = self.detach(old_key);
+        leaf.key = key;
+        leaf.summary = summary;
+        leaf.subtree_summary = summary;
+        leaf.height = 1;
+        self.attach(leaf);
     }
 
     pub fn first(&self) -> Option<K> {
@@ -105,6 +93,40 @@ impl<K: Ord + Copy, V> SizeTree<K, V> {
                 None => {}
             }
         }
+    }
+
+    fn attach(&mut self, leaf: Box<Node<K, V>>) {
+        let Some(node) = &mut self.0 else {
+            self.0 = Some(leaf);
+            return;
+        };
+
+        assert!(leaf.key != node.key, "each key is inserted once");
+        let side = if leaf.key < node.key { LEFT } else { RIGHT };
+        node.children[side].attach(leaf);
+        self.rebalance();
+    }
+
+    /// Takes the node with this key out of the tree, and returns it without children.
+    fn detach(&mut self, key: K) -> Box<Node<K, V>> {
+        let node = self.0.as_mut().expect("a removed key is in the tree");
+        let detached = match key.cmp(&node.key) {
+            Ordering::Less => node.children[LEFT].detach(key),
+            Ordering::Greater => node.children[RIGHT].detach(key),
+            Ordering::Equal => {
+                // The next entry in key order can take this node's place without disturbing either subtree.
+                let replacement = match node.children[RIGHT].pop_first() {
+                    Some(mut successor) => {
+                        std::mem::swap(&mut successor.children, &mut node.children);
+                        Some(successor)
+                    }
+                    None => node.children[LEFT].0.take(),
+                };
+                std::mem::replace(&mut self.0, replacement).expect("the node is the root")
+            }
+        };
+        self.rebalance();
+        detached
     }
 
     fn pop_first(&mut self) -> Option<Box<Node<K, V>>> {
@@ -164,7 +186,10 @@ impl<K: Ord + Copy, V> Node<K, V> {
 
 #[cfg(test)]
 mod tests {
-    use std::{cell::Cell, collections::BTreeMap};
+    use std::{
+        cell::Cell,
+        collections::{BTreeMap, btree_map::Entry},
+    };
 
     use proptest::prelude::*;
     use raftq_types::job::{JobShape, Needs};
@@ -194,16 +219,19 @@ mod tests {
     proptest! {
         #[test]
         fn visit_after_random_changes_matches_a_filtered_map(
-            changes in prop::collection::vec((0..60_u64, 0..10_u64), 0..200),
+            changes in prop::collection::vec((0..60_u64, 0..60_u64, 0..10_u64), 0..200),
         ) {
             let mut tree = SizeTree::default();
             let mut map = BTreeMap::new();
-            for (key, ram_mb) in changes {
-                if map.remove(&key).is_some() {
-                    tree.remove(key);
-                } else {
+            for (key, new_key, ram_mb) in changes {
+                if map.remove(&key).is_none() {
                     map.insert(key, ram_mb);
                     tree.insert(key, sizes(ram_mb), ());
+                } else if let Entry::Vacant(place) = map.entry(new_key) {
+                    place.insert(ram_mb);
+                    tree.rekey(key, new_key, sizes(ram_mb));
+                } else {
+                    tree.remove(key);
                 }
                 let expected: Vec<u64> = map.iter().filter(|(_, size)| **size <= ram_mb).map(|(key, _)| *key).collect();
                 prop_assert_eq!(fitting(&tree, ram_mb).0, expected);
