@@ -26,7 +26,7 @@ const LONG_RUN_MS: u64 = 86_400_000;
 /// If the op never ran, the attempt has number 0 and is stored only for its failure reason.
 pub fn record(job: &mut Job, writer: &mut JobRowWriter, reason: Option<&str>, report: &FinishReport) {
     let op = job.current();
-    let lease = job.ops[op].status.lease().expect("an attempt is recorded before its lease ends").clone();
+    let lease = job.ops[op].status.lease().expect("an attempt is recorded before its lease ends");
     let runs = job.ops[op].runs();
     let has_run = runs.exec_at.time().is_some();
 

@@ -117,6 +117,10 @@ impl<'a> Search<'a> {
             self.search_queue(queue, if has_own_order(queue) { Order::Age } else { Order::Rank }, &best);
         }
 
+        if queues.len() == 1 {
+            return best.get();
+        }
+
         // Age has only chosen the queue. Within a fair queue, the turns choose the job.
         let queue = &state.live[&best.get()?.id].shape.queue;
         if has_own_order(queue) {

@@ -108,7 +108,9 @@ fn judge(job: &Job, success: &SuccessReport, rules: &Rules) -> Verdict {
 /// Leaves the unread signals to the next op or to a successor, if there is one.
 fn pass_on_mailbox(context: &mut ApplyContext, id: JobId, continuation: Option<JobId>, report: &FinishReport) {
     let unread = mailbox::unread_waits(context, id);
-    mailbox::withdraw(context, &unread);
+    if !unread.is_empty() {
+        mailbox::withdraw(context, &unread);
+    }
 
     // The lines of this call are not in the log yet, but the successor's events must follow them.
     let stream_offset = context.state.live[&id].stream_position() + report.log.len() as u64;

@@ -21,11 +21,11 @@ use crate::{
 
 /// Adds a run's resource usage to the statistics of the job's resource group.
 pub fn record_usage(context: &mut ApplyContext, id: JobId, report: &FinishReport) {
-    let job = context.live_job(id).expect("a job under a lease is live");
-    let Some(group) = job.shape.resource_group.clone() else { return };
     if report.peak_ram_mb.is_none() && report.wall_ms.is_none() {
         return;
     }
+    let job = context.live_job(id).expect("a job under a lease is live");
+    let Some(group) = job.shape.resource_group.clone() else { return };
     let requested = job.shape.needs;
     let state = &mut *context.state;
     // The group was removed while the job waited, and other groups have since filled the table.
