@@ -46,15 +46,18 @@ pub const LIVE: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("live", KIND_
 pub const ENDED: ColumnFamilySpec = ColumnFamilySpec::new("ended").with_history();
 pub const ARCHIVED: ColumnFamilySpec = ColumnFamilySpec::new("archived").with_history();
 pub const JOBS: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("jobs", KIND_BYTES).with_history();
-pub const INDEX: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("index", KIND_BYTES);
+pub const INDEX: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("index", INDEX_RUN_BYTES);
 /// This family needs no filters: a stored response is read only if it is known to exist, and other keys are scanned.
 pub const KEYS: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("keys", KEY_RUN_BYTES).without_filters();
-pub const SETTINGS: ColumnFamilySpec = ColumnFamilySpec::new("settings");
-pub const META: ColumnFamilySpec = ColumnFamilySpec::new("meta");
+pub const SETTINGS: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("settings", KIND_BYTES);
+pub const META: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("meta", KIND_BYTES);
 pub const FAMILIES: &[ColumnFamilySpec] = &[LIVE, ENDED, ARCHIVED, JOBS, INDEX, KEYS, SETTINGS, META];
 
-/// Keys of one kind grow in the order of job ids, or of time, so the kind identifies the run.
+/// Keys of one kind grow in the order of job ids, or of time, so the kind identifies the run. The versions of a key
+/// that every batch overwrites are a run too.
 const KIND_BYTES: usize = 1;
+/// A finish writes search terms of two types, whose tag follows the kind.
+const INDEX_RUN_BYTES: usize = KIND_BYTES + 1;
 /// The slots of an idempotency key increase, so each key is a run. A prefix of this length distinguishes most keys: it
 /// covers the kind, the principal and most of the name.
 const KEY_RUN_BYTES: usize = 24;
