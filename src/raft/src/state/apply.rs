@@ -28,7 +28,7 @@ use raftq_types::{
     ids::Index,
 };
 use tokio::sync::{mpsc, oneshot};
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::{
     fatal::{FatalError, FatalErrorSlot},
@@ -285,7 +285,7 @@ impl ApplyWorker {
             current.spec_cache.update(&changes);
         }
 
-        let mut batch = Batch::new();
+        let mut batch = Batch::with_capacity(changes.rows.len() + 1);
         self.stop_on_error(put_changes(&changes, &current.store, &mut batch))?;
         self.replica.deleted_since_snapshot.fetch_add(batch.count_deleted_keys(&[ENDED, ARCHIVED]), Ordering::Relaxed);
 
@@ -469,7 +469,7 @@ fn apply_queue_entry(
 
 /// Computes the state hash after an entry, from the previous hash, the entry and its responses.
 pub(crate) fn next_hash(hash: u128, index: u64, payload: &[u8], responses: &EntryResponses) -> u128 {
-    let mut hasher = Xxh3::new();
+    let mut hasher = Xxh3Default::new();
     hasher.update(&hash.to_le_bytes());
     hasher.update(&index.to_le_bytes());
     hasher.update(payload);

@@ -124,7 +124,7 @@ impl AppliedPosition {
     }
 
     pub fn write_to(&self, batch: &mut Batch) {
-        batch.put(META, APPLIED_KEY, codec::encode(Format::POSITION, self));
+        batch.put_with(META, APPLIED_KEY, |bytes| codec::encode_into(Format::POSITION, self, bytes));
     }
 }
 

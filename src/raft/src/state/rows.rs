@@ -181,14 +181,21 @@ pub fn put_changes(changes: &RowChanges, store: &Store, batch: &mut Batch) -> Re
         batch.delete(KEYS, encode_key(&RowKey::KeyName(Arc::clone(principal), Arc::clone(name))).1);
     }
 
+    let mut encoder = KeyEncoder::new();
     for (key, row) in &changes.rows {
-        let (family, key) = encode_key(key);
+        let (family, key) = encode_key_with(encoder, key);
         match row {
-            Some(row) => batch.put_with(family, key, |bytes| codec::encode_into(Format::ROW, row, bytes)),
-            None => batch.delete(family, key),
+            Some(row) => batch.put_with(family, &key, |bytes| codec::encode_into(Format::ROW, row, bytes)),
+            None => batch.delete(family, &key),
         }
+        encoder = KeyEncoder::reusing(key);
     }
     Ok(())
+}
+
+/// The family and key of a row.
+pub fn encode_key(key: &RowKey) -> (ColumnFamilySpec, Vec<u8>) {
+    encode_key_with(KeyEncoder::new(), key)
 }
 
 /// How many rows of a kind are deleted with their job.
@@ -206,11 +213,10 @@ macro_rules! key_codec {
         /// Family, number and owner of each kind.
         pub(super) const KINDS: &[(ColumnFamilySpec, u8, RowOwnership)] = &[$(($family, $kind, RowOwnership::$own)),*];
 
-        /// The family and key of a row.
-        pub fn encode_key(key: &RowKey) -> (ColumnFamilySpec, Vec<u8>) {
+        fn encode_key_with(encoder: KeyEncoder, key: &RowKey) -> (ColumnFamilySpec, Vec<u8>) {
             match key {
                 $(RowKey::$name $(($($part),+))? => {
-                    let bytes = KeyEncoder::new().byte($kind);
+                    let bytes = encoder.byte($kind);
                     $($(let bytes = $part.put(bytes);)+)?
                     ($family, bytes.finish())
                 })*

@@ -15,6 +15,12 @@ impl KeyEncoder {
         Self(Vec::with_capacity(KEY_BYTES))
     }
 
+    /// Like [`Self::new`], but reuses the memory of an earlier key.
+    pub(crate) fn reusing(mut buffer: Vec<u8>) -> Self {
+        buffer.clear();
+        Self(buffer)
+    }
+
     pub fn byte(mut self, value: u8) -> Self {
         self.0.push(value);
         self

@@ -4,7 +4,7 @@ use std::{
     ops::Range,
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, LazyLock,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -21,6 +21,18 @@ use super::{
 
 /// The open file limit for a store that is opened read-only.
 const READ_ONLY_FILES_MAX: i32 = 16;
+/// The size of the key and the spec of a small job.
+const TYPICAL_CHANGE_BYTES: usize = 320;
+/// A batch with very many changes mostly deletes, which needs little room.
+const RESERVED_BYTES_MAX: usize = 1 << 20;
+
+/// Shared by all calls, because RocksDB allocates each set of options.
+static POINT_READ: LazyLock<ReadOptions> = LazyLock::new(ReadOptions::default);
+static UNLOGGED_WRITE: LazyLock<WriteOptions> = LazyLock::new(|| {
+    let mut options = WriteOptions::default();
+    options.disable_wal(true);
+    options
+});
 
 /// A named, ordered key space of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -184,7 +196,7 @@ impl Store {
     }
 
     pub fn get(&self, family: ColumnFamilySpec, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
-        self.db.get_cf(self.handle(family), key).map_err(|e| self.error(&e))
+        self.db.get_cf_opt(self.handle(family), key, &POINT_READ).map_err(|e| self.error(&e))
     }
 
     /// Writes the whole batch. It is durable after the next [`Store::flush`].
@@ -199,9 +211,7 @@ impl Store {
         }
         #[cfg(test)]
         super::fault::count_write();
-        let mut options = WriteOptions::default();
-        options.disable_wal(true);
-        self.db.write_opt(write, &options).map_err(|e| self.error(&e))
+        self.db.write_opt(write, &UNLOGGED_WRITE).map_err(|e| self.error(&e))
     }
 
     /// Adds changes of one family.
@@ -373,6 +383,12 @@ impl Drop for RemoveOnDrop {
 impl Batch {
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Creates a batch with room for this many changes of a typical size.
+    pub(crate) fn with_capacity(changes: usize) -> Self {
+        let bytes = (changes * TYPICAL_CHANGE_BYTES).min(RESERVED_BYTES_MAX);
+        Self { changes: Vec::with_capacity(changes), bytes: Vec::with_capacity(bytes) }
     }
 
     pub fn put(&mut self, family: ColumnFamilySpec, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
