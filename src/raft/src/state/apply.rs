@@ -35,6 +35,7 @@ use crate::{
     log::store::LogStore,
     stall_meter::StallMeter,
     state::{
+        finish_cache::CachedRows,
         panic_recovery::{RecoveryPolicy, RetryableApply, SkippedUnits},
         replica::{AppliedBatch, AppliedEntry, AppliedPosition, CurrentState, MarkedRows, Replica, StateSummary},
         rows::{ARCHIVED, ENDED, put_changes, with_rows},
@@ -292,6 +293,7 @@ impl ApplyWorker {
         // The position is in the same batch as the rows, so a restart resumes exactly where the stored rows end.
         current.applied.write_to(&mut batch);
         self.stop_on_error(current.store.write(batch))?;
+        current.finish_cache.update(&changes);
         self.replica.record_deleted_jobs(changes.dropped_jobs.iter().copied());
         Ok(())
     }
@@ -453,7 +455,10 @@ fn apply_queue_entry(
     units: ApplyUnits,
     results: &mut ApplyResults,
 ) -> EntryResponses {
-    let applied = with_rows(&current.store, |rows| current.state.apply_units(rows, Index(index), entry, units));
+    let applied = with_rows(&current.store, |stored| {
+        let rows = CachedRows { cache: &current.finish_cache, stored };
+        current.state.apply_units(&rows, Index(index), entry, units)
+    });
     let applied = applied.unwrap_or_else(|error| exit_process(&FatalError::from_storage_error(&error)));
     assert_eq!(applied.answers.len(), entry.requests.len(), "apply answers every request once");
 

@@ -38,6 +38,7 @@ use tokio::sync::{broadcast, watch};
 use crate::{
     fatal::FatalErrorSlot,
     state::{
+        finish_cache::FinishCache,
         garbage::DeletedJobs,
         lock::StateLock,
         rows::{META, PinnedRows, with_rows},
@@ -152,6 +153,7 @@ pub struct CurrentState {
     pub store: Arc<Store>,
     pub applied: AppliedPosition,
     pub spec_cache: SpecCache,
+    pub finish_cache: FinishCache,
 }
 
 /// The facts about the state that can be read without the state lock.
@@ -375,7 +377,8 @@ impl CurrentState {
 
         let mut state = with_rows(&store, |rows| State::load(rows))?;
         state.set_level(applied.feature_level);
-        Ok(Self { state, store, applied, spec_cache: SpecCache::default() })
+        let finish_cache = FinishCache::load(&store)?;
+        Ok(Self { state, store, applied, spec_cache: SpecCache::default(), finish_cache })
     }
 
     pub fn summary(&self) -> StateSummary {
