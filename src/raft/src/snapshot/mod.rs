@@ -7,6 +7,7 @@
 
 pub mod file;
 pub mod receiver;
+mod report_delay;
 pub mod retention;
 pub mod sender;
 pub mod size;

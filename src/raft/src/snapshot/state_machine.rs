@@ -10,7 +10,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 
 use crate::{
     log::{placeholder::is_placeholder, store::LogStore},
-    snapshot::{Snapshot, SnapshotBuildTask, SnapshotManager, SnapshotSource},
+    snapshot::{Snapshot, SnapshotBuildTask, SnapshotManager, SnapshotSource, report_delay::ReportDelay},
     state::{
         apply::{Applier, ApplyItem},
         replica::Replica,
@@ -27,11 +27,13 @@ pub struct StateMachine {
     applier: Applier,
     snapshots: Arc<SnapshotManager>,
     log: LogStore,
+    report_delay: ReportDelay,
 }
 
 impl StateMachine {
     pub fn new(replica: Arc<Replica>, applier: Applier, snapshots: Arc<SnapshotManager>, log: LogStore) -> Self {
-        Self { replica, applier, snapshots, log }
+        let report_delay = ReportDelay::new(log.watch_last_index());
+        Self { replica, applier, snapshots, log, report_delay }
     }
 
     /// Removes the first items, and reads the entries that placeholders stand for.
@@ -77,7 +79,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut items: VecDeque<ApplyItem> = entries.try_collect().await?;
         while !items.is_empty() {
             let chunk = self.next_chunk(&mut items).await?;
-            self.applier.apply(chunk).await?;
+            let report_due = self.report_delay.wait(&chunk);
+            let applied = self.applier.submit(chunk).await?;
+
+            // Until `applied` is polled, the apply thread can finish without waking this thread.
+            report_due.await;
+            applied.await?;
         }
         Ok(())
     }

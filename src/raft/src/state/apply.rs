@@ -8,7 +8,7 @@
 //! A power failure can still lose the newest commits, until a leader repeats them. That is not acceptable for a change
 //! to access control, so the log is synced before any reader can see such a change.
 //!
-//! Applying small entries on the consensus thread would save two thread wakeups. But the cost of an entry depends on
+//! Applying small entries on the consensus thread would save a thread wakeup. But the cost of an entry depends on
 //! the state and the disk, so no rule can tell in advance that an entry will not delay a heartbeat.
 
 use std::{
@@ -126,9 +126,15 @@ impl Applier {
     }
 
     pub async fn apply(&self, items: Vec<ApplyItem>) -> Result<(), io::Error> {
+        self.submit(items).await?.await
+    }
+
+    /// Starts to apply a chunk, and returns a future for the result. The thread wakes nobody for that result unless the
+    /// future has been polled.
+    pub async fn submit(&self, items: Vec<ApplyItem>) -> io::Result<impl Future<Output = io::Result<()>> + use<>> {
         let (ack, receiver) = oneshot::channel();
         self.tasks.send(ApplyTask::Apply { items, ack }).await.map_err(|_| thread_stopped_error())?;
-        receiver.await.map_err(|_| thread_stopped_error())?
+        Ok(async { receiver.await.map_err(|_| thread_stopped_error())? })
     }
 
     pub async fn replace(&self, current: CurrentState) -> Result<(), io::Error> {
