@@ -100,7 +100,10 @@ pub struct Frame {
 
 impl Default for Frame {
     fn default() -> Self {
-        Self { bytes: vec![0; HEADER_BYTES] }
+        // A sealed frame fills at least one block.
+        let mut bytes = Vec::with_capacity(BLOCK);
+        bytes.resize(HEADER_BYTES, 0);
+        Self { bytes }
     }
 }
 

@@ -8,15 +8,13 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use super::{
-    frame::{BLOCK, BlockContent, FrameHeader, FrameId, SealedFrame},
-    marker::Marker,
-};
+use super::frame::{BLOCK, BlockContent, FrameHeader, FrameId, SealedFrame};
 use crate::storage::{error::StorageError, file_id::FileId};
 
 /// A file grows in steps of this size, so that most writes go to existing blocks even during its first use. A sync
 /// is faster if it does not have to update the file's metadata.
 const GROWTH_BYTES: usize = 128 << 10;
+static GROWTH_ZEROS: [u8; GROWTH_BYTES] = [0; GROWTH_BYTES];
 
 pub struct Segment {
     file: File,
@@ -82,7 +80,7 @@ impl Segment {
         // Writing zeros allocates the blocks now. Only setting the length would leave that to later syncs.
         let end = offset + frame.blocks().len() as u64;
         if end >= self.bytes() {
-            self.file.write_all_at(&vec![0; GROWTH_BYTES], end)?;
+            self.file.write_all_at(&GROWTH_ZEROS, end)?;
             self.bytes.store(end + GROWTH_BYTES as u64, Ordering::Relaxed);
         }
         Ok(())
@@ -94,8 +92,8 @@ impl Segment {
         Ok(())
     }
 
-    pub fn write_marker(&self, offset: u64, marker: &Marker) -> io::Result<()> {
-        self.file.write_all_at(&marker.encode(), offset)
+    pub fn write_marker(&self, offset: u64, marker: &[u8; BLOCK]) -> io::Result<()> {
+        self.file.write_all_at(marker, offset)
     }
 
     /// Zeroes the first block, so that the file no longer starts with a frame.

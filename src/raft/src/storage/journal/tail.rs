@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     frame::{Frame, FrameHeader, MetadataKey, SealedFrame},
-    marker::Marker,
+    marker::{Marker, MarkerEncoder},
     segment::Segment,
 };
 
@@ -22,6 +22,7 @@ struct TailState {
     /// The file and offset of the marker. `None` until this process has written a frame.
     marker_location: Option<(Arc<Segment>, u64)>,
     marker: Marker,
+    encoder: MarkerEncoder,
     /// The note that the last synced frame carried.
     synced_note: Option<(MetadataKey, Vec<u8>)>,
 }
@@ -87,7 +88,8 @@ impl Tail {
 }
 
 impl TailState {
-    fn write_marker(&self) -> io::Result<()> {
-        self.marker_location.as_ref().map_or(Ok(()), |(segment, offset)| segment.write_marker(*offset, &self.marker))
+    fn write_marker(&mut self) -> io::Result<()> {
+        let Some((segment, offset)) = &self.marker_location else { return Ok(()) };
+        segment.write_marker(*offset, self.encoder.encode(&self.marker))
     }
 }
