@@ -5,6 +5,7 @@ import pytest
 from runner.markers import every_worker
 from runner.messages import Request, Response, is_offer, is_stops_poll
 from runner.polling import until
+from runner.proxy import Forward
 from runner.scenario import LONG_GRACE_S, Scenario, timing_sensitive
 
 
@@ -109,3 +110,26 @@ def test_handler_that_ignores_signal_ends_as_stopped_and_not_lost(scenario: Scen
     job = scenario.finished_job(job_id)
     expected = {"timeout": ("buried", "time"), "canceled": ("canceled", "killed")}[stop]
     assert (job["status"], job["fail_reason"], job["attempts"], job["lost"]) == (*expected, 1, 0)
+
+
+@pytest.mark.only("python", "typescript")
+@timing_sensitive
+def test_success_after_grace_period_delivers_its_values(scenario: Scenario) -> None:
+    def delay_values(request: Request, forward: Forward) -> Response | None:
+        for call in request.lease_calls():
+            if call["do"] == "touch":
+                scenario.release()  # The first renewal is the one at the time limit.
+            if "log" in call:
+                wait_out_grace_period(call["lease"])
+        return forward()
+
+    def wait_out_grace_period(lease: int) -> None:
+        touch = {"items": [{"job": job_id, "lease": lease, "do": "touch"}]}
+        until("a rejected renewal", lambda: not scenario.cluster.request("POST", "/v1/leases", touch)["results"][0]["ok"])
+
+    program = [{"pause": str(scenario.release_file), "swallow": True}, {"emit": "late"}]
+    job_id = scenario.enqueue("workflow", program, timeout_s=scenario.short_ms / 4000, grace_s=0.05)
+    scenario.proxy.intercept(Request.lease_calls, delay_values)
+    worker = scenario.worker()
+    assert scenario.finished_job(job_id)["status"] == "success"
+    assert worker.ok("stream", job=job_id)["values"] == ["late"]

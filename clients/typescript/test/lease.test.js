@@ -149,7 +149,19 @@ test("record_steps_after_an_unconfirmed_value_never_silences_that_value", () => 
     const call = takeCall(lease);
     return call.log ?? call.receipt;
   });
-  assert.deepEqual(calls, [[{ value: 1 }], [{ value: 1 }], { received: 0, emitted: 0, checksum: 0 }]);
+  assert.deepEqual(calls, [[{ value: 1 }], [{ value: 1 }], [{ value: 1 }]]);
+});
+
+test("record_steps_after_the_grace_period_follows_the_values_and_skips_log_lines", () => {
+  const lease = Object.assign(runningLease(), { stopCause: "timeout", end: "grace_ended" });
+  lease.log.appendValue('{"value":1}');
+  lease.setStepCall({ stepsJson: "[]" });
+  assert.deepEqual(takeCall(lease).log, [{ value: 1 }]);
+  lease.applyResult(rejection("stale_lease"), 0);
+
+  lease.log.appendText("late");
+  lease.setStepCall({ stepsJson: "[]", receipt: { received: 5, emitted: 1 } });
+  assert.deepEqual(takeCall(lease).receipt, { received: 0, emitted: 1 });
 });
 
 test("reject_suspension_ends_the_attempt_according_to_the_code", () => {

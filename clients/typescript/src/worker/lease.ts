@@ -174,7 +174,7 @@ export class Lease {
     }
     // After a rejected update, a plain touch goes first, so that further rejections cannot cost the lease.
     if (!this.#touchNeeded || this.outcome) this.#unconfirmedUpdate ??= this.#takeUpdate(now);
-    if (this.outcome && (this.#unconfirmedUpdate === undefined || this.end === "grace_ended")) {
+    if (this.outcome && this.#unconfirmedUpdate === undefined) {
       this.inFlight = "outcome";
       return `{${target},${encodeOutcome(this.#limitReceipt(this.outcome), this.settings, capabilities)}}`;
     }
@@ -238,6 +238,8 @@ export class Lease {
   #applyError(error: WireError): LeaseEvent {
     const verb = this.inFlight;
     if (error.code === "stale_lease" && verb === "touch" && this.stopCause) {
+      // The cluster has stored the values of this touch, and will never accept the rest of it.
+      this.#unconfirmedUpdate = undefined;
       this.end = "grace_ended";
       return { type: "grace_ended" };
     }
@@ -276,7 +278,7 @@ export class Lease {
 
   /** Whether lines that precede the steps are still unsent. Later lines must not delay the steps forever. */
   get #hasLinesBeforeSteps(): boolean {
-    return this.log.removedCount < this.#linesAtStepCall;
+    return this.log.removedCount < this.#linesAtStepCall && this.#hasUpdate();
   }
 
   #takeRecord(call: StepCall): string {
@@ -284,10 +286,10 @@ export class Lease {
     return `{${this.#target},"do":"record",${encodeStepCall(this.#limitReceipt(call))}}`;
   }
 
-  /** After the grace period, the cluster accepts no more lines, so the next replay has to repeat them. */
+  /** After the grace period, the cluster accepts only values, so the next replay has to repeat the log lines. */
   #limitReceipt<Call extends StepCall | Outcome>(call: Call): Call {
     if (this.end !== "grace_ended" || !("receipt" in call) || !call.receipt) return call;
-    return { ...call, receipt: { ...call.receipt, received: 0, emitted: 0, checksum: 0 } };
+    return { ...call, receipt: { ...call.receipt, received: 0 } };
   }
 
   /** Like an outcome, a finished step is worth sending after the local deadline. */
@@ -298,7 +300,6 @@ export class Lease {
   /** A `record` does not renew the lease, so records and touches take turns while both are due. */
   #recordsNext(now: number): boolean {
     if (!this.#hasSteps()) return false;
-    if (this.end === "grace_ended") return true;
     // A replay does not repeat the lines that precede a stored step, so they must not be lost with the lease.
     if (this.#hasLinesBeforeSteps || this.#unconfirmedUpdate !== undefined) return false;
     if (this.end) return true;
@@ -311,6 +312,7 @@ export class Lease {
   }
 
   #hasUpdate(): boolean {
+    if (this.end === "grace_ended") return this.log.hasValues;
     return this.#progress !== undefined || this.#checkpoint !== undefined || !this.log.isEmpty;
   }
 

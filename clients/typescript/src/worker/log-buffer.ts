@@ -14,13 +14,17 @@ export class LogBuffer {
     return this.#lines.length === 0;
   }
 
+  get hasValues(): boolean {
+    return this.#valueCount > 0;
+  }
+
   get removedCount(): number {
     return this.appendedCount - this.#lines.length;
   }
 
   /** A reader is waiting for each value, and a full call gains nothing from a delay. */
   get isUrgent(): boolean {
-    return this.#valueCount > 0 || this.#lines.length > MAX_LINES_PER_CALL;
+    return this.hasValues || this.#lines.length > MAX_LINES_PER_CALL;
   }
 
   appendText(text: string): void {

@@ -116,12 +116,26 @@ fn apply_lease_call(context: &mut ApplyContext, item: &LeaseItem) -> Result<Leas
         }
         LeaseCaller::Holder => {
             if item.action.renews_lease() {
-                stop::check_renewal(context, target)?;
+                stop::check_renewal(context, target).inspect_err(|_| keep_values(context, target, &item.action))?;
             }
 
             // The action can end the lease and the job, so the response is prepared first.
             let state = lease_state(context.live_job(item.job).expect("a job under a lease is live"));
             apply_action(context, target, &item.action, CallFacts::default()).map(|()| state)
+        }
+    }
+}
+
+/// Stores the values of a renewal that is rejected after the grace period. The holder can still record a step or
+/// succeed, and then no later run would emit those values again.
+fn keep_values(context: &mut ApplyContext, target: AuthorizedJob, action: &LeaseAction) {
+    if !context.state.rules().receipts {
+        return;
+    }
+
+    for modifier in action.modifiers() {
+        if let LeaseActionModifier::Log { entries, log_seq } = modifier {
+            touch::add_entries(context, target, entries, *log_seq);
         }
     }
 }
