@@ -45,7 +45,9 @@ impl Answer {
 
     /// Decodes the body as `T`.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, ClientError> {
-        serde_json::from_slice(&self.body).map_err(|error| ClientError::Protocol {
+        // `from_slice` would validate the UTF-8 of each key and string separately.
+        let text = str::from_utf8(&self.body).map_err(serde::de::Error::custom);
+        text.and_then(serde_json::from_str).map_err(|error| ClientError::Protocol {
             server: "the node".into(),
             message: format!("an answer of another shape ({error}); are client and node of one version?"),
         })
