@@ -245,9 +245,9 @@ impl Attempt {
         }
     }
 
-    async fn send_outcome(&self, call: LeaseItem, slot: Option<Slot>) -> Result<(), LeaseError> {
+    fn send_outcome(&self, call: LeaseItem, slot: Option<Slot>) -> impl Future<Output = Result<(), LeaseError>> {
         let receipt = self.task.workflow().change(|run| run.last_receipt(&call));
-        self.lease.end(call, receipt, slot).await
+        self.lease.end(self.lease.encode(call, receipt), slot)
     }
 }
 

@@ -35,6 +35,13 @@ pub(super) struct Lease {
     has_failed_renewal: bool,
 }
 
+/// A call that is ready to send. A [`LeaseItem`] is large, and each layer of `async` would hold its own copy.
+pub(super) struct EncodedCall {
+    json: Bytes,
+    has_steps: bool,
+    has_children: bool,
+}
+
 /// The result of a successful lease call.
 pub(super) struct LeaseStatus {
     pub stop: Option<StopRequest>,
@@ -97,7 +104,7 @@ impl Lease {
     /// during an outage.
     pub async fn renew(&mut self, call: LeaseItem) -> Result<(), LeaseError> {
         let sent_at = Instant::now();
-        let result = self.retry(call, None, None).await;
+        let result = self.retry(self.encode(call, None), None).await;
         self.has_failed_renewal |= matches!(result, Err(LeaseError::Revoked(_)));
 
         let status = result?;
@@ -108,13 +115,13 @@ impl Lease {
     }
 
     /// Like [`Lease::renew`], for a call that gives up the job. `slot` lets the same request claim a replacement.
-    pub async fn end(&self, call: LeaseItem, receipt: Option<Receipt>, slot: Option<Slot>) -> Result<(), LeaseError> {
-        self.retry(call, receipt, slot).await.map(drop)
+    pub async fn end(&self, call: EncodedCall, slot: Option<Slot>) -> Result<(), LeaseError> {
+        self.retry(call, slot).await.map(drop)
     }
 
     /// Like [`Lease::renew`], for a call that stores steps and does not renew the lease.
     pub async fn record(&mut self, call: LeaseItem, receipt: Option<Receipt>) -> Result<LeaseStatus, LeaseError> {
-        let status = self.retry(call, receipt, None).await?;
+        let status = self.retry(self.encode(call, receipt), None).await?;
         self.stop = status.stop.or(self.stop);
         Ok(status)
     }
@@ -138,12 +145,7 @@ impl Lease {
         LeaseItem { job: self.job, lease: self.id, cause, summary, ..call }
     }
 
-    async fn retry(
-        &self,
-        call: LeaseItem,
-        receipt: Option<Receipt>,
-        mut slot: Option<Slot>,
-    ) -> Result<LeaseStatus, LeaseError> {
+    pub fn encode(&self, call: LeaseItem, receipt: Option<Receipt>) -> EncodedCall {
         let mut call = LeaseCall::from(self.address(call));
         call.extra.receipt = receipt.map(Box::new);
         // The next replay must not silence the lines that this run could not send.
@@ -152,13 +154,19 @@ impl Lease {
         {
             receipt.received = 0;
         }
-        let item = Bytes::from(serde_json::to_vec(&call).expect("the application's values are already JSON"));
-        let has_children = call.steps.iter().any(|step| !step.jobs.is_empty());
 
+        EncodedCall {
+            json: serde_json::to_vec(&call).expect("the application's values are already JSON").into(),
+            has_steps: !call.steps.is_empty(),
+            has_children: call.steps.iter().any(|step| !step.jobs.is_empty()),
+        }
+    }
+
+    async fn retry(&self, call: EncodedCall, mut slot: Option<Slot>) -> Result<LeaseStatus, LeaseError> {
         let mut pause = RETRY_PAUSE_FIRST;
         loop {
             let deadline = Instant::now() + KEY_LIFETIME;
-            let error = match batcher::send(&self.session, item.clone(), slot.take(), deadline).await {
+            let error = match batcher::send(&self.session, call.json.clone(), slot.take(), deadline).await {
                 Ok(status) => return Ok(status),
                 Err(error) => error,
             };
@@ -167,9 +175,9 @@ impl Lease {
                     return Err(LeaseError::Revoked(error));
                 }
                 Some("invalid" | "too_large" | "conflict" | "aborted") => return Err(LeaseError::Rejected(error)),
-                Some("forbidden" | "canceling") if !call.steps.is_empty() => return Err(LeaseError::Rejected(error)),
+                Some("forbidden" | "canceling") if call.has_steps => return Err(LeaseError::Rejected(error)),
                 // Parents that waited for room could fill the cluster.
-                Some("queue_full" | "busy") if has_children => return Err(LeaseError::Rejected(error)),
+                Some("queue_full" | "busy") if call.has_children => return Err(LeaseError::Rejected(error)),
                 // An identical lease call is idempotent, even under a new key.
                 _ => tracing::debug!(job = self.job.0, %error, "cannot send a lease call; retrying"),
             }
