@@ -156,7 +156,7 @@ impl DecodedLeaseCalls {
 /// older version could not decode the command.
 fn keeps_jobs(call: &ApiRequest) -> bool {
     let is_requested = call.headers.get(KEEP_JOBS).is_some_and(|value| value == "true");
-    is_requested && call.http.node.status().feature_level.rules().deferred_children
+    is_requested && call.http.node.feature_level().rules().deferred_children
 }
 
 /// The output that a touch carries.
