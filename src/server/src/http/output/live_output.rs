@@ -26,6 +26,8 @@ pub struct LiveOutputCache {
 #[derive(Default)]
 struct CacheState {
     by_lease: BTreeMap<LeaseId, (JobId, LiveOutput)>,
+    /// The same leases. Every job that finishes is looked up here.
+    by_job: BTreeSet<(JobId, LeaseId)>,
     ended: BTreeSet<LeaseId>,
 }
 
@@ -36,8 +38,12 @@ impl LiveOutputCache {
         let output = LiveOutput { stdout: truncate_to_tail(stdout), stderr: truncate_to_tail(stderr), ram_mb };
         let mut cache = self.lock();
         cache.by_lease.insert(lease, (job, output));
-        if cache.by_lease.len() > LEASES_MAX {
-            cache.by_lease.pop_first();
+        cache.by_job.insert((job, lease));
+
+        if cache.by_lease.len() > LEASES_MAX
+            && let Some(&oldest) = cache.by_lease.keys().next()
+        {
+            cache.remove(oldest);
         }
     }
 
@@ -48,10 +54,13 @@ impl LiveOutputCache {
     /// Marks the job's command as finished.
     pub fn mark_finished(&self, job: JobId) {
         let mut cache = self.lock();
-        let CacheState { by_lease, ended } = &mut *cache;
-        ended.extend(by_lease.iter().filter(|(_, (owner, _))| *owner == job).map(|(lease, _)| *lease));
-        while ended.len() > FINISHED_MAX {
-            ended.pop_first().and_then(|oldest| by_lease.remove(&oldest));
+        let CacheState { by_job, ended, .. } = &mut *cache;
+        ended.extend(by_job.range((job, LeaseId(0))..=(job, LeaseId(u64::MAX))).map(|(_, lease)| *lease));
+
+        while cache.ended.len() > FINISHED_MAX
+            && let Some(oldest) = cache.ended.pop_first()
+        {
+            cache.remove(oldest);
         }
     }
 
@@ -61,6 +70,14 @@ impl LiveOutputCache {
 
     fn lock(&self) -> MutexGuard<'_, CacheState> {
         self.cache.lock().expect("nothing panics under this lock")
+    }
+}
+
+impl CacheState {
+    fn remove(&mut self, lease: LeaseId) {
+        if let Some((job, _)) = self.by_lease.remove(&lease) {
+            self.by_job.remove(&(job, lease));
+        }
     }
 }
 
