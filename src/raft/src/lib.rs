@@ -111,6 +111,7 @@ pub use proposal::handle::{CommittedResponse, Companion, ProposeError};
 pub use raftq_types::feature_level::FeatureLevel;
 pub use snapshot::file::SnapshotError;
 pub use snapshot::{SnapshotFile, TempSnapshotFile};
+pub use state::listeners::{BatchListeners, ListenerGuard};
 pub use state::panic_recovery::RecoveryPolicy;
 pub use state::replica::{AppliedBatch, AppliedEntry, ReadGuard};
 pub use state::rows::PinnedRows;

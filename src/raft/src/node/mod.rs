@@ -56,6 +56,7 @@ use crate::{
     snapshot::{SnapshotManager, receiver::SnapshotReceiver, state_machine::StateMachine},
     state::{
         apply::ApplyThread,
+        listeners::BatchListeners,
         replica::{AppliedBatch, ReadGuard},
         view::StateView,
     },
@@ -497,6 +498,11 @@ impl Node {
     /// Subscribes to the effects of each future batch of entries. Effects are sent after the callers' responses.
     pub fn subscribe_batches(&self) -> broadcast::Receiver<Arc<AppliedBatch>> {
         self.core.replica.subscribe_batches()
+    }
+
+    /// The listeners are called once a batch is available to the subscribers. If a listener panics, the node stops.
+    pub fn batch_listeners(&self) -> &BatchListeners {
+        &self.core.replica.listeners
     }
 
     /// The index at which the state was loaded, and all batches since then. Only the first caller gets past batches.

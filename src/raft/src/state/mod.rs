@@ -6,6 +6,7 @@ pub mod apply;
 pub mod finish_cache;
 pub mod garbage;
 mod job_deletion;
+pub mod listeners;
 pub mod lock;
 pub mod panic_recovery;
 pub mod range_hash;

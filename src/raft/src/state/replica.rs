@@ -14,6 +14,7 @@
 use std::{
     cell::OnceCell,
     collections::BTreeSet,
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::{
         Arc, Mutex, RwLockReadGuard, RwLockWriteGuard,
         atomic::{AtomicU64, Ordering},
@@ -36,10 +37,11 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, watch};
 
 use crate::{
-    fatal::FatalErrorSlot,
+    fatal::{FatalError, FatalErrorSlot},
     state::{
         finish_cache::FinishCache,
         garbage::DeletedJobs,
+        listeners::BatchListeners,
         lock::StateLock,
         rows::{META, PinnedRows, with_rows},
         spec_cache::SpecCache,
@@ -191,6 +193,7 @@ pub struct Replica {
     summary: watch::Sender<StateSummary>,
     index: watch::Sender<u64>,
     batches: broadcast::Sender<Arc<AppliedBatch>>,
+    pub listeners: BatchListeners,
     startup_batches: Mutex<Option<BatchSubscription>>,
     fatal_error: FatalErrorSlot,
     /// Bytes of entries that were applied since the last snapshot.
@@ -245,6 +248,7 @@ impl Replica {
             summary,
             index,
             batches,
+            listeners: BatchListeners::default(),
             startup_batches,
             fatal_error,
             bytes_since_snapshot: AtomicU64::new(0),
@@ -360,9 +364,16 @@ impl Replica {
         _ = self.bytes_since_snapshot.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
     }
 
+    /// The caller must not hold the state lock, because listeners can read the state.
     pub(crate) fn publish_batch(&self, batch: AppliedBatch) {
-        // An error means that there are no listeners.
-        drop(self.batches.send(Arc::new(batch)));
+        let batch = Arc::new(batch);
+        // An error means that there are no subscribers.
+        drop(self.batches.send(Arc::clone(&batch)));
+
+        // The state is intact after a listener's panic, so the node can stop without aborting.
+        if catch_unwind(AssertUnwindSafe(|| self.listeners.notify(&batch))).is_err() {
+            self.fatal_error.set(FatalError::TaskPanicked { part: "a listener for applied entries" });
+        }
     }
 }
 

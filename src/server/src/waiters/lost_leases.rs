@@ -9,13 +9,12 @@ use raftq_core::{
     State,
     rows::{RowReader, TypedRows, keys},
 };
-use raftq_raft::{AppliedBatch, Consistency, Node};
+use raftq_raft::{AppliedBatch, Node};
 use raftq_types::{
     applied::Effect,
     ids::{JobId, LeaseId},
     job::Job,
 };
-use tokio::time::Instant;
 
 use super::ClaimQueue;
 
@@ -24,15 +23,14 @@ use super::ClaimQueue;
 const RECENT_CLAIM_AGE: Duration = Duration::from_millis(300);
 
 /// Call this before the batch's jobs are dispatched.
-pub(super) async fn withdraw_claims_of_holders(node: &Node, claims: &ClaimQueue, batch: &AppliedBatch) {
+pub(super) fn withdraw_claims_of_holders(node: &Node, claims: &ClaimQueue, batch: &AppliedBatch) {
     let effects = batch.entries.iter().flat_map(|entry| &entry.effects);
     let expired: Vec<(JobId, LeaseId)> = effects.filter_map(expired_lease).collect();
     if expired.is_empty() || claims.count() == 0 {
         return;
     }
-    // Opening a view fails only if the node is stopping.
-    let Ok(view) = node.view(Consistency::Local, 0, Instant::now()).await else { return };
-    let workers: BTreeSet<Box<str>> = view.with_state(|reading| {
+
+    let workers: BTreeSet<Box<str>> = node.with_state(|reading| {
         expired.iter().filter_map(|&(job, lease)| last_holder(reading.state(), reading, job, lease)).collect()
     });
     for worker in workers {

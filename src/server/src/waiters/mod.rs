@@ -1,4 +1,4 @@
-//! Requests that wait for something, and the one task that wakes them.
+//! Requests that wait for something, and how applied entries wake them.
 //!
 //! Every node applies every log entry and wakes its own waiters, so waiting for a job works on any node and survives a
 //! failover. Claims wait only on the leader, because no other node can serve them. When the leader steps down, their
@@ -6,9 +6,11 @@
 //!
 //! A wakeup is only a hint, and a woken request reads the state again. If batches were missed, all waiters are woken.
 //!
+//! The apply thread itself examines each batch, so an entry for which nobody waits wakes no other thread.
+//!
 //! ```text
-//!   applied batches ─► run ─► ApplyHook, called first so that no request continues with a revoked permission
-//!                       └───► claims, stop requests, jobs, events
+//!   applied batches ─┬─► ApplyHook, called first so that no request continues with a revoked permission
+//!                    └─► claims, stop requests, jobs, events
 //! ```
 
 mod claims;
@@ -18,16 +20,13 @@ mod lost_leases;
 mod restart;
 
 use std::sync::{
-    Arc,
+    Arc, Mutex,
     atomic::{AtomicBool, Ordering},
 };
 
 use tokio::{
     sync::{
-        broadcast::{
-            Receiver,
-            error::{RecvError, TryRecvError},
-        },
+        broadcast::{Receiver, error::TryRecvError},
         watch,
     },
     time::Instant,
@@ -39,7 +38,7 @@ pub use event_log::{Event, EventLog, EventPosition, EventSubject, PositionTooOld
 pub use keyed::{KeyedWaiter, KeyedWaiters};
 pub use restart::ShutdownRecorder;
 
-use raftq_raft::{AppliedBatch, Consistency, Node, RaftRole};
+use raftq_raft::{AppliedBatch, Consistency, ListenerGuard, Node, RaftRole};
 use raftq_types::{applied::Effect, ids::JobId, job::Status};
 
 #[derive(Default)]
@@ -110,35 +109,23 @@ pub enum ApplyHook<'a> {
     Deposed,
 }
 
-/// Wakes waiters when entries are applied, until `stop`. `on_apply` must be quick.
+/// Wakes waiters when entries are applied, until `stop`. `on_apply` must be quick, because it runs on the apply thread.
 pub async fn run(
     node: Node,
     waiters: Arc<Waiters>,
-    mut batches: Receiver<Arc<AppliedBatch>>,
-    on_apply: impl Fn(ApplyHook<'_>) + Send,
+    batches: Receiver<Arc<AppliedBatch>>,
+    on_apply: impl Fn(ApplyHook<'_>) + Clone + Send + 'static,
     stop: CancellationToken,
 ) {
     let mut leadership = node.leadership();
     // The hook has not seen the entries that were applied during startup.
     on_apply(ApplyHook::Missed);
+    let _listener = listen(&node, Arc::clone(&waiters), batches, on_apply.clone());
     let mut was_leader = leadership.borrow().role == RaftRole::Leader;
 
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            batch = batches.recv() => match batch {
-                Ok(batch) => {
-                    on_apply(ApplyHook::Applied(&batch));
-                    lost_leases::withdraw_claims_of_holders(&node, &waiters.claims, &batch).await;
-                    wake_affected(&waiters, &batch);
-                }
-                Err(RecvError::Lagged(_)) => {
-                    on_apply(ApplyHook::Missed);
-                    waiters.events.record_gap();
-                    wake_all(&waiters, node.with_state(|reading| reading.index()));
-                }
-                Err(RecvError::Closed) => return,
-            },
             () = waiters.claims.wait_for_dispatch() => dispatch_claims(&node, &waiters).await,
             changed = leadership.changed() => {
                 if changed.is_err() {
@@ -152,6 +139,53 @@ pub async fn run(
                 }
                 was_leader = is_leader;
             }
+        }
+    }
+}
+
+/// Handles the batches that are already waiting, and then each new batch on the apply thread.
+fn listen(
+    node: &Node,
+    waiters: Arc<Waiters>,
+    batches: Receiver<Arc<AppliedBatch>>,
+    on_apply: impl Fn(ApplyHook<'_>) + Clone + Send + 'static,
+) -> ListenerGuard {
+    // Both threads take their batches from the same subscription, so each batch is handled once and in order.
+    let batches = Arc::new(Mutex::new(batches));
+    let listeners = node.batch_listeners();
+    let node = node.clone();
+    let catch_up = move || {
+        // The lock is poisoned only after a panic, which is stopping the node.
+        if let Ok(mut batches) = batches.lock() {
+            handle_batches(&node, &waiters, &mut batches, &on_apply);
+        }
+    };
+
+    let listener = catch_up.clone();
+    let guard = listeners.add(move |_| listener());
+    catch_up();
+    guard
+}
+
+fn handle_batches(
+    node: &Node,
+    waiters: &Waiters,
+    batches: &mut Receiver<Arc<AppliedBatch>>,
+    on_apply: &impl Fn(ApplyHook<'_>),
+) {
+    loop {
+        match batches.try_recv() {
+            Ok(batch) => {
+                on_apply(ApplyHook::Applied(&batch));
+                lost_leases::withdraw_claims_of_holders(node, &waiters.claims, &batch);
+                wake_affected(waiters, &batch);
+            }
+            Err(TryRecvError::Lagged(_)) => {
+                on_apply(ApplyHook::Missed);
+                waiters.events.record_gap();
+                wake_all(waiters, node.with_state(|reading| reading.index()));
+            }
+            Err(TryRecvError::Empty | TryRecvError::Closed) => return,
         }
     }
 }

@@ -9,8 +9,8 @@
 //!                               names └─► counters: Prometheus
 //! ```
 //!
-//! The task that wakes waiting requests only appends to the inbox. Counting happens on a blocking thread a few times
-//! per second, and before each read.
+//! The apply thread only appends to the inbox. Counting happens on a blocking thread a few times per second, and
+//! before each read.
 
 mod counters;
 mod file;
