@@ -175,7 +175,11 @@ impl EventLog {
 
         // The streams that wake up need the lock.
         drop(ring);
-        self.newest.send_replace((batch.index, u32::MAX));
+        self.newest.send_if_modified(|newest| {
+            *newest = (batch.index, u32::MAX);
+            // Notifying is costly even without receivers. A later subscriber starts from the new value.
+            self.newest.receiver_count() > 0
+        });
     }
 
     /// Returns a receiver for waiting until there are more events.
