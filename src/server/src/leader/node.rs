@@ -1,15 +1,15 @@
 //! The replicated queue as the duties see it: implements [`QueueHandle`] for a Raft node.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use raftq_core::{State, rows::RowReader};
-use raftq_raft::{AppliedBatch, CommittedResponse, Node, ProposeError};
+use raftq_raft::{BatchListeners, CommittedResponse, Node, ProposeError};
 use raftq_types::{
     applied::CommandResponse,
     command::{Command, CommandRequest},
     refusal::Refusal,
 };
-use tokio::{sync::broadcast, time::Instant};
+use tokio::time::Instant;
 
 use super::queue_handle::{Leadership, ProposalOutcome, QueueHandle};
 
@@ -47,8 +47,8 @@ impl QueueHandle for Node {
         Some(self.cluster()?.to_string())
     }
 
-    fn subscribe_applied(&self) -> broadcast::Receiver<Arc<AppliedBatch>> {
-        self.subscribe_batches()
+    fn batch_listeners(&self) -> &BatchListeners {
+        Node::batch_listeners(self)
     }
 
     fn leadership(&self) -> Option<Leadership> {

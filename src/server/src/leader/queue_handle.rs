@@ -1,12 +1,11 @@
 //! The interface between the duties and the replicated queue. [`raftq_raft::Node`] implements it in production
 //! ([`super::node`]). Tests implement it on the state machine alone.
 
-use std::{collections::BTreeSet, future::Future, sync::Arc};
+use std::{collections::BTreeSet, future::Future};
 
 use raftq_core::{State, rows::RowReader};
-use raftq_raft::{AppliedBatch, CommandPermit};
+use raftq_raft::{BatchListeners, CommandPermit};
 use raftq_types::{applied::CommandResponse, command::Command, job::LeaderTerm};
-use tokio::sync::broadcast;
 
 /// The outcome of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,8 +48,8 @@ pub trait QueueHandle: Clone + Send + Sync + 'static {
         None
     }
 
-    /// Subscribes to the applied entries.
-    fn subscribe_applied(&self) -> broadcast::Receiver<Arc<AppliedBatch>>;
+    /// The listeners for applied entries.
+    fn batch_listeners(&self) -> &BatchListeners;
 
     /// Returns `None` if this node is not the leader, cannot confirm its leadership, or has not yet applied the entries
     /// of earlier leaders.

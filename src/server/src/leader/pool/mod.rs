@@ -30,6 +30,7 @@
 //! Effects are only hints. After a missing response or missed effects, the pool reconciles its lease table with the
 //! state, which is authoritative.
 
+mod batch_inbox;
 mod calls;
 mod live_output;
 mod session;

@@ -13,7 +13,7 @@ use raftq_core::{
     rows::{RowKey, RowReader, live},
     testing::MemoryRows,
 };
-use raftq_raft::{AppliedBatch, AppliedEntry, CommandPermit};
+use raftq_raft::{AppliedBatch, AppliedEntry, BatchListeners, CommandPermit};
 use raftq_types::{
     command::{Command, CommandRequest, Definition, EntryClocks, PoolChange, QueueEntry, ScheduleChange},
     feature_level::FeatureLevel,
@@ -23,7 +23,6 @@ use raftq_types::{
     schedule::{Missed, Overlap, Timing},
 };
 use raftq_worker::{Capacity, ClusterAccess, Runner, SupervisorHandle};
-use tokio::sync::broadcast;
 
 use crate::leader::{
     InitialSettings, LeaderConfig, LeaderTasks,
@@ -53,7 +52,7 @@ pub struct LeaderHarness(Arc<Inner>);
 
 struct Inner {
     core: Mutex<Core>,
-    applied: broadcast::Sender<Arc<AppliedBatch>>,
+    applied: BatchListeners,
 }
 
 struct Core {
@@ -125,8 +124,8 @@ impl QueueHandle for LeaderHarness {
         self.core().members.clone()
     }
 
-    fn subscribe_applied(&self) -> broadcast::Receiver<Arc<AppliedBatch>> {
-        self.0.applied.subscribe()
+    fn batch_listeners(&self) -> &BatchListeners {
+        &self.0.applied
     }
 
     fn leadership(&self) -> Option<Leadership> {
@@ -171,7 +170,7 @@ impl LeaderHarness {
             faults: VecDeque::new(),
             follower: None,
         };
-        Self(Arc::new(Inner { core: Mutex::new(core), applied: broadcast::Sender::new(1024) }))
+        Self(Arc::new(Inner { core: Mutex::new(core), applied: BatchListeners::default() }))
     }
 
     /// Starts the duties on this queue, with a pool that can only run `sleep`. A process that only reads its input
@@ -261,8 +260,8 @@ impl LeaderHarness {
             entries: vec![AppliedEntry { index, clocks, effects: applied.effects, activity: Vec::new() }],
             skipped: false,
         };
-        // Sending under the lock preserves log order. An error only means that there are no subscribers.
-        drop(self.0.applied.send(Arc::new(batch)));
+        // Notifying under the lock preserves log order.
+        self.0.applied.notify(&Arc::new(batch));
         ProposalOutcome::Applied { index, answer: applied.answers.remove(0) }
     }
 

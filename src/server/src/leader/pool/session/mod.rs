@@ -24,10 +24,10 @@ use raftq_worker::{
     Capacity, Runner,
     leases::{FinishedTasks, GrantState, HolderInstruction, LeaseGrant, LeaseHolder},
 };
-use tokio::sync::{broadcast, watch};
+use tokio::sync::watch;
 
 use super::{
-    DrainProgress, LiveOutputTable, Pool, PoolMode, PoolOptions, calls, task_input::TaskInput,
+    DrainProgress, LiveOutputTable, Pool, PoolMode, PoolOptions, batch_inbox::BatchInbox, calls, task_input::TaskInput,
     work_available::WorkAvailability,
 };
 use crate::{
@@ -61,7 +61,7 @@ pub struct PoolSession<'a, Q> {
     settings: settings::Pool,
     /// The kinds of ops that the pool may claim.
     kinds: Vec<Arc<str>>,
-    effects: broadcast::Receiver<Arc<AppliedBatch>>,
+    effects: BatchInbox,
     in_flight: Option<InFlightRequest>,
     sent_at: Option<Instant>,
     /// The end of the pause after a failure.
@@ -103,7 +103,7 @@ pub enum PendingHandback {
 impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     pub fn begin(pool: &'a mut Pool<Q>, holder: &'a mut LeaseHolder, leader_term: LeaderTerm) -> Self {
         // Subscribe first and look at the state second, so that no change is missed.
-        let effects = pool.queue.subscribe_applied();
+        let effects = BatchInbox::subscribe(pool.queue.batch_listeners());
         let (settings, kinds) =
             pool.queue.with_state(|state, _| (state.pool().clone(), pool.options.claimed_kinds(state.access())));
         pool.condition.send_replace(DrainProgress::default());
@@ -144,6 +144,13 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             self.send(now);
             self.publish_progress();
 
+            // A new request is not proposed until it is polled below, so no effect on its leases is skipped.
+            if self.holder.table().is_idle() && self.in_flight.is_none() && !self.must_reconcile {
+                self.effects.skip_until_work(&self.settings.queues);
+            } else {
+                self.effects.skip_nothing();
+            }
+
             let wake_at = self.wake_at(now);
             tokio::select! {
                 biased;
@@ -152,7 +159,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
                     let finished = self.holder.handle_event(event).await;
                     self.handle_exit(&finished);
                 }
-                batch = next_batch(&mut self.effects) => self.handle_batch(batch.as_deref()),
+                batch = self.effects.receive() => self.handle_batch(batch.as_deref()),
                 Ok(()) = self.mode.changed() => self.has_interrupted = false,
                 () = sleep_until_deadline(wake_at) => {}
             }
@@ -266,7 +273,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
 
     fn claim(&mut self, size: ClaimSize) -> Claim {
         let named_resources = self.holder.offer_resources();
-        // Query free disk space only here, because the session wakes for every log entry but rarely claims.
+        // Query free disk space only here, because a busy session wakes for every log entry but rarely claims.
         let requests = || self.holder.table().resource_requests();
         let free_capacity =
             self.options.machine.with_disk((self.options.free_disk_mb)(), requests()).remaining_after(requests());
@@ -568,15 +575,6 @@ async fn await_response(in_flight: &mut Option<InFlightRequest>) -> ProposalOutc
     match in_flight {
         Some(request) => request.outcome.as_mut().await,
         None => std::future::pending().await,
-    }
-}
-
-/// Returns `None` if batches were missed. Waits forever once the node has stopped.
-async fn next_batch(effects: &mut broadcast::Receiver<Arc<AppliedBatch>>) -> Option<Arc<AppliedBatch>> {
-    match effects.recv().await {
-        Ok(batch) => Some(batch),
-        Err(broadcast::error::RecvError::Lagged(_)) => None,
-        Err(broadcast::error::RecvError::Closed) => std::future::pending().await,
     }
 }
 
