@@ -22,6 +22,7 @@ use super::{
     client_connection::ClientConnection,
     disconnect::{DisconnectWatcher, Transport},
     http1_stream::Http1Stream,
+    self_wake::absorb_self_wakes,
     tls_required,
 };
 use crate::http::middleware::Middleware;
@@ -257,7 +258,7 @@ async fn serve_until_shutdown<C: Future<Output = hyper::Result<()>>>(
 ) {
     tokio::pin!(connection);
     let result = tokio::select! {
-        result = connection.as_mut() => Some(result),
+        result = absorb_self_wakes(connection.as_mut()) => Some(result),
         () = shutdown.cancelled() => None,
     };
 

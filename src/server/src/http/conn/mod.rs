@@ -6,4 +6,5 @@ pub mod disconnect;
 pub mod drain_body;
 mod http1_stream;
 pub mod listener;
+mod self_wake;
 mod tls_required;
