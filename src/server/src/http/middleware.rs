@@ -71,31 +71,30 @@ impl Middleware {
     /// Handles a request. This uses future combinators because an `async fn` would store the arguments twice, in each
     /// of ten thousand waiting requests.
     pub fn handle(
-        self,
+        &self,
         request: hyper::Request<Incoming>,
-    ) -> impl Future<Output = Result<Response, Infallible>> + Send {
+        mut caller: DisconnectWatcher,
+    ) -> impl Future<Output = Result<Response, Infallible>> + Send + use<> {
         let started_at = Instant::now();
         let http = Arc::clone(&self.http);
         let body_bytes = request.body().size_hint().lower();
-        let mut request = match should_drain(&request) {
+        let request = match should_drain(&request) {
             true => request.map(|body| Body::new(DrainOnDrop::new(body))),
             false => request.map(Body::new),
         };
 
-        let connection =
-            request.extensions().get::<DisconnectWatcher>().and_then(DisconnectWatcher::connection).cloned();
+        let connection = caller.connection().cloned();
         let active = connection.clone().map(|connection| connection.begin_request(body_bytes));
 
         let fast_route = fast_route(&request);
         let rejection = local_user_rejection(&http, connection.as_deref(), &request).or_else(|| {
             check_origin(&http, request.uri(), request.version(), request.headers()).err().map(ApiError::into_response)
         });
-        let audience =
-            if rejection.is_some() { MembersAudience::Nobody } else { members_audience(&http, &mut request) };
+        let audience = if rejection.is_some() { MembersAudience::Nobody } else { members_audience(&http, &mut caller) };
 
         let response = match rejection {
             Some(response) => Either::Left(ready(IndexedResponse { response, index: None })),
-            None => Either::Right(self.dispatch(fast_route, request)),
+            None => Either::Right(self.dispatch(fast_route, request, caller)),
         };
         response.map(move |IndexedResponse { mut response, index }| {
             set_index_header(&http, &mut response, index);
@@ -112,11 +111,13 @@ impl Middleware {
 
     /// Passes the request to its handler.
     fn dispatch(
-        self,
+        &self,
         fast_route: Option<FastRoute>,
         mut request: Request,
-    ) -> impl Future<Output = IndexedResponse> + Send {
+        caller: DisconnectWatcher,
+    ) -> impl Future<Output = IndexedResponse> + Send + use<> {
         let Some(fast_route) = fast_route else {
+            request.extensions_mut().insert(caller);
             return Either::Left(self.router.call(request).map(|result| {
                 let response = result.into_response();
                 let index = response.extensions().get::<ResponseIndex>().map(|index| index.0);
@@ -124,11 +125,9 @@ impl Middleware {
             }));
         };
 
-        // Admission takes the required permission from the route, which the router would otherwise attach.
         let route = fast_route.route();
-        request.extensions_mut().insert(route);
-
-        let handler = ApiRequest::read(request, self.http).and_then(move |call| fast_route.handle(call));
+        let handler = ApiRequest::read(request, Arc::clone(&self.http), caller, Some(&route))
+            .and_then(move |call| fast_route.handle(call));
         Either::Right(panic_to_response(route.path, handler).map(|result| match result {
             Ok(response) => response.into_indexed(),
             Err(error) => IndexedResponse { response: error.into_response(), index: None },
@@ -154,13 +153,13 @@ impl MembersAudience {
 }
 
 /// A client of the admin socket must not move to another node, where it would not be an administrator.
-fn members_audience(http: &HttpState, request: &mut Request) -> MembersAudience {
-    match request.extensions_mut().get_mut::<DisconnectWatcher>().filter(|caller| !caller.is_administrator()) {
-        None => MembersAudience::Nobody,
-        Some(caller) if http.authenticator.access().mode == AuthMode::Require => {
-            MembersAudience::TokenHolder(caller.watch_token())
-        }
-        Some(_) => MembersAudience::Anybody,
+fn members_audience(http: &HttpState, caller: &mut DisconnectWatcher) -> MembersAudience {
+    if caller.is_administrator() {
+        MembersAudience::Nobody
+    } else if http.authenticator.access().mode == AuthMode::Require {
+        MembersAudience::TokenHolder(caller.watch_token())
+    } else {
+        MembersAudience::Anybody
     }
 }
 
@@ -343,7 +342,7 @@ mod tests {
     }
 
     /// Returns the size of a function's return type without calling the function.
-    fn return_type_size<A, B, R>(_: impl Fn(A, B) -> R) -> usize {
+    fn return_type_size<A, B, C, R>(_: impl Fn(A, B, C) -> R) -> usize {
         size_of::<R>()
     }
 

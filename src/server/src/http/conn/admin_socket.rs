@@ -47,10 +47,8 @@ async fn serve_connection(stream: UnixStream, middleware: Middleware, shutdown: 
     let uid = stream.peer_cred().map(|peer| peer.uid()).ok();
     tracing::info!(?uid, "accepted a connection on the admin socket");
     let connection = Arc::new(ClientConnection::from_admin_socket(uid));
-    let service = service_fn(move |mut request: hyper::Request<_>| {
-        request.extensions_mut().insert(DisconnectWatcher::unwatched(Transport::Plaintext, Arc::clone(&connection)));
-        middleware.clone().handle(request)
-    });
+    let watcher = DisconnectWatcher::unwatched(Transport::Plaintext, connection);
+    let service = service_fn(move |request| middleware.handle(request, watcher.clone()));
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new());
 

@@ -211,10 +211,7 @@ async fn serve_http1(
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).half_close(true);
 
-    let service = service_fn(move |mut request: hyper::Request<_>| {
-        request.extensions_mut().insert(watcher.clone());
-        middleware.clone().handle(request)
-    });
+    let service = service_fn(move |request| middleware.handle(request, watcher.clone()));
     serve_until_shutdown(
         builder.serve_connection(TokioIo::new(stream.clone()), service),
         |served| served.graceful_shutdown(),
@@ -239,10 +236,7 @@ async fn serve_http2(
     builder.timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX);
 
     let watcher = DisconnectWatcher::unwatched(Transport::of(&stream), connection);
-    let service = service_fn(move |mut request: hyper::Request<_>| {
-        request.extensions_mut().insert(watcher.clone());
-        middleware.clone().handle(request)
-    });
+    let service = service_fn(move |request| middleware.handle(request, watcher.clone()));
     serve_until_shutdown(
         builder.serve_connection(TokioIo::new(stream), service),
         |served| served.graceful_shutdown(),

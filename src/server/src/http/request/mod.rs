@@ -86,7 +86,7 @@ impl FromRequest<Arc<HttpState>> for UploadRequest {
 
     async fn from_request(mut request: Request, http: &Arc<HttpState>) -> Result<Self, ApiError> {
         request.extensions_mut().insert(BodyFormat::Bytes);
-        ApiRequest::read(request, Arc::clone(http)).await.map(Self)
+        ApiRequest::from_request(request, http).await.map(Self)
     }
 }
 
@@ -125,24 +125,32 @@ async fn run_blocking_erased(work: Box<dyn FnOnce() -> ErasedResult + Send>) -> 
 impl FromRequest<Arc<HttpState>> for ApiRequest {
     type Rejection = ApiError;
 
-    fn from_request(request: Request, http: &Arc<HttpState>) -> impl Future<Output = Result<Self, ApiError>> + Send {
-        Self::read(request, Arc::clone(http))
+    fn from_request(
+        mut request: Request,
+        http: &Arc<HttpState>,
+    ) -> impl Future<Output = Result<Self, ApiError>> + Send {
+        let caller = request.extensions_mut().remove().unwrap_or_default();
+        let route = request.extensions_mut().remove::<Route>();
+        Self::read(request, Arc::clone(http), caller, route.as_ref())
     }
 }
 
 impl ApiRequest {
     /// Reads and admits a request. The request is split before the future is created, because a future that captured
     /// the entire request would store the parts twice.
-    pub fn read(request: Request, http: Arc<HttpState>) -> impl Future<Output = Result<Self, ApiError>> + Send {
+    pub fn read(
+        request: Request,
+        http: Arc<HttpState>,
+        caller: DisconnectWatcher,
+        route: Option<&Route>,
+    ) -> impl Future<Output = Result<Self, ApiError>> + Send + use<> {
         let (mut parts, body) = request.into_parts();
         let context = RequestOptions::read(&parts.method, &parts.uri, &parts.headers);
         let headers = parts.headers;
-        let caller: DisconnectWatcher = parts.extensions.remove().unwrap_or_default();
         let actor: Option<Arc<Actor>> = parts.extensions.remove();
         let format = parts.extensions.remove().unwrap_or(BodyFormat::Json);
 
         // The router attaches the route to every request. If it is missing, only administrators are admitted.
-        let route = parts.extensions.get::<Route>();
         let permission = route.map_or(Permission::Action(AccessAction::AdministerAll), |route| route.permission);
         let is_submission = route == Some(&SubmitJobs::ROUTE);
 
