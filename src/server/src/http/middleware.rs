@@ -243,7 +243,8 @@ fn set_index_header(http: &HttpState, response: &mut Response, index: Option<u64
     // A response forwarded from the leader already has the header.
     let Entry::Vacant(entry) = response.headers_mut().entry(&INDEX) else { return };
     let index = index.unwrap_or_else(|| http.applied_index());
-    if let Ok(value) = HeaderValue::try_from(format!("{}.{index}", http.cluster_id())) {
+    // Unlike `format!`, `concat` allocates the exact size, which the header value can adopt as it is.
+    if let Ok(value) = HeaderValue::try_from([http.cluster_id(), ".", &index.to_string()].concat()) {
         entry.insert(value);
     }
 }

@@ -24,14 +24,16 @@ impl Credentials {
     /// Reads the token from this cluster's cookie. For writes, the cookie is ignored if the browser reports that the
     /// request is not same-origin.
     pub fn from_cookies(method: &Method, headers: &HeaderMap, cluster: &str) -> Self {
+        let cookies =
+            headers.get_all(header::COOKIE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
+        let tokens = cookies.filter_map(|cookie| parse_cookie(cookie.trim_ascii(), cluster));
+        let Some((_, token)) = tokens.max_by_key(|(is_own, _)| *is_own) else { return Self::None };
+
         let site = headers.get("sec-fetch-site").filter(|_| method != Method::GET);
         if site.is_some_and(|site| site != "same-origin") {
             return Self::None;
         }
-        let cookies =
-            headers.get_all(header::COOKIE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
-        let tokens = cookies.filter_map(|cookie| parse_cookie(cookie.trim_ascii(), cluster));
-        tokens.max_by_key(|(is_own, _)| *is_own).map(|(_, token)| parse(token)).unwrap_or_default()
+        parse(token)
     }
 
     /// Parses the value of `authorization`. Schemes other than `Bearer` are assumed to be for a proxy in front of this

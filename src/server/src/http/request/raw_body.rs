@@ -66,8 +66,8 @@ pub(super) async fn read_body(context: &RequestOptions, mut body: Body) -> Resul
 /// Returns whether a client that sent `Expect: 100-continue` declared an oversized body. The request is then rejected
 /// before the client sends the body.
 pub(super) fn is_announced_too_large(headers: &HeaderMap) -> bool {
-    let announced = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
-    headers.contains_key(header::EXPECT) && announced.is_some_and(|length| length > BODY_BYTES_MAX as u64)
+    let announced = || headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
+    headers.contains_key(header::EXPECT) && announced().is_some_and(|length| length > BODY_BYTES_MAX as u64)
 }
 
 /// Discards the rest of the body. Closing the connection while the client is still sending would make the client lose
