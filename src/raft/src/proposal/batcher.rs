@@ -21,7 +21,7 @@ use crate::{
     node_core::NodeCore,
     proposal::{
         caller::Caller,
-        handle::{Proposal, ProposalParts},
+        handle::Proposal,
         queue::{Postponed, ProposalQueue},
         window::WindowSlots,
     },
@@ -73,7 +73,7 @@ impl Proposer {
             self.queue.wait_for_request().await;
 
             // The requests stay queued until the window has room, so that later arrivals can join the same entry.
-            let overlaps = self.core.followers.favor_pipelining(self.core.membership().membership().voter_ids());
+            let overlaps = self.should_overlap_entries();
             let window = &self.core.in_flight;
             let slots = if overlaps { window.reserve_one().await } else { window.reserve_all().await };
             let Some(term_clock) = self.term_clock().await else {
@@ -102,6 +102,12 @@ impl Proposer {
         }
     }
 
+    fn should_overlap_entries(&self) -> bool {
+        // `voter_ids` would build a set for every entry, and a voter that appears twice makes no difference.
+        let stored = self.core.membership();
+        self.core.followers.favor_pipelining(stored.membership().get_joint_config().iter().flatten().copied())
+    }
+
     fn reject_all(&self) {
         let leader = self.core.leader().filter(|leader| leader.id != self.core.options.id);
         for proposal in self.queue.take_all() {
@@ -122,11 +128,15 @@ impl Proposer {
         self.core.proposal_stats.requests.fetch_add(proposals.len() as u64, Ordering::Relaxed);
 
         // The three lists keep the same order, because responses are matched to callers by position.
-        let (requests, encoded, callers): (Vec<_>, Vec<_>, Vec<_>) = proposals
-            .into_iter()
-            .map(Proposal::into_parts)
-            .map(|ProposalParts { request, encoded, caller }| (request, encoded, caller))
-            .collect();
+        let mut requests = Vec::with_capacity(proposals.len());
+        let mut encoded = Vec::with_capacity(proposals.len());
+        let mut callers = Vec::with_capacity(proposals.len());
+        for parts in proposals.into_iter().map(Proposal::into_parts) {
+            requests.push(*parts.request);
+            encoded.push(parts.encoded);
+            callers.push(parts.caller);
+        }
+
         let entry = QueueEntry { clocks, leader_term: self.leader_term(leader), requests };
         let payload = Payload::from_requests(entry, &encoded);
 

@@ -43,6 +43,7 @@ impl Caller {
         };
 
         let Self { stage, responder, .. } = self;
+        let request = Box::new(request);
         let proposal = Proposal { request, encoded, stage, responder, companions: Vec::new(), partial: Some(response) };
         Some(Postponed { proposal, has_begun })
     }

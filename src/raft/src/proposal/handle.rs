@@ -82,7 +82,8 @@ pub struct ProposalStats {
 
 /// A request that waits for a log entry.
 pub struct Proposal {
-    pub request: CommandRequest,
+    /// Boxed, because it is large and the queue moves a proposal many times.
+    pub request: Box<CommandRequest>,
     /// The encoded request. The caller encodes it, because there are many callers but only one proposer.
     pub encoded: Vec<u8>,
     pub(super) stage: Arc<ProposalStage>,
@@ -95,7 +96,7 @@ pub struct Proposal {
 
 /// A [`Proposal`], split into what enters the log and what is needed to respond.
 pub struct ProposalParts {
-    pub request: CommandRequest,
+    pub request: Box<CommandRequest>,
     pub encoded: Vec<u8>,
     pub caller: Caller,
 }
@@ -238,7 +239,10 @@ impl Proposal {
         let stage = Arc::new(ProposalStage::waiting());
         let (responder, receiver) = oneshot::channel();
         let response = PendingResponse { receiver, stage: Arc::clone(&stage) };
-        (Self { request, encoded, stage, responder, companions: Vec::new(), partial: None }, response)
+        (
+            Self { request: Box::new(request), encoded, stage, responder, companions: Vec::new(), partial: None },
+            response,
+        )
     }
 
     /// Returns a proposal that renews the leases of a rejected request, and for which nobody waits.

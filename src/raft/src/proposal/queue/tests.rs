@@ -223,7 +223,7 @@ fn outcome_rejected_by_overload_renews_its_lease_before_the_next_tick() {
 
     (0..WAITING_MAX / ENTRY_MAX.requests).for_each(|_| drop(callers.queue.take_entry()));
     let last = callers.queue.take_entry();
-    assert_eq!((last.len(), &last[0].request), (2, &lease_request(LeaseAction::EMPTY_TOUCH, None)));
+    assert_eq!((last.len(), &*last[0].request), (2, &lease_request(LeaseAction::EMPTY_TOUCH, None)));
 }
 
 #[test]
@@ -234,5 +234,5 @@ fn outcome_abandoned_in_the_queue_renews_its_lease_before_the_next_tick() {
     callers.push(Lane::Control, "tick", 1).unwrap();
     drop(response);
     let entry = callers.queue.take_entry();
-    assert_eq!((entry.len(), &entry[0].request), (2, &lease_request(LeaseAction::EMPTY_TOUCH, None)));
+    assert_eq!((entry.len(), &*entry[0].request), (2, &lease_request(LeaseAction::EMPTY_TOUCH, None)));
 }

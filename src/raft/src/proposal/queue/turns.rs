@@ -1,17 +1,14 @@
 //! The submissions that wait for a log entry. Users take turns by bytes (start-time fair queuing), so that small
 //! requests pass another user's backlog of large requests. Each user's requests keep their order.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use crate::proposal::handle::Proposal;
 
 #[derive(Default)]
 pub struct SubmissionTurns {
     proposals: BTreeMap<QueuePosition, Proposal>,
-    users: HashMap<Arc<str>, UserBacklog>,
+    users: BTreeMap<Arc<str>, UserBacklog>,
     /// The turn of a user who has no request waiting.
     current_turn: u64,
     arrivals: u64,
