@@ -43,7 +43,7 @@ jobs:
         with:
           init-shell: none
 
-      - run: scripts/package packages
+      - run: scripts/package --pgo packages
         env:
           RAFTQ_FOR_REGISTRIES: "yes"
 
