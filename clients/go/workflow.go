@@ -334,6 +334,11 @@ func (r *workflowRun) end(cause error, outcome leaseCall) {
 
 // hasEnded first ends the run if the job has to stop.
 func (r *workflowRun) hasEnded() bool {
+	if r.attempt.ctx.Err() != nil {
+		// With a time limit, other goroutines pass the signal on, and the next step could overtake them.
+		<-r.jobContext.Done()
+	}
+
 	cause := context.Cause(r.jobContext)
 	switch {
 	case cause == nil, r.endCause != nil:

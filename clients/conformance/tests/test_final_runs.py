@@ -70,10 +70,11 @@ def test_cancellation_compensates_only_if_handler_opts_in(scenario: Scenario) ->
 
 
 @function_workers
-def test_cancellation_in_result_of_record_stops_next_step(scenario: Scenario) -> None:
+@pytest.mark.parametrize("options", [{}, {"timeout_s": 3600}], ids=["unlimited", "time_limit"])
+def test_cancellation_in_result_of_record_stops_next_step(scenario: Scenario, options: Json) -> None:
     scenario.proxy.hold(is_stops_poll)
     program = [{"try": [{"run": "charge"}, {"run": "ship"}], "undo": [{"run": "refund", "compensation": True}]}]
-    job_id = scenario.enqueue("compensating_workflow", program)
+    job_id = scenario.enqueue("compensating_workflow", program, **options)
     gate = scenario.proxy.hold(lambda request: any(call.get("steps") for call in request.lease_calls("record")))
     worker = scenario.worker()
     gate.wait_for_request()
