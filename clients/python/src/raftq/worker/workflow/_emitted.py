@@ -35,9 +35,10 @@ class EmittedValues:
         # A CRC is linear, so the sums for similar values would collide too often.
         digest = int.from_bytes(hashlib.sha256(text.encode()).digest()[:4], "big")
         with self._lock:
+            # A signal handler can raise between any two lines, and must not leave a value counted but unsent.
+            (self._withheld if is_replaying else self._queued).append(text)
             self._count += 1
             self._checksum = (self._checksum + digest) % (1 << 32)
-            (self._withheld if is_replaying else self._queued).append(text)
 
             if self._count == self._earlier_count:
                 self._awaits_proof = False
