@@ -153,12 +153,17 @@ impl NodeCore {
     }
 
     pub fn metrics(&self) -> RaftMetrics<TypeConfig> {
-        self.raft.metrics().borrow_watched().clone()
+        self.with_metrics(Clone::clone)
+    }
+
+    /// Reads the metrics without copying their maps. Raft waits for `read`, which must not read the metrics again.
+    pub(crate) fn with_metrics<T>(&self, read: impl FnOnce(&RaftMetrics<TypeConfig>) -> T) -> T {
+        read(&self.raft.metrics().borrow_watched())
     }
 
     /// The newest membership in the log. Raft uses it whether it is committed or not.
     pub fn membership(&self) -> Arc<StoredMembership> {
-        Arc::clone(&self.raft.metrics().borrow_watched().membership_config)
+        self.with_metrics(|metrics| Arc::clone(&metrics.membership_config))
     }
 
     /// The leader, if this node knows one.

@@ -57,7 +57,7 @@ impl NodeCore {
         if self.is_sole_voter() {
             return Some(self.options.clock.monotonic_ms());
         }
-        let sent = Instant::now().checked_sub(self.metrics().last_quorum_acked?.elapsed())?;
+        let sent = Instant::now().checked_sub(self.with_metrics(|metrics| metrics.last_quorum_acked)?.elapsed())?;
         self.lease.to_boot_ms(sent)
     }
 

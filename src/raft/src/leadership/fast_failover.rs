@@ -52,7 +52,7 @@ pub async fn watch_leader(core: Arc<NodeCore>) {
     // Each leader gets one campaign. If that elects nobody, the ordinary election timeouts take over.
     let mut campaigned_against = None;
     loop {
-        let vote = core.metrics().vote;
+        let vote = core.with_metrics(|metrics| metrics.vote);
         match core.leader().filter(|leader| leader.id != core.options.id) {
             Some(leader) if campaigned_against != Some(vote) => {
                 if wait_for_process_exit(&core, &leader, vote).await {
@@ -75,7 +75,7 @@ async fn wait_for_process_exit(core: &NodeCore, leader: &KnownLeader, vote: Vote
     };
 
     core.watched_leader.send_replace(Some(leader.id));
-    let has_exited = reconnect_until_refused(connection, || core.metrics().vote == vote).await;
+    let has_exited = reconnect_until_refused(connection, || core.with_metrics(|metrics| metrics.vote) == vote).await;
     core.watched_leader.send_replace(None);
     has_exited
 }
@@ -152,7 +152,7 @@ async fn campaign(core: &NodeCore, leader: &KnownLeader, vote: Vote) {
     let election_timeout = Duration::from_millis(core.options.raft.timers.election_max_ms);
     for delay in election_delays(own_id, leader.id, &voters).take_while(|delay| *delay < election_timeout) {
         sleep_until(started_at + delay).await;
-        if core.metrics().vote != vote {
+        if core.with_metrics(|metrics| metrics.vote) != vote {
             // An election is already under way, or over.
             return;
         }

@@ -30,10 +30,11 @@ impl NodeCore {
     }
 
     pub fn leadership(&self) -> Leadership {
-        let metrics = self.metrics();
-        let role = self.role(metrics.running_state.is_err(), metrics.state);
+        let (is_stopped, state, term) =
+            self.with_metrics(|metrics| (metrics.running_state.is_err(), metrics.state, metrics.current_term));
+        let role = self.role(is_stopped, state);
         let leader = self.leader().map(LeaderInfo::from);
-        Leadership { role, term: metrics.current_term, leader }
+        Leadership { role, term, leader }
     }
 
     pub fn status(&self) -> RaftStatus {
@@ -89,7 +90,9 @@ impl NodeCore {
         match state {
             _ if stopped => RaftRole::Stopped,
             _ if !self.is_bootstrapped() => RaftRole::Pristine,
-            ServerState::Leader if self.is_deposed(self.metrics().current_term) => RaftRole::Follower,
+            ServerState::Leader if self.is_deposed(self.with_metrics(|metrics| metrics.current_term)) => {
+                RaftRole::Follower
+            }
             ServerState::Leader => RaftRole::Leader,
             ServerState::Follower => RaftRole::Follower,
             ServerState::Candidate => RaftRole::Candidate,
