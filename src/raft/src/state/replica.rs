@@ -190,7 +190,7 @@ pub struct Replica {
     /// The store of `current`, for readers that must not wait for apply.
     store: Mutex<Arc<Store>>,
     marked_rows: Mutex<Option<MarkedRows>>,
-    summary: watch::Sender<StateSummary>,
+    summary: Mutex<StateSummary>,
     index: watch::Sender<u64>,
     batches: broadcast::Sender<Arc<AppliedBatch>>,
     pub listeners: BatchListeners,
@@ -229,7 +229,7 @@ impl Replica {
     ) -> Result<Self, StorageError> {
         let current = CurrentState::load(Arc::clone(&store), supported_level)?;
         let index = watch::Sender::new(current.applied.index());
-        let summary = watch::Sender::new(current.summary());
+        let summary = Mutex::new(current.summary());
 
         // The log is replayed before the server can subscribe, so this subscription keeps those batches for it.
         let batches = broadcast::Sender::new(BATCHES_MAX);
@@ -318,7 +318,7 @@ impl Replica {
     /// The position after the last chunk. Unlike [`Replica::read`] this never waits, so it works even if apply is
     /// stuck.
     pub fn summary(&self) -> StateSummary {
-        *self.summary.borrow()
+        *self.summary.lock().expect("no holder of this lock panics")
     }
 
     /// The current state store. Never waits for apply.
@@ -353,7 +353,7 @@ impl Replica {
 
     pub(crate) fn set_summary(&self, summary: StateSummary) {
         // A task that the index wakes may read the summary next, so the summary changes first.
-        self.summary.send_replace(summary);
+        *self.summary.lock().expect("no holder of this lock panics") = summary;
         self.index.send_replace(summary.index);
     }
 
