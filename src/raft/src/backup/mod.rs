@@ -6,6 +6,7 @@
 //! invariants of the state that the rows make. It keeps only what a node holds in memory, so it needs as much memory as
 //! a node.
 
+mod counters;
 pub mod last_backup;
 pub mod recover;
 pub mod restore;

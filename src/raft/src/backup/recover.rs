@@ -23,9 +23,9 @@ use raftq_core::RestorePoint;
 use raftq_types::ids::{JobId, WallMs};
 
 use crate::{
-    backup::restore::{
-        HighWaterMarks, RestoreError, RestoreOptions, StateOrigin, choose_initial_counters, restore_failed,
-        run_blocking,
+    backup::{
+        counters::{HighWaterMarks, InitialCounters},
+        restore::{RestoreError, RestoreOptions, StateOrigin, restore_failed, run_blocking},
     },
     collect_map::CollectMap,
     fatal::FatalErrorSlot,
@@ -106,7 +106,8 @@ impl NodeCore {
         let store = self.copy_state().await?;
         let marks = self.apply_remaining_log(&store).await?;
         let options = RestoreOptions { after_job: options.after_job, paused: true, tokens: true };
-        let restoration = choose_initial_counters(marks, options, WallMs(self.options.clock.wall_ms()))?;
+        let counters = InitialCounters::choose(marks, options, WallMs(self.options.clock.wall_ms()))?;
+        let restoration = counters.restoration;
         let founding = self.replacement_plan(restoration, options);
         let snapshot = {
             let snapshots = Arc::clone(&self.snapshots);
@@ -127,7 +128,7 @@ impl NodeCore {
             last_old_index = marks.index,
             "recovered as the only member of a new cluster; acknowledged writes can be missing"
         );
-        let led = self.elect_first_leader(restoration.index.0).await;
+        let led = self.start_new_cluster(&counters).await;
         Ok(RecoveryOutcome { cluster, restoration, leases_ended, last_write_at: marks.wall, former_members, led })
     }
 

@@ -34,14 +34,18 @@ use std::{
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use raftq_core::{RestorePoint, state::invariants};
-use raftq_types::ids::{Index, JobId, LeaseId, NUMBER_LIMIT, WallMs};
+use raftq_types::ids::{JobId, LeaseId, WallMs};
 use tokio::{
     sync::MutexGuard,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, timeout},
 };
 
 use crate::{
-    backup::{BackupSummary, verify_backup},
+    backup::{
+        BackupSummary,
+        counters::{HighWaterMarks, InitialCounters},
+        verify_backup,
+    },
     fatal::FatalError,
     membership::{change::Replacements, error::MembershipError},
     node_core::NodeCore,
@@ -60,17 +64,6 @@ use crate::{
 };
 use raftq_common::os::disk::disk_space;
 
-/// Ids jump by at least this much.
-const ID_JUMP_MIN: u64 = 1_000_000_000;
-/// IDs also jump by this much per millisecond since the backup was taken, because no cluster issues a million IDs per
-/// second. A second restore of the same backup therefore starts above every ID that the first restored cluster issued.
-const ID_JUMP_PER_MS: u64 = 1_000;
-/// The range of an additional random jump, which separates restores whose clocks show the same time.
-const ID_JUMP_JITTER: u64 = JITTER_MS * ID_JUMP_PER_MS;
-/// How far the random jump can run ahead of the clock.
-const JITTER_MS: u64 = 250;
-/// A jump must stay below half of the limit of 2^53, so that the other half remains available.
-const ID_JUMP_MAX: u64 = NUMBER_LIMIT / 2;
 /// Files of about the backup's size: the backup, the scratch store, the founding snapshot and the new store. The first
 /// two are removed before the last one is complete.
 const SPACE_FACTOR: u64 = 3;
@@ -139,16 +132,6 @@ pub enum RestoreError {
     Receiving(io::Error),
     #[error("the restore failed on this node: {0}")]
     Failed(String),
-}
-
-/// The last numbers that the old cluster is known to have issued.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct HighWaterMarks {
-    pub index: u64,
-    /// When the entry at `index` was proposed.
-    pub wall: WallMs,
-    pub last_job: JobId,
-    pub last_lease: LeaseId,
 }
 
 /// The starting point and the members of the new log.
@@ -227,18 +210,16 @@ impl NodeCore {
 
         let BackupSummary { index, taken: wall, last_job, last_lease, .. } = summary;
         let marks = HighWaterMarks { index, wall, last_job, last_lease };
-        let restoration = choose_initial_counters(marks, options, WallMs(self.options.clock.wall_ms()))?;
-        let jitter_ends = Instant::now() + Duration::from_millis(JITTER_MS);
+        let counters = InitialCounters::choose(marks, options, WallMs(self.options.clock.wall_ms()))?;
+        let restoration = counters.restoration;
 
         let (cluster, leases_ended) = match self.is_bootstrapped() {
             true => self.restore_over_unused(backup, restoration, options).await?,
             false => self.restore_on_pristine(backup, restoration, options).await?,
         };
         tracing::info!(%cluster, from = %summary.cluster, index = restoration.index.0, "cluster restored from a backup");
-        let led = self.elect_first_leader(restoration.index.0).await;
+        let led = self.start_new_cluster(&counters).await;
 
-        // Until the clock has caught up with the random jump, a repeated restore could draw lower numbers.
-        sleep_until(jitter_ends).await;
         let RestorePoint { index, last_job, last_lease, paused, .. } = restoration;
         Ok(RestoreOutcome { cluster, backup: summary, index: index.0, last_job, last_lease, leases_ended, paused, led })
     }
@@ -422,12 +403,17 @@ impl NodeCore {
         run_blocking(move || core.join_cluster(cluster).map_err(restore_failed)).await
     }
 
-    pub(crate) async fn elect_first_leader(&self, index: u64) -> bool {
+    /// The last step of a restore or a recovery. Returns whether the new cluster has elected a leader.
+    pub(crate) async fn start_new_cluster(&self, counters: &InitialCounters) -> bool {
         if let Err(error) = self.raft.trigger().elect(false).await {
             tracing::warn!(%error, "cannot start an election yet");
         }
         // The first leader starts its term by appending an entry.
-        self.wait_until_applied(index + 1, Instant::now() + LEADER_TIMEOUT).await.is_ok()
+        let first_entry = counters.restoration.index.0 + 1;
+        let has_leader = self.wait_until_applied(first_entry, Instant::now() + LEADER_TIMEOUT).await.is_ok();
+
+        counters.wait_for_clock().await;
+        has_leader
     }
 
     /// Whether a restore on this node was interrupted after it had installed the founding snapshot.
@@ -512,34 +498,6 @@ impl SnapshotManager {
     }
 }
 
-/// Chooses the initial counters of the new cluster. They exceed every number that the old cluster, or a cluster
-/// previously restored from the same backup, can have issued.
-pub(crate) fn choose_initial_counters(
-    marks: HighWaterMarks,
-    options: RestoreOptions,
-    now: WallMs,
-) -> Result<RestorePoint, RestoreError> {
-    let age_ms = now.0.saturating_sub(marks.wall.0);
-    let beyond =
-        |last| jump_past(last, age_ms, rand::random_range(0..ID_JUMP_JITTER)).ok_or(RestoreError::IdsExhausted);
-    let last_job = match options.after_job {
-        None => JobId(beyond(marks.last_job.0)?),
-        Some(given) if given < marks.last_job => {
-            return Err(RestoreError::AfterJob { given, last: marks.last_job });
-        }
-        Some(given) if given.0 >= ID_JUMP_MAX => return Err(RestoreError::IdsExhausted),
-        Some(given) => given,
-    };
-    let index = Index(beyond(marks.index)?);
-    let last_lease = LeaseId(beyond(marks.last_lease.0)?);
-    Ok(RestorePoint { index, wall: now.max(marks.wall), last_job, last_lease, paused: options.paused })
-}
-
-fn jump_past(last: u64, age_ms: u64, spread: u64) -> Option<u64> {
-    let given_since = age_ms.checked_mul(ID_JUMP_PER_MS)?;
-    last.checked_add(given_since)?.checked_add(ID_JUMP_MIN + spread).filter(|beyond| *beyond < ID_JUMP_MAX)
-}
-
 /// Runs file work off the runtime's threads.
 pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RestoreError> + Send + 'static,
@@ -549,43 +507,4 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
 
 pub(crate) fn restore_failed(error: impl std::fmt::Display) -> RestoreError {
     RestoreError::Failed(error.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn restore_skips_numbers_issued_since_backup() {
-        const DAY_MS: u64 = 24 * 3600 * 1000;
-        for (last, age_ms, expect) in [
-            (0, 0, Some(1_000_000_000)),
-            (41, 1_000, Some(1_001_000_041)),
-            (5_000_000_000, DAY_MS, Some(92_400_000_000)),
-            (0, 365 * DAY_MS, Some(31_537_000_000_000)),
-            (ID_JUMP_MAX - 1, 0, None),
-            (0, u64::MAX, None),
-        ] {
-            assert_eq!(jump_past(last, age_ms, 0), expect, "{last} after {age_ms} ms");
-            assert_eq!(jump_past(last, age_ms, 7), expect.map(|beyond| beyond + 7));
-        }
-    }
-
-    #[test]
-    fn restores_of_one_backup_start_at_different_numbers() {
-        const TAKEN: u64 = 1_700_000_000_000;
-        let marks = HighWaterMarks { index: 70, wall: WallMs(TAKEN), last_job: JobId(50), last_lease: LeaseId(60) };
-        let options = RestoreOptions { after_job: None, paused: false, tokens: true };
-        let numbers = |now| {
-            let RestorePoint { index, last_job, last_lease, .. } =
-                choose_initial_counters(marks, options, WallMs(now)).expect("few");
-            [index.0, last_job.0, last_lease.0]
-        };
-        let (first, second, later) = (numbers(TAKEN + 9), numbers(TAKEN + 9), numbers(TAKEN + 9 + 250));
-        let all: std::collections::BTreeSet<_> = [first, second].into_iter().flatten().collect();
-        assert!(all.len() >= 5, "{all:?}");
-        assert!(first.iter().zip(later).all(|(first, later)| *first < later), "{first:?} {later:?}");
-        // Setting the clock back does not repeat numbers either.
-        assert_ne!(numbers(TAKEN - 1), numbers(TAKEN - 1_000));
-    }
 }
