@@ -2,6 +2,7 @@
 
 import { MessageChannel, type MessagePort, receiveMessageOnPort } from "node:worker_threads";
 import type { Backend } from "../backend.js";
+import { afterBatch, scheduleBatch } from "../callbacks.js";
 import { messageOf, RaftqError } from "../errors.js";
 import { copyJson } from "../json.js";
 import { pause } from "../signals.js";
@@ -53,7 +54,6 @@ export class Session implements AttemptSession {
   #outbox: SessionMessage[] = [];
   #phase: "working" | "draining" | "aborting" = "working";
   #keeperStopped = false;
-  #startingBatch = false;
   #fatalError: RaftqError | undefined;
 
   constructor(readonly settings: SessionSettings) {
@@ -169,23 +169,9 @@ export class Session implements AttemptSession {
         this.stop();
       }
     }
-    if (starts.length > 0) this.#scheduleBatch(starts);
-  }
 
-  /**
-   * Each job starts in its own callback, so that a handler that blocks after an `await`, such as that of its schema,
-   * leaves the later jobs unstarted. The outcomes of handlers that return immediately still share a message.
-   */
-  #scheduleBatch(starts: (() => void)[]): void {
-    setImmediate(() => {
-      this.#flush();
-      this.#startingBatch = true;
-    });
-    for (const start of starts) setImmediate(start);
-    setImmediate(() => {
-      this.#startingBatch = false;
-      this.#flush();
-    });
+    // A handler that blocks after an `await`, such as that of its schema, must leave the later jobs unstarted.
+    if (starts.length > 0) scheduleBatch([() => this.#flush(), ...starts]);
   }
 
   #start({ slot, ticket, grant, isReturnable }: RunMessage, attempt: Attempt): void {
@@ -205,9 +191,9 @@ export class Session implements AttemptSession {
     const overdue = this.#running.get(slot)?.overdue;
     const outcome = attempt.withReceipt(overdue ?? own);
     this.#running.delete(slot);
-    // Outcomes from the same turn of the event loop share a message, and therefore a request.
+    // Outcomes from the same batch of callbacks share a message, and therefore a request.
     const isFirst = this.#outbox.push({ type: "outcome", slot, outcome }) === 1;
-    if (isFirst && !this.#startingBatch) afterCurrentTurn(() => this.#flush());
+    if (isFirst) afterBatch(() => this.#flush());
     this.#checkDrained();
     if (!overdue && own.type === "failure") void this.#announceFailure(attempt, attempt.failureCause, own);
   }

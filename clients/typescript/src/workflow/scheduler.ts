@@ -5,6 +5,7 @@
  * reacted to one outcome before it receives the next, which makes a race deterministic.
  */
 
+import { scheduleBatch, scheduleEach } from "../callbacks.js";
 import { clearTimeout, monotonicNow, setImmediate, setTimeout } from "../timers.js";
 import { MAX_TIMER_MS } from "../validate.js";
 import type { StepType } from "../wire.js";
@@ -133,12 +134,20 @@ export class StepScheduler {
     const group: StepScheduler[] = [];
     const runTurns = (): void => {
       if (StepScheduler.#openGroup === group) StepScheduler.#openGroup = undefined;
+
+      const deliveries: (() => void)[] = [];
+      const starts: (() => void)[] = [];
       for (const scheduler of group) {
         // A step gets its own callback, because blocking code would delay other runs and use up their time limits.
         // So does an outcome, because the handler's reaction must not mix with the work of other runs.
-        if (scheduler.hasDeliveries || scheduler.listener.hasStepToStart()) setImmediate(() => scheduler.#runTurn());
+        if (scheduler.hasDeliveries) deliveries.push(() => scheduler.#runTurn());
+        else if (scheduler.listener.hasStepToStart()) starts.push(() => scheduler.#runTurn());
         else scheduler.#runTurn();
       }
+
+      // Steps stay out of the batch, so that a finished workflow never waits for one.
+      scheduleBatch(deliveries);
+      scheduleEach(starts);
     };
     outsideHandler(() => setImmediate(runTurns));
     return group;
