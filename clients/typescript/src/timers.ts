@@ -11,6 +11,9 @@ import * as timers from "node:timers";
 export const { setTimeout, clearTimeout, setImmediate } = timers;
 const nextTick = process.nextTick.bind(process);
 
+const dueCallbacks = new Set<() => void>();
+let fallback: NodeJS.Immediate | undefined;
+
 /** Milliseconds on a monotonic clock. */
 export function monotonicNow(): number {
   return performance.now();
@@ -18,13 +21,15 @@ export function monotonicNow(): number {
 
 /** Calls `callback` when the current code has finished, and so have all callers that the same event has woken up. */
 export function afterCurrentTurn(callback: () => void): void {
-  let called = false;
   const callOnce = (): void => {
-    if (called) return;
-    called = true;
-    callback();
+    if (dueCallbacks.delete(callOnce)) callback();
   };
+  dueCallbacks.add(callOnce);
   nextTick(callOnce);
+
   // Jest can fake `nextTick` before any module loads, and no module exports the original.
-  setImmediate(callOnce);
+  fallback ??= setImmediate(() => {
+    fallback = undefined;
+    for (const due of [...dueCallbacks]) due();
+  });
 }

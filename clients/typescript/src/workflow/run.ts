@@ -482,7 +482,8 @@ export class WorkflowRun {
   #advance(): void {
     this.#enforceGracePeriod();
     if (!this.#hasEnded) this.#scheduler.wakeUpAt(this.#actions.endBackoffs());
-    if (this.#actions.hasUnstarted) this.#interruptIfAborted();
+    const hadUnstarted = this.#actions.hasUnstarted;
+    if (hadUnstarted) this.#interruptIfAborted();
     const unannounced = this.#canBeginSteps && !this.#isStopping ? this.#actions.start() : [];
     if (this.#recorder.inFlight) return;
     // The cluster can reject a wait, which must not discard a finished step. So each type of change has its own call.
@@ -493,7 +494,11 @@ export class WorkflowRun {
     const isBusy = this.#actions.hasRunning || this.#childrenInPreparation > 0;
     if (!this.#hasEnded) this.#advanceWaits(isBusy);
     else if (!isBusy) this.#onDrained?.();
-    if (this.#hasStepOutcomes && !this.#recorder.inFlight) this.#announceSlowActions();
+    if (!this.#hasStepOutcomes || this.#recorder.inFlight) return;
+
+    // A step that ends before the next turn needs no timer for its announcement.
+    if (hadUnstarted && !this.#actions.hasUnstarted) this.#scheduler.scheduleTurn();
+    else this.#announceSlowActions();
   }
 
   /** JavaScript cannot terminate a step, but a step that hangs must not delay the next attempt or the compensation. */
