@@ -6,7 +6,7 @@ export function runMiddleware<Context, T>(
 ): Promise<T> {
   const runFrom = async (index: number): Promise<T> => {
     const layer = middleware[index];
-    return layer ? layer(context, () => runFrom(index + 1)) : action();
+    return await (layer ? layer(context, () => runFrom(index + 1)) : action());
   };
   return runFrom(0);
 }

@@ -11,6 +11,7 @@ import { afterCurrentTurn } from "../timers.js";
 
 /** Omits the resources that nobody awaits, such as the pipe that the first `console.log` opens. */
 const WORK_TYPE = /^(Timeout|Process|FSReq|GetAddrInfo|Connect|TCPSocket)/;
+const RESOLVED = Promise.resolve();
 
 /** Numbers of resources by type. */
 type ResourceCounts = Map<string, number>;
@@ -50,7 +51,7 @@ export class OutsideWork {
     const endOwnTurn = (): void => {
       if (OutsideWork.#turn === turn) OutsideWork.endTurn();
     };
-    void Promise.resolve().then(() => afterCurrentTurn(endOwnTurn));
+    void RESOLVED.then(() => afterCurrentTurn(endOwnTurn));
   }
 
   /** The handler has continued on its own, so one of its branches has finished some work. */

@@ -53,13 +53,18 @@ export class StepRecorder {
     return { stepsJson, fieldsJson: JSON.stringify(fields).slice(1, -1) };
   }
 
-  /** Returns the steps that have changed with the call in flight. `first` is the page in the call's result. */
-  async readChanges(first: WireStepPage | undefined): Promise<StoredStep[]> {
-    const steps = this.inFlight ?? [];
+  /** Returns the pages that the call in flight has changed. `first` is the page in the call's result. */
+  readChanges(first: WireStepPage | undefined): Promise<WireStepPage[] | undefined> {
     this.hasStoredState = true;
-    if (!first) return commitWithoutVersions(steps);
+    if (!first) return Promise.resolve(undefined);
     const since = this.history.version;
-    const pages = await readPages(first, (after) => this.host.readReplay({ since, after }));
+    return readPages(first, (after) => this.host.readReplay({ since, after }));
+  }
+
+  /** Returns the steps that have changed with the call in flight. */
+  applyChanges(pages: WireStepPage[] | undefined): StoredStep[] {
+    const steps = this.inFlight ?? [];
+    if (!pages) return commitWithoutVersions(steps);
     return this.history.apply(pages, new Map(steps.map((step) => [step.name, step])));
   }
 }

@@ -446,7 +446,7 @@ export class WorkflowRun {
 
   async #applyRecord(page: WireStepPage | undefined): Promise<void> {
     try {
-      const changed = await this.#recorder.readChanges(page);
+      const changed = this.#recorder.applyChanges(await this.#recorder.readChanges(page));
       // The handler may end before it receives an error, as with `Promise.all`. One retry must reopen all such steps.
       for (const { name, type, status } of changed) {
         const isWanted = this.#hasEnded || this.#scheduler.pending.has(name);
