@@ -199,7 +199,8 @@ export class Attempt implements ActiveJob {
     const { replay, job } = this.#grant;
     const isFinish = outcome.type !== "release" && outcome.type !== "suspension";
     if (!replay || !isFinish || !(job.steps || this.#run)) return outcome;
-    return { ...outcome, receipt: this.#run?.finalReceipt(outcome.type === "failure" ? "failure" : "success") ?? {} };
+    const receipt = this.#run?.finalReceipt(outcome.type === "failure" ? "failure" : "success") ?? {};
+    return Object.assign({}, outcome, { receipt });
   }
 
   onRecorded({ error, steps, failures = 0 }: RecordResult): void {

@@ -69,6 +69,7 @@ export class ReceiptTracker {
 
   /** Removes and returns the stored waits that would take the signals of `newSteps`, as after a deploy that renames them. */
   withdrawWaitsFor(newSteps: EncodedStep[]): string[] {
+    if (this.#unreachedWaits.size === 0) return [];
     const signals = new Set(newSteps.flatMap((step) => step.signal ?? []));
     if (signals.size === 0) return [];
 

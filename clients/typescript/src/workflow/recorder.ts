@@ -38,19 +38,19 @@ export class StepRecorder {
       .map(({ name, options }) => ({ name, retries: options.retries }))
       .sort((a, b) => Number(a.retries === undefined) - Number(b.retries === undefined))
       .slice(0, MAX_ANNOUNCED);
-    this.host.record({ ...this.toCall(steps, { running }), receipt });
+    this.host.record(this.toCall(steps, receipt, running));
   }
 
-  toCall(steps: EncodedStep[], extra: object): StepCall {
+  toCall(steps: EncodedStep[], receipt: WireReceipt | undefined, running?: object[]): StepCall {
     const stepsJson = joinSteps(steps);
-    if (!this.host.grant.job.step_outcomes) return { stepsJson };
+    if (!this.host.grant.job.step_outcomes) return { stepsJson, receipt };
     const fields = {
       since: this.history.version,
       reached: this.reached.size,
       compensate_on_cancel: this.host.compensatesOnCancel || undefined,
-      ...extra,
+      running,
     };
-    return { stepsJson, fieldsJson: JSON.stringify(fields).slice(1, -1) };
+    return { stepsJson, fieldsJson: JSON.stringify(fields).slice(1, -1), receipt };
   }
 
   /** Returns the pages that the call in flight has changed. `first` is the page in the call's result. */

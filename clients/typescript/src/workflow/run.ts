@@ -527,7 +527,7 @@ export class WorkflowRun {
 
     const compensating = running.some(({ options }) => options.compensation);
     const withdrawn = this.#receipts.withdrawWaitsFor(steps);
-    return { ...this.#receipts.toReceipt(), ...this.host.flushValues(), withdrawn, compensating };
+    return Object.assign(this.#receipts.toReceipt(), this.host.flushValues(), { withdrawn, compensating });
   }
 
   /** Opens and follows the waits, or suspends the run. */
@@ -576,6 +576,6 @@ export class WorkflowRun {
     if (!resume) this.#receipts?.markReacted();
     const backoff = this.#actions.delayedNames;
     const receipt = this.#receipts && { ...this.#receipt(waits, []), held: this.#receipts.heldWaits, backoff };
-    this.#interrupt({ outcome: { type: "suspension", ...this.#recorder.toCall(waits, {}), resume, receipt } });
+    this.#interrupt({ outcome: { type: "suspension", ...this.#recorder.toCall(waits, receipt), resume } });
   }
 }

@@ -90,7 +90,8 @@ export class StepScheduler {
         if (step.position === undefined) this.scheduleTurn();
       },
     );
-    const step: PendingStep = { name, type, childCount, promise, ...settlers, isAwaited: false };
+    const { resolve, reject } = settlers;
+    const step: PendingStep = { name, type, childCount, promise, resolve, reject, isAwaited: false };
     promise.step = step;
     return step;
   }
