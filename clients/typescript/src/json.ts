@@ -12,8 +12,8 @@ import { invalid } from "./validate.js";
 const MARKER = `${randomUUID()}:`;
 const MARKED_NUMBER = new RegExp(`"${MARKER}([^"]+)"`, "g");
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
-/** Every unsafe integer has at least 16 digits. */
-const LONG_DIGIT_RUN = /\d{16}/;
+/** Every unsafe integer has at least 16 digits. V8 skips through the text only if the pattern has no quantifier. */
+const LONG_DIGIT_RUN = new RegExp("\\d".repeat(16));
 const MAX_NESTING = 100;
 /** `JSON.stringify` escapes only the surrogates that have no partner. */
 const ESCAPE = /\\(?:(ud[89a-f])|.)/g;
