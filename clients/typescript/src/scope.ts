@@ -1,13 +1,28 @@
-/** Tells a handler's own code from the code of its steps and from the client's code. */
+/** Tracks the running job, and tells its handler's own code from the code of its steps and from the client's code. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { StepAction } from "./workflow/action.js";
 import type { HandlerScope } from "./workflow/unwinding.js";
 
-/** Steps and handlers share one storage, because each storage adds a cost to every promise of the process. */
-export const scope = new AsyncLocalStorage<HandlerScope | StepAction | undefined>();
+interface Scope {
+  jobId: number | undefined;
+  /** Undefined in middleware and in the client's code. */
+  owner: HandlerScope | StepAction | undefined;
+}
+
+/** The client has only one storage, because each storage adds a cost to every promise of the process. */
+export const scope = new AsyncLocalStorage<Scope>();
+
+export function currentOwner(): Scope["owner"] {
+  return scope.getStore()?.owner;
+}
+
+/** Runs `action` as the code of `owner`, within the current job. */
+export function runAs<T>(owner: Scope["owner"], action: () => T): T {
+  return scope.run({ jobId: scope.getStore()?.jobId, owner }, action);
+}
 
 /** Runs the client's code, which outlives the calling handler or step and must not count as its code. */
 export function outsideHandler<T>(action: () => T): T {
-  return scope.getStore() === undefined ? action() : scope.run(undefined, action);
+  return currentOwner() === undefined ? action() : runAs(undefined, action);
 }

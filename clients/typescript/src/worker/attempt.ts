@@ -6,7 +6,6 @@ import { type JobDefinition, parsePayload } from "../definition.js";
 import { hasCode, needsUpgradeError, RaftqError } from "../errors.js";
 import { checkStorable, encodeJson } from "../json.js";
 import { runMiddleware } from "../middleware.js";
-import { runningJob } from "../running-job.js";
 import { withQuery } from "../request.js";
 import { type JobOutcome, readOutcomes } from "../results.js";
 import type { Submitter } from "../submit/submitter.js";
@@ -21,7 +20,7 @@ import type { WorkflowHost } from "../workflow/host.js";
 import { OutsideWork } from "../workflow/outside-work.js";
 import { WorkflowRun } from "../workflow/run.js";
 import { HandlerScope } from "../workflow/unwinding.js";
-import { scope } from "../scope.js";
+import { runAs, scope } from "../scope.js";
 import type { ActiveJob, Handler, HandlerOptions, WorkerMiddleware } from "./handler.js";
 import {
   type AbortCause,
@@ -321,7 +320,7 @@ export class Attempt implements ActiveJob {
     try {
       const run = (): Promise<unknown> =>
         runMiddleware(middleware, this as ActiveJob, () => this.#callHandler(registration));
-      return this.#toSuccess(await runningJob.run(this.id, run));
+      return this.#toSuccess(await scope.run({ jobId: this.id, owner: undefined }, run));
     } catch (error) {
       // The handler might have blocked the event loop past its time limit.
       this.#session.receivePending();
@@ -381,7 +380,7 @@ export class Attempt implements ActiveJob {
   async #callHandler({ definition: { schema }, handler }: Registration): Promise<unknown> {
     const call = (): unknown => {
       if (this.#work.isWatchedFromStart) this.#work.beginTurn();
-      return scope.run(this.#scope, handler, this.payload, this);
+      return runAs(this.#scope, () => handler(this.payload, this));
     };
     // Middleware can start a timer right after it has called `next`, and that timer is not the handler's work.
     if (this.#work.isWatchedFromStart) await Promise.resolve();

@@ -6,7 +6,7 @@ import { clearTimeout, monotonicNow, setTimeout } from "../timers.js";
 import { MAX_TIMER_MS } from "../validate.js";
 import type { StepOptions } from "../worker/handler.js";
 import { JobAbortedError, StepTimeoutError } from "../worker/outcomes.js";
-import { scope } from "../scope.js";
+import { runAs } from "../scope.js";
 
 export type ActionEnd = { result: unknown } | { error: unknown };
 
@@ -31,7 +31,7 @@ export class StepAction {
   ) {
     // The code starts later, but belongs to the caller's asynchronous context, such as its trace.
     const context = new AsyncResource("raftq.step");
-    this.#code = () => context.runInAsyncScope(() => scope.run(this, code));
+    this.#code = () => context.runInAsyncScope(() => runAs(this, code));
   }
 
   get isRunning(): boolean {

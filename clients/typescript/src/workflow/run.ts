@@ -41,7 +41,7 @@ import { StepRecorder } from "./recorder.js";
 import { outcomeOfRejectedSteps } from "./rejection.js";
 import { ReplayProgress } from "./replay.js";
 import { type Delivery, type PendingStep, StepScheduler } from "./scheduler.js";
-import { outsideHandler, scope } from "../scope.js";
+import { currentOwner, outsideHandler } from "../scope.js";
 import { type BlockedAction, LINGER_MS, SuspensionRule } from "./suspension.js";
 
 /** A handler that catches errors in a loop never unwinds, so its steps eventually stop settling. */
@@ -127,7 +127,7 @@ export class WorkflowRun {
 
   /** The action of this run whose code is the caller. */
   get currentAction(): StepAction | undefined {
-    const owner = scope.getStore();
+    const owner = currentOwner();
     return owner instanceof StepAction && owner.owner === this ? owner : undefined;
   }
 

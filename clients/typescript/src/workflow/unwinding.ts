@@ -7,7 +7,7 @@
  */
 
 import { runInThisContext } from "node:vm";
-import { scope } from "../scope.js";
+import { currentOwner } from "../scope.js";
 import { monotonicNow } from "../timers.js";
 import { isCausedByRunEnd } from "./errors.js";
 
@@ -67,6 +67,6 @@ function shouldIgnore(event: string | symbol, [subject, detail]: unknown[]): boo
 
 /** Node.js reports a rejection in the asynchronous context of its promise. */
 function isExpected(reason: unknown): boolean {
-  const owner = scope.getStore();
+  const owner = currentOwner();
   return isCausedByRunEnd(reason) || (owner instanceof HandlerScope && monotonicNow() < owner.unwindsUntil);
 }
