@@ -26,7 +26,7 @@ from .. import _legacy
 from .._transport.clock import now
 from .._transport.session import Session, SessionClosed
 from ..errors import ApiError, Error
-from ._queues import get_within
+from ._queues import Inbox, get_within
 from .task import Fail, Task
 from .workflow.rejection import outcome_of_rejection
 
@@ -36,8 +36,8 @@ log = logging.getLogger("raftq")
 UPDATE_INTERVAL_S = 1.0
 # The delay before retrying after a transient error, such as a full disk.
 PAUSE_S = 1.0
-# Short tasks from the same claim, called a cohort, tend to finish together and can share a request. The first outcome waits until
-# no other task has finished for the gap, but only while the cohort is younger than the window.
+# Short tasks from the same claim, called a cohort, tend to finish together and can share a request. The first outcome waits for
+# one gap at a time until a gap brings no news, but only while the cohort is younger than the window.
 COHORT_GAP_S = 0.001
 COHORT_WINDOW_S = 0.005
 ITEMS_MAX = 1000
@@ -107,7 +107,7 @@ class LeaseKeeper:
         #: The events to set once the outbox is empty.
         self._flushes: list[threading.Event] = []
         #: Contains tasks to hold or drop, calls to send, renewals or their times, flush events, and `None` to wake the thread.
-        self._inbox: SimpleQueue[Any] = SimpleQueue()
+        self._inbox: Inbox[Any] = Inbox()
         self._held: dict[int, Task] = {}
         self._outbox: deque[LeaseCall] = deque()
         #: The number of calls to send individually, because the batch that contained them was rejected.
@@ -153,8 +153,10 @@ class LeaseKeeper:
     def end(self, task: Task, item: bytes) -> None:
         """Reports the outcome of `task`, after its pending updates."""
         if log.isEnabledFor(logging.INFO):
-            outcome = next(verb for sign, verb in OUTCOMES.items() if sign in item)
-            log.info("job %s (%s) %s after %.3f s", task.id, task.title, outcome, now() - task.held_since)
+            for sign, outcome in OUTCOMES.items():
+                if sign in item:
+                    log.info("job %s (%s) %s after %.3f s", task.id, task.title, outcome, now() - task.held_since)
+                    break
         slots = 0 if task.is_borrowed else 1
         if slots and self.surplus:
             with contextlib.suppress(IndexError):
@@ -210,7 +212,7 @@ class LeaseKeeper:
         return running, self.held
 
     def _run(self) -> None:
-        while self._held or self._outbox or not self._closing or not self._inbox.empty():
+        while self._held or self._outbox or not self._closing or self._inbox.messages:
             try:
                 self._collect()
                 self._send()
@@ -228,16 +230,23 @@ class LeaseKeeper:
 
     def _collect(self) -> None:
         """Waits until there is something to send, and drains the inbox."""
-        try:
-            if not self._outbox:
-                left = self._next_touch - now()
-                self._take(get_within(self._inbox, None if left == math.inf else max(left, 0)))
-            while True:
-                self._take(get_within(self._inbox, COHORT_GAP_S) if self._awaits_cohort() else self._inbox.get_nowait())
-        except Empty:
-            pass
+        if not self._outbox:
+            self._inbox.wait(1, self._next_touch)
+        self._drain_inbox()
+
+        while self._awaits_cohort():
+            self._inbox.wait(self._cohort - self._records, now() + COHORT_GAP_S)
+            if not self._inbox.messages:
+                break
+            self._drain_inbox()
+
         if now() >= self._next_touch:
             self._touch_due()
+
+    def _drain_inbox(self) -> None:
+        messages = self._inbox.messages
+        while messages:
+            self._take(messages.popleft())
 
     def _awaits_cohort(self) -> bool:
         if self._cohort <= self._records or now() >= self._cohort_at + COHORT_WINDOW_S:
@@ -248,6 +257,8 @@ class LeaseKeeper:
     def _take(self, message: Any) -> None:
         if isinstance(message, LeaseCall):
             self._take_call(message)
+        elif isinstance(message, Task):
+            self._take_task(message)
         elif isinstance(message, list):
             self._outbox.extend(message)
         elif isinstance(message, (_Renewal, _Emission)):
@@ -256,14 +267,16 @@ class LeaseKeeper:
             self._flushes.append(message)
         elif isinstance(message, float):
             self._next_touch = min(self._next_touch, message)
-        elif isinstance(message, Task) and message.left:
-            self._held.pop(message.lease, None)
-        elif isinstance(message, Task) and not message.is_revoked:
-            self._held[message.lease] = message
-            if message.began != self._claimed_at:
-                self._claimed_at, self._cohort_at, self._cohort = message.began, now(), 0
+
+    def _take_task(self, task: Task) -> None:
+        if task.left:
+            self._held.pop(task.lease, None)
+        elif not task.is_revoked:
+            self._held[task.lease] = task
+            if task.began != self._claimed_at:
+                self._claimed_at, self._cohort_at, self._cohort = task.began, now(), 0
             self._cohort += 1
-            self._next_touch = min(self._next_touch, message.touch_at)
+            self._next_touch = min(self._next_touch, task.touch_at)
 
     def _take_renewal(self, request: _Renewal | _Emission) -> None:
         task = request.task
