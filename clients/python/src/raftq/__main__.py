@@ -121,7 +121,7 @@ def _work(parser: argparse.ArgumentParser, args: argparse.Namespace, arguments: 
         log_setup.install_fallback_handler()
     else:
         # This process imports no user code, so there is no application configuration to respect.
-        logging.basicConfig(level=logging.INFO, format=log_setup.FORMAT)
+        logging.basicConfig(level=logging.INFO, handlers=[log_setup.default_handler()])
     try:
         if args.reload and not args.loaded:
             command, *options = sys.argv[1:] if arguments is None else arguments

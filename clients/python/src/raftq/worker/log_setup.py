@@ -3,8 +3,38 @@
 from __future__ import annotations
 
 import logging
+import time
 
 FORMAT = "%(asctime)s %(levelname)s %(message)s"
+
+
+class _Formatter(logging.Formatter):
+    """Produces `FORMAT` with less work than the base class, because a worker logs every job."""
+
+    def __init__(self) -> None:
+        super().__init__(FORMAT)
+        self._second: int | None = None
+        self._second_text = ""
+
+    def usesTime(self) -> bool:  # noqa: N802
+        return True
+
+    def formatTime(self, record: logging.LogRecord, datefmt: str | None = None) -> str:  # noqa: N802
+        second = int(record.created)
+        if second != self._second:
+            self._second_text = time.strftime(self.default_time_format, self.converter(second))
+            self._second = second
+        return self.default_msec_format % (self._second_text, record.msecs) if self.default_msec_format else self._second_text
+
+    def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802
+        return f"{record.asctime} {record.levelname} {record.message}"
+
+
+def default_handler() -> logging.Handler:
+    """Returns a handler that prints records to standard error."""
+    handler = logging.StreamHandler()
+    handler.setFormatter(_Formatter())
+    return handler
 
 
 def install_fallback_handler() -> None:
@@ -13,9 +43,7 @@ def install_fallback_handler() -> None:
     A handler on the root logger would turn the application's `basicConfig` call into a no-op, and would duplicate the records
     of loggers that have their own handlers. The handler of last resort does neither.
     """
-    handler = logging.StreamHandler()
-    handler.setFormatter(logging.Formatter(FORMAT))
-    logging.lastResort = handler
+    logging.lastResort = default_handler()
 
 
 def set_default_levels() -> None:
