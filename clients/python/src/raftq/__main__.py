@@ -195,7 +195,7 @@ def _run_in_threads(args: argparse.Namespace, arguments: list[str] | None = None
             raise LoadError(f"cannot start a lifespan hook: {error!r}") from None
         stack.callback(shutdown_limit.start)
         stack.enter_context(started(client, worker, functions.schedules, args.ready_file))
-        worker.run(functions.run_in_thread)
+        worker._run_in_slots(functions.run_in_thread)  # noqa: SLF001  Nothing can add middleware to this worker itself.
     return 1 if functions.lifespan.is_aborted else 0
 
 

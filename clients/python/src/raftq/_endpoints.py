@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import itertools
 import logging
 import uuid
 from collections.abc import Iterable, Mapping, Sequence
@@ -389,7 +390,8 @@ def withdraw_offers(worker: str) -> Request[Any]:
 def _granted(response: Any) -> Grants:
     grants = Grants(response["jobs"])
     grants.waited_s = (response.get("waited_ms") or 0) / 1000
-    grants.capabilities = tuple(name for name, is_on in (response.get("capabilities") or {}).items() if is_on)
+    capabilities = response.get("capabilities") or {}
+    grants.capabilities = tuple(itertools.compress(capabilities, capabilities.values()))
     return grants
 
 

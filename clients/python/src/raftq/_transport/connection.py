@@ -5,12 +5,15 @@ from __future__ import annotations
 import contextlib
 import socket
 import threading
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 from .addresses import AddressBook
 from .resolver import address
 from .tls import SlowHandshake, TlsConfig, explain_tls_error
+
+A = TypeVar("A")
+T = TypeVar("T")
 
 CONNECT_S = 1.0
 # A handshake needs one round trip and about a millisecond of CPU time, so a node that takes this long is frozen.
@@ -32,13 +35,11 @@ class Connection:
         self._closed = False
 
     def send(self, data: bytes, seconds: float) -> None:
-        with self._use(seconds):
-            self._socket.sendall(data)
+        self._use(self._socket.sendall, data, seconds)
 
     def receive(self, seconds: float) -> bytes:
         """Returns the available bytes, or an empty result if the peer has closed the connection."""
-        with self._use(seconds):
-            return self._socket.recv(CHUNK_SIZE)
+        return self._use(self._socket.recv, CHUNK_SIZE, seconds)
 
     def close(self) -> None:
         """Closes the connection, even while another thread is waiting for a response."""
@@ -48,12 +49,11 @@ class Connection:
             socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
         self._free()
 
-    @contextlib.contextmanager
-    def _use(self, seconds: float) -> Iterator[None]:
+    def _use(self, operation: Callable[[A], T], argument: A, seconds: float) -> T:
         try:
             with self._used:
                 self._socket.settimeout(max(seconds, 0.001))
-                yield
+                return operation(argument)
         finally:
             self._free()
 

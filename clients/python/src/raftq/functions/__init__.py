@@ -490,14 +490,17 @@ class FunctionRegistry:
 
     def _run(self, task: Task, new_watch: type[CoroutineWatch] | None) -> Any:
         # The payload of a plain kind is application data, whatever keys it has.
-        call = task.args if isinstance(task.args, dict) and task.kind not in self._plain_kinds else {}
-        name = self._plain_kinds.get(task.kind) or str(call.get("function"))
+        plain_name = self._plain_kinds.get(task.kind)
+        args = task.args
+        call = args if isinstance(args, dict) and plain_name is None else {}
+        name = plain_name or str(call.get("function"))
         function = self._known.get(name)
         if function is None:
             return self._defer_unknown(task, name)
         # A workflow that has started can resume at any time.
-        if task.job.get("steps") is None and task.job.get("final_run") is None:
-            function_options.reject_expired(call, task.job.get("scheduled_at"))
+        job = task.job
+        if job.get("steps") is None and job.get("final_run") is None:
+            function_options.reject_expired(call, job.get("scheduled_at"))
         task.retry_on = function.options.get("retry_on", BaseException)
         task.compensate_on_cancel = function.options.get("compensate_on_cancel", False)
         task.stop.limit(function_options.time_limit(task, call, function.options.get("timeout_s")))

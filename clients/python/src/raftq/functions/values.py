@@ -57,6 +57,9 @@ class FunctionValues:
         if call.get("takes_result"):
             args[0], is_typed = _results.unwrap(task.id, args[0])
             typed = [0] if is_typed else []
+        if not typed:
+            return args, kwargs
+
         args = [self.decode_argument(at, data) if at in typed else data for at, data in enumerate(args)]
         return args, {name: self.decode_argument(name, data) if name in typed else data for name, data in kwargs.items()}
 

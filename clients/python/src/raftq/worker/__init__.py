@@ -203,24 +203,25 @@ class Worker:
         return task
 
     def _take(self) -> Task | None:
-        if not self._has_warned:
-            with suppress(Empty):
-                return get_interruptibly(self._ready, STALL_WARNING_S)
+        try:
+            return get_interruptibly(self._ready, math.inf if self._has_warned else STALL_WARNING_S)
+        except Empty:
             open_tasks = [task.id for task in self._lease_keeper.held if not task.ended]
-            if len(open_tasks) >= self.slots:
-                self._has_warned = True
-                log.warning(
-                    "cannot claim more jobs until one of these finishes: %s; put `with task:` around the work", open_tasks
-                )
+
+        if len(open_tasks) >= self.slots:
+            self._has_warned = True
+            log.warning("cannot claim more jobs until one of these finishes: %s; put `with task:` around the work", open_tasks)
         return get_interruptibly(self._ready)
 
     def take_ready(self) -> Iterator[Task]:
         """Yields the tasks that have not started, without blocking."""
-        with suppress(Empty):
-            while True:
+        while not self._ready.empty():
+            try:
                 task = self._ready.get_nowait()
-                if task is not None:
-                    yield task
+            except Empty:  # Another thread took the task.
+                return
+            if task is not None:
+                yield task
 
     @property
     def held(self) -> list[Task]:
@@ -239,10 +240,14 @@ class Worker:
         """
         if is_generator_function(handle) or inspect.iscoroutinefunction(handle):
             raise TypeError(f"cannot use {handle!r} as a handler: its code would never run; remove `async` and `yield`")
+        self._run_in_slots(partial(self._pipeline.run, handle))
+
+    def _run_in_slots(self, handle: Callable[[Task], object]) -> None:
+        """Like `run`, for a handler that has its own pipeline."""
 
         def execute(task: Task) -> None:
             with task:
-                task.result = invoke_handler(partial(self._pipeline.run, handle), task)
+                task.result = invoke_handler(handle, task)
 
         slots = SlotThreads(self, execute)
         self._has_slot_threads = True

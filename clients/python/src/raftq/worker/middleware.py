@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
-    ExitStack,
     asynccontextmanager,
     closing,
     contextmanager,
@@ -81,23 +80,42 @@ class Pipeline:
         for variable, value in self.variables.items():
             variable.set(value)
         running_job.set(task.id)
+
         awaiter = Awaiter(owns_process=self.owns_process)
-        with ExitStack() as stack:
-            stack.callback(awaiter.close)
-            try:
-                for hook in self._hooks:
-                    stack.enter_context(SyncContext(hook(task), awaiter))
-                _call_handler(handle, task, watch, awaiter)
-            finally:
-                # A worker's own pipeline surrounds that of the functions, and must not replace the inner context.
-                if task.reporting.context is None:
-                    task.reporting.context = contextvars.copy_context()
+        try:
+            self._call_inside(iter(self._hooks), handle, task, watch, awaiter)
+        finally:
+            awaiter.close()
         return task.result
+
+    def _call_inside(
+        self,
+        hooks: Iterator[Middleware],
+        handle: Callable[[Task], object],
+        task: Task,
+        watch: CoroutineWatch | None,
+        awaiter: Awaiter,
+    ) -> None:
+        """Calls the handler inside the remaining hooks. Unlike an `ExitStack`, recursion costs nothing without hooks."""
+        hook = next(hooks, None)
+        try:
+            if hook is not None:
+                with SyncContext(hook(task), awaiter):
+                    self._call_inside(hooks, handle, task, watch, awaiter)
+                return
+
+            # `with task` has opened a scope, but the threads that hooks have started since don't belong to the handler.
+            if self._hooks or task.scope is None or not task.scope.is_current:
+                task.open_scope()
+            _call_handler(handle, task, watch, awaiter)
+        finally:
+            # Failure hooks run in the innermost context that the job has reached.
+            if task.reporting.context is None:
+                task.reporting.context = contextvars.copy_context()
 
 
 def _call_handler(handle: Callable[[Task], object], task: Task, watch: CoroutineWatch | None, awaiter: Awaiter) -> None:
     try:
-        task.open_scope()
         task.load_steps()
         result = handle(task)
         if inspect.iscoroutine(result):

@@ -142,7 +142,8 @@ class Task(TaskUpdates):
     @property
     def title(self) -> str:
         """The name of the function, or else the job's kind."""
-        return str(self.args["function"]) if isinstance(self.args, dict) and "function" in self.args else self.kind
+        args = self.args
+        return str(args["function"]) if isinstance(args, dict) and "function" in args else self.kind
 
     @property
     def body(self) -> str | bytes | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import select
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from ..._transport.request import to_json
@@ -14,6 +14,9 @@ CHUNK_SIZE = 1 << 16
 #: Names the descriptor of a second channel, on which a child receives the results of its `record` calls. Any thread can wait for
 #: such a result, whereas only the main thread and its signal handler read the first channel.
 RESULTS_VARIABLE = "RAFTQ_PYTHON_RESULTS_FD"
+
+# Messages have no padding, which `json.loads` would search for with two regular expressions.
+_decode: Callable[[str], tuple[list[Any], int]] = json.JSONDecoder().raw_decode
 
 
 class UnreadMessage(EOFError):
@@ -68,7 +71,10 @@ class Channel:
         line = self._data[:end].decode()
         del self._data[: end + 1]
         self._seen = 0
-        message: list[Any] = json.loads(line)
+
+        message, length = _decode(line)
+        if length != len(line):
+            raise ValueError("cannot decode a message: other data follows it")
         return message
 
     def _read(self) -> None:

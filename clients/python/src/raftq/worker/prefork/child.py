@@ -171,8 +171,10 @@ class ChildRunner:
         default_loan.close()
         if getsignal(signal.SIGTERM) != self._signal:
             signal.signal(signal.SIGTERM, self._signal)
-        with suppress(OSError):  # A deployment may have deleted the directory.
+        try:  # noqa: SIM105  `suppress` would add three calls to every job.
             os.chdir(self._directory)
+        except OSError:
+            pass  # A deployment may have deleted the directory.
         flush_output()
         is_clean = task.is_success(self._item) or task.is_suspension(self._item.encode())
         clean_up = self._orphans.clean_up_after_success if is_clean else self._orphans.clean_up_after_failure
@@ -296,8 +298,10 @@ class ChildRunner:
 
 def flush_output() -> None:
     for stream in (sys.stdout, sys.stderr):
-        with suppress(Exception):
+        try:  # noqa: SIM105  `suppress` would add three calls to every job.
             stream.flush()
+        except Exception:  # noqa: BLE001, S110  A function can close or replace the stream.
+            pass
 
 
 def _event_loop() -> ModuleType | None:

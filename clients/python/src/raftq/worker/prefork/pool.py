@@ -323,9 +323,11 @@ class ProcessPool:
 
     def take_idle(self, gpus: list[str] | None) -> ChildProcess:
         """Removes the most recently used child that has these devices, or else the least recently used child."""
-        child = next((child for child in reversed(self.idle) if child.gpus == gpus), self.idle[0])
-        self.idle.remove(child)
-        return child
+        for child in reversed(self.idle):
+            if child.gpus == gpus:
+                self.idle.remove(child)
+                return child
+        return self.idle.pop(0)
 
     def start_for(self, worker: Worker, gpus: list[str] | None) -> ChildProcess | None:
         """Returns a new child with these devices, or `None` if `worker` stops first."""
@@ -381,7 +383,8 @@ class ProcessPool:
         """Returns the function's own time limit, which applies if the job has none."""
         if task.kind in self.found["kind_limits"]:
             return time_limit(task, {}, self.found["kind_limits"][task.kind])
-        call = task.args if isinstance(task.args, dict) else {}
+        args = task.args
+        call = args if isinstance(args, dict) else {}
         return time_limit(task, call, self.found["limits"].get(str(call.get("function"))))
 
     def needs_recycling(self, child: ChildProcess) -> bool:

@@ -42,6 +42,11 @@ class HandlerScope:
         self._calling_threads: set[threading.Thread] = set()
         self.async_work: AsyncWork | None = None
 
+    @property
+    def is_current(self) -> bool:
+        """Whether the caller has the thread and the context of this scope."""
+        return current_scope.get() is self and threading.current_thread() is self._thread
+
     def observe_loop(self) -> AsyncWork:
         """Starts recording what the handler schedules on the running event loop."""
         from .async_work import AsyncWork  # noqa: PLC0415  That module imports asyncio, which is slow.
