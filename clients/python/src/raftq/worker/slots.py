@@ -44,13 +44,15 @@ class SlotLoan:
         self._waits = 0
         #: The number of earlier tasks that used this slot.
         self._tasks = 0
-        self._lent = ExitStack()
+        #: Returns the slot. It exists only after the current task has waited.
+        self._lent: ExitStack | None = None
         self._lock = threading.Lock()
 
     def begin(self) -> None:
         """Records the start of a wait. Raises `RuntimeError` if too many tasks are waiting."""
         with self._lock:
             if not self._waits:
+                self._lent = self._lent or ExitStack()
                 self._lent.enter_context(self.lend())
             self._waits += 1
 
@@ -58,7 +60,7 @@ class SlotLoan:
         """Records the end of a wait."""
         with self._lock:
             self._waits = max(self._waits - 1, 0)
-            if not self._waits:
+            if not self._waits and self._lent is not None:
                 self._lent.close()
 
     def close(self) -> None:
@@ -67,7 +69,9 @@ class SlotLoan:
             self._waits = 0
             self._tasks += 1
             self.awaited = []
-            self._lent.close()
+            if self._lent is not None:
+                self._lent.close()
+                self._lent = None
 
     @contextmanager
     def __call__(self, job_id: int | None = None) -> Iterator[None]:

@@ -56,6 +56,8 @@ class Execution:
         self._worker = worker
         self._allow = allow
         task.stop.limit(limit_s)
+        #: The time before the lease expires that is reserved for stopping the function.
+        self._lease_margin_s: float = min(LEASE_MARGIN_S, task.claimed["lease_ms"] / 6000)
         #: Why the function must stop, as far as the child has been told.
         self._reason: StopCause | None = None
         self._interrupted_at = self._lost_at = math.inf
@@ -67,11 +69,13 @@ class Execution:
         #: Until when the child's failure hooks can run, even if the function's own time is up.
         self._hooks_end_at = -math.inf
         #: When to call `check` next.
-        self.check_at = self._next_check(now())
+        self.check_at = min(now() + POLL_INTERVAL_S, task.stop.interrupt_at, task.ends - self._lease_margin_s)
         #: The outcome that the function reported, and the traceback of an interruption.
         self._item = ""
         self._where = ""
-        self._loan = new_loan()
+        self._new_loan = new_loan
+        #: Created when the function first waits for a job, which most functions never do.
+        self._loan: SlotLoan | None = None
         #: Whether the start was logged. Short functions are logged only when they finish.
         self._is_logged = False
         #: Whether the function has finished or must be killed.
@@ -152,7 +156,8 @@ class Execution:
 
     def close(self) -> None:
         """Returns the lent slot and clears the watchdog deadline."""
-        self._loan.close()
+        if self._loan is not None:
+            self._loan.close()
         self._allow(self.child, math.inf)
 
     def report(self, code: int | None = 0) -> None:
@@ -205,6 +210,9 @@ class Execution:
             self._handle_loan_message(verb, *payload)
 
     def _handle_loan_message(self, verb: str, *payload: Any) -> None:
+        if self._loan is None:
+            self._loan = self._new_loan()
+
         if verb == "waits":
             try:
                 self._loan.begin()
@@ -262,8 +270,3 @@ class Execution:
         else:
             deadline = max(stop.grace_ends, self._interrupted_at + ACKNOWLEDGE_S)
         return min(max(deadline, self._hooks_end_at), self._lost_at + self._lease_margin_s / 3)
-
-    @property
-    def _lease_margin_s(self) -> float:
-        """The time before the lease expires that is reserved for stopping the function."""
-        return min(LEASE_MARGIN_S, float(self.task.claimed["lease_ms"]) / 6000)
