@@ -41,6 +41,8 @@ class Dispatcher:
         self._worker = worker
         #: The running functions, by the descriptor of their child's socket.
         self._executions: dict[int, Execution] = {}
+        #: No running function needs a check before this time.
+        self._check_at = math.inf
         #: The tasks that are waiting for a process.
         self._waiting: deque[Task] = deque()
         #: The tasks for whose devices a process has been started.
@@ -78,25 +80,30 @@ class Dispatcher:
             while self._executions or self._background or self._prepared or self._waiting or not is_drained:
                 self._wait()
                 is_drained = self._worker.is_drained  # Read before `_take`, which then sees the last task.
-                for execution in [execution for execution in self._executions.values() if execution.is_over]:
-                    self._end(execution)
                 self._take()
                 for execution in self._executions.values() if self._worker.stopping else ():
                     execution.announce_stop()
 
     def _wait(self) -> None:
         """Waits for a message, wakeup or timer, and handles it."""
-        check_at = min([execution.check_at for execution in self._executions.values()], default=math.inf)
-        for number, _ in self._poll.poll(None if check_at == math.inf else max(check_at - now(), 0) * 1000):
-            if number in self._executions:
-                self._executions[number].read_messages()
-            else:
+        timeout = max(self._check_at - now(), 0)
+        for number, _ in self._poll.poll(None if timeout == math.inf else timeout * 1000):
+            execution = self._executions.get(number)
+            if execution is None:
                 self._wake_receiver.recv(1024)
+            else:
+                execution.read_messages()
+                self._end_if_over(execution)
+
+        if now() >= self._check_at:
+            self._check_due()
+
+    def _check_due(self) -> None:
         current = now()
-        if current >= check_at:
-            for execution in self._executions.values():
-                if current >= execution.check_at and not execution.is_over:
-                    execution.check()
+        for execution in [execution for execution in self._executions.values() if current >= execution.check_at]:
+            execution.check()
+            self._end_if_over(execution)
+        self._check_at = min((execution.check_at for execution in self._executions.values()), default=math.inf)
 
     def _take(self) -> None:
         """Starts the newly claimed tasks."""
@@ -122,9 +129,12 @@ class Dispatcher:
             return self._in_background(lambda: self._restart_for(task, child))
         task.reporting.deliver = self._forward_failure
         execution = Execution(task, limit_s, child, self._worker, self._pool.allow, self._worker.lender.new_loan)
-        self._executions[child.fileno()] = execution
-        self._poll.register(child, select.POLLIN)
-        return execution.begin()
+        number = child.fileno()
+        self._executions[number] = execution
+        self._poll.register(number, select.POLLIN)
+        self._check_at = min(self._check_at, execution.check_at)
+        execution.begin()
+        return self._end_if_over(execution)
 
     def _forward_failure(self, failure: Failure) -> None:
         """Hands a failure that this process has detected to a process that has the application's configuration."""
@@ -140,10 +150,14 @@ class Dispatcher:
         else:
             self._prepared.append((task, replacement))
 
-    def _end(self, execution: Execution) -> None:
+    def _end_if_over(self, execution: Execution) -> None:
+        if not execution.is_over:
+            return
+
         child = execution.child
-        del self._executions[child.fileno()]
-        self._poll.unregister(child)
+        number = child.fileno()
+        del self._executions[number]
+        self._poll.unregister(number)
         execution.close()
         if execution.is_unread:
             self._waiting.appendleft(execution.task)
