@@ -31,6 +31,8 @@ import raftq  # noqa: E402
 SLOTS = 8
 # A worker that makes no progress for this long is considered broken.
 PATIENCE_S = 60.0
+# An RQ worker can take a minute to exit, so a process is killed after this long.
+EXIT_S = 8.0
 
 client = raftq.Client()
 
@@ -80,6 +82,10 @@ def process(*command: str, **variables: str) -> Iterator[Process]:
             yield Process(started, said)
         finally:
             started.terminate()
+            try:
+                started.wait(EXIT_S)
+            except subprocess.TimeoutExpired:
+                started.kill()
 
 
 def rate(left: Callable[[], int], jobs: int, worker: Process) -> float:
