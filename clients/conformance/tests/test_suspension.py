@@ -84,4 +84,5 @@ def test_stop_commits_running_step_and_starts_no_other(scenario: Scenario) -> No
 
     successor = scenario.worker()
     assert result_of(scenario, unfinished) == [1, 2]
+    successor.wait_for_event("step", job=unfinished)
     assert (step_names(stopping, unfinished), step_names(successor, unfinished)) == (["first"], ["second"])
