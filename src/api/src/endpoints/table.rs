@@ -10,9 +10,9 @@ endpoints! {
     under "/v1":
 
     "jobs" {
-        /// Submits a job or a batch.
+        /// Submits one or more jobs.
         ///
-        /// A batch returns 200 with one result per job. A single rejected job returns the status of the error.
+        /// A list returns 200 with one result per job. A single rejected job returns the status of the error.
         #[openapi(
             error("SubmitRefusal", "An error, or the rejection of a single job."),
             request_header("raftq-parent-job", "The ID of the running job that submits these jobs.")

@@ -29,10 +29,10 @@ pub struct CauseDetails {
     /// `version_mismatch`: the job's current version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    /// `dependency_rejected`: the position of the rejected job in the batch, starting at 1.
+    /// `dependency_rejected`: the position of the rejected job in the list, starting at 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub position: Option<u64>,
-    /// `dependency_cycle`: the first jobs of the cycle, each as `@NAME` or as its position in the batch.
+    /// `dependency_cycle`: the first jobs of the cycle, each as `@NAME` or as its position in the list.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cycle: Option<Vec<String>>,
     /// `dependency_failed` and `group_failed`: the status with which the dependency finished.

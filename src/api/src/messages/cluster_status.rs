@@ -110,7 +110,7 @@ pub struct LeaderView {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Member"))]
 pub struct MemberView {
     pub id: u64,
-    /// The leader's client address.
+    /// The member's client address.
     pub api: String,
     /// The address for other nodes. Empty if redacted.
     pub peer: String,

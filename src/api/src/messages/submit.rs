@@ -54,7 +54,7 @@ pub struct SubmitRequest {
 
 #[cfg(test)]
 schema::implement!(SubmitRequest as "Submission", |generator| serde_json::json!({
-    "description": "A single job or a batch.",
+    "description": "A single job or a list.",
     "oneOf": [generator.subschema_for::<Spec>(), generator.subschema_for::<DecodedBatch<Spec>>()],
 }));
 
@@ -311,7 +311,7 @@ super::extended::extra_fields! {
 pub struct SubmitAnswer {
     /// One result per job, in order.
     pub results: Vec<SubmitResult>,
-    /// Why a single job was rejected. Absent for a batch.
+    /// Why a single job was rejected. Absent for a list.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<ErrorBody>,
 }

@@ -166,7 +166,7 @@ pub struct Spec {
     /// The submitter's environment, which commands inherit. Jobs with the same environment share one stored copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub environment: Option<BTreeMap<String, String>>,
-    /// The name by which other jobs in the batch refer to this job.
+    /// The name by which other jobs in the list refer to this job.
     #[serde(rename = "as", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<schema::Name>"))]
     pub batch_name: Option<Box<str>>,
@@ -390,7 +390,7 @@ schema::implement!(Depends as "Depends", |_| serde_json::json!({
     "maxItems": 2,
     "prefixItems": [
         {
-            "description": "A job ID, -k for the kth preceding job in the batch, \"@name\" for the job in the batch \
+            "description": "A job ID, -k for the kth preceding job in the list, \"@name\" for the job in the list \
                 whose `as` is this name, or \"group:name\" for the group's previously submitted jobs.",
             "oneOf": [{ "type": "integer", "format": "int64" }, { "type": "string", "pattern": "^(@|group:)." }],
         },
