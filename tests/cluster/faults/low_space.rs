@@ -56,15 +56,19 @@ fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
     let success = |held: &Held, result: Value| held.item("finish", json!({"outcome": "success", "result": result}));
     let touch = running.item("touch", json!({}));
     let large_finish = success(&large, json!("x".repeat(100_000)));
+    let value = timed.item("touch", json!({"log": [{"value": 7}], "log_seq": 1}));
 
     outlast_lease(&world, &canary, || {
-        for items in [json!([touch, large_finish]), json!([success(&small, json!(1)), success(&timed, json!(2))])] {
+        let finishes = json!([success(&small, json!(1)), value, success(&timed, json!(2))]);
+        for items in [json!([touch, large_finish]), finishes] {
             world.post("/v1/leases", &json!({"items": items})).refused(507, "no_space");
         }
     });
     assert_eq!([&running, &small, &large].map(|held| world.status(held.job)), ["running"; 3]);
     // A lease that has exceeded its time limit would not last until there is room.
     assert_eq!(world.status(timed.job), "success");
+    let log = world.get(&format!("/v1/jobs/{}/log", timed.job)).ok();
+    assert_eq!(log["log"][0]["text"], "7", "{log}");
 
     let mixed = json!({"items": [touch, success(&small, json!(1))], "claim": world.claim_body(json!({}))});
     let answer = world.post("/v1/leases", &mixed).ok();

@@ -7,6 +7,8 @@
 //! Rejected alternative: accepting some of the calls, and rejecting the others individually. Released workers treat the
 //! rejection of a single finish as final, and would discard the result.
 
+use std::collections::BTreeSet;
+
 use raftq_types::{
     applied::{CommandResponse, LeaseState},
     command::{Command, CommandRequest, LeaseAction, LeaseItem},
@@ -39,14 +41,21 @@ pub async fn reject_for_lack_of_space(
     // If the renewal fails, the holder's retry repeats it.
     let renewed = proposals.propose(renewal, Vec::new(), deadline).await;
     if let Ok(CommittedResponse { answer: CommandResponse::Leases { results, .. }, .. }) = renewed {
-        let calls = lease_calls(&request.command).iter().zip(&results);
-        let last_calls = calls.filter(|(item, result)| item.action.ends_lease().is_some() && must_stop(result));
-        let outcomes: Vec<LeaseItem> = last_calls.map(|(item, _)| item.clone()).collect();
-        if !outcomes.is_empty() {
-            drop(proposals.propose(with_lease_calls(&request, outcomes), Vec::new(), deadline).await);
+        let calls = final_calls(lease_calls(&request.command), &results);
+        if !calls.is_empty() {
+            drop(proposals.propose(with_lease_calls(&request, calls), Vec::new(), deadline).await);
         }
     }
     Err(ProposeError::NoSpace)
+}
+
+/// Returns all calls of each lease that must stop and reports its outcome. Once the outcome is stored, a retry could no
+/// longer deliver the values and steps that precede it.
+fn final_calls(calls: &[LeaseItem], renewals: &[Result<LeaseState, Refusal>]) -> Vec<LeaseItem> {
+    let outcomes =
+        calls.iter().zip(renewals).filter(|(call, renewal)| call.action.ends_lease().is_some() && must_stop(renewal));
+    let ending: BTreeSet<_> = outcomes.map(|(call, _)| call.lease).collect();
+    calls.iter().filter(|call| ending.contains(&call.lease)).cloned().collect()
 }
 
 /// Returns the lease calls of a command, which may carry a token.
