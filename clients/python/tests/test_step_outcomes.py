@@ -397,6 +397,32 @@ def chat():
     assert asyncio.run(resume()) == events[-2:]
 
 
+def test_stream_from_several_threads_keeps_the_order_of_each(app: App) -> None:
+    tasks = app.load("""
+import random, sys, time
+from concurrent.futures import ThreadPoolExecutor
+
+@client.task(queue=QUEUE)
+def chorus():
+    task = raftq.current_task()
+
+    def preempt_at_random(frame, event, argument):
+        if random.random() < 0.02:
+            time.sleep(random.random() / 1000)
+
+    def sing(voice):
+        sys.setprofile(preempt_at_random)
+        for number in range(100):
+            task.emit([voice, number])
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda voice: task.step(f"voice-{voice}", sing, voice), range(4)))
+""")
+    app.start()
+    values = [event.value for event in tasks.chorus.delay().stream()]
+    assert sorted(values, key=lambda value: value[0]) == [[voice, number] for voice in range(4) for number in range(100)]
+
+
 def test_timeout_and_then_signal_can_be_tested_with_the_clock() -> None:
     client = raftq.Client()
 

@@ -213,8 +213,16 @@ class ChildRunner:
         return LEASE_ENDED
 
     def news(self, task: Task) -> None:
-        for name, text in task.take_news():
-            self._notify("news", task.lease, name, text)
+        if os.getpid() == self._process:
+            self._deferring_signals(self._send_news, task)
+        else:
+            list(task.take_news())  # A forked process cannot report, so it discards its updates.
+
+    def _send_news(self, task: Task) -> None:
+        # A thread can take another thread's update, whose next update or step must not overtake it.
+        with self._lock:
+            for name, text in task.take_news():
+                self._channel.send("news", task.lease, name, text)
 
     def look(self, task: Task) -> None:
         if task is self._task and self._watched != task.stop.watched:
