@@ -165,6 +165,19 @@ def test_replay_with_fewer_values_sends_new_value_in_order_however_it_ends(scena
 
 
 @pytest.mark.only("python", "python-process", "typescript")
+def test_replays_after_deploy_with_fewer_values_send_them_once(scenario: Scenario) -> None:
+    deploy = {"if": str(scenario.release_file), "then": [{"emit": "new"}], "else": [{"emit": "old"}] * 3}
+    job_id = enqueue(scenario, deploy, {"wait": "first"}, {"wait": "second"}, {"emit": "end"})
+    scenario.worker()
+    for name in ("first", "second"):
+        wait_until_suspended_at(scenario, job_id, name)
+        scenario.release()
+        send_signal(scenario, job_id, name)
+
+    assert values_until_end(scenario, job_id) == ["old", "old", "old", "new", "end"]
+
+
+@pytest.mark.only("python", "python-process", "typescript")
 def test_replay_sends_value_of_branch_that_overtakes_another(scenario: Scenario) -> None:
     slow = [{"pause": str(scenario.release_file)}, {"emit": "slow"}]
     quick = [{"run": "draft"}, {"emit": "quick"}, {"wait": "review"}]

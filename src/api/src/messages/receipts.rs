@@ -50,7 +50,7 @@ pub struct ReplayState {
     /// An earlier run has received the outcomes below this order. Absent if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub received: Option<u64>,
-    /// The highest `emitted` of the earlier receipts. Absent if that is unknown.
+    /// The `emitted` of the run that has come furthest. Absent if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub emitted: Option<u64>,
     /// The `checksum` that came with that number.

@@ -37,7 +37,7 @@ pub struct StepState {
     pub compensation: Compensation,
     /// A handler has received the outcomes below this order. Requires feature level 14, as do the following fields.
     pub received: Option<u64>,
-    /// The values of the run that has emitted the most, unless a worker without receipts has run the job since.
+    /// The values of the run that has come furthest, unless a worker without receipts has run the job since.
     pub emitted: Option<EmittedValues>,
     /// The steps that have failed and will run again.
     pub backoffs: Vec<StepBackoff>,
@@ -113,8 +113,10 @@ pub enum Compensation {
 impl StepState {
     /// Stores how far a run has come. A receipt from the middle of a replay, or a late duplicate, takes nothing back.
     pub fn advance(&mut self, received: u64, emitted: EmittedValues) {
+        // After a deploy or a repair, a run can come further with fewer values. Later replays will match only those.
+        let is_further = Some(received) > self.received;
         self.received = self.received.max(Some(received));
-        if self.emitted.is_none_or(|stored| emitted.count >= stored.count) {
+        if is_further || self.emitted.is_none_or(|stored| emitted.count >= stored.count) {
             self.emitted = Some(emitted);
         }
     }
