@@ -355,13 +355,14 @@ rules! {
         /// The role `operate` can pause and resume a queue.
         operators_pause_queues,
     }
+    15 => {}
 }
 
 impl FeatureLevel {
     /// The level of a new cluster.
     pub const FIRST: Self = Self(1);
     /// The newest level that this version supports.
-    pub const NEWEST: Self = Self(14);
+    pub const NEWEST: Self = Self(15);
 
     /// Returns the rules of this level. An unknown level, which a newer member can report, has all known rules.
     #[inline]
