@@ -355,7 +355,10 @@ rules! {
         /// The role `operate` can pause and resume a queue.
         operators_pause_queues,
     }
-    15 => {}
+    15 => {
+        /// A list that adds work to a batch that has ended gets a batch with only its own jobs.
+        lists_own_batches,
+    }
 }
 
 impl FeatureLevel {

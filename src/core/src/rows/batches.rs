@@ -42,12 +42,12 @@ pub struct Batch {
     pub is_reset: bool,
     /// Whether a newer batch of the group started after this batch was over. Only the owner still sees this batch.
     pub is_outdated: bool,
-    /// Whether the owner has a newer batch in the group.
+    /// Whether another batch is the owner's current batch in the group.
     pub is_replaced: bool,
     /// The number of deleted members whose results would otherwise be listed, and their lowest rank.
     pub deleted: u64,
     pub first_deleted: Option<JobId>,
-    /// The number of finished jobs and of dependents whose rows refer to this batch.
+    /// The number of finished jobs, dependents and other batches whose rows refer to this batch.
     pub references: u64,
     /// The time in the key of the batch's [`keys::BatchExpiry`] row.
     pub expires_at: Option<WallMs>,

@@ -206,6 +206,8 @@ macro_rules! row_keys {
             RunOfSchedule(schedule: Arc<str>, job: JobId) = INDEX 84 Independent;
             /// A batch that is part of a run's outcome, and the last job that is older than the batch.
             CountedRunBatch(run: JobId, batch: u64) = INDEX 85 Independent;
+            /// The batch that collects the resubmitted members of a batch that had ended.
+            NextBatch(batch: u64) = INDEX 86 Independent;
             /// A removed schedule whose runs up to a job have yet to be deleted.
             DiscardedRuns(schedule: Arc<str>) = SETTINGS 80 Independent;
             /// A schedule whose overlap policy also considers the batches of its runs.

@@ -86,6 +86,9 @@ values! {
     keys::MovingDependents, keys::OutdatedCallbacks, keys::CountedRunBatch, keys::DiscardedRuns => Count(u64);
     keys::Halting, keys::PlainJobsFrom, keys::MailboxOwner, keys::LatestContinuation => Count(u64);
 
+    // Batch IDs
+    keys::NextBatch => Count(u64);
+
     // Counters
     keys::Counters => Counters(Box<Counters>);
     keys::QueueEnds => Ends(Ends);

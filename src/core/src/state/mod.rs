@@ -257,6 +257,7 @@ impl State {
                 | RowKey::FailedKey(..)
                 | RowKey::Guest(..)
                 | RowKey::OutdatedCallbacks(_)
+                | RowKey::NextBatch(_)
                 | RowKey::RunHistory(_)
                 | RowKey::RunRecord(_)
                 | RowKey::RunOfSchedule(..)

@@ -6,6 +6,7 @@ mod guarantee;
 mod halting;
 mod inputs;
 mod members;
+mod overlapping_lists;
 mod reruns;
 mod runs;
 mod splitting;

@@ -149,6 +149,7 @@ fn merge_groups(context: &mut ApplyContext, spec: &Spec, id: JobId) {
         extend_groups(context, spec, id);
     }
     context.join_batches_by_key(id, spec);
+    context.join_next_batches(id, spec);
     context.reopen_batches(spec, spec.origin);
 }
 

@@ -95,6 +95,7 @@ impl ApplyContext<'_> {
                 return;
             }
         }
+        self.switch_to_next_batch(spec, group, owner);
         let batch = self.open_batch(id, group, owner, how);
         // A successor with the same key already does this job's work. A job that was removed or corrected returns.
         let is_superseded = match in_batch(batch).map(|membership| membership.standing) {
@@ -116,7 +117,7 @@ impl ApplyContext<'_> {
 
     /// Gives an existing job this place. If the job is already in the batch, the earlier of its two ranks applies.
     pub(super) fn take_place(&mut self, id: JobId, spec: &Spec, place: Membership) {
-        let group = self.batch(place.batch).group;
+        let Batch { group, owner, .. } = self.batch(place.batch);
         let (finished, mut others) = self.read_member(id, spec, &group);
         let old = others
             .iter()
@@ -124,7 +125,7 @@ impl ApplyContext<'_> {
             .map(|position| others.remove(position));
         let role = match old {
             Some(old) if old.is_in_group() => old.role,
-            _ if place.is_in_group() => self.member_role(spec, &group, &others),
+            _ if place.is_in_group() => self.member_role(spec, &group, &owner, &others),
             _ => BatchRole::Outsider,
         };
         let earliest = old.filter(|old| old.rank(id) <= place.rank(id)).unwrap_or(place);
@@ -172,7 +173,8 @@ impl ApplyContext<'_> {
         let joined = self.batch(joined);
         let is_previous = |batch: Batch| {
             let is_older_run = batch.id < joined.id && batch.group == joined.group && batch.owner == joined.owner;
-            is_older_run && self.first_reader(batch.id, JobId(0)).is_none()
+            let is_still_current = self.state.rules().lists_own_batches && !batch.is_replaced;
+            is_older_run && !is_still_current && self.first_reader(batch.id, JobId(0)).is_none()
         };
         memberships.sort_unstable();
         let recent = memberships.len().saturating_sub(RECENT_BATCHES);
@@ -191,12 +193,15 @@ impl ApplyContext<'_> {
         }
     }
 
-    fn member_role(&self, spec: &Spec, group: &Arc<str>, others: &[Membership]) -> BatchRole {
+    fn member_role(&self, spec: &Spec, group: &Arc<str>, owner: &Arc<str>, others: &[Membership]) -> BatchRole {
         if awaits_group(spec, group) {
             return BatchRole::Callback;
         }
         let is_member_of = |batch: &Batch| {
-            others.iter().any(|membership| membership.batch == batch.id && membership.role == BatchRole::Member)
+            // Two batches of one owner are never counted together.
+            let is_same_owner = self.state.rules().lists_own_batches && batch.owner == *owner;
+            !is_same_owner
+                && others.iter().any(|membership| membership.batch == batch.id && membership.role == BatchRole::Member)
         };
         if spec.groups.contains(group) && !self.state.current_batches(self.rows, group).iter().any(is_member_of) {
             BatchRole::Member

@@ -83,6 +83,7 @@ impl ApplyContext<'_> {
     fn delete_failures(&mut self, batch: &mut Batch, budget: &mut usize) -> bool {
         if !std::mem::replace(&mut batch.is_replaced, true) {
             self.state.changes.delete(keys::CurrentBatch(batch.group.clone(), batch.owner.clone()));
+            self.discard_next_batch(batch.id);
         }
 
         let wanted = (*budget).min(batch.failures as usize);

@@ -32,7 +32,7 @@ impl ApplyContext<'_> {
         failures.extend(self.read_failed_key(group, key));
         failures.retain(|(_, membership)| {
             let batch = self.batch(membership.batch);
-            batch.group == *group && !batch.is_replaced && self.can_change_batch(&batch)
+            batch.group == *group && self.is_current_or_next(&batch) && self.can_change_batch(&batch)
         });
         failures
     }
@@ -42,7 +42,9 @@ impl ApplyContext<'_> {
         let mut failures = Vec::new();
         if self.state.rules().membership_defines_batches {
             failures = self.read_failed_key(group, key);
-            failures.retain(|(_, other)| other.batch != membership.batch && !self.batch(other.batch).is_replaced);
+            failures.retain(|(_, other)| {
+                other.batch != membership.batch && self.is_current_or_next(&self.batch(other.batch))
+            });
         }
         failures.push((id, membership));
         self.write_failed_key(group, key, failures);

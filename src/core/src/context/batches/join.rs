@@ -65,6 +65,9 @@ impl ApplyContext<'_> {
                 inherited.extend(places.into_iter().map(|place| Membership { role: BatchRole::Guest, ..place }));
             }
         }
+        if is_repair {
+            self.add_places_in_next_batches(id, spec, origin, &mut inherited);
+        }
         keep_lowest_ranks(&mut inherited);
         self.complete_memberships(id, spec, inherited);
         self.leave_run();
@@ -159,6 +162,7 @@ impl ApplyContext<'_> {
             places.push((membership, batch));
         }
         for group in &missing {
+            self.switch_to_next_batch(spec, group, &owner);
             let batch = self.open_batch(id, group, &owner, arrival(spec, group));
             self.note_added_member(batch, spec);
             places.push((Membership::new(batch, BatchRole::Member), self.batch(batch)));
@@ -257,20 +261,32 @@ impl ApplyContext<'_> {
 
     /// Makes a new batch the owner's current batch. The caller saves it.
     pub(in crate::context) fn start_batch(&mut self, first_member: JobId, group: &Arc<str>, owner: &Arc<str>) -> Batch {
+        self.retire_batches(group, owner);
+
+        let batch = self.new_batch(first_member, group, owner);
+        self.state.changes.put(keys::CurrentBatch(group.clone(), owner.clone()), batch.id);
+        batch
+    }
+
+    /// Makes way for a new batch of the owner, which also hides the batches of other users that are over.
+    pub(super) fn retire_batches(&mut self, group: &Arc<str>, owner: &Arc<str>) {
         for batch in self.state.current_batches(self.rows, group) {
             let id = batch.id;
             let is_replaced = batch.owner == *owner;
             if is_replaced || (!batch.is_outdated && self.is_over(&batch, Arrival::Work)) {
                 self.save_batch(Batch { is_outdated: true, is_replaced, ..batch });
+                self.discard_next_batch(id);
                 self.schedule_expiry(id);
             }
         }
+    }
+
+    pub(super) fn new_batch(&mut self, first_member: JobId, group: &Arc<str>, owner: &Arc<str>) -> Batch {
         self.state.dependencies.batches.last_id += 1;
         let id = self.state.dependencies.batches.last_id;
         let group = group.clone();
         let owner = owner.clone();
         self.state.changes.put(keys::LastBatch, id);
-        self.state.changes.put(keys::CurrentBatch(group.clone(), owner.clone()), id);
         Batch { id, group, owner, first_member, last_finished_at: self.wall(), ..Batch::default() }
     }
 }

@@ -5,6 +5,7 @@
 //! | `join` | Which batches a job joins, and when a new batch starts |
 //! | `enroll` | How a job that already exists becomes a member |
 //! | `reopen` | When a resubmission keeps a batch open |
+//! | `next_batch` | When a list that overlaps an ended batch gets its own |
 //! | `runs` | Which batches a request or a run of a schedule starts |
 //! | `succession` | How a job takes the place of another job |
 //! | `failed_keys` | Which failures a resubmission supersedes |
@@ -23,6 +24,7 @@ mod finish;
 mod halt;
 mod inputs;
 mod join;
+mod next_batch;
 mod outdated_callbacks;
 mod reopen;
 mod repeated_runs;

@@ -13,39 +13,44 @@ use crate::{context::ApplyContext, rows::batches::Batch};
 impl ApplyContext<'_> {
     /// Call this after the unique key of a submitted spec has found or repaired a member of the submitter's batches.
     pub fn reopen_batches(&mut self, spec: &Spec, origin: Option<Origin>) {
-        if !self.state.rules().resubmissions_reopen_batches || spec.groups.is_empty() {
-            return;
-        }
-
-        // A rerun, a schedule's run and a descendant each have their batch, whether or not it has ended.
-        if matches!(origin, Some(Origin::Rerun(_))) || self.sending_run(origin).is_some() {
-            return;
-        }
-        let places = self.inherit_from_parent(spec, origin);
-        let inherited: Vec<Arc<str>> = places.iter().map(|place| self.batch(place.batch).group).collect();
-
-        let owner = self.owner_of(spec);
-        for group in &spec.groups {
-            if !inherited.contains(group)
-                && arrival(spec, group) == Arrival::Work
-                && let Some(batch) = self.current_batch(group, &owner)
-            {
-                self.reopen_batch(batch);
-            }
+        for batch in self.resubmitted_batches(spec, origin) {
+            self.reopen_batch(batch);
         }
     }
 
     /// Like [`Self::reopen_batches`], for a keyed row, which continues its table even if it is new.
     pub fn reopen_batches_unless_reset(&mut self, spec: &Spec) {
         let owner = self.owner_of(spec);
-        let is_reset =
-            spec.groups.iter().filter_map(|group| self.current_batch(group, &owner)).any(|batch| batch.is_reset);
-        if !is_reset {
-            self.reopen_batches(spec, spec.origin);
+        if spec.groups.iter().filter_map(|group| self.current_batch(group, &owner)).any(|batch| batch.is_reset) {
+            return;
+        }
+
+        for batch in self.resubmitted_batches(spec, spec.origin) {
+            self.discard_next_batch(batch.id);
+            self.reopen_batch(batch);
         }
     }
 
-    fn reopen_batch(&mut self, mut batch: Batch) {
+    /// Returns the submitter's current batches in the groups in which the spec is a part of a list.
+    pub(super) fn resubmitted_batches(&mut self, spec: &Spec, origin: Option<Origin>) -> Vec<Batch> {
+        if !self.state.rules().resubmissions_reopen_batches || spec.groups.is_empty() {
+            return Vec::new();
+        }
+
+        // A rerun, a schedule's run and a descendant each have their batch, whether or not it has ended.
+        if matches!(origin, Some(Origin::Rerun(_))) || self.sending_run(origin).is_some() {
+            return Vec::new();
+        }
+        let places = self.inherit_from_parent(spec, origin);
+        let inherited: Vec<Arc<str>> = places.iter().map(|place| self.batch(place.batch).group).collect();
+
+        let owner = self.owner_of(spec);
+        let groups =
+            spec.groups.iter().filter(|group| !inherited.contains(group) && arrival(spec, group) == Arrival::Work);
+        groups.filter_map(|group| self.current_batch(group, &owner)).collect()
+    }
+
+    pub(super) fn reopen_batch(&mut self, mut batch: Batch) {
         batch.has_ended = false;
         batch.is_reset = false;
         batch.is_outdated &= batch.is_replaced;

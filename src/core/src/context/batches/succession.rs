@@ -95,6 +95,9 @@ impl ApplyContext<'_> {
             return Ok(false);
         }
         if membership.is_counted() {
+            // The next batch could otherwise bring the old job back.
+            self.discard_next_batch(batch);
+
             let successor = new.filter(|_| self.can_change(old));
             self.give_up_place(old, membership, successor);
         }
