@@ -358,6 +358,8 @@ rules! {
     15 => {
         /// A list that adds work to a batch that has ended gets a batch with only its own jobs.
         lists_own_batches,
+        /// Changed inputs never repeat the work of a job whose unique key the user wrote.
+        written_keys_run_once,
     }
 }
 

@@ -8,24 +8,21 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq_types::job::{self, Json, KIND_EXEC, KIND_SLEEP, Payload, is_command};
+use raftq_types::{
+    job::{self, Json, KIND_EXEC, KIND_SLEEP, Payload, is_command},
+    spec::derived_key::{COMMAND_PREFIX, OPS_PREFIX, WORK_PREFIX, is_digest},
+};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use super::{Spec, to_model::KIND_BODY};
 use crate::spec::exec_args::{ExecArgs, SUBMIT_DIR};
-
-const PREFIX: &str = "command-";
-/// The prefix of the first part for a job with several ops. The digest covers all fields of the ops, including limits.
-const OPS_PREFIX: &str = "ops-";
-/// The prefix of the full key for a job with several ops.
-const WORK_PREFIX: &str = "work-";
 
 /// Returns a key that identifies a command and its directory. `directory` replaces the spec's `cwd`, which may be a
 /// link to it.
 pub fn command_key(spec: &Spec, directory: Option<&str>) -> String {
     let what = (&spec.argv, &spec.shell, directory, &spec.sleep, &spec.kind, &spec.args, &spec.body);
     let text = serde_json::to_vec(&what).expect("strings and JSON always encode");
-    format!("{PREFIX}{:032x}", xxh3_128(&text))
+    format!("{COMMAND_PREFIX}{:032x}", xxh3_128(&text))
 }
 
 /// Returns the first part of the key for a job, which can have several ops. A job without a directory is not tied to
@@ -40,14 +37,10 @@ pub fn job_key(spec: &Spec) -> String {
 /// Splits a command key into its two parts. The second exists only if more than the command and its directory
 /// identifies the work.
 pub(crate) fn split_key(unique: &str) -> Option<(&str, Option<&str>)> {
-    let digests = unique.strip_prefix(PREFIX)?;
+    let digests = unique.strip_prefix(COMMAND_PREFIX)?;
     let (first, second) = digests.split_once('-').map_or((digests, None), |(first, second)| (first, Some(second)));
     let are_digests = [Some(first), second].into_iter().flatten().all(is_digest);
-    are_digests.then(|| (&unique[..PREFIX.len() + first.len()], second))
-}
-
-fn is_digest(text: &str) -> bool {
-    text.len() == 32 && text.bytes().all(|digit| digit.is_ascii_hexdigit())
+    are_digests.then(|| (&unique[..COMMAND_PREFIX.len() + first.len()], second))
 }
 
 /// Whether this may be the first part of a key.

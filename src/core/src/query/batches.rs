@@ -172,7 +172,7 @@ impl State {
 
     /// Returns the owner of the batches that this user's jobs start. Without required tokens, anyone can claim to be
     /// any user and can change any job, so all users share their batches.
-    pub(crate) fn batch_owner<'u>(&self, user: Option<&'u str>) -> &'u str {
+    pub fn batch_owner<'u>(&self, user: Option<&'u str>) -> &'u str {
         user.filter(|_| self.access.mode == AuthMode::Require).unwrap_or(SHARED_OWNER)
     }
 

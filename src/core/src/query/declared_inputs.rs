@@ -4,8 +4,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
+    feature_level::Rules,
     ids::JobId,
     job::{Job, JobRef, Spec, Status},
+    spec::derived_key::is_derived,
 };
 
 use crate::{
@@ -25,9 +27,37 @@ pub struct DeclaredInputs<'a> {
     pub sender: Option<JobId>,
 }
 
+/// What makes a resubmitted line the same work as an existing job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LineIdentity {
+    /// Only a key that the user wrote. Many dependencies merely set an order, and must not send an invoice twice.
+    Key,
+    /// A derived key or a revision, together with the inputs.
+    WorkAndInputs,
+}
+
+impl LineIdentity {
+    pub fn new<R>(key: &str, revision: Option<&R>) -> Self {
+        if revision.is_some() || is_derived(key) { Self::WorkAndInputs } else { Self::Key }
+    }
+
+    pub fn of(line: &Spec) -> Self {
+        Self::new(line.unique.as_deref().unwrap_or_default(), line.revision.as_ref())
+    }
+}
+
+/// Returns whether the job's key allows only one run, and a replacement could be the second.
+pub fn has_had_its_run(job: &Job, line: LineIdentity, rules: &Rules) -> bool {
+    let has_run = job.status().is_final() || job.lease().is_some() || job.current() > 0 || job.chain().is_some();
+    rules.written_keys_run_once && line == LineIdentity::Key && has_run
+}
+
 /// Returns whether a change of inputs replaces this job. Only a user can release a hold, discard a workflow's steps or
 /// repeat a job whose outcome is unknown.
-pub fn is_repeatable(job: &Job) -> bool {
+pub fn is_repeatable(job: &Job, line: LineIdentity, rules: &Rules) -> bool {
+    if has_had_its_run(job, line, rules) {
+        return false;
+    }
     if job.status().is_final() {
         return job.status() == Status::Success;
     }

@@ -10,7 +10,7 @@ use raftq_api::{
 use raftq_core::{
     State,
     query::{
-        declared_inputs::{DeclaredInputs, is_repeatable},
+        declared_inputs::{DeclaredInputs, LineIdentity, is_repeatable},
         once,
         resubmitted_list::awaits_dropped_failure,
         revisions::{self, TableBatch},
@@ -19,6 +19,7 @@ use raftq_core::{
 };
 use raftq_raft::StateView;
 use raftq_types::{
+    feature_level::Rules,
     ids::JobId,
     job::{Depends, Job, JobRef},
 };
@@ -37,6 +38,7 @@ pub struct TablePlanner {
     /// The running job that sends the request.
     pub sender: Option<JobId>,
     pub scope: Option<ReadScope>,
+    pub rules: &'static Rules,
 }
 
 impl TablePlanner {
@@ -95,7 +97,7 @@ impl TablePlanner {
             None => !finished || revisions::is_reusable(job, &[]),
         };
 
-        let repeatable = is_repeatable(job);
+        let repeatable = is_repeatable(job, LineIdentity::new(&version.key, version.revision.as_ref()), self.rules);
         // Most rows have no dependencies, and need no lock.
         let may_have_inputs = !version.depends.is_empty() || spec.awaited().next().is_some() || job.chain().is_some();
         let action = match is_up_to_date {

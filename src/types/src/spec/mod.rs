@@ -1,5 +1,6 @@
 //! The job spec: the definition that a submitter provides. A spec is written once as a row and is not held in memory.
 
+pub mod derived_key;
 pub mod validate;
 
 use std::{

@@ -8,6 +8,7 @@ use raftq_types::{
     ids::JobId,
     job::{FinalStatuses, JobRef, OnConflict, Spec, Status, Suspension},
     refusal::Refusal,
+    spec::derived_key::is_derived,
 };
 
 use super::{
@@ -182,7 +183,9 @@ impl List<'_> {
             let next = self.lines().filter(|(at, _)| !stay.contains(at)).find_map(|(at, spec)| {
                 let job = self.job(at).filter(|job| !outdated.contains(&job.id))?;
                 let needs_user = job.status().is_final() || job.is_suspended(Suspension::OnHold) || job.is_in_doubt();
-                let can_repeat = job.status() == Status::Success || !needs_user;
+                let is_written = spec.revision.is_none() && !spec.unique.as_deref().is_some_and(is_derived);
+                let has_run = job.status().is_final() || job.held().is_some() || job.current() > 0;
+                let can_repeat = (job.status() == Status::Success || !needs_user) && !(is_written && has_run);
                 (can_repeat && self.has_other_inputs(at, spec, job, &outdated)).then_some(job.id)
             });
             match next {

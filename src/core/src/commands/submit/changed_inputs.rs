@@ -12,7 +12,7 @@ use raftq_types::{
 use crate::{
     context::ApplyContext,
     query::{
-        declared_inputs::{DeclaredInputs, is_repeatable},
+        declared_inputs::{DeclaredInputs, LineIdentity, is_repeatable},
         resubmitted_list::{LineOutcome, ResubmittedList},
     },
 };
@@ -53,8 +53,9 @@ pub fn extend_outdated(
     let links = list.links();
     let rejected = (0..lines.len()).filter(|position| lines[*position] == LineOutcome::Rejected).collect();
     let staying = list.with_transitive_dependents(rejected, &links, false, |_| true);
-    let gets_new_job =
-        |position: usize| !staying.contains(&position) && job_of(position).is_none_or(|id| can_repeat(context, id));
+    let gets_new_job = |position: usize| {
+        !staying.contains(&position) && job_of(position).is_none_or(|id| can_repeat(context, id, &jobs[position]))
+    };
     outdated
         .extend(list.with_transitive_dependents(changed, &links, true, gets_new_job).into_iter().filter_map(job_of));
 }
@@ -91,7 +92,8 @@ fn has_other_inputs(
 }
 
 /// Replacing a live job cancels it, which requires permission to change that job.
-fn can_repeat(context: &ApplyContext, id: JobId) -> bool {
-    let Some(found) = context.find_unchecked(id) else { return false };
-    is_repeatable(found.job()) && (found.job().status().is_final() || context.can_change(id))
+fn can_repeat(context: &ApplyContext, id: JobId, line: &BatchItem) -> bool {
+    let (Some(found), Ok(line)) = (context.find_unchecked(id), line) else { return false };
+    is_repeatable(found.job(), LineIdentity::of(line), context.state.rules())
+        && (found.job().status().is_final() || context.can_change(id))
 }

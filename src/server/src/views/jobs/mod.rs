@@ -12,6 +12,7 @@ pub mod read;
 pub mod released_text;
 pub mod results;
 pub mod select;
+pub mod stale_inputs;
 pub mod step_history;
 pub mod steps;
 pub mod value_stream;

@@ -66,7 +66,7 @@ impl RequestBuilder {
             name: None,
             groups: seed.group.iter().map(|group| Arc::from(format!("g{group}"))).collect(),
             priority: seed.priority.map(Priority),
-            unique: seed.unique.map(|unique| format!("u{unique}").into()),
+            unique: seed.unique.map(|unique| unique_key(unique).into()),
             limits: seed.limit.iter().map(|(name, max)| (limit_group(*name), *max)).collect(),
             needs: seed.needs.as_ref().map(needs),
             policy: policy(seed),
@@ -189,4 +189,9 @@ fn op_spec(state: &dyn StateView, seed: &OpSeed) -> OpSpec {
 
 fn batch_name(number: usize) -> Box<str> {
     format!("member{number}").into()
+}
+
+/// Changed inputs repeat a job only if its key is derived, so the logs need both forms.
+fn unique_key(number: usize) -> String {
+    if number.is_multiple_of(2) { format!("u{number}") } else { format!("command-{number:032x}") }
 }

@@ -31,6 +31,7 @@ pub struct SubmittedJobs {
     limits: RequestedLimits,
     long_command_queues: BTreeSet<Arc<str>>,
     is_single_job: bool,
+    is_resubmission: bool,
 }
 
 /// Submits the jobs, whose environments must already be stored.
@@ -41,6 +42,7 @@ pub async fn propose(
 ) -> Result<SubmittedJobs, ApiError> {
     // The proposal consumes the submission, so first keep what the response needs.
     let is_single_job = submission.lone;
+    let is_resubmission = submission.once;
     let keyed_specs = unique_keys::with_unique_keys(&submission);
     let limits = RequestedLimits::of(&submission);
     let long_command_queues =
@@ -49,21 +51,35 @@ pub async fn propose(
     let committed = propose_or_inline(call, submission, build).await?;
     let CommandResponse::Submitted(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
     let results = results.into_iter().map(Into::into).collect();
-    Ok(SubmittedJobs { index: committed.index, results, keyed_specs, limits, long_command_queues, is_single_job })
+    Ok(SubmittedJobs {
+        index: committed.index,
+        results,
+        keyed_specs,
+        limits,
+        long_command_queues,
+        is_single_job,
+        is_resubmission,
+    })
 }
 
 impl SubmittedJobs {
     /// A rejected single job gets the error's HTTP status. A batch gets status 200, regardless of the results of the
     /// individual jobs.
     pub async fn into_response(self, call: &ApiRequest) -> JsonResponse<SubmitAnswer> {
-        let Self { index, mut results, keyed_specs, limits, long_command_queues, is_single_job } = self;
+        let Self { index, mut results, keyed_specs, limits, long_command_queues, is_single_job, is_resubmission } =
+            self;
+        let mut warnings = Vec::new();
+        if is_resubmission {
+            warnings.extend(Box::pin(unique_keys::warn_of_stale_inputs(call, index, &keyed_specs, &results)).await);
+        }
         unique_keys::report_differences(call, index, keyed_specs, &mut results).await;
         limits.report(call, index, &mut results).await;
 
         let mut extra = SubmitWarnings::default();
         if !long_command_queues.is_empty() && results.iter().any(|result| result.ok) {
-            extra.warnings = pool_warnings(call, index, &long_command_queues).await;
+            warnings.extend(pool_warnings(call, index, &long_command_queues).await.unwrap_or_default());
         }
+        extra.warnings = (!warnings.is_empty()).then_some(warnings);
 
         let error = results.first().and_then(|result| result.error.clone()).filter(|_| is_single_job);
         let status = error.as_ref().map_or(200, |error| status_of(&error.code));
@@ -82,8 +98,7 @@ async fn pool_warnings(call: &ApiRequest, index: u64, queues: &BTreeSet<Arc<str>
 
     let scope = call.read_scope();
     let visible = queues.iter().filter(|queue| scope.as_ref().is_none_or(|scope| scope.includes_queue(queue)));
-    let warnings: Vec<String> = visible.filter_map(|queue| long_commands::warning(queue, &pool, members)).collect();
-    (!warnings.is_empty()).then_some(warnings)
+    Some(visible.filter_map(|queue| long_commands::warning(queue, &pool, members)).collect())
 }
 
 /// New environments can evict environments that no job refers to yet. If that happened to an environment of this

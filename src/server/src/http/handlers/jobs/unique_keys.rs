@@ -28,7 +28,10 @@ use crate::{
         error::ApiError,
         request::{ApiRequest, run_blocking},
     },
-    views::jobs::read,
+    views::jobs::{
+        read,
+        stale_inputs::{SubmittedLines, can_be_stale},
+    },
 };
 
 /// The full key of one job in the batch.
@@ -109,6 +112,30 @@ pub fn with_unique_keys(submission: &Submission) -> Vec<Option<Arc<Spec>>> {
         return Vec::new();
     }
     submission.jobs.iter().map(|spec| spec.as_ref().ok().filter(|spec| unique(spec)).cloned()).collect()
+}
+
+/// Names the jobs that were kept although their inputs have changed. Read errors are ignored, because the jobs have
+/// already been submitted.
+pub async fn warn_of_stale_inputs(
+    call: &ApiRequest,
+    index: u64,
+    specs: &[Option<Arc<Spec>>],
+    results: &[SubmitResult],
+) -> Option<String> {
+    let mut reused = Vec::new();
+    for (position, (spec, result)) in specs.iter().zip(results).enumerate() {
+        if result.existed == Some(true) && spec.as_deref().is_some_and(can_be_stale) {
+            reused.push(position);
+        }
+    }
+    if reused.is_empty() {
+        return None;
+    }
+
+    let lines = SubmittedLines { specs: specs.to_vec(), ids: results.iter().map(|result| result.id).collect() };
+    let view = call.command_view(Consistency::Local, index, call.context.deadline).await.ok()?;
+    let scope = call.read_scope();
+    run_blocking(move || Ok(lines.warning(&view, scope.as_ref(), &reused))).await.ok()?
 }
 
 /// Reports the fields in which each existing live job differs from the submitted spec. Only fields visible to the token

@@ -120,8 +120,13 @@ pub async fn plan_rows(
 
     let sender = headers::parent_job(&call.headers)?;
     let view = call.view().await?;
-    let planner =
-        TablePlanner { group: name.into(), user: call.context.principal.clone(), sender, scope: call.read_scope() };
+    let planner = TablePlanner {
+        group: name.into(),
+        user: call.context.principal.clone(),
+        sender,
+        scope: call.read_scope(),
+        rules: call.http.node.feature_level().rules(),
+    };
     let plan = run_blocking(move || Ok(planner.plan(&view, request.rows))).await?;
     Ok(JsonResponse::json(&plan.value).at_index(plan.index))
 }
