@@ -32,6 +32,20 @@ pub struct ResultMembers {
     end: JobId,
 }
 
+/// A job of a group, with the facts that decide whether it is among some [`ResultMembers`].
+#[derive(Clone, Debug)]
+pub struct Candidate {
+    id: JobId,
+    is_live: bool,
+    memberships: Vec<Membership>,
+}
+
+impl Candidate {
+    pub fn read(rows: &dyn RowReader, id: JobId, is_live: bool) -> Self {
+        Self { id, is_live, memberships: read_memberships(rows, id) }
+    }
+}
+
 impl ResultMembers {
     /// Returns the next `limit` jobs that can be members, in the order of their IDs. [`Self::contains`] decides.
     pub fn candidates_after(&self, rows: &dyn RowReader, after: JobId, limit: usize) -> Vec<JobId> {
@@ -61,7 +75,12 @@ impl ResultMembers {
 
     /// Returns whether a job of the group is one of these members.
     pub fn contains(&self, rows: &dyn RowReader, id: JobId, is_live: bool) -> bool {
-        let memberships = read_memberships(rows, id);
+        self.includes(rows, &Candidate::read(rows, id, is_live))
+    }
+
+    /// Like [`Self::contains`], for a job that was already read.
+    pub fn includes(&self, rows: &dyn RowReader, candidate: &Candidate) -> bool {
+        let Candidate { id, is_live, ref memberships } = *candidate;
         let is_member = memberships.iter().any(|membership| {
             membership.is_counted()
                 && membership.has_result()

@@ -12,7 +12,10 @@ use raftq_api::{
     Field, JobDetails,
     endpoints::{GraphEdge, GraphJob, JobGraph},
 };
-use raftq_core::{query::batches::ResultMembers, rows::RowKey};
+use raftq_core::{
+    query::batches::{Candidate, ResultMembers},
+    rows::RowKey,
+};
 use raftq_raft::{PinnedRows, StateView};
 use raftq_types::{
     ids::JobId,
@@ -47,6 +50,8 @@ struct GraphSearch<'a> {
     spans: BTreeSet<u64>,
     /// The members that each dependent waits for in each of its groups.
     members: BTreeMap<(JobId, Arc<str>), ResultMembers>,
+    /// In an ordered group, each member is compared with every other member, so it must be read only once.
+    candidates: BTreeMap<JobId, Candidate>,
     examined: usize,
     spec_bytes: u64,
     truncated: bool,
@@ -64,13 +69,16 @@ pub fn connected_graph(view: &StateView, scope: Option<&ReadScope>, start: JobId
         dependents: BTreeMap::new(),
         spans: BTreeSet::new(),
         members: BTreeMap::new(),
+        candidates: BTreeMap::new(),
         examined: 0,
         spec_bytes: 0,
         truncated: false,
     };
     search.add(vec![start]);
     while let Some(id) = search.unvisited.pop_front() {
-        if search.examined >= EXAMINED_MAX {
+        // Once the graph is full, the search continues only to find out whether it is complete.
+        let has_enough = search.jobs.len() == JOBS_MAX && search.truncated;
+        if has_enough || search.examined >= EXAMINED_MAX {
             search.truncated = true;
             break;
         }
@@ -189,9 +197,12 @@ impl GraphSearch<'_> {
 
     /// Returns whether a job of the group belongs to the run that the dependent waits for, or has waited for.
     fn awaits_member(&mut self, dependent: JobId, group: &Arc<str>, member: JobId) -> bool {
-        let is_live = self.view.with_state(|reading| reading.state().job(member).is_some());
         let rows = Arc::clone(&self.rows);
-        member != dependent && self.members_for(dependent, group).contains(&*rows, member, is_live)
+        let candidate = self.candidates.entry(member).or_insert_with(|| {
+            Candidate::read(&*rows, member, self.view.with_state(|reading| reading.state().job(member).is_some()))
+        });
+        let candidate = candidate.clone();
+        member != dependent && self.members_for(dependent, group).includes(&*rows, &candidate)
     }
 
     fn into_response(mut self) -> JobGraph {
