@@ -203,6 +203,8 @@ pub use spec::command_key::{revision_digest, text_digest};
 pub use spec::extras::{JobBatch, JobSpec, SpecExtras};
 pub use spec::from_model::{Patch, differences};
 pub use spec::inline_environment::write_environment;
+#[doc(hidden)]
+pub use spec::legacy_key::legacy_inherited;
 pub use spec::redact::{hidden, hide_values};
 pub use spec::resources::{Amount, NamedResources, ResourceAmounts, to_amounts, to_requests};
 pub use spec::run_as::run_as;

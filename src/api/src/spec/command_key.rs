@@ -50,8 +50,12 @@ pub fn is_first_part(unique: &str) -> bool {
 
 /// Returns a digest of an inherited environment without its session variables, or `None` if no variables remain.
 pub fn inherited(environment: &Json) -> Option<Inherited> {
+    digest_without(environment, is_session_variable)
+}
+
+pub(super) fn digest_without(environment: &Json, is_ignored: fn(&str) -> bool) -> Option<Inherited> {
     let variables: BTreeMap<String, String> = serde_json::from_str(&environment.0).ok()?;
-    let telling: BTreeMap<_, _> = variables.into_iter().filter(|(name, _)| !is_session_variable(name)).collect();
+    let telling: BTreeMap<_, _> = variables.into_iter().filter(|(name, _)| !is_ignored(name)).collect();
     (!telling.is_empty()).then(|| digest(&telling))
 }
 
@@ -152,7 +156,7 @@ impl WorkFingerprint {
 }
 
 /// Variables that a login, a terminal or a service manager sets for each session. They are ignored so that a list
-/// resubmitted the next day has the same keys.
+/// resubmitted the next day has the same keys. A change to this list changes stored keys ([`super::legacy_key`]).
 const SESSION_VARIABLES: [&str; 29] = [
     "COLORTERM",
     "COLUMNS",
@@ -200,7 +204,7 @@ const SESSION_VARIABLE_PREFIXES: [&str; 13] = [
     "ZELLIJ",
 ];
 
-fn is_session_variable(name: &str) -> bool {
+pub(super) fn is_session_variable(name: &str) -> bool {
     SESSION_VARIABLES.contains(&name) || SESSION_VARIABLE_PREFIXES.iter().any(|begin| name.starts_with(begin))
 }
 

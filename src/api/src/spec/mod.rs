@@ -5,6 +5,7 @@
 //! types would copy every value first.
 
 pub mod command_key;
+pub mod legacy_key;
 // Small modules that several others use.
 pub mod exec_args;
 pub(crate) mod extras;

@@ -20,6 +20,7 @@ use super::{
     batch_deps::depends,
     bulk::BulkOptions,
     job_reader::JobList,
+    legacy_keys::{self, LegacyKeys, legacy_digest},
     repair::{self, GROUPS_REPAIRED_MAX},
     reused_jobs::{ReusedJobs, Scope},
     table::{action_taken, compare, describe},
@@ -27,7 +28,7 @@ use super::{
 use crate::{context::CliContext, error::CliError, output::format::pluralize, requests::legacy};
 
 /// The route requires a group, but unique keys are global.
-const ANY_GROUP: &str = "list";
+pub const ANY_GROUP: &str = "list";
 
 #[derive(Default)]
 pub struct ListPlan {
@@ -40,6 +41,9 @@ pub struct ListPlan {
     recorded: usize,
     /// The digest of the environment that all lines inherit.
     environment: Option<Inherited>,
+    legacy_environment: Option<Inherited>,
+    /// The earlier keys of the lines that have not been compared.
+    legacy_keys: LegacyKeys,
     starts_batches: bool,
 }
 
@@ -56,10 +60,9 @@ struct PlannedLine {
     action: Option<RowAction>,
 }
 
-/// Returns the unique key that a node would store. `shared` is the digest of the environment that all lines inherit.
-fn stored_key(spec: &Spec, shared: Option<Inherited>) -> Arc<str> {
+/// Returns the unique key that a node would store. `variables` is the digest of the line's environment.
+fn stored_key(spec: &Spec, variables: Option<Inherited>) -> Arc<str> {
     let first_part = spec.unique.clone().unwrap_or_else(|| job_key(spec).into());
-    let variables = spec.environment.as_ref().map_or(shared, environment_digest);
     let keyed = Spec { unique: Some(first_part.clone()), environment: None, ..spec.clone() };
     keyed.into_queue().ok().and_then(|job| whole_key(&job, variables)).map_or(first_part, Into::into)
 }
@@ -70,9 +73,13 @@ pub fn environment_digest(variables: &impl serde::Serialize) -> Option<Inherited
 
 impl ListPlan {
     pub fn new(options: &BulkOptions) -> Self {
-        let environment =
-            options.jobs.template().and_then(|template| environment_digest(template.environment.as_ref()?));
-        Self { environment, starts_batches: options.new_batch, ..Self::default() }
+        let variables = options.jobs.template().and_then(|template| template.environment.as_ref());
+        Self {
+            environment: variables.and_then(environment_digest),
+            legacy_environment: variables.and_then(legacy_digest),
+            starts_batches: options.new_batch,
+            ..Self::default()
+        }
     }
 
     /// Returns `None` unless the jobs are a list with `--once`, and the cluster can compare them.
@@ -82,8 +89,15 @@ impl ListPlan {
     }
 
     pub fn add_unkeyed(&mut self, number: u64, spec: &Spec) {
+        let key = stored_key(spec, spec.environment.as_ref().map_or(self.environment, environment_digest));
+        if let Some(digest) = spec.environment.as_ref().map_or(self.legacy_environment, legacy_digest)
+            && let legacy_key = stored_key(spec, Some(digest))
+            && legacy_key != key
+        {
+            self.legacy_keys.insert(key.clone(), legacy_key);
+        }
+
         // An invalid key would fail the whole comparison, whereas the submission rejects only its line.
-        let key = stored_key(spec, self.environment);
         let key = if limits::check_name("unique", &key).is_ok() { key } else { text_digest(&key).into() };
         self.add(number, spec, key, None);
     }
@@ -108,7 +122,15 @@ impl ListPlan {
 
     /// Finds the jobs of the lines that have no result yet.
     pub async fn find_jobs(&mut self, context: &CliContext) -> Result<(), CliError> {
+        let legacy_keys = legacy_keys::in_use(context, std::mem::take(&mut self.legacy_keys)).await?;
         let lines = &mut self.lines[self.recorded..];
+        for line in lines.iter_mut() {
+            if let Some(key) = legacy_keys.get(&line.version.key) {
+                self.keys.insert(key.clone(), self.keys[&line.version.key]);
+                line.version.key = key.clone();
+            }
+        }
+
         let versions: Vec<RowVersion> = lines.iter().map(|line| line.version.clone()).collect();
         for (line, row) in lines.iter_mut().zip(compare(context, ANY_GROUP, &versions).await?.rows) {
             line.job = row.id;

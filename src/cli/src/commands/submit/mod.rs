@@ -9,6 +9,7 @@ mod groups;
 mod ignored_settings;
 mod job_reader;
 mod json_splitter;
+mod legacy_keys;
 mod list_plan;
 mod no_worker_warning;
 mod repair;

@@ -81,8 +81,9 @@ impl TableJobs {
         for (job, row) in members.into_iter().zip(&stored.rows) {
             let Some(index) = job.index.and_then(|index| u64::try_from(index).ok()) else { continue };
             let repetition: &mut u64 = repetitions.entry(stored.values(row)).or_default();
-            let spec = self.spec_of(&stored, row, RowIdentity { index, repetition: *repetition });
-            if !spec.is_ok_and(|spec| spec.unique.as_deref() == job.unique.as_deref()) {
+            let identity = RowIdentity { index, repetition: *repetition };
+            let key = self.spec_of(&stored, row, identity).ok().and_then(|spec| spec.unique);
+            if ![key.as_deref(), self.legacy_key(&stored, row, identity).as_deref()].contains(&job.unique.as_deref()) {
                 continue;
             }
             let position = positions.get(&(stored.values(row), *repetition)).copied();

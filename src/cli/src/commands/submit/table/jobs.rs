@@ -11,6 +11,7 @@ use serde_json::{json, value::RawValue};
 
 use super::{Cell, CellValue, KeyArgs, Row, Table};
 use crate::{
+    commands::submit::legacy_keys::{LegacyKeys, legacy_digest},
     context::CliContext,
     error::CliError,
     parse::input::InputFile,
@@ -39,6 +40,8 @@ pub struct TableJobs {
     varying_directory: Option<String>,
     /// Present if the jobs get unique keys.
     keys: Option<KeyContext>,
+    /// The rows whose jobs have keys from an earlier release.
+    pub(super) legacy_keys: LegacyKeys,
 }
 
 /// What distinguishes a row besides its values.
@@ -59,6 +62,7 @@ struct KeyContext {
     /// The working directory with all links resolved.
     directory: String,
     inherited: Option<Inherited>,
+    legacy_inherited: Option<Inherited>,
 }
 
 impl TableJobs {
@@ -79,6 +83,7 @@ impl TableJobs {
         let keys = template.spec.unique.is_some().then(|| KeyContext {
             directory,
             inherited: template.environment.as_ref().and_then(|env| inherited(&Json(json!(env).to_string().into()))),
+            legacy_inherited: template.environment.as_ref().and_then(legacy_digest),
         });
         let jobs = Self {
             template,
@@ -88,6 +93,7 @@ impl TableJobs {
             requests,
             varying_directory,
             keys,
+            legacy_keys: LegacyKeys::new(),
         };
         jobs.check_placeholders()?;
         Ok(jobs)
@@ -119,8 +125,25 @@ impl TableJobs {
         let mut spec = self.spec_of(&self.table, &self.table.rows[position], self.identities[position])?;
         if let Some(row) = self.keyed.get(position) {
             spec.unique = Some(row.unique.clone());
+        } else if let Some(key) = spec.unique.as_ref().and_then(|key| self.legacy_keys.get(key)) {
+            spec.unique = Some(key.clone());
         }
         Ok(spec)
+    }
+
+    /// Returns the rows' keys from before 0.14.0, if those differ.
+    pub(super) fn possible_legacy_keys(&self) -> LegacyKeys {
+        let rows = self.table.rows.iter().zip(&self.identities);
+        let keys = rows.filter_map(|(row, identity)| {
+            let legacy = self.legacy_key(&self.table, row, *identity)?;
+            Some((self.spec_of(&self.table, row, *identity).ok()?.unique?, legacy))
+        });
+        keys.collect()
+    }
+
+    pub(super) fn legacy_key(&self, table: &Table, row: &Row, identity: RowIdentity) -> Option<Arc<str>> {
+        let digest = self.keys.as_ref()?.legacy_inherited?;
+        self.build_spec(table, row, identity, Some(digest)).ok()?.unique
     }
 
     /// Returns the job of a row that does not have to be sent.
@@ -145,6 +168,16 @@ impl TableJobs {
 
     /// Like [`Self::spec`], for a row of any table.
     pub(super) fn spec_of(&self, table: &Table, row: &Row, identity: RowIdentity) -> Result<Spec, String> {
+        self.build_spec(table, row, identity, self.keys.as_ref().and_then(|keys| keys.inherited))
+    }
+
+    fn build_spec(
+        &self,
+        table: &Table,
+        row: &Row,
+        identity: RowIdentity,
+        inherited: Option<Inherited>,
+    ) -> Result<Spec, String> {
         let index = identity.index;
         let shared = &self.template.spec;
         let fill = |text: &str| table.substitute(text, row, str::to_owned, str::to_owned);
@@ -191,7 +224,7 @@ impl TableJobs {
         }
         if let Some(keys) = self.keys.as_ref().filter(|_| self.keyed.is_empty()) {
             let resolved = directory.as_ref().map_or(&keys.directory, |directory| &directory.resolved);
-            spec.unique = Some(keys.row_key(&spec, identity.repetition, resolved).into());
+            spec.unique = Some(row_key(&spec, identity.repetition, resolved, inherited).into());
         }
         Ok(spec)
     }
@@ -299,16 +332,14 @@ impl Table {
     }
 }
 
-impl KeyContext {
-    /// Returns the complete derived key of a row. A node would complete it with the row's index, so that sorting the
-    /// table would run every row again. Instead, the key counts only the identical rows before this one.
-    fn row_key(&self, spec: &Spec, repetition: u64, directory: &str) -> String {
-        let first_part = command_key(spec, Some(directory));
-        let mut work = Spec { unique: Some(first_part.as_str().into()), ..spec.clone() };
-        work.env.get_or_insert_default().insert(INDEX_VARIABLE.to_owned(), repetition.to_string());
-        // The validation that follows reports an invalid spec.
-        work.into_queue().ok().and_then(|work| whole_key(&work, self.inherited)).unwrap_or(first_part)
-    }
+/// Returns the complete derived key of a row. A node would complete it with the row's index, so that sorting the
+/// table would run every row again. Instead, the key counts only the identical rows before this one.
+fn row_key(spec: &Spec, repetition: u64, directory: &str, inherited: Option<Inherited>) -> String {
+    let first_part = command_key(spec, Some(directory));
+    let mut work = Spec { unique: Some(first_part.as_str().into()), ..spec.clone() };
+    work.env.get_or_insert_default().insert(INDEX_VARIABLE.to_owned(), repetition.to_string());
+    // The validation that follows reports an invalid spec.
+    work.into_queue().ok().and_then(|work| whole_key(&work, inherited)).unwrap_or(first_part)
 }
 
 fn check_variables(columns: &[String]) -> Result<(), CliError> {

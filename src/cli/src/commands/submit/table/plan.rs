@@ -14,7 +14,10 @@ use raftq_types::applied::Submitted;
 
 use super::{KeyArgs, TableJobs, earlier::EARLIER_FIELDS, jobs::KeyedRow};
 use crate::{
-    commands::submit::repair::{self, Repair, is_unsuccessful, list_ids},
+    commands::submit::{
+        legacy_keys,
+        repair::{self, Repair, is_unsuccessful, list_ids},
+    },
     context::{CliContext, running_job},
     error::CliError,
     output::format::pluralize,
@@ -198,6 +201,8 @@ impl TablePlan {
         // An older cluster cannot compare the rows, so only the results show which of them were kept.
         self.actions = vec![Some(RowAction::Add); jobs.count()];
         if legacy::cluster_rules(context).await?.keyed_rows {
+            jobs.legacy_keys = legacy_keys::in_use(context, jobs.possible_legacy_keys()).await?;
+
             let version = |position: usize| {
                 let key = jobs.spec(position).map_err(CliError::usage)?.unique.clone().unwrap_or_default();
                 Ok(RowVersion { key, ..RowVersion::default() })

@@ -9,7 +9,8 @@ use std::{
 };
 
 use raftq_api::{
-    Inherited, Submission, SubmitResult, differences, does_the_same, hide_values, inherited, is_first_part, whole_key,
+    Inherited, Submission, SubmitResult, differences, does_the_same, hide_values, inherited, is_first_part,
+    legacy_inherited, whole_key,
 };
 use raftq_core::{
     State,
@@ -39,10 +40,12 @@ struct FullKey {
     at: usize,
     whole: Arc<str>,
     inherited: Option<Inherited>,
+    /// The keys that earlier releases gave the same work.
+    legacy: Vec<Arc<str>>,
 }
 
-/// Expands partial keys into full keys. If an equivalent existing job has only the partial key, the new spec keeps the
-/// partial key so that the existing job is found.
+/// Expands partial keys into full keys. If an equivalent existing job has a key from an earlier release, the new spec
+/// gets that key so that the existing job is found.
 pub async fn expand_keys(call: &ApiRequest, submission: Submission) -> Result<Submission, ApiError> {
     let has_first_part = |spec: &Arc<Spec>| spec.unique.as_deref().is_some_and(is_first_part);
     if !submission.jobs.iter().flatten().any(has_first_part) {
@@ -63,32 +66,52 @@ pub async fn expand_keys(call: &ApiRequest, submission: Submission) -> Result<Su
 
 fn full_keys(submission: &Submission) -> Vec<FullKey> {
     // Most jobs of a batch share their environment.
-    let environments = submission.environments.iter().filter_map(|(digest, json)| Some((*digest, inherited(json)?)));
-    let environments: BTreeMap<u128, Inherited> = environments.collect_map();
-    let key = |(at, spec): (usize, &Arc<Spec>)| {
-        let inherited = spec.environment.and_then(|digest| environments.get(&digest).copied());
-        Some(FullKey { at, whole: whole_key(spec, inherited)?.into(), inherited })
-    };
-    let specs = submission.jobs.iter().enumerate().filter_map(|(at, spec)| Some((at, spec.as_ref().ok()?)));
-    specs.filter_map(key).collect()
+    let environments: BTreeMap<u128, _> = submission
+        .environments
+        .iter()
+        .map(|(digest, json)| (*digest, (inherited(json), legacy_inherited(json))))
+        .collect();
+
+    let mut keys = Vec::new();
+    for (at, job) in submission.jobs.iter().enumerate() {
+        let Ok(spec) = job else { continue };
+        let Some(first_part) = spec.unique.clone().filter(|key| is_first_part(key)) else { continue };
+        let (inherited, old_digest) =
+            spec.environment.and_then(|digest| environments.get(&digest).copied()).unwrap_or_default();
+
+        let whole = whole_key(spec, inherited).map_or_else(|| first_part.clone(), Into::into);
+        let mut legacy = vec![first_part];
+        legacy.extend(old_digest.and_then(|digest| whole_key(spec, Some(digest))).map(Arc::from));
+        legacy.retain(|key| *key != whole);
+        if !legacy.is_empty() {
+            keys.push(FullKey { at, whole, inherited, legacy });
+        }
+    }
+    keys
 }
 
 fn with_keys(view: &StateView, mut submission: Submission, keys: Vec<FullKey>) -> Submission {
-    let first_part = |submission: &Submission, key: &FullKey| submission.jobs[key.at].as_ref().ok()?.unique.clone();
-    let holder = |state: &State, key: &FullKey| state.job_with_unique_key(&first_part(&submission, key)?);
-    let result = read::query_and_pin(view, |state| keys.iter().map(|key| holder(state, key)).collect::<Vec<_>>());
-    for (key, live) in keys.into_iter().zip(result.value) {
-        let Ok(spec) = &mut submission.jobs[key.at] else { continue };
-        let Some(first) = &spec.unique else { continue };
+    let live = read::query_and_pin(view, |state| {
+        let candidates = keys.iter().flat_map(|key| key.legacy.iter().chain([&key.whole]));
+        candidates.filter_map(|key| Some((key.clone(), state.job_with_unique_key(key)?))).collect::<BTreeMap<_, _>>()
+    });
+    let rows = &*live.rows;
+
+    for FullKey { at, whole, inherited, legacy } in keys {
+        let Ok(spec) = &mut submission.jobs[at] else { continue };
         let skips_succeeded = submission.once || spec.on_conflict == Some(OnConflict::SkipSucceeded);
-        let ended = || once::find_succeeded(&RowChanges::default(), &*result.rows, first).filter(|_| skips_succeeded);
-        let old = live.or_else(ended).and_then(|id| stored_spec(&*result.rows, id));
-        let is_same = |old: Arc<Spec>| {
-            does_the_same((&**spec, key.inherited), (&*old, read::inherited_digest(&*result.rows, &old)))
+        let holder = |key: &Arc<str>| match live.value.get(key) {
+            None if skips_succeeded => once::find_succeeded(&RowChanges::default(), rows, key),
+            id => id.copied(),
         };
-        if !old.is_some_and(is_same) {
-            Arc::make_mut(spec).unique = Some(key.whole);
-        }
+
+        let reusable = legacy.into_iter().find(|key| {
+            let old = holder(key).and_then(|id| stored_spec(rows, id));
+            old.is_some_and(|old| does_the_same((&**spec, inherited), (&*old, read::inherited_digest(rows, &old))))
+        });
+
+        // If the work has also run under its current key, that job is the newer one.
+        Arc::make_mut(spec).unique = Some(reusable.filter(|_| holder(&whole).is_none()).unwrap_or(whole));
     }
     submission
 }

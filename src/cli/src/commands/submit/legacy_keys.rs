@@ -1,0 +1,32 @@
+//! Finds the jobs whose keys were derived before 0.14.0, when more session variables were a part of them.
+
+use std::{collections::HashMap, sync::Arc};
+
+use raftq_api::{Inherited, endpoints::RowVersion, legacy_inherited};
+use raftq_types::job::Json;
+use serde_json::json;
+
+use super::{list_plan::ANY_GROUP, table::compare};
+use crate::{context::CliContext, error::CliError};
+
+/// Maps current keys to their earlier forms.
+pub type LegacyKeys = HashMap<Arc<str>, Arc<str>>;
+
+/// Returns `None` if the environment had the same digest as today.
+pub fn legacy_digest(variables: &impl serde::Serialize) -> Option<Inherited> {
+    legacy_inherited(&Json(json!(variables).to_string().into()))
+}
+
+/// Keeps the pairs of which only the earlier form has a job.
+pub async fn in_use(context: &CliContext, candidates: LegacyKeys) -> Result<LegacyKeys, CliError> {
+    if candidates.is_empty() {
+        return Ok(candidates);
+    }
+
+    let keys = candidates.into_iter().flat_map(<[_; 2]>::from);
+    let versions: Vec<RowVersion> = keys.map(|key| RowVersion { key, ..RowVersion::default() }).collect();
+    let rows = compare(context, ANY_GROUP, &versions).await?.rows;
+
+    let used = rows.as_chunks().0.iter().filter(|[current, legacy]| current.id.is_none() && legacy.id.is_some());
+    Ok(used.map(|[current, legacy]| (current.unique.clone(), legacy.unique.clone())).collect())
+}
