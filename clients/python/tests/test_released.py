@@ -1,4 +1,4 @@
-"""Interoperability of programs, workers and jobs between version 0.5 and this version."""
+"""Interoperability of programs, workers and jobs between released versions and this version."""
 
 from __future__ import annotations
 
@@ -7,22 +7,44 @@ import pathlib
 import subprocess
 
 import pytest
-from conftest import Run
+from conftest import PACKAGE, Run, until
 from local_cluster import ROOT
+from test_runtime import App
+from test_runtime import app as app  # noqa: PLC0414  Makes the fixture available.
 
 HERE = pathlib.Path(__file__).parent
-COMMIT = "a4ce49b"
+COMMITS = {"0.5": "a4ce49b", "0.13.0": "0ba8ba41", "0.14.0": "d97d3ad8"}
 
 CALL = "import released_program as program; program.call_functions(); print('done')"
+
+FUNCTIONS = """
+@task
+def package_directory():
+    job = raftq.current_task()
+    job.progress("started")
+    return job.step("locate", os.path.realpath, raftq.__path__[0])
+
+@task
+def until_stopped():
+    job = raftq.current_task()
+    while not job.stop_cause:
+        job.progress("watching")
+        time.sleep(0.01)
+    job.checkpoint(job.stop_cause)
+"""
 
 
 @pytest.fixture(scope="module")
 def released(tmp_path_factory: pytest.TempPathFactory) -> str:
-    """The directory that contains the released package."""
-    directory = tmp_path_factory.mktemp("released")
-    packed = subprocess.run(["git", "archive", COMMIT, "clients/python/src"], cwd=ROOT, capture_output=True, check=False)
+    return extract("0.5", tmp_path_factory.mktemp("released"))
+
+
+def extract(version: str, directory: pathlib.Path) -> str:
+    """Returns a directory that contains the package of a release."""
+    commit = COMMITS[version]
+    packed = subprocess.run(["git", "archive", commit, "clients/python/src"], cwd=ROOT, capture_output=True, check=False)
     if packed.returncode:
-        pytest.skip(f"this checkout has no commit {COMMIT}")
+        pytest.skip(f"this checkout has no commit {commit}")
     subprocess.run(["tar", "-x"], cwd=directory, input=packed.stdout, check=True)
     return str(directory / "clients/python/src")
 
@@ -58,3 +80,22 @@ def test_new_program_submits_to_a_released_worker(run: Run, released: str) -> No
     # The old worker must also cooperate with a new worker.
     run("-m", "raftq", "worker", "released_program", path=str(HERE))
     assert finished(run("-c", CALL, path=str(HERE))) == "done\n"
+
+
+@pytest.mark.parametrize("version", ["0.13.0", "0.14.0"])
+def test_released_worker_after_package_upgrade_runs_new_children(app: App, tmp_path: pathlib.Path, version: str) -> None:
+    installed = tmp_path / "installed"
+    installed.symlink_to(extract(version, tmp_path))
+    tasks = app.load(FUNCTIONS)
+    app.start("--jobs-per-process=2", "--grace=0", path=str(installed))
+    tasks.nap.delay(0).get(60)
+
+    installed.unlink()
+    installed.symlink_to(PACKAGE / "src")
+    tasks.nap.delay(0).get(60)  # This is the last job of the released child.
+    assert tasks.package_directory.delay().get(60) == str((PACKAGE / "src/raftq").resolve())
+
+    job = tasks.until_stopped.delay().job
+    until(job, progress="watching")
+    app.stop()
+    assert job.refresh().fields["checkpoint"] == "shutdown"

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from ..._transport.request import to_json
+from .messages import Message, decode, encode
 
 CHUNK_SIZE = 1 << 16
 #: Names the descriptor of a second channel, on which a child receives the results of its `record` calls. Any thread can wait for
@@ -16,7 +17,7 @@ CHUNK_SIZE = 1 << 16
 RESULTS_VARIABLE = "RAFTQ_PYTHON_RESULTS_FD"
 
 # Messages have no padding, which `json.loads` would search for with two regular expressions.
-_decode: Callable[[str], tuple[list[Any], int]] = json.JSONDecoder().raw_decode
+_parse_json: Callable[[str], tuple[list[Any], int]] = json.JSONDecoder().raw_decode
 
 
 class UnreadMessage(EOFError):
@@ -34,11 +35,11 @@ class Channel:
         #: The length of the buffer prefix that is known to contain no newline.
         self._seen = 0
 
-    def send(self, *message: Any) -> None:
+    def send(self, message: Message) -> None:
         """Sends a message. Raises `OSError` if the peer has exited."""
-        self._socket.sendall(to_json(message) + b"\n")
+        self._socket.sendall(to_json(encode(message)) + b"\n")
 
-    def receive(self, timeout: float | None = None) -> list[Any] | None:
+    def receive(self, timeout: float | None = None) -> Message | None:
         """Returns the next message, or `None` after `timeout` seconds. Raises `EOFError` if the peer has exited."""
         while (message := self._next()) is None:
             if timeout is not None and not self._poll.poll(max(timeout * 1000, 0)):
@@ -46,7 +47,7 @@ class Channel:
             self._read()
         return message
 
-    def arrived(self) -> Iterator[list[Any]]:
+    def arrived(self) -> Iterator[Message]:
         """Reads once and yields the complete messages. Raises `EOFError` if the peer has exited."""
         self._read()
         while (message := self._next()) is not None:
@@ -63,7 +64,7 @@ class Channel:
         """Makes the peer's sends fail, and makes `receive` raise `EOFError` after the pending messages."""
         self._socket.shutdown(socket.SHUT_RD)
 
-    def _next(self) -> list[Any] | None:
+    def _next(self) -> Message | None:
         end = self._data.find(b"\n", self._seen)
         if end < 0:
             self._seen = len(self._data)
@@ -72,10 +73,10 @@ class Channel:
         del self._data[: end + 1]
         self._seen = 0
 
-        message, length = _decode(line)
+        array, length = _parse_json(line)
         if length != len(line):
             raise ValueError("cannot decode a message: other data follows it")
-        return message
+        return decode(array)
 
     def _read(self) -> None:
         try:

@@ -31,6 +31,7 @@ from ..signals import Stopped, on_fork
 from ..slots import TOO_DEEP, default_loan
 from ..task import Task, as_fail, invoke_handler
 from ..workflow.worker_link import WorkerLink
+from . import messages
 from .channel import RESULTS_VARIABLE, Channel
 from .orphans import Orphans, become_subreaper
 
@@ -89,36 +90,38 @@ class ChildRunner:
         on_fork(self._after_fork)
         default_loan.lend = self._lent
         default_loan.on_change = self._send_awaited
+
         with suppress(EOFError, OSError):
             while True:
                 message = self._deferring_signals(self._receive_while_idle)
-                if message == ["shutdown"]:
+                if isinstance(message, messages.RunTask):
+                    self._run(message.claimed)
+                elif isinstance(message, messages.AnnounceFailure):
+                    self._announce(message)
+                elif isinstance(message, messages.Configure):
+                    self._configure(message)
+                elif isinstance(message, messages.ShutDown):
                     return True
-                if message and message[0] == "run":
-                    self._run(message[1])
-                elif message and message[0] == "announce":
-                    self._announce(*message[1:])
-                elif message and message[0] == "configure":
-                    self._configure(*message[1:])
         return False
 
-    def _configure(self, settings: list[Any], members: str, cluster: str | None) -> None:
+    def _configure(self, message: messages.Configure) -> None:
         # The configured nodes may all have been replaced since the worker started.
-        self._functions.client._nodes.inherit(members, cluster)  # noqa: SLF001  A worker is a part of its client.
-        if settings != self._link.settings:
-            self._link = WorkerLink(*settings)
+        self._functions.client._nodes.inherit(message.members, message.cluster)  # noqa: SLF001  A worker is a part of its client.
+
+        if message.settings != self._link.settings:
+            self._link = WorkerLink(*message.settings)
             self._link.is_stopping = self._poll_is_stopping
             self._link.poll = self._poll_is_stopping
             self._link.has_free_slot = lambda: self._has_free_slot
-            self._link.on_limit_restart = lambda task: self._notify("restart", task.lease)
+            self._link.on_limit_restart = lambda task: self._notify(messages.RestartTimeLimit(task.lease))
 
     def _poll_is_stopping(self) -> bool:
         # A thread that is waiting for a result reads the worker's messages itself.
         if self._results is not None and self._record_lock.acquire(blocking=False):
             try:
                 with suppress(EOFError, OSError):
-                    while message := self._results.receive(0):
-                        self._note_worker_state(message[1])
+                    while isinstance(reply := self._results.receive(0), messages.Reply):
+                        self._note_worker_state(reply.fields)
             finally:
                 self._record_lock.release()
         return self._is_stopping
@@ -130,16 +133,17 @@ class ChildRunner:
         if task is not None and result.get("recalled") == task.lease:
             task.stop.is_recalled = True
 
-    def _announce(self, claimed: dict[str, Any], reason: str, details: str, is_final: bool) -> None:
+    def _announce(self, message: messages.AnnounceFailure) -> None:
         """Tells the application of an attempt whose own process could not do that."""
-        task = Task(claimed, math.inf, self, self._functions.client)
+        task = Task(message.claimed, math.inf, self, self._functions.client)
         task.ended = True
-        self._functions.failure_hooks.announce(Failure.of(task, reason, details, is_final=is_final))
+        self._functions.failure_hooks.announce(Failure.of(task, message.reason, message.details, is_final=message.is_final))
+
         task.reporting.close()
         flush_output()
-        self._deferring_signals(self._channel.send, "announced")
+        self._deferring_signals(self._channel.send, messages.FailureAnnounced())
 
-    def _receive_while_idle(self) -> list[Any] | None:
+    def _receive_while_idle(self) -> messages.Message | None:
         """Waits for a message while the event loop runs, so that pools and connections can maintain themselves."""
         event_loop = _event_loop()
         if event_loop is not None and not self._channel.has_buffered_data:
@@ -150,13 +154,16 @@ class ChildRunner:
     def _run(self, claimed: dict[str, Any]) -> None:
         if self._results is None:  # The worker started before an upgrade, and can't record steps.
             claimed["capabilities"] = [name for name in claimed.get("capabilities", ()) if name != "steps"]
+
         # The worker enforces the lease deadline.
         task = Task(claimed, math.inf, self, self._functions.client)
         task.reporting.deliver = self._deliver_failure
         task.link = self._link
         self._has_free_slot = False
         self._watched = frozenset()
-        self._item = where = ""
+        self._item = ""
+
+        traceback = ""
         try:
             self._task = task
             with task:
@@ -164,23 +171,33 @@ class ChildRunner:
                     self._handle_messages()
                 task.result = self._call(task)
         except Stopped as stopped:
-            where = format_traceback(stopped)
+            traceback = format_traceback(stopped)
         self._task = None
+
+        self._restore_process_state()
+        has_leftovers = self._clean_up(task)
+        self._deferring_signals(self._send, messages.TaskFinished(self._item, traceback, has_leftovers))
+
+    def _restore_process_state(self) -> None:
+        """Undoes what a function may have changed for the whole process."""
         if not self._has_alarm:
             signal.alarm(0)  # A leftover alarm would interrupt the next function.
         default_loan.close()
         if getsignal(signal.SIGTERM) != self._signal:
             signal.signal(signal.SIGTERM, self._signal)
+
         try:  # noqa: SIM105  `suppress` would add three calls to every job.
             os.chdir(self._directory)
         except OSError:
             pass  # A deployment may have deleted the directory.
         flush_output()
+
+    def _clean_up(self, task: Task) -> bool:
+        """Terminates the function's orphans. Returns whether anything remains that requires a new process."""
         is_clean = task.is_success(self._item) or task.is_suspension(self._item.encode())
         clean_up = self._orphans.clean_up_after_success if is_clean else self._orphans.clean_up_after_failure
         # Only a new process gets rid of a thread.
-        has_leftovers = clean_up() or not task.join_steps(STEP_EXIT_S)
-        self._deferring_signals(self._send, "done", self._item, where, has_leftovers)
+        return clean_up() or not task.join_steps(STEP_EXIT_S)
 
     def _call(self, task: Task) -> Any:
         try:
@@ -193,7 +210,7 @@ class ChildRunner:
         """Tells the worker first, so that it gives the hooks time, and doesn't announce the attempt again."""
         if os.getpid() == self._process:
             with suppress(OSError):
-                self._notify("failed", failure.task.lease)
+                self._notify(messages.FailureHooksStarted(failure.task.lease))
             self._functions.failure_hooks.announce(failure)
 
     def end(self, task: Task, item: bytes) -> None:
@@ -202,14 +219,14 @@ class ChildRunner:
     def record(self, task: Task, item: bytes) -> dict[str, Any]:
         if self._results is None or os.getpid() != self._process:
             return {"ok": False, "error": {"code": "invalid", "message": "a forked process cannot call steps"}}
+
         with self._record_lock, suppress(EOFError, OSError):
-            self._notify("record", task.lease, item.decode())
-            while message := self._results.receive():
-                self._note_worker_state(message[1])
-                if message[0] == task.lease:  # An earlier function may have been interrupted before it read its result.
-                    result: dict[str, Any] = message[1]
-                    task.stop.apply(result)
-                    return result
+            self._notify(messages.RecordSteps(task.lease, item.decode()))
+            while isinstance(reply := self._results.receive(), messages.Reply):
+                self._note_worker_state(reply.fields)
+                if reply.lease == task.lease:  # An earlier function may have been interrupted before it read its result.
+                    task.stop.apply(reply.fields)
+                    return reply.fields
         return LEASE_ENDED
 
     def news(self, task: Task) -> None:
@@ -222,13 +239,13 @@ class ChildRunner:
         # A thread can take another thread's update, whose next update or step must not overtake it.
         with self._lock:
             for name, text in task.take_news():
-                self._channel.send("news", task.lease, name, text)
+                self._channel.send(messages.TaskUpdate(task.lease, name, text))
 
     def look(self, task: Task) -> None:
         if task is self._task and self._watched != task.stop.watched:
             # A function that checks whether it must stop is given time to return voluntarily.
             self._watched = task.stop.watched
-            self._notify("looks", task.lease, *self._watched)
+            self._notify(messages.WatchedCauses(task.lease, list(self._watched)))
 
     @contextmanager
     def _lent(self) -> Iterator[None]:
@@ -237,25 +254,25 @@ class ChildRunner:
             yield
             return
         lease = self._task.lease
-        self._notify("waits", lease)
+        self._notify(messages.WaitStarted(lease))
         try:
             yield
         finally:
-            self._notify("goes on", lease)
+            self._notify(messages.WaitEnded(lease))
 
     def _send_awaited(self) -> None:
         task = self._task
         if task is not None:
-            self._notify("awaits", task.lease, *default_loan.awaited[:AWAITED_MAX])
+            self._notify(messages.AwaitedJobs(task.lease, default_loan.awaited[:AWAITED_MAX]))
 
-    def _notify(self, *message: Any) -> None:
+    def _notify(self, message: messages.Message) -> None:
         # Forked processes inherit the task, but only this process can report on it.
         if os.getpid() == self._process:
-            self._deferring_signals(self._send, *message)
+            self._deferring_signals(self._send, message)
 
-    def _send(self, *message: Any) -> None:
+    def _send(self, message: messages.Message) -> None:
         with self._lock:
-            self._channel.send(*message)
+            self._channel.send(message)
 
     def _signal(self, *_: object) -> None:
         if self._is_busy:
@@ -282,19 +299,23 @@ class ChildRunner:
         self._has_early_signal = task is None
         if task is None:
             return
-        while message := self._deferring_signals(self._channel.receive, 0):
-            verb, lease, *payload = message
-            if lease != task.lease:
-                continue
-            if payload == ["lost"]:
-                task.gone = True
-            elif payload or verb == "cancel":  # A worker that started before an upgrade sends no cause.
-                task.stop.request(payload[0] if payload else "canceled")
-            if verb == "stop" and not (task.ended or task.reporting.is_announced):
-                self._notify("heard", lease)
-                raise Stopped("the worker stopped this function")
-            if verb == "refuse":
+
+        while (message := self._deferring_signals(self._channel.receive, 0)) is not None:
+            if isinstance(message, (messages.RequestStop, messages.Interrupt)) and message.lease == task.lease:
+                self._stop(task, message)
+            elif isinstance(message, messages.RejectWait) and message.lease == task.lease:
                 raise RuntimeError(TOO_DEEP)
+
+    def _stop(self, task: Task, message: messages.RequestStop | messages.Interrupt) -> None:
+        if message.cause == "lost":
+            task.gone = True
+        elif message.cause is not None:
+            task.stop.request(message.cause)
+
+        # An outcome that is already decided, and its failure hooks, must not be interrupted.
+        if isinstance(message, messages.Interrupt) and not (task.ended or task.reporting.is_announced):
+            self._notify(messages.InterruptReceived(task.lease))
+            raise Stopped("the worker stopped this function")
 
     def _after_fork(self) -> None:
         """In a process that a function forked, restores SIGTERM and closes the channel so that the worker doesn't wait for it."""
@@ -320,33 +341,43 @@ def _event_loop() -> ModuleType | None:
 def serve(channel: Channel, results: Channel | None, client: Client) -> None:
     """Runs functions inside the lifespan hooks."""
     functions = client.functions
-    found = {"client": client.settings, "queues": functions.queues, "kinds": functions.kinds, "limits": functions.limits}
-    found.update(schedules=functions.schedules, kind_limits=functions.kind_limits)
+    configuration = {
+        "client": client.settings,
+        "queues": functions.queues,
+        "kinds": functions.kinds,
+        "limits": functions.limits,
+        "schedules": functions.schedules,
+        "kind_limits": functions.kind_limits,
+    }
     process = os.getpid()
     functions.pipeline.owns_process = True
+
     with ExitStack() as lifespan:
         try:
             lifespan.enter_context(functions.lifespan.running(channel.stop_receiving))
         except Exception as error:
             log.exception("cannot start a lifespan hook")
-            channel.send("wrong", f"cannot start a lifespan hook: {error!r}")
+            channel.send(messages.LoadFailed(f"cannot start a lifespan hook: {error!r}"))
             return
+
         # The runner treats the processes that exist now as shared, including those that a hook has started.
         runner = ChildRunner(channel, functions, results)
-        channel.send("ready", found)
+        channel.send(messages.Ready(configuration))
         will_be_killed = runner.run()
         if os.getpid() != process:  # A function forked and returned in both processes. The resources belong to the parent.
             flush_output()
             os._exit(0)
+
     event_loop = _event_loop()
     if event_loop is not None:
         event_loop.cancel_remaining_tasks()
     if will_be_killed:
         atexit._run_exitfuncs()  # noqa: SLF001  No public function runs the handlers without exiting.
     flush_output()
+
     # After a requested shutdown, stay alive until the worker kills this process, so that no orphan can escape.
     with suppress(EOFError, OSError):
-        channel.send("closed")
+        channel.send(messages.ShutdownFinished())
         channel.receive()
 
 
@@ -362,7 +393,7 @@ def load_application(channel: Channel, modules: list[str]) -> Client | None:
     try:
         client = load(modules)
     except LoadError as error:
-        channel.send("wrong", str(error))
+        channel.send(messages.LoadFailed(str(error)))
         return None
     log_setup.set_default_levels()
     return client

@@ -14,6 +14,7 @@ from ..lease_keeper import LEASE_ENDED
 from ..lifespan import SHUTDOWN_S
 from ..slots import SlotLoan
 from ..stop_state import DEFAULT_GRACE_S, StopCause
+from . import messages
 from .channel import UnreadMessage
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ class Execution:
         self._reason: StopCause | None = None
         self._interrupted_at = self._lost_at = math.inf
         #: Whether the function has received the interrupt.
-        self._has_heard = False
+        self._is_interrupted = False
         self._has_sent = False
         self._knows_of_stop = False
         self._knows_of_recall = False
@@ -72,7 +73,7 @@ class Execution:
         self.check_at = min(now() + POLL_INTERVAL_S, task.stop.interrupt_at, task.ends - self._lease_margin_s)
         #: The outcome that the function reported, and the traceback of an interruption.
         self._item = ""
-        self._where = ""
+        self._traceback = ""
         self._new_loan = new_loan
         #: Created when the function first waits for a job, which most functions never do.
         self._loan: SlotLoan | None = None
@@ -95,11 +96,11 @@ class Execution:
         """Sends the task to the child."""
         self._allow(self.child, self.task.ends - self._lease_margin_s / 2)
         try:
-            configuration = [self._worker.link.settings, self._worker.members, self._worker.cluster_id]
+            configuration = messages.Configure(self._worker.link.settings, self._worker.members, self._worker.cluster_id)
             if configuration != self.child.configuration:
                 self.child.configuration = configuration
-                self.child.send("configure", *configuration)
-            self.child.send("run", self.task.claimed)
+                self.child.send(configuration)
+            self.child.send(messages.RunTask(self.task.claimed))
         except OSError:
             self.is_over = self.is_unread = True
         except ValueError:
@@ -114,16 +115,14 @@ class Execution:
     def read_messages(self) -> None:
         """Handles the child's pending messages, or its exit."""
         try:
-            for verb, *payload in self.child.arrived():
-                if verb == "done":
-                    self._item, self._where, self.has_orphans = payload
-                    self.is_reusable = not (self._reason or self.has_orphans)
-                    self.is_over = self._has_returned = True
+            for message in self.child.arrived():
+                if isinstance(message, messages.TaskFinished):
+                    self._on_finished(message)
                     return
-                if verb == "record":
-                    self._record(*payload)
-                else:
-                    self._handle_message(verb, *payload)
+                if isinstance(message, messages.RecordSteps):
+                    self._record(message.lease, message.item)
+                elif getattr(message, "lease", None) == self.task.lease:
+                    self._handle_message(message)
         except UnreadMessage:
             self.is_over = self.has_exited = True
             # In these two cases, the unread message may be a later message instead of the task.
@@ -164,11 +163,11 @@ class Execution:
         """Reports the task's outcome. `code` is the child's exit code if the child exited, or `None` if that code is unknown."""
         task = self.task
         # A function that catches the interrupt and returns has still not finished its work.
-        was_cut_short = self._has_heard and self._reason in ("timeout", "lost")
+        was_cut_short = self._is_interrupted and self._reason in ("timeout", "lost")
         if self._item and not was_cut_short:
             task.send(self._item.encode())
         elif self._reason or self._worker.stopping or task.is_lost:
-            task.interrupt(self._where)
+            task.interrupt(self._traceback)
         elif code is None:
             task.fail("exited", "the function's process terminated with an unknown exit code")
         elif code < 0:
@@ -178,6 +177,13 @@ class Execution:
             task.fail("signal", f"the process that ran the function was ended by {name}{hint}", signal=-code)
         else:
             task.fail("exited", f"the function's process terminated with exit code {code}")
+
+    def _on_finished(self, message: messages.TaskFinished) -> None:
+        self._item = message.item
+        self._traceback = message.traceback
+        self.has_orphans = message.has_leftovers
+        self.is_reusable = not (self._reason or self.has_orphans)
+        self.is_over = self._has_returned = True
 
     def _record(self, lease: int, item: str) -> None:
         """Every call gets a result, because even a leftover thread of an earlier function blocks the child's next call."""
@@ -191,37 +197,35 @@ class Execution:
         link = self._worker.link
         self.child.send_result(lease, {**result, "is_stopping": link.is_stopping(), "has_free_slot": link.has_free_slot()})
 
-    def _handle_message(self, verb: str, lease: int, *payload: Any) -> None:
-        if lease != self.task.lease:
-            return  # The message came from a leftover thread of an earlier function.
+    def _handle_message(self, message: messages.Message) -> None:
         self._has_sent = True
-        if verb == "news":
-            self.task.tell(*payload)
-        elif verb == "looks":
-            self.task.stop.watched = frozenset(payload)
-        elif verb == "restart":
+        if isinstance(message, messages.TaskUpdate):
+            self.task.tell(message.field, message.encoded_value)
+        elif isinstance(message, messages.WatchedCauses):
+            self.task.stop.watched = frozenset(message.causes)
+        elif isinstance(message, messages.RestartTimeLimit):
             self.task.stop.restart_limit()
-        elif verb == "heard":
-            self._has_heard = True
-        elif verb == "failed":
+        elif isinstance(message, messages.InterruptReceived):
+            self._is_interrupted = True
+        elif isinstance(message, messages.FailureHooksStarted):
             self.task.reporting.is_announced = True
             self._hooks_end_at = now() + CLEAN_UP_S
         else:
-            self._handle_loan_message(verb, *payload)
+            self._handle_loan_message(message)
 
-    def _handle_loan_message(self, verb: str, *payload: Any) -> None:
+    def _handle_loan_message(self, message: messages.Message) -> None:
         if self._loan is None:
             self._loan = self._new_loan()
 
-        if verb == "waits":
+        if isinstance(message, messages.WaitStarted):
             try:
                 self._loan.begin()
             except RuntimeError:
-                self.child.tell("refuse", self.task)
-        elif verb == "awaits":
-            self._loan.awaited = [int(job_id) for job_id in payload]
+                self.child.tell(messages.RejectWait(self.task.lease))
+        elif isinstance(message, messages.AwaitedJobs):
+            self._loan.awaited = [int(job_id) for job_id in message.job_ids]
             self._loan.on_change()
-        elif verb == "goes on":
+        elif isinstance(message, messages.WaitEnded):
             self._loan.end()
 
     def check(self) -> None:
@@ -238,12 +242,13 @@ class Execution:
             self._knows_of_recall = True
             self._send_result(NO_LEASE, {"recalled": self.task.lease})
 
-        told, self._reason = self._reason, self._stop_reason(current)
+        old_reason = self._reason
+        self._reason = self._stop_reason(current)
         if self._reason and current >= self._interrupt_at:
             self._interrupted_at = current
-            self.child.tell("stop", self.task, self._reason)
-        elif self._reason != told:
-            self.child.tell("cancel", self.task, self._reason)
+            self.child.tell(messages.Interrupt(self.task.lease, self._reason))
+        elif self._reason != old_reason:
+            self.child.tell(messages.RequestStop(self.task.lease, self._reason))
         self.check_at = self._next_check(current)
 
     def _next_check(self, current: float) -> float:
@@ -266,7 +271,7 @@ class Execution:
     def _kill_at(self) -> float:
         stop = self.task.stop
         if stop.grace_s is None:
-            deadline = self._interrupted_at + (CLEAN_UP_S if self._has_heard else ACKNOWLEDGE_S)
+            deadline = self._interrupted_at + (CLEAN_UP_S if self._is_interrupted else ACKNOWLEDGE_S)
         else:
             deadline = max(stop.grace_ends, self._interrupted_at + ACKNOWLEDGE_S)
         return min(max(deadline, self._hooks_end_at), self._lost_at + self._lease_margin_s / 3)

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
 from ..gpus import restricted_environment
-from . import watchdog
+from . import messages, watchdog
 from .channel import RESULTS_VARIABLE
 
 if TYPE_CHECKING:
@@ -68,13 +68,13 @@ class Preloader:
     @property
     def is_usable(self) -> bool:
         with suppress(OSError):
-            self.request("ping")
+            self.request(messages.Ping())
         return not self._is_broken
 
     def fork(self, channel: int, results: int) -> ForkedProcess:
-        return ForkedProcess(self, self.request("fork", descriptors=[channel, results]))
+        return ForkedProcess(self, self.request(messages.Fork(), descriptors=[channel, results]))
 
-    def request(self, *message: Any, descriptors: list[int] | None = None) -> Any:
+    def request(self, message: messages.Message, *, descriptors: list[int] | None = None) -> Any:
         """Returns the response. Raises `OSError` if the request or the process has failed."""
         with self._lock:
             response = None
@@ -82,15 +82,15 @@ class Preloader:
                 with suppress(EOFError, OSError):
                     if descriptors:
                         socket.send_fds(self.process.results_socket, [b"!"], descriptors)
-                    self.process.send(*message)
+                    self.process.send(message)
                     response = self.process.receive(RESPONSE_S)
             if response is None:
                 self._is_broken = True  # A late response would be mistaken for the next one.
                 raise OSError("the preloading process does not respond")
-        verb, payload = response
-        if verb != "ok":
-            raise OSError(payload)
-        return payload
+
+        if isinstance(response, messages.PreloaderResult):
+            return response.value
+        raise OSError(response.error if isinstance(response, messages.PreloaderError) else f"unexpected response {response}")
 
     def abandon(self) -> None:
         """Kills an unusable process. Its children finish their jobs and remain in the pool."""
@@ -107,11 +107,11 @@ class ForkedProcess:
 
     def has_exited(self) -> bool:
         try:
-            return bool(self._preloader.request("has exited", self.pid))
+            return bool(self._preloader.request(messages.CheckExit(self.pid)))
         except OSError:
             return not watchdog.is_running(self.pid)
 
     def reap(self) -> int | None:
         with suppress(OSError):
-            return int(self._preloader.request("reap", self.pid))
+            return int(self._preloader.request(messages.Reap(self.pid)))
         return None

@@ -36,7 +36,7 @@ from ..failures import Failure
 from ..lender import waiting_max
 from ..lifespan import SHUTDOWN_S
 from ..task import Task
-from . import watchdog
+from . import messages, watchdog
 from .channel import Channel
 from .execution import POLL_INTERVAL_S, Execution
 from .launch import Launch, Preloader, SpawnedProcess
@@ -67,7 +67,7 @@ class ChildProcess:
         self._results = Channel(self.results_socket)
         self._results_lock = threading.Lock()
         #: The worker's settings and the cluster's members, as the child knows them.
-        self.configuration: list[Any] = []
+        self.configuration: messages.Configure | None = None
         with theirs, their_results:
             self._process = launch(theirs.fileno(), their_results.fileno())
         self.id = self._process.pid
@@ -93,20 +93,19 @@ class ChildProcess:
                 message = self.receive(POLL_INTERVAL_S)
         except EOFError:
             raise LoadError("cannot import the modules") from None
-        verb, payload = message
-        if verb != "ready":
-            raise LoadError(payload)
-        found: dict[str, Any] = payload
-        return found
+
+        if isinstance(message, messages.Ready):
+            return message.configuration
+        raise LoadError(message.error if isinstance(message, messages.LoadFailed) else "cannot import the modules")
 
     def fileno(self) -> int:
         """Returns a descriptor that is readable when the child has sent a message or exited."""
         return self._socket.fileno()
 
-    def tell(self, verb: str, task: Task, *payload: object) -> None:
+    def tell(self, message: messages.TaskCommand) -> None:
         """Sends a message about the running task, and signals the child to read the message."""
         with suppress(OSError):
-            self.send(verb, task.lease, *payload)
+            self.send(message)
             os.kill(self.id, signal.SIGTERM)
 
     def send_result(self, lease: int, result: dict[str, Any]) -> None:
@@ -115,15 +114,15 @@ class ChildProcess:
             # A full socket would block the thread that renews all leases, so the child reads these steps from the cluster.
             result = {name: value for name, value in result.items() if name != "steps"}
         with self._results_lock, suppress(OSError):
-            self._results.send(lease, result)
+            self._results.send(messages.Reply(lease, result))
 
     def announce(self, failure: Failure) -> None:
         """Makes an idle child log a failure and call the hooks. Raises `LoadError` if the child doesn't survive that."""
         with suppress(EOFError, OSError, ValueError):
-            self.send("announce", failure.task.claimed, failure.reason, failure.details, failure.is_final)
+            self.send(messages.AnnounceFailure(failure.task.claimed, failure.reason, failure.details, failure.is_final))
             end = time.monotonic() + ANNOUNCE_S
-            while message := self.receive(end - time.monotonic()):
-                if message == ["announced"]:
+            while (message := self.receive(end - time.monotonic())) is not None:
+                if isinstance(message, messages.FailureAnnounced):
                     return
         raise LoadError(f"the failure hooks of job {failure.task.id} did not return")
 
@@ -136,7 +135,7 @@ class ChildProcess:
         """Gives an idle child up to `seconds` to run its shutdown code before it is killed."""
         if seconds > 0:
             with suppress(EOFError, OSError, ValueError):
-                self.send("shutdown")
+                self.send(messages.ShutDown())
                 self.receive(seconds)
 
     def wait(self, seconds: float) -> None:

@@ -13,7 +13,7 @@ import socket
 import sys
 from contextlib import suppress
 
-from . import watchdog
+from . import messages, watchdog
 from .channel import RESULTS_VARIABLE, Channel
 from .child import flush_output, inherited_socket, load_application, serve
 from .orphans import become_subreaper
@@ -22,31 +22,30 @@ from .orphans import become_subreaper
 def _fork_on_request(channel: Channel, descriptor_socket: socket.socket) -> list[int] | None:
     """Returns in each new child, with the descriptors of its channels. Returns `None` here, once the worker has disconnected."""
     with suppress(EOFError, OSError):
-        channel.send("ready", {})
-        while message := channel.receive():
-            verb, *payload = message
-            descriptors = socket.recv_fds(descriptor_socket, 1, 2)[1] if verb == "fork" else []
+        channel.send(messages.Ready({}))
+        while (request := channel.receive()) is not None:
+            descriptors = socket.recv_fds(descriptor_socket, 1, 2)[1] if isinstance(request, messages.Fork) else []
             try:
-                result = _handle(verb, *payload)
+                result = _handle(request)
             except OSError as error:
-                channel.send("error", str(error))
+                channel.send(messages.PreloaderError(str(error)))
             else:
-                if verb == "fork" and result == 0:
+                if isinstance(request, messages.Fork) and result == 0:
                     return descriptors
-                channel.send("ok", result)
+                channel.send(messages.PreloaderResult(result))
             for descriptor in descriptors:
                 os.close(descriptor)
     return None
 
 
-def _handle(verb: str, pid: int = 0) -> int | None:
-    if verb == "fork":
+def _handle(request: messages.Message) -> int | None:
+    if isinstance(request, messages.Fork):
         flush_output()  # Each child would otherwise print the buffered output again.
         return os.fork()
-    if verb == "has exited":
-        return watchdog.has_exited(pid)
-    if verb == "reap":
-        return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+    if isinstance(request, messages.CheckExit):
+        return watchdog.has_exited(request.pid)
+    if isinstance(request, messages.Reap):
+        return os.waitstatus_to_exitcode(os.waitpid(request.pid, 0)[1])
     return None
 
 
@@ -77,8 +76,8 @@ def main() -> None:
         signal.signal(signal.SIGTERM, on_sigterm or signal.SIG_DFL)
         become_subreaper()
         _reseed_numpy()
-        messages, results = (Channel(inherited_socket(descriptor)) for descriptor in descriptors)
-        serve(messages, results, client)
+        commands, results = (Channel(inherited_socket(descriptor)) for descriptor in descriptors)
+        serve(commands, results, client)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,54 @@
+"""The messages between a worker and its children keep the form that released workers use."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from raftq.worker.prefork import messages
+
+RELEASED_FORMS = [
+    (messages.Configure([], "n1:7401", "c"), ["configure", [], "n1:7401", "c"]),
+    (messages.RunTask({}), ["run", {}]),
+    (messages.RequestStop(7, "timeout"), ["cancel", 7, "timeout"]),
+    (messages.Interrupt(7, "lost"), ["stop", 7, "lost"]),
+    (messages.RejectWait(7), ["refuse", 7]),
+    (messages.AnnounceFailure({}, reason="time", details="slow", is_final=True), ["announce", {}, "time", "slow", True]),
+    (messages.ShutDown(), ["shutdown"]),
+    (messages.Ready({}), ["ready", {}]),
+    (messages.LoadFailed("no module"), ["wrong", "no module"]),
+    (messages.TaskUpdate(7, field="progress", encoded_value="1"), ["news", 7, "progress", "1"]),
+    (messages.RecordSteps(7, "{}"), ["record", 7, "{}"]),
+    (messages.WatchedCauses(7, ["canceled", "timeout"]), ["looks", 7, "canceled", "timeout"]),
+    (messages.RestartTimeLimit(7), ["restart", 7]),
+    (messages.InterruptReceived(7), ["heard", 7]),
+    (messages.FailureHooksStarted(7), ["failed", 7]),
+    (messages.WaitStarted(7), ["waits", 7]),
+    (messages.AwaitedJobs(7, []), ["awaits", 7]),
+    (messages.WaitEnded(7), ["goes on", 7]),
+    (messages.TaskFinished(item="{}", traceback="", has_leftovers=False), ["done", "{}", "", False]),
+    (messages.FailureAnnounced(), ["announced"]),
+    (messages.ShutdownFinished(), ["closed"]),
+    (messages.Fork(), ["fork"]),
+    (messages.CheckExit(12), ["has exited", 12]),
+    (messages.Reap(12), ["reap", 12]),
+    (messages.Ping(), ["ping"]),
+    (messages.PreloaderResult(12), ["ok", 12]),
+    (messages.PreloaderError("no memory"), ["error", "no memory"]),
+    (messages.Reply(7, {"ok": True}), [7, {"ok": True}]),
+]
+
+
+@pytest.mark.parametrize(("message", "array"), RELEASED_FORMS, ids=lambda value: type(value).__name__)
+def test_message_has_its_released_form(message: messages.Message, array: list[Any]) -> None:
+    assert list(messages.encode(message)) == array
+    assert repr(messages.decode(array)) == repr(message)
+
+
+def test_decode_with_later_tag_gives_unknown_message() -> None:
+    assert isinstance(messages.decode(["later", 7]), messages.UnknownMessage)
+
+
+def test_decode_with_later_field_ignores_it() -> None:
+    assert messages.decode(["heard", 7, "later"]) == messages.InterruptReceived(7)
