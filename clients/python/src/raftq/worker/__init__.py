@@ -40,6 +40,7 @@ from .signals import Stopped, StopSignals
 from .slots import SlotThreads
 from .stop_watcher import StopWatcher
 from .task import Task, invoke_handler, is_generator_function
+from .waiting_runs import WaitingRuns
 from .workflow.worker_link import HISTORY_CACHE_MB, PENDING_WORK_S, WorkerLink
 
 if TYPE_CHECKING:
@@ -151,7 +152,9 @@ class Worker:
         self._contact = ContactMonitor(contact_timeout)
         self.link = WorkerLink(self._claim["queues"], pending_work_timeout, history_cache_mb)
         self.link.is_stopping = lambda: self.stopping
-        self.link.has_free_slot = lambda: len(self._stop_watcher.tasks) < self.slots
+        self.waiting_runs = WaitingRuns(self, lambda: len(self._stop_watcher.tasks) - self.lender.lent_slots)
+        self.link.slot_lender = self.waiting_runs
+        self.link.has_free_slot = lambda: len(self._stop_watcher.tasks) < self.slots + self.waiting_runs.lent_slots
         self.link.has_backlog = lambda: not (self._has_slot_threads or self._ready.empty())
         #: In this mode, the process pool opens slots individually, and terminates its functions at `ends_at`.
         self._in_processes = in_processes
@@ -541,10 +544,19 @@ class Worker:
             for task in tasks:
                 task.requeue("unstarted")
             return
-        for task in tasks:
-            self._lease_keeper.hold(task)
-        self._stop_watcher.watch(tasks)
-        for task in tasks:
+
+        with self.waiting_runs.lock:
+            # Each release closes a surplus slot. Without one, the next claim would only bring the job back.
+            claimed = sum(not task.is_borrowed for task in tasks)
+            excess = min(self.waiting_runs.count_excess(claimed), len(self._lease_keeper.surplus), claimed)
+            admitted = tasks[: len(tasks) - excess]
+            for task in admitted:
+                self._lease_keeper.hold(task)
+            self._stop_watcher.watch(admitted)
+
+        for task in tasks[len(admitted) :]:
+            task.requeue("unstarted")
+        for task in admitted:
             self._ready.put(task)
         self.ring()
         if self.is_drained or self.returns_unstarted_tasks:  # The worker stopped in the meantime.

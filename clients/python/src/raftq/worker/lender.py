@@ -81,6 +81,10 @@ class Lender:
         loan = SlotLoan(lend, self._changed.set)
         return loan
 
+    @property
+    def lent_slots(self) -> int:
+        return len(self._slots)
+
     def stop(self) -> None:
         """Stops claiming. The request in flight continues, because its response can contain a job."""
         self._is_stopped = True
@@ -161,7 +165,7 @@ class Lender:
         slots = self._slots.copy()
         # The lease keeper learns about a new task only between its requests.
         tasks = {*self._worker.held, *(slot.task for slot in slots)}
-        return sum(map(_is_running, tasks)) - len(slots)
+        return sum(map(_is_running, tasks)) - len(slots) - self._worker.waiting_runs.lent_slots
 
     def _claimable(self, awaited: Sequence[int]) -> Iterator[int]:
         """Yields the queued jobs in this worker's queues that the awaited jobs are, or depend on."""

@@ -10,6 +10,7 @@ import logging
 import os
 import sys
 import threading
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from contextvars import ContextVar
@@ -27,6 +28,8 @@ log = logging.getLogger("raftq")
 # The base limit for waiting tasks. Each lent slot can require a process, so deep nesting must use job dependencies instead.
 LENT_MAX = 64
 TOO_DEEP = "cannot wait for another job: too many tasks in this worker are already waiting; use `depends` instead of waiting"
+# How many more waiting workflows than slots can keep their threads. Each also has a connection, and descriptors are limited.
+WAITING_THREADS_MAX = 256
 
 Lend = Callable[[], AbstractContextManager[None]]
 
@@ -112,7 +115,10 @@ class SlotThreads:
     def __init__(self, worker: Worker, execute: Callable[[Task], None]) -> None:
         self._worker = worker
         self._execute = execute
-        self._threads: list[threading.Thread] = []
+        self._threads: set[threading.Thread] = set()
+        #: One entry for each thread whose loan has ended, and which the next loan can use.
+        self._spare: deque[None] = deque()
+        worker.waiting_runs.enable(self.lent, worker.slots + WAITING_THREADS_MAX)
 
     def run(self) -> None:
         """Runs until the worker has stopped and all tasks have finished."""
@@ -127,26 +133,35 @@ class SlotThreads:
 
     def _join(self) -> None:
         """Waits for all threads to exit."""
-        while self._threads:
-            join_interruptibly(self._threads[-1])
-            self._threads.pop()
+        while threads := self._threads.copy():
+            for thread in threads:
+                join_interruptibly(thread)
+                self._threads.discard(thread)
 
     @contextmanager
     def lent(self) -> Iterator[None]:
-        """Provides a thread for a lent slot. The thread exits after its next task once the slot is returned."""
-        back = threading.Event()
-        self._start(lambda: self._work(back))
+        """Provides a thread for a lent slot. Once the slot is returned, an extra thread exits after its next task."""
+        if not self._take_spare():
+            self._threads.difference_update([thread for thread in self._threads.copy() if not thread.is_alive()])
+            self._start(lambda: self._work(is_extra=True))
         try:
             yield
         finally:
-            back.set()
+            self._spare.append(None)
+
+    def _take_spare(self) -> bool:
+        try:
+            self._spare.pop()
+        except IndexError:
+            return False
+        return True
 
     def _start(self, work: Callable[[], None]) -> None:
         thread = threading.Thread(target=work, name="raftq task", daemon=True)
         thread.start()
-        self._threads.insert(0, thread)
+        self._threads.add(thread)
 
-    def _work(self, back: threading.Event | None = None) -> None:
+    def _work(self, *, is_extra: bool = False) -> None:
         before = current_loan.set(self._worker.lender.new_loan(self.lent))
         process = os.getpid()
         try:
@@ -154,7 +169,7 @@ class SlotThreads:
                 run_guarded(self._execute, task)
                 if os.getpid() != process:
                     os._exit(0)  # The function forked and returned in both processes, and this is the child.
-                if back is not None and back.is_set():
+                if is_extra and self._take_spare():
                     return
         except ApiError:
             pass  # The worker raises a rejected claim once, in `check`.

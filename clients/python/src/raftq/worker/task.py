@@ -472,6 +472,7 @@ class Task(TaskUpdates):
             self._workflow.conclude(item)
             self.reporting.announce_step_errors(self)
         self.ended = True
+        self.link.slot_lender.forget(self)
         if self._workflow is not None:
             self._workflow.notify()
         return self._holder.end(self, item)

@@ -30,9 +30,9 @@ from ..lease_keeper import LEASE_ENDED
 from ..signals import Stopped, on_fork
 from ..slots import TOO_DEEP, default_loan
 from ..task import Task, as_fail, invoke_handler
-from ..workflow.worker_link import WorkerLink
+from ..workflow.worker_link import LoanAnswer, SlotLender, WorkerLink
 from . import messages
-from .channel import RESULTS_VARIABLE, Channel
+from .channel import LENDS_VARIABLE, RESULTS_VARIABLE, Channel
 from .orphans import Orphans, become_subreaper
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ AWAITED_MAX = 100
 STEP_EXIT_S = 0.5
 
 
-class ChildRunner:
+class ChildRunner(SlotLender):
     """Runs the functions that the worker sends, and acts as the lease holder for their tasks."""
 
     def __init__(self, channel: Channel, functions: FunctionRegistry, results: Channel | None = None) -> None:
@@ -64,6 +64,7 @@ class ChildRunner:
         self._record_lock = threading.Lock()
         self._functions = functions
         self._link = WorkerLink()
+        self._can_lend = os.environ.pop(LENDS_VARIABLE, None) is not None
         #: The worker's state, as of the latest message on the channel for results.
         self._is_stopping = False
         self._has_free_slot = False
@@ -111,6 +112,7 @@ class ChildRunner:
         if message.settings != self._link.settings:
             self._link = WorkerLink(*message.settings)
             self._link.is_stopping = self._poll_is_stopping
+            self._link.slot_lender = self
             self._link.poll = self._poll_is_stopping
             self._link.has_free_slot = lambda: self._has_free_slot
             self._link.on_limit_restart = lambda task: self._notify(messages.RestartTimeLimit(task.lease))
@@ -228,6 +230,29 @@ class ChildRunner:
                     task.stop.apply(reply.fields)
                     return reply.fields
         return LEASE_ENDED
+
+    def lend(self, task: Task) -> LoanAnswer:
+        return self._request_loan(messages.LendSlot(task.lease)) if self._can_lend else "unsupported"
+
+    def reclaim(self, task: Task) -> LoanAnswer:
+        return self._request_loan(messages.ReclaimSlot(task.lease))
+
+    def _request_loan(self, request: messages.LendSlot | messages.ReclaimSlot) -> LoanAnswer:
+        # The worker responds at once, but a `record` call can occupy the channel for a whole outage.
+        if self._results is None or os.getpid() != self._process or not self._record_lock.acquire(blocking=False):
+            return "later"
+
+        try:
+            with suppress(EOFError, OSError):
+                self._notify(request)
+                while isinstance(reply := self._results.receive(), messages.Reply):
+                    self._note_worker_state(reply.fields)
+                    if "loan" in reply.fields:
+                        answer: LoanAnswer = reply.fields["loan"]
+                        return answer
+        finally:
+            self._record_lock.release()
+        return "later"
 
     def news(self, task: Task) -> None:
         if os.getpid() == self._process:

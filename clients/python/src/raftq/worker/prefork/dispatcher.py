@@ -13,11 +13,12 @@ import socket
 import threading
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING
 
 from ..._transport.clock import now
 from .._main_thread import join_interruptibly
+from ..lender import OPEN_MAX
 from ..slots import run_guarded
 from .execution import Execution
 
@@ -58,6 +59,8 @@ class Dispatcher:
     def run(self) -> None:
         """Runs until the worker has stopped and all functions have finished."""
         self._worker.ring = self._wake
+        # `_take` starts a process once a task needs one.
+        self._worker.waiting_runs.enable(nullcontext, self._worker.slots + OPEN_MAX)
         for _ in range(self._worker.slots):
             self._in_background(lambda: self._pool.open(self._worker))
         self._thread.start()

@@ -121,6 +121,8 @@ class Execution:
                     return
                 if isinstance(message, messages.RecordSteps):
                     self._record(message.lease, message.item)
+                elif isinstance(message, (messages.LendSlot, messages.ReclaimSlot)):
+                    self._answer_loan_request(message)
                 elif getattr(message, "lease", None) == self.task.lease:
                     self._handle_message(message)
         except UnreadMessage:
@@ -192,6 +194,14 @@ class Execution:
             self._worker.begin_record(self.task, item.encode(), partial(self._send_result, lease))
         else:
             self.child.send_result(lease, LEASE_ENDED)
+
+    def _answer_loan_request(self, request: messages.LendSlot | messages.ReclaimSlot) -> None:
+        runs = self._worker.waiting_runs
+        answer = "later"
+        if request.lease == self.task.lease:
+            self._has_sent = True
+            answer = runs.lend(self.task) if isinstance(request, messages.LendSlot) else runs.reclaim(self.task)
+        self._send_result(NO_LEASE, {"loan": answer})
 
     def _send_result(self, lease: int, result: dict[str, Any]) -> None:
         link = self._worker.link

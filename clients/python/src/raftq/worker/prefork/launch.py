@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from ..gpus import restricted_environment
 from . import messages, watchdog
-from .channel import RESULTS_VARIABLE
+from .channel import LENDS_VARIABLE, RESULTS_VARIABLE
 
 if TYPE_CHECKING:
     from .pool import ChildProcess
@@ -43,6 +43,7 @@ class SpawnedProcess:
     def __init__(self, program: str, modules: list[str], gpus: list[str] | None, channel: int, results: int) -> None:
         """`program` is a module of this package. With `gpus`, the process sees only those devices."""
         environment = {**(os.environ if gpus is None else restricted_environment(gpus)), RESULTS_VARIABLE: str(results)}
+        environment[LENDS_VARIABLE] = "1"
         command = [sys.executable, "-m", f"{__package__}.{program}", str(channel), *modules]
         # A separate session prevents Ctrl-C from reaching the child.
         self._process = subprocess.Popen(

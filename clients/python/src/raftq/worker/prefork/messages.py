@@ -137,6 +137,18 @@ class WaitEnded(NamedTuple):
     lease: int
 
 
+class LendSlot(NamedTuple):
+    """All of the workflow's calls are waiting. The worker sends a `Reply` with the field `loan`."""
+
+    lease: int
+
+
+class ReclaimSlot(NamedTuple):
+    """The workflow needs a slot again. The worker responds as to `LendSlot`."""
+
+    lease: int
+
+
 class TaskFinished(NamedTuple):
     """The function has returned or raised, and the child is idle."""
 
@@ -224,6 +236,8 @@ TAGS: dict[type[Message], str] = {
     WaitStarted: "waits",
     AwaitedJobs: "awaits",
     WaitEnded: "goes on",
+    LendSlot: "lend",
+    ReclaimSlot: "reclaim",
     TaskFinished: "done",
     FailureAnnounced: "announced",
     ShutdownFinished: "closed",

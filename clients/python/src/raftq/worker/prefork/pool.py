@@ -33,7 +33,7 @@ from ...functions.loader import LoadError
 from ...functions.options import time_limit
 from .. import Worker
 from ..failures import Failure
-from ..lender import waiting_max
+from ..lender import OPEN_MAX, waiting_max
 from ..lifespan import SHUTDOWN_S
 from ..task import Task
 from . import messages, watchdog
@@ -234,8 +234,9 @@ class ProcessPool:
         #: The failures that the next new child must announce.
         self.unannounced: deque[Failure] = deque()
         self._announcer_lock = threading.Lock()
+        waiting_workflows_max = slots + OPEN_MAX
         # A replacement can start while its predecessor is exiting. The other two rows are for the preloader and an announcer.
-        self._watchdog = Watchdog(2 * (slots + waiting_max(slots)) + 2)
+        self._watchdog = Watchdog(2 * (slots + waiting_max(slots) + waiting_workflows_max) + 2)
         self.allow = self._watchdog.allow
         #: The idle children. The list is used as a stack, so a light load reuses the same few processes.
         self.idle: list[ChildProcess] = []

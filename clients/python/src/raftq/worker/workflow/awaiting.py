@@ -207,6 +207,10 @@ class CallScheduler(SettlingScheduler):
 
     def _start_calls(self) -> None:
         run = self._run
+        # Only steps wait for a slot. A delayed outcome could let an asyncio timeout expire although its wait had ended.
+        if any(call.due_steps for call in run.unstarted) and not run.slot.take():
+            return
+
         for call in list(self._unstarted):
             turn = self._parked.get(call)
             if turn is not None and not turn.done() and not run.is_over and run.advance(call):

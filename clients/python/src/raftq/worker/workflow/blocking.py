@@ -53,15 +53,20 @@ def _wait_for_turn(run: RunState, opened: Call) -> bool:
         if run.receipt.is_behind and not (opened.is_ready or run.is_over or run.scope.has_busy_threads):
             run.note_idle()
 
-        while run.is_over or not opened.is_ready:
-            if not run.is_over and run.advance(opened):
-                return True
+        while True:
+            is_due = opened.is_ready or (opened in run.unstarted and not opened.is_in_backoff)
+            # A blocked event loop could keep the job that has the slot from finishing.
+            if is_due and not run.is_over and run.slot.take(can_wait=not is_in_event_loop()):
+                if opened.is_ready:
+                    return False
+                if run.advance(opened):
+                    return True
+
             delay = min(_expire_steps(run, opened), _consider_suspension(run, opened))
             # The running steps can still commit, so that the next attempt doesn't repeat them.
             if run.is_over and (not run.is_busy or run.must_stop or run.task.ended or is_in_event_loop()):
                 raise Suspended
             run.changed.wait(delay)
-        return False
 
 
 def _expire_steps(run: RunState, opened: Call) -> float:

@@ -7,6 +7,7 @@ import math
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from ..._transport.clock import now
@@ -104,7 +105,8 @@ class Outbox:
         # A canceled job must not submit children.
         steps = [*self._abandonments, *(() if self._run.task.is_recalled else self._waits)]
         del steps[count_for_call(steps) :]
-        fields = self._common_fields(steps, self._run.receipt.suspension_fields)
+        receipt = partial(self._run.receipt.suspension_fields, resume_after_ms=self._run.resume_after_ms)
+        fields = self._common_fields(steps, receipt)
         return encode_call("suspend", steps, {**fields, "resume": True} if self._run.resumes else fields)
 
     def close(self) -> None:

@@ -255,12 +255,17 @@ class RunRules(ABC):
         self.end(Fail(INVALID_STEP, f"cannot run step {name!r}: {cause}", retryable=False))
         raise Suspended
 
+    @property
+    def pending_work_deadline(self) -> float:
+        """Until when pending work postpones a suspension, which must come before the time limit would fail the job."""
+        stop = self.task.stop
+        latest = stop.limit_at - min(LIMIT_MARGIN_S, stop.limit_s / 2)
+        return min(self.active_at + self.task.link.pending_work_s, latest)
+
     def suspend_unless(self, *, has_pending_work: bool) -> None:
-        """Suspends a run that needs a wait. Pending work postpones that, but never until the time limit would fail the job."""
+        """Suspends a run that needs a wait, unless pending work postpones that."""
         if has_pending_work:
-            stop = self.task.stop
-            latest = stop.limit_at - min(LIMIT_MARGIN_S, stop.limit_s / 2)
-            if now() < min(self.active_at + self.task.link.pending_work_s, latest):
+            if now() < self.pending_work_deadline:
                 return
             self.warn_of_dropped_work()
         self.end(Suspended())

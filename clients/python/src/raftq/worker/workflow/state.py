@@ -23,6 +23,7 @@ from .outbox import Outbox
 from .pending_work import is_in_event_loop
 from .receipt import Receipt
 from .rules import Enter, RunRules
+from .run_slot import RunSlot
 from .step import Fields, Step
 from .suspender import Suspender
 
@@ -45,6 +46,7 @@ class RunState(RunRules):
         self.receipt = Receipt(task.claimed.get("replay") or {}, task.held_since, self._emitted)
         self.outbox = Outbox(self)
         self.suspender = Suspender(self)
+        self.slot = RunSlot(self)
         self.schedulers: list[CallScheduler] = []
         #: The calls for which the handler is waiting, by the names of their steps.
         self.calls: dict[str, tuple[Call, Step]] = {}
@@ -58,6 +60,8 @@ class RunState(RunRules):
         self.reached: set[str] = set()
         #: Whether the suspension asks for an immediate new run.
         self.resumes = False
+        #: When the cluster must resume the suspended job, even if none of its waits has ended.
+        self.resume_after_ms: int | None = None
         #: The cause that unfinished steps fail with, until the handler has received the first such failure.
         self._final_cause: Fields | None = task.job.get("final_run")
         self._is_loaded = False
@@ -127,6 +131,12 @@ class RunState(RunRules):
         self.resumes = True
         self.end(Suspended())
 
+    def postpone(self) -> None:
+        """Suspends a run despite its pending work, which starts over in a later run."""
+        self.resume_after_ms = max(_ms(self.task.link.pending_work_s), 1)
+        self.warn_of_dropped_work()
+        self.end(Suspended())
+
     def retry(self, step: Step, error: Exception) -> None:
         """Fails the attempt, so that this step runs again after its backoff."""
         scope = self.scope
@@ -158,6 +168,7 @@ class RunState(RunRules):
                 if call.is_ready and call not in self.ready:
                     self._mark_ready(call)
             if changed:
+                self.slot.on_progress()
                 self.suspender.is_contended = False
             if any(record["type"] != "run" for record in changed):
                 self.task.stop.restart_limit()

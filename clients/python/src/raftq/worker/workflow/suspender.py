@@ -91,6 +91,8 @@ class Suspender:
             return
 
         run.suspend_unless(has_pending_work=has_pending_work)
+        if not run.is_over:
+            run.slot.offer(is_contended=self.is_contended or run.task.link.has_backlog())
         if run.is_over:
             run.note_idle()
         if run.is_over and not run.has_dropped_work:

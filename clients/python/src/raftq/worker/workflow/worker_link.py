@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from .history import HistoryCache
 
@@ -12,6 +13,24 @@ if TYPE_CHECKING:
 
 PENDING_WORK_S = 30.0
 HISTORY_CACHE_MB = 64
+DISPLACED_JOBS_MAX = 1000
+
+#: With `later`, the run must ask again. With `full`, too many runs have lent their slots.
+LoanAnswer = Literal["granted", "later", "full", "unsupported"]
+
+
+class SlotLender:
+    """Lets other jobs use the slot of a waiting run. This base class is for workers that cannot run an extra task."""
+
+    def lend(self, task: Task) -> LoanAnswer:
+        return "unsupported"
+
+    def reclaim(self, task: Task) -> LoanAnswer:
+        """Asks for a slot after `lend`, without waiting for one."""
+        return "granted"
+
+    def forget(self, task: Task) -> None:
+        """Ends the loan of a task that has an outcome."""
 
 
 class WorkerLink:
@@ -29,6 +48,9 @@ class WorkerLink:
         self.queues = queues
         self.pending_work_s = pending_work_s
         self.histories = HistoryCache(history_cache_mb * (1 << 20))
+        self.slot_lender = SlotLender()
+        #: The IDs of the jobs whose latest run had to drop its pending work for other jobs.
+        self.displaced_jobs: deque[int] = deque(maxlen=DISPLACED_JOBS_MAX)
         self.is_stopping: Callable[[], bool] = lambda: False
         #: In a child process, reads what the parent has said.
         self.poll: Callable[[], object] = lambda: None
