@@ -25,6 +25,9 @@ type attempt struct {
 	session *session
 	task    *RawTask
 	lease   *lease
+	slot    jobSlot
+	// makesRoom means that the request with the outcome can claim a replacement.
+	makesRoom bool
 	// timeLimit and gracePeriod are zero unless the job sets them.
 	timeLimit, gracePeriod time.Duration
 	// started means that the cluster counts the job as running.
@@ -78,7 +81,7 @@ func (s *session) newAttempt(g grant, grantedAt time.Time) *attempt {
 		firstSteps: g.Job.Steps, stopRequested: make(chan struct{}, 1), executed: make(chan struct{}),
 		flushRequests: make(chan chan struct{}), renewalsEnded: make(chan struct{}),
 		hasStepOutcomes: g.Job.StepOutcomes, isLastAttempt: g.Job.StepOutcomes && g.Job.LastAttempt, finalRun: g.Job.FinalRun,
-		replay: g.Replay, receivedAt: time.Now(), reported: make(chan struct{}),
+		replay: g.Replay, receivedAt: time.Now(), reported: make(chan struct{}), slot: jobSlot{counter: s.slots},
 	}
 	if !g.Started {
 		a.task.Attempt++
@@ -133,9 +136,10 @@ func (a *attempt) isUnwanted() bool {
 }
 
 func (a *attempt) run() {
-	defer a.session.slots.release(1)
+	defer a.slot.release()
 	defer close(a.reported)
 	outcome, err := a.execute()
+	a.makesRoom = a.slot.vacate()
 	a.session.active.remove(a)
 	signal := a.signal // A context that outlasts the attempt must not keep it in memory.
 	a.endContext(func() { signal(nil) })
@@ -157,7 +161,8 @@ func (a *attempt) execute() (leaseCall, error) {
 		}
 		a.started = true
 	}
-	for !a.isUnwanted() {
+	hasSlot := a.slot.occupy()
+	for hasSlot && !a.isUnwanted() {
 		if time.Until(a.lease.expiry()) >= a.lease.duration/3 {
 			return a.supervise()
 		}
@@ -329,7 +334,7 @@ func (a *attempt) report(outcome leaseCall) error {
 	a.allowForLostLines(outcome.Receipt)
 	item := a.lease.newItem(outcome)
 	hasChildren := slices.ContainsFunc(outcome.Steps, func(step stepSpec) bool { return len(step.Jobs) > 0 })
-	item.freesSlot = len(item.body) <= maxBytesWithClaim && !hasChildren
+	item.freesSlot = a.makesRoom && len(item.body) <= maxBytesWithClaim && !hasChildren
 	err := a.lease.send(ctx, item)
 	if _, isResponse := err.(*Error); isResponse && item.hasSteps && ctx.Err() == nil {
 		return a.report(unrecordedStepsCall(outcome.Steps, err).replacing(outcome))

@@ -6,12 +6,8 @@ import (
 	"time"
 )
 
-const (
-	// yieldPeriod lets the branches reach their steps before a run gives its slot to its children.
-	yieldPeriod = 100 * time.Millisecond
-	// patienceLifetime bounds the memory for jobs that never return to this worker.
-	patienceLifetime = 24 * time.Hour
-)
+// patienceLifetime bounds the memory for jobs that never return to this worker.
+const patienceLifetime = 24 * time.Hour
 
 // branchState is what a run knows about the handler's other goroutines.
 //
@@ -73,45 +69,24 @@ func (r *workflowRun) isInDoubt() bool {
 	return false
 }
 
-// canYield reports whether a run in doubt can suspend early, because its children might need the slot. Their end resumes
-// the job, so a branch is only delayed, and without a deadline, that delay changes no outcome.
-func (r *workflowRun) canYield() bool {
-	// A run without progress is the one that an earlier yield has scheduled for the branches.
-	if r.patience > 0 || r.attempt.replay != nil && !r.hasProgressed {
-		return false
-	}
-	hasChildren := r.hasUndecidedStep(func(s *step, _ *storedStep) bool { return s.Type == stepChildren })
-	hasDeadline := r.hasUndecidedStep(func(s *step, _ *storedStep) bool { return s.Ms != nil || s.TimeoutMs != nil })
-	return hasChildren && !hasDeadline
-}
-
-// isYielding assumes contention on a cluster that cannot report it.
-func (r *workflowRun) isYielding() bool {
-	return (r.isContended || !r.attempt.hasStepOutcomes) && r.canYield()
-}
-
 func (r *workflowRun) doubtPeriod() time.Duration {
-	if r.isYielding() {
-		return yieldPeriod
+	if r.yieldsToChildren() {
+		return lendingDelay
 	}
 	return max(r.patience, r.attempt.session.config.PendingWorkTimeout)
 }
 
 // provideForBranches prepares a suspension, after which the job waits.
 func (r *workflowRun) provideForBranches() {
-	a := r.attempt
 	r.suspendedAt = time.Now()
-	switch {
-	case !r.isInDoubt():
+	if !r.isInDoubt() {
 		// An unknown branch must be able to finish its work and reveal itself.
-		r.keepsContext = a.replay != nil
-	case r.isYielding() && a.replay != nil:
-		r.resumeAfter = a.session.config.PendingWorkTimeout
-	default:
-		r.suspensionNotice = fmt.Sprintf("raftq: suspending after %s without a new step; if a goroutine is still working "+
-			"outside steps, move that work into a step, or it starts over when the job resumes",
-			time.Since(r.quietSince).Round(time.Second/10))
+		r.keepsContext = r.attempt.replay != nil
+		return
 	}
+	r.suspensionNotice = fmt.Sprintf("raftq: suspending after %s without a new step; if a goroutine is still working "+
+		"outside steps, move that work into a step, or it starts over when the job resumes",
+		time.Since(r.quietSince).Round(time.Second/10))
 }
 
 // noteLateCall ignores a call that is probably a reaction to ErrSuspended.

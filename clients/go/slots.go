@@ -15,6 +15,12 @@ type slotCounter struct {
 
 	mu   sync.Mutex
 	used int
+	// lent counts the used slots that claims can fill again, because their workflows are waiting.
+	lent int
+	// occupied counts the handlers that may run steps. Unlike used, it never exceeds total.
+	occupied int
+	// returning has the lenders that wait for a slot, oldest first.
+	returning []*jobSlot
 }
 
 func newSlotCounter(total int) *slotCounter {
@@ -30,7 +36,7 @@ func (s *slotCounter) acquireFree(ctx context.Context, limit int) int {
 			s.mu.Unlock()
 			return 0
 		}
-		free := min(max(s.total-s.used, 0), limit)
+		free := min(max(s.total+s.lent-s.used, 0), limit)
 		s.used += free
 		s.mu.Unlock()
 		if free > 0 {
@@ -76,4 +82,10 @@ func (s *slotCounter) isIdle() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.used == 0
+}
+
+func (s *slotCounter) lenders() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.lent + len(s.returning)
 }

@@ -196,7 +196,6 @@ func (c *stepCall) begin() {
 	r := c.run
 	if c.hasNewStep() {
 		if slices.ContainsFunc(c.steps, (*step).endsReplay) {
-			r.hasProgressed = true
 			r.attempt.task.endReplay()
 		}
 		if !r.sequencer.isLive {

@@ -186,6 +186,9 @@ func (s *step) begin() {
 		r.finished = append(r.finished, spec)
 	case s.Type == stepRun && s.remainingBackoff() > 0:
 		s.awaitBackoff()
+	case s.Type == stepRun && !r.reclaimSlot():
+		s.phase = phaseIdle
+		r.stepsAwaitingSlot = append(r.stepsAwaitingSlot, s)
 	case s.Type == stepRun:
 		r.running = append(r.running, s)
 		s.phase = phaseReady

@@ -40,3 +40,14 @@ func legacyChanges(specs []stepSpec, h *history) historyChanges {
 	}
 	return changes
 }
+
+// yieldsToChildren reports whether a run in doubt suspends early, because it would not hear of its children's end. That end
+// resumes the job, so a branch is only delayed, and without a deadline, that changes no outcome. It requires the mutex.
+func (r *workflowRun) yieldsToChildren() bool {
+	if r.attempt.hasStepOutcomes || r.patience > 0 {
+		return false
+	}
+	hasChildren := r.hasUndecidedStep(func(s *step, _ *storedStep) bool { return s.Type == stepChildren })
+	hasDeadline := r.hasUndecidedStep(func(s *step, _ *storedStep) bool { return s.Ms != nil || s.TimeoutMs != nil })
+	return hasChildren && !hasDeadline
+}

@@ -13,15 +13,14 @@ type replayState struct {
 
 // A receipt tells the cluster what the handler has received. The workflow reference describes its fields.
 type receipt struct {
-	Received      uint64   `json:"received"`
-	Read          []string `json:"read,omitempty"`
-	Withdrawn     []string `json:"withdrawn,omitempty"`
-	Canceled      bool     `json:"canceled,omitempty"`
-	Compensating  bool     `json:"compensating,omitempty"`
-	Retrying      []string `json:"retrying,omitempty"`
-	Backoff       []string `json:"backoff,omitempty"`
-	Resume        bool     `json:"resume,omitempty"`
-	ResumeAfterMs int64    `json:"resume_after_ms,omitempty"`
+	Received     uint64   `json:"received"`
+	Read         []string `json:"read,omitempty"`
+	Withdrawn    []string `json:"withdrawn,omitempty"`
+	Canceled     bool     `json:"canceled,omitempty"`
+	Compensating bool     `json:"compensating,omitempty"`
+	Retrying     []string `json:"retrying,omitempty"`
+	Backoff      []string `json:"backoff,omitempty"`
+	Resume       bool     `json:"resume,omitempty"`
 }
 
 // receiptState holds what one run's receipts report.
@@ -29,9 +28,7 @@ type receiptState struct {
 	// delivered is one more than the highest order that a call has returned.
 	delivered uint64
 	// received catches up with delivered once the code after those calls has certainly run.
-	received uint64
-	// hasProgressed means that the handler has called a new step, or received a new outcome.
-	hasProgressed           bool
+	received                uint64
 	hasReceivedCancellation bool
 	// earlierWaits has the waits of earlier runs that could keep a signal from a new wait.
 	earlierWaits []string
@@ -66,7 +63,6 @@ func (r *workflowRun) noteOutcome(stored *storedStep) {
 	}
 
 	mightBeNew := replay.Received == nil || stored.Order >= *replay.Received
-	r.hasProgressed = r.hasProgressed || mightBeNew
 	if mightBeNew && replay.Received != nil {
 		r.attempt.task.endReplay()
 	}

@@ -27,16 +27,17 @@ type suspensionState struct {
 	stopFollowing context.CancelFunc
 
 	// mustResume means that the job has more to do without any wait, because this run has to stop.
-	mustResume bool
-	// resumeAfter is zero unless it limits the suspension.
-	resumeAfter      time.Duration
+	mustResume       bool
 	keepsContext     bool
 	suspensionNotice string
 }
 
-// follow reads the changes of the history, and waits for one if there is none.
+// follow reads the changes of the history, and waits for one if there is none. Without a wait, it pauses first.
 func (r *workflowRun) follow(ctx context.Context, since string, recordCount int, wait time.Duration, yields bool) {
 	a := r.attempt
+	if wait == 0 {
+		sleep(ctx, a.session.lenderPollPause())
+	}
 	query := a.replayQuery(since)
 	if yields {
 		query.Set("yield_to", strings.Join(a.session.claim.Queues, ","))
@@ -63,6 +64,10 @@ func (r *workflowRun) follow(ctx context.Context, since string, recordCount int,
 // The remaining methods require the mutex.
 
 func (r *workflowRun) considerSuspension() {
+	if !r.slotWantedAt.IsZero() {
+		r.awaitSlot()
+		return
+	}
 	if !r.isBlocked() || r.hasEnded() {
 		return
 	}
@@ -83,9 +88,15 @@ func (r *workflowRun) considerSuspension() {
 		r.received = r.delivered
 		r.provideForBranches()
 		r.end(ErrSuspended, leaseCall{})
-	case r.timer == nil:
-		r.timer = time.AfterFunc(time.Until(due), func() { r.update(func() {}) })
 	default:
+		r.wakeUpAt(r.lendSlotWhenDue(due))
+	}
+}
+
+func (r *workflowRun) wakeUpAt(due time.Time) {
+	if r.timer == nil {
+		r.timer = time.AfterFunc(time.Until(due), func() { r.update(func() {}) })
+	} else {
 		r.timer.Reset(time.Until(due))
 	}
 }
@@ -164,11 +175,15 @@ func (r *workflowRun) startFollowing() {
 		return
 	}
 	wait, yields := longPollDuration, false
-	if len(r.running) == 0 && (!r.isInDoubt() || r.canYield()) {
+	switch {
+	case len(r.running) > 0:
+	case !r.isInDoubt():
 		if wait = min(time.Until(r.lingersUntil()), lingerPeriod); wait <= settlePeriod || r.isContended {
 			return
 		}
 		yields = !r.attempt.session.isWaitingForJobs.Load()
+	case r.attempt.session.lenderPollPause() > 0:
+		wait = 0
 	}
 	var ctx context.Context
 	ctx, r.stopFollowing = context.WithCancel(r.attempt.session.reporting)

@@ -36,8 +36,8 @@ type WorkerConfig struct {
 	ID string
 	// ContactTimeout is how long the worker's requests can fail before it logs an error. The default is 30 seconds.
 	ContactTimeout time.Duration
-	// PendingWorkTimeout is how long a workflow that waits keeps its slot if its goroutines might be working outside steps.
-	// The default is 30 seconds.
+	// PendingWorkTimeout is how long a workflow that waits stays in memory if its goroutines might be working outside steps.
+	// Other jobs can use its slot in that time. The default is 30 seconds.
 	PendingWorkTimeout time.Duration
 	// HistoryCacheBytes limits the memory for the steps of suspended workflows, which saves reading them again. The default
 	// is 64 MiB, and a negative value disables the cache.

@@ -35,6 +35,8 @@ type workflow struct {
 	read []string
 	// hasWithdrawnWaits means that the history lacks steps that the cluster might have kept.
 	hasWithdrawnWaits bool
+	// needsSlot means that the attempt has lent its slot, and has none back yet.
+	needsSlot bool
 }
 
 // A workflowRun is one call of a handler, with the state of its steps.
@@ -73,6 +75,7 @@ type workflowRun struct {
 	receiptState
 	suspensionState
 	branchState
+	lendingState
 
 	endCause error
 	outcome  leaseCall
@@ -203,7 +206,7 @@ func (r *workflowRun) finalCall() leaseCall {
 	call := r.stepsCall("suspend", waits)
 	call.Resume = r.mustResume
 	if call.Receipt != nil {
-		call.Receipt.Backoff, call.Receipt.ResumeAfterMs = r.stepsInBackoff(), toMillis(r.resumeAfter)
+		call.Receipt.Backoff = r.stepsInBackoff()
 	}
 	return call
 }
@@ -272,6 +275,9 @@ func (r *workflowRun) detach() {
 
 func (r *workflowRun) dispatch() {
 	s := &r.sequencer
+	if len(s.queue) > 0 && !r.reclaimSlot() {
+		return
+	}
 	s.dispatch()
 	if !r.isTicking && (len(s.queue) > 0 || s.handoffTicks > 0) {
 		r.isTicking = true
