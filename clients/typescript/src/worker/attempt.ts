@@ -32,6 +32,7 @@ import {
   StepTimeoutError,
 } from "./outcomes.js";
 import type { AttemptData, FailureOutcome, Outcome, RecordResult, SessionMessage } from "./protocol.js";
+import type { Slots } from "./slots.js";
 import { describeError, summarizeError, truncate } from "./text.js";
 
 const MAX_BYTES = { progress: 4 * 1024, checkpoint: 256 * 1024, value: 64 * 1024 };
@@ -54,6 +55,7 @@ export interface Registration {
 export interface AttemptSession {
   readonly settings: { client: ClientServices; pendingWorkTimeoutMs: number };
   readonly histories: HistoryCache;
+  readonly slots: Slots;
   /** The jobs whose next run has to wait for work outside steps, oldest first. */
   readonly patientJobs: Set<number>;
   readonly isStopping: boolean;
@@ -258,6 +260,8 @@ export class Attempt implements ActiveJob {
       pendingWorkTimeoutMs: session.settings.pendingWorkTimeoutMs,
       isPatient: session.patientJobs.delete(this.id),
       work: this.#work,
+      slots: session.slots,
+      slot,
       readReplay: (query, signal) => this.#read("replay", query, signal),
       failures: () => this.failures ?? 0,
       flushValues: () => this.#emitted?.flushForReceipt(),

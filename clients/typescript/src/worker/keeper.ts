@@ -112,6 +112,7 @@ export class LeaseKeeper {
     else if (message.type === "log") lease.log.appendText(message.text);
     else if (message.type === "emit") lease.log.appendValue(message.json);
     else if (message.type === "restart_time_limit") lease.restartTimeLimit(monotonicNow());
+    else if (message.type === "lending") lease.isLent = message.isLent;
     else if (message.type === "progress") lease.setProgress(message.json);
     else lease.setCheckpoint(message.json);
   }
@@ -227,7 +228,9 @@ export class LeaseKeeper {
 
   #claimableSlots(): number {
     if (!this.#wantsJobs) return 0;
-    return Math.min(this.settings.concurrency - this.#leases.size - this.#claimedSlots, MAX_CLAIM_JOBS);
+    let usedSlots = this.#claimedSlots;
+    for (const lease of this.#leases.values()) if (!lease.isLent) usedSlots += 1;
+    return Math.min(this.settings.concurrency - usedSlots, MAX_CLAIM_JOBS);
   }
 
   /** Sends one request if a call is due and the limit allows another request. */
@@ -263,7 +266,7 @@ export class LeaseKeeper {
   async #send(calls: LeaseCall[], sentAt: number): Promise<void> {
     const batch = [...new Set(calls.map(({ lease }) => lease))];
     const items = calls.map(({ json }) => json);
-    const freedSlots = batch.filter((lease) => lease.inFlight === "outcome").length;
+    const freedSlots = batch.filter((lease) => lease.inFlight === "outcome" && !lease.isLent).length;
     const canClaim = freedSlots > 0 && this.#wantsJobs && !batch[0]?.alone;
     const claimCount = canClaim ? Math.max(0, Math.min(freedSlots + this.#claimableSlots(), MAX_CLAIM_JOBS)) : 0;
     // The finishing leases keep their slots until the response arrives, so only the additional slots are counted.

@@ -53,6 +53,8 @@ export class Lease {
   isSuspect = false;
   /** Whether the session was told that the handler has outlasted its time limit and its lease. */
   isOverdue = false;
+  /** Whether the job is a waiting workflow whose slot a claim can fill. */
+  isLent = false;
 
   #leaseMs: number;
   #renewedAt: number;

@@ -73,6 +73,8 @@ export type SessionMessage =
   /** `json` is a line of the log that holds a value. */
   | { type: "emit"; slot: number; json: string }
   | { type: "restart_time_limit"; slot: number }
+  /** A waiting workflow has lent its slot, or wants one back. */
+  | { type: "lending"; slot: number; isLent: boolean }
   /** The session sends no further steps of this job until it has received `recorded`. */
   | { type: "record"; slot: number; call: StepCall }
   | { type: "outcome"; slot: number; outcome: Outcome }

@@ -16,6 +16,7 @@ import type { FailureListener, WorkerMiddleware } from "./handler.js";
 import { Handoff } from "./handoff.js";
 import { JobAbortedError } from "./outcomes.js";
 import type { FailureOutcome, KeeperMessage, KeeperSettings, RunMessage, SessionMessage } from "./protocol.js";
+import { Slots } from "./slots.js";
 
 export interface SessionSettings {
   keeper: KeeperSettings;
@@ -41,6 +42,7 @@ interface RunningJob {
 
 export class Session implements AttemptSession {
   readonly histories: HistoryCache;
+  readonly slots: Slots;
   readonly patientJobs = new Set<number>();
   readonly #channel = new MessageChannel();
   readonly #port: MessagePort = this.#channel.port1;
@@ -58,6 +60,7 @@ export class Session implements AttemptSession {
 
   constructor(readonly settings: SessionSettings) {
     this.histories = new HistoryCache(settings.historyCacheBytes);
+    this.slots = new Slots(settings.keeper.concurrency, (message) => this.send(message));
     this.#handoff = new Handoff(settings.keeper.handoff);
   }
 
@@ -67,7 +70,7 @@ export class Session implements AttemptSession {
 
   get contendedQueues(): string | undefined {
     const { concurrency, queues } = this.settings.keeper;
-    return this.#running.size + this.#waiting.size < concurrency ? undefined : queues.join(",");
+    return this.#running.size + this.#waiting.size - this.slots.lentCount < concurrency ? undefined : queues.join(",");
   }
 
   async run(backend: Backend): Promise<void> {
@@ -178,7 +181,9 @@ export class Session implements AttemptSession {
     // The previous handler might have blocked the event loop until this job was canceled or lost.
     this.receivePending();
     if (this.#handoff.accept(ticket)) {
-      if (this.#phase === "aborting" || (this.#phase === "draining" && isReturnable)) attempt.abort("shutdown");
+      // An attempt that is aborted before its start returns its job to the cluster.
+      const isUnwanted = this.#phase === "aborting" || (this.#phase === "draining" && isReturnable);
+      if (isUnwanted || !this.slots.occupy(slot)) attempt.abort("shutdown");
       const finished = this.#execute(slot, attempt);
       this.#running.set(slot, { attempt, gracePeriodMs: grant.job.grace_ms ?? 0, finished });
     }
@@ -191,6 +196,7 @@ export class Session implements AttemptSession {
     const overdue = this.#running.get(slot)?.overdue;
     const outcome = attempt.withReceipt(overdue ?? own);
     this.#running.delete(slot);
+    this.slots.vacate(slot);
     // Outcomes from the same batch of callbacks share a message, and therefore a request.
     const isFirst = this.#outbox.push({ type: "outcome", slot, outcome }) === 1;
     if (isFirst) afterBatch(() => this.#flush());

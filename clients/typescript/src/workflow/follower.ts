@@ -33,14 +33,17 @@ export class WaitFollower {
     private readonly onPolled: (pages: WireStepPage[] | undefined) => void,
   ) {}
 
-  /** Keeps one poll open. With `yieldTo`, the poll also ends if one of those queues has a job that is ready. */
-  follow(yieldTo: string | undefined): void {
+  /**
+   * Keeps one poll open. With `yieldTo`, the poll also ends if one of those queues has a job that is ready. With a positive
+   * `pauseMs`, it waits here instead of at the node, and holds no connection in that time.
+   */
+  follow(yieldTo: string | undefined, pauseMs: number): void {
     const since = this.history.version;
     // The poll of an older version is about to return, and aborting it would close its connection.
     if (this.#poll && (this.#poll.yieldTo === yieldTo || this.#poll.since !== since)) return;
     this.stop();
     this.#poll = { since, yieldTo, controller: new AbortController() };
-    void this.#run(this.#poll);
+    void this.#run(this.#poll, pauseMs);
   }
 
   stop(): void {
@@ -48,12 +51,13 @@ export class WaitFollower {
     this.#poll = undefined;
   }
 
-  async #run(poll: Poll): Promise<void> {
+  async #run(poll: Poll, pauseMs: number): Promise<void> {
     const { since, yieldTo, controller } = poll;
     const { signal } = controller;
     let pages: WireStepPage[] | undefined;
     try {
-      const first = await this.read({ since, wait_ms: POLL_MS, yield_to: yieldTo }, signal);
+      if (pauseMs > 0) await pause(pauseMs, signal);
+      const first = await this.read({ since, wait_ms: pauseMs > 0 ? undefined : POLL_MS, yield_to: yieldTo }, signal);
       pages = await readPages(first, (after) => this.read({ since, after }, signal));
     } catch {
       // The lease keeper reports outages and lost leases, and a suspension requeues the job if it has missed a change.

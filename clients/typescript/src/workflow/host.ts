@@ -4,6 +4,7 @@ import type { JobRequest } from "../definition.js";
 import type { Grant, WireReceipt } from "../wire.js";
 import type { JobAbortedError } from "../worker/outcomes.js";
 import type { StepCall } from "../worker/protocol.js";
+import type { Slots } from "../worker/slots.js";
 import type { ReplayReader } from "./follower.js";
 import type { OutsideWork } from "./outside-work.js";
 
@@ -17,6 +18,9 @@ export interface WorkflowHost {
   /** Whether an earlier run was suspended although its handler had work outside steps. */
   readonly isPatient: boolean;
   readonly work: OutsideWork;
+  readonly slots: Slots;
+  /** The attempt's number in `slots`. */
+  readonly slot: number;
   readonly readReplay: ReplayReader;
   /** The retries that the job has used. */
   failures(): number;

@@ -34,6 +34,7 @@ import { WaitFollower } from "./follower.js";
 import type { StepHistory, StoredStep } from "./history.js";
 import type { WorkflowHost } from "./host.js";
 import { needsStepOutcomes } from "./legacy.js";
+import { SlotLoan } from "./lending.js";
 import type { StepPromise } from "./promises.js";
 import { parseEntrants, runRace } from "./race.js";
 import { ReceiptTracker } from "./receipts.js";
@@ -73,6 +74,7 @@ export class WorkflowRun {
   readonly #recorder: StepRecorder;
   readonly #follower: WaitFollower;
   readonly #actions: StepActions;
+  readonly #loan: SlotLoan;
   /** Undefined if the cluster takes no receipts. */
   readonly #receipts: ReceiptTracker | undefined;
   readonly #hasStepOutcomes: boolean;
@@ -115,14 +117,12 @@ export class WorkflowRun {
       onEnded: () => this.#scheduler.scheduleTurn(),
     });
     this.#scheduler = new StepScheduler(host.work, {
-      holdUntil: (order) =>
-        this.replay.hasUnreachedOutcomeBefore(order, this.#names)
-          ? this.suspension.awaitStoredStepUntil(this.#scheduler.activeAt)
-          : undefined,
+      holdUntil: (order) => this.#holdUntil(order),
       onDelivered: (delivery) => this.#onDelivered(delivery),
       hasStepToStart: () => this.#actions.hasUnstarted,
       onIdle: () => this.#advance(),
     });
+    this.#loan = new SlotLoan(host, this.#scheduler);
   }
 
   /** The action of this run whose code is the caller. */
@@ -359,6 +359,12 @@ export class WorkflowRun {
     this.#scheduler.complete({ step, outcome, order: stored.order, notBefore });
   }
 
+  #holdUntil(order: number): number | undefined {
+    if (!this.#loan.reclaim()) return Infinity;
+    if (!this.replay.hasUnreachedOutcomeBefore(order, this.#names)) return undefined;
+    return this.suspension.awaitStoredStepUntil(this.#scheduler.activeAt);
+  }
+
   #onDelivered(delivery: Delivery): void {
     const { step, outcome, order } = delivery;
     const { name } = step;
@@ -483,8 +489,9 @@ export class WorkflowRun {
     this.#enforceGracePeriod();
     if (!this.#hasEnded) this.#scheduler.wakeUpAt(this.#actions.endBackoffs());
     const hadUnstarted = this.#actions.hasUnstarted;
-    if (hadUnstarted) this.#interruptIfAborted();
-    const unannounced = this.#canBeginSteps && !this.#isStopping ? this.#actions.start() : [];
+    const lacksSlot = (hadUnstarted || this.#scheduler.hasDeliveries) && !this.#loan.reclaim();
+    if (hadUnstarted || lacksSlot) this.#interruptIfAborted();
+    const unannounced = !lacksSlot && this.#canBeginSteps && !this.#isStopping ? this.#actions.start() : [];
     if (this.#recorder.inFlight) return;
     // The cluster can reject a wait, which must not discard a finished step. So each type of change has its own call.
     if (this.#abandonments.length > 0 && (this.#scheduler.pending.size > 0 || this.#onDrained)) {
@@ -535,7 +542,7 @@ export class WorkflowRun {
     // After a recall, a new wait is the boundary at which the cancellation arrives.
     const isHolding = this.#scheduler.hasDeliveries || (this.#newWaits.length > 0 && this.host.isRecalled());
     const hasStepForNextRun = this.#actions.hasUnstarted || isHolding || this.#newWaits.some((wait) => wait.hasOutcome);
-    if (this.#isStopping && !isBusy && hasStepForNextRun) return this.#suspend([], true);
+    if ((this.#isStopping || this.#loan.isOverdue) && !isBusy && hasStepForNextRun) return this.#suspend([], true);
     const waits = isHolding ? [] : takeCall(this.#newWaits);
     const isAwaited = this.#scheduler.hasAwaitedStep;
     const isBlocked = isAwaited && !isBusy && !hasStepForNextRun && this.#newWaits.length === 0;
@@ -548,8 +555,10 @@ export class WorkflowRun {
     }
     if (waits.length > 0) return this.#record(waits, []);
     if (action) this.#scheduler.wakeUpAt(action.until);
+    if (action?.type === "work") this.#loan.lendWhenDue();
     if (this.#hasStepOutcomes && (isAwaited || isBusy) && this.#hasOpenWait()) {
-      this.#follower.follow(action?.type === "linger" ? this.host.contendedQueues() : undefined);
+      if (action?.type === "linger") this.#follower.follow(this.host.contendedQueues(), 0);
+      else this.#follower.follow(undefined, isBusy ? 0 : this.host.slots.pollPauseMs);
     }
   }
 

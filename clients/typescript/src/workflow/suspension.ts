@@ -53,7 +53,10 @@ export class SuspensionRule {
 
     const timeoutMs = this.#workTimeoutMs();
     if (timeoutMs !== undefined) {
-      if (now < this.#beforeTimeLimit(activeAt + timeoutMs)) return { type: "work", until: now + WORK_POLL_MS };
+      const dueAt = this.#beforeTimeLimit(activeAt + timeoutMs);
+      // Each check counts the resources of all lenders, so many of them take turns.
+      const nextCheckAt = now + Math.max(WORK_POLL_MS, this.host.slots.pollPauseMs);
+      if (now < dueAt) return { type: "work", until: Math.min(dueAt, nextCheckAt) };
       return { type: "suspend", resume: false, warning: UNKNOWN_WORK_LINE };
     }
 
