@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use raftq_api::{Field, Release};
+use raftq_api::{Release, full::Field};
 use serde_json::{Map, Value, json};
 
 use crate::source::root;
@@ -45,7 +45,9 @@ fn job_fields_name_their_first_release() {
         let text = fs::read_to_string(directory.join("openapi.json")).expect("each release has a document");
         let released: Value = serde_json::from_str(&text).expect("the document is JSON");
         for field in Field::ALL {
-            let is_released = released["components"]["schemas"]["Job"]["properties"].get(field.name()).is_some();
+            let property = &released["components"]["schemas"]["Job"]["properties"][field.name()];
+            let is_selectable = property["x-list-marker"] != true || property["x-selectable"] == true;
+            let is_released = property.is_object() && is_selectable;
             assert_eq!(field.since() <= Release(minor), is_released, "`since` of {field:?} is wrong for {version}");
         }
     }

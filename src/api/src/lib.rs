@@ -1,6 +1,6 @@
 //! The public JSON types that clients and nodes exchange (docs/reference/http-api.md).
 //!
-//! The client and the server share these types, so they can't disagree. Decoding is strict: an unknown field is
+//! The client and the server share these types, so they can't disagree. Requests are strict: an unknown field is
 //! reported by name, an invalid value by path, and each job in a batch is rejected individually. User-supplied JSON
 //! (args, results, meta) passes through as text. The core's types know nothing about JSON except the names of plain
 //! enums, so the conversions live here. The core checks ranges and counts.
@@ -18,6 +18,7 @@
 //!
 //! - `endpoints` is the table of all operations, with their paths, permissions and types.
 //! - `messages` has the request and response bodies of each route, and `error` has the error responses.
+//! - `full` lists the complete forms of the messages that have outgrown their released structs.
 //! - `spec` has the job spec as a submitter writes it, and its conversions.
 //! - `filter` parses and evaluates the expressions that select jobs.
 //! - `json` decodes and validates JSON.
@@ -25,10 +26,13 @@
 //! - `releases` names the release that added a feature.
 //! - `inferred_facts` interprets the reports of older workers.
 
+mod compat;
 #[doc(hidden)]
 pub mod endpoints;
 mod error;
 mod filter;
+#[doc(hidden)]
+pub mod full;
 mod inferred_facts;
 pub mod json;
 mod messages;
@@ -42,6 +46,8 @@ mod tests;
 
 pub use crate::json::explain as explain_json;
 pub use crate::spec::exec_args::{ExecArgs, SleepArgs};
+#[doc(hidden)]
+pub use compat::*;
 #[doc(hidden)]
 pub use error::CauseDetails;
 pub use error::{CODES, ErrorBody, ErrorEnvelope, status_of};
@@ -68,10 +74,8 @@ pub use messages::access_responses::{
 #[doc(hidden)]
 pub use messages::activity::*;
 #[doc(hidden)]
-pub use messages::applications::{DeclaredLimitSpec, DeployRequest, DeployResponse, OwnedSchedule};
+pub use messages::applications::{DeclaredLimitSpec, DeployRequest, DeployResponse};
 pub use messages::backfill::{BackfillRequest, BackfillResponse, BackfillRun};
-#[doc(hidden)]
-pub use messages::bulk::WorkflowCounts;
 pub use messages::bulk::{BulkAnswer, BulkDo, BulkRefusal, BulkRequest, BulkResult, NamedAnswer, decode_bulk};
 pub use messages::claim::{
     Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, FreeSpec, WAIT_MS_MAX, WorkerRef,
@@ -85,8 +89,6 @@ pub use messages::cluster_status::{
     ClusterStatus, LeaderView, LevelPinView, MemberView, StateHashView, TlsPortView, TlsView, VoterChangeView,
 };
 pub use messages::demand::{DemandAnswer, DemandView};
-#[doc(hidden)]
-pub use messages::failures::FailureTruncation;
 pub use messages::failures::{FailureGroupView, FailureSelector, FailuresResponse};
 pub use messages::groups::{
     GroupCountsView, GroupListResponse, GroupResetResponse, GroupView, ReplaceMembersRequest, ReplaceMembersResponse,
@@ -99,14 +101,10 @@ pub use messages::job_actions::{
     JobAnswer, JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueRequest,
     QueueView, RerunRequest, RetryRequest, StatusName, parse_status, statuses_meant,
 };
-#[doc(hidden)]
-pub use messages::job_deadline::JobDeadline;
 pub use messages::job_details::JobDetails;
 #[doc(hidden)]
 pub use messages::job_fields::FieldDisplay;
 pub use messages::job_fields::{Field, JobRecord, Source};
-#[doc(hidden)]
-pub use messages::job_links::JobLinks;
 pub use messages::job_record::{
     AttemptRecord, BackoffRecord, BlockerRecord, NeedsRecord, OpRecord, ReasonRecord, UserJson,
 };
@@ -131,25 +129,19 @@ pub use messages::queue_admin::{
     ScheduleRemovedResponse,
 };
 #[doc(hidden)]
-pub use messages::receipts::{
-    CallExtras, Grant, GrantExtras, GrantsResponse, LeaseCall, Receipt, ReplayState, StepBackoff,
-};
+pub use messages::receipts::{CallExtras, LeaseCall, Receipt, ReplayState, StepBackoff};
 pub use messages::rerun::{RerunJobsRequest, RerunJobsResponse, RerunResult};
 #[doc(hidden)]
 pub use messages::results::{ResultPage, ResultRecord};
 pub use messages::retention::{DeleteAfter, QueueRetentionView};
-#[doc(hidden)]
-pub use messages::runs::RunNumber;
 pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
 #[doc(hidden)]
 pub use messages::schedule::{ScheduleSpec, ScheduledJob};
 #[doc(hidden)]
-pub use messages::schedule_runs::{BackfillFilter, ScheduleRunView, ScheduleRuns};
+pub use messages::schedule_runs::ScheduleRunView;
 pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
 #[doc(hidden)]
-pub use messages::signals::{Recipient, SignalRequest, UniqueSignalRequest, UniqueSignalResponse};
-#[doc(hidden)]
-pub use messages::stats::StatsClock;
+pub use messages::signals::{SignalRequest, UniqueSignalRequest, UniqueSignalResponse};
 pub use messages::stats::{HistoryResponse, LearnedNeedsView, RatesView, StatsResponse, TotalsView};
 #[doc(hidden)]
 pub use messages::steps::{ChildRecord, FinalRunView, RunningStepSpec, StepPage, StepRecord, StepSpec, StepVersion};
@@ -157,9 +149,7 @@ pub use messages::stops::StopCause;
 #[doc(hidden)]
 pub use messages::stops::{StopListResponse, StopView};
 #[doc(hidden)]
-pub use messages::stream::{StreamEnd, StreamEventView, StreamPage};
-#[doc(hidden)]
-pub use messages::submit::SubmitWarnings;
+pub use messages::stream::{StreamEventView, StreamPage};
 pub use messages::submit::{
     LimitDifference, Submission, SubmitAnswer, SubmitRequest, SubmitResult, decode_spec, decode_submission,
 };

@@ -11,6 +11,7 @@ use crate::{JobRecord, JobState, JobStatus, LogDoc, MaybeKnown, PolicyResponse, 
 
 /// A body of bytes, of the type `application/octet-stream`.
 #[derive(Clone, Copy, Debug)]
+#[cfg_attr(test, derive(Serialize, Deserialize))]
 pub struct OctetStream;
 
 #[cfg(test)]
@@ -18,6 +19,7 @@ schema::implement!(OctetStream, |_| serde_json::json!({ "type": "string", "forma
 
 /// A response that is not JSON, such as a command's output or a web page.
 #[derive(Clone, Copy, Debug)]
+#[cfg_attr(test, derive(Serialize, Deserialize))]
 pub struct TextBody;
 
 #[cfg(test)]

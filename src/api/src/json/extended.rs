@@ -1,7 +1,8 @@
-//! Adds fields to the JSON of a released struct.
+//! Adds fields to a released request that must remain a struct of its own. Other messages use `messages!`.
 //!
-//! Programs write those structs as literals, so a new field would break them. serde's `flatten` can write two structs
-//! as one object, but cannot read it: it supports neither raw JSON values nor the rejection of unknown fields.
+//! Released functions lend out a `Spec`, a `LeaseItem` or a `ScheduleRequest`, so the complete request has to contain
+//! one. serde's `flatten` can write two structs as one object, but cannot read it: it supports neither raw JSON values
+//! nor the rejection of unknown fields.
 
 use std::{
     borrow::Cow,

@@ -15,6 +15,7 @@ pub mod number;
 pub mod object;
 pub mod raw;
 pub mod suggest;
+pub(crate) mod unknown_fields;
 
 use std::fmt;
 

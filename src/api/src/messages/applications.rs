@@ -11,10 +11,9 @@ use raftq_types::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::schedule::ScheduleView;
 #[cfg(test)]
 use crate::openapi::schema;
-use crate::{JobSpec, PauseRequest, ScheduleSpec, json::object};
+use crate::{PauseRequest, ScheduleSpec, json::object};
 
 /// Everything that an application declares.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -59,18 +58,6 @@ schema::implement!(DeclaredLimitSpec, |_| {
 pub struct DeployResponse {
     /// The schedules, the limit groups and then the queues, each sorted by name.
     pub changes: Vec<DeployChange>,
-}
-
-/// A schedule and its owner, as nodes send it. [`ScheduleView`] itself cannot gain fields.
-#[derive(Clone, Debug, Serialize)]
-pub struct OwnedSchedule {
-    #[serde(flatten)]
-    pub schedule: ScheduleView,
-    /// Takes the place of the view's own `spec`, which lacks the newer fields.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub spec: Option<Box<JobSpec>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub application: Option<Arc<str>>,
 }
 
 impl DeployRequest {

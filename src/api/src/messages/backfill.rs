@@ -3,22 +3,24 @@
 use serde::{Deserialize, Serialize};
 
 use crate::JobId;
-#[cfg(test)]
-use crate::openapi::schema;
 
-/// Submits a schedule's job for each of its occurrences in a past range.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Backfill"))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::BackfillFilter>))]
-pub struct BackfillRequest {
-    /// The start of the range, in milliseconds since 1970.
-    pub from: u64,
-    /// The end of the range, which includes this time.
-    pub to: u64,
-    /// Only lists the occurrences.
-    #[serde(default)]
-    pub dry_run: bool,
+super::messages! {
+    /// Submits a schedule's job for each of its occurrences in a past range.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(deny_unknown_fields)]
+    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Backfill"))]
+    pub struct BackfillRequest {
+        /// The start of the range, in milliseconds since 1970.
+        pub from: u64,
+        /// The end of the range, which includes this time.
+        pub to: u64,
+        /// Only lists the occurrences.
+        #[serde(default)]
+        pub dry_run: bool,
+    } adds {
+        /// Selects only the occurrences that have no run, or whose newest run has failed or was canceled.
+        pub missing: Option<bool>,
+    }
 }
 
 /// The runs of a backfill, oldest first.

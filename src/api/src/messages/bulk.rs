@@ -6,10 +6,7 @@ use raftq_types::{applied, command::Command, ids::JobId, limits, refusal::Refusa
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, value::RawValue};
 
-use super::{
-    extended::extra_fields,
-    job_actions::{BuryRequest, CancelRequest, JobAnswer, JobBrief, Nothing, PriorityRequest, RetryRequest},
-};
+use super::job_actions::{BuryRequest, CancelRequest, JobAnswer, JobBrief, Nothing, PriorityRequest, RetryRequest};
 #[cfg(test)]
 use crate::openapi::{schema, untyped};
 use crate::{Patch, error::ErrorBody, json::decode::decode};
@@ -196,46 +193,73 @@ fn build_command(verb: &str, fields: &Map<String, Value>, ids: Vec<JobId>) -> Re
     })
 }
 
-/// The results of one chunk, counted.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
-pub struct BulkAnswer {
-    /// The number of selected jobs.
-    pub matched: u64,
-    pub changed: u64,
-    /// The number of jobs that needed no change.
-    pub unchanged: u64,
-    pub refused: u64,
-    /// The first 100 rejections.
-    pub refusals: Vec<BulkRefusal>,
-    /// For `retry`: the number of selected jobs that were skipped because they are on hold.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub skipped_on_hold: Option<u64>,
-    /// For a dry run: the number of selected jobs that the action would change. Older nodes omit this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub would_change: Option<u64>,
-    /// For a cancel: the other jobs that end too, because they depend on a canceled job. Omitted if empty.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub dependents: Vec<JobId>,
-    /// The `after` field for the next request, or null at the end.
-    pub next: Option<String>,
-}
+super::messages! {
+    use crate::full::JobBrief;
 
-impl BulkAnswer {
-    /// Creates a response with the cursor `next` and all counts at zero.
-    pub fn new(next: Option<JobId>) -> Self {
-        Self { next: next.map(|id| id.to_string()), ..Self::default() }
-    }
-}
-
-extra_fields! {
-    pub struct WorkflowCounts {
+    /// The results of one chunk, counted.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+    pub struct BulkAnswer {
+        /// The number of selected jobs.
+        pub matched: u64,
+        pub changed: u64,
+        /// The number of jobs that needed no change.
+        pub unchanged: u64,
+        pub refused: u64,
+        /// The first 100 rejections.
+        pub refusals: Vec<BulkRefusal>,
+        /// For `retry`: the number of selected jobs that were skipped because they are on hold.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub skipped_on_hold: Option<u64>,
+        /// For a dry run: the number of selected jobs that the action would change. Older nodes omit this field.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub would_change: Option<u64>,
+        /// For a cancel: the other jobs that end too, because they depend on a canceled job. Omitted if empty.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub dependents: Vec<JobId>,
+        /// The `after` field for the next request, or null at the end.
+        pub next: Option<String>,
+    } adds {
         /// For a dry run of `delete`: the number of workflows that have started and not finished, and that would be
         /// deleted without their compensation. Omitted if 0.
         pub started_workflows: Option<u64>,
         /// For `retry`: the number of selected jobs that were skipped because a parent workflow has received
         /// their failure. Omitted if 0.
         pub skipped_children: Option<u64>,
+    }
+
+    /// The results of a bulk action.
+    ///
+    /// This is the response to a request that lists job IDs. It includes a result for each job.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BulkAnswer"))]
+    pub struct NamedAnswer {
+        #[serde(flatten)]
+        pub counts: BulkAnswer,
+        /// Present only if the request lists job IDs: each job's `id`, `ok`, `changed`, `job` and `error`.
+        #[serde(default)]
+        #[cfg_attr(test, schemars(with = "Vec<schema::Object>", transform = schema::optional))]
+        pub results: Vec<BulkResult>,
+    }
+
+    /// The result for one job of a request that lists job IDs.
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    pub struct BulkResult {
+        pub id: JobId,
+        pub ok: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub changed: Option<bool>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub job: Option<JobBrief>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub error: Option<ErrorBody>,
+    }
+}
+
+impl BulkAnswer {
+    /// Creates a response with the cursor `next` and all counts at zero.
+    pub fn new(next: Option<JobId>) -> Self {
+        Self { next: next.map(|id| id.to_string()), ..Self::default() }
     }
 }
 
@@ -249,17 +273,10 @@ pub struct BulkRefusal {
     pub message: String,
 }
 
-/// The result for one job of a request that lists job IDs.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct BulkResult {
-    pub id: JobId,
-    pub ok: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub changed: Option<bool>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub job: Option<JobBrief>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub error: Option<ErrorBody>,
+impl full::BulkResult {
+    pub fn new(id: JobId, result: &Result<applied::JobBrief, Refusal>) -> Self {
+        BulkResult::new(id, result).into()
+    }
 }
 
 impl BulkResult {
@@ -272,19 +289,4 @@ impl BulkResult {
             Err(refusal) => Self { id, ok: false, changed: None, job: None, error: Some(refusal.into()) },
         }
     }
-}
-
-/// The results of a bulk action.
-///
-/// This is the response to a request that lists job IDs. It includes a result for each job.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BulkAnswer"))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<WorkflowCounts>))]
-pub struct NamedAnswer {
-    #[serde(flatten)]
-    pub counts: BulkAnswer,
-    /// Present only if the request lists job IDs: each job's `id`, `ok`, `changed`, `job` and `error`.
-    #[serde(default)]
-    #[cfg_attr(test, schemars(with = "Vec<schema::Object>", transform = schema::optional))]
-    pub results: Vec<BulkResult>,
 }

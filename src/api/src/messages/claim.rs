@@ -19,7 +19,7 @@ use crate::{
     error::ErrorBody,
     json::{
         number::{Cores, Priority},
-        object,
+        object, unknown_fields,
     },
     spec::{
         Body, NeedsSpec,
@@ -244,18 +244,49 @@ impl From<command::Free> for FreeSpec {
     }
 }
 
-/// The granted jobs.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct ClaimAnswer {
-    pub jobs: Vec<ClaimedJob>,
-    /// How long the claim waited. The leases count from the first try of the request plus this time.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub waited_ms: Option<u64>,
-    /// What the cluster supports.
-    #[serde(default)]
-    #[cfg_attr(test, schemars(transform = schema::optional))]
-    pub capabilities: Capabilities,
+super::messages! {
+    use crate::ReplayState;
+
+    /// The granted jobs.
+    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema))]
+    pub struct ClaimAnswer {
+        pub jobs: Vec<ClaimedJob>,
+        /// How long the claim waited. The leases count from the first try of the request plus this time.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub waited_ms: Option<u64>,
+        /// What the cluster supports.
+        #[serde(default)]
+        #[cfg_attr(test, schemars(transform = schema::optional))]
+        pub capabilities: Capabilities,
+    }
+
+    /// A job and its lease. For a claim by `ids`, an entry can instead explain why a job was not granted.
+    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Grant"))]
+    pub struct ClaimedJob {
+        /// False if the job was not granted, and otherwise absent.
+        #[serde(default = "yes", skip_serializing_if = "is_true")]
+        pub ok: bool,
+        pub job: ClaimedSummary,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub op: Option<ClaimedOp>,
+        /// The lease ID, which each call about this job requires.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub lease: Option<LeaseId>,
+        /// The lease duration, counted from when the claim was sent, plus `waited_ms`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub lease_ms: Option<u64>,
+        /// Whether the job counts as started. Absent if false, and on older nodes.
+        #[serde(default, skip_serializing_if = "is_false")]
+        pub started: bool,
+        /// Why the job was not granted.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub error: Option<ErrorBody>,
+    } adds {
+        /// Present if the calls of this run can have a `receipt`.
+        pub replay: Option<ReplayState>,
+    }
 }
 
 /// The parts of the worker protocol that a cluster supports. An absent field means false.
@@ -311,31 +342,6 @@ impl Capabilities {
     }
 }
 
-/// A job and its lease. For a claim by `ids`, an entry can instead explain why a job was not granted.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Grant"))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::GrantExtras>))]
-pub struct ClaimedJob {
-    /// False if the job was not granted, and otherwise absent.
-    #[serde(default = "yes", skip_serializing_if = "is_true")]
-    pub ok: bool,
-    pub job: ClaimedSummary,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub op: Option<ClaimedOp>,
-    /// The lease ID, which each call about this job requires.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lease: Option<LeaseId>,
-    /// The lease duration, counted from when the claim was sent, plus `waited_ms`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lease_ms: Option<u64>,
-    /// Whether the job counts as started. Absent if false, and on older nodes.
-    #[serde(default, skip_serializing_if = "is_false")]
-    pub started: bool,
-    /// Why the job was not granted.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub error: Option<ErrorBody>,
-}
-
 fn yes() -> bool {
     true
 }
@@ -361,7 +367,7 @@ pub struct ClaimedSummary {
     pub priority: Option<Priority>,
     #[serde(default)]
     pub groups: Vec<Arc<str>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "unknown_fields::optional_needs")]
     pub needs: Option<NeedsSpec>,
     /// Null if the job has no metadata.
     #[serde(default)]

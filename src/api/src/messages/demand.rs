@@ -31,6 +31,7 @@ pub struct DemandView {
     pub queue: Arc<str>,
     pub limits: Vec<Arc<str>>,
     /// Rounded up to whole cores, to GB of memory and disk, and to half hours, unless the query has `exact`.
+    #[serde(deserialize_with = "crate::json::unknown_fields::needs")]
     pub needs: NeedsSpec,
     /// The named resources that each job requests. Omitted if empty.
     #[serde(default, skip_serializing_if = "ResourceAmounts::is_empty")]

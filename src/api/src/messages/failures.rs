@@ -1,6 +1,5 @@
 //! The response of `GET /v1/failures`.
 
-use crate::json::extended::extra_fields;
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{JobState, MaybeKnown};
@@ -11,60 +10,57 @@ use serde::{Deserialize, Serialize};
 #[cfg(test)]
 const FAILURE_STATUSES: [Status; 3] = [Status::Buried, Status::Error, Status::Delayed];
 
-extra_fields! {
-    pub struct FailureTruncation {
+super::messages! {
+    /// Failed jobs in groups.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(default)]
+    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Failures"))]
+    pub struct FailuresResponse {
+        /// The groups that block the most jobs come first.
+        pub groups: Vec<FailureGroupView>,
+        /// Failed jobs up to this ID were not examined. Null if the scan was complete. Pass this value as `after` in a bulk
+        /// request for a group.
+        pub after: Option<String>,
+    } adds {
         /// The number of groups beyond the first 50, which are not listed. Omitted if 0.
         pub omitted_groups: Option<u64>,
         /// True if there were too many dependencies to follow, so that `blocks` is a lower bound. Otherwise omitted.
         pub blocks_capped: Option<bool>,
     }
-}
 
-/// Failed jobs in groups.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Failures"))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<FailureTruncation>))]
-pub struct FailuresResponse {
-    /// The groups that block the most jobs come first.
-    pub groups: Vec<FailureGroupView>,
-    /// Failed jobs up to this ID were not examined. Null if the scan was complete. Pass this value as `after` in a bulk
-    /// request for a group.
-    pub after: Option<String>,
-}
-
-/// Jobs that failed in the same way. Times are in milliseconds since the Unix epoch.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "FailureGroup"))]
-pub struct FailureGroupView {
-    pub count: u64,
-    /// The number of jobs that wait for these jobs, directly or indirectly.
-    #[cfg_attr(test, schemars(transform = schema::optional))]
-    pub blocks: u64,
-    /// `failed` or `retrying`. Older nodes omit this field.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub state: Option<MaybeKnown<JobState>>,
-    #[cfg_attr(test, schemars(extend("enum" = FAILURE_STATUSES.map(Status::name))))]
-    pub status: String,
-    pub fail_reason: String,
-    pub exit_code: Option<i32>,
-    /// For example, `ended by signal 9`. Present only if a signal terminated the jobs.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub signal: Option<String>,
-    /// Present only if a signal terminated the jobs.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub signal_number: Option<i32>,
-    /// The example's error line.
-    pub error_line: Option<String>,
-    /// At most 5 of their queues.
-    pub queues: Vec<String>,
-    /// The ID of the newest job that blocks other jobs, or else of the newest job.
-    pub example: u64,
-    pub first_at: u64,
-    pub last_at: u64,
-    /// Selects the group's jobs in a list request or a bulk request.
-    pub select: FailureSelector,
+    /// Jobs that failed in the same way. Times are in milliseconds since the Unix epoch.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(default)]
+    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "FailureGroup"))]
+    pub struct FailureGroupView {
+        pub count: u64,
+        /// The number of jobs that wait for these jobs, directly or indirectly.
+        #[cfg_attr(test, schemars(transform = schema::optional))]
+        pub blocks: u64,
+        /// `failed` or `retrying`. Older nodes omit this field.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub state: Option<MaybeKnown<JobState>>,
+        #[cfg_attr(test, schemars(extend("enum" = FAILURE_STATUSES.map(Status::name))))]
+        pub status: String,
+        pub fail_reason: String,
+        pub exit_code: Option<i32>,
+        /// For example, `ended by signal 9`. Present only if a signal terminated the jobs.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub signal: Option<String>,
+        /// Present only if a signal terminated the jobs.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub signal_number: Option<i32>,
+        /// The example's error line.
+        pub error_line: Option<String>,
+        /// At most 5 of their queues.
+        pub queues: Vec<String>,
+        /// The ID of the newest job that blocks other jobs, or else of the newest job.
+        pub example: u64,
+        pub first_at: u64,
+        pub last_at: u64,
+        /// Selects the group's jobs in a list request or a bulk request.
+        pub select: FailureSelector,
+    } adds {}
 }
 
 /// Selects the jobs of a failure group in `POST /v1/jobs/bulk` and `GET /v1/jobs`.

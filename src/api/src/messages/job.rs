@@ -3,7 +3,7 @@
 //! The caller chooses the fields. Each field declares the rows that it needs ([`Field::source`]), and only those rows
 //! are read.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
     ids::{JobId, WallMs},
@@ -17,13 +17,11 @@ use serde::{
 
 use super::{
     job_actions::StatusName,
-    job_deadline::serialize_deadline,
-    job_fields::{Field, FieldDisplay},
-    job_links::links_of,
+    job_fields::{FieldDisplay, full::Field},
     op::OpDoc,
     title::title,
 };
-use crate::{JobDetails, JobState, WaitReasonView, WithState, attempt_error_line, json::number::to_seconds};
+use crate::{JobDetails, JobState, WaitReasonView, attempt_error_line, full::BlockerRecord, json::number::to_seconds};
 
 /// The data of one job, limited to what the client requested and what has been read so far.
 #[derive(Clone, Debug)]
@@ -92,13 +90,17 @@ pub struct JobDoc<'a> {
     pub(super) parts: &'a JobParts,
     pub(super) wait_reasons: &'a [WaitReasonView],
     blocker_states: Option<&'a BTreeMap<JobId, JobState>>,
-    fields: &'a [Field],
+    fields: Cow<'a, [Field]>,
     similar: Option<u64>,
 }
 
 impl<'a> JobDoc<'a> {
     /// Leaves `wait_reasons` empty. To include the reasons, use [`JobDetails::to_doc`].
-    pub fn new(parts: &'a JobParts, fields: &'a [Field]) -> Self {
+    pub fn new(parts: &'a JobParts, fields: &'a [crate::Field]) -> Self {
+        Self::select(parts, fields.iter().copied().map(Field::from).collect())
+    }
+
+    pub(super) fn select(parts: &'a JobParts, fields: Cow<'a, [Field]>) -> Self {
         Self { parts, wait_reasons: &[], blocker_states: None, fields, similar: None }
     }
 
@@ -106,9 +108,29 @@ impl<'a> JobDoc<'a> {
         Self { wait_reasons: &details.wait_reasons, blocker_states: Some(&details.blocker_states), ..self }
     }
 
-    pub(super) fn blockers(&self) -> Vec<WithState<&'a Blocker>> {
-        let state = |id: JobId| self.blocker_states.and_then(|states| states.get(&id)).copied();
-        self.parts.blocked_by.iter().map(|blocker| WithState::new(blocker, state(blocker.id).into())).collect()
+    pub(super) fn blockers(&self) -> Vec<BlockerRecord> {
+        let records = self.parts.blocked_by.iter().map(|blocker| BlockerRecord {
+            id: blocker.id,
+            status: blocker.status.map(|status| status.0.into()),
+            state: self.blocker_states.and_then(|states| states.get(&blocker.id)).copied().map(Into::into),
+        });
+        records.collect()
+    }
+
+    /// Older clients get a whole job by listing every released field.
+    fn is_whole(&self) -> bool {
+        self.fields.iter().filter_map(|field| field.to_released()).count() == crate::Field::ALL.len()
+    }
+
+    /// Returns the fields that accompany the selected ones.
+    fn implied_fields(&self) -> &'static [Field] {
+        if self.is_whole() {
+            return Field::ADDED;
+        }
+
+        // Whoever reads a status must learn that the work goes on elsewhere.
+        let has_continued = self.parts.job.continued_as().is_some();
+        if has_continued && self.fields.contains(&Field::Status) { &[Field::ContinuedAs] } else { &[] }
     }
 
     /// Marks the job as an example of `count` similar ones.
@@ -121,20 +143,18 @@ impl<'a> JobDoc<'a> {
 impl Serialize for JobDoc<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(self.fields.len()))?;
-        // A caller that selects a count explicitly gets the zero.
-        let is_whole = self.fields.len() == Field::ALL.len();
-        for &field in self.fields {
+        let is_whole = self.is_whole();
+        let implied = self.implied_fields().iter().filter(|field| !self.fields.contains(field));
+
+        for &field in self.fields.iter().chain(implied) {
             let value = FieldValue { doc: self, field };
-            if !(is_whole && value.is_omitted_zero()) {
+            // A caller that selects a count explicitly gets the zero.
+            let is_omitted = value.is_omitted_null() || (is_whole && value.is_omitted_zero());
+            if !is_omitted {
                 map.serialize_entry(field.name(), &value)?;
             }
         }
-        for (name, id) in links_of(&self.parts.job, self.fields) {
-            map.serialize_entry(name, &id)?;
-        }
-        if is_whole {
-            serialize_deadline(&self.parts.job, &mut map)?;
-        }
+
         if let Some(similar) = self.similar {
             map.serialize_entry("similar", &similar)?;
         }
@@ -148,6 +168,10 @@ struct FieldValue<'a> {
 }
 
 impl FieldValue<'_> {
+    fn is_omitted_null(&self) -> bool {
+        self.field.to_released().is_none() && serde_json::to_value(self).is_ok_and(|value| value.is_null())
+    }
+
     fn is_omitted_zero(&self) -> bool {
         self.field.display().contains(&FieldDisplay::OmitZero)
             && serde_json::to_value(self).is_ok_and(|count| count == 0)

@@ -6,6 +6,7 @@ use super::{
     retention::{DeleteAfter, QueueRetentionView},
     settings::given,
 };
+use crate::{JobState, MaybeKnown};
 #[cfg(test)]
 use raftq_types::limits;
 use raftq_types::{
@@ -104,15 +105,34 @@ pub struct RerunRequest {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(extend("properties" = {})))]
 pub struct Nothing {}
 
-/// The response to an action on one job.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<untyped::Dependents>))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::Recipient>))]
-pub struct JobAnswer {
-    pub job: JobBrief,
-    /// False if there was nothing to do.
-    pub changed: bool,
+super::messages! {
+    /// The response to an action on one job.
+    #[derive(Clone, Debug, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema))]
+    pub struct JobAnswer {
+        pub job: JobBrief,
+        /// False if there was nothing to do.
+        pub changed: bool,
+    } adds {
+        /// For a cancel: the other jobs that end too, because they depend on a canceled job. Omitted if empty.
+        pub dependents: Vec<JobId>,
+        /// For a signal: the state of the job that has accepted it. A failed job reads no signal until it is retried.
+        pub state: Option<MaybeKnown<JobState>>,
+        /// For a signal: the `after` parameter with which to read the reply from the job's stream.
+        pub stream_after: Option<u64>,
+    }
+
+    /// A job's status after a change.
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema))]
+    pub struct JobBrief {
+        pub id: JobId,
+        pub status: StatusName,
+        pub version: Index,
+    } adds {
+        /// The state that goes with `status`. Absent if the node cannot tell which of two states the job had.
+        pub state: Option<MaybeKnown<JobState>>,
+    }
 }
 
 /// The response of `POST /v1/jobs/{id}/cancel`.
@@ -125,23 +145,16 @@ pub struct CancelResponse {
     pub dependents: Vec<JobId>,
 }
 
-#[cfg(test)]
-schema::same_as!(CancelResponse, JobAnswer);
-
-/// A job's status after a change.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::StateField>))]
-pub struct JobBrief {
-    pub id: JobId,
-    pub status: StatusName,
-    pub version: Index,
-}
-
 impl From<applied::JobBrief> for JobAnswer {
     fn from(brief: applied::JobBrief) -> Self {
         let job = JobBrief { id: brief.id, status: StatusName(brief.status), version: brief.version };
         Self { job, changed: brief.changed }
+    }
+}
+
+impl From<applied::JobBrief> for full::JobAnswer {
+    fn from(brief: applied::JobBrief) -> Self {
+        JobAnswer::from(brief).into()
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
 
 use raftq_types::job::Job;
 
-use crate::{Field, JobDoc, JobId, JobParts, JobState, WaitReasonView};
+use crate::{Field, JobDoc, JobId, JobParts, JobState, WaitReasonView, full};
 
 /// Extends [`JobParts`], which cannot gain fields because released programs may list all of its fields.
 #[derive(Clone, Debug)]
@@ -29,6 +29,12 @@ impl JobDetails {
     /// Selects the fields to serialize.
     pub fn to_doc<'a>(&'a self, fields: &'a [Field]) -> JobDoc<'a> {
         JobDoc::new(&self.parts, fields).with_details(self)
+    }
+
+    /// Like [`Self::to_doc`], for any field.
+    #[doc(hidden)]
+    pub fn select<'a>(&'a self, fields: &'a [full::Field]) -> JobDoc<'a> {
+        JobDoc::select(&self.parts, fields.into()).with_details(self)
     }
 }
 

@@ -10,7 +10,7 @@ use serde_json::{Value, value::RawValue};
 use super::{
     field_type::{FieldType, Filterable, ValueKind, field_type_of, filterable},
     job_fields::JobRecord,
-    job_status::JobStatus,
+    job_status::{JobStatus, MaybeKnown},
 };
 #[cfg(test)]
 use crate::openapi::schema;
@@ -85,7 +85,6 @@ filterable! {
     #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(default)]
     #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Attempt"))]
-    #[cfg_attr(test, schemars(transform = schema::add_fields::<crate::RunNumber>))]
     pub struct AttemptRecord {
         /// The attempt number, starting at 1, or 0 if the run did not count as an attempt.
         pub attempt: u32,
@@ -133,19 +132,26 @@ filterable! {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         #[cfg_attr(test, schemars(transform = schema::optional))]
         pub gpus: Vec<String>,
-    } adds { run: Option<u32> }
+    } adds {
+        /// The position in the op's whole history, from 1. Unlike `attempt`, it also counts interrupted runs, and is
+        /// never reused. Absent if no worker held the job.
+        #[cfg_attr(test, schemars(transform = schema::list_marker))]
+        pub run: Option<u32>,
+    }
 
     /// A job that another job waits for.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(default)]
     #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Blocker"))]
-    #[cfg_attr(test, schemars(transform = schema::add_fields::<crate::StateField>))]
     pub struct BlockerRecord {
         /// The job ID.
         pub id: JobId,
         /// Null if the job finished while the node built the response.
         pub status: Option<JobStatus>,
-    } adds { state: Option<JobState> }
+    } adds {
+        /// The state that goes with `status`. Absent if the node cannot tell which of two states the job had.
+        pub state: Option<MaybeKnown<JobState>>,
+    }
 
     /// A reason that a user gave for an action on a job.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -189,7 +195,13 @@ filterable! {
 schema::same_as!(NeedsRecord, crate::NeedsSpec);
 
 #[cfg(test)]
+schema::same_as!(full::NeedsRecord, crate::NeedsSpec);
+
+#[cfg(test)]
 schema::same_as!(BackoffRecord, crate::Backoff);
+
+#[cfg(test)]
+schema::same_as!(full::BackoffRecord, crate::Backoff);
 
 /// A user's JSON as unparsed text, which preserves large numbers and the order of keys. `None` means null or absent.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -199,34 +211,42 @@ pub struct UserJson(pub Option<Box<RawValue>>);
 #[cfg(test)]
 schema::same_as!(UserJson, Value);
 
-impl JobRecord {
-    /// Returns the last attempt that actually ran. Requires the field `ops`.
-    pub fn last_attempt(&self) -> Option<&AttemptRecord> {
-        self.ops.iter().rev().find_map(|op| op.history.iter().rfind(|attempt| attempt.has_run()))
-    }
+/// Gives the released records and the complete records the same methods.
+macro_rules! record_methods {
+    ($job:ty, $attempt:ty) => {
+        impl $job {
+            /// Returns the last attempt that actually ran. Requires the field `ops`.
+            pub fn last_attempt(&self) -> Option<&$attempt> {
+                self.ops.iter().rev().find_map(|op| op.history.iter().rfind(|attempt| attempt.has_run()))
+            }
 
-    /// Returns the field `suspended` if this release knows its value.
-    pub fn known_suspension(&self) -> Option<Suspension> {
-        self.suspended.as_ref()?.known()
-    }
+            /// Returns the field `suspended` if this release knows its value.
+            pub fn known_suspension(&self) -> Option<Suspension> {
+                self.suspended.as_ref()?.known()
+            }
 
-    /// Returns the field `lease_phase` if this release knows its value.
-    pub fn known_lease_phase(&self) -> Option<LeasePhase> {
-        self.lease_phase.as_ref()?.known()
-    }
+            /// Returns the field `lease_phase` if this release knows its value.
+            pub fn known_lease_phase(&self) -> Option<LeasePhase> {
+                self.lease_phase.as_ref()?.known()
+            }
+        }
+
+        impl $attempt {
+            /// Returns the signal that terminated the process, even if an older node omitted the field `signal`.
+            pub fn terminating_signal(&self) -> Option<i32> {
+                self.signal.or_else(|| inferred_facts::signal(self.fail_reason.as_deref(), self.error.as_deref()))
+            }
+
+            /// Returns false for the attempt of an op after a failed op, which only copies the failure.
+            pub fn has_run(&self) -> bool {
+                self.fail_reason.as_deref() != Some(PRECEDING_OP)
+            }
+        }
+    };
 }
 
-impl AttemptRecord {
-    /// Returns the signal that terminated the process, even if an older node omitted the field `signal`.
-    pub fn terminating_signal(&self) -> Option<i32> {
-        self.signal.or_else(|| inferred_facts::signal(self.fail_reason.as_deref(), self.error.as_deref()))
-    }
-
-    /// Returns false for the attempt of an op after a failed op, which only copies the failure.
-    pub fn has_run(&self) -> bool {
-        self.fail_reason.as_deref() != Some(PRECEDING_OP)
-    }
-}
+record_methods!(JobRecord, AttemptRecord);
+record_methods!(crate::full::JobRecord, full::AttemptRecord);
 
 impl UserJson {
     /// Returns whether the value is null or absent.

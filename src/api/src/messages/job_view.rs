@@ -1,4 +1,4 @@
-//! Responses about one job, and the partial job types of earlier releases. [`JobRecord`](crate::JobRecord) is complete.
+//! Responses about one job, and the partial job types of earlier releases. [`JobRecord`](crate::JobRecord) has more.
 //!
 //! A response contains only the requested fields, and nodes of other releases have other fields. Every field therefore
 //! has a default, and statuses are strings, so that an unknown status still decodes.
@@ -10,9 +10,10 @@ use serde_json::Value;
 use super::job_record::null_as_default;
 #[cfg(test)]
 use crate::openapi::schema;
+use crate::{JobState, MaybeKnown};
 use crate::{ResourceAmounts, WaitReasonView, inferred_facts};
 
-/// The commonly used fields of a job. Prefer [`JobRecord`](crate::JobRecord), which has all fields.
+/// The commonly used fields of a job. Prefer [`JobRecord`](crate::JobRecord), which has more.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct JobView {
@@ -128,59 +129,71 @@ pub struct AttemptView {
     pub summary: Option<String>,
 }
 
-/// A job that another job waits for.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct BlockerView {
-    pub id: u64,
-    /// Null if the job finished while the node built the response.
-    pub status: Option<String>,
-}
+#[cfg(test)]
+schema::same_as!(BlockerView, full::BlockerView);
 
 #[cfg(test)]
-schema::same_as!(BlockerView, super::job_record::BlockerRecord);
+schema::same_as!(full::BlockerView, crate::full::BlockerRecord);
 
-/// Why a job is not running.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Why"))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::StateField>))]
-pub struct WhyResponse {
-    /// The jobs that this job waits for.
-    pub blocked_by: Vec<BlockerView>,
-    pub id: u64,
-    /// When a delayed job will be queued.
-    pub ready_at: Option<u64>,
-    #[cfg_attr(test, schemars(with = "crate::StatusName"))]
-    pub status: String,
-    pub version: u64,
-    /// The reasons in the wording of earlier releases. Prefer `wait_reasons` and `explanation`.
-    pub why: Vec<String>,
-    /// The obstacles, the last failure and a hint, for people.
-    ///
-    /// Older nodes send only `why`.
-    #[cfg_attr(test, schemars(transform = schema::optional))]
-    pub explanation: Vec<String>,
-    /// Why the job is not running.
-    #[cfg_attr(test, schemars(transform = schema::optional))]
-    pub wait_reasons: Vec<WaitReasonView>,
-    /// The jobs at the ends of the dependency chains that this job waits for.
-    #[cfg_attr(test, schemars(transform = schema::optional))]
-    pub root_causes: Vec<RootCauseView>,
-}
+super::messages! {
+    /// Why a job is not running.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(default)]
+    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Why"))]
+    pub struct WhyResponse {
+        /// The jobs that this job waits for.
+        pub blocked_by: Vec<BlockerView>,
+        pub id: u64,
+        /// When a delayed job will be queued.
+        pub ready_at: Option<u64>,
+        #[cfg_attr(test, schemars(with = "crate::StatusName"))]
+        pub status: String,
+        pub version: u64,
+        /// The reasons in the wording of earlier releases. Prefer `wait_reasons` and `explanation`.
+        pub why: Vec<String>,
+        /// The obstacles, the last failure and a hint, for people.
+        ///
+        /// Older nodes send only `why`.
+        #[cfg_attr(test, schemars(transform = schema::optional))]
+        pub explanation: Vec<String>,
+        /// Why the job is not running.
+        #[cfg_attr(test, schemars(transform = schema::optional))]
+        pub wait_reasons: Vec<WaitReasonView>,
+        /// The jobs at the ends of the dependency chains that this job waits for.
+        #[cfg_attr(test, schemars(transform = schema::optional))]
+        pub root_causes: Vec<RootCauseView>,
+    } adds {
+        /// The state that goes with `status`. Absent if the node cannot tell which of two states the job had.
+        pub state: Option<MaybeKnown<JobState>>,
+    }
 
-/// A job that another job waits for, directly or indirectly, and that does not itself wait for a job.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RootCause"))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::StateField>))]
-pub struct RootCauseView {
-    pub id: u64,
-    #[cfg_attr(test, schemars(with = "crate::StatusName"))]
-    pub status: String,
-    pub suspended: Option<Suspension>,
-    /// Why the job is not running.
-    pub wait_reasons: Vec<WaitReasonView>,
+    /// A job that another job waits for.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(default)]
+    pub struct BlockerView {
+        pub id: u64,
+        /// Null if the job finished while the node built the response.
+        pub status: Option<String>,
+    } adds {
+        /// The state that goes with `status`. Absent if the node cannot tell which of two states the job had.
+        pub state: Option<MaybeKnown<JobState>>,
+    }
+
+    /// A job that another job waits for, directly or indirectly, and that does not itself wait for a job.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(default)]
+    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RootCause"))]
+    pub struct RootCauseView {
+        pub id: u64,
+        #[cfg_attr(test, schemars(with = "crate::StatusName"))]
+        pub status: String,
+        pub suspended: Option<Suspension>,
+        /// Why the job is not running.
+        pub wait_reasons: Vec<WaitReasonView>,
+    } adds {
+        /// The state that goes with `status`. Absent if the node cannot tell which of two states the job had.
+        pub state: Option<MaybeKnown<JobState>>,
+    }
 }
 
 /// The text and attempt number in the response of `GET /v1/jobs/{id}/output`.

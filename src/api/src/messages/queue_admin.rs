@@ -46,7 +46,7 @@ pub struct ScheduleListResponse<S = ScheduleView> {
     pub schedules: Vec<S>,
 }
 
-/// When a schedule is next due. Unlike [`ScheduleView`], this type decodes schedules with options of later releases.
+/// When a schedule is next due.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct ScheduleDueView {

@@ -14,22 +14,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{
-    claim::{Capabilities, ClaimedJob},
     extended::{Extended, extra_fields},
-    lease_results::LeaseResult,
     leases::LeaseItem,
 };
 use crate::json::object;
 
-pub type Grant = Extended<ClaimedJob, GrantExtras>;
 pub type LeaseCall = Extended<LeaseItem, CallExtras>;
-
-extra_fields! {
-    pub struct GrantExtras {
-        /// Present if the calls of this run can have a `receipt`.
-        pub replay: Option<ReplayState>,
-    }
-}
 
 extra_fields! {
     pub struct CallExtras {
@@ -124,19 +114,6 @@ pub struct Receipt {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX)))]
     pub resume_after_ms: Option<u64>,
-}
-
-/// A [`ClaimAnswer`](crate::ClaimAnswer) or a [`LeasesAnswer`](crate::LeasesAnswer) with complete grants.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct GrantsResponse {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub results: Option<Vec<LeaseResult>>,
-    pub jobs: Vec<Grant>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub waited_ms: Option<u64>,
-    pub capabilities: Capabilities,
 }
 
 impl StepBackoff {

@@ -13,14 +13,14 @@ use raftq_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::submit::encode_environment;
+use super::{declare::IntoFull, schedule_runs::ScheduleRunView, submit::encode_environment};
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{
     error::ErrorBody,
     json::{
         extended::{Extended, extra_fields},
-        object,
+        object, unknown_fields,
     },
     spec::{Spec, extras::JobSpec},
 };
@@ -71,6 +71,9 @@ pub struct ScheduleRequest {
 
 /// A schedule's definition, whose `spec` is in the extra fields instead of the base.
 pub type ScheduleSpec = Extended<ScheduleRequest, ScheduledJob>;
+
+#[cfg(test)]
+schema::same_as!(ScheduleSpec, ScheduleRequest);
 
 extra_fields! {
     pub struct ScheduledJob {
@@ -147,61 +150,63 @@ impl ScheduleRequest {
     }
 }
 
-/// A schedule. Times are milliseconds since 1970.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Schedule", transform = schema::add_fields::<ScheduleOwner>))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::ScheduleRuns>))]
-pub struct ScheduleView {
-    pub name: Arc<str>,
-    /// Minute, hour, day of the month, month, day of the week, as in a crontab. Or @hourly, @daily, @midnight, @weekly,
-    /// @monthly, @yearly.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cron: Option<Box<str>>,
-    /// The IANA time zone of `cron`. The default is UTC.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub time_zone: Option<Box<str>>,
-    /// The interval between occurrences, instead of `cron`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(test, schemars(range(min = limits::SCHEDULE_EVERY_MS_MIN, max = limits::DELAY_MS_MAX)))]
-    pub every_ms: Option<u64>,
-    pub missed: Missed,
-    pub overlap: Overlap,
-    pub paused: bool,
-    /// The next occurrence. Null while the schedule is paused, and briefly after a definition.
-    pub next_at: Option<u64>,
-    /// The next few occurrences. Omitted from lists.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub next: Option<Vec<u64>>,
-    /// The outcome of the last occurrence.
-    pub last: Option<TakenView>,
-    pub last_job: Option<JobId>,
-    /// Up to 20 recent jobs that the responding node has seen, newest last.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub recent_jobs: Vec<JobId>,
-    /// The number of occurrences that submitted a job.
-    pub submitted: u64,
-    /// The number of occurrences that submitted no job.
-    pub skipped: u64,
-    /// The user that submits the schedule's jobs.
-    pub created_by: Box<str>,
-    pub created_at: u64,
-    pub defined_at: u64,
-    pub version: Index,
-    /// Warnings for the owner, such as clock skew. Omitted if empty.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub notes: Vec<Box<str>>,
-    /// The job to submit at each occurrence. Omitted from lists.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub spec: Option<Box<Spec>>,
-}
+super::messages! {
+    use crate::JobSpec as Spec;
 
-/// The field that [`crate::OwnedSchedule`] adds.
-#[cfg(test)]
-#[derive(schemars::JsonSchema)]
-#[allow(dead_code, reason = "only the schema is used")]
-struct ScheduleOwner {
-    /// The application whose deploys own the schedule. Omitted if there is none.
-    application: String,
+    /// A schedule. Times are milliseconds since 1970.
+    #[derive(Clone, Debug, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Schedule"))]
+    pub struct ScheduleView {
+        pub name: Arc<str>,
+        /// Minute, hour, day of the month, month, day of the week, as in a crontab. Or @hourly, @daily, @midnight, @weekly,
+        /// @monthly, @yearly.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub cron: Option<Box<str>>,
+        /// The IANA time zone of `cron`. The default is UTC.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub time_zone: Option<Box<str>>,
+        /// The interval between occurrences, instead of `cron`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        #[cfg_attr(test, schemars(range(min = limits::SCHEDULE_EVERY_MS_MIN, max = limits::DELAY_MS_MAX)))]
+        pub every_ms: Option<u64>,
+        pub missed: Missed,
+        pub overlap: Overlap,
+        pub paused: bool,
+        /// The next occurrence. Null while the schedule is paused, and briefly after a definition.
+        pub next_at: Option<u64>,
+        /// The next few occurrences. Omitted from lists.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub next: Option<Vec<u64>>,
+        /// The outcome of the last occurrence.
+        pub last: Option<TakenView>,
+        pub last_job: Option<JobId>,
+        /// Up to 20 recent jobs that the responding node has seen, newest last.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub recent_jobs: Vec<JobId>,
+        /// The number of occurrences that submitted a job.
+        pub submitted: u64,
+        /// The number of occurrences that submitted no job.
+        pub skipped: u64,
+        /// The user that submits the schedule's jobs.
+        pub created_by: Box<str>,
+        pub created_at: u64,
+        pub defined_at: u64,
+        pub version: Index,
+        /// Warnings for the owner, such as clock skew. Omitted if empty.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub notes: Vec<Box<str>>,
+        /// The job to submit at each occurrence. Omitted from lists.
+        #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "unknown_fields::ignore")]
+        #[cfg_attr(test, schemars(with = "Option<crate::Spec>"))]
+        pub spec: Option<Box<Spec>>,
+    } adds {
+        /// The application whose deploys own the schedule. Omitted if there is none.
+        pub application: Option<Arc<str>>,
+        /// The newest run of up to 20 latest occurrences, oldest first. A list of over 100 schedules has fewer.
+        pub runs: Option<Vec<ScheduleRunView>>,
+        /// Whether `overlap: skip` also considers the batches of earlier runs. Omitted if false.
+        pub whole_run: Option<bool>,
+    }
 }
 
 /// The outcome of a schedule's occurrence.
@@ -231,6 +236,12 @@ pub struct RunAnswer {
     pub id: JobId,
     /// Whether another job had the unique key, so that no job was created.
     pub existed: bool,
+}
+
+impl IntoFull<Option<Box<JobSpec>>> for Option<Box<Spec>> {
+    fn into_full(self) -> Option<Box<JobSpec>> {
+        self.map(|spec| Box::new(JobSpec::from(*spec)))
+    }
 }
 
 impl ScheduleView {

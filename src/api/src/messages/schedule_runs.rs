@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::extended::extra_fields;
 use crate::{JobId, JobState, MaybeKnown};
 
 /// One run of a schedule: its job, and the batches that the job has submitted.
@@ -27,15 +26,6 @@ pub struct ScheduleRunView {
     pub reused: bool,
 }
 
-extra_fields! {
-    pub struct ScheduleRuns {
-        /// The newest run of up to 20 latest occurrences, oldest first. A list of over 100 schedules has fewer.
-        pub runs: Option<Vec<ScheduleRunView>>,
-        /// Whether `overlap: skip` also considers the batches of earlier runs. Omitted if false.
-        pub whole_run: Option<bool>,
-    }
-}
-
 /// The setting that [`crate::ScheduledJob`] adds to a definition.
 #[cfg(test)]
 #[derive(schemars::JsonSchema)]
@@ -44,11 +34,4 @@ pub struct OverlapScope {
     /// With `overlap: skip`, also skips an occurrence while the batches of an earlier run are in progress. Requires
     /// feature level 14.
     whole_run: bool,
-}
-
-extra_fields! {
-    pub struct BackfillFilter {
-        /// Selects only the occurrences that have no run, or whose newest run has failed or was canceled.
-        pub missing: Option<bool>,
-    }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 #[cfg(test)]
 use raftq_types::limits;
 use raftq_types::{
-    applied::Delivery,
     command::Command,
     ids::JobId,
     job::{self, JobState},
@@ -15,7 +14,7 @@ use raftq_types::{
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::{extended::extra_fields, job_status::MaybeKnown};
+use super::job_status::MaybeKnown;
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{
@@ -71,20 +70,17 @@ pub struct UniqueSignalRequest {
     pub job: Option<Box<RawValue>>,
 }
 
-/// The job that received a signal.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SignaledJob"))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::Recipient>))]
-pub struct UniqueSignalResponse {
-    pub id: JobId,
-    /// Whether this request submitted the job.
-    pub created: bool,
-    /// False if the job had already received `key`.
-    pub changed: bool,
-}
-
-extra_fields! {
-    pub struct Recipient {
+super::messages! {
+    /// The job that received a signal.
+    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SignaledJob"))]
+    pub struct UniqueSignalResponse {
+        pub id: JobId,
+        /// Whether this request submitted the job.
+        pub created: bool,
+        /// False if the job had already received `key`.
+        pub changed: bool,
+    } adds {
         /// For a signal: the state of the job that has accepted it. A failed job reads no signal until it is retried.
         pub state: Option<MaybeKnown<JobState>>,
         /// For a signal: the `after` parameter with which to read the reply from the job's stream.
@@ -92,11 +88,8 @@ extra_fields! {
     }
 }
 
-impl From<Delivery> for Recipient {
-    fn from(delivery: Delivery) -> Self {
-        Self { state: Some(delivery.state.into()), stream_after: Some(delivery.stream_position) }
-    }
-}
+// The complete type cannot derive this.
+impl Copy for UniqueSignalResponse {}
 
 impl UniqueSignalRequest {
     /// Converts the request to the core's type.

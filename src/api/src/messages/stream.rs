@@ -6,26 +6,21 @@ use raftq_types::ids::JobId;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::{extended::extra_fields, job_status::JobStatus};
-#[cfg(test)]
-use crate::openapi::schema;
+use super::job_status::JobStatus;
 use crate::{JobState, MaybeKnown};
 
-/// A part of a job's stream.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::StreamEnd>))]
-pub struct StreamPage {
-    pub events: Vec<StreamEventView>,
-    /// The `after` parameter for the next read.
-    pub next: u64,
-    /// Whether the job has finished or failed, and no events follow this page.
-    pub done: bool,
-    pub status: JobStatus,
-}
-
-extra_fields! {
-    pub struct StreamEnd {
+super::messages! {
+    /// A part of a job's stream.
+    #[derive(Clone, Debug, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema))]
+    pub struct StreamPage {
+        pub events: Vec<StreamEventView>,
+        /// The `after` parameter for the next read.
+        pub next: u64,
+        /// Whether the job has finished or failed, and no events follow this page.
+        pub done: bool,
+        pub status: JobStatus,
+    } adds {
         /// The job's state.
         pub state: Option<MaybeKnown<JobState>>,
         /// With `done`: the job whose stream continues this one.

@@ -296,24 +296,21 @@ pub fn decode_spec(text: &[u8]) -> Result<Arc<job::Spec>, Refusal> {
     decode::<JobSpec>(text)?.into_queue().map(Arc::new).map_err(Refusal::short)
 }
 
-super::extended::extra_fields! {
-    pub struct SubmitWarnings {
+super::messages! {
+    /// The response to a submission, with one result per job, in order.
+    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema))]
+    pub struct SubmitAnswer {
+        /// One result per job, in order.
+        pub results: Vec<SubmitResult>,
+        /// Why a single job was rejected. Absent for a list.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub error: Option<ErrorBody>,
+    } adds {
         /// Advice for people, such as that the pool may restart a long command. Omitted if empty.
         #[cfg_attr(test, schemars(transform = schema::list_marker))]
         pub warnings: Option<Vec<String>>,
     }
-}
-
-/// The response to a submission, with one result per job, in order.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<SubmitWarnings>))]
-pub struct SubmitAnswer {
-    /// One result per job, in order.
-    pub results: Vec<SubmitResult>,
-    /// Why a single job was rejected. Absent for a list.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub error: Option<ErrorBody>,
 }
 
 /// The result for one job of a submission.

@@ -118,6 +118,14 @@ pub fn without_required(object: &mut Schema) {
     object.remove("required");
 }
 
+/// Marks added fields that every node sends.
+pub fn require(names: &'static [&'static str]) -> impl FnMut(&mut Schema) {
+    move |object| {
+        let required = object.ensure_object()["required"].as_array_mut().expect("other fields are required");
+        required.extend(names.iter().map(|name| json!(name)));
+    }
+}
+
 /// Marks text that a node shortens to its maximum length instead of rejecting it.
 pub fn truncated(field: &mut Schema) {
     field.insert("x-truncated".into(), true.into());
@@ -126,6 +134,12 @@ pub fn truncated(field: &mut Schema) {
 /// Marks a property of a job that is present only in some responses, and that cannot be selected or filtered.
 pub fn list_marker(field: &mut Schema) {
     field.insert("x-list-marker".into(), true.into());
+}
+
+/// Marks a field that can be selected and filtered, although a release has published it with [`list_marker`].
+pub fn selectable_marker(field: &mut Schema) {
+    list_marker(field);
+    field.insert("x-selectable".into(), true.into());
 }
 
 /// Adds the fields of `T` to an object, as optional fields.

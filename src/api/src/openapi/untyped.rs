@@ -7,10 +7,9 @@ use raftq_types::limits;
 use schemars::JsonSchema;
 use serde_json::json;
 
-use super::schema::{self, BulkVerb, Object, Text};
+use super::schema::{self, BulkVerb, Text};
 use crate::{
-    Backoff, ErrorBody, FreeSpec, JobId, LeaderView, NeedsSpec, Priority, Spec, StatusName, SubmitResult, WorkerView,
-    endpoints::EditRequest,
+    Backoff, ErrorBody, JobId, LeaderView, NeedsSpec, Priority, Spec, StatusName, SubmitResult, endpoints::EditRequest,
 };
 
 /// Details that depend on the error code.
@@ -85,13 +84,6 @@ pub struct SubmitRefusal {
     /// Present only for a single job.
     #[schemars(transform = schema::optional)]
     results: Vec<SubmitResult>,
-}
-
-/// What the response to a cancellation adds to the response of the other actions.
-#[derive(JsonSchema)]
-pub struct Dependents {
-    /// For a cancel: the other jobs that end too, because they depend on a canceled job. Omitted if empty.
-    dependents: Vec<JobId>,
 }
 
 /// Selects jobs with the conditions of a list request. Without `state`, `status` and `ids`, the selection is the jobs
@@ -191,34 +183,6 @@ pub struct ActionFields {
 pub struct RerunChanges {
     /// Changes to the copy's spec, as in an edit.
     set: Option<EditRequest>,
-}
-
-/// A worker that is registered or holds a lease.
-#[derive(JsonSchema)]
-pub struct Worker {
-    #[schemars(flatten)]
-    view: WorkerView,
-    #[schemars(transform = schema::optional)]
-    host: String,
-    #[schemars(transform = schema::optional)]
-    version: String,
-    /// Null if the worker reported no resources.
-    resources: Option<FreeSpec>,
-    /// The worker's metadata.
-    #[schemars(transform = schema::optional)]
-    metadata: Object,
-    /// Milliseconds since 1970.
-    last_seen_at: u64,
-    /// Present only if the worker holds leases without a registration. True if it has neither claimed a job nor
-    /// renewed a lease for 70 seconds, so that it may be dead.
-    #[schemars(transform = schema::optional)]
-    silent: bool,
-    /// The jobs that a silent earlier process with this name still holds. Omitted if there are none.
-    #[schemars(transform = schema::optional)]
-    abandoned_jobs: Vec<JobId>,
-    /// Present only for a pool. A pool runs jobs only while its node is the leader.
-    #[schemars(transform = schema::optional)]
-    on_leader: bool,
 }
 
 /// A hash of a range of rows, for comparing members.

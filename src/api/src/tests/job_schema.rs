@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{Field, Filter, endpoints::OPENAPI};
+use crate::{Filter, endpoints::OPENAPI, full::Field};
 
 /// A path in a job that has no properties of its own.
 struct Leaf {
@@ -36,7 +36,8 @@ impl Schemas {
             return self.leaves(item).into_iter().map(|leaf| Leaf { job: json!([leaf.job]), ..leaf }).collect();
         }
         if let Some(properties) = schema["properties"].as_object() {
-            let fields = properties.iter().filter(|(_, field)| field["x-list-marker"] != true);
+            let fields =
+                properties.iter().filter(|(_, field)| field["x-list-marker"] != true || field["x-selectable"] == true);
             return fields.flat_map(|(name, field)| self.property_leaves(name, field)).collect();
         }
         // A schema without a type stands for the user's JSON.

@@ -7,6 +7,8 @@ mod job_schema;
 #[cfg(test)]
 mod lenient;
 #[cfg(test)]
+pub(crate) mod responses;
+#[cfg(test)]
 mod size;
 
 use std::sync::Arc;

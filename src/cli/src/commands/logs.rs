@@ -1,6 +1,9 @@
 //! `raftq logs`: prints all or part of a job's output.
 
-use raftq_api::{ErrorBody, Field, OpRecord};
+use raftq_api::{
+    ErrorBody,
+    full::{Field, OpRecord},
+};
 use regex::bytes::{Regex, RegexBuilder};
 
 use crate::{

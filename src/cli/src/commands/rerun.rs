@@ -1,7 +1,7 @@
 //! `raftq rerun`: submits copies of jobs regardless of their outcome. Each copy takes its original's place in its
 //! batch. Several jobs are rerun in one log entry, and keep the dependencies among them.
 
-use raftq_api::{BulkAnswer, JobId, RerunJobsRequest, RerunResult, endpoints::RerunJobs};
+use raftq_api::{JobId, RerunJobsRequest, RerunResult, endpoints::RerunJobs, full::BulkAnswer};
 use raftq_types::limits::JOBS_PER_REQUEST_MAX;
 use serde_json::json;
 
@@ -68,7 +68,9 @@ async fn select_jobs(context: &CliContext, selection: &SelectorArgs) -> Result<V
 }
 
 fn print_count(context: &CliContext, matched: u64) -> CliResult {
-    let sentence = bulk_summary("rerun", &BulkAnswer { matched, ..BulkAnswer::default() }, true);
+    let mut counts = BulkAnswer::default();
+    counts.matched = matched;
+    let sentence = bulk_summary("rerun", &counts, true);
     context.output.outcome(&sentence, &json!({ "matched": matched }))?;
     Ok(ExitKind::Ok)
 }

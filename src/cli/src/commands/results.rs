@@ -1,8 +1,9 @@
 //! `raftq results` and `raftq inputs`: print the results of selected jobs, or of the jobs that a job depends on.
 
 use raftq_api::{
-    ApiFeature, Field, JobId, JobState, JobStatus, MaybeKnown, ResultRecord, Suspension,
+    ApiFeature, JobId, JobState, JobStatus, MaybeKnown, ResultRecord, Suspension,
     endpoints::{JobListQuery, LeasedPageQuery, ListDependencies, ListGroupResults, ListInputs, PageQuery},
+    full::Field,
     json::big_numbers,
 };
 use serde::Deserialize;
@@ -222,7 +223,7 @@ async fn read_selected(
     };
 
     // A job that has continued has no result of its own.
-    let jobs = page.jobs.iter().filter(|job| job.links().continued_as.is_none());
+    let jobs = page.jobs.iter().filter(|job| job.continued_as.is_none());
     Ok(Page { results: jobs.map(convert).collect::<Result<_, _>>()?, deleted: 0, next: page.next })
 }
 

@@ -1,9 +1,9 @@
 //! `raftq signal`: sends a signal to a workflow.
 
 use raftq_api::{
-    ApiFeature, Extended, Field, JobAnswer, JobId, JobState, MaybeKnown, Recipient, SignalRequest, UniqueSignalRequest,
-    UniqueSignalResponse, WaitCause,
+    ApiFeature, JobId, JobState, MaybeKnown, SignalRequest, UniqueSignalRequest, WaitCause,
     endpoints::{SendSignal, SignalByKey},
+    full::{Field, JobAnswer, UniqueSignalResponse},
     spec::exec_args::format_command_line,
 };
 use raftq_types::job::{Status, is_command};
@@ -73,7 +73,7 @@ fn build_signal(
 
 async fn send_by_key(context: &CliContext, request: &UniqueSignalRequest) -> CliResult {
     let response = context.request(SignalByKey).body(request).send_as().await;
-    let response: Decoded<Extended<UniqueSignalResponse, Recipient>> = response.map_err(|failure| {
+    let response: Decoded<UniqueSignalResponse> = response.map_err(|failure| {
         match failure.rejection().is_some_and(|error| error.details.contains_key("cause")) {
             true => failure,
             false => legacy::explain_missing_route(failure, "signal by unique key", ApiFeature::StepOutcomes),
@@ -86,13 +86,13 @@ async fn send_by_key(context: &CliContext, request: &UniqueSignalRequest) -> Cli
     } else if context.output.is_terminal() {
         context.output.line(&match (response.created, response.changed) {
             (true, _) => format!("Submitted job {id}, and sent it signal {name}."),
-            (false, true) => describe_delivery(name, id.0, &response.extra),
+            (false, true) => describe_delivery(name, id.0, response.state.as_ref()),
             (false, false) => format!("Job {id} has already received a signal with this key."),
         })?;
     } else {
         context.output.line(&id.to_string())?;
     }
-    warn_if_stopped(context, id.0, &response.extra);
+    warn_if_stopped(context, id.0, response.state.as_ref());
     Ok(ExitKind::Ok)
 }
 
@@ -100,7 +100,7 @@ async fn send_by_id(context: &CliContext, id: u64, request: SignalRequest) -> Cl
     let name = &request.name;
     let key = request.key.as_deref().unwrap_or_default();
     let response = context.request(SendSignal(JobId(id))).body(&request).send_as().await;
-    let response: Decoded<Extended<JobAnswer, Recipient>> =
+    let response: Decoded<JobAnswer> =
         response.map_err(|failure| legacy::explain_missing_route(failure, "send the signal", ApiFeature::Signals))?;
 
     // If the job has a successor, that job receives the signal.
@@ -110,7 +110,7 @@ async fn send_by_id(context: &CliContext, id: u64, request: SignalRequest) -> Cl
         context.output.json(&response.raw)?;
     } else if context.output.is_terminal() {
         context.output.line(&match response.changed {
-            true => describe_delivery(name, id, &response.extra),
+            true => describe_delivery(name, id, response.state.as_ref()),
             false => format!("Job {id} has already received a signal with the key {key}."),
         })?;
     } else {
@@ -118,23 +118,23 @@ async fn send_by_id(context: &CliContext, id: u64, request: SignalRequest) -> Cl
         context.output.rows(&[], &[vec![id.to_string(), format!("{}{unchanged}", status.name())]])?;
     }
 
-    warn_if_stopped(context, id, &response.extra);
+    warn_if_stopped(context, id, response.state.as_ref());
     if response.changed {
         warn_if_unexpected(context, id, status).await;
     }
     Ok(ExitKind::Ok)
 }
 
-fn describe_delivery(name: &str, id: u64, recipient: &Recipient) -> String {
-    match recipient.state.as_ref().and_then(MaybeKnown::known) {
+fn describe_delivery(name: &str, id: u64, state: Option<&MaybeKnown<JobState>>) -> String {
+    match state.and_then(MaybeKnown::known) {
         Some(state) => format!("Sent signal {name} to job {id} ({}).", state.label()),
         None => format!("Sent signal {name} to job {id}."),
     }
 }
 
 /// Warns if nobody reads the signal until an operator intervenes.
-fn warn_if_stopped(context: &CliContext, id: u64, recipient: &Recipient) {
-    let problem = match recipient.state.as_ref().and_then(MaybeKnown::known) {
+fn warn_if_stopped(context: &CliContext, id: u64, state: Option<&MaybeKnown<JobState>>) {
+    let problem = match state.and_then(MaybeKnown::known) {
         Some(JobState::Failed) => "has failed, and reads no signal until it is retried",
         Some(JobState::OnHold) => "is on hold, and reads no signal until it runs again",
         _ => return,

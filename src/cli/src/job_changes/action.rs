@@ -14,7 +14,11 @@ use std::{
 };
 
 use futures::{StreamExt, TryStreamExt, stream};
-use raftq_api::{BulkRequest, BulkResult, JobId, JobRecord, JobStatus, NamedAnswer, endpoints::ChangeJobs};
+use raftq_api::{
+    BulkRequest, JobId, JobStatus,
+    endpoints::ChangeJobs,
+    full::{BulkAnswer, BulkResult, JobRecord, NamedAnswer},
+};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -32,7 +36,6 @@ use crate::{
     requests::{
         decoded::Decoded,
         legacy::bulk::{rejection_to_error, results_from_rejections},
-        pagination::BulkCounts,
     },
 };
 
@@ -187,7 +190,7 @@ async fn confirm_action(context: &CliContext, target: &RequiredSelector, action:
         return target.confirm(context, action, target.selection.ids().len() as u64);
     }
     let counts = count_matching(context, target, action).await?;
-    if counts.extra.started_workflows.is_some() {
+    if counts.started_workflows.is_some() {
         report::note_started_workflows(context, &counts);
         return confirm::confirm_jobs(context, action.prompt, counts.matched);
     }
@@ -202,9 +205,9 @@ pub async fn count_matching(
     context: &CliContext,
     target: &RequiredSelector,
     action: &JobAction,
-) -> Result<BulkCounts, CliError> {
+) -> Result<BulkAnswer, CliError> {
     let request = BulkRequest { dry_run: true, ..bulk_request(target, action) };
-    context.bulk(request).try_fold(BulkCounts::default(), async |total, chunk| Ok(add_counts(total, chunk))).await
+    context.bulk(request).try_fold(BulkAnswer::default(), async |total, chunk| Ok(add_counts(total, chunk))).await
 }
 
 /// Sends one request per job.
@@ -390,7 +393,7 @@ fn is_job_error(code: &str) -> bool {
 async fn apply_in_bulk(context: &CliContext, target: &RequiredSelector, action: &JobAction) -> CliResult {
     let progress = context.output.progress(None, action.prompt);
     let mut chunks = pin!(context.bulk(bulk_request(target, action)));
-    let mut total = BulkCounts::default();
+    let mut total = BulkAnswer::default();
     while let Some(chunk) = chunks.try_next().await? {
         progress.inc(chunk.matched);
         for refusal in &chunk.refusals {
@@ -414,24 +417,24 @@ fn bulk_request(target: &RequiredSelector, action: &JobAction) -> BulkRequest {
     BulkRequest { dry_run: target.dry_run, ..action.operation.bulk_request(select) }
 }
 
-fn add_counts(mut total: BulkCounts, chunk: BulkCounts) -> BulkCounts {
-    total.base.matched += chunk.matched;
-    total.base.changed += chunk.changed;
-    total.base.unchanged += chunk.unchanged;
-    total.base.refused += chunk.refused;
+fn add_counts(mut total: BulkAnswer, chunk: BulkAnswer) -> BulkAnswer {
+    total.matched += chunk.matched;
+    total.changed += chunk.changed;
+    total.unchanged += chunk.unchanged;
+    total.refused += chunk.refused;
 
     for (sum, count) in [
-        (&mut total.base.skipped_on_hold, chunk.skipped_on_hold),
-        (&mut total.base.would_change, chunk.would_change),
-        (&mut total.extra.started_workflows, chunk.extra.started_workflows),
-        (&mut total.extra.skipped_children, chunk.extra.skipped_children),
+        (&mut total.skipped_on_hold, chunk.skipped_on_hold),
+        (&mut total.would_change, chunk.would_change),
+        (&mut total.started_workflows, chunk.started_workflows),
+        (&mut total.skipped_children, chunk.skipped_children),
     ] {
         if let Some(count) = count {
             *sum.get_or_insert(0) += count;
         }
     }
 
-    total.base.refusals.extend(chunk.base.refusals);
-    total.base.dependents.extend(chunk.base.dependents);
+    total.refusals.extend(chunk.refusals);
+    total.dependents.extend(chunk.dependents);
     total
 }

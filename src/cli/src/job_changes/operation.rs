@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use raftq_api::{
-    BulkDo, BulkRequest, BuryRequest, CancelRequest, JobId, JobRecord, JobStatus, PriorityRequest, RetryRequest,
+    BulkDo, BulkRequest, BuryRequest, CancelRequest, JobId, JobStatus, PriorityRequest, RetryRequest,
     endpoints::{ArchiveJob, BuryJob, CancelJob, DeleteJob, EditJob, EditRequest, KickJob, RetryJob, SetPriority},
+    full::JobRecord,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

@@ -3,7 +3,9 @@
 use std::collections::{BTreeSet, HashMap};
 
 use raftq_api::{
-    BulkAnswer, BulkResult, ErrorBody, Field, JobId, JobRecord, JobState, JobStatus, endpoints::JobListQuery,
+    ErrorBody, JobId, JobState, JobStatus,
+    endpoints::JobListQuery,
+    full::{BulkAnswer, BulkResult, Field, JobRecord},
 };
 use raftq_types::job::{LeasePhase, Status};
 
@@ -18,12 +20,7 @@ use crate::{
     error::CliError,
     output::{format::pluralize, summary::bulk_summary, vocabulary::state_label},
     parse::{selector::SelectorArgs, units::IdRange},
-    requests::{
-        job_json::JobJson,
-        legacy,
-        pagination::{BulkCounts, PAGE_MAX},
-        resolve_selector, states,
-    },
+    requests::{job_json::JobJson, legacy, pagination::PAGE_MAX, resolve_selector, states},
 };
 
 /// Prints the new status of one job, and returns its result for `--json`.
@@ -185,7 +182,7 @@ pub fn reject_unhold_of_failed_job(result: &mut BulkResult) {
         let id = result.id;
         let message = format!("cannot unhold the job: it is not on hold; if it has failed, use `raftq retry {}`", id.0);
         let error = Some(ErrorBody::new("conflict", message));
-        *result = BulkResult { id, ok: false, changed: None, job: None, error };
+        *result = BulkResult::from(raftq_api::BulkResult { id, ok: false, changed: None, job: None, error });
     }
 }
 
@@ -207,7 +204,7 @@ pub fn print_counts(
     context: &CliContext,
     action: &JobAction,
     target: &RequiredSelector,
-    total: &BulkCounts,
+    total: &BulkAnswer,
 ) -> Result<(), CliError> {
     if context.output.is_json() {
         return Ok(context.output.json(&json!(total))?);
@@ -232,7 +229,7 @@ pub fn print_counts(
         let jobs = pluralize(skipped, "job");
         context.output.note(&format!("skipped {jobs} on hold; to lift a hold, use `raftq unhold`"));
     }
-    if let Some(skipped) = total.extra.skipped_children {
+    if let Some(skipped) = total.skipped_children {
         let jobs = pluralize(skipped, "child job");
         context.output.note(&format!(
             "skipped {jobs} whose failure a parent has received; retry the parent, or retry a child by its ID"
@@ -244,7 +241,7 @@ pub fn print_counts(
 }
 
 /// Explains why a dry run of `retry --from` counts fewer jobs than it matched.
-fn note_impossible_restarts(context: &CliContext, operation: &Operation, forecast: &BulkCounts) {
+fn note_impossible_restarts(context: &CliContext, operation: &Operation, forecast: &BulkAnswer) {
     if let Operation::RetryFrom(request) = operation
         && let Some(step) = &request.from_step
         && let Some(count @ 1..) = forecast.would_change.map(|restarts| forecast.matched.saturating_sub(restarts))
@@ -258,8 +255,8 @@ fn note_impossible_restarts(context: &CliContext, operation: &Operation, forecas
 }
 
 /// Warns of the workflows that a deletion would end halfway.
-pub fn note_started_workflows(context: &CliContext, forecast: &BulkCounts) {
-    if let Some(count) = forecast.extra.started_workflows {
+pub fn note_started_workflows(context: &CliContext, forecast: &BulkAnswer) {
+    if let Some(count) = forecast.started_workflows {
         let workflows = pluralize(count, "started workflow");
         context.output.note(&format!(
             "this would delete {workflows} without running any compensation; `raftq cancel` runs it, but only for a \

@@ -13,8 +13,9 @@ use std::{
 };
 
 use raftq_api::{
-    AttemptRecord, JobId, LogDoc, Written,
+    JobId, LogDoc, Written,
     endpoints::{OutputQuery, OutputResponse, ShowOutput},
+    full::AttemptRecord,
 };
 
 use super::{OutputFilter, printer::AttemptPrinter};
@@ -49,7 +50,7 @@ pub async fn follow_filtered(context: &CliContext, mut id: u64, selection: &Outp
     loop {
         let job = follow_until_settled(context, id, selection).await?;
         // Any successor continues the job's stream, because it answers the signals that the job left unread.
-        let Some(successor) = job.links().successor else { return report_outcome(context, &job) };
+        let Some(successor) = job.successor else { return report_outcome(context, &job) };
         waiting::note_continuation(context, id, successor);
         id = successor.0;
     }

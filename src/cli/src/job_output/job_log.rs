@@ -1,8 +1,9 @@
 //! Stands in for the output of an application job, which runs inside a worker and has no streams of its own.
 
 use raftq_api::{
-    AttemptRecord, JobId, LogDoc, OpRecord,
+    JobId, LogDoc,
     endpoints::{LogQuery, ShowLog},
+    full::{AttemptRecord, OpRecord},
 };
 use raftq_types::job::is_command;
 

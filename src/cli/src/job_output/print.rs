@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use futures::future::join_all;
-use raftq_api::Field;
+use raftq_api::full::Field;
 use raftq_types::job::is_command;
 
 use super::{

@@ -1,6 +1,6 @@
 //! Summarizes a change to many jobs in one sentence, for a terminal.
 
-use raftq_api::BulkAnswer;
+use raftq_api::full::BulkAnswer;
 
 use super::format::pluralize;
 
@@ -43,11 +43,14 @@ mod tests {
 
     #[test]
     fn summarize_bulk_change_omits_zero_counts() {
-        let counts = |matched, changed, refused| BulkAnswer { matched, changed, refused, ..BulkAnswer::default() };
+        let counts = |matched, changed, refused| {
+            BulkAnswer::from(raftq_api::BulkAnswer { matched, changed, refused, ..Default::default() })
+        };
         assert_eq!(bulk_summary("cancel", &counts(13, 12, 1), false), "Canceled 12 jobs (1 rejected).");
         assert_eq!(bulk_summary("kick", &counts(1, 1, 0), false), "Retried 1 job.");
         assert_eq!(bulk_summary("delete", &counts(2, 0, 0), true), "Would delete 2 jobs.");
-        let forecast = BulkAnswer { would_change: Some(1), ..counts(3, 0, 0) };
+        let mut forecast = counts(3, 0, 0);
+        forecast.would_change = Some(1);
         assert_eq!(bulk_summary("retry", &forecast, true), "Would retry 1 job (2 unchanged).");
         assert_eq!(bulk_summary("cancel", &counts(0, 0, 0), true), "No jobs match.");
     }

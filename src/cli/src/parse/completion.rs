@@ -9,8 +9,9 @@ use clap_complete::{
     env::Shells,
 };
 use raftq_api::{
-    Field, ScheduleDueView, ScheduleListResponse,
+    ScheduleDueView, ScheduleListResponse,
     endpoints::{JobListQuery, ListQueues, ListSchedules, ListWorkers},
+    full::Field,
 };
 
 use crate::{

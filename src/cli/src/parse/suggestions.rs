@@ -6,7 +6,7 @@ use clap::{
     CommandFactory, Parser,
     error::{ContextKind, ContextValue, ErrorKind},
 };
-use raftq_api::{Field, parse_priority, spec::exec_args::format_command_line};
+use raftq_api::{full::Field, parse_priority, spec::exec_args::format_command_line};
 
 use crate::Cli;
 

@@ -1,8 +1,8 @@
 //! Reads failure groups and their example jobs.
 
 use raftq_api::{
-    Extended, FailureGroupView, FailureTruncation, FailuresResponse, Field,
     endpoints::{FailuresQuery, JobListQuery, ListFailures},
+    full::{FailureGroupView, FailuresResponse, Field},
 };
 
 use super::{decoded::Decoded, job_json::JobJson, legacy};
@@ -24,8 +24,7 @@ pub const EXAMPLE_FIELDS: &[Field] = &[
     Field::Ops,
 ];
 
-pub type FailureSummary = Extended<FailuresResponse, FailureTruncation>;
-pub type FailureReport = Decoded<FailureSummary>;
+pub type FailureReport = Decoded<FailuresResponse>;
 
 /// Fetches the failure groups. On a terminal, they include retrying jobs if the node can report those.
 pub async fn fetch_groups(context: &CliContext, query: &FailuresQuery) -> Result<FailureReport, CliError> {

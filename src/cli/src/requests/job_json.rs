@@ -1,10 +1,11 @@
 //! A job as the API returns it, with the facts that commands derive from its fields.
 
 use raftq_api::{
-    AttemptRecord, BlockerView, Extended, JobLinks, JobRecord, JobState, JobStatus, OpRecord, RunNumber, Suspension,
-    WaitCause, last_line, spec::exec_args::output_files,
+    JobState, JobStatus, Suspension, WaitCause,
+    full::{AttemptRecord, BlockerView, JobRecord, OpRecord},
+    last_line,
+    spec::exec_args::output_files,
 };
-use serde::{Deserialize, de::IgnoredAny};
 
 use super::{decoded::Decoded, legacy::sentences, states};
 use crate::output::waits;
@@ -24,16 +25,10 @@ impl JobJson {
         states::of_job(self)
     }
 
-    pub fn links(&self) -> JobLinks {
-        Extended::<IgnoredAny, JobLinks>::deserialize(&self.raw).map(|job| job.extra).unwrap_or_default()
-    }
-
     /// Returns an op's history with the number of each run. For older nodes, the oldest retained run is the first.
     pub fn runs<'a>(&'a self, op: &'a OpRecord) -> impl Iterator<Item = (u32, &'a AttemptRecord)> {
-        let history = &self.raw["ops"][op.index as usize]["history"];
-        op.history.iter().enumerate().scan(0, move |number, (position, record)| {
-            let stated = Extended::<IgnoredAny, RunNumber>::deserialize(&history[position]);
-            *number = stated.ok().and_then(|stated| stated.extra.run).unwrap_or(*number + 1);
+        op.history.iter().scan(0, |number, record| {
+            *number = record.run.unwrap_or(*number + 1);
             Some((*number, record))
         })
     }

@@ -4,11 +4,12 @@
 //! resulting exit codes, so such a name is a warning unless the command has `--strict`.
 
 use raftq_api::{
-    ErrorBody, Field, JobRecord, closest,
+    ErrorBody, closest,
     endpoints::{
         GroupListQuery, JobListQuery, LimitListQuery, ListGroups, ListLimits, ListQueues, ListSchedules, ListWorkers,
         ShowGroup, ShowLimit, ShowPool,
     },
+    full::{Field, JobRecord},
 };
 
 use super::pagination::PAGE_MAX;

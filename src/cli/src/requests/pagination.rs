@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use futures::{Stream, future::join_all, stream};
 use raftq_api::{
-    BulkAnswer, BulkRequest, Extended, WorkflowCounts,
+    BulkRequest,
     endpoints::{ChangeJobs, Endpoint, JobListQuery},
+    full::BulkAnswer,
 };
 use raftq_client::ClientError;
 use serde::de::DeserializeOwned;
@@ -19,9 +20,6 @@ use crate::{context::CliContext, error::CliError};
 pub const PAGE_MAX: usize = 1000;
 /// The per-node timeout when querying several nodes. A slower node is treated as unreachable.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The response to a bulk request, without the results of individual jobs.
-pub type BulkCounts = Extended<BulkAnswer, WorkflowCounts>;
 
 impl CliContext {
     /// Streams the selected jobs in pages. Uses the maximum page size if the query has no `limit`.
@@ -39,11 +37,11 @@ impl CliContext {
     }
 
     /// Changes the selected jobs, one chunk per request.
-    pub fn bulk(&self, request: BulkRequest) -> impl Stream<Item = Result<BulkCounts, CliError>> {
+    pub fn bulk(&self, request: BulkRequest) -> impl Stream<Item = Result<BulkAnswer, CliError>> {
         stream::try_unfold(Some(request), move |request| async move {
             let Some(request) = request else { return Ok(None) };
             let response = self.request(ChangeJobs).body(&request).send_as().await;
-            let response: BulkCounts = response.map_err(legacy::explain_missing_selector)?;
+            let response: BulkAnswer = response.map_err(legacy::explain_missing_selector)?;
             let next = response.next.clone().map(|after| BulkRequest { after: Some(after), ..request });
             Ok::<_, CliError>(Some((response, next)))
         })

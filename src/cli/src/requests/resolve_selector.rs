@@ -1,7 +1,11 @@
 //! Resolves a selection to job IDs, for commands that then query each job.
 
 use futures::TryStreamExt;
-use raftq_api::{Field, JobRecord, JobStatus, endpoints::JobListQuery};
+use raftq_api::{
+    JobStatus,
+    endpoints::JobListQuery,
+    full::{Field, JobRecord},
+};
 
 use super::pagination::PAGE_MAX;
 use crate::{context::CliContext, error::CliError, parse::selector::SelectorArgs};

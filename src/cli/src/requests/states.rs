@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use raftq_api::{GroupCountsView, GroupView, JobRecord, JobState, JobStatus, MaybeKnown, QueueView, StatsResponse};
+use raftq_api::{
+    GroupCountsView, GroupView, JobState, JobStatus, MaybeKnown, QueueView,
+    full::{JobRecord, StatsResponse},
+};
 
 use super::legacy;
 

@@ -10,7 +10,11 @@ use std::{
     time::UNIX_EPOCH,
 };
 
-use raftq_api::{Field, JobRecord, JobStatus, OpRecord, endpoints::JobListQuery};
+use raftq_api::{
+    JobStatus,
+    endpoints::JobListQuery,
+    full::{Field, JobRecord, OpRecord},
+};
 use serde_json::json;
 
 use crate::context::CliContext;

@@ -7,8 +7,9 @@ use std::{
 };
 
 use raftq_api::{
-    Field, JobId, JobState, JobStatus, WaitCause, WhyResponse,
+    JobId, JobState, JobStatus, WaitCause,
     endpoints::{JobListQuery, WhyJob},
+    full::{Field, WhyResponse},
 };
 
 use super::{outcome::is_for_people, suspended};

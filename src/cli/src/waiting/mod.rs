@@ -18,8 +18,9 @@ use std::{
 use futures::future::LocalBoxFuture;
 use indicatif::ProgressBar;
 use raftq_api::{
-    Field, JobId, JobStatus, LogDoc,
+    JobId, JobStatus, LogDoc,
     endpoints::{JobListQuery, WaitJob, WaitQuery, WhyJob},
+    full::Field,
 };
 use serde::Deserialize;
 use serde_json::json;
@@ -184,7 +185,7 @@ async fn until_all_settled(
                 };
                 awaited.mark_settled(*id);
 
-                if let Some(continuation) = settled.as_ref().ok().and_then(|job| job.links().continued_as) {
+                if let Some(continuation) = settled.as_ref().ok().and_then(|job| job.continued_as) {
                     if let Some(print_output) = printer.filter(|_| !context.output.is_json()) {
                         print_output(*id).await?;
                     }
@@ -274,7 +275,7 @@ fn report_outcome(context: &CliContext, id: u64, settled: Result<JobJson, CliErr
 pub async fn wait_until_settled(context: &CliContext, mut id: u64) -> Result<JobJson, CliError> {
     loop {
         let job = poll_until_settled(context, id).await?;
-        let Some(continuation) = job.links().continued_as else { return Ok(job) };
+        let Some(continuation) = job.continued_as else { return Ok(job) };
         note_continuation(context, id, continuation);
         id = continuation.0;
     }

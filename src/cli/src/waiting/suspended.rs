@@ -1,6 +1,9 @@
 //! Reports the waits of suspended workflows, which can last for days or need a person to act.
 
-use raftq_api::{RootCauseView, WaitCause, WaitReasonView, WhyResponse};
+use raftq_api::{
+    WaitCause, WaitReasonView,
+    full::{RootCauseView, WhyResponse},
+};
 
 use crate::{output::waits, parse::units};
 
@@ -59,14 +62,18 @@ mod tests {
 
     #[test]
     fn describe_workflow_reports_signal_and_only_stuck_children() {
-        let root = |id, cause: WaitCause| RootCauseView { id, wait_reasons: vec![cause.into()], ..Default::default() };
+        let root = |id, cause: WaitCause| raftq_api::RootCauseView {
+            id,
+            wait_reasons: vec![cause.into()],
+            ..Default::default()
+        };
         let wait_reasons = vec![
             WaitCause::Children { step: "resize".into(), pending: 2 }.into(),
             WaitCause::Signal { step: "review".into(), signal: "go on".into(), until: None }.into(),
         ];
         let root_causes = vec![root(18, WaitCause::OnHold), root(19, WaitCause::Delay { until: None })];
         assert_eq!(
-            describe(&WhyResponse { id: 17, wait_reasons, root_causes, ..WhyResponse::default() }),
+            describe(&raftq_api::WhyResponse { id: 17, wait_reasons, root_causes, ..Default::default() }.into()),
             [
                 "job 17 is waiting for signal go on; send it with `raftq signal 17 'go on' [VALUE]`",
                 "job 17 waits for job 18: on hold"

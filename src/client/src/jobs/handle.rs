@@ -3,16 +3,18 @@
 use std::{fmt, marker::PhantomData, time::Duration};
 
 use raftq_api::{
-    CancelRequest, Extended, JobId, JobState, LogDoc, Recipient, RetryRequest, SignalRequest, SubmitOutcome, UserJson,
+    CancelRequest, JobId, JobState, LogDoc, RetryRequest, SignalRequest, SubmitOutcome, UserJson,
     endpoints::{CancelJob, DeleteJob, KickJob, LogQuery, LogResponse, RetryJob, SendSignal, ShowJob, ShowLog},
 };
-use serde::{
-    Serialize,
-    de::{DeserializeOwned, IgnoredAny},
-};
+use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, value::to_raw_value};
 
-use super::{JobInfo, JobStatus, new_job::encoding_error, signal::note_recipient, waiter};
+use super::{
+    JobInfo, JobStatus,
+    new_job::encoding_error,
+    signal::{SignalRecipient, note_recipient},
+    waiter,
+};
 use crate::{Client, ClientError};
 
 /// A submitted job whose result has the type `T`. Dropping the handle does not affect the job.
@@ -142,9 +144,8 @@ impl<T> JobHandle<T> {
     pub async fn send_signal_with_key(&self, name: &str, value: impl Serialize, key: &str) -> Result<(), ClientError> {
         let value = to_raw_value(&value).map_err(|error| encoding_error("the signal's value", &error))?;
         let signal = SignalRequest { name: name.into(), value: Some(value), key: Some(key.into()) };
-        let response: Extended<IgnoredAny, Recipient> =
-            self.client.endpoint(SendSignal(self.id)).body(&signal).fetch().await?;
-        note_recipient(self.id, response.extra);
+        let response: SignalRecipient = self.client.endpoint(SendSignal(self.id)).body(&signal).fetch().await?;
+        note_recipient(self.id, response.state);
         Ok(())
     }
 }
@@ -158,7 +159,7 @@ impl<T: DeserializeOwned> JobHandle<T> {
     /// If the job continues as a new job, this method returns the outcome of the last job in that chain.
     pub async fn wait(&self) -> Result<T, WaitError> {
         let mut job = waiter::wait_for_end(&self.client, self.id).await?;
-        while let Some(continuation) = job.extra.continued_as {
+        while let Some(continuation) = job.continued_as {
             job = waiter::wait_for_end(&self.client, continuation).await?;
         }
 

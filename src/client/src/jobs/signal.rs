@@ -4,8 +4,7 @@ use std::marker::PhantomData;
 
 use futures::future::BoxFuture;
 use raftq_api::{
-    Extended, JobId, JobState, Recipient, SubmitOutcome, UniqueSignalRequest, UniqueSignalResponse,
-    endpoints::SignalByKey,
+    JobId, JobState, MaybeKnown, SubmitOutcome, UniqueSignalRequest, endpoints::SignalByKey, full::UniqueSignalResponse,
 };
 use serde::Serialize;
 use serde_json::value::to_raw_value;
@@ -63,18 +62,23 @@ impl IntoFuture for UniqueSignal {
         let Self { client, request } = self;
         Box::pin(async move {
             let call = client.endpoint(SignalByKey).body(&request?);
-            let Extended::<UniqueSignalResponse, Recipient> { base: response, extra: recipient, .. } =
-                call.fetch().await.map_err(explain_missing_route)?;
-            let recipient_state = note_recipient(response.id, recipient);
+            let response: UniqueSignalResponse = call.fetch().await.map_err(explain_missing_route)?;
+            let recipient_state = note_recipient(response.id, response.state);
             let outcome = if response.created { SubmitOutcome::Created } else { SubmitOutcome::Existing };
             Ok(JobHandle { client, id: response.id, outcome, recipient_state, output: PhantomData })
         })
     }
 }
 
+/// The only part of a signal's response that a handle needs.
+#[derive(serde::Deserialize)]
+pub(super) struct SignalRecipient {
+    pub state: Option<MaybeKnown<JobState>>,
+}
+
 /// Returns the recipient's state, and warns if nothing is going to read the signal.
-pub(super) fn note_recipient(job: JobId, recipient: Recipient) -> Option<JobState> {
-    let state = recipient.state?.known()?;
+pub(super) fn note_recipient(job: JobId, state: Option<MaybeKnown<JobState>>) -> Option<JobState> {
+    let state = state?.known()?;
     if state == JobState::Failed {
         tracing::warn!(job = job.0, "the signal's recipient has failed, and reads the signal only after a retry");
     }

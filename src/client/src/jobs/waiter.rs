@@ -12,8 +12,9 @@ use std::{
 };
 
 use raftq_api::{
-    ErrorBody, Extended, Field, JobId, JobLinks, JobRecord, JobStatus,
+    ErrorBody, JobId, JobStatus,
     endpoints::{JobListQuery, JobListResponse, ListJobs},
+    full::{Field, JobRecord},
 };
 use tokio::{
     sync::{Notify, oneshot},
@@ -36,8 +37,6 @@ const ID_LIST_BYTES_MAX: usize = 7500;
 const ENCODED_COMMA: &str = "%2C";
 const ENDED: [JobStatus; 4] = [JobStatus::Success, JobStatus::Error, JobStatus::Canceled, JobStatus::Buried];
 
-type EndedJob = Extended<JobRecord, JobLinks>;
-
 #[derive(Default)]
 pub(crate) struct Waiter {
     queue: Mutex<Queue>,
@@ -54,7 +53,7 @@ struct Queue {
 /// Two callers never share a wait, because a poll in flight can report a failure that the later caller has retried.
 struct Wait {
     job: JobId,
-    reply: oneshot::Sender<Result<Arc<EndedJob>, ClientError>>,
+    reply: oneshot::Sender<Result<Arc<JobRecord>, ClientError>>,
 }
 
 /// Counts as a poller until the queue is empty or the poller's runtime shuts down.
@@ -64,7 +63,7 @@ struct Poller {
 }
 
 /// Returns the job once it has finished or is buried.
-pub(super) async fn wait_for_end(client: &Client, job: JobId) -> Result<Arc<EndedJob>, ClientError> {
+pub(super) async fn wait_for_end(client: &Client, job: JobId) -> Result<Arc<JobRecord>, ClientError> {
     loop {
         let (reply, result) = oneshot::channel();
         {
@@ -165,7 +164,7 @@ impl Poller {
     }
 
     /// Returns the jobs that have ended or are missing.
-    async fn poll(&self, jobs: BTreeSet<JobId>, duration: Duration) -> Result<Vec<EndedJob>, ClientError> {
+    async fn poll(&self, jobs: BTreeSet<JobId>, duration: Duration) -> Result<Vec<JobRecord>, ClientError> {
         let query = JobListQuery {
             ids: Some(jobs.iter().map(JobId::to_string).collect::<Vec<_>>().join(",")),
             status: Some(JobStatus::join(&ENDED)),
@@ -176,7 +175,7 @@ impl Poller {
         };
         let started = Instant::now();
         let call = self.client.endpoint(ListJobs).query(&query).waiting(duration);
-        match call.deadline(self.client.deadline() + duration).fetch::<JobListResponse<EndedJob>>().await {
+        match call.deadline(self.client.deadline() + duration).fetch::<JobListResponse<JobRecord>>().await {
             Ok(list) if !list.jobs.is_empty() => return Ok(list.jobs),
             // A node that is shutting down responds immediately.
             Ok(_) => sleep_until(started + duration.min(OUTAGE_PAUSE)).await,
@@ -208,7 +207,7 @@ async fn wait_until_abandoned(waits: &mut [Wait]) {
 }
 
 /// Returns the waits that have no result yet.
-fn deliver(waits: Vec<Wait>, polled: Result<Vec<EndedJob>, ClientError>) -> Vec<Wait> {
+fn deliver(waits: Vec<Wait>, polled: Result<Vec<JobRecord>, ClientError>) -> Vec<Wait> {
     let ended = polled.map(|jobs| jobs.into_iter().map(|job| (job.id, Arc::new(job))).collect::<HashMap<_, _>>());
     let mut remaining = Vec::new();
     for wait in waits {

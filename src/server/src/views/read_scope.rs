@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{ErrorBody, Field, JobDetails};
+use raftq_api::{ErrorBody, JobDetails, full::Field};
 use raftq_core::rows::RowReader;
 use raftq_types::{
     access::{Role, Token},

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{Field, JobDetails, WaitCause, hide_values};
+use raftq_api::{JobDetails, WaitCause, full::Field, hide_values};
 use raftq_core::rows::{RowReader, TypedRows, keys};
 use raftq_types::{ids::JobId, job::Job};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_api::{
-    ClaimRequest, Field, JobDetails, PolicyRequest, WorkerRequest, decode, decode_leases, decode_submission,
+    ClaimRequest, JobDetails, PolicyRequest, WorkerRequest, decode, decode_leases, decode_submission, full::Field,
 };
 use raftq_core::{State, rows::RowReader, testing::TestReplica};
 use raftq_types::{

@@ -1,10 +1,9 @@
 //! The fields of a job, defined once.
 //!
-//! The table generates [`Field`], by which a node selects, writes and filters the fields, and [`JobRecord`], into which
-//! clients decode them. A node therefore cannot write a field that the record lacks. The reference, the wire types and
-//! the web UI's list of fields follow from the record's schema.
-
-use crate::json::suggest::near;
+//! The table generates [`full::Field`], by which a node selects, writes and filters the fields, and [`full::JobRecord`],
+//! into which clients decode them. A node therefore cannot write a field that the record lacks. The reference, the wire
+//! types and the web UI's list of fields follow from the record's schema. [`Field`] and [`JobRecord`] are the released
+//! subsets.
 
 /// The data that a field is made from, in addition to the job itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,7 +35,21 @@ pub enum FieldDisplay {
 
 /// Expands the table. `table.rs` describes the syntax of a row.
 macro_rules! fields {
-    (getters use $doc_name:ident, $job_name:ident, $spec_name:ident; $(
+    (getters use $doc:ident, $job:ident, $spec:ident; { $($released:tt)* } adds { $($added:tt)* }) => {
+        field_types!(released; $doc, $job, $spec; $($released)*);
+
+        pub mod full {
+            use super::*;
+            use $crate::full::{BackoffRecord, BlockerRecord, NeedsRecord, OpRecord, ReasonRecord};
+
+            field_types!(full #[non_exhaustive]; $doc, $job, $spec; $($released)* $($added)*);
+        }
+    };
+}
+
+/// Declares the enum and the record for some rows of the table.
+macro_rules! field_types {
+    ($form:ident $(#[$meta:meta])?; $doc_name:ident, $job_name:ident, $spec_name:ident; $(
         $(#[doc = $doc:literal])+
         $(#[schemars $schema:tt])?
         $name:ident: $type:ty $(as $filter_type:ty)? = $variant:ident,
@@ -51,8 +64,7 @@ macro_rules! fields {
         #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
         #[serde(default)]
         #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Job", transform = schema::optional_fields))]
-        #[cfg_attr(test, schemars(transform = schema::add_fields::<crate::JobLinks>))]
-        #[cfg_attr(test, schemars(transform = schema::add_fields::<crate::JobDeadline>))]
+        $(#[$meta])?
         pub struct JobRecord {
             $(
                 $(#[doc = $doc])+
@@ -72,6 +84,7 @@ macro_rules! fields {
 
         /// One field of a job.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        $(#[$meta])?
         pub enum Field { $($(#[doc = $doc])+ $variant,)* }
 
         impl Field {
@@ -94,7 +107,7 @@ macro_rules! fields {
             /// Returns the fields to request from a node that lacks this field, or `None` if there is no fallback.
             #[doc(hidden)]
             pub fn substitutes(self) -> Option<&'static [Field]> {
-                match self { $(Field::$variant => fields!(@substitutes $([$($substitute),*])?),)* }
+                match self { $(Field::$variant => field_types!(@substitutes $([$($substitute),*])?),)* }
             }
 
             #[doc(hidden)]
@@ -102,6 +115,34 @@ macro_rules! fields {
                 match self { $(Field::$variant => &[$($(FieldDisplay::$display),+)?],)* }
             }
 
+            /// The field with this name.
+            pub fn parse(name: &str) -> Option<Field> {
+                Field::ALL.iter().copied().find(|field| field.name() == name)
+            }
+
+            /// The field with this name, or a message for an unknown name.
+            pub fn named(name: &str) -> Result<Field, String> {
+                Field::parse(name).ok_or_else(|| {
+                    let known: Vec<_> = Field::ALL.iter().map(|field| field.name()).collect();
+                    let suggestion =
+                        near(name, &known).map(|suggestion| format!("did you mean {suggestion}? ")).unwrap_or_default();
+                    // Released clients match this wording.
+                    format!("`{name}` is no field of a job; {suggestion}there are {}", known.join(", "))
+                })
+            }
+
+            /// The fields that listings show by default.
+            pub fn summary() -> Vec<Field> {
+                Field::ALL.iter().copied().filter(|field| field.display().contains(&FieldDisplay::Summary)).collect()
+            }
+
+            /// Returns the `fields` parameter that selects these fields.
+            pub fn join(fields: &[Field]) -> String {
+                fields.iter().map(|field| field.name()).collect::<Vec<_>>().join(",")
+            }
+        }
+
+        field_types!(@if_full $form impl Field {
             pub(crate) fn field_type(self) -> FieldType {
                 match self { $(Field::$variant => field_type_of!($type $(, $filter_type)?),)* }
             }
@@ -111,46 +152,35 @@ macro_rules! fields {
                 let $spec_name = $doc_name.parts.spec.as_deref();
                 match self { $(Field::$variant => evaluate(|| Some($getter)).serialize(serializer),)* }
             }
-        }
+        });
     };
+    (@if_full full $item:item) => { $item };
+    (@if_full released $item:item) => {};
     (@substitutes [$($substitute:ident),*]) => { Some(&[$(Field::$substitute),*]) };
     (@substitutes) => { None };
 }
 
-// The macro is visible only to the modules that follow it.
+// The macros are visible only to the modules that follow them.
 mod table;
 
-pub use self::table::{Field, JobRecord};
+pub use self::table::{Field, JobRecord, full};
 
 /// Runs a getter in a closure, so that `?` leaves only the getter.
 fn evaluate<T>(getter: impl FnOnce() -> Option<T>) -> Option<T> {
     getter()
 }
 
-impl Field {
-    /// The field with this name.
-    pub fn parse(name: &str) -> Option<Field> {
-        Field::ALL.iter().copied().find(|field| field.name() == name)
+impl From<Field> for full::Field {
+    fn from(field: Field) -> Self {
+        Self::ALL[field as usize]
     }
+}
 
-    /// The field with this name, or a message for an unknown name.
-    pub fn named(name: &str) -> Result<Field, String> {
-        Field::parse(name).ok_or_else(|| {
-            let known: Vec<_> = Field::ALL.iter().map(|field| field.name()).collect();
-            let suggestion =
-                near(name, &known).map(|suggestion| format!("did you mean {suggestion}? ")).unwrap_or_default();
-            // Released clients match this wording.
-            format!("`{name}` is no field of a job; {suggestion}there are {}", known.join(", "))
-        })
-    }
+impl full::Field {
+    /// The fields that the released [`Field`] lacks. A job's JSON has them only if they are set.
+    pub(crate) const ADDED: &[Self] = Self::ALL.split_at(Field::ALL.len()).1;
 
-    /// The fields that listings show by default.
-    pub fn summary() -> Vec<Field> {
-        Field::ALL.iter().copied().filter(|field| field.display().contains(&FieldDisplay::Summary)).collect()
-    }
-
-    /// Returns the `fields` parameter that selects these fields.
-    pub fn join(fields: &[Field]) -> String {
-        fields.iter().map(|field| field.name()).collect::<Vec<_>>().join(",")
+    pub(crate) fn to_released(self) -> Option<Field> {
+        Field::ALL.get(self as usize).copied()
     }
 }

@@ -6,6 +6,7 @@
 //!     from Source => getter;
 //! ```
 //!
+//! - A new row goes at the end, under `adds`. The JSON omits those fields instead of writing null.
 //! - `as` is needed only if filters must treat the field differently from its decoded type, as with a time.
 //! - `since` is the first [`Release`] with the field. With `else`, the CLI requests the listed fields from an older
 //!   node instead. Without it, a command that names the field fails there and states the version that it needs.
@@ -22,8 +23,8 @@ use super::{FieldDisplay, Source, evaluate};
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{
-    NeedsSpec, Priority, Release, ResourceAmounts, WaitReasonView, attempt_process_started, attempt_signal,
-    json::{number::to_seconds, raw::RawJson},
+    NeedsSpec, Priority, Release, ResourceAmounts, SpecExtras, WaitReasonView, attempt_process_started, attempt_signal,
+    json::{number::to_seconds, raw::RawJson, suggest::near},
     messages::{
         field_type::{DueMs, FieldType, UserObject, field_type_of},
         job::{JobDoc, OpsDoc, ReasonsDoc},
@@ -35,9 +36,7 @@ use crate::{
     to_amounts,
 };
 
-fields! {
-    getters use doc, job, spec;
-
+fields!(getters use doc, job, spec; {
     /// The job ID.
     id: JobId = Id, since 1, display [Summary, Dedicated],
         from Job => job.id;
@@ -270,4 +269,30 @@ fields! {
     /// The memory limit of the current op.
     max_ram_mb: Option<u64> = MaxRamMb, since 12 else [], display [Derived, Dedicated],
         from Spec => doc.parts.op_limits(spec?).max_ram_mb;
-}
+} adds {
+    /// The job as which this job has continued, and whose outcome counts instead. Also accompanies `status`. Omitted if
+    /// unset.
+    #[schemars(with = "JobId", transform = schema::selectable_marker)]
+    continued_as: Option<JobId> = ContinuedAs, since 15, display [Dedicated],
+        from Job => job.continued_as();
+    /// The job that took over this job's unique key and its unread signals. Omitted if unset.
+    #[schemars(with = "JobId", transform = schema::selectable_marker)]
+    successor: Option<JobId> = Successor, since 15, display [Dedicated],
+        from Job => job.successor();
+    /// The parent workflow that has received this job's failure. Omitted if unset.
+    #[schemars(with = "JobId", transform = schema::selectable_marker)]
+    failure_owner: Option<JobId> = FailureOwner, since 15, display [Dedicated],
+        from Job => job.failure_owner();
+    /// The start deadline, as in the spec. Omitted if unset.
+    #[schemars(with = "u64", transform = schema::selectable_marker)]
+    expire_ms: Option<u64> = ExpireMs, since 15,
+        from Job => SpecExtras::of(&job.policy).expire_ms;
+    /// The start deadlines of the ops after the first, as in the spec. Omitted if unset.
+    #[schemars(with = "Vec<Option<u64>>", transform = schema::selectable_marker)]
+    later_expire_ms: Option<Vec<Option<u64>>> = LaterExpireMs, since 15,
+        from Job => SpecExtras::of(&job.policy).later_expire_ms;
+    /// When the waiting job fails unless it has started. Omitted if unset.
+    #[schemars(with = "u64", transform = schema::selectable_marker)]
+    expires_at: Option<u64> as Option<DueMs> = ExpiresAt, since 15, display [Dedicated],
+        from Job => job.expires_at();
+});

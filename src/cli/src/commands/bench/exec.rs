@@ -11,8 +11,9 @@ use std::{
 use clap::Args;
 use futures::TryStreamExt;
 use raftq_api::{
-    Field, JobStatus, PoolRequest, PoolView,
+    JobStatus, PoolRequest, PoolView,
     endpoints::{JobListQuery, SetPool, ShowPool, SubmitJobs},
+    full::Field,
 };
 use raftq_common::os::shutdown_signals::TerminationSignals;
 use serde_json::{Value, json};

@@ -3,7 +3,11 @@
 use std::collections::HashSet;
 
 use futures::TryStreamExt;
-use raftq_api::{BulkDo, BulkRequest, JobRecord, JobStatus, endpoints::SubmitJobs};
+use raftq_api::{
+    BulkDo, BulkRequest, JobStatus,
+    endpoints::SubmitJobs,
+    full::{BulkAnswer, JobRecord},
+};
 use serde_json::Map;
 
 use super::args::LoadArgs;
@@ -11,7 +15,6 @@ use crate::{
     context::CliContext,
     error::CliError,
     loadgen::{PAGE_SIZE, RequestFactory, Samples, Workload, status_query, submission, submitted_id},
-    requests::pagination::BulkCounts,
 };
 
 /// The number of jobs per request during setup and verification.
@@ -87,7 +90,7 @@ async fn delete_all(context: &CliContext, requests: &RequestFactory) -> Result<(
         let select = Map::from_iter([("queue".to_owned(), queue.as_str().into())]);
         let request =
             BulkRequest { act: BulkDo::Verb("delete".to_owned()), select, limit: None, after: None, dry_run: false };
-        let deleted = async |done: BulkCounts| {
+        let deleted = async |done: BulkAnswer| {
             progress.inc(done.changed);
             Ok(())
         };

@@ -2,7 +2,7 @@
 
 mod query;
 
-use raftq_api::{FailureGroupView, JobState, endpoints::FailuresQuery};
+use raftq_api::{JobState, endpoints::FailuresQuery, full::FailureGroupView};
 use serde_json::json;
 
 use crate::{
@@ -60,14 +60,14 @@ pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
         };
         context.output.rows(&[], &response.groups.iter().map(row).collect::<Vec<_>>())?;
     }
-    if let Some(omitted) = response.extra.omitted_groups {
+    if let Some(omitted) = response.omitted_groups {
         let listed = response.groups.len() as u64;
         let total = listed + omitted;
         context
             .output
             .note(&format!("showing {listed} of {total} causes; for all jobs, see `raftq list --state failed`"));
     }
-    if response.extra.blocks_capped == Some(true) {
+    if response.blocks_capped == Some(true) {
         context.output.note("more jobs may be blocked than shown, because there are too many dependencies to follow");
     }
     if let Some(after) = &response.after {

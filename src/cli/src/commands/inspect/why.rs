@@ -1,6 +1,10 @@
 //! `raftq why`: explains why a job is not running, and follows its dependencies to the root causes.
 
-use raftq_api::{Field, JobId, JobState, JobStatus, WaitCause, WhyResponse, endpoints::WhyJob};
+use raftq_api::{
+    JobId, JobState, JobStatus, WaitCause,
+    endpoints::WhyJob,
+    full::{Field, WhyResponse},
+};
 
 use crate::{
     context::CliContext,
@@ -92,7 +96,7 @@ async fn note_workflow_explanation(context: &CliContext, response: &WhyResponse)
     // Nodes without workflows can reject the field.
     let Ok(job) = context.read_job(response.id, &[Field::Status, Field::StepCount]).await else { return };
 
-    if job.links().continued_as.is_some() || job.step_count > 0 {
+    if job.continued_as.is_some() || job.step_count > 0 {
         for line in response.explanation.iter().filter(|line| !response.why.contains(line)) {
             context.output.note(&format!("job {}: {line}", response.id));
         }
@@ -174,7 +178,7 @@ mod tests {
     #[test]
     fn render_failure_uses_explanation_and_escapes_user_text() {
         let (why, explanation) = (vec!["released text".to_owned()], vec!["error: \x1b[2J".to_owned()]);
-        let response = WhyResponse { id: 17, why, explanation, ..WhyResponse::default() };
+        let response = WhyResponse::from(raftq_api::WhyResponse { id: 17, why, explanation, ..Default::default() });
         assert_eq!(
             render("Job", &response, Some(JobState::Failed), RENDER_CONTEXT),
             "Job 17 failed\n  error: \\x1b[2J\n"
@@ -184,15 +188,23 @@ mod tests {
     #[test]
     fn render_rate_limited_job_shows_the_next_start() {
         let cause = WaitCause::RateLimited { limit: "smtp".to_owned(), rate: None, until: 18_001_000 };
-        let response = WhyResponse { id: 17, wait_reasons: vec![cause.into()], ..WhyResponse::default() };
+        let response = WhyResponse::from(raftq_api::WhyResponse {
+            id: 17,
+            wait_reasons: vec![cause.into()],
+            ..Default::default()
+        });
         let text = render("Job", &response, Some(JobState::Waiting), RENDER_CONTEXT);
         assert!(text.contains("the limit allows the next start at ") && text.ends_with("(in 5 h)\n"), "{text}");
     }
 
     #[test]
     fn render_delayed_job_of_older_node_shows_its_reason_and_start_time() {
-        let response =
-            WhyResponse { id: 17, why: vec!["delayed".to_owned()], ready_at: Some(18_001_000), ..Default::default() };
+        let response = WhyResponse::from(raftq_api::WhyResponse {
+            id: 17,
+            why: vec!["delayed".to_owned()],
+            ready_at: Some(18_001_000),
+            ..Default::default()
+        });
         let text = render("Job", &response, Some(JobState::Waiting), RENDER_CONTEXT);
         assert!(
             text.starts_with("Job 17 is waiting\n  delayed\n  starts at ") && text.ends_with("(in 5 h)\n"),

@@ -1,8 +1,9 @@
 //! `raftq worker list`: lists the workers with their state, capacity and current jobs.
 
 use raftq_api::{
-    Field, JobRecord, JobStatus, PoolView, WorkerListResponse, WorkerView,
+    JobStatus, PoolView, WorkerListResponse,
     endpoints::{JobListQuery, ListWorkers, ShowPool},
+    full::{Field, JobRecord, WorkerView},
 };
 
 use super::{devices, evict_worker};

@@ -7,7 +7,11 @@ mod printer;
 mod sort;
 pub mod table;
 
-use raftq_api::{ErrorBody, Field, JobRecord, JobStatus, endpoints::JobListQuery};
+use raftq_api::{
+    ErrorBody, JobStatus,
+    endpoints::JobListQuery,
+    full::{Field, JobRecord},
+};
 use raftq_client::ClientError;
 use tokio::time::Instant;
 

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use raftq_api::{
-    Field, JobRecord, JobState, JobStatus,
+    JobState, JobStatus,
     endpoints::{JobListQuery, ShowStats},
+    full::{Field, JobRecord},
 };
 
 use super::columns;

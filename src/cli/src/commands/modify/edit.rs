@@ -1,7 +1,11 @@
 //! `raftq edit`: changes fields of the selected jobs.
 
 use clap::{Arg, builder::Resettable};
-use raftq_api::{ApiFeature, BulkAnswer, Field, JobStatus, endpoints::EditRequest};
+use raftq_api::{
+    ApiFeature, JobStatus,
+    endpoints::EditRequest,
+    full::{BulkAnswer, Field},
+};
 use serde_json::{Map, Value};
 
 use super::row_patch::{RowPatch, set_field};
@@ -87,8 +91,8 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
         false => target.selection.ids(),
     };
     if target.dry_run || ids.is_empty() {
-        let counts = BulkAnswer { matched: ids.len() as u64, ..BulkAnswer::default() };
-        report::print_counts(context, &action, &target, &counts.into())?;
+        let counts = BulkAnswer::from(raftq_api::BulkAnswer { matched: ids.len() as u64, ..Default::default() });
+        report::print_counts(context, &action, &target, &counts)?;
         return Ok(ExitKind::Ok);
     }
     if !target.confirm(context, &action, ids.len() as u64)? {
@@ -118,8 +122,8 @@ async fn edit_rows(
     let ids: Vec<u64> = patches.keys().map(|id| id.0).collect();
     let action = JobAction::new(Operation::EditEach(patches), "edit", "edit --retries 3");
     if target.dry_run || ids.is_empty() {
-        let counts = BulkAnswer { matched: ids.len() as u64, ..BulkAnswer::default() };
-        report::print_counts(context, &action, &target, &counts.into())?;
+        let counts = BulkAnswer::from(raftq_api::BulkAnswer { matched: ids.len() as u64, ..Default::default() });
+        report::print_counts(context, &action, &target, &counts)?;
         return Ok(Some(ExitKind::Ok));
     }
     if !target.confirm(context, &action, ids.len() as u64)? {

@@ -1,7 +1,9 @@
 //! `raftq retry` and `raftq kick`. Both lift the hold of a job that is specified by ID. Only `kick` can also lift holds
 //! by selection, which it does if no other job matches.
 
-use raftq_api::{JobId, JobStatus, Release, RetryRequest, WorkflowSummary, endpoints::SummarizeSteps};
+use raftq_api::{
+    JobId, JobStatus, Release, RetryRequest, WorkflowSummary, endpoints::SummarizeSteps, full::BulkAnswer,
+};
 
 use crate::{
     context::CliContext,
@@ -17,9 +19,7 @@ use crate::{
             self,
             bulk::{self, KickScope},
         },
-        lookup,
-        pagination::BulkCounts,
-        resolve_selector,
+        lookup, resolve_selector,
     },
 };
 
@@ -163,7 +163,7 @@ pub async fn apply_or_kick(
     }
     let ids: Vec<IdRange> = bulk::select_for_kick(context, &target.selection, scope).await?;
     if ids.is_empty() {
-        report::print_counts(context, action, target, &BulkCounts::default())?;
+        report::print_counts(context, action, target, &BulkAnswer::default())?;
         return Ok(ExitKind::Ok);
     }
     // `select_for_kick` has spared the holds. A filter for that purpose would be too new for this node.

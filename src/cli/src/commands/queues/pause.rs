@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use raftq_api::{
-    Field, JobRecord, JobStatus, PauseRequest, QueueView,
+    JobStatus, PauseRequest, QueueView,
     endpoints::{JobListQuery, ListQueues, SetQueue},
+    full::{Field, JobRecord},
 };
 
 use super::pause_worker;

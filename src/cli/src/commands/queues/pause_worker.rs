@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use raftq_api::{
-    ApiFeature, JobStatus, WorkerListResponse, WorkerView,
+    ApiFeature, JobStatus, WorkerListResponse,
     endpoints::{ListWorkers, PauseWorker, ResumeWorker, WorkerPauseRequest},
+    full::WorkerView,
 };
 
 use crate::{

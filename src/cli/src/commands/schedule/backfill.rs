@@ -1,8 +1,9 @@
 //! `raftq schedule backfill`: submits a schedule's job for past times.
 
 use raftq_api::{
-    BackfillFilter, BackfillRequest, ErrorBody, Extended, Release,
+    ErrorBody, Release,
     endpoints::{BackfillSchedule, ShowSchedule},
+    full::BackfillRequest,
 };
 use raftq_common::clock::Clock;
 use serde_json::json;
@@ -46,13 +47,14 @@ pub async fn run(context: &CliContext, args: BackfillArgs) -> CliResult {
     }
 
     let now = Clock::system().wall_ms();
-    let request = BackfillRequest { from: args.from, to: args.to.unwrap_or(now).min(now), dry_run: args.dry_run };
+    let mut request = BackfillRequest::default();
+    request.from = args.from;
+    request.to = args.to.unwrap_or(now).min(now);
+    request.dry_run = args.dry_run;
+    request.missing = args.missing.then_some(true);
     note_time_zone(context, &args.name, request).await;
 
-    let mut filter = BackfillFilter::default();
-    filter.missing = args.missing.then_some(true);
-    let body = Extended::new(request, filter);
-    let response = context.request(BackfillSchedule(args.name)).extended_body(&body).send().await?;
+    let response = context.request(BackfillSchedule(args.name)).body(&request).send().await?;
     if context.output.is_json() {
         context.output.json(&json!(response))?;
         return Ok(ExitKind::Ok);

@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use raftq_api::{
-    ErrorBody, Extended, Missed, Overlap, Release, ScheduleListResponse, ScheduleRequest, ScheduleRuns, ScheduleSpec,
-    ScheduleView, TakenView,
+    ErrorBody, Missed, Overlap, Release, ScheduleListResponse, ScheduleRequest, ScheduleSpec, TakenView,
     endpoints::{AddSchedule, ListSchedules, PauseSchedule, RemoveSchedule, ResumeSchedule, RunSchedule, ShowSchedule},
+    full::ScheduleView,
 };
 use raftq_client::ClientError;
 use serde_json::json;
 
-use self::view::ShownSchedule;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -26,8 +25,6 @@ use crate::{
     },
     spec_args::{SpecArgs, conflict_args::PolicyArg},
 };
-
-type ScheduleWithRuns = Extended<ShownSchedule, ScheduleRuns>;
 
 #[derive(Debug, clap::Args)]
 pub struct ScheduleArgs {
@@ -222,7 +219,7 @@ async fn add(context: &CliContext, args: Box<AddArgs>) -> CliResult {
 
     let name = args.schedule.clone();
     let replaces = args.replace;
-    match context.request(AddSchedule(name.clone())).extended_body(&args.into_request()?).send_as().await {
+    match context.request(AddSchedule(name.clone())).body(&args.into_request()?).send_as().await {
         Ok(schedule) => show(context, &schedule),
         Err(failure) if replaces => Err(failure.with_flag_names()),
         Err(failure) => Err(add_replace_hint(failure.with_flag_names(), &name)),
@@ -258,7 +255,7 @@ async fn submit_now(context: &CliContext, name: &str) -> CliResult {
 const HEADINGS: [&str; 6] = ["name", "when", "paused", "next", "last", "outcome"];
 
 async fn list(context: &CliContext) -> CliResult {
-    let list: Decoded<ScheduleListResponse<ScheduleWithRuns>> = context.request(ListSchedules).send_as().await?;
+    let list: Decoded<ScheduleListResponse<ScheduleView>> = context.request(ListSchedules).send_as().await?;
     if context.output.is_json() {
         context.output.json(&list.raw)?;
         return Ok(ExitKind::Ok);
@@ -269,7 +266,7 @@ async fn list(context: &CliContext) -> CliResult {
         context.output.raw(view::render_list(&list.schedules, context.output.render_context()).as_bytes())?;
         return Ok(ExitKind::Ok);
     }
-    let row = |schedule: &ScheduleWithRuns| {
+    let row = |schedule: &ScheduleView| {
         let last = schedule.last.as_ref();
         vec![
             schedule.name.to_string(),
@@ -284,7 +281,7 @@ async fn list(context: &CliContext) -> CliResult {
     Ok(ExitKind::Ok)
 }
 
-fn show(context: &CliContext, response: &Decoded<ScheduleWithRuns>) -> CliResult {
+fn show(context: &CliContext, response: &Decoded<ScheduleView>) -> CliResult {
     let schedule = &response.typed;
     let application = response.raw["application"].as_str();
     if context.output.is_json() {
@@ -306,10 +303,7 @@ fn show(context: &CliContext, response: &Decoded<ScheduleWithRuns>) -> CliResult
         ("paused", schedule.paused.to_string()),
         ("next", next.join(", ")),
         ("missed", wire_name(&schedule.missed)),
-        (
-            "overlap",
-            if schedule.extra.whole_run == Some(true) { "skip-run".into() } else { wire_name(&schedule.overlap) },
-        ),
+        ("overlap", if schedule.whole_run == Some(true) { "skip-run".into() } else { wire_name(&schedule.overlap) }),
         ("submitted", schedule.submitted.to_string()),
         ("skipped", schedule.skipped.to_string()),
     ];
@@ -318,7 +312,7 @@ fn show(context: &CliContext, response: &Decoded<ScheduleWithRuns>) -> CliResult
     }
     record.extend(schedule.last_job.map(|job| ("last job", job.to_string())));
     let created = format!("{} by {}", units::format_time(schedule.created_at), schedule.created_by);
-    record.extend([("created", created), ("spec", json!(schedule.base.extra.spec).to_string())]);
+    record.extend([("created", created), ("spec", json!(schedule.spec).to_string())]);
     record.extend(application.map(|name| ("application", name.to_owned())));
     record.extend(schedule.notes.iter().map(|note| ("note", note.to_string())));
     record.extend(view::run_lines(schedule, units::format_time).into_iter().map(|line| ("run", line)));

@@ -1,12 +1,12 @@
 //! The terminal views of `raftq schedule`.
 
 use raftq_api::{
-    Extended, JobState, MaybeKnown, Missed, OpRecord, Overlap, ScheduleRunView, ScheduleView, ScheduledJob, TakenView,
+    JobState, MaybeKnown, Missed, Overlap, ScheduleRunView, TakenView,
+    full::{OpRecord, ScheduleView},
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::ScheduleWithRuns;
 use crate::{
     output::{
         details::Details,
@@ -18,14 +18,12 @@ use crate::{
     parse::units,
 };
 
-pub type ShownSchedule = Extended<ScheduleView, ScheduledJob>;
-
-pub fn render_list(schedules: &[ScheduleWithRuns], context: RenderContext) -> String {
+pub fn render_list(schedules: &[ScheduleView], context: RenderContext) -> String {
     if schedules.is_empty() {
         return "No schedules. Create a schedule with `raftq schedule create`.\n".to_owned();
     }
     let time = |at: Option<u64>| Cell::from(at.map_or_else(|| "-".to_owned(), |at| relative_time(at, context.now)));
-    let row = |schedule: &ScheduleWithRuns| {
+    let row = |schedule: &ScheduleView| {
         let (last_at, result) = last_result(schedule).unzip();
         vec![
             Cell::from(&*schedule.name),
@@ -42,7 +40,7 @@ pub fn render_list(schedules: &[ScheduleWithRuns], context: RenderContext) -> St
     render_columns(&headings, &schedules.iter().map(row).collect::<Vec<_>>(), context)
 }
 
-pub fn describe(schedule: &ScheduleWithRuns, application: Option<&str>, now: u64) -> Details {
+pub fn describe(schedule: &ScheduleView, application: Option<&str>, now: u64) -> Details {
     let mut details = Details::default();
     details.add("Schedule", &*schedule.name);
     details.add("When", timing(schedule));
@@ -62,9 +60,7 @@ pub fn describe(schedule: &ScheduleWithRuns, application: Option<&str>, now: u64
     details.add("Missed runs", if matches!(schedule.missed, Missed::Once) { "run once" } else { "skipped" });
     let overlap = match schedule.overlap {
         Overlap::Allow => "allowed",
-        Overlap::Skip if schedule.extra.whole_run == Some(true) => {
-            "skipped, also while a run's batches are in progress"
-        }
+        Overlap::Skip if schedule.whole_run == Some(true) => "skipped, also while a run's batches are in progress",
         Overlap::Skip => "skipped",
     };
     details.add("Overlapping runs", overlap);
@@ -73,7 +69,7 @@ pub fn describe(schedule: &ScheduleWithRuns, application: Option<&str>, now: u64
     for note in &schedule.notes {
         details.add_styled("Note", note, Style::Held);
     }
-    if let Some(spec) = &schedule.base.extra.spec {
+    if let Some(spec) = &schedule.spec {
         details.start_section();
         describe_spec(&mut details, &json!(spec));
     }
@@ -81,11 +77,11 @@ pub fn describe(schedule: &ScheduleWithRuns, application: Option<&str>, now: u64
 }
 
 /// Returns a line for each recent run, newest first.
-pub fn run_lines(schedule: &ScheduleWithRuns, format_time: fn(u64) -> String) -> Vec<String> {
+pub fn run_lines(schedule: &ScheduleView, format_time: fn(u64) -> String) -> Vec<String> {
     runs(schedule).iter().rev().map(|run| format!("{}  {}", format_time(time_of(run)), run_outcome(run))).collect()
 }
 
-pub fn reuse_warning(schedule: &ScheduleWithRuns) -> Option<String> {
+pub fn reuse_warning(schedule: &ScheduleView) -> Option<String> {
     let job = runs(schedule).last().filter(|run| run.reused)?.job;
     Some(format!(
         "the last run of schedule {} (job {job}) only reused earlier jobs in a group; to repeat them in each run, \
@@ -94,8 +90,8 @@ pub fn reuse_warning(schedule: &ScheduleWithRuns) -> Option<String> {
     ))
 }
 
-fn runs(schedule: &ScheduleWithRuns) -> &[ScheduleRunView] {
-    schedule.extra.runs.as_deref().unwrap_or_default()
+fn runs(schedule: &ScheduleView) -> &[ScheduleRunView] {
+    schedule.runs.as_deref().unwrap_or_default()
 }
 
 fn time_of(run: &ScheduleRunView) -> u64 {
@@ -107,11 +103,11 @@ fn state_of(run: &ScheduleRunView) -> Option<JobState> {
 }
 
 /// Returns the last slot if it is newer than all runs, because it was skipped or the cluster records no runs.
-fn slot_without_run(schedule: &ScheduleWithRuns) -> Option<&TakenView> {
+fn slot_without_run(schedule: &ScheduleView) -> Option<&TakenView> {
     schedule.last.as_ref().filter(|last| runs(schedule).last().is_none_or(|run| time_of(run) < last.slot_at))
 }
 
-fn last_result(schedule: &ScheduleWithRuns) -> Option<(u64, Cell)> {
+fn last_result(schedule: &ScheduleView) -> Option<(u64, Cell)> {
     if let Some(last) = slot_without_run(schedule) {
         return Some((last.slot_at, outcome(last).into()));
     }
@@ -120,7 +116,7 @@ fn last_result(schedule: &ScheduleWithRuns) -> Option<(u64, Cell)> {
 }
 
 /// `2 of 14 failed`
-fn recent_outcomes(schedule: &ScheduleWithRuns) -> Cell {
+fn recent_outcomes(schedule: &ScheduleView) -> Cell {
     let runs = runs(schedule);
     for state in [JobState::Failed, JobState::Canceled, JobState::Succeeded] {
         let count = runs.iter().filter(|run| state_of(run) == Some(state)).count();

@@ -5,8 +5,9 @@ mod steps;
 mod view;
 
 use raftq_api::{
-    Field, FieldDisplay, JobId, OpRecord, StateField, WithState, WorkflowSummary,
+    FieldDisplay, JobId, StateField, WithState, WorkflowSummary,
     endpoints::{ListSteps, PageQuery, ShowJob, SummarizeSteps},
+    full::{Field, OpRecord},
 };
 
 use crate::{

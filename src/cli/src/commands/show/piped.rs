@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use raftq_api::{AttemptRecord, FieldDisplay, JobStatus, OpRecord, spec::exec_args::output_files};
+use raftq_api::{
+    FieldDisplay, JobStatus,
+    full::{AttemptRecord, OpRecord},
+    spec::exec_args::output_files,
+};
 use serde_json::Value;
 
 use super::{DetailMode, describe_result, has_display};

@@ -1,7 +1,9 @@
 //! The terminal view of `raftq show`: the job's state and what to do about it, its settings, and then each op.
 
 use raftq_api::{
-    AttemptRecord, FieldDisplay, JobState, JobStatus, OpRecord, ReasonRecord, Suspension, spec::exec_args::output_files,
+    FieldDisplay, JobState, JobStatus, Suspension,
+    full::{AttemptRecord, OpRecord, ReasonRecord},
+    spec::exec_args::output_files,
 };
 use raftq_types::{fail_reason::INTERRUPTED, job::is_command};
 use serde_json::Value;
@@ -56,7 +58,6 @@ pub fn describe(job: &JobJson, stored_failure: Option<&str>, mode: DetailMode, n
 
 fn is_dedicated(name: &str) -> bool {
     has_display(name, FieldDisplay::Dedicated)
-        || matches!(name, "continued_as" | "successor" | "failure_owner" | "expires_at")
 }
 
 fn add_state(details: &mut Details, job: &JobJson, stored_failure: Option<&str>, now: u64) {
@@ -79,13 +80,12 @@ fn add_state(details: &mut Details, job: &JobJson, stored_failure: Option<&str>,
     }
     details.add_optional("Progress", describe_progress(&job.progress.to_value()));
 
-    let links = job.links();
-    let handover = if links.continued_as.is_some() { "Continued as" } else { "Signals went to" };
-    details.add_optional(handover, links.successor.map(|successor| format!("job {successor}")));
-    details.add_optional("Failure went to", links.failure_owner.map(|parent| format!("job {parent}")));
+    let handover = if job.continued_as.is_some() { "Continued as" } else { "Signals went to" };
+    details.add_optional(handover, job.successor.map(|successor| format!("job {successor}")));
+    details.add_optional("Failure went to", job.failure_owner.map(|parent| format!("job {parent}")));
 
     let next_step = match state {
-        Some(JobState::Failed) => Some(match (links.failure_owner, stored_failure) {
+        Some(JobState::Failed) => Some(match (job.failure_owner, stored_failure) {
             (Some(parent), _) => format!("raftq logs {id}, then raftq show {parent}"),
             (None, Some(step)) => format!(
                 "raftq logs {id}, then raftq retry {id} --from STEP\n\
@@ -93,7 +93,7 @@ fn add_state(details: &mut Details, job: &JobJson, stored_failure: Option<&str>,
             ),
             (None, None) => format!("raftq logs {id}, then raftq retry {id}"),
         }),
-        Some(JobState::Succeeded) => links.continued_as.map(|continuation| format!("raftq show {continuation}")),
+        Some(JobState::Succeeded) => job.continued_as.map(|continuation| format!("raftq show {continuation}")),
         Some(JobState::Retrying) => Some(format!("raftq logs {id}")),
         Some(JobState::Scheduled) => Some(format!("raftq retry {id} starts it now")),
         Some(JobState::OnHold) if job_json::suspension(job) == Some(Suspension::OnHold) => {
@@ -122,7 +122,7 @@ fn add_times(details: &mut Details, job: &JobJson, now: u64) {
     let submitter = job.submitted_by.as_ref().map(|user| format!(" by {user}")).unwrap_or_default();
     details.add_optional("Submitted", time(job.received_at).map(|at| at + &submitter));
     details.add_optional("Starts", time(job.ready_at));
-    details.add_optional("Expires", time(job.raw["expires_at"].as_u64()));
+    details.add_optional("Expires", time(job.expires_at));
     details.add_optional("Started", time(job.started_at));
     details.add_optional("Failed", time(job.failed_at.filter(|_| job.ended_at.is_none())));
     details.add_optional("Finished", time(job.ended_at));

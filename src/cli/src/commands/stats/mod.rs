@@ -5,8 +5,9 @@ mod chart;
 mod queue;
 
 use raftq_api::{
-    HistoryResponse, JobState, JobStatus, RatesView, StatsResponse, TotalsView,
+    HistoryResponse, JobState, JobStatus, RatesView, TotalsView,
     endpoints::{ForgetResourceGroup, HistoryQuery, ShowHistory, ShowStats},
+    full::StatsResponse,
 };
 use serde_json::json;
 

@@ -16,12 +16,12 @@ use std::{
 
 use futures::{StreamExt, TryStreamExt, stream, try_join};
 use raftq_api::{
-    ClusterStatus, DrainView, FailureGroupView, FailuresResponse, Field, HealthLevel, HealthResponse, JobId, JobStatus,
-    PoolView, QueueList, QueueView, ScheduleDueView, ScheduleListResponse, StatsResponse, WaitCause,
-    WorkerListResponse,
+    ClusterStatus, DrainView, HealthLevel, HealthResponse, JobId, JobStatus, PoolView, QueueList, QueueView,
+    ScheduleDueView, ScheduleListResponse, WaitCause, WorkerListResponse,
     endpoints::{
         FailuresQuery, JobListQuery, ListQueues, ListSchedules, ListWorkers, ShowDrain, ShowPool, ShowStats, WhyJob,
     },
+    full::{FailureGroupView, FailuresResponse, Field, StatsResponse, WorkerView},
 };
 use serde_json::{Value, json};
 
@@ -32,12 +32,7 @@ use crate::{
         format::{RenderContext, sanitize},
         vocabulary::count_jobs,
     },
-    requests::{
-        decoded::Decoded,
-        failures::{self, FailureSummary},
-        job_json::JobJson,
-        node_statuses::collect_statuses,
-    },
+    requests::{decoded::Decoded, failures, job_json::JobJson, node_statuses::collect_statuses},
 };
 
 #[derive(Debug, clap::Args)]
@@ -69,14 +64,14 @@ struct StatusSnapshot {
     drain: Decoded<DrainView>,
     pool: Decoded<PoolView>,
     stats: Decoded<StatsResponse>,
-    workers: Decoded<WorkerListResponse>,
+    workers: Decoded<WorkerListResponse<WorkerView>>,
     queues: Decoded<QueueList>,
     /// The oldest waiting job in each of the queues with the largest backlog.
     oldest: BTreeMap<String, JobJson>,
     /// One job per kind of failure, most frequent first. `similar` holds the count.
     failures: Vec<JobJson>,
     /// The kinds of failure in the server's order, which starts with those that block the most jobs.
-    failure_report: FailureSummary,
+    failure_report: FailuresResponse,
     schedules: Decoded<ScheduleListResponse<ScheduleDueView>>,
 }
 
@@ -226,12 +221,14 @@ async fn add_busy_slots_reason(context: &CliContext, job: &mut JobJson) {
 }
 
 /// Returns the kinds of failure, and one job per kind with the count in `similar`.
-async fn fetch_failures(context: &CliContext) -> Result<(FailureSummary, Vec<JobJson>), CliError> {
+async fn fetch_failures(context: &CliContext) -> Result<(FailuresResponse, Vec<JobJson>), CliError> {
     let response = match failures::fetch_groups(context, &FailuresQuery::default()).await {
         Err(failure) if failure.rejection().is_some_and(|error| error.code == "not_found") => {
             let jobs = fetch_failures_legacy(context).await?;
             let groups = jobs.iter().map(legacy_failure_group).collect();
-            return Ok((FailuresResponse { groups, after: None }.into(), jobs));
+            let mut report = FailuresResponse::default();
+            report.groups = groups;
+            return Ok((report, jobs));
         }
         response => response?.typed,
     };
@@ -247,14 +244,14 @@ async fn fetch_failures(context: &CliContext) -> Result<(FailureSummary, Vec<Job
 
 /// Describes the group that `job` represents, for older nodes that do not group failures.
 fn legacy_failure_group(job: &JobJson) -> FailureGroupView {
-    FailureGroupView {
+    FailureGroupView::from(raftq_api::FailureGroupView {
         count: job.similar.unwrap_or(1),
         fail_reason: job.typed.fail_reason.clone().unwrap_or_else(|| "unknown cause".to_owned()),
         exit_code: job.typed.exit_code,
         example: job.id(),
         last_at: job.ended_at.or(job.changed_at).unwrap_or_default(),
-        ..FailureGroupView::default()
-    }
+        ..Default::default()
+    })
 }
 
 async fn fetch_failures_legacy(context: &CliContext) -> Result<Vec<JobJson>, CliError> {

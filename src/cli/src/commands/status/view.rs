@@ -1,6 +1,6 @@
 //! The terminal screen of `raftq status`.
 
-use raftq_api::{JobRecord, JobState, QueueView, WaitCause};
+use raftq_api::{JobState, QueueView, WaitCause, full::JobRecord};
 
 use super::{QUEUES_MAX, StatusSnapshot, busy_queues, screen};
 use crate::{
@@ -89,12 +89,12 @@ fn failure_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<St
     let groups = &report.groups;
     let shown = &groups[..groups.len().min(screen::ROWS_MAX)];
 
-    let omitted = groups.len() - shown.len() + report.extra.omitted_groups.unwrap_or(0) as usize;
+    let omitted = groups.len() - shown.len() + report.omitted_groups.unwrap_or(0) as usize;
     let mut more = more_line(omitted, "more cause", "raftq failures");
     if report.after.is_some() {
         more.push_str("Older failures are not counted: raftq list --state failed\n");
     }
-    if report.extra.blocks_capped == Some(true) {
+    if report.blocks_capped == Some(true) {
         more.push_str("More jobs may be blocked than shown.\n");
     }
     (!shown.is_empty()).then(|| failure_groups::render_table(shown, &snapshot.failures, context) + &more)
@@ -224,8 +224,8 @@ mod tests {
     #[test]
     fn render_many_failure_groups_reports_the_omitted_groups() {
         let mut snapshot = quiet();
-        snapshot.failure_report.base.groups = vec![raftq_api::FailureGroupView::default(); 5];
-        snapshot.failure_report.extra.omitted_groups = Some(60);
+        snapshot.failure_report.groups = vec![raftq_api::full::FailureGroupView::default(); 5];
+        snapshot.failure_report.omitted_groups = Some(60);
         let screen = render(&snapshot, RenderContext { width: 80, color: false, now: NOW });
         assert!(screen.ends_with("\n62 more causes: raftq failures\n"), "{screen}");
     }

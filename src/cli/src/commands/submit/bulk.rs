@@ -7,12 +7,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{ErrorBody, JobId, JobSpec, SubmitResult, endpoints::SubmitJobs, job_key};
+use raftq_api::{ErrorBody, JobId, JobSpec, SubmitResult, endpoints::SubmitJobs, full::SubmitAnswer, job_key};
 use raftq_client::ClientError;
 use serde_json::{Value, json};
 
 use super::{
-    SubmitResponse, Waiting,
+    Waiting,
     batch_deps::DependencyResolver,
     failed_batch::warn_if_joined,
     groups::SubmittedGroups,
@@ -123,9 +123,8 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
         if let Some(list_plan) = &mut batches.plan {
             list_plan.find_jobs(context).await.map_err(|failure| tally.add_progress(failure, next))?;
         }
-        let response = submit(context, &batch).await.map_err(|failure| tally.add_progress(failure, next))?;
-        tally.ignored_settings.add_warnings(response.extra);
-        let mut answer = response.base;
+        let mut answer = submit(context, &batch).await.map_err(|failure| tally.add_progress(failure, next))?;
+        tally.ignored_settings.add_warnings(&answer);
         batches.links.record_results(&mut answer.results);
         if let Some(list_plan) = &mut batches.plan {
             lines.iter().zip(&answer.results).for_each(|(line, result)| list_plan.record(*line, result));
@@ -339,7 +338,7 @@ struct Batch {
     earlier: Option<JobId>,
 }
 
-async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> Result<SubmitResponse, CliError> {
+async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> Result<SubmitAnswer, CliError> {
     let Some(earlier) = earlier else { return send(context, fields).await };
     match send(context, &format!(r#""earlier":{earlier},{fields}"#)).await {
         // Older nodes do not support `earlier`.
@@ -348,7 +347,7 @@ async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> 
     }
 }
 
-async fn send(context: &CliContext, fields: &str) -> Result<SubmitResponse, CliError> {
+async fn send(context: &CliContext, fields: &str) -> Result<SubmitAnswer, CliError> {
     let call = super::from_running_job(context.client.endpoint(SubmitJobs));
     Ok(call.encoded_body(format!("{{{fields}}}")).deadline(context.deadline()).send_raw().await?.json()?)
 }

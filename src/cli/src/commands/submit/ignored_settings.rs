@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftq_api::{LimitDifference, SubmitResult, SubmitWarnings};
+use raftq_api::{LimitDifference, SubmitResult, full::SubmitAnswer};
 
 /// The settings of a submission that had no effect.
 #[derive(Default)]
@@ -24,8 +24,8 @@ impl IgnoredSettings {
         }
     }
 
-    pub fn add_warnings(&mut self, response: SubmitWarnings) {
-        self.messages.extend(response.warnings.into_iter().flatten());
+    pub fn add_warnings(&mut self, response: &SubmitAnswer) {
+        self.messages.extend(response.warnings.iter().flatten().cloned());
     }
 
     pub fn warnings(&self) -> impl Iterator<Item = String> {

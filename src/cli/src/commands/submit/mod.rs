@@ -21,8 +21,9 @@ mod table;
 use std::path::PathBuf;
 
 use raftq_api::{
-    Extended, Field, JobBatch, JobSpec, JobStatus, OnConflict, SubmitAnswer, SubmitOutcome, SubmitResult,
-    SubmitWarnings, endpoints::SubmitJobs,
+    JobBatch, JobSpec, JobStatus, OnConflict, SubmitOutcome, SubmitResult,
+    endpoints::SubmitJobs,
+    full::{Field, SubmitAnswer},
 };
 use raftq_client::EndpointCall;
 use serde_json::json;
@@ -45,8 +46,6 @@ use crate::{
 };
 
 const NO_GROUP: &str = "cannot start a new batch: the jobs have no group; add --group NAME";
-
-type SubmitResponse = Extended<SubmitAnswer, SubmitWarnings>;
 
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("many").args(["file", "commands", "array", "table"]))]
@@ -264,10 +263,10 @@ async fn send(context: &CliContext, mut spec: JobSpec, once: bool) -> Result<Sub
         spec.on_conflict = Some(OnConflict::RetryFailed);
     }
     let request = JobBatch { jobs: vec![spec], once, ..JobBatch::default() };
-    let response: SubmitResponse =
+    let response: SubmitAnswer =
         context.request(SubmitJobs).map_call(from_running_job).extended_body(&request).send_as().await?;
-    response.extra.warnings.iter().flatten().for_each(|warning| context.output.note(warning));
-    Ok(response.base.results.into_iter().next().unwrap_or_default())
+    response.warnings.iter().flatten().for_each(|warning| context.output.note(warning));
+    Ok(response.results.into_iter().next().unwrap_or_default())
 }
 
 /// Describes what the submission did with the job that has its unique key.

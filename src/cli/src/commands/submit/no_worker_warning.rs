@@ -1,6 +1,11 @@
 //! Warns if no worker serves a new job's queue. With a misspelled queue name, the job would wait silently.
 
-use raftq_api::{Field, JobRecord, PoolView, WaitCause, endpoints::ShowPool, near};
+use raftq_api::{
+    PoolView, WaitCause,
+    endpoints::ShowPool,
+    full::{Field, JobRecord},
+    near,
+};
 
 use crate::{context::CliContext, requests::legacy::sentences};
 
@@ -41,7 +46,10 @@ mod tests {
     #[test]
     fn queue_without_workers_warns_with_suggestion() {
         let pool = PoolView { queues: vec!["default".into(), "mail".into()], ..PoolView::default() };
-        let unserved = JobRecord { wait_reasons: vec![WaitCause::NoWorker.into()], ..JobRecord::default() };
+        let unserved = JobRecord::from(raftq_api::JobRecord {
+            wait_reasons: vec![WaitCause::NoWorker.into()],
+            ..Default::default()
+        });
         assert_eq!(
             unserved_warning("defualt", &unserved, &pool).as_deref(),
             Some("no worker serves queue `defualt`: did you mean `default`?")

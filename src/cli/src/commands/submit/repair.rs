@@ -7,8 +7,9 @@ use std::collections::{HashMap, HashSet};
 
 use futures::TryStreamExt;
 use raftq_api::{
-    Field, JobId, JobState, ReplaceMembersRequest, ReplacedMember,
+    JobId, JobState, ReplaceMembersRequest, ReplacedMember,
     endpoints::{JobListQuery, ReplaceMembers},
+    full::Field,
 };
 use raftq_types::limits::REPLACEMENTS_PER_REQUEST_MAX;
 

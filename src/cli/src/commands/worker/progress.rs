@@ -2,7 +2,10 @@
 
 use std::{cell::RefCell, io::IsTerminal};
 
-use raftq_api::{ClaimedJob, LeaseItem, LeasesAnswer, LeasesRequest, OpRecord, UserJson};
+use raftq_api::{
+    LeaseItem, LeasesRequest, UserJson,
+    full::{ClaimedJob, LeasesAnswer, OpRecord},
+};
 use raftq_client::Client;
 use raftq_types::fail_reason;
 use raftq_worker::remote::Observer;
@@ -81,12 +84,12 @@ impl Observer for ProgressPrinter {
 
 fn command(claimed: &ClaimedJob) -> String {
     let Some(op) = claimed.op.clone() else { return String::new() };
-    job_text::command(&[OpRecord {
+    job_text::command(&[OpRecord::from(raftq_api::OpRecord {
         kind: op.kind.to_string(),
         args: UserJson(op.args),
         body: op.body,
-        ..OpRecord::default()
-    }])
+        ..Default::default()
+    })])
 }
 
 /// Whether the worker returns a job that never started, such as a prefetched job that found no slot.

@@ -2,7 +2,10 @@
 
 use std::collections::HashMap;
 
-use raftq_api::{BulkAnswer, BulkRefusal, BulkResult, ErrorBody, Field, JobId, JobRecord, JobStatus, Suspension};
+use raftq_api::{
+    BulkRefusal, ErrorBody, JobId, JobStatus, Suspension,
+    full::{BulkAnswer, BulkResult, Field, JobRecord},
+};
 use serde_json::Map;
 
 use crate::{
@@ -52,7 +55,13 @@ pub fn results_from_rejections(ids: &[u64], counts: &BulkAnswer) -> Vec<BulkResu
     });
     let result = |id: &u64| {
         let error = refused.get(id).or(unknown.as_ref()).cloned();
-        BulkResult { id: JobId(*id), ok: error.is_none(), changed: error.is_none().then_some(true), job: None, error }
+        BulkResult::from(raftq_api::BulkResult {
+            id: JobId(*id),
+            ok: error.is_none(),
+            changed: error.is_none().then_some(true),
+            job: None,
+            error,
+        })
     };
     ids.iter().map(result).collect()
 }

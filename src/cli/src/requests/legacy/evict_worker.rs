@@ -7,8 +7,9 @@ use std::{pin::pin, time::Duration};
 
 use futures::TryStreamExt;
 use raftq_api::{
-    ErrorBody, Field, JobId, JobRecord, JobStatus, LeaseItem, LeasesRequest, WorkerView,
+    ErrorBody, JobId, JobStatus, LeaseItem, LeasesRequest,
     endpoints::{JobListQuery, ListWorkers, RemoveWorker, UpdateLeases},
+    full::{Field, JobRecord, WorkerView},
 };
 use raftq_common::clock::Clock;
 use raftq_types::{fail_reason, runner::REGISTRATION_TTL_MS};
@@ -126,7 +127,9 @@ mod tests {
     #[test]
     fn remaining_liveness_considers_registration_and_leases() {
         let now = 1_000_000;
-        let entry = |expires_ms: u64| WorkerView { expires_in_ms: Some(expires_ms), ..WorkerView::default() };
+        let entry = |expires_ms: u64| {
+            WorkerView::from(raftq_api::WorkerView { expires_in_ms: Some(expires_ms), ..Default::default() })
+        };
         let silent_for = |ms: u64| Some(now - ms);
         for (entry, heard_at, wait_ms) in [
             (None, None, None),

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use raftq_api::{ErrorBody, Field, Release};
+use raftq_api::{ErrorBody, Release, full::Field};
 
 use super::{rejects_field, upgrade_message};
 use crate::error::CliError;

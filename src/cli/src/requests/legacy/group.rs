@@ -2,7 +2,10 @@
 
 use std::collections::HashMap;
 
-use raftq_api::{Field, JobId, JobRecord, JobStatus};
+use raftq_api::{
+    JobId, JobStatus,
+    full::{Field, JobRecord},
+};
 
 use crate::{context::CliContext, error::CliError, parse::selector::SelectorArgs, requests::resolve_selector};
 
@@ -37,11 +40,13 @@ mod tests {
 
     #[test]
     fn group_failures_count_until_retried() {
-        let job = |id, status: &str, unique: Option<&str>| JobRecord {
-            id: JobId(id),
-            status: status.into(),
-            unique: unique.map(str::to_owned),
-            ..JobRecord::default()
+        let job = |id, status: &str, unique: Option<&str>| {
+            JobRecord::from(raftq_api::JobRecord {
+                id: JobId(id),
+                status: status.into(),
+                unique: unique.map(str::to_owned),
+                ..Default::default()
+            })
         };
         let jobs = [
             job(1, "success", None),
@@ -59,12 +64,14 @@ mod tests {
     #[test]
     fn failures_from_previous_run_are_ignored() {
         const HOUR_MS: u64 = 3_600_000;
-        let job = |id, received_h: u64, ended_h: u64| JobRecord {
-            id: JobId(id),
-            status: JobStatus::Error,
-            received_at: Some(received_h * HOUR_MS),
-            ended_at: Some(ended_h * HOUR_MS),
-            ..JobRecord::default()
+        let job = |id, received_h: u64, ended_h: u64| {
+            JobRecord::from(raftq_api::JobRecord {
+                id: JobId(id),
+                status: JobStatus::Error,
+                received_at: Some(received_h * HOUR_MS),
+                ended_at: Some(ended_h * HOUR_MS),
+                ..Default::default()
+            })
         };
         assert_eq!(unsettled_jobs(&[job(1, 1, 2), job(2, 25, 26), job(3, 26, 27)]), [2, 3]);
     }

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::TryStreamExt;
 use raftq_api::{
-    Depends, ErrorBody, Field, FinalStatuses, JobId, JobRecord, JobRef, RerunRequest, RerunResult,
+    Depends, ErrorBody, FinalStatuses, JobId, JobRef, RerunRequest, RerunResult,
     endpoints::{JobListQuery, RerunJob},
+    full::{Field, JobRecord},
 };
 
 use super::sentences::is_unknown_field;

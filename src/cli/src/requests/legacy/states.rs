@@ -1,7 +1,10 @@
 //! Approximates the states of jobs on nodes that report only API statuses. Such nodes do not distinguish scheduled jobs
 //! from retrying jobs.
 
-use raftq_api::{JobRecord, JobState, JobStatus, QueueView, StatsResponse, Suspension};
+use raftq_api::{
+    JobState, JobStatus, QueueView, Suspension,
+    full::{JobRecord, StatsResponse},
+};
 use raftq_types::job::Status;
 
 use crate::requests::{

@@ -1,6 +1,6 @@
 //! Emulates the conflict policy `retry_failed` with up to three submissions.
 
-use raftq_api::{Field, JobBatch, JobId, JobSpec, JobStatus, SubmitOutcome, SubmitResult, endpoints::SubmitJobs};
+use raftq_api::{JobBatch, JobId, JobSpec, JobStatus, SubmitOutcome, SubmitResult, endpoints::SubmitJobs, full::Field};
 
 use crate::{context::CliContext, error::CliError, requests::job_json::JobJson};
 

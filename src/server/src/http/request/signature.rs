@@ -5,9 +5,8 @@
 
 use axum::{extract::Request, response::Response};
 use raftq_api::{
-    BackfillFilter, BackfillRequest, BulkRequest, Extended, JobId, Nothing, RerunRequest, ScheduleRequest,
-    ScheduleSpec, StartBatchRequest, WorkerRequest,
-    endpoints::{EditRequest, Endpoint, OctetStream, TextBody},
+    BulkRequest, JobId, Nothing, RerunRequest, StartBatchRequest, WorkerRequest,
+    endpoints::{EditRequest, FullEndpoint, OctetStream, TextBody},
 };
 
 use super::{
@@ -37,40 +36,40 @@ pub trait HandlerResult<T> {}
 
 impl<E, F, Fut, M, R> Handles<E, (M, R)> for F
 where
-    E: Endpoint<PathParameter = (), Query = ()>,
+    E: FullEndpoint<PathParameter = (), Query = ()>,
     F: FnOnce(R) -> Fut,
-    R: RequestArgument<E::Body>,
-    Fut: Future<Output: HandlerResult<E::Response>>,
+    R: RequestArgument<E::FullBody>,
+    Fut: Future<Output: HandlerResult<E::FullResponse>>,
 {
 }
 
 impl<E, F, Fut, M, P, R> Handles<E, (M, P, R)> for F
 where
-    E: Endpoint<Query = ()>,
+    E: FullEndpoint<Query = ()>,
     F: FnOnce(P, R) -> Fut,
     P: PathArgument<Value = E::PathParameter>,
-    R: RequestArgument<E::Body>,
-    Fut: Future<Output: HandlerResult<E::Response>>,
+    R: RequestArgument<E::FullBody>,
+    Fut: Future<Output: HandlerResult<E::FullResponse>>,
 {
 }
 
 impl<E, F, Fut, M, Q, R> Handles<E, (M, QueryParams<Q>, R)> for F
 where
-    E: Endpoint<PathParameter = (), Query = Q>,
+    E: FullEndpoint<PathParameter = (), Query = Q>,
     F: FnOnce(QueryParams<Q>, R) -> Fut,
-    R: RequestArgument<E::Body>,
-    Fut: Future<Output: HandlerResult<E::Response>>,
+    R: RequestArgument<E::FullBody>,
+    Fut: Future<Output: HandlerResult<E::FullResponse>>,
 {
 }
 
 /// With three arguments, the first is the path parameter, or the server's state if the endpoint has no path parameter.
 impl<E, F, Fut, M, P, Q, R> Handles<E, (M, P, QueryParams<Q>, R)> for F
 where
-    E: Endpoint<Query = Q>,
+    E: FullEndpoint<Query = Q>,
     F: FnOnce(P, QueryParams<Q>, R) -> Fut,
     P: PathArgument<Value = E::PathParameter>,
-    R: RequestArgument<E::Body>,
-    Fut: Future<Output: HandlerResult<E::Response>>,
+    R: RequestArgument<E::FullBody>,
+    Fut: Future<Output: HandlerResult<E::FullResponse>>,
 {
 }
 
@@ -91,8 +90,6 @@ impl<S> PathArgument for axum::extract::State<S> {
 }
 
 impl<B> RequestArgument<B> for WithBody<B> {}
-impl RequestArgument<BackfillRequest> for WithBody<Extended<BackfillRequest, BackfillFilter>> {}
-impl RequestArgument<ScheduleRequest> for WithBody<ScheduleSpec> {}
 impl RequestArgument<()> for ApiRequest {}
 impl RequestArgument<Nothing> for ApiRequest {}
 impl RequestArgument<OctetStream> for UploadRequest {}

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use raftq_api::{Field, HealthProblemView, JobDetails, function_name};
+use raftq_api::{HealthProblemView, JobDetails, full::Field, function_name};
 use raftq_core::{State, query::jobs::LiveJobFilter, rows::RowReader};
 use raftq_raft::StateView;
 use raftq_types::{

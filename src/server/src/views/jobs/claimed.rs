@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, Grant, NeedsSpec, raw_value, to_amounts};
+use raftq_api::{Body, ClaimedOp, ClaimedSummary, NeedsSpec, full::ClaimedJob, raw_value, to_amounts};
 use raftq_core::{
     State,
     rows::{RowReader, TypedRows, keys},
@@ -39,7 +39,7 @@ pub fn describe_grants(
     history: HistoryReader,
     named_ids: &[JobId],
     grants: Vec<Result<ClaimGrant, Refusal>>,
-) -> Vec<Grant> {
+) -> Vec<ClaimedJob> {
     let (rows, mut jobs) = view.with_state(|reading| {
         let jobs: Vec<_> = grants.iter().map(|grant| read_live(reading, grant.as_ref().ok()?.job)).collect();
         (Arc::clone(reading.rows()), jobs)
@@ -50,7 +50,7 @@ pub fn describe_grants(
         let claimed = match grant {
             Ok(claimed) => claimed,
             Err(refusal) => {
-                described.push(rejected_job(named_ids.get(position).copied().unwrap_or_default(), &refusal).into());
+                described.push(rejected_job(named_ids.get(position).copied().unwrap_or_default(), &refusal));
                 continue;
             }
         };
@@ -92,10 +92,10 @@ fn granted_job(
     history: HistoryReader,
     claimed: &ClaimGrant,
     parts: &GrantParts,
-) -> Option<Grant> {
+) -> Option<ClaimedJob> {
     let spec = parts.spec.clone().or_else(|| read::stored_spec(rows, claimed.job))?;
 
-    let mut grant = Grant::from(ClaimedJob {
+    let mut grant = ClaimedJob::from(raftq_api::ClaimedJob {
         ok: true,
         job: job_summary(rows, history, claimed, parts, &spec),
         op: Some(claimed_op(claimed, &spec)?),
@@ -106,7 +106,7 @@ fn granted_job(
         error: None,
     });
     if grant.job.step_outcomes {
-        grant.extra.replay = history.replay_state(rows, &parts.job);
+        grant.replay = history.replay_state(rows, &parts.job);
     }
     Some(grant)
 }
@@ -183,5 +183,5 @@ fn claimed_op(claimed: &ClaimGrant, spec: &Spec) -> Option<ClaimedOp> {
 
 fn rejected_job(id: JobId, refusal: &Refusal) -> ClaimedJob {
     let job = ClaimedSummary { id, ..ClaimedSummary::default() };
-    ClaimedJob { ok: false, job, error: Some(refusal.into()), ..ClaimedJob::default() }
+    ClaimedJob::from(raftq_api::ClaimedJob { ok: false, job, error: Some(refusal.into()), ..Default::default() })
 }

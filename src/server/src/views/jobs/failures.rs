@@ -12,7 +12,8 @@ use std::{
 };
 
 use raftq_api::{
-    Extended, FailureGroupView, FailureSelector, FailureTruncation, FailuresResponse, Field, JobDetails, attempt_signal,
+    FailureSelector, JobDetails, attempt_signal,
+    full::{FailureGroupView, FailuresResponse, Field},
 };
 use raftq_core::{query::jobs::LiveJobFilter, rows::RowReader};
 use raftq_raft::StateView;
@@ -91,10 +92,7 @@ struct FailureGroup {
 }
 
 /// Groups the selected failures. This reads rows, so call it on a blocking thread.
-pub fn group_failures(
-    view: &StateView,
-    query: &FailureQuery,
-) -> AtIndex<Extended<FailuresResponse, FailureTruncation>> {
+pub fn group_failures(view: &StateView, query: &FailureQuery) -> AtIndex<FailuresResponse> {
     let selection = &query.selection;
     let is_visible = |job: &Job| selection.scope.as_ref().is_none_or(|scope| scope.includes_queue(&job.shape.queue));
     let mut grouper = FailureGrouper {
@@ -115,8 +113,9 @@ pub fn group_failures(
         }
     }
     let after = grouper.scan_newest(view).map(|id| id.to_string());
-    let (groups, truncation) = grouper.rank(view, is_visible);
-    read::query_state(view, |_| Extended::new(FailuresResponse { groups, after }, truncation))
+    let mut response = grouper.rank(view, is_visible);
+    response.after = after;
+    read::query_state(view, |_| response)
 }
 
 impl FailureGrouper<'_> {
@@ -220,7 +219,7 @@ impl FailureGrouper<'_> {
 
     fn empty_group(&self, job: &FailedJob, cause: Option<&str>) -> FailureGroup {
         let filter = group_filter(&job.reason, job.exit_code, job.signal.as_deref(), cause);
-        let view = FailureGroupView {
+        let view = FailureGroupView::from(raftq_api::FailureGroupView {
             select: self.selector(job.state, job.status, &filter),
             state: Some(job.state.into()),
             status: job.status.name().to_owned(),
@@ -229,8 +228,8 @@ impl FailureGrouper<'_> {
             signal_number: job.signal_number,
             signal: job.signal.as_deref().map(str::to_owned),
             first_at: job.at,
-            ..FailureGroupView::default()
-        };
+            ..Default::default()
+        });
         FailureGroup { view, is_example_blocking: false, live: Vec::new() }
     }
 
@@ -263,28 +262,30 @@ impl FailureGrouper<'_> {
     }
 
     /// Sorts the groups by the number of jobs that they block, and then by size.
-    fn rank(self, view: &StateView, is_visible: impl Fn(&Job) -> bool) -> (Vec<FailureGroupView>, FailureTruncation) {
+    fn rank(self, view: &StateView, is_visible: impl Fn(&Job) -> bool) -> FailuresResponse {
         let unranked = self.group();
         let blocking_groups = view
             .select(unranked.iter(), |state, _, group| group.live.iter().find_map(|id| waiters_of(state, *id).next()));
         let edges_max = EDGES_MAX / blocking_groups.len().max(1);
 
-        let mut truncation = FailureTruncation::default();
+        let mut response = FailuresResponse::default();
         let mut groups = Vec::new();
-        for group in unranked {
+        for mut group in unranked {
             let blocked = count_blocked(view, &group.live, edges_max, &is_visible);
             if blocked.is_capped {
-                truncation.blocks_capped = Some(true);
+                response.blocks_capped = Some(true);
             }
-            groups.push(FailureGroupView { blocks: blocked.count, ..group.view });
+            group.view.blocks = blocked.count;
+            groups.push(group.view);
         }
 
         let is_root_cause = |group: &FailureGroupView| &*group.fail_reason != DEPENDENCY;
         groups.sort_by_key(|group| Reverse((group.blocks, is_root_cause(group), group.count, group.example)));
 
-        truncation.omitted_groups = (groups.len() > GROUPS_MAX).then(|| (groups.len() - GROUPS_MAX) as u64);
+        response.omitted_groups = (groups.len() > GROUPS_MAX).then(|| (groups.len() - GROUPS_MAX) as u64);
         groups.truncate(GROUPS_MAX);
-        (groups, truncation)
+        response.groups = groups;
+        response
     }
 }
 

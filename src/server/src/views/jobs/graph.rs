@@ -9,8 +9,9 @@ use std::{
 };
 
 use raftq_api::{
-    Field, JobDetails,
+    JobDetails,
     endpoints::{GraphEdge, GraphJob, JobGraph},
+    full::Field,
 };
 use raftq_core::{
     query::batches::{Candidate, ResultMembers},

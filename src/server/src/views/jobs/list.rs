@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use raftq_api::{Field, JobDetails, endpoints::JobListResponse};
+use raftq_api::{JobDetails, endpoints::JobListResponse, full::Field};
 use raftq_core::rows::RowReader;
 use raftq_raft::StateView;
 use raftq_types::{ids::JobId, job::Status};
@@ -112,7 +112,7 @@ impl ListRequest {
         let mut fit = page.jobs.len();
         for (at, parts) in page.jobs.iter_mut().enumerate() {
             self.selection.redaction.load_and_redact(&*page.rows, parts, &self.fields);
-            bytes += serde_json::to_vec(&parts.to_doc(&self.fields)).map_or(0, |json| json.len());
+            bytes += serde_json::to_vec(&parts.select(&self.fields)).map_or(0, |json| json.len());
             if bytes > BYTES_MAX && at + 1 < fit {
                 fit = at + 1;
                 break;
@@ -184,7 +184,7 @@ impl Serialize for ListItem {
         match self {
             Self::Job(shown) => {
                 let ProjectedJob { parts, fields, similar } = &**shown;
-                let job = parts.to_doc(fields);
+                let job = parts.select(fields);
                 let job = if let Some(count) = similar { job.similar(*count) } else { job };
                 job.serialize(serializer)
             }

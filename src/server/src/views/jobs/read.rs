@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use raftq_api::{Blocker, Field, Inherited, JobDetails, JobParts, JobState, Source, StatusName};
+use raftq_api::{Blocker, Inherited, JobDetails, JobParts, JobState, Source, StatusName, full::Field};
 use raftq_core::{
     State,
     rows::{FinishedJob, JobLogEntry, RowReader, TypedRows, batches::read_memberships, keys},

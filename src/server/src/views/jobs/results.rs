@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr, sync::Arc};
 
-use raftq_api::{Field, JobDetails, ResultPage, ResultRecord, raw_value};
+use raftq_api::{JobDetails, ResultPage, ResultRecord, full::Field, raw_value};
 use raftq_core::{
     query::batches::ResultMembers,
     rows::{RowReader, TypedRows, keys},

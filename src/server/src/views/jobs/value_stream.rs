@@ -1,13 +1,11 @@
 //! Reads the events of a job's stream from its log.
 
-use raftq_api::{Extended, StreamEnd, StreamEventView, StreamPage, raw_value};
+use raftq_api::{StreamEventView, full::StreamPage, raw_value};
 use raftq_core::rows::{JobLogEntry, RowReader, TypedRows, keys};
 use raftq_types::{job::Job, stream::StreamContent};
 
-pub type EventPage = Extended<StreamPage, StreamEnd>;
-
 /// Returns up to `limit` events after the event with the ID `after`.
-pub fn read_events(rows: &dyn RowReader, job: &Job, after: u64, limit: usize) -> EventPage {
+pub fn read_events(rows: &dyn RowReader, job: &Job, after: u64, limit: usize) -> StreamPage {
     let newest = job.stream_position();
     let events = if after < newest { events_after(rows, job, after, limit) } else { Vec::new() };
 
@@ -16,9 +14,9 @@ pub fn read_events(rows: &dyn RowReader, job: &Job, after: u64, limit: usize) ->
     let has_ended = job.status().is_final() || job.awaits_retry();
     let done = has_ended && next >= newest;
 
-    let mut page = EventPage::from(StreamPage { events, next, done, status: job.status().into() });
-    page.extra.state = Some(job.state().into());
-    page.extra.successor = job.successor().filter(|_| done);
+    let mut page = StreamPage::from(raftq_api::StreamPage { events, next, done, status: job.status().into() });
+    page.state = Some(job.state().into());
+    page.successor = job.successor().filter(|_| done);
     page
 }
 

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_api::{
-    ChildSummary, Field, GroupCountsView, JobDetails, MaybeKnown, RunningStepStatus, RunningStepSummary, StepStatus,
-    StepSummary, StepType, StoredSignalSummary, WorkflowSummary,
+    ChildSummary, GroupCountsView, JobDetails, MaybeKnown, RunningStepStatus, RunningStepSummary, StepStatus,
+    StepSummary, StepType, StoredSignalSummary, WorkflowSummary, full::Field,
 };
 use raftq_core::rows::{
     RowReader, TypedRows, keys,

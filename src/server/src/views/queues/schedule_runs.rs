@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{ScheduleRunView, ScheduleRuns};
+use raftq_api::{ScheduleRunView, full::ScheduleView};
 use raftq_calendar::Calendar;
 use raftq_core::{
     query::runs::RunSummary,
@@ -14,18 +14,17 @@ use raftq_types::{ids::WallMs, limits::RECENT_RUNS, refusal::Refusal};
 /// The maximum number of runs in a response, which its schedules share.
 const LISTED_RUNS_MAX: usize = 2_000;
 
-/// Returns the recent runs of one of the `listed` schedules of a response.
-pub fn recent_runs(view: &StateView, name: &Arc<str>, listed: usize) -> ScheduleRuns {
+/// Adds the recent runs to one of the `listed` schedules of a response.
+pub fn add_recent_runs(view: &StateView, schedule: &mut ScheduleView, listed: usize) {
+    let name = &schedule.name;
     let limit = (LISTED_RUNS_MAX / listed).clamp(1, RECENT_RUNS);
     view.query(|reading| {
         let rows = &**reading.rows();
         let runs: Vec<_> = reading.state().recent_runs(rows, name, limit).iter().map(describe).collect();
 
-        let mut fields = ScheduleRuns::default();
-        fields.runs = (!runs.is_empty()).then_some(runs);
-        fields.whole_run = rows.read(keys::WholeRunOverlap(name.clone())).map(|()| true);
-        fields
-    })
+        schedule.runs = (!runs.is_empty()).then_some(runs);
+        schedule.whole_run = rows.read(keys::WholeRunOverlap(name.clone())).map(|()| true);
+    });
 }
 
 /// Returns those of the sorted slots that have no run, or whose newest run was unsuccessful.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{JobSpec, OwnedSchedule, ScheduleView, Spec, hidden, hide_values};
+use raftq_api::{JobSpec, Spec, full::ScheduleView, hidden, hide_values};
 use raftq_core::rows::{RowReader, TypedRows, keys};
 use raftq_raft::{PinnedRows, StateView};
 use raftq_types::{
@@ -27,17 +27,17 @@ use raftq_calendar::{Calendar, definition};
 const UPCOMING_RUNS_SHOWN: usize = 5;
 
 /// Lists the schedules that the token can access, without their specs.
-pub fn list_schedules(view: &StateView, history: &History, scope: Option<&ReadScope>) -> AtIndex<Vec<OwnedSchedule>> {
+pub fn list_schedules(view: &StateView, history: &History, scope: Option<&ReadScope>) -> AtIndex<Vec<ScheduleView>> {
     let WithRows { index, rows, mut value } = query_and_pin(view, |state| {
         let known = state.schedules().all().iter();
-        let owned = known.map(|(name, schedule)| OwnedSchedule {
-            schedule: schedule_view(history, name, schedule),
-            spec: None,
-            application: state.owners().of_schedule(name).cloned(),
+        let listed = known.map(|(name, schedule)| {
+            let mut view = schedule_view(history, name, schedule);
+            view.application = state.owners().of_schedule(name).cloned();
+            view
         });
-        owned.collect::<Vec<_>>()
+        listed.collect::<Vec<_>>()
     });
-    value.retain(|owned| scope.is_none_or(|scope| is_in_scope(&*rows, &owned.schedule.name, scope)));
+    value.retain(|schedule| scope.is_none_or(|scope| is_in_scope(&*rows, &schedule.name, scope)));
     AtIndex { index, value }
 }
 
@@ -93,17 +93,19 @@ impl ScheduleWithRows {
     /// Describes the schedule with its upcoming runs.
     pub fn describe(&self, history: &History) -> ScheduleView {
         let Self { name, schedule, now, .. } = self;
-        let notes = redefinition_note(schedule, *now).into_iter().map(Into::into).collect();
-        ScheduleView { next: Some(upcoming_runs(schedule, *now)), notes, ..schedule_view(history, name, schedule) }
+        let mut view = schedule_view(history, name, schedule);
+        view.notes = redefinition_note(schedule, *now).into_iter().map(Into::into).collect();
+        view.next = Some(upcoming_runs(schedule, *now));
+        view
     }
 }
 
 /// The schedule, with its expression as the user typed it, and its last jobs.
 fn schedule_view(history: &History, name: &Arc<str>, schedule: &Schedule) -> ScheduleView {
-    let recent_jobs = history.recent_jobs(name, schedule.last_job);
-    let view = ScheduleView::new(Arc::clone(name), schedule);
-    let cron = view.cron.as_deref().map(|stored| definition::to_typed_form(stored).into());
-    ScheduleView { cron, recent_jobs, ..view }
+    let mut view = ScheduleView::from(raftq_api::ScheduleView::new(Arc::clone(name), schedule));
+    view.cron = view.cron.as_deref().map(|stored| definition::to_typed_form(stored).into());
+    view.recent_jobs = history.recent_jobs(name, schedule.last_job);
+    view
 }
 
 /// Returns the spec with the values of its variables redacted.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use raftq_api::{LearnedNeedsView, RatesView, StatsResponse, TotalsView};
+use raftq_api::{LearnedNeedsView, RatesView, TotalsView, full::StatsResponse};
 use raftq_core::State;
 use raftq_types::job::{StateCounts, Status};
 
@@ -21,7 +21,7 @@ pub fn stats(state: &State, events: &EventLog, scope: Option<&ReadScope>) -> Sta
     }
     let rates = events.rates();
     let is_measured = events.measured_duration() >= MEASUREMENT_TIME_MIN;
-    StatsResponse {
+    StatsResponse::from(raftq_api::StatsResponse {
         live: live_counts(state),
         live_jobs: state.live_count() as u64,
         aside: (state.status_counts()[Status::Buried as usize] - state.failed_count()) as u64,
@@ -33,7 +33,7 @@ pub fn stats(state: &State, events: &EventLog, scope: Option<&ReadScope>) -> Sta
         learned: learned_needs(state),
         workers: state.workers().len() as u64,
         pool_running: state.pool_slots_taken() as u64,
-    }
+    })
 }
 
 /// Live jobs by status.

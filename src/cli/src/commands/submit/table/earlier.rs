@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use raftq_api::{Field, json::big_numbers};
+use raftq_api::{full::Field, json::big_numbers};
 
 use super::{TableJobs, jobs::RowIdentity, json_rows};
 use crate::{

@@ -7,8 +7,9 @@ use std::{collections::HashSet, sync::Arc};
 
 use futures::TryStreamExt;
 use raftq_api::{
-    ErrorBody, Field, JobId, JobRecord, JobState, Release, SubmitOutcome, SubmitResult,
+    ErrorBody, JobId, JobState, Release, SubmitOutcome, SubmitResult,
     endpoints::{JobListQuery, PlanRequest, PlanResponse, PlanRows, RowAction, RowPlan, RowVersion},
+    full::{Field, JobRecord},
 };
 use raftq_types::applied::Submitted;
 

@@ -3,7 +3,7 @@
 use std::iter::successors;
 
 use futures::future::join_all;
-use raftq_api::{BackfillFilter, BackfillRequest, BackfillResponse, BackfillRun, Extended};
+use raftq_api::{BackfillResponse, BackfillRun, full::BackfillRequest};
 use raftq_calendar::Calendar;
 use raftq_core::{rows::TypedRows, state::idempotency_keys::response_row_key};
 use raftq_raft::{CommittedResponse, StateView};
@@ -35,13 +35,13 @@ use crate::{
 /// Each slot has its own proposal and idempotency key, which bounds the entries and lets a retry continue.
 pub async fn backfill(
     NamePath(name): NamePath,
-    WithBody(call, request): WithBody<Extended<BackfillRequest, BackfillFilter>>,
+    WithBody(call, request): WithBody<BackfillRequest>,
 ) -> JsonResult<BackfillResponse> {
     call.leader_only().await?;
     let (calendar, mut index) = read_calendar(&call, &name).await?;
-    let range = slots(&calendar, request.base, WallMs(call.http.node.clock().wall_ms()))?;
+    let range = slots(&calendar, request, WallMs(call.http.node.clock().wall_ms()))?;
     let mut times = range.clone();
-    if request.extra.missing == Some(true) {
+    if request.missing == Some(true) {
         call.require_level(|level| require(level.rules().run_outcomes, "a backfill of missing runs"))?;
         let view = call.view().await?;
         times = missing_slots(&view, &name.as_str().into(), &calendar, &range)?;

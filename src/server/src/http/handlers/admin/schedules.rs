@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftq_api::{
-    Extended, Nothing, OwnedSchedule, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse,
-    ScheduleSpec, ScheduleView, endpoints::ScheduleQuery, write_environment,
+    Nothing, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse, ScheduleSpec,
+    endpoints::ScheduleQuery, full::ScheduleView, write_environment,
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
@@ -31,23 +31,22 @@ use crate::{
         cluster::clock_skew,
         long_commands,
         queues::{
-            schedule_runs::recent_runs,
+            schedule_runs::add_recent_runs,
             schedules::{self, ScheduleWithRows},
         },
     },
 };
 use raftq_calendar::{Calendar, definition};
 
-pub async fn schedules(call: ApiRequest) -> JsonResult<ScheduleListResponse> {
+pub async fn schedules(call: ApiRequest) -> JsonResult<ScheduleListResponse<ScheduleView>> {
     let view = call.view().await?;
     let result = schedules::list_schedules(&view, &call.http.history, call.read_scope().as_ref());
-    let count = result.value.len();
-    let with_runs = |owned: OwnedSchedule| {
-        let runs = recent_runs(&view, &owned.schedule.name, count);
-        Extended::new(owned, runs)
-    };
-    let schedules = result.value.into_iter().map(with_runs).collect();
-    Ok(JsonResponse::equivalent(&ScheduleListResponse { schedules }).at_index(result.index))
+    let mut schedules = result.value;
+    let count = schedules.len();
+    for schedule in &mut schedules {
+        add_recent_runs(&view, schedule, count);
+    }
+    Ok(JsonResponse::json(&ScheduleListResponse { schedules }).at_index(result.index))
 }
 
 pub async fn schedule(
@@ -73,10 +72,10 @@ fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> Jso
         schedule.notes.extend(long_commands::warning(&queue, &pool, members).map(Into::into));
     }
     schedule.notes.extend(clock_skew::skew_warning(&call.http.node.status()).map(Into::into));
-    let spec = found.spec(&call.redaction(), is_whole).map(Box::new);
-    let runs = recent_runs(view, &schedule.name, 1);
-    let owned = OwnedSchedule { schedule, spec, application: found.application };
-    Ok(JsonResponse::equivalent(&Extended::new(owned, runs)).at_index(found.index))
+    schedule.spec = found.spec(&call.redaction(), is_whole).map(Box::new);
+    schedule.application = found.application;
+    add_recent_runs(view, &mut schedule, 1);
+    Ok(JsonResponse::json(&schedule).at_index(found.index))
 }
 
 pub async fn put(

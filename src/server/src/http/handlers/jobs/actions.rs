@@ -1,13 +1,13 @@
 //! Verbs on one job: POST /v1/jobs/{id}/cancel, retry, kick, archive, priority, bury; DELETE /v1/jobs/{id}
 
-use raftq_api::{BuryRequest, CancelRequest, CancelResponse, JobAnswer, Nothing, PriorityRequest, RetryRequest};
+use raftq_api::{BuryRequest, CancelRequest, Nothing, PriorityRequest, RetryRequest, full::JobAnswer};
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::Command,
     refusal::Refusal,
 };
 
-use super::{action_response::ActionResponse, cascade::Cascade};
+use super::{action_response::add_state, cascade::Cascade};
 use crate::http::{
     error::ApiError,
     request::{
@@ -18,10 +18,7 @@ use crate::http::{
     },
 };
 
-pub async fn cancel(
-    JobPath(id): JobPath,
-    WithBody(call, request): WithBody<CancelRequest>,
-) -> JsonResult<CancelResponse> {
+pub async fn cancel(JobPath(id): JobPath, WithBody(call, request): WithBody<CancelRequest>) -> JsonResult<JobAnswer> {
     let how = request.how()?;
     call.leader_only().await?;
     let command = Command::Cancel { ids: vec![id], how, reason: request.reason };
@@ -34,10 +31,9 @@ pub async fn cancel(
         CommandResponse::Chunk { ids, results, .. } => (ids, results),
         _ => return Err(ApiError::unexpected_result()),
     };
-    let answer = single_result(&call, results.clone())?;
-    let mut response = ActionResponse::read(&call, answer).await;
+    let mut response = single_result(&call, results.clone()).await?;
     response.dependents = cascade.confirm(&call, &ids, &results).await;
-    Ok(JsonResponse::equivalent(&response).at_index(committed.index))
+    Ok(JsonResponse::json(&response).at_index(committed.index))
 }
 
 pub async fn retry(JobPath(id): JobPath, WithBody(call, request): WithBody<RetryRequest>) -> JsonResult<JobAnswer> {
@@ -78,17 +74,20 @@ pub async fn delete(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAns
 pub(crate) async fn propose_for_job(call: &ApiRequest, command: Command) -> JsonResult<JobAnswer> {
     let committed = call.propose(command).await?;
     let CommandResponse::Jobs(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
-    let answer = single_result(call, results)?;
-    let response = ActionResponse::read(call, answer).await;
-    Ok(JsonResponse::equivalent(&response).at_index(committed.index))
+    let response = single_result(call, results).await?;
+    Ok(JsonResponse::json(&response).at_index(committed.index))
 }
 
-pub(super) fn single_result(
+pub(super) async fn single_result(
     call: &ApiRequest,
     mut results: Vec<Result<JobBrief, Refusal>>,
 ) -> Result<JobAnswer, ApiError> {
     match results.pop() {
-        Some(Ok(brief)) => Ok(brief.into()),
+        Some(Ok(brief)) => {
+            let mut response = JobAnswer::from(brief);
+            add_state(call, &mut response.job).await;
+            Ok(response)
+        }
         Some(Err(Refusal::NotFound { id })) => Err(call.job_not_found(id)),
         Some(Err(refusal)) => Err(refusal.into()),
         None => Err(ApiError::unexpected_result()),

@@ -7,8 +7,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_api::{
-    BulkAnswer, BulkRefusal, BulkRequest, BulkResult, ErrorBody, Extended, NamedAnswer, Patch, WorkflowCounts,
-    decode_bulk,
+    BulkRefusal, BulkRequest, ErrorBody, Patch, decode_bulk,
+    full::{BulkAnswer, BulkResult, NamedAnswer},
 };
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
@@ -18,7 +18,7 @@ use raftq_types::{
 };
 
 use super::{
-    action_response::NamedResponse,
+    action_response::add_state,
     bulk_cancel,
     bulk_cursor::{BulkCursor, StoredCursorFormat},
     bulk_edit, bulk_forecast, bulk_restart,
@@ -74,7 +74,6 @@ struct AppliedChunk {
 struct BulkOutcome {
     index: u64,
     answer: BulkAnswer,
-    workflows: WorkflowCounts,
     results: Vec<BulkResult>,
     /// Whether the entire selection had no job that the action applies to.
     was_exhausted: bool,
@@ -104,16 +103,22 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
         false => StoredCursorFormat::for_selection(call.http.node.feature_level()),
     };
     let bulk = BulkCall { call: &call, request: &request, per_job, selection, cursor, cursor_format, proposals: 0 };
-    let BulkOutcome { index, answer, workflows, mut results, .. } = bulk.run().await?;
+    let BulkOutcome { index, answer, mut results, .. } = bulk.run().await?;
     if let Some(group) = discarded_group(&request, &verb).filter(|_| answer.next.is_none()) {
         end_batch(&call, group).await?;
     }
     if is_named && !request.dry_run {
         results.sort_by_key(|result| result.id);
-        let response = NamedResponse::read(&call, answer, results).await;
-        return Ok(JsonResponse::equivalent(&response).at_index(index));
+        for job in results.iter_mut().filter_map(|result| result.job.as_mut()) {
+            add_state(&call, job).await;
+        }
+
+        let mut response = NamedAnswer::default();
+        response.counts = answer;
+        response.results = results;
+        return Ok(JsonResponse::json(&response).at_index(index));
     }
-    Ok(JsonResponse::equivalent(&Extended::new(answer, workflows)).at_index(index))
+    Ok(JsonResponse::equivalent(&answer).at_index(index))
 }
 
 fn decode_request(body: &[u8]) -> Result<(BulkRequest, Option<PerJobAction>), Refusal> {
@@ -166,14 +171,14 @@ impl BulkCall<'_> {
         // Rejections and results are listed in ascending order, regardless of the direction of the chunks.
         chunk.chosen.sort_unstable_by_key(|(id, _)| *id);
         let rest = chunk.next.map(|last| self.cursor.advanced_to(last));
-        let answer = BulkAnswer {
+        let answer = BulkAnswer::from(raftq_api::BulkAnswer {
             next: self.cursor.next_text(rest, chunk.chosen.iter().map(|(id, _)| *id)),
             skipped_on_hold: (self.request.act.verb() == Some("retry")).then_some(chunk.skipped_on_hold),
-            ..BulkAnswer::default()
-        };
+            ..Default::default()
+        });
         let mut outcome =
             BulkOutcome { index: chunk.index, answer, was_exhausted: chunk.is_exhausted(), ..BulkOutcome::default() };
-        outcome.workflows.skipped_children = Some(chunk.skipped_children).filter(|count| *count > 0);
+        outcome.answer.skipped_children = Some(chunk.skipped_children).filter(|count| *count > 0);
 
         if self.request.dry_run {
             self.forecast(&chunk, &mut outcome).await?;
@@ -210,7 +215,7 @@ impl BulkCall<'_> {
                 outcome.answer.dependents = Cascade::predict(self.call, &command).await?.dependents;
                 if matches!(command, Command::Delete { .. }) {
                     let count = bulk_forecast::count_deleted_workflows(self.call, ids.clone()).await?;
-                    outcome.workflows.started_workflows = (count > 0).then_some(count);
+                    outcome.answer.started_workflows = (count > 0).then_some(count);
                 }
                 bulk_forecast::count_changes(self.call, command, ids).await?
             }

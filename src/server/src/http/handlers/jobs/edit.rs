@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{JobAnswer, JobDetails, Patch};
+use raftq_api::{JobDetails, Patch, full::JobAnswer};
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_types::{
     command::{Command, JobEdit},

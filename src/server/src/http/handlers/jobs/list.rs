@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use raftq_api::{
-    Field, Times, WAIT_MS_MAX,
+    Times, WAIT_MS_MAX,
     endpoints::{JobListQuery, JobListResponse},
+    full::{Field, JobRecord},
 };
 use raftq_raft::Consistency;
 use raftq_types::ids::{JobId, Priority};
@@ -39,7 +40,10 @@ const IDS_MAX: usize = LIMIT_MAX;
 /// More jobs are read on a blocking thread.
 const INLINE_IDS_MAX: usize = 4;
 
-pub async fn list(QueryParams(params): QueryParams<JobListQuery>, call: ApiRequest) -> JsonResult<JobListResponse> {
+pub async fn list(
+    QueryParams(params): QueryParams<JobListQuery>,
+    call: ApiRequest,
+) -> JsonResult<JobListResponse<JobRecord>> {
     let wait_ms = params.wait_ms.unwrap_or(0);
     if wait_ms > WAIT_MS_MAX {
         return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));

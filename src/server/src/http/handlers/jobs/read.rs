@@ -1,8 +1,9 @@
 //! Reads one job: GET /v1/jobs/{id}, its log, its output.
 
 use raftq_api::{
-    Field, JobDetails, JobRecord, LogDoc, Written,
+    JobDetails, LogDoc, Written,
     endpoints::{JobQuery, LogQuery, LogResponse, OutputQuery, OutputResponse},
+    full::{Field, JobRecord},
 };
 use raftq_raft::StateView;
 use raftq_types::{
@@ -41,7 +42,7 @@ async fn show_fields(id: JobId, fields: &[Field], call: &ApiRequest) -> JsonResu
     let view = call.view().await?;
     let mut result = find(call, &view, id, fields)?;
     call.redaction().load_and_redact(&*result.rows, &mut result.value, fields);
-    Ok(JsonResponse::equivalent(&result.value.to_doc(fields)).at_index(result.index))
+    Ok(JsonResponse::equivalent(&result.value.select(fields)).at_index(result.index))
 }
 
 /// Reads the requested job. A job outside the token's scope appears not to exist.

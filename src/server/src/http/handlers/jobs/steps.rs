@@ -1,8 +1,9 @@
 //! The routes of workflows: reading and summarizing a job's steps, and sending signals.
 
 use raftq_api::{
-    Extended, JobAnswer, Recipient, SignalRequest, StepPage, UniqueSignalRequest, UniqueSignalResponse,
-    WorkflowSummary, endpoints::PageQuery,
+    SignalRequest, StepPage, UniqueSignalRequest, WorkflowSummary,
+    endpoints::PageQuery,
+    full::{JobAnswer, UniqueSignalResponse},
 };
 use raftq_types::{
     applied::{CommandResponse, Delivery},
@@ -10,7 +11,6 @@ use raftq_types::{
 };
 
 use super::{
-    action_response::ActionResponse,
     actions::single_result,
     paging::{parse_cursor, parse_limit},
     read::find,
@@ -62,17 +62,18 @@ pub async fn signal(JobPath(id): JobPath, WithBody(call, request): WithBody<Sign
     call.check_level(&command)?;
 
     let committed = call.propose(command).await?;
-    let response: Extended<ActionResponse, Recipient> = match committed.answer {
+    let response = match committed.answer {
         CommandResponse::Delivered(delivery) => {
-            Extended::new(ActionResponse::new(delivery.job.into(), Some(delivery.state).into()), delivery.into())
+            let mut response = JobAnswer::from(delivery.job);
+            response.job.state = Some(delivery.state.into());
+            response.state = Some(delivery.state.into());
+            response.stream_after = Some(delivery.stream_position);
+            response
         }
-        CommandResponse::Jobs(results) => {
-            let answer = single_result(&call, results)?;
-            ActionResponse::read(&call, answer).await.into()
-        }
+        CommandResponse::Jobs(results) => single_result(&call, results).await?,
         _ => return Err(ApiError::unexpected_result()),
     };
-    Ok(JsonResponse::equivalent(&response).at_index(committed.index))
+    Ok(JsonResponse::json(&response).at_index(committed.index))
 }
 
 pub async fn signal_by_key(WithBody(call, request): WithBody<UniqueSignalRequest>) -> JsonResult<UniqueSignalResponse> {
@@ -81,12 +82,15 @@ pub async fn signal_by_key(WithBody(call, request): WithBody<UniqueSignalRequest
     call.check_level(&command)?;
 
     let committed = call.propose(command).await?;
-    let response: Extended<UniqueSignalResponse, Recipient> = match committed.answer {
-        CommandResponse::Delivered(delivery @ Delivery { job, created, .. }) => {
-            Extended::new(UniqueSignalResponse { id: job.id, created, changed: job.changed }, delivery.into())
+    let mut response = UniqueSignalResponse::default();
+    (response.id, response.created, response.changed) = match committed.answer {
+        CommandResponse::Delivered(Delivery { job, created, state, stream_position }) => {
+            response.state = Some(state.into());
+            response.stream_after = Some(stream_position);
+            (job.id, created, job.changed)
         }
-        CommandResponse::Signaled { id, created, changed } => UniqueSignalResponse { id, created, changed }.into(),
+        CommandResponse::Signaled { id, created, changed } => (id, created, changed),
         _ => return Err(ApiError::unexpected_result()),
     };
-    Ok(JsonResponse::equivalent(&response).at_index(committed.index))
+    Ok(JsonResponse::json(&response).at_index(committed.index))
 }

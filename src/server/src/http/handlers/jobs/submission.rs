@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{Extended, Submission, SubmitAnswer, SubmitResult, SubmitWarnings, status_of};
+use raftq_api::{Submission, SubmitResult, full::SubmitAnswer, status_of};
 use raftq_raft::{CommittedResponse, Consistency};
 use raftq_types::{applied::CommandResponse, command::Command, job::Spec, refusal::Refusal};
 
@@ -75,18 +75,17 @@ impl SubmittedJobs {
         unique_keys::report_differences(call, index, keyed_specs, &mut results).await;
         limits.report(call, index, &mut results).await;
 
-        let mut extra = SubmitWarnings::default();
+        let mut response = SubmitAnswer::default();
         if !long_command_queues.is_empty() && results.iter().any(|result| result.ok) {
             warnings.extend(pool_warnings(call, index, &long_command_queues).await.unwrap_or_default());
         }
-        extra.warnings = (!warnings.is_empty()).then_some(warnings);
+        response.warnings = (!warnings.is_empty()).then_some(warnings);
 
-        let error = results.first().and_then(|result| result.error.clone()).filter(|_| is_single_job);
-        let status = error.as_ref().map_or(200, |error| status_of(&error.code));
+        response.error = results.first().and_then(|result| result.error.clone()).filter(|_| is_single_job);
+        let status = response.error.as_ref().map_or(200, |error| status_of(&error.code));
         let list_bytes = results.len() * RESULT_BYTES;
-        JsonResponse::with_size_hint(&Extended::new(SubmitAnswer { results, error }, extra), list_bytes)
-            .with_status_code(status)
-            .at_index(index)
+        response.results = results;
+        JsonResponse::with_size_hint(&response, list_bytes).with_status_code(status).at_index(index)
     }
 }
 

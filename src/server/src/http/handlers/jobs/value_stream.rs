@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::stream;
-use raftq_api::{Extended, endpoints::ValueStreamQuery};
+use raftq_api::{endpoints::ValueStreamQuery, full::StreamPage};
 use raftq_raft::Consistency;
 use raftq_types::ids::JobId;
 use serde_json::json;
@@ -27,7 +27,7 @@ use crate::{
             response::JsonResponse,
         },
     },
-    views::jobs::value_stream::{EventPage, read_events},
+    views::jobs::value_stream::read_events,
 };
 
 const EVENT_STREAM: &str = "text/event-stream";
@@ -76,7 +76,7 @@ fn parse_last_event_id(call: &ApiRequest) -> Result<Option<u64>, ApiError> {
 
 impl StreamReader {
     /// Waits until there are events or the job has ended. The page is empty if the wait times out.
-    async fn next_page(&mut self, until: Instant) -> Result<EventPage, ApiError> {
+    async fn next_page(&mut self, until: Instant) -> Result<StreamPage, ApiError> {
         let call = &self.call;
         let waiter = call.http.waiters.jobs.register(self.job);
         loop {
@@ -101,7 +101,7 @@ impl StreamReader {
     }
 
     /// The response ends after `done`. If it ends earlier, the client reconnects with the last ID that it received.
-    fn into_events(self, first: EventPage) -> Response {
+    fn into_events(self, first: StreamPage) -> Response {
         let chunks = stream::unfold(Some((self, Some(first))), |state| async {
             let (mut reader, first) = state?;
             let page = match first {
@@ -115,7 +115,7 @@ impl StreamReader {
     }
 
     /// Returns `None` if the client has disconnected or lost access, the job was deleted, or this node is stopping.
-    async fn follow(&mut self) -> Option<EventPage> {
+    async fn follow(&mut self) -> Option<StreamPage> {
         let until = Instant::now() + KEEP_ALIVE_INTERVAL;
         let page = self.next_page(until).await.ok()?;
         let was_interrupted = !page.done && page.events.is_empty() && Instant::now() < until;
@@ -123,7 +123,7 @@ impl StreamReader {
     }
 }
 
-fn encode_events(page: &EventPage) -> Bytes {
+fn encode_events(page: &StreamPage) -> Bytes {
     let mut text = String::new();
     for event in &page.events {
         // In JSON, a line break can only be whitespace between tokens.
@@ -131,8 +131,11 @@ fn encode_events(page: &EventPage) -> Bytes {
         let _ = write!(text, "id: {}\nevent: {}\ndata: {data}\n\n", event.id, event.kind);
     }
     if page.done {
-        let end = Extended::new(json!({ "type": "done", "status": page.status }), &page.extra);
-        let _ = write!(text, "event: done\ndata: {}\n\n", json!(end));
+        let mut end = json!({ "type": "done", "status": page.status, "state": page.state });
+        if let Some(successor) = page.successor {
+            end["successor"] = json!(successor);
+        }
+        let _ = write!(text, "event: done\ndata: {end}\n\n");
     }
     if text.is_empty() {
         text.push_str(": waiting\n\n");

@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use raftq_api::{
-    Field, JobDetails, LogDoc, WAIT_MS_MAX,
+    JobDetails, LogDoc, WAIT_MS_MAX,
     endpoints::{ChangedJob, UnchangedJob, WaitQuery, WaitResponse},
+    full::{Field, JobRecord},
 };
 use raftq_core::rows::RowReader;
 use raftq_raft::{Consistency, StateView};
@@ -31,7 +32,7 @@ pub async fn wait(
     JobPath(id): JobPath,
     QueryParams(params): QueryParams<WaitQuery>,
     mut call: ApiRequest,
-) -> JsonResult<WaitResponse> {
+) -> JsonResult<WaitResponse<JobRecord>> {
     let timeout_ms = params.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
     if timeout_ms > WAIT_MS_MAX {
         return Err(ApiError::invalid("timeout_ms", "expected at most 60000; repeat the request to wait longer"));
@@ -69,7 +70,7 @@ pub async fn wait(
 /// The result of one read. The result must not pin rows, because they would keep old data on disk while the request
 /// waits.
 enum PollResult {
-    Changed(JsonResponse<WaitResponse>),
+    Changed(JsonResponse<WaitResponse<JobRecord>>),
     Unchanged { index: u64 },
 }
 
@@ -105,12 +106,12 @@ fn response(
     rows: &dyn RowReader,
     mut parts: JobDetails,
     projection: &JobProjection,
-) -> JsonResponse<WaitResponse> {
+) -> JsonResponse<WaitResponse<JobRecord>> {
     projection.redaction.load_and_redact(rows, &mut parts, &projection.fields);
     let log = match params.log_serial {
         Some(after) => read::read_log(rows, parts.job.id, after, LOG_LINES_MAX),
         None => Vec::new(),
     };
     let log = log.into_iter().map(LogDoc::from).collect();
-    JsonResponse::equivalent(&ChangedJob { job: parts.to_doc(&projection.fields), log }).at_index(index)
+    JsonResponse::equivalent(&ChangedJob { job: parts.select(&projection.fields), log }).at_index(index)
 }

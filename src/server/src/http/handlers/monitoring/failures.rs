@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use raftq_api::{FailureSelector, FailuresResponse, JobState, Times, endpoints::FailuresQuery};
+use raftq_api::{FailureSelector, JobState, Times, endpoints::FailuresQuery, full::FailuresResponse};
 
 use crate::{
     http::{
@@ -26,7 +26,7 @@ pub async fn failures(
     let (query, view) = (parse_query(&call, params)?, call.view().await?);
     call.run_reader(view, move |view| {
         let result = group_failures(view, &query);
-        Ok(JsonResponse::equivalent(&result.value).at_index(result.index))
+        Ok(JsonResponse::json(&result.value).at_index(result.index))
     })
     .await
 }

@@ -2,9 +2,7 @@
 //! GET /v1/stats/history: the last hour, day, week or year, with gaps on this node filled from other members.
 //! DELETE /v1/stats/groups/{name}: resets the measurements of a resource group.
 
-use raftq_api::{
-    Extended, HistoryResponse, Nothing, ResetResponse, StatsClock, StatsResponse, endpoints::HistoryQuery,
-};
+use raftq_api::{HistoryResponse, Nothing, ResetResponse, endpoints::HistoryQuery, full::StatsResponse};
 use raftq_types::command::Command;
 
 use crate::{
@@ -24,11 +22,10 @@ use crate::{
 pub async fn stats(call: ApiRequest) -> JsonResult<StatsResponse> {
     let view = call.view().await?;
     let scope = call.read_scope();
-    let result = query_state(&view, |state| stats::stats(state, &call.http.waiters.events, scope.as_ref()));
+    let mut result = query_state(&view, |state| stats::stats(state, &call.http.waiters.events, scope.as_ref()));
 
-    let mut clock = StatsClock::default();
-    clock.skipped_ms = Some(call.http.node.clock().skipped_ms()).filter(|skipped_ms| *skipped_ms > 0);
-    Ok(JsonResponse::equivalent(&Extended::new(result.value, clock)).at_index(result.index))
+    result.value.skipped_ms = Some(call.http.node.clock().skipped_ms()).filter(|skipped_ms| *skipped_ms > 0);
+    Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
 
 pub async fn history(QueryParams(params): QueryParams<HistoryQuery>, call: ApiRequest) -> JsonResult<HistoryResponse> {

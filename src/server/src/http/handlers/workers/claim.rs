@@ -5,7 +5,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftq_api::{Capabilities, ClaimAnswer, ClaimRequest, GrantsResponse, endpoints::WithdrawResponse};
+use raftq_api::{
+    Capabilities, ClaimRequest,
+    endpoints::WithdrawResponse,
+    full::{ClaimAnswer, ClaimedJob},
+};
 use raftq_raft::{CommittedResponse, Consistency, ProposeError, StateView};
 use raftq_types::{
     applied::{ClaimGrant, CommandResponse},
@@ -65,9 +69,14 @@ pub async fn claim(mut call: ApiRequest) -> JsonResult<ClaimAnswer> {
     // A worker counts its leases from when it sent the request, so it must learn how much of that time was waiting.
     let waited_ms = if is_long_poll { waited_ms(&call, &attempt, arrived_at).await? } else { None };
     let named_ids = offer.claim.wanted.ids().to_vec();
-    let mut response = GrantsResponse::default();
-    response.waited_ms = waited_ms;
-    reply_with(&call, attempt.index, named_ids, attempt.grants, response).await
+    reply_with(&call, attempt.index, named_ids, attempt.grants, 0, move |jobs, capabilities| {
+        let mut response = ClaimAnswer::default();
+        response.jobs = jobs;
+        response.waited_ms = waited_ms;
+        response.capabilities = capabilities;
+        response
+    })
+    .await
 }
 
 /// DELETE /v1/workers/{id}/offers. A user can withdraw only their own claims, because a claim can use any name.
@@ -235,18 +244,19 @@ async fn waited_ms(call: &ApiRequest, attempt: &Attempt, arrived_at: Instant) ->
     Ok(Some(((attempt.began_at - arrived_at).as_millis() as u64).saturating_sub(age_ms)))
 }
 
-/// Describes the jobs granted at `index` for the worker, and adds them to `response`.
-pub(crate) async fn reply_with<A: 'static>(
+/// Describes the jobs granted at `index` for the worker, and passes them to `build_response`.
+pub(crate) async fn reply_with<A: serde::Serialize + 'static>(
     call: &ApiRequest,
     index: u64,
     named_ids: Vec<JobId>,
     grants: Grants,
-    mut response: GrantsResponse,
+    result_count: usize,
+    build_response: impl FnOnce(Vec<ClaimedJob>, Capabilities) -> A + Send + 'static,
 ) -> JsonResult<A> {
-    response.capabilities = Capabilities::at(call.http.node.feature_level());
-    let mut reply = move |jobs| {
-        response.jobs = jobs;
-        JsonResponse::with_size_hint(&response, estimate_list_bytes(&response)).at_index(index)
+    let capabilities = Capabilities::at(call.http.node.feature_level());
+    let reply = move |jobs: Vec<ClaimedJob>| {
+        let list_bytes = jobs.len() * GRANT_BYTES + result_count * RESULT_BYTES;
+        JsonResponse::with_size_hint(&build_response(jobs, capabilities), list_bytes).at_index(index)
     };
     if grants.is_empty() {
         return Ok(reply(Vec::new()));
@@ -257,8 +267,4 @@ pub(crate) async fn reply_with<A: 'static>(
     let history = HistoryReader::new(&call.http.node, &view);
     let describe = move || Ok(reply(claimed::describe_grants(&view, history, &named_ids, grants)));
     if is_small { describe() } else { run_blocking(describe).await }
-}
-
-fn estimate_list_bytes(response: &GrantsResponse) -> usize {
-    response.jobs.len() * GRANT_BYTES + response.results.as_ref().map_or(0, Vec::len) * RESULT_BYTES
 }

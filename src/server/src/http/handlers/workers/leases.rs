@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::HeaderMap;
-use raftq_api::{ClaimRequest, GrantsResponse, LeaseItem, LeasesAnswer, OutputTail, decode_leases};
+use raftq_api::{ClaimRequest, LeaseItem, OutputTail, decode_leases, full::LeasesAnswer};
 use raftq_types::{
     applied::{CommandResponse, LeaseState},
     command::{self, Claim, Command},
@@ -61,9 +61,15 @@ pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
     publish_outputs(&call, outputs, &results, &finished);
 
     let results = results.into_iter().map(Into::into).collect();
-    let mut response = GrantsResponse::default();
-    response.results = Some(record_results::complete(&call, committed.index, records, results).await?);
-    reply_with(&call, committed.index, named_ids, claimed, response).await
+    let results = record_results::complete(&call, committed.index, records, results).await?;
+    reply_with(&call, committed.index, named_ids, claimed, results.len(), move |jobs, capabilities| {
+        let mut response = LeasesAnswer::default();
+        response.results = results;
+        response.jobs = jobs;
+        response.capabilities = capabilities;
+        response
+    })
+    .await
 }
 
 /// Adds the competing offers to the claim, and returns the claim as it was. Returns `None` if no offer can compete.

@@ -10,7 +10,7 @@ pub mod stops;
 
 use raftq_api::{
     EvictRequest, EvictResponse, Nothing, WorkerListResponse, WorkerPauseResponse, WorkerRegisteredResponse,
-    WorkerRemovedResponse, WorkerRequest, decode, endpoints::WorkerPauseRequest, json::big_numbers,
+    WorkerRemovedResponse, WorkerRequest, decode, endpoints::WorkerPauseRequest, full::WorkerView, json::big_numbers,
 };
 use raftq_core::State;
 use raftq_raft::Consistency;
@@ -44,7 +44,7 @@ use crate::{
 /// A heartbeat is never delayed if the registration would expire within this time.
 const EXPIRY_MARGIN_MS: u64 = 5_000;
 
-pub async fn workers(call: ApiRequest) -> JsonResult<WorkerListResponse> {
+pub async fn workers(call: ApiRequest) -> JsonResult<WorkerListResponse<WorkerView>> {
     let view = call.view().await?;
     let leader_pool = call.http.leadership().borrow().leader.as_ref().map(|leader| format!("pool-{}", leader.id));
     let (now, scope) = (call.http.node.clock().wall_ms(), call.read_scope());

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
-use raftq_api::{Field, JobDetails};
+use raftq_api::{JobDetails, full::Field};
 use raftq_core::{
     State,
     query::{jobs::LiveJobFilter, read_budget},

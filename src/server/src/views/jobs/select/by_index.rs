@@ -4,7 +4,7 @@
 //! Live jobs have rows too, so all jobs in a page are read from the same pinned rows. Only the reasons why a job is
 //! waiting are computed from the current state.
 
-use raftq_api::{Field, JobDetails, Source};
+use raftq_api::{JobDetails, Source, full::Field};
 use raftq_core::rows::{RowKey, RowReader, live};
 use raftq_raft::{PinnedRows, StateView};
 use raftq_types::ids::JobId;

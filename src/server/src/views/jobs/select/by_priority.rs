@@ -1,7 +1,7 @@
 //! Pages in claim order, which is by priority and then by submission. Jobs held by workers are included unless the
 //! client requests only unclaimed jobs.
 
-use raftq_api::{Field, JobDetails};
+use raftq_api::{JobDetails, full::Field};
 use raftq_core::{State, query::jobs::LiveJobFilter};
 use raftq_raft::StateView;
 use raftq_types::{ids::JobId, job::Status};

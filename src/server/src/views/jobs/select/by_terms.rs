@@ -1,6 +1,6 @@
 //! Reads the candidates for a page from the search index, if the selection has a name, a queue or a final status.
 
-use raftq_api::{Field, JobDetails};
+use raftq_api::{JobDetails, full::Field};
 use raftq_core::{State, query::read_budget, rows::search::SearchTerm};
 use raftq_raft::PinnedRows;
 use raftq_types::{ids::JobId, job::Status};

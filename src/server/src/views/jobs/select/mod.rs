@@ -13,7 +13,7 @@ mod params;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use raftq_api::{Field, Filter, JobDetails, Words};
+use raftq_api::{Filter, JobDetails, Words, full::Field};
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::PinnedRows;
 use raftq_types::{
@@ -190,7 +190,7 @@ impl JobSelector {
 
     /// Returns these fields plus the fields that the filter needs.
     pub fn with_filter_fields(&self, fields: &[Field]) -> Vec<Field> {
-        let filter = self.filter.as_ref().map_or(&[][..], Filter::fields);
+        let filter = self.filter.as_ref().map_or(&[][..], Filter::full_fields);
         fields.iter().chain(filter).copied().collect()
     }
 
@@ -236,8 +236,8 @@ impl JobSelector {
 
     fn matches_filter(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
         let Some(filter) = &self.filter else { return true };
-        self.redaction.load_and_redact(rows, parts, filter.fields());
-        let job = parts.to_doc(filter.fields());
+        self.redaction.load_and_redact(rows, parts, filter.full_fields());
+        let job = parts.select(filter.full_fields());
         serde_json::to_value(job).is_ok_and(|job| filter.fits(&job))
     }
 }

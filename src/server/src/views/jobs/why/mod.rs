@@ -7,7 +7,10 @@ mod root_causes;
 
 use std::collections::BTreeMap;
 
-use raftq_api::{Blocker, BlockerView, Field, JobDetails, JobId, JobState, WaitCause, WhyResponse, WithState};
+use raftq_api::{
+    Blocker, JobDetails, JobId, JobState, WaitCause,
+    full::{BlockerView, Field, WhyResponse},
+};
 use raftq_core::{State, rows::RowReader};
 use raftq_types::job::Job;
 use serde_json::{Value, json};
@@ -60,8 +63,8 @@ fn describe_silence(state: &State, job: &Job) -> Option<String> {
     is_abandoned.then(|| predecessors::describe(worker))
 }
 
-/// Builds the explanation for a job that was read with [`Field::HeldBy`]. The result is a [`WhyResponse`] in which
-/// every job also has its state.
+/// Builds the explanation for a job that was read with [`Field::HeldBy`]. The result is a [`WhyResponse`] with sorted
+/// fields, as every release has sent it.
 pub fn explain_job(rows: &dyn RowReader, parts: &mut JobDetails, context: WhyContext, redaction: &Redaction) -> Value {
     let WhyContext { buried, buried_states, obstacles, silence, root_causes } = context;
     parts.blocked_by.extend(buried);
@@ -74,7 +77,7 @@ pub fn explain_job(rows: &dyn RowReader, parts: &mut JobDetails, context: WhyCon
     parts.wait_reasons.extend(failure_limit.map(|max_fails| WaitCause::MaxFails { max_fails }.into()));
     let caveat = root_causes.is_partial.then(|| PARTIAL_SEARCH.to_owned());
 
-    let mut response = json!(WhyResponse {
+    let mut response = WhyResponse::from(raftq_api::WhyResponse {
         id: parts.job.id.0,
         status: parts.job.status().name().to_owned(),
         why,
@@ -82,17 +85,20 @@ pub fn explain_job(rows: &dyn RowReader, parts: &mut JobDetails, context: WhyCon
         wait_reasons: std::mem::take(&mut parts.wait_reasons),
         ready_at: parts.ready_at.map(|at| at.0),
         version: parts.job.version.0,
-        ..WhyResponse::default()
+        ..Default::default()
     });
-    response["state"] = json!(parts.job.state());
-    response["root_causes"] = json!(root_causes.listed);
-    response["blocked_by"] = parts.blocked_by.iter().map(|blocker| json!(blocker_view(parts, blocker))).collect();
-    response
+    response.state = Some(parts.job.state().into());
+    response.root_causes = root_causes.listed;
+    response.blocked_by = parts.blocked_by.iter().map(|blocker| blocker_view(parts, blocker)).collect();
+    json!(response)
 }
 
-fn blocker_view(parts: &JobDetails, blocker: &Blocker) -> WithState<BlockerView> {
-    let view = BlockerView { id: blocker.id.0, status: blocker.status.map(|status| status.0.name().to_owned()) };
-    WithState::new(view, parts.blocker_states.get(&blocker.id).copied().into())
+fn blocker_view(parts: &JobDetails, blocker: &Blocker) -> BlockerView {
+    let mut view = BlockerView::default();
+    view.id = blocker.id.0;
+    view.status = blocker.status.map(|status| status.0.name().to_owned());
+    view.state = parts.blocker_states.get(&blocker.id).copied().map(Into::into);
+    view
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use raftq_api::{Field, RootCauseView, WithState};
+use raftq_api::full::{Field, RootCauseView};
 use raftq_core::{State, rows::RowReader};
 use raftq_types::{
     ids::JobId,
@@ -19,7 +19,7 @@ const REPORTED_MAX: usize = 20;
 
 #[derive(Debug, Default)]
 pub struct RootCauses {
-    pub listed: Vec<WithState<RootCauseView>>,
+    pub listed: Vec<RootCauseView>,
     /// Whether the search reached a limit, so that it may have missed the job that needs intervention.
     pub is_partial: bool,
 }
@@ -82,15 +82,16 @@ fn awaits_group(state: &State, id: JobId) -> bool {
     state.dependencies(id).iter().any(|dependency| dependency.is_pending() && dependency.group_position().is_some())
 }
 
-fn describe(state: &State, rows: &dyn RowReader, job: &Job, redaction: &Redaction) -> Option<WithState<RootCauseView>> {
+fn describe(state: &State, rows: &dyn RowReader, job: &Job, redaction: &Redaction) -> Option<RootCauseView> {
     let mut parts = read::read_live_job(state, job.id, &[Field::WaitReasons])?;
     redaction.redact_blockers(rows, &mut parts);
     parts.wait_reasons.extend(obstacles::collect(state, job).iter().map(Obstacle::to_view));
-    let cause = RootCauseView {
+    let mut cause = RootCauseView::from(raftq_api::RootCauseView {
         id: job.id.0,
         status: job.status().name().to_owned(),
         suspended: job.wait.suspension,
         wait_reasons: parts.wait_reasons,
-    };
-    Some(WithState::new(cause, Some(job.state()).into()))
+    });
+    cause.state = Some(job.state().into());
+    Some(cause)
 }

@@ -1,6 +1,6 @@
 //! Submits jobs while the core lacks one of the submission options.
 
-use raftq_api::{Submission, SubmitAnswer};
+use raftq_api::{Submission, full::SubmitAnswer};
 
 use super::{resubmit::resubmit, until_start};
 use crate::http::{
