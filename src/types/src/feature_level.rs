@@ -360,6 +360,8 @@ rules! {
         lists_own_batches,
         /// Changed inputs never repeat the work of a job whose unique key the user wrote.
         written_keys_run_once,
+        /// A row without a key records the table that submitted it.
+        source_tables,
     }
 }
 

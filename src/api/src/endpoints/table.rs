@@ -178,7 +178,8 @@ endpoints! {
 
         /// Compares the rows of a table with their jobs, without changing anything.
         #[openapi(request_header("raftq-parent-job", "The ID of the running job that sends the request."))]
-        PlanRows(String) = Post "/groups/{name}/plan", Submit, body: super::PlanRequest => super::PlanResponse;
+        PlanRows(String) = Post "/groups/{name}/plan", Submit, body: super::PlanRequest
+            => super::PlanResponse | full::PlanResponse;
 
         /// Lists the results of a group's jobs, by ID.
         ListGroupResults(String) = Get "/groups/{name}/results", ReadJobs, query: queries::PageQuery => api::ResultPage;

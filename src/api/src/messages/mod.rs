@@ -31,6 +31,7 @@ pub mod limit_groups;
 pub mod log;
 pub mod op;
 pub mod output;
+pub mod plan;
 pub mod queue_admin;
 pub mod receipts;
 pub mod rerun;

@@ -100,6 +100,8 @@ pub(crate) struct DecodedBatch<S> {
     /// With `once`, one text per job that changes with what the job runs. A job replaces the newest job with its unique
     /// key unless that job has the same revision, and starts only after that job has stopped.
     revisions: Option<Vec<String>>,
+    /// A name for the table whose rows these jobs are. A plan reports it, so that a table corrects only its own rows.
+    table: Option<Arc<str>>,
     /// The default for the jobs that have a unique key. With `skip_succeeded`, every job must have a key.
     on_conflict: Option<OnConflict>,
     /// The default for jobs that specify no environment.
@@ -182,6 +184,9 @@ impl Submission {
         if let Some(revisions) = &batch.revisions {
             submission.set_revisions(revisions);
         }
+        if let Some(name) = &batch.table {
+            submission.set_table(name);
+        }
         Self { atomic: batch.atomic, earlier: batch.earlier.unwrap_or_default(), ..submission }
     }
 
@@ -242,6 +247,15 @@ impl Submission {
             } else {
                 *job = Err(Refusal::invalid("unique", "an earlier job has this key; submit one revision per key"));
             }
+        }
+    }
+
+    fn set_table(&mut self, name: &Arc<str>) {
+        if let Err(refusal) = limits::check_name("table", name) {
+            return self.jobs.fill(Err(refusal));
+        }
+        for spec in self.jobs.iter_mut().flatten() {
+            Arc::make_mut(spec).table = Some(job::SourceTable::Only(name.clone()));
         }
     }
 

@@ -79,6 +79,7 @@ impl Patch {
         (new.environment, new.batch_name) = (old.environment, old.batch_name.clone());
         (new.submitted_by, new.parent, new.slot) = (old.submitted_by.clone(), old.parent, old.slot);
         new.schedule.clone_from(&old.schedule);
+        new.table.clone_from(&old.table);
         new.revision = edited_revision(old, &new);
         // An unchanged time is copied, because a newer version may read the stored form differently.
         let sets_start_time = WHEN.into_iter().any(|field| self.changes.contains_key(field));

@@ -109,6 +109,7 @@ impl Spec {
             params: self.params.take().map(|params| user_object("params", params)).transpose()?,
             forced_user: None,
             revision: None,
+            table: None,
             schedule: None,
         })
     }

@@ -7,7 +7,7 @@ use std::{
     fs::{self, File, OpenOptions},
     io::{self, BufRead, BufReader, Cursor, Seek, SeekFrom},
     os::{fd::AsFd, unix::fs::OpenOptionsExt},
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use raftq_api::JOB_BYTES_MAX;
@@ -29,6 +29,7 @@ pub struct InputFile {
     file: File,
     /// The position at which the input begins. `None` for a stream.
     start: Option<u64>,
+    real_path: Option<PathBuf>,
 }
 
 impl InputFile {
@@ -36,7 +37,8 @@ impl InputFile {
     /// `@~/body`.
     pub fn open(path: &Path) -> Result<Self, CliError> {
         let path = &home::expand(path).map_err(|error| CliError::usage(error.to_string()))?;
-        let name = if path == Path::new("-") { "standard input".into() } else { path.display().to_string() };
+        let is_stdin = path == Path::new("-");
+        let name = if is_stdin { "standard input".into() } else { path.display().to_string() };
         let unreadable = |error: io::Error| CliError::usage(format!("cannot read {name}: {error}"));
         let mut file = open(path).map_err(unreadable)?;
         let kind = file.metadata().map_err(unreadable)?.file_type();
@@ -44,7 +46,15 @@ impl InputFile {
             return Err(CliError::usage(format!("cannot read {name}: it is a directory; specify a file")));
         }
         let start = if kind.is_file() { file.stream_position().ok() } else { None };
-        Ok(Self { name, file, start })
+
+        let link: &Path = if is_stdin { Path::new("/dev/stdin") } else { path };
+        let real_path = fs::canonicalize(link).ok().filter(|_| kind.is_file());
+        Ok(Self { name, file, start, real_path })
+    }
+
+    /// The path without links. A stream has none.
+    pub fn real_path(&self) -> Option<&Path> {
+        self.real_path.as_deref()
     }
 
     /// The name for messages.

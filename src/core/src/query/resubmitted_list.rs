@@ -76,6 +76,7 @@ pub fn merged_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
     spec.submitted_by = old.submitted_by.clone();
     spec.parent = old.parent;
     spec.schedule.clone_from(&old.schedule);
+    spec.table.clone_from(&old.table);
     Some(spec)
 }
 

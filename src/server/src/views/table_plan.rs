@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use raftq_api::{
     JobDetails,
-    endpoints::{PlanResponse, RowAction, RowPlan, RowVersion},
+    endpoints::{self, RowAction, RowVersion},
+    full::{PlanResponse, RowPlan},
     revision_digest, text_digest,
 };
 use raftq_core::{
@@ -21,7 +22,7 @@ use raftq_raft::StateView;
 use raftq_types::{
     feature_level::Rules,
     ids::JobId,
-    job::{Depends, Job, JobRef},
+    job::{Depends, Job, JobRef, SourceTable},
 };
 
 use super::{
@@ -65,9 +66,12 @@ impl TablePlanner {
             }
         }
 
-        let deleted = batch.map_or(0, |batch| batch.deleted);
-        let reset = batch.is_some_and(|batch| batch.is_reset);
-        AtIndex { index: view.min_index(), value: PlanResponse { rows, members: table.members, deleted, reset } }
+        let mut response = PlanResponse::default();
+        response.rows = rows;
+        response.members = table.members;
+        response.deleted = batch.map_or(0, |batch| batch.deleted);
+        response.reset = batch.is_some_and(|batch| batch.is_reset);
+        AtIndex { index: view.min_index(), value: response }
     }
 
     /// Returns `None` if the row has no current job that the reader can see.
@@ -111,7 +115,8 @@ impl TablePlanner {
         let batch = table.batch.as_ref().map(|batch| batch.id);
         let member =
             memberships.iter().any(|place| Some(place.batch) == batch && place.is_counted() && place.is_in_group());
-        Some(RowPlan {
+
+        let mut plan = RowPlan::from(endpoints::RowPlan {
             action,
             unique: version.key.clone(),
             id: Some(job.id),
@@ -119,7 +124,13 @@ impl TablePlanner {
             finished,
             member,
             repeatable,
-        })
+        });
+        match &spec.table {
+            Some(SourceTable::Only(name)) => plan.table = Some(name.clone()),
+            Some(SourceTable::Several) => plan.shared = Some(true),
+            None => {}
+        }
+        Some(plan)
     }
 
     fn has_other_inputs(&self, view: &StateView, job: &Job, version: &RowVersion, table: &TableBatch) -> bool {
@@ -157,7 +168,7 @@ fn finished_job(rows: &dyn RowReader, version: &RowVersion) -> Option<JobDetails
 }
 
 fn new_row(version: &RowVersion) -> RowPlan {
-    RowPlan {
+    RowPlan::from(endpoints::RowPlan {
         action: RowAction::Add,
         unique: version.key.clone(),
         id: None,
@@ -165,5 +176,5 @@ fn new_row(version: &RowVersion) -> RowPlan {
         finished: false,
         member: false,
         repeatable: false,
-    }
+    })
 }

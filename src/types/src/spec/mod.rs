@@ -343,6 +343,15 @@ pub struct Spec {
     pub schedule: Option<Arc<str>>,
     /// Stands for what a keyed row runs. A submission with another revision replaces the job. Requires feature level 14.
     pub revision: Option<u64>,
+    /// `None` if the job is not a row without a key, or if its table has no name. Requires feature level 15.
+    pub table: Option<SourceTable>,
+}
+
+/// The table that has submitted a row. Only that table may correct the row.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SourceTable {
+    Only(Arc<str>),
+    Several,
 }
 
 extended_layout!(Spec {
@@ -350,7 +359,7 @@ extended_layout!(Spec {
     batch_name, environment, ops, submitted_by, [parent]
 } adds {
     (tenant, resources, rates, on_conflict, unique_until_start, slot), origin, index, params, forced_user, schedule,
-    revision
+    revision, table
 });
 
 impl Spec {
@@ -405,6 +414,7 @@ impl Spec {
             forced_user: None,
             schedule: None,
             revision: None,
+            table: None,
         }
     }
 }

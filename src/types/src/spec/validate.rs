@@ -63,12 +63,15 @@ impl Spec {
         require(rules.conflict_policies || (self.on_conflict.is_none() && !self.unique_until_start), "on_conflict")
     }
 
-    /// Drops the origin, the index, the parameters and the time limits of commands if an older member could not decode
+    /// Drops the origin, the fields of a table's row and the time limits of commands if an older member could not decode
     /// them. The job runs the same without them, and the runner still enforces the limits.
     pub fn downgrade(spec: &mut Arc<Self>, rules: &Rules) {
         if !rules.sweeps && (spec.index.is_some() || spec.params.is_some()) {
             let spec = Arc::make_mut(spec);
             (spec.index, spec.params) = (None, None);
+        }
+        if !rules.source_tables && spec.table.is_some() {
+            Arc::make_mut(spec).table = None;
         }
         if !rules.batches && spec.origin.is_some() {
             Arc::make_mut(spec).origin = None;

@@ -7,7 +7,9 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{ErrorBody, JobId, JobSpec, SubmitResult, endpoints::SubmitJobs, full::SubmitAnswer, job_key};
+use raftq_api::{
+    ErrorBody, JobId, JobSpec, SubmitResult, endpoints::SubmitJobs, full::SubmitAnswer, job_key, text_digest,
+};
 use raftq_client::ClientError;
 use serde_json::{Value, json};
 
@@ -174,7 +176,10 @@ fn has_named_steps(options: &BulkOptions) -> bool {
 async fn plan_table(context: &CliContext, options: &mut BulkOptions) -> Result<Option<TablePlan>, CliError> {
     let target = if options.new_batch { TargetBatch::New } else { TargetBatch::Current };
     match &mut options.jobs {
-        JobList::Table { jobs, .. } if options.conflict.once => {
+        JobList::Table { input, jobs } if options.conflict.once => {
+            if !options.keys.is_keyed() && legacy::cluster_rules(context).await?.source_tables {
+                jobs.source = input.real_path().map(|path| text_digest(&path.to_string_lossy()));
+            }
             Box::pin(TablePlan::read(context, jobs, &options.keys, target)).await.map(Some)
         }
         _ => Ok(None),
@@ -456,7 +461,8 @@ impl<'p> BatchReader<'p> {
         let once = if self.once { r#""once":true,"# } else { "" };
         let revisions =
             if revisions.is_empty() { String::new() } else { format!(r#""revisions":{},"#, json!(revisions)) };
-        let fields = format!(r#""atomic":{},{once}{revisions}{environment}"jobs":[{list}]"#, self.atomic);
+        let table = self.options.jobs.source_table().map(|name| format!(r#""table":"{name}","#)).unwrap_or_default();
+        let fields = format!(r#""atomic":{},{once}{revisions}{table}{environment}"jobs":[{list}]"#, self.atomic);
         Ok(Some(Batch { lines, fields, earlier: self.links.earlier.filter(|_| self.once) }))
     }
 

@@ -57,6 +57,10 @@ pub enum JobList {
 }
 
 impl JobList {
+    pub fn source_table(&self) -> Option<&str> {
+        if let Self::Table { jobs, .. } = self { jobs.source.as_deref() } else { None }
+    }
+
     pub fn input(&self) -> Option<&InputFile> {
         match self {
             Self::Specs { input, .. } | Self::Commands { input, .. } | Self::Table { input, .. } => Some(input),

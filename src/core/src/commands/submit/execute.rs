@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raftq_types::{
     applied::{SubmitOutcome, Submitted},
     ids::JobId,
-    job::{Dependency, JobRef, OnConflict, Origin, Spec},
+    job::{Dependency, JobRef, OnConflict, Origin, SourceTable, Spec},
     limits,
     refusal::Refusal,
 };
@@ -147,10 +147,28 @@ fn evaluate_dependencies(context: &ApplyContext, id: JobId, spec: &Spec) -> Box<
 fn merge_groups(context: &mut ApplyContext, spec: &Spec, id: JobId) {
     if !context.state.rules().batches || context.can_change(id) {
         extend_groups(context, spec, id);
+        record_shared_row(context, spec, id);
     }
     context.join_batches_by_key(id, spec);
     context.join_next_batches(id, spec);
     context.reopen_batches(spec, spec.origin);
+}
+
+/// Keeps a table from correcting a row that a second table has also submitted, such as a control sample.
+fn record_shared_row(context: &mut ApplyContext, duplicate: &Spec, id: JobId) {
+    if !context.state.rules().source_tables || duplicate.params.is_none() {
+        return;
+    }
+
+    let SubmittedSpec { mut spec, submitted_at } = context.read(keys::Spec(id)).expect("each job has a spec");
+    if matches!(spec.table, Some(SourceTable::Only(_))) && spec.table != duplicate.table {
+        Arc::make_mut(&mut spec).table = Some(SourceTable::Several);
+
+        // As in `extend_groups`, the job now needs a row of its own.
+        let spec_bytes = spec.bytes();
+        context.put_spec(id, spec, submitted_at);
+        set_spec_size(context, id, spec_bytes);
+    }
 }
 
 /// Adds the duplicate's groups to the job's spec, if they fit the size limits.

@@ -115,6 +115,7 @@ fn full_spec() -> Arc<Spec> {
         (spec.ops[0].priority, spec.index, spec.params) = (Some(Priority(2)), Some(1), Some(json()));
         spec.forced_user = Some("etl".into());
         spec.revision = Some(7);
+        spec.table = Some(raftq_types::job::SourceTable::Only("t.csv".into()));
         let payloads = [Payload::Text("text".into()), Payload::Binary(vec![1].into())];
         spec.ops.extend(payloads.map(|payload| OpSpec::new("x", payload)));
     })

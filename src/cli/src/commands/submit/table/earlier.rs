@@ -3,14 +3,19 @@
 //! A row keeps its index, and a corrected row takes the index of the row that it replaces. Numbering the rows again
 //! would make a new row overwrite the files of an old row that does not run again.
 
-use std::collections::{BTreeSet, HashMap};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
 
-use raftq_api::{full::Field, json::big_numbers};
+use raftq_api::{endpoints::RowVersion, full::Field, json::big_numbers};
 
-use super::{TableJobs, jobs::RowIdentity, json_rows};
+use super::{TableJobs, compare, jobs::RowIdentity, json_rows};
 use crate::{
     commands::submit::repair::{Repair, is_unsuccessful},
-    requests::job_json::JobJson,
+    context::CliContext,
+    error::CliError,
+    requests::{job_json::JobJson, legacy},
 };
 
 /// The fields that [`TableJobs::continue_batch`] reads.
@@ -18,22 +23,58 @@ pub const EARLIER_FIELDS: [Field; 6] =
     [Field::Id, Field::Status, Field::State, Field::Index, Field::Params, Field::Unique];
 
 /// A member of the batch that this command line would submit for the member's own parameters.
-struct EarlierRow {
+pub(super) struct EarlierRow {
     id: u64,
+    key: Arc<str>,
     is_unsuccessful: bool,
     index: u64,
     /// The position of the table's row that has the same values.
     position: Option<usize>,
+    owner: RowOwner,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RowOwner {
+    ThisTable,
+    /// Another table has submitted the row, perhaps in addition to this one.
+    AnotherTable,
+    /// The row came from a pipe, or from an earlier release.
+    Unknown,
 }
 
 impl TableJobs {
+    /// Asks the cluster which tables have submitted the rows that this table lacks.
+    pub(super) async fn read_owners(
+        &self,
+        context: &CliContext,
+        group: &str,
+        earlier: &mut [EarlierRow],
+    ) -> Result<(), CliError> {
+        let missing: Vec<&mut EarlierRow> = earlier.iter_mut().filter(|row| row.position.is_none()).collect();
+        if missing.is_empty() || !legacy::cluster_rules(context).await?.source_tables {
+            return Ok(());
+        }
+
+        let versions: Vec<_> =
+            missing.iter().map(|row| RowVersion { key: row.key.clone(), ..RowVersion::default() }).collect();
+        for (row, plan) in missing.into_iter().zip(compare(context, group, &versions).await?.rows) {
+            row.owner = match plan.table.as_deref() {
+                Some(table) if self.source.as_deref() == Some(table) => RowOwner::ThisTable,
+                None if plan.shared != Some(true) => RowOwner::Unknown,
+                _ => RowOwner::AnotherTable,
+            };
+        }
+        Ok(())
+    }
+
     /// Assigns the rows' indexes. Returns which rows replace which members, and the other rows that the table lacks.
-    pub(super) fn continue_batch(&mut self, members: &[JobJson]) -> (Repair, Vec<u64>) {
-        let earlier = self.earlier_rows(members);
+    pub(super) fn continue_batch(&mut self, members: &[JobJson], earlier: &[EarlierRow]) -> (Repair, Vec<u64>) {
         let mut known: BTreeSet<u64> = earlier.iter().filter(|row| row.position.is_some()).map(|row| row.id).collect();
 
-        // Without a row in common, this is another table.
-        let repair = if known.is_empty() { Repair::default() } else { self.continue_table(&earlier) };
+        // Without a row in common, these are other rows, unless there is one for each row of a complete failure.
+        let own: Vec<&EarlierRow> = earlier.iter().filter(|row| row.owner == RowOwner::ThisTable).collect();
+        let corrects_all = own.len() == self.count() && own.iter().all(|row| row.is_unsuccessful);
+        let repair = if known.is_empty() && !corrects_all { Repair::default() } else { self.continue_table(earlier) };
 
         known.extend(repair.replaced.iter().map(|(id, _)| *id));
         let rows = members.iter().filter(|job| job.raw["params"].is_object());
@@ -44,28 +85,32 @@ impl TableJobs {
         let mut indexes: HashMap<usize, u64> =
             earlier.iter().filter_map(|row| Some((row.position?, row.index))).collect();
         let new: Vec<usize> = (0..self.count()).filter(|position| !indexes.contains_key(position)).collect();
-        let missing: Vec<&EarlierRow> = earlier.iter().filter(|row| row.position.is_none()).collect();
+
+        // An interrupted submission has already given a corrected row the index of its predecessor.
+        let kept: HashMap<u64, &EarlierRow> =
+            earlier.iter().filter(|row| row.position.is_some()).map(|row| (row.index, row)).collect();
+        let (interrupted, others): (Vec<&EarlierRow>, Vec<_>) = earlier.iter().partition(|row| {
+            row.owner == RowOwner::ThisTable && kept.get(&row.index).is_some_and(|successor| successor.id > row.id)
+        });
+
+        let corrected = corrected_rows(&others, new.len());
+        indexes.extend(new.iter().copied().zip(corrected.iter().map(|row| row.index)));
+
         let mut taken: BTreeSet<u64> = earlier.iter().map(|row| row.index).collect();
-
-        // Each table numbers its rows from 1, so a repeated index means that a missing row can be another table's.
-        let is_one_table = taken.len() == earlier.len();
-        let mut repair = Repair::default();
-        if is_one_table && new.len() >= missing.len() && missing.iter().all(|row| row.is_unsuccessful) {
-            indexes.extend(new.iter().copied().zip(missing.iter().map(|row| row.index)));
-            repair = Repair::pair(&missing.iter().map(|row| row.id).collect::<Vec<_>>(), new);
-        }
-
         for (position, identity) in self.identities.iter_mut().enumerate() {
             let next = taken.last().map_or(1, |last| last + 1);
             let unused = if taken.contains(&identity.index) { next } else { identity.index };
             identity.index = indexes.get(&position).copied().unwrap_or(unused);
             taken.insert(identity.index);
         }
+
+        let mut repair = Repair::pair(&corrected.iter().map(|row| row.id).collect::<Vec<_>>(), new);
+        repair.replaced.extend(interrupted.iter().map(|row| (row.id, kept[&row.index].position)));
         repair
     }
 
     /// Other commands and other tables can share the group, so a job counts only if its unique key matches.
-    fn earlier_rows(&self, members: &[JobJson]) -> Vec<EarlierRow> {
+    pub(super) fn earlier_rows(&self, members: &[JobJson]) -> Vec<EarlierRow> {
         let is_row = |job: &&JobJson| job.raw["params"].is_object() && job.unique.is_some();
         let mut members: Vec<&JobJson> = members.iter().filter(is_row).collect();
         // Identical rows are counted in the order of their indexes, which a rerun keeps.
@@ -88,8 +133,36 @@ impl TableJobs {
             }
             let position = positions.get(&(stored.values(row), *repetition)).copied();
             *repetition += 1;
-            earlier.push(EarlierRow { id: job.id(), is_unsuccessful: is_unsuccessful(job), index, position });
+            earlier.push(EarlierRow {
+                id: job.id(),
+                is_unsuccessful: is_unsuccessful(job),
+                key: job.unique.as_deref().unwrap_or_default().into(),
+                index,
+                position,
+                owner: RowOwner::Unknown,
+            });
         }
         earlier
     }
+}
+
+/// Returns the missing rows that leave the batch, in the order in which the new rows take their places.
+fn corrected_rows<'a>(earlier: &[&'a EarlierRow], new_count: usize) -> Vec<&'a EarlierRow> {
+    let mut missing: Vec<&EarlierRow> =
+        earlier.iter().copied().filter(|row| row.position.is_none() && row.owner != RowOwner::AnotherTable).collect();
+
+    // A row of unknown origin is corrected only if it has failed and nothing points to a second table. Each table
+    // numbers its rows from 1, so a repeated index does.
+    let is_one_table = earlier.iter().map(|row| row.index).collect::<BTreeSet<_>>().len() == earlier.len();
+    if is_one_table && new_count >= missing.len() && missing.iter().all(|row| row.is_unsuccessful) {
+        return missing;
+    }
+    missing.retain(|row| row.owner == RowOwner::ThisTable);
+
+    // A table that omits good rows without replacing them is only a part of the sweep.
+    if new_count < missing.len() && missing.iter().any(|row| !row.is_unsuccessful) {
+        missing.retain(|row| row.is_unsuccessful);
+        missing.truncate(new_count);
+    }
+    missing
 }

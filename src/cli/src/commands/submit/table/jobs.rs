@@ -30,6 +30,8 @@ const COLUMNS_LISTED_MAX: usize = 10;
 
 pub struct TableJobs {
     pub template: SpecTemplate,
+    /// Identifies the table's file, if it has one and the cluster records it.
+    pub source: Option<String>,
     pub(super) table: Table,
     /// The index of each row, and the number of earlier rows with the same values.
     pub(super) identities: Vec<RowIdentity>,
@@ -87,6 +89,7 @@ impl TableJobs {
         });
         let jobs = Self {
             template,
+            source: None,
             identities: identities(&table),
             table,
             keyed: Vec::new(),

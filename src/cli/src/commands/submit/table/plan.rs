@@ -8,8 +8,8 @@ use std::{collections::HashSet, sync::Arc};
 use futures::TryStreamExt;
 use raftq_api::{
     ErrorBody, JobId, JobState, Release, SubmitOutcome, SubmitResult,
-    endpoints::{JobListQuery, PlanRequest, PlanResponse, PlanRows, RowAction, RowPlan, RowVersion},
-    full::{Field, JobRecord},
+    endpoints::{JobListQuery, PlanRequest, PlanRows, RowAction, RowVersion},
+    full::{Field, JobRecord, PlanResponse, RowPlan},
 };
 use raftq_types::applied::Submitted;
 
@@ -193,7 +193,9 @@ impl TablePlan {
         target: TargetBatch,
     ) -> Result<(), CliError> {
         let members = repair::read_members(context, &self.group, &[], &EARLIER_FIELDS).await?;
-        let (repair, lacking) = jobs.continue_batch(&members);
+        let mut earlier = jobs.earlier_rows(&members);
+        jobs.read_owners(context, &self.group, &mut earlier).await?;
+        let (repair, lacking) = jobs.continue_batch(&members, &earlier);
         if target == TargetBatch::Current {
             self.repair = repair;
             self.lacking = lacking;

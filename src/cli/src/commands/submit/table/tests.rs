@@ -223,7 +223,8 @@ fn resubmit_table_keeps_indexes_and_replaces_corrected_rows() {
         ("other table", vec![1, 2], vec![]),
     ] {
         let mut jobs = jobs(&format!("x\n{}\n", rows.replace(' ', "\n")), FLAGS);
-        assert_eq!(jobs.continue_batch(&members).0.replaced, replaced, "{rows}");
+        let earlier = jobs.earlier_rows(&members);
+        assert_eq!(jobs.continue_batch(&members, &earlier).0.replaced, replaced, "{rows}");
         assert_eq!(jobs.identities.iter().map(|row| row.index).collect::<Vec<_>>(), indexes, "{rows}");
     }
 }
