@@ -171,7 +171,7 @@ pub fn resolve(command: Command) -> Command {
 }
 
 /// Parses a line such as `raftq limit delete 2`, which released scripts use to limit a group named `delete`. Returns
-/// `None` unless the line is a valid change without a verb.
+/// `None` unless the line is valid only without a verb.
 pub fn parse_limit_change(words: &[OsString]) -> Option<Cli> {
     let position = words.iter().position(|word| word == "limit")?;
     if words[..position].iter().any(|word| word == "limits") {
@@ -181,8 +181,10 @@ pub fn parse_limit_change(words: &[OsString]) -> Option<Cli> {
     // The plural has no verbs.
     let mut words = words.to_vec();
     words[position] = "limits".into();
-    let cli = Cli::try_parse_from(words).ok()?;
-    matches!(&cli.command, Command::Limits(args) if args.is_change()).then_some(cli)
+    let mut cli = Cli::try_parse_from(words).ok()?;
+    let Command::Limits(args) = &mut cli.command else { return None };
+    args.may_lack_name = !args.is_change() && args.is_named_like_verb();
+    (args.is_change() || args.may_lack_name).then_some(cli)
 }
 
 fn resolve_worker_verb(verb: WorkerVerb) -> Command {

@@ -1,8 +1,8 @@
 //! Turns the placeholders of `--shell` into references to the row's variables (docs/reference/tables.md, Shell text).
 //!
 //! The shell expands a quoted variable without parsing its value, so the value stays text. The values never pass through
-//! this module, which only has to know whether a placeholder is already in quotes. It rejects the syntax for which it
-//! cannot tell, or in which a shell would evaluate the value.
+//! this module, which only has to know whether a placeholder is already in quotes. It replaces none in syntax for which
+//! it cannot tell, or in which a shell would evaluate the value.
 
 use super::placeholders::{self, SHELLS, Segment, variable_name};
 
@@ -32,18 +32,25 @@ struct QuoteTracker {
 }
 
 /// Replaces the placeholders. The braces stay if the text already uses the column's variable.
+///
+/// Text such as `jq '{name}'` needs its braces, so a placeholder that cannot be replaced is an error only if another one
+/// shows that the text was written with placeholders.
 pub fn reference_columns(text: &str, columns: &[String]) -> Result<String, String> {
     let mut tracker = QuoteTracker { unsupported: evaluating_command(text), ..QuoteTracker::default() };
     let mut rewritten = String::new();
+    let mut problem = None;
     for segment in placeholders::split(text, columns) {
         let part = match segment {
             Segment::Literal(literal) => literal.to_owned(),
-            Segment::Column(column) => tracker.reference(text, &columns[column])?,
+            Segment::Column(column) => tracker.reference(text, &columns[column]).unwrap_or_else(|message| {
+                problem.get_or_insert(message);
+                format!("{{{}}}", columns[column])
+            }),
         };
         tracker.read(&part);
         rewritten.push_str(&part);
     }
-    Ok(rewritten)
+    problem.filter(|_| rewritten != text).map_or(Ok(rewritten), Err)
 }
 
 fn evaluating_command(text: &str) -> Option<&'static str> {
@@ -150,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn reference_column_where_it_could_be_code_fails() {
+    fn reference_column_where_it_could_be_code_keeps_the_braces() {
         for text in [
             "awk '$1 > {v}'",
             "echo $(({v} + 1))",
@@ -163,7 +170,16 @@ mod tests {
             "ssh host ls {v}",
             "cd out;/bin/bash -c \"ls {v}\"",
         ] {
-            assert!(reference_columns(text, &["v".to_owned()]).expect_err(text).contains("RAFTQ_PARAM_v"));
+            let columns = ["v".to_owned()];
+            assert_eq!(reference_columns(text, &columns).as_deref(), Ok(text));
+            assert!(placeholders::shell_warnings(text, &columns)[0].contains("RAFTQ_PARAM_v"));
         }
+    }
+
+    #[test]
+    fn reference_only_some_columns_fails() {
+        let outcome = reference_columns("awk '$1 > {v}' {file}", &["v".to_owned(), "file".to_owned()]);
+
+        assert!(outcome.expect_err("one placeholder is in quotes").contains("RAFTQ_PARAM_v"));
     }
 }

@@ -37,6 +37,9 @@ pub struct LimitArgs {
     /// Without a verb, an unknown name keeps its released exit code.
     #[arg(skip)]
     must_exist: bool,
+    /// A line such as `raftq limit show` is incomplete, unless a limit group has the verb as its name.
+    #[arg(skip)]
+    pub may_lack_name: bool,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -83,6 +86,10 @@ pub struct LimitSetArgs {
 }
 
 impl LimitArgs {
+    pub fn is_named_like_verb(&self) -> bool {
+        matches!(self.name.as_deref(), Some("show" | "set" | "create" | "delete"))
+    }
+
     pub fn is_change(&self) -> bool {
         self.max.is_some() || self.rate.is_some() || self.delay.is_some() || self.remove
     }
@@ -122,6 +129,11 @@ pub async fn limit(context: &CliContext, args: LimitArgs) -> CliResult {
 
     if args.max.is_some() || matches!(args.rate, Some(RateArg(Some(_)))) || args.delay.is_some() {
         lookup::warn_of_similar(context, NameKind::Limit, name).await;
+    } else if args.may_lack_name {
+        lookup::require(context, NameKind::Limit, name).await.map_err(|failure| match failure.rejection() {
+            Some(_) => CliError::usage(format!("expected the name of a limit group; see `raftq limit {name} --help`")),
+            None => failure,
+        })?;
     } else if args.must_exist {
         lookup::require(context, NameKind::Limit, name).await?;
     } else if !lookup::check(context, NameKind::Limit, name).await? && context.output.is_terminal() {
