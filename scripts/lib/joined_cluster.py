@@ -65,22 +65,6 @@ class JoinedCluster(Cluster):
     def administer(self, *arguments: str) -> str:
         return self._run_setup("--credentials", str(self.admin_token_file.parent), *arguments)
 
-    def start_pool(self, size: int) -> None:
-        self.administer("pool", "resize", str(size))
-        self.administer("pool", "activate")
-
-    def token_file(self, user: str, roles: str) -> Path:
-        """Returns a file with the user's token, which is created on the first call."""
-        path = self.directory / f"{user}.token"
-        if not path.exists():
-            path.touch(mode=0o600)
-            path.write_text(self.create_token(user, roles))
-        return path
-
-    def client_environment(self, token_file: Path) -> dict[str, str]:
-        """Returns the environment of an application, as the production guide describes it."""
-        return {**self._environment, "RAFTQ_SERVER": self.servers, "RAFTQ_CA": str(self.ca), "RAFTQ_TOKEN_FILE": str(token_file)}
-
     def _placement(self, node: int) -> list[str]:
         peer = f"{HOST}:{self.ports[node].peer}"
         return ["--dir", f"node{node}", "--host", HOST, "--api", self.addresses[node], "--peer", peer]

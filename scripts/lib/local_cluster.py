@@ -192,6 +192,22 @@ class Cluster:
     def create_token(self, user: str, roles: str, *options: str) -> str:
         return self.administer("token", "create", user, "--role", roles, *options)
 
+    def start_pool(self, size: int) -> None:
+        self.administer("pool", "resize", str(size))
+        self.administer("pool", "activate")
+
+    def token_file(self, user: str, roles: str) -> Path:
+        """Returns a file with the user's token, which is created on the first call."""
+        path = self.directory / f"{user}.token"
+        if not path.exists():
+            path.touch(mode=0o600)
+            path.write_text(self.create_token(user, roles))
+        return path
+
+    def client_environment(self, token_file: Path) -> dict[str, str]:
+        """Returns the environment of an application, as the production guide describes it."""
+        return {**self._environment, "RAFTQ_SERVER": self.servers, "RAFTQ_CA": str(self.ca), "RAFTQ_TOKEN_FILE": str(token_file)}
+
     def require_tokens(self) -> None:
         """Makes the cluster require tokens. The methods of this class then use an admin token."""
         self._token = self.create_token("runner", "admin")

@@ -5,7 +5,7 @@ use std::{process::Command, time::Duration};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{CliOutput, Cluster, Process, World, eventually, raftq};
+use crate::harness::{CliOutput, Cluster, Process, World, bash, bash_ok, eventually, raftq};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -223,4 +223,14 @@ fn submit_with_timeout_without_wait_suggests_time_limit() {
     let job: Value = serde_json::from_str(&raftq(&cluster, &["show", "1", "--json"]).stdout).expect("JSON");
     assert_eq!(job["id"], 1);
     assert_eq!(raftq(&cluster, &["submit", "--wait", "--timeout", "5m", "--", "true"]).stderr, "");
+}
+
+#[test]
+fn limit_with_only_a_verb_shows_the_limit_group_of_that_name() {
+    let cluster = Cluster::of_one();
+    assert_eq!(bash(&cluster, "raftq limit delete").code, 2);
+
+    bash_ok(&cluster, "raftq limit delete 2");
+
+    assert_eq!(bash_ok(&cluster, "raftq limit delete"), bash_ok(&cluster, "raftq limit show delete"));
 }

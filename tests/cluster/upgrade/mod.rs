@@ -1,5 +1,6 @@
 //! Rolling upgrades, and data and logs that releases have stored.
 
+mod derived_keys;
 mod level_pin;
 mod log_replay;
 mod older_releases;

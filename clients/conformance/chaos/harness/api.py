@@ -10,8 +10,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from joined_cluster import JoinedCluster
-from local_cluster import RETRYABLE_STATUSES
+from local_cluster import RETRYABLE_STATUSES, Cluster
 
 from runner.messages import Json
 from runner.polling import PATIENCE_S
@@ -28,7 +27,7 @@ class Rejected(Exception):
 class Api:
     """Retries every call until its outcome is known, so that no checker has to allow for an uncertain write."""
 
-    def __init__(self, cluster: JoinedCluster, token_file: Path) -> None:
+    def __init__(self, cluster: Cluster, token_file: Path) -> None:
         self._addresses = deque(cluster.addresses.values())
         self._tls = ssl.create_default_context(cafile=cluster.ca)
         self._token = token_file.read_text().strip()

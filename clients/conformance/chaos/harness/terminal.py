@@ -7,7 +7,7 @@ import subprocess
 import uuid
 from pathlib import Path
 
-from joined_cluster import JoinedCluster
+from local_cluster import Cluster
 
 from runner.messages import Json
 from runner.polling import PATIENCE_S, until
@@ -20,7 +20,7 @@ SUMMARY = re.compile(r"jobs: \d+ kept.*")
 
 
 class Terminal:
-    def __init__(self, cluster: JoinedCluster, directory: Path, token_file: Path | None = None) -> None:
+    def __init__(self, cluster: Cluster, directory: Path, token_file: Path | None = None) -> None:
         token_file = token_file or cluster.token_file("user", "submit")
         self.api = Api(cluster, token_file)
         self.worker_api = Api(cluster, cluster.token_file("machine", "work"))

@@ -1,11 +1,14 @@
 """The options of the generated tests, and the rule by which a violation fails them."""
 
+import random
 from collections import Counter
 from contextlib import closing
 
 import pytest
 from joined_cluster import JoinedCluster
 
+from chaos.harness.clock_node import ClockNode
+from chaos.harness.lifetime import Lifetime
 from chaos.harness.terminal import Terminal
 from chaos.promises import Verdict
 
@@ -46,6 +49,23 @@ def node(tmp_path_factory):
 def terminal(node, tmp_path):
     with closing(Terminal(node, tmp_path)) as terminal:
         yield terminal
+
+
+@pytest.fixture(scope="module", params=[JoinedCluster, ClockNode], ids=["failovers", "weeks"])
+def aging_cluster(request, tmp_path_factory):
+    with request.param(tmp_path_factory.mktemp("aging")) as cluster:
+        cluster.start_pool(4)
+        yield cluster
+
+
+@pytest.fixture
+def lifetime(aging_cluster, tmp_path, seed, request):
+    colleague_token = aging_cluster.token_file("colleague", "submit,work")
+    with (
+        closing(Terminal(aging_cluster, tmp_path)) as user,
+        closing(Terminal(aging_cluster, tmp_path, colleague_token)) as colleague,
+    ):
+        yield Lifetime(aging_cluster, user, colleague, random.Random(f"{seed} {request.node.name}"))
 
 
 @pytest.fixture
