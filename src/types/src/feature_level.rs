@@ -362,6 +362,8 @@ rules! {
         written_keys_run_once,
         /// A row without a key records the table that submitted it.
         source_tables,
+        /// A rerun keeps a dependency on a deleted job, so that reading its inputs fails instead of omitting one.
+        reruns_keep_deleted_inputs,
     }
 }
 

@@ -12,7 +12,8 @@ use crate::{JobId, JobState, MaybeKnown};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ResultPage {
     pub results: Vec<ResultRecord>,
-    /// The number of group members that are not listed because they were deleted. Add up the numbers of all pages.
+    /// The number of group members that are not listed because they were deleted, or are in the user's own batch but
+    /// hidden from the token. Add up the numbers of all pages.
     pub deleted: u64,
     /// The `after` parameter for the next page, or null after the last page.
     pub next: Option<String>,

@@ -8,7 +8,7 @@ use raftq_types::{
     command::BatchItem,
     cycles,
     ids::JobId,
-    job::{Depends, FinalStatuses, JobRef, Spec, Status},
+    job::{Depends, FinalStatuses, JobRef, Origin, Spec, Status},
     refusal::{Constraint, FieldCause, Refusal},
 };
 
@@ -61,7 +61,10 @@ fn resolve_job(
     let mut targets = Vec::new();
     for (op_index, op) in spec.ops.iter().enumerate() {
         for (index, depends) in op.depends.iter().enumerate() {
-            let target = resolve_target(context, &depends.on, position, names);
+            let target = match depends.on {
+                JobRef::Id(id) if is_deleted_input(context, spec.origin, id) => Ok(DependencyTarget::Job(id)),
+                _ => resolve_target(context, &depends.on, position, names),
+            };
             targets.push(target.map_err(|cause| cause.at(format!("ops[{op_index}].depends[{index}]")))?);
         }
     }
@@ -80,6 +83,15 @@ fn resolve_target(
         DependencyTarget::Job(id) => Ok(DependencyTarget::Job(context.current_input(id))),
         target => Ok(target),
     }
+}
+
+/// Returns whether job `id` was an input of a rerun's original, and has been deleted. The copy does not wait for it,
+/// because the dependency may only have set an order.
+pub fn is_deleted_input(context: &ApplyContext, origin: Option<Origin>, id: JobId) -> bool {
+    let Some(Origin::Rerun(original)) = origin else { return false };
+    context.state.rules().reruns_keep_deleted_inputs
+        && context.find_unchecked(id).is_none()
+        && context.spec(original).is_some_and(|spec| spec.awaited().any(|on| *on == JobRef::Id(id)))
 }
 
 /// Returns the spec with every job reference replaced by a job ID.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raftq_types::{
     applied::{SubmitOutcome, Submitted},
     ids::JobId,
-    job::{Dependency, JobRef, OnConflict, Origin, SourceTable, Spec},
+    job::{Dependency, JobRef, OnConflict, Origin, SourceTable, Spec, Status},
     limits,
     refusal::Refusal,
 };
@@ -84,7 +84,7 @@ fn create(context: &mut ApplyContext, new_job: NewJob, submission_ids: &[Option<
 
     // A job can depend on its own group, so its dependencies are evaluated before it joins.
     let memberships = context.prepare_batches(id, &spec, origin);
-    let mut dependencies = predecessors.add_waits(context, evaluate_dependencies(context, id, &spec));
+    let mut dependencies = predecessors.add_waits(context, evaluate_dependencies(context, id, &spec, origin));
     if new_job.is_replacement && spec.revision.is_none() {
         dependencies = Predecessors::still_running(context, &spec).add_waits(context, dependencies);
     }
@@ -121,7 +121,7 @@ fn index_spec(context: &mut ApplyContext, id: JobId, spec: &Spec) {
 }
 
 /// Returns the dependencies of all ops, with the outcomes that are already known.
-fn evaluate_dependencies(context: &ApplyContext, id: JobId, spec: &Spec) -> Box<[Dependency]> {
+fn evaluate_dependencies(context: &ApplyContext, id: JobId, spec: &Spec, origin: Option<Origin>) -> Box<[Dependency]> {
     let mut dependencies = Vec::new();
     for (op_index, op) in spec.ops.iter().enumerate() {
         for depends in &op.depends {
@@ -129,7 +129,8 @@ fn evaluate_dependencies(context: &ApplyContext, id: JobId, spec: &Spec) -> Box<
             let (on, outcome) = match &depends.on {
                 JobRef::Id(target) => {
                     let target = context.follow_continuations(*target);
-                    (target, depend::known_outcome(context, target, accept))
+                    let assumed = depend::is_deleted_input(context, origin, target).then_some(Status::Success);
+                    (target, assumed.or_else(|| depend::known_outcome(context, target, accept)))
                 }
                 JobRef::Group(group) => {
                     let marker = Dependency::group_marker(dependencies.len());

@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr, sync::Arc};
 use raftq_api::{JobDetails, ResultPage, ResultRecord, full::Field, raw_value};
 use raftq_core::{
     query::batches::ResultMembers,
-    rows::{RowReader, TypedRows, keys},
+    rows::{RowReader, TypedRows, batches::read_memberships, keys},
 };
 use raftq_raft::StateView;
 use raftq_types::{
@@ -138,10 +138,15 @@ impl<'a> ResultReader<'a> {
                     !parts.job.extras().waits
                         || downstream.as_mut().is_none_or(|later| !later.contains(&*jobs.rows, id))
                 });
-                let record = parts.and_then(|parts| self.describe_member(&*jobs.rows, name, parts));
+                let mut parts = parts.and_then(|parts| self.with_result(&*jobs.rows, name, parts));
+                let is_hidden = parts.take_if(|parts| !self.is_visible(&*jobs.rows, parts)).is_some();
+
+                let group = self.dependent.map(|_| name.to_string());
+                let record = parts.map(|parts| ResultRecord { group, ..describe(&*jobs.rows, parts) });
                 if self.examined > EXAMINED_MAX || record.is_some_and(|record| !self.push(record)) {
                     return Some(after);
                 }
+                self.page.deleted += u64::from(is_hidden && self.is_expected(&*jobs.rows, &members, id));
                 after = id;
             }
         }
@@ -157,16 +162,27 @@ impl<'a> ResultReader<'a> {
         }
     }
 
-    fn describe_member(&self, rows: &dyn RowReader, name: &Arc<str>, mut parts: JobDetails) -> Option<ResultRecord> {
-        let (job, is_input) = (&parts.job, self.dependent.is_some());
+    /// Returns the member if it contributes a result, whether or not the reader can see it.
+    fn with_result(&self, rows: &dyn RowReader, name: &Arc<str>, mut parts: JobDetails) -> Option<JobDetails> {
+        let job = &parts.job;
         let has_outcome = job.status().is_final() || job.has_failed();
-        if job.extras().replaced_by.is_some() || (is_input && !has_outcome) || !self.is_visible(rows, &mut parts) {
+        if job.extras().replaced_by.is_some() || (self.dependent.is_some() && !has_outcome) {
             return None;
         }
-        read::load_fields(rows, &mut parts, &[Field::Name]);
+
         // The callbacks of a group are not among its results.
+        read::load_fields(rows, &mut parts, &[Field::Name]);
         let is_callback = parts.spec.as_ref()?.awaited().any(|on| matches!(on, JobRef::Group(group) if group == name));
-        (!is_callback).then(|| ResultRecord { group: is_input.then(|| name.to_string()), ..describe(rows, parts) })
+        (!is_callback).then_some(parts)
+    }
+
+    /// Returns whether the list is incomplete without this hidden member. Only members of the user's own batch count,
+    /// because anyone can name a group, and would otherwise learn how many jobs other users have there.
+    fn is_expected(&self, rows: &dyn RowReader, members: &ResultMembers, id: JobId) -> bool {
+        let batches = read_memberships(rows, id).into_iter().map(|place| place.batch);
+        let mut listed =
+            batches.filter(|id| members.batches().contains(id)).filter_map(|id| rows.read(keys::Batch(id)));
+        listed.any(|batch| Some(&*batch.owner) == self.user.as_deref())
     }
 
     fn is_visible(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {

@@ -173,11 +173,17 @@ fn retain_input(call: &ApiRequest, view: &StateView, id: JobId, original: &Spec,
     let JobRef::Id(input) = depends.on else {
         return retained_dependency(view, &call.context.principal, id, original, depends);
     };
-    if !call.http.node.feature_level().rules().dependencies_follow_repairs || !depends.accept.allows(Status::Success) {
+    let rules = call.http.node.feature_level().rules();
+    if !rules.dependencies_follow_repairs || !depends.accept.allows(Status::Success) {
         return None;
     }
 
-    let status = find(call, view, input, &[]).ok()?.value.job.status();
+    // The core keeps a deleted input as missing, and rejects a hidden one.
+    let Ok(found) = find(call, view, input, &[]) else {
+        return rules.reruns_keep_deleted_inputs.then(|| depends.clone());
+    };
+
+    let status = found.value.job.status();
     // A replacement is newer than the job. It counts even if it has failed, or the copy would run without its input.
     (status == Status::Success || input > id).then(|| depends.clone())
 }

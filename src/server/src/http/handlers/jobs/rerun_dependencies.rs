@@ -1,7 +1,7 @@
 //! Translates the dependencies among jobs that are rerun together into dependencies among their copies.
 //!
 //! Dependencies on other jobs are dropped, because a rerun does not repeat those jobs. The exceptions provide the
-//! copy's inputs: a callback's batch, and a job that has succeeded or has replaced an input.
+//! copy's inputs: a callback's batch, and a job that has succeeded, has replaced an input or was deleted.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
