@@ -62,3 +62,22 @@ fn signal_and_cancel_continued_job_name_the_recipient() {
     assert_view(&cluster, "show 3", &["Never read: 3 signals add."]);
     assert!(piped(&cluster, "show 3").contains("stored_signal\tadd: 3\n"));
 }
+
+#[test]
+fn rerun_continued_workflow_by_any_name_starts_once_from_its_first_job() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    world.submit(&json!({"queue": "q", "kind": "task", "args": "first page", "groups": ["import"]}));
+    let continuation = json!({"queue": "q", "kind": "task", "args": "last page"});
+
+    for selection in ["-g import", "-q q --state succeeded", "6"] {
+        let finish = json!({"outcome": "success", "continue_as": continuation, "receipt": {}});
+        world.lease_ok(claim_with_outcomes(&world).item("finish", finish));
+        world.succeed(&claim_with_outcomes(&world), json!(1));
+
+        let copies = piped(&cluster, &format!("rerun {selection}"));
+
+        assert_eq!(copies.lines().count(), 1, "{selection}");
+        assert!(piped(&cluster, &format!("show --json {}", copies.trim())).contains("first page"), "{selection}");
+    }
+}

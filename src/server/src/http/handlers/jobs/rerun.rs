@@ -74,7 +74,8 @@ pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> 
     call.leader_only().await?;
     let (view, requested) = (call.view().await?, ids.clone());
     let (call, (positions, jobs)) = run_blocking(move || {
-        let copies = build_copies(&call, &view, &requested);
+        let originals: Vec<JobId> = requested.into_iter().map(|id| first_of_chain(&call, &view, id)).collect();
+        let copies = build_copies(&call, &view, &originals);
         Ok((call, copies))
     })
     .await?;
@@ -92,6 +93,8 @@ pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> 
 }
 
 fn build_copy(call: &ApiRequest, view: &StateView, id: JobId, request: RerunBody) -> Result<Spec, Refusal> {
+    // A patch was written for the job's own spec.
+    let id = if request.set.is_some() { id } else { first_of_chain(call, view, id) };
     let original = with_current_inputs(call, view, read_original(call, view, id)?, &BTreeSet::new());
     check_copy_can_start(view, id, &original, &BTreeSet::new())?;
 
@@ -136,6 +139,11 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usiz
     (positions, jobs)
 }
 
+/// A workflow starts over from its first job. The spec of a continuation would repeat only the rest of its work.
+fn first_of_chain(call: &ApiRequest, view: &StateView, id: JobId) -> JobId {
+    find(call, view, id, &[]).ok().and_then(|found| found.value.job.chain()).unwrap_or(id)
+}
+
 fn read_original(call: &ApiRequest, view: &StateView, id: JobId) -> Result<Arc<Spec>, Refusal> {
     let row = find(call, view, id, &[]).ok().and_then(|result| result.rows.get(&RowKey::Spec(id)));
     let (spec, _) = row.and_then(Row::into_spec).ok_or(Refusal::NotFound { id })?;
@@ -163,6 +171,12 @@ fn with_current_inputs(
             && let Some(successor) = extras.place_taken_by.or(extras.replaced_by).filter(|successor| *successor > id)
         {
             depends.on = JobRef::Id(successor);
+        }
+
+        if let JobRef::Id(id) = depends.on
+            && let Some(first) = selected.get(&first_of_chain(call, view, id))
+        {
+            depends.on = JobRef::Id(*first);
         }
     }
     spec

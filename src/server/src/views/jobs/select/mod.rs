@@ -43,7 +43,7 @@ pub struct JobSelector {
     pub group: Option<String>,
     /// Decides which jobs belong to `group`, instead of the jobs' own groups.
     pub members: Option<MemberFilter>,
-    /// Omits the jobs that were rerun or replaced.
+    /// Omits the jobs that were rerun or replaced, or that have continued.
     pub only_current: bool,
     pub name: Option<String>,
     pub tenant: Option<String>,
@@ -212,7 +212,8 @@ impl JobSelector {
             .worker
             .as_deref()
             .is_none_or(|worker| job.lease().is_some_and(|lease| &*lease.holder.worker == worker));
-        let is_history = self.only_current && job.extras().place_taken_by.or(job.extras().replaced_by).is_some();
+        let is_history = self.only_current
+            && job.extras().place_taken_by.or(job.extras().replaced_by).or(job.continued_as()).is_some();
         !is_history && queue && status && state && tenant && unique && worker
     }
 
