@@ -1,7 +1,7 @@
 //! Searches for plain words in the labels and values that a submitter attached to a job. Environment variables are not
 //! searched, because a reader could use the search to guess the secrets in them.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{borrow::Cow, collections::BTreeMap, sync::LazyLock};
 
 use raftq_types::job::{Json, OpSpec, Payload, Spec};
 use regex::{Regex, RegexBuilder};
@@ -14,9 +14,12 @@ pub struct Words(Vec<Regex>);
 
 /// More words make a search slow, and never find more.
 const WORDS_MAX: usize = 10;
-/// A generated unique key contains a digest with this many hexadecimal digits.
-const DIGEST_DIGITS: usize = 32;
-/// A shorter word would occur in some job's digest by chance.
+/// A UUID, or a token with a digest or a trace ID. The rest of such a token, such as a prefix, is generated too.
+static GENERATED_ID: LazyLock<Regex> = LazyLock::new(|| {
+    let pattern = r#"[^" ]*[[:xdigit:]]{32}[^" ]*|[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}"#;
+    Regex::new(pattern).expect("the pattern is valid")
+});
+/// A shorter word would occur in some job's generated ID by chance.
 const DIGEST_MATCH_BYTES_MIN: usize = 12;
 
 impl Words {
@@ -38,14 +41,18 @@ impl Words {
     /// Like `fit`, but also searches the job's error.
     pub fn fit_with(&self, spec: &Spec, error: &str) -> bool {
         let mut texts: Vec<Cow<'_, str>> = labels(spec).chain([error]).map(Cow::Borrowed).collect();
-        texts.extend(spec.params.iter().chain(&spec.meta).flat_map(json_texts));
+        texts.extend(spec.params.iter().flat_map(json_texts));
         texts.extend(spec.ops.iter().flat_map(input));
         if self.0.iter().any(|word| word.as_str().contains('=')) {
             texts.extend(spec.params.iter().flat_map(parameter_labels));
         }
 
         let key = spec.unique.as_deref().unwrap_or_default();
-        self.0.iter().all(|word| texts.iter().any(|text| word.is_match(text)) || is_in_key(word, key))
+        let meta: Vec<Cow<'_, str>> = spec.meta.iter().flat_map(json_texts).collect();
+        self.0.iter().all(|word| {
+            texts.iter().any(|text| word.is_match(text))
+                || meta.iter().map(|text| &**text).chain([key]).any(|text| is_deliberate_match(word, text))
+        })
     }
 }
 
@@ -110,9 +117,14 @@ fn parameter_labels(params: &Json) -> Vec<Cow<'_, str>> {
     fields.into_iter().map(label).collect()
 }
 
-fn is_in_key(word: &Regex, key: &str) -> bool {
-    let has_digest = || key.split(|letter: char| !letter.is_ascii_hexdigit()).any(|run| run.len() >= DIGEST_DIGITS);
-    word.find(key).is_some_and(|found| found.len() >= DIGEST_MATCH_BYTES_MIN || !has_digest())
+/// Returns whether the word is in a text that can contain generated IDs, other than by chance.
+fn is_deliberate_match(word: &Regex, text: &str) -> bool {
+    let Some(found) = word.find(text) else { return false };
+    if found.len() >= DIGEST_MATCH_BYTES_MIN {
+        return true;
+    }
+
+    word.is_match(&GENERATED_ID.replace_all(text, " "))
 }
 
 #[cfg(test)]
@@ -125,6 +137,24 @@ mod tests {
         let fit = |text: &str| Words::parse(text).expect("words").fit(&spec);
         assert!(fit("lr=1e-3 model=small"));
         assert!(!fit("lr=small"));
+    }
+
+    #[test]
+    fn search_ignores_chance_matches_in_generated_ids() {
+        let meta = r#"{"traceparent": "00-4bf92f3577b34da6a3ce410d0e0e4736-00f067aa0ba902b7-01",
+                       "request": "123e4567-e89b-5031-a456-426614174000", "customer": "acme-7781"}"#;
+        let spec = Spec { meta: Some(Json(meta.into())), ..Spec::of_ops(Vec::new()) };
+
+        for (word, is_found) in [
+            ("410", false),
+            ("902", false),
+            ("5031", false),
+            ("778", true),
+            ("4bf92f3577b34da6a3ce410d0e0e4736", true),
+            ("123e4567-e89b-5031-a456-426614174000", true),
+        ] {
+            assert_eq!(Words::parse(word).expect("a word").fit(&spec), is_found, "{word}");
+        }
     }
 
     #[test]
