@@ -128,7 +128,7 @@ pub async fn plan_rows(
         scope: call.read_scope(),
         rules: call.http.node.feature_level().rules(),
     };
-    let plan = run_blocking(move || Ok(planner.plan(&view, request.rows))).await?;
+    let plan = call.run_reader(view, move |view| Ok(planner.plan(view, request.rows))).await?;
     Ok(JsonResponse::json(&plan.value).at_index(plan.index))
 }
 
