@@ -151,3 +151,27 @@ fn results_read_all_pages_and_report_missing_results() {
     assert_contains(&deleted.stderr, &["1 deleted"]);
     assert_eq!(bash(&cluster, "env -u RAFTQ_JOB_ID raftq results").code, 2);
 }
+
+#[test]
+fn cancel_in_any_form_counts_the_workflows_that_do_not_compensate() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    let debit = json!([{"name": "debit", "type": "run", "result": 1}]);
+    for compensates in [false, false, true, false, false, true] {
+        world.submit(&world.task(1));
+        let record = json!({"steps": debit, "compensate_on_cancel": compensates});
+        world.lease_ok(claim_with_outcomes(&world).item("record", record));
+    }
+    world.submit(&world.task(1));
+
+    for (arguments, note) in [
+        ("-q q --dry-run", "would stop 4 started workflows"),
+        ("-q q --force --dry-run", "would stop 6 started workflows"),
+        ("1", "stops 1 started workflow without compensation"),
+        ("2 3", "stops 1 started workflow without compensation"),
+        ("-q q --dry-run", "would stop 2 started workflows"),
+        ("-q q", "stops 2 started workflows without compensation"),
+    ] {
+        assert_contains(&bash(&cluster, &format!("raftq cancel {arguments}")).stderr, &[note]);
+    }
+}

@@ -226,6 +226,9 @@ super::messages! {
         /// For `retry`: the number of selected jobs that were skipped because a parent workflow has received
         /// their failure. Omitted if 0.
         pub skipped_children: Option<u64>,
+        /// For `cancel`: the number of selected workflows that have started, and that it stops without any
+        /// compensation. Omitted if 0.
+        pub uncompensated_workflows: Option<u64>,
     }
 
     /// The results of a bulk action.

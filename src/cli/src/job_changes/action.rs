@@ -162,9 +162,24 @@ pub async fn apply(context: &CliContext, target: &RequiredSelector, action: &Job
         return Box::pin(apply_in_bulk(context, target, action)).await;
     }
     match &*target.selection.ids() {
-        [id] if !action.operation.is_bulk_only() => Box::pin(apply_individually(context, &[*id], action)).await,
+        [id] if !action.operation.is_bulk_only() => Box::pin(apply_to_one(context, *id, target, action)).await,
         ids => apply_in_batch(context, ids, action).await,
     }
+}
+
+async fn apply_to_one(context: &CliContext, id: u64, target: &RequiredSelector, action: &JobAction) -> CliResult {
+    // Only the bulk route counts workflows. If the cluster rejects this forecast, the cancel itself reports why.
+    let mut uncompensated = None;
+    if matches!(action.operation, Operation::Cancel(_)) {
+        match count_matching(context, target, action).await {
+            Err(failure) if failure.rejection().is_some() => {}
+            forecast => uncompensated = forecast?.uncompensated_workflows,
+        }
+    }
+
+    let exit = apply_individually(context, &[id], action).await?;
+    report::note_uncompensated(context, "stops", uncompensated.filter(|_| exit == ExitKind::Ok));
+    Ok(exit)
 }
 
 async fn warn_of_failed_workflows(
@@ -186,9 +201,16 @@ async fn confirm_action(context: &CliContext, target: &RequiredSelector, action:
     if !target.may_prompt() {
         return Ok(true);
     }
-    if !target.selection.is_by_property() && !matches!(action.operation, Operation::Delete) {
-        return target.confirm(context, action, target.selection.ids().len() as u64);
+    let id_count = target.selection.ids().len();
+    let can_end_workflows = match action.operation {
+        Operation::Delete => true,
+        Operation::Cancel(_) => id_count > confirm::UNCONFIRMED_IDS_MAX,
+        _ => false,
+    };
+    if !target.selection.is_by_property() && !can_end_workflows {
+        return target.confirm(context, action, id_count as u64);
     }
+
     let counts = count_matching(context, target, action).await?;
     if counts.started_workflows.is_some() {
         report::note_started_workflows(context, &counts);
@@ -196,6 +218,7 @@ async fn confirm_action(context: &CliContext, target: &RequiredSelector, action:
     }
     if counts.matched > 1 {
         report::note_dependents_at_risk(context, &counts.dependents);
+        report::note_uncompensated(context, "would stop", counts.uncompensated_workflows);
     }
     target.confirm(context, action, counts.matched)
 }
@@ -257,6 +280,7 @@ struct BatchOutcome {
     raw_jobs: HashMap<u64, serde_json::Value>,
     /// The other jobs that a cancel affected.
     dependents: Vec<JobId>,
+    uncompensated_workflows: u64,
     /// What the statuses in `results` leave open.
     details: HashMap<u64, JobRecord>,
 }
@@ -280,7 +304,7 @@ fn report_batch(
     context: &CliContext,
     ids: &[u64],
     action: &JobAction,
-    BatchOutcome { mut results, mut raw_jobs, dependents, details }: BatchOutcome,
+    BatchOutcome { mut results, mut raw_jobs, dependents, uncompensated_workflows, details }: BatchOutcome,
     mut stopped_by: Option<CliError>,
 ) -> CliResult {
     let mut reported = Vec::new();
@@ -306,6 +330,7 @@ fn report_batch(
     if !reported.is_empty() {
         report::finish_results(context, &reported, &dependents)?;
     }
+    report::note_uncompensated(context, "stops", Some(uncompensated_workflows));
     stopped_by.map_or(Ok(ExitKind::ok_if(!failed)), Err)
 }
 
@@ -314,7 +339,7 @@ async fn call_in_chunks(
     context: &CliContext,
     ids: &[u64],
     action: &JobAction,
-    BatchOutcome { results, raw_jobs, dependents, .. }: &mut BatchOutcome,
+    BatchOutcome { results, raw_jobs, dependents, uncompensated_workflows, .. }: &mut BatchOutcome,
 ) -> Result<(), CliError> {
     let is_delete = matches!(action.operation, Operation::Delete);
     let mut ids_max =
@@ -343,6 +368,7 @@ async fn call_in_chunks(
                     }
                     chunk = handled_ids(chunk, &response);
                     results.extend(response.results.into_iter().map(|result| (result.id.0, result)));
+                    *uncompensated_workflows += response.counts.uncompensated_workflows.unwrap_or(0);
                     dependents.extend(response.counts.dependents);
                 }
                 Err(failure) => break 'passes Err(failure),
@@ -428,6 +454,7 @@ fn add_counts(mut total: BulkAnswer, chunk: BulkAnswer) -> BulkAnswer {
         (&mut total.would_change, chunk.would_change),
         (&mut total.started_workflows, chunk.started_workflows),
         (&mut total.skipped_children, chunk.skipped_children),
+        (&mut total.uncompensated_workflows, chunk.uncompensated_workflows),
     ] {
         if let Some(count) = count {
             *sum.get_or_insert(0) += count;

@@ -236,6 +236,7 @@ pub fn print_counts(
         ));
     }
     note_started_workflows(context, total);
+    note_uncompensated(context, if target.dry_run { "would stop" } else { "stops" }, total.uncompensated_workflows);
     note_impossible_restarts(context, &action.operation, total);
     Ok(())
 }
@@ -262,6 +263,16 @@ pub fn note_started_workflows(context: &CliContext, forecast: &BulkAnswer) {
             "this would delete {workflows} without running any compensation; `raftq cancel` runs it, but only for a \
              workflow that compensates on cancellation and has not failed"
         ));
+    }
+}
+
+/// Warns of the workflows that a cancel ends halfway.
+pub fn note_uncompensated(context: &CliContext, verb: &str, count: Option<u64>) {
+    if let Some(count @ 1..) = count {
+        let workflows = pluralize(count, "started workflow");
+        context
+            .output
+            .note(&format!("this {verb} {workflows} without compensation, so completed steps are not undone"));
     }
 }
 

@@ -39,7 +39,7 @@ impl State {
     }
 
     /// Returns the last continuation of job `id`, or else that job itself.
-    pub(crate) fn follow_continuations(&self, rows: &dyn RowReader, id: JobId) -> JobId {
+    pub fn follow_continuations(&self, rows: &dyn RowReader, id: JobId) -> JobId {
         if !self.rules().receipts || self.job(id).is_some() {
             return id;
         }

@@ -217,6 +217,8 @@ impl BulkCall<'_> {
                     let count = bulk_forecast::count_deleted_workflows(self.call, ids.clone()).await?;
                     outcome.answer.started_workflows = (count > 0).then_some(count);
                 }
+                outcome.answer.uncompensated_workflows =
+                    bulk_forecast::count_uncompensated_workflows(self.call, &command).await?;
                 bulk_forecast::count_changes(self.call, command, ids).await?
             }
         });
@@ -348,6 +350,7 @@ impl BulkCall<'_> {
         let versions = if self.selection.is_unconditional() { Vec::new() } else { versions };
         let command = self.request.act.command(ids.clone())?;
         let cascade = Cascade::predict(call, &command).await?;
+        let uncompensated = bulk_forecast::uncompensated_workflows(call, &command).await?;
         let next = next.map(|last| self.cursor.advanced_to(last).to_stored(self.cursor_format));
         let committed = call.propose_with_key(key, cascade.chunk(command, ids, versions, next)).await?;
         let CommandResponse::Chunk { ids, results, next } = committed.answer else {
@@ -356,6 +359,11 @@ impl BulkCall<'_> {
 
         outcome.index = committed.index;
         outcome.answer.dependents.extend(cascade.confirm(call, &ids, &results).await);
+        let stopped = results.iter().flatten().filter(|job| job.changed && uncompensated.contains(&job.id)).count();
+        if stopped > 0 {
+            *outcome.answer.uncompensated_workflows.get_or_insert(0) += stopped as u64;
+        }
+
         let changed = tally_results(&mut outcome.answer, &ids, &results, round < ROUNDS_MAX);
         if self.selection.named.is_some() {
             let settled = ids.iter().zip(&results).filter(|(id, _)| !changed.contains(id));

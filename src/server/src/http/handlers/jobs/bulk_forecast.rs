@@ -4,11 +4,13 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_api::Patch;
 use raftq_core::rows::{RowReader, TypedRows, keys, workflow::step_name_key};
+use raftq_raft::Consistency;
 use raftq_types::{
     command::{CancelHow, Command},
     feature_level::Rules,
     ids::JobId,
     job::{Job, Status},
+    workflow::Compensation,
 };
 
 use super::edit::build_edit;
@@ -17,7 +19,7 @@ use crate::{
         error::ApiError,
         request::{ApiRequest, run_blocking},
     },
-    views::jobs::read,
+    views::{jobs::read, stepwise::Stepwise},
 };
 
 /// Judges by each job's state. The state machine can still reject a change, for example because of a permission.
@@ -56,6 +58,31 @@ pub async fn count_restarts(call: &ApiRequest, step: Arc<str>, ids: Vec<JobId>) 
 /// Counts the workflows that a deletion would end halfway.
 pub async fn count_deleted_workflows(call: &ApiRequest, ids: Vec<JobId>) -> Result<u64, ApiError> {
     count_visible(call, ids, |_, job| job.has_steps() && is_waiting(job)).await
+}
+
+/// Returns the workflows that a cancel would stop halfway. A failed workflow has already stopped.
+pub async fn uncompensated_workflows(call: &ApiRequest, command: &Command) -> Result<BTreeSet<JobId>, ApiError> {
+    let Command::Cancel { ids, how, .. } = command else { return Ok(BTreeSet::new()) };
+
+    // The selection has just been read from this node.
+    let view = call.command_view(Consistency::Local, 0, call.context.deadline).await?;
+    let stopped = view.select(ids.clone(), |state, rows, id| {
+        let job = state.job(state.follow_continuations(rows, id))?;
+        let compensates = job.compensation() != Compensation::Off && *how != CancelHow::Force;
+        let is_stopped = job.has_steps() && !job.awaits_retry() && would_change(command, job, state.rules());
+        (is_stopped && !compensates).then_some(job.id)
+    });
+    Ok(stopped.into_iter().collect())
+}
+
+/// Like [`uncompensated_workflows`], but counts only the jobs that the token can see.
+pub async fn count_uncompensated_workflows(call: &ApiRequest, command: &Command) -> Result<Option<u64>, ApiError> {
+    let ids = uncompensated_workflows(call, command).await?;
+    if ids.is_empty() {
+        return Ok(None);
+    }
+    let count = count_visible(call, ids.into_iter().collect(), |_, _| true).await?;
+    Ok((count > 0).then_some(count))
 }
 
 async fn count_visible(
@@ -101,6 +128,11 @@ fn would_change(command: &Command, job: &Job, rules: &Rules) -> bool {
     let status = job.status();
     match command {
         Command::Cancel { how, .. } if job.is_compensating() && *how != CancelHow::Force => false,
+        Command::Cancel { how: CancelHow::Waiting | CancelHow::AfterOp, .. }
+            if job.lease().is_some_and(|lease| lease.cancel_after) =>
+        {
+            false
+        }
         Command::Cancel { how: CancelHow::Waiting, .. } => {
             let stops_between_steps = rules.reliable_compensation && status == Status::Running && job.has_steps();
             is_waiting(job) || status == Status::Reserved || stops_between_steps
