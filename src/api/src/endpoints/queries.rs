@@ -25,7 +25,7 @@ pub struct JobListQuery {
     pub group: Option<String>,
     /// With `group`, selects by membership instead of the jobs' own groups. `batch` lists the current jobs of the
     /// current batch, `current` adds those of earlier batches, and `all` adds the jobs that were replaced. Without
-    /// `group`, `current` omits the jobs that were rerun or replaced.
+    /// `group`, `current` omits the jobs that were rerun or replaced, or that have continued.
     #[cfg_attr(test, schemars(extend("enum" = ["batch", "current", "all"])))]
     pub members: Option<String>,
     /// Jobs with this name.
@@ -41,7 +41,7 @@ pub struct JobListQuery {
     /// Jobs for which this expression is true, such as `priority < 0 and name =~ "night"`.
     #[cfg_attr(test, schemars(length(max = 4_096)))]
     pub filter: Option<String>,
-    /// Includes archived jobs.
+    /// Includes archived jobs, as `members=batch` does by default.
     #[cfg_attr(test, schemars(extend("default" = false)))]
     pub archived: Option<bool>,
     /// Lists only queued jobs.

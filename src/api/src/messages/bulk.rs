@@ -229,6 +229,9 @@ super::messages! {
         /// For `cancel`: the number of selected workflows that have started, and that it stops without any
         /// compensation. Omitted if 0.
         pub uncompensated_workflows: Option<u64>,
+        /// For `retry` and `delete` by group, without `limit`: the number of matching jobs that were skipped because they
+        /// are archived. Omitted if 0.
+        pub skipped_archived: Option<u64>,
     }
 
     /// The results of a bulk action.

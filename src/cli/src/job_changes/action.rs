@@ -431,7 +431,10 @@ async fn apply_in_bulk(context: &CliContext, target: &RequiredSelector, action: 
     action.record_dependents(&total.dependents);
     report::print_counts(context, action, target, &total)?;
     Box::pin(report::note_recalls(context, action, target, &total)).await;
-    if total.matched == 0 && matches!(action.operation, Operation::Kick | Operation::Retry) {
+    if total.matched == 0
+        && total.skipped_archived.is_none()
+        && matches!(action.operation, Operation::Kick | Operation::Retry)
+    {
         report::note_archived_failures(context, &target.selection).await;
     }
     Ok(ExitKind::ok_if(total.refused == 0))
@@ -454,6 +457,7 @@ fn add_counts(mut total: BulkAnswer, chunk: BulkAnswer) -> BulkAnswer {
         (&mut total.would_change, chunk.would_change),
         (&mut total.started_workflows, chunk.started_workflows),
         (&mut total.skipped_children, chunk.skipped_children),
+        (&mut total.skipped_archived, chunk.skipped_archived),
         (&mut total.uncompensated_workflows, chunk.uncompensated_workflows),
     ] {
         if let Some(count) = count {

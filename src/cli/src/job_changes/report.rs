@@ -235,6 +235,10 @@ pub fn print_counts(
             "skipped {jobs} whose failure a parent has received; retry the parent, or retry a child by its ID"
         ));
     }
+    if let Some(skipped) = total.skipped_archived {
+        let jobs = pluralize(skipped, "archived job");
+        context.output.note(&format!("skipped {jobs}; to include them, add --archived"));
+    }
     note_started_workflows(context, total);
     note_uncompensated(context, if target.dry_run { "would stop" } else { "stops" }, total.uncompensated_workflows);
     note_impossible_restarts(context, &action.operation, total);

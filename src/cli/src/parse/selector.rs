@@ -58,6 +58,9 @@ pub struct SelectorArgs {
     /// Only for commands that read jobs.
     #[arg(skip)]
     pub members: Option<Members>,
+    /// Set by the commands that have `--archived`.
+    #[arg(skip)]
+    pub archived: bool,
 }
 
 /// The members that `--group` selects.
@@ -140,6 +143,7 @@ impl SelectorArgs {
             state: _,
             ids: _,
             members: _,
+            archived: _,
         } = self.clone();
         let values = [self.state_names(), status, queue, group, name, index, tenant, search, worker, unique, filter];
         Self::PROPERTIES.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?)))
@@ -165,10 +169,13 @@ impl SelectorArgs {
             state: _,
             ids: _,
             members: _,
+            archived: _,
         } = self.clone().with_api_statuses();
         JobListQuery {
             state: self.state_names(),
             members: self.members.map(|members| members.name().to_owned()),
+            // Older nodes omit the archived members of a batch by default.
+            archived: (self.archived || self.members == Some(Members::Batch)).then_some(true),
             status,
             queue,
             group,

@@ -8,7 +8,11 @@ use raftq_api::{
 };
 
 use super::pagination::PAGE_MAX;
-use crate::{context::CliContext, error::CliError, parse::selector::SelectorArgs};
+use crate::{
+    context::CliContext,
+    error::CliError,
+    parse::selector::{Members, SelectorArgs},
+};
 
 /// Reads `fields` of the selected jobs.
 pub async fn read_jobs(
@@ -43,7 +47,15 @@ pub async fn resolve_for_printing(context: &CliContext, selection: &SelectorArgs
     if !selection.is_by_property() {
         return Ok(selection.ids.iter().flat_map(|ids| ids.iter()).collect());
     }
-    let ids = resolve_ids(context, selection).await?;
+    let mut ids = resolve_ids(context, selection).await?;
+
+    // Archiving hides earlier batches, but never a part of the current one.
+    if selection.members == Some(Members::Current) && selection.group.is_some() && selection.ids.is_empty() {
+        ids.extend(resolve_ids(context, &SelectorArgs { members: Some(Members::Batch), ..selection.clone() }).await?);
+        ids.sort_unstable();
+        ids.dedup();
+    }
+
     if ids.is_empty() {
         context.output.note("no job matches the selection");
     }

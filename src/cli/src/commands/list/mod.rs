@@ -333,10 +333,8 @@ impl ListArgs {
         if since.is_some() || until.is_some() {
             selection = selection.and_filter(since.into_iter().chain(until));
         }
+        selection.archived = self.archived || self.since.is_some();
         JobListQuery {
-            // A batch's results include its archived jobs, so an export does too.
-            archived: (self.archived || self.since.is_some() || self.select.members == Some(Members::Batch))
-                .then_some(true),
             unclaimed: self.unclaimed.then_some(true),
             order: self.by_priority.then(|| "priority".to_owned()),
             similar: self.similar.map(|similar| similar as usize),

@@ -36,6 +36,9 @@ pub struct RetryArgs {
     /// Select failed jobs, like `--state failed`
     #[arg(help_heading = "Job selection", long, conflicts_with_all = ["state", "status"])]
     failed: bool,
+    /// Include archived jobs. With --group, those of the current batch are always included
+    #[arg(help_heading = "Job selection", long)]
+    archived: bool,
     /// Select jobs that failed at or after this time, such as 2h, 06:10, yesterday or 2026-12-24
     /// [default: no limit]
     #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_since)]
@@ -52,7 +55,8 @@ pub struct RetryArgs {
 impl RetryArgs {
     /// Adds the time range to the selection. A time range selects failed jobs unless a state is specified.
     fn into_selector(self) -> RequiredSelector {
-        let Self { select, failed, since, until, from: _ } = self;
+        let Self { mut select, failed, archived, since, until, from: _ } = self;
+        select.selection.archived = archived;
         if !failed && since.is_none() && until.is_none() {
             return select;
         }

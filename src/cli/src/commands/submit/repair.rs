@@ -59,7 +59,7 @@ pub async fn read_members(
     if selection.members.is_none() {
         return Ok(Vec::new());
     }
-    let query = JobListQuery { archived: Some(true), fields: Some(Field::join(fields)), ..selection.properties() };
+    let query = JobListQuery { fields: Some(Field::join(fields)), ..selection.properties() };
     context.list_jobs(query).try_concat().await
 }
 

@@ -179,6 +179,7 @@ impl BulkCall<'_> {
         let mut outcome =
             BulkOutcome { index: chunk.index, answer, was_exhausted: chunk.is_exhausted(), ..BulkOutcome::default() };
         outcome.answer.skipped_children = Some(chunk.skipped_children).filter(|count| *count > 0);
+        outcome.answer.skipped_archived = Some(chunk.skipped_archived).filter(|count| *count > 0);
 
         if self.request.dry_run {
             self.forecast(&chunk, &mut outcome).await?;

@@ -19,11 +19,11 @@ use super::{bulk_cancel, bulk_cursor::BulkCursor};
 use crate::{
     http::{
         error::ApiError,
-        request::{ApiRequest, run_blocking},
+        request::{ApiRequest, headers, run_blocking},
     },
     views::jobs::{
         read,
-        select::{IdCursor, JobPage, JobSelector, SelectorParams, parse_ids},
+        select::{IdCursor, JobPage, JobSelector, SelectorParams, current_members, parse_ids},
     },
 };
 
@@ -41,6 +41,16 @@ pub struct BulkSelection {
     pub targets: Targets,
     /// Whether the call is the first of a `kick` by selection, which lifts holds if it finds nothing else to do.
     pub can_fall_back_to_holds: bool,
+    archived_members: Option<ArchivedMembers>,
+}
+
+/// What happens to the archived jobs of a selected group, if the request does not mention them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ArchivedMembers {
+    /// A deletion never reaches further than its user expects.
+    Report,
+    /// A retry repairs the whole current batch, but must not repeat a year of earlier batches.
+    IncludeCurrentBatch,
 }
 
 /// Which of the selected jobs the action applies to.
@@ -65,6 +75,7 @@ enum Treatment {
     ReportOnHold,
     /// A parent has received the failure and may have compensated, so the child must not run on its own.
     ReportChild,
+    ReportArchived,
     Ignore,
 }
 
@@ -78,6 +89,7 @@ pub struct BulkChunk {
     pub unchanged: Vec<JobBrief>,
     pub skipped_on_hold: u64,
     pub skipped_children: u64,
+    pub skipped_archived: u64,
     pub next: Option<JobId>,
 }
 
@@ -119,6 +131,7 @@ impl BulkChunk {
             }
             Treatment::ReportOnHold => self.skipped_on_hold += 1,
             Treatment::ReportChild => self.skipped_children += 1,
+            Treatment::ReportArchived => self.skipped_archived += 1,
             Treatment::Ignore => {}
         }
     }
@@ -142,6 +155,16 @@ impl BulkSelection {
     ) -> Result<Self, ApiError> {
         let mut params = parse_selector(&request.select)?;
         let named = params.ids.take().map(|text| parse_ids(&text)).transpose()?;
+
+        // Only a group's index finds archived jobs at no extra cost. They must not use up the caller's `limit`.
+        let can_examine_archive = params.group.is_some() && params.archived.is_none() && request.limit.is_none();
+        let archived_members = match request.act.verb() {
+            Some("delete") if can_examine_archive => Some(ArchivedMembers::Report),
+            Some("retry") if can_examine_archive => Some(ArchivedMembers::IncludeCurrentBatch),
+            _ => None,
+        };
+        params.archived = params.archived.or(Some(archived_members.is_some()));
+
         let times: Times<'_> = &call.time_parser();
         let mut selection =
             JobSelector { scope: call.read_scope(), redaction: call.redaction(), ..params.parse(times)? };
@@ -159,7 +182,7 @@ impl BulkSelection {
             selection.statuses.extend(default_statuses(verb, targets));
         }
         let can_fall_back_to_holds = is_kick && named.is_none() && request.after.is_none();
-        Ok(Self { named, selection, targets, can_fall_back_to_holds })
+        Ok(Self { named, selection, targets, can_fall_back_to_holds, archived_members })
     }
 
     /// Narrows a retry that names no states. A workflow that only awaits its next attempt must not lose its steps.
@@ -220,6 +243,7 @@ impl BulkSelection {
             }
             let more = self.page(call, cursor.advanced_to(boundary), capacity.min(CHUNK_MAX)).await?;
             chunk.chosen.extend(more.chosen);
+            chunk.skipped_archived += more.skipped_archived;
             (chunk.index, chunk.next) = (more.index, more.next);
         }
         Ok(chunk)
@@ -227,27 +251,7 @@ impl BulkSelection {
 
     /// Returns the first `limit` selected jobs after the cursor.
     async fn page(&self, call: &ApiRequest, cursor: BulkCursor, limit: usize) -> Result<BulkChunk, ApiError> {
-        let Some(named) = &self.named else {
-            let (view, selection) = (call.view().await?, self.selection.clone());
-            let (targets, checks_next_page) = (self.targets, self.can_fall_back_to_holds);
-            return call
-                .run_reader(view, move |view| {
-                    let mut page = selection.page(view, cursor.start(), limit, &[]);
-                    page.jobs.retain(|parts| cursor.contains(parts.job.id));
-                    let next = page.next.filter(|next| cursor.contains(*next));
-                    let next = next.filter(|_| !checks_next_page || targets.exist_from(&page, &selection, view));
-                    let mut chunk = BulkChunk { index: page.index, next, ..BulkChunk::default() };
-                    for parts in &page.jobs {
-                        let treatment = match bulk_cancel::is_stopping_waiter(cursor, &parts.job) {
-                            true => Treatment::ReportUnchanged,
-                            false => targets.treatment(&*page.rows, &parts.job),
-                        };
-                        chunk.add(&parts.job, treatment);
-                    }
-                    Ok(chunk)
-                })
-                .await;
-        };
+        let Some(named) = &self.named else { return self.page_by_properties(call, cursor, limit).await };
         let mut ids: Vec<JobId> = named.iter().copied().filter(|id| cursor.contains(*id)).collect();
         ids.sort_unstable();
         ids.dedup();
@@ -264,6 +268,45 @@ impl BulkSelection {
             chunk.chosen.extend(self.filter_matching(call, ids.to_vec()).await?.chosen);
         }
         Ok(chunk)
+    }
+
+    async fn page_by_properties(
+        &self,
+        call: &ApiRequest,
+        cursor: BulkCursor,
+        limit: usize,
+    ) -> Result<BulkChunk, ApiError> {
+        let view = call.view().await?;
+        let selection = self.selection.clone();
+        let Self { targets, can_fall_back_to_holds, archived_members, .. } = *self;
+        let user = call.context.principal.clone();
+        let sender = headers::parent_job(&call.headers)?;
+
+        let reader = call.run_reader(view, move |view| {
+            let mut page = selection.page(view, cursor.start(), limit, &[]);
+            page.jobs.retain(|parts| cursor.contains(parts.job.id));
+            let next = page.next.filter(|next| cursor.contains(*next));
+            let next = next.filter(|_| !can_fall_back_to_holds || targets.exist_from(&page, &selection, view));
+
+            let group =
+                selection.group.as_deref().filter(|_| archived_members == Some(ArchivedMembers::IncludeCurrentBatch));
+            let batch = group.map(|group| current_members(view, &group.into(), Some(&user), sender));
+
+            let mut chunk = BulkChunk { index: page.index, next, ..BulkChunk::default() };
+            for job in page.jobs.iter().map(|parts| &parts.job) {
+                let is_left_out = job.archived
+                    && archived_members.is_some()
+                    && batch.as_ref().is_none_or(|batch| !batch.lists(&*page.rows, job));
+                let treatment = match targets.treatment(&*page.rows, job) {
+                    _ if bulk_cancel::is_stopping_waiter(cursor, job) => Treatment::ReportUnchanged,
+                    Treatment::Apply if is_left_out => Treatment::ReportArchived,
+                    treatment => treatment,
+                };
+                chunk.add(job, treatment);
+            }
+            Ok(chunk)
+        });
+        reader.await
     }
 
     /// Returns the subset of `ids` that the selection currently matches. An explicitly requested job that does not

@@ -55,7 +55,9 @@ pub async fn list(
         return Err(ApiError::invalid("members", "requires `group`"));
     }
     let parent_job = headers::parent_job(&call.headers)?;
-    let mut request = parse_query(params, &call.time_parser())?;
+    // Archiving never changes which jobs make up a batch.
+    let archived = params.archived.or(Some(members == Some(MemberScope::Batch)));
+    let mut request = parse_query(JobListQuery { archived, ..params }, &call.time_parser())?;
     request.selection.only_current = members.is_some() && request.selection.group.is_none();
     request.selection.scope = call.read_scope();
     request.selection.redaction = call.redaction();
