@@ -50,9 +50,8 @@ impl RowReader for Map {
         self.0.get(key).cloned()
     }
 
-    fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
-        let kind = std::mem::discriminant(from);
-        let rows = self.0.range(from..).take_while(|(key, _)| std::mem::discriminant(*key) == kind);
+    fn scan(&self, from: &RowKey, end: Option<&RowKey>, each: &mut dyn FnMut(RowKey, Row) -> bool) {
+        let rows = self.0.range(from..).take_while(|(key, _)| from.scan_reaches(key, end));
         for (key, row) in rows {
             if !each(key.clone(), row.clone()) {
                 return;

@@ -364,6 +364,8 @@ rules! {
         source_tables,
         /// A rerun keeps a dependency on a deleted job, so that reading its inputs fails instead of omitting one.
         reruns_keep_deleted_inputs,
+        /// A scan neither reads nor pays for the first row beyond its range.
+        bounded_scans,
     }
 }
 

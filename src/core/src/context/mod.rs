@@ -93,7 +93,7 @@ impl<'a> ApplyContext<'a> {
         let cluster = entry.clocks.cluster.max(previous.clocks.cluster);
         let clocks = EntryClocks { cluster, wall: entry.clocks.wall };
         state.counters.position = EntryPosition { index, clocks, leader_term: entry.leader_term };
-        state.changes.meter = Meter::running();
+        state.changes.meter = Meter::running(state.rules());
 
         let mut context = Self {
             state,

@@ -107,7 +107,7 @@ mod tests {
 
         for id in (1..500).map(|count| JobId(3 * count)) {
             changes.mark(keys::Unique(unique.clone(), id));
-            changes.meter = Meter::running();
+            changes.meter = Meter::running(raftq_types::feature_level::FeatureLevel::NEWEST.rules());
             assert_eq!(last_finished(&changes, &rows, &unique), Some(id));
             assert!(changes.meter.total().rows < 80, "job {id}");
         }

@@ -12,7 +12,7 @@ use raftq_types::{
     notice::NoticeId,
 };
 
-use super::{PrefixedKey, ScanKey, search::SearchTerm};
+use super::{PrefixedKey, ScanKey, search::SearchTerm, successor::Successor};
 
 /// Passes the table to a macro. Each line lists the key's parts, the kind's family and number, which must never change,
 /// and the number of rows per job. `One` and `Several` rows have keys that start with the job ID and are deleted with
@@ -255,8 +255,11 @@ macro_rules! declare {
             }
 
             /// Returns whether a scan that starts at this key continues to a later key. A scan stays within its kind,
-            /// and within its job if the kind has several rows per job.
-            pub(crate) fn scan_reaches(&self, later: &Self) -> bool {
+            /// within its job if the kind has several rows per job, and before `end`.
+            pub fn scan_reaches(&self, later: &Self, end: Option<&Self>) -> bool {
+                if end.is_some_and(|end| later >= end) {
+                    return false;
+                }
                 match (self, later) {
                     $((Self::$name { .. }, Self::$name { .. }) => scan_reaches!($own self later),)*
                     _ => false,
@@ -275,8 +278,9 @@ macro_rules! prefix {
     ($name:ident $($only:ident)?) => {};
     ($name:ident $first:ident $($rest:ident)+) => {
         impl PrefixedKey for $name {
-            fn shares_prefix(&self, other: &Self) -> bool {
-                self.0 == other.0
+            fn prefix_end(&self) -> Option<RowKey> {
+                let Self(_, $($rest),+) = Self::default();
+                Some(RowKey::$name(self.0.successor()?, $($rest),+))
             }
         }
     };

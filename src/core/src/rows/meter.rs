@@ -8,7 +8,7 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use raftq_types::codec;
+use raftq_types::{codec, feature_level::Rules};
 
 use crate::rows::Row;
 
@@ -29,6 +29,8 @@ pub struct Cost {
 #[derive(Debug, Default)]
 pub struct Meter {
     is_running: bool,
+    /// Whether a scan must find and pay for the first row beyond its range, as it does without `bounded_scans`.
+    pub(super) charges_row_after_scan: bool,
     rows: AtomicU64,
     bytes: AtomicU64,
 }
@@ -62,8 +64,8 @@ impl AddAssign for Cost {
 }
 
 impl Meter {
-    pub(crate) fn running() -> Self {
-        Self { is_running: true, ..Self::default() }
+    pub(crate) fn running(rules: &Rules) -> Self {
+        Self { is_running: true, charges_row_after_scan: !rules.bounded_scans, ..Self::default() }
     }
 
     pub(crate) fn total(&self) -> Cost {
@@ -97,7 +99,7 @@ impl Meter {
 impl Clone for Meter {
     fn clone(&self) -> Self {
         let total = self.total();
-        Self { is_running: self.is_running, rows: total.rows.into(), bytes: total.bytes.into() }
+        Self { rows: total.rows.into(), bytes: total.bytes.into(), ..*self }
     }
 }
 

@@ -25,6 +25,7 @@ mod scan;
 mod scheduling;
 pub mod search;
 pub mod submitted_only;
+mod successor;
 mod typed;
 mod values;
 mod workers;
@@ -276,5 +277,8 @@ pub trait RowReader {
     /// Visits rows in key order, starting at `from`, until `each` returns false. Only rows of the same kind as `from`
     /// are visited. For kinds with several rows per job (results, attempts, log, reasons), the scan stops after the
     /// rows of that job.
-    fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool);
+    ///
+    /// The scan also stops before `end`, a key of the same kind. Returning false from `each` is no substitute, because
+    /// the store steps over all deleted rows on its way to the next row.
+    fn scan(&self, from: &RowKey, end: Option<&RowKey>, each: &mut dyn FnMut(RowKey, Row) -> bool);
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use raftq_types::ids::JobId;
 
 use crate::rows::{
-    Cost, PrefixedKey, Row, RowChanges, RowKey, RowReader, Scan, ScanKey, TypedKey, keys, typed::decode,
+    Cost, PrefixedKey, Row, RowChanges, RowKey, RowReader, Scan, ScanKey, TypedKey, keys, successor::Successor,
+    typed::decode,
 };
 
 /// A scan passes over the rows of at most this many other jobs to reach the next job.
@@ -144,7 +145,8 @@ impl RowChanges {
             // A scan must cost as much as the point reads that a member with other pending changes makes instead.
             self.meter.charge(Cost::rows(run.len() as u64));
             let mut wanted = run.iter().map(|id| (*id, key_of(*id))).peekable();
-            rows.scan(&key_of(run[0]), &mut |key, row| {
+            let end = run[run.len() - 1].successor().map(key_of);
+            rows.scan(&key_of(run[0]), end.as_ref(), &mut |key, row| {
                 while wanted.next_if(|(_, missing)| *missing < key).is_some() {}
                 if let Some((id, _)) = wanted.next_if(|(_, next)| *next == key) {
                     self.meter.charge_bytes(&row);
@@ -161,24 +163,37 @@ impl RowChanges {
         }
     }
 
-    /// Visits and charges for the rows of the same kind as `first`, in key order, until `visit` returns false.
-    pub(super) fn scan_rows(&self, rows: &dyn RowReader, first: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
+    /// Visits and charges for the rows from `first` to just before `end`, in key order, until `visit` returns false.
+    pub(super) fn scan_rows(
+        &self,
+        rows: &dyn RowReader,
+        first: &RowKey,
+        end: Option<&RowKey>,
+        visit: &mut dyn FnMut(RowKey, Row) -> bool,
+    ) {
         self.meter.charge(Cost::rows(1));
-        self.scan_merged(rows, first, &mut |key, row| {
+        let read_end = end.filter(|_| !self.meter.charges_row_after_scan);
+        self.scan_merged(rows, first, read_end, &mut |key, row| {
             let Some(row) = row else { return true };
             self.meter.charge_row(Some(&row));
-            visit(key, row)
+            end.is_none_or(|end| key < *end) && visit(key, row)
         });
     }
 
     /// Merges the stored and the pending rows, which are both sorted. `visit` receives `None` for a deleted row.
-    fn scan_merged(&self, rows: &dyn RowReader, first: &RowKey, visit: &mut dyn FnMut(RowKey, Option<Row>) -> bool) {
+    fn scan_merged(
+        &self,
+        rows: &dyn RowReader,
+        first: &RowKey,
+        end: Option<&RowKey>,
+        visit: &mut dyn FnMut(RowKey, Option<Row>) -> bool,
+    ) {
         // The pending rows must end where the store ends a scan. Otherwise, a member that has not stored a row yet would
         // pay for it while the others do not, and the members would run out of budget at different points.
-        let mut pending = self.rows.range(first..).take_while(|(key, _)| first.scan_reaches(key)).peekable();
+        let mut pending = self.rows.range(first..).take_while(|(key, _)| first.scan_reaches(key, end)).peekable();
         let mut wants_more = true;
 
-        rows.scan(first, &mut |stored_key, stored_row| {
+        rows.scan(first, end, &mut |stored_key, stored_row| {
             while let Some((key, row)) = pending.next_if(|(key, _)| **key < stored_key) {
                 wants_more = visit(key.clone(), row.clone());
                 if !wants_more {
@@ -229,7 +244,7 @@ mod tests {
 
     fn scanned(changes: &RowChanges, rows: &MemoryRows, from: u64, max: usize) -> Vec<u64> {
         let mut visited = Vec::new();
-        changes.scan_rows(rows, &ended(from), &mut |key, _| {
+        changes.scan_rows(rows, &ended(from), None, &mut |key, _| {
             let RowKey::EndedAt(at, _) = key else { panic!("another kind: {key:?}") };
             visited.push(at.0);
             visited.len() < max
@@ -244,7 +259,7 @@ mod tests {
         let mut changes = RowChanges::default();
         changes.drop_job(JobId(2));
         let mut visited = Vec::new();
-        changes.scan_rows(&rows, &RowKey::Ended(JobId(0)), &mut |key, _| {
+        changes.scan_rows(&rows, &RowKey::Ended(JobId(0)), None, &mut |key, _| {
             visited.extend(key.job());
             true
         });

@@ -1,8 +1,7 @@
 //! Typed scans over a range of keys.
 //!
 //! A scan is not an iterator, because the store lends its cursor only to a callback. It never reads ahead: apply pays
-//! for every row that it reads, so the point at which a scan stops is part of the replicated behavior. A scan that
-//! reaches the end of its range also reads the first row beyond it, unless the store ends the scan there.
+//! for every row that it reads, so the point at which a scan stops is part of the replicated behavior.
 
 use crate::rows::{PrefixedKey, Row, RowChanges, RowKey, RowReader, ScanKey, TypedKey, typed::decode};
 
@@ -13,27 +12,26 @@ pub struct Scan<'a, K> {
     /// The pending changes that override `rows`, and whose meter the scan charges.
     changes: Option<&'a RowChanges>,
     first: K,
-    /// Compares `first` with a later key. The scan stops at a key that fails this test.
-    is_in_range: fn(&K, &K) -> bool,
     /// The exclusive upper bound.
     end: Option<RowKey>,
 }
 
 impl<'a, K: TypedKey + ScanKey> Scan<'a, K> {
     pub(super) fn new(rows: &'a dyn RowReader, changes: Option<&'a RowChanges>, first: K) -> Self {
-        Self { rows, changes, first, is_in_range: |_, _| true, end: None }
+        Self { rows, changes, first, end: None }
     }
 
     pub(super) fn within_prefix(self) -> Self
     where
         K: PrefixedKey,
     {
-        Self { is_in_range: K::shares_prefix, ..self }
+        Self { end: self.first.prefix_end(), ..self }
     }
 
     /// Excludes `end` and all later keys.
     pub fn before(self, end: K) -> Self {
-        Self { end: Some(end.into()), ..self }
+        let end: RowKey = end.into();
+        if self.end.as_ref().is_some_and(|earlier| *earlier < end) { self } else { Self { end: Some(end), ..self } }
     }
 
     pub fn for_each(self, mut visit: impl FnMut(K, K::Value)) {
@@ -79,29 +77,21 @@ impl<'a, K: TypedKey + ScanKey> Scan<'a, K> {
     }
 
     fn run(self, visit: &mut dyn FnMut(K, K::Value) -> bool) {
-        let mut visit_row = |key: RowKey, row: Row| {
-            if self.end.as_ref().is_some_and(|end| key >= *end) {
-                return false;
-            }
+        // Keys of one type are adjacent, so a key of another type ends the range.
+        let mut visit_row =
+            |key: RowKey, row: Row| K::from_row_key(key).is_some_and(|key| visit(key, decode::<K>(row)));
 
-            // Keys of one type are adjacent, so a key of another type also ends the range.
-            match K::from_row_key(key) {
-                Some(key) if (self.is_in_range)(&self.first, &key) => visit(key, decode::<K>(row)),
-                _ => false,
-            }
-        };
-
-        let first = self.first.clone().into();
+        let first: RowKey = self.first.into();
         match self.changes {
-            Some(changes) => changes.scan_rows(self.rows, &first, &mut visit_row),
-            None => self.rows.scan(&first, &mut visit_row),
+            Some(changes) => changes.scan_rows(self.rows, &first, self.end.as_ref(), &mut visit_row),
+            None => self.rows.scan(&first, self.end.as_ref(), &mut visit_row),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use raftq_types::ids::JobId;
+    use raftq_types::{feature_level::FeatureLevel, ids::JobId};
 
     use super::*;
     use crate::{
@@ -136,6 +126,8 @@ mod tests {
         assert_eq!(rows.scan_all().map_all(parts).len(), 9);
         assert_eq!(rows.scan_prefix(first()).map_all(parts), [(2, 2), (2, 3)]);
         assert_eq!(rows.scan_from(first()).before(keys::Guest(3, JobId(2))).map_all(parts), [(2, 2), (2, 3), (3, 1)]);
+        assert_eq!(rows.scan_prefix(first()).before(keys::Guest(3, JobId(2))).map_all(parts), [(2, 2), (2, 3)]);
+        assert_eq!(rows.scan_prefix(first()).before(keys::Guest(2, JobId(3))).map_all(parts), [(2, 2)]);
         assert_eq!(rows.scan_prefix(keys::Guest(2, JobId(4))).first_key(), None);
         assert_eq!(rows.scan_from(first()).map_first(0, parts), []);
     }
@@ -143,11 +135,13 @@ mod tests {
     #[test]
     fn scan_of_stored_or_pending_rows_charges_only_what_it_reads() {
         for (rows, mut changes) in [(stored(guests()), RowChanges::default()), (MemoryRows::default(), guests())] {
-            // Starting a scan costs one row. The last scan also reads the first row of the next batch.
-            for (limit, charged_rows) in [(1, 2), (3, 4), (9, 5)] {
-                changes.meter = Meter::running();
-                changes.scan_prefix(&rows, keys::Guest(2, JobId(0))).map_first(limit, parts);
-                assert_eq!(changes.meter.total().rows, charged_rows, "limit {limit}");
+            // Starting a scan costs one row. At level 14, the last scan also reads the first row of the next batch.
+            for (level, limit, charged_rows) in [(14, 1, 2), (14, 3, 4), (14, 9, 5), (15, 1, 2), (15, 3, 4), (15, 9, 4)]
+            {
+                changes.meter = Meter::running(FeatureLevel(level).rules());
+                let found = changes.scan_prefix(&rows, keys::Guest(2, JobId(0))).map_first(limit, parts);
+                assert_eq!(found.len(), limit.min(3));
+                assert_eq!(changes.meter.total().rows, charged_rows, "level {level}, limit {limit}");
             }
         }
     }
@@ -160,7 +154,7 @@ mod tests {
 
         for (rows, mut changes) in [(stored(holders.clone()), RowChanges::default()), (MemoryRows::default(), holders)]
         {
-            changes.meter = Meter::running();
+            changes.meter = Meter::running(FeatureLevel(14).rules());
             let users = changes.scan_prefix(&rows, keys::WasHeldBy(JobId(1), 0)).map_all(|_, user| user.into_string());
             assert_eq!(users, ["first"]);
             assert_eq!(changes.meter.total().rows, 2, "the start of the scan, and one row");

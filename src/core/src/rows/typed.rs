@@ -30,7 +30,8 @@ pub trait ScanKey: Clone + Into<RowKey> {
 
 /// A key with several parts. The first part, such as a job or a group, is its prefix.
 pub trait PrefixedKey: ScanKey {
-    fn shares_prefix(&self, other: &Self) -> bool;
+    /// Returns the lowest key after all keys with this prefix, or `None` if no key of this kind can follow them.
+    fn prefix_end(&self) -> Option<RowKey>;
 }
 
 /// Typed reads of the stored rows. Apply uses the same methods of [`super::RowChanges`], which include its own writes.

@@ -207,8 +207,8 @@ impl<const TABLE: u32> ScanKey for WorkflowKey<TABLE> {
 }
 
 impl<const TABLE: u32> PrefixedKey for WorkflowKey<TABLE> {
-    fn shares_prefix(&self, other: &Self) -> bool {
-        self.job == other.job
+    fn prefix_end(&self) -> Option<RowKey> {
+        Some(RowKey::Workflow(self.job, TABLE + 1, 0))
     }
 }
 

@@ -225,8 +225,8 @@ mod tests {
             self.rows.get(key)
         }
 
-        fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
-            self.rows.scan(from, &mut |key, row| {
+        fn scan(&self, from: &RowKey, end: Option<&RowKey>, each: &mut dyn FnMut(RowKey, Row) -> bool) {
+            self.rows.scan(from, end, &mut |key, row| {
                 self.read.set(self.read.get() + 1);
                 each(key, row)
             });

@@ -221,7 +221,7 @@ mod tests {
             bench.advance(limits::KEY_UNUSED_MS + USE_STEP_MS);
             bench.apply("p", None, Command::Tick { hold_wall: false });
             let mut left = Vec::new();
-            bench.rows.scan(&RowKey::KeySlot("".into(), "".into(), 0), &mut |key, _| {
+            bench.rows.scan(&RowKey::KeySlot("".into(), "".into(), 0), None, &mut |key, _| {
                 left.push(key);
                 true
             });

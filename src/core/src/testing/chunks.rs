@@ -163,7 +163,7 @@ fn only_last_ten_attempts_are_retained() {
         tick(&mut bench);
     }
     let mut numbers = Vec::new();
-    bench.rows.scan(&RowKey::Attempt(JobId(1), 0, 0), &mut |_, row| {
+    bench.rows.scan(&RowKey::Attempt(JobId(1), 0, 0), None, &mut |_, row| {
         let Row::Attempt(attempt) = row else { panic!("an attempt's row holds one") };
         numbers.push(attempt.number);
         true

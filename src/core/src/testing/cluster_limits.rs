@@ -308,7 +308,7 @@ impl RowReader for FullKeyStore {
         None
     }
 
-    fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
+    fn scan(&self, from: &RowKey, _: Option<&RowKey>, each: &mut dyn FnMut(RowKey, Row) -> bool) {
         if !matches!(from, RowKey::KeyName(..)) {
             return;
         }

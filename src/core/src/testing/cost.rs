@@ -43,8 +43,8 @@ impl RowReader for MeteredRows<'_> {
         row
     }
 
-    fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
-        self.rows.scan(from, &mut |key, row| {
+    fn scan(&self, from: &RowKey, end: Option<&RowKey>, each: &mut dyn FnMut(RowKey, Row) -> bool) {
+        self.rows.scan(from, end, &mut |key, row| {
             self.count(Some(&row));
             each(key, row)
         });

@@ -36,8 +36,8 @@ impl RowReader for MemoryRows {
         self.rows.get(key).cloned()
     }
 
-    fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
-        for (key, row) in self.rows.range(from..).take_while(|(key, _)| from.scan_reaches(key)) {
+    fn scan(&self, from: &RowKey, end: Option<&RowKey>, each: &mut dyn FnMut(RowKey, Row) -> bool) {
+        for (key, row) in self.rows.range(from..).take_while(|(key, _)| from.scan_reaches(key, end)) {
             if !each(key.clone(), row.clone()) {
                 return;
             }

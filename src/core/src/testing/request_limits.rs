@@ -304,7 +304,7 @@ fn reasons_beyond_hundred_evict_oldest() {
         bench.apply("t", None, Command::Kick { ids: vec![JobId(1)] });
     }
     let mut texts = Vec::new();
-    bench.rows.scan(&RowKey::Reason(JobId(1), 0), &mut |_, row| {
+    bench.rows.scan(&RowKey::Reason(JobId(1), 0), None, &mut |_, row| {
         let Row::Reason(reason) = row else { panic!("a reason's row holds one") };
         texts.push(reason.text.parse::<u32>().expect("a number"));
         true

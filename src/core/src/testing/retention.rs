@@ -253,9 +253,9 @@ impl RowReader for CountingRows<'_> {
         self.rows.get(key).inspect(|_| self.decoded_rows.update(|rows| rows + 1))
     }
 
-    fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
+    fn scan(&self, from: &RowKey, end: Option<&RowKey>, each: &mut dyn FnMut(RowKey, Row) -> bool) {
         self.seeks.update(|seeks| seeks + 1);
-        self.rows.scan(from, &mut |key, row| {
+        self.rows.scan(from, end, &mut |key, row| {
             self.decoded_rows.update(|rows| rows + 1);
             each(key, row)
         });

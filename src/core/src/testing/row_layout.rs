@@ -32,7 +32,7 @@ fn has_row(bench: &TestReplica, id: u64) -> bool {
 /// The bits of the jobs that were only submitted, by span.
 fn fresh_rows(bench: &TestReplica) -> Vec<(u64, u64)> {
     let mut spans = Vec::new();
-    bench.rows.scan(&RowKey::Fresh(0), &mut |key, row| {
+    bench.rows.scan(&RowKey::Fresh(0), None, &mut |key, row| {
         let (RowKey::Fresh(span), Row::Count(bits)) = (key, row) else { panic!("bits") };
         spans.push((span, bits));
         true
@@ -122,7 +122,7 @@ fn kinds(bench: &TestReplica, of: fn(&RowKey) -> bool) -> usize {
 /// How many jobs are stored as grants, by span.
 fn granted_rows(bench: &TestReplica) -> Vec<(u64, u32)> {
     let mut spans = Vec::new();
-    bench.rows.scan(&RowKey::Granted(0), &mut |key, row| {
+    bench.rows.scan(&RowKey::Granted(0), None, &mut |key, row| {
         let (RowKey::Granted(span), Row::Grants(grants)) = (key, row) else { panic!("grants") };
         spans.push((span, grants.bits().count_ones()));
         true

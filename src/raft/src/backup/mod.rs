@@ -15,7 +15,6 @@ use std::{
     collections::BTreeMap,
     fs::File,
     io::{self, Read},
-    mem::discriminant,
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
     time::Duration,
@@ -154,9 +153,8 @@ impl RowReader for StateRows {
         self.rows.get(key).cloned()
     }
 
-    fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
-        let kind = discriminant(from);
-        for (key, row) in self.rows.range(from..).take_while(|(key, _)| discriminant(*key) == kind) {
+    fn scan(&self, from: &RowKey, end: Option<&RowKey>, each: &mut dyn FnMut(RowKey, Row) -> bool) {
+        for (key, row) in self.rows.range(from..).take_while(|(key, _)| from.scan_reaches(key, end)) {
             if !each(key.clone(), row.clone()) {
                 return;
             }

@@ -74,8 +74,8 @@ impl RowReader for CachedRows<'_> {
         }
     }
 
-    fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
-        self.stored.scan(from, each);
+    fn scan(&self, from: &RowKey, end: Option<&RowKey>, each: &mut dyn FnMut(RowKey, Row) -> bool) {
+        self.stored.scan(from, end, each);
     }
 }
 

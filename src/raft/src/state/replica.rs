@@ -441,7 +441,7 @@ impl RowReader for ReadGuard<'_> {
         self.rows().get(key)
     }
 
-    fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
-        self.rows().scan(from, each);
+    fn scan(&self, from: &RowKey, end: Option<&RowKey>, each: &mut dyn FnMut(RowKey, Row) -> bool) {
+        self.rows().scan(from, end, each);
     }
 }

@@ -38,7 +38,7 @@ use crate::{
     },
     storage::{
         Batch, ColumnFamilySpec, StorageError, Store, StoreSnapshot,
-        key::{KeyDecoder, KeyEncoder},
+        key::{KeyDecoder, KeyEncoder, prefix_upper_bound},
     },
 };
 
@@ -101,10 +101,10 @@ impl PinnedRows {
         &self.pinned
     }
 
-    /// Like [`RowReader::scan`], but stops before `to`, which must be a key of the same kind.
+    /// Like [`RowReader::scan`], but continues through the rows of other jobs until `to`.
     pub fn scan_to(&self, from: &RowKey, to: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
         let (_, end) = encode_key(to);
-        self.charged_scan(from, visit, &mut |family, _, from, visit| {
+        self.charged_scan(from, visit, &mut |family, from, visit| {
             self.stop_on_error(self.pinned.scan_to(family, from, &end, visit))
         });
     }
@@ -112,7 +112,7 @@ impl PinnedRows {
     /// Like [`PinnedRows::scan_to`], but in descending order.
     pub fn scan_reverse(&self, from: &RowKey, to: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
         let (_, end) = encode_key(to);
-        self.charged_scan(from, visit, &mut |family, _, from, visit| {
+        self.charged_scan(from, visit, &mut |family, from, visit| {
             self.stop_on_error(self.pinned.scan_reverse(family, from, &end, visit))
         });
     }
@@ -145,8 +145,10 @@ impl RowReader for StoredRows {
         unwind_on_error(self.0.get(family, &bytes)).map(|bytes| decode_row(&bytes))
     }
 
-    fn scan(&self, from: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
-        unwind_on_error(scan(from, visit, &mut |family, prefix, from, visit| self.0.scan(family, prefix, from, visit)));
+    fn scan(&self, from: &RowKey, end: Option<&RowKey>, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
+        unwind_on_error(scan(from, visit, &mut |family, start, visit| {
+            self.0.scan_to(family, start, &upper_bound(&start[..scan_prefix_len(from)], end), visit)
+        }));
     }
 }
 
@@ -157,10 +159,10 @@ impl RowReader for PinnedRows {
         expect_readable(self.stop_on_error(self.pinned.get(family, &bytes))).map(|bytes| decode_row(&bytes))
     }
 
-    fn scan(&self, from: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
+    fn scan(&self, from: &RowKey, end: Option<&RowKey>, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
         let pinned = &self.pinned;
-        self.charged_scan(from, visit, &mut |family, prefix, from, visit| {
-            self.stop_on_error(pinned.scan(family, prefix, from, visit))
+        self.charged_scan(from, visit, &mut |family, start, visit| {
+            self.stop_on_error(pinned.scan_to(family, start, &upper_bound(&start[..scan_prefix_len(from)], end), visit))
         });
     }
 }
@@ -324,15 +326,24 @@ impl KeyPart for SearchTerm {
 }
 
 type RawRowVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
-/// Takes a family, the prefix that all keys must have, and the first key.
-type ScanFn<'a> = &'a mut dyn FnMut(ColumnFamilySpec, &[u8], &[u8], RawRowVisitor<'_>) -> Result<(), StorageError>;
+/// Takes a family and the first key.
+type ScanFn<'a> = &'a mut dyn FnMut(ColumnFamilySpec, &[u8], RawRowVisitor<'_>) -> Result<(), StorageError>;
 
 fn scan(from: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool, scan_bytes: ScanFn<'_>) -> Result<(), StorageError> {
     let (family, start) = encode_key(from);
-    scan_bytes(family, &start[..scan_prefix_len(from)], &start, &mut |key, value| {
+    scan_bytes(family, &start, &mut |key, value| {
         let key = decode_key(family, key).expect("every key in the store was made by `encode_key`");
         visit(key, decode_row(value))
     })
+}
+
+/// Returns the first key that is outside `prefix` or not before `end`.
+fn upper_bound(prefix: &[u8], end: Option<&RowKey>) -> Vec<u8> {
+    let prefix_end = prefix_upper_bound(prefix).expect("no kind has the number 255");
+    match end {
+        Some(end) => prefix_end.min(encode_key(end).1),
+        None => prefix_end,
+    }
 }
 
 /// Panics if rows are unreadable, because the reader cannot continue. The node stops and leaves its data intact.
@@ -351,7 +362,60 @@ fn decode_row(bytes: &[u8]) -> Row {
 
 #[cfg(test)]
 mod tests {
+    use raftq_core::rows::{Scan, TypedRows, keys};
+    use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+
     use super::*;
+
+    const DELETED: u64 = 1_000;
+
+    /// Job 1 has the unique key `a`. The deleted jobs had keys that start with it.
+    fn store_with_deleted_keys(directory: &Path) -> Arc<Store> {
+        let store = Store::open(directory, FAMILIES).expect("opens");
+        let mut submitted = RowChanges::default();
+        let mut deleted = RowChanges::default();
+        submitted.mark(keys::Succeeded("a".into(), JobId(1)));
+        for id in 2..DELETED + 2 {
+            let key = keys::Succeeded(format!("a{id}").into(), JobId(id));
+            submitted.mark(key.clone());
+            deleted.delete(key);
+        }
+
+        for changes in [submitted, deleted] {
+            let mut batch = Batch::new();
+            put_changes(&changes, &store, &mut batch).expect("reads");
+            store.write(batch).expect("writes");
+        }
+        Arc::new(store)
+    }
+
+    /// Returns the jobs that a scan finds, and the number of deleted keys that RocksDB steps over.
+    fn found_and_skipped(scan: Scan<'_, keys::Succeeded>) -> (Vec<u64>, u64) {
+        set_perf_stats(PerfStatsLevel::EnableCount);
+        let mut context = PerfContext::default();
+        context.reset();
+        let found = scan.map_all(|keys::Succeeded(_, id), ()| id.0);
+        (found, context.metric(PerfMetric::InternalDeleteSkippedCount))
+    }
+
+    #[test]
+    fn scan_before_deleted_keys_skips_none_of_them() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let store = store_with_deleted_keys(directory.path());
+        let pinned = PinnedRows::new(store.pin(), FatalErrorSlot::new());
+        let stored = StoredRows(store);
+        let changes = RowChanges::default();
+        let first = |unique: &str| keys::Succeeded(unique.into(), JobId(0));
+
+        for rows in [stored.as_reader(), pinned.as_reader()] {
+            assert_eq!(found_and_skipped(rows.scan_from(first("a"))), (vec![1], DELETED), "without a bound");
+            assert_eq!(found_and_skipped(rows.scan_prefix(first("a"))), (vec![1], 0));
+            assert_eq!(found_and_skipped(changes.scan_prefix(rows, first("a"))), (vec![1], 0));
+            assert_eq!(found_and_skipped(changes.scan_prefix(rows, first("a2"))), (vec![], 1), "its own key");
+            assert_eq!(found_and_skipped(rows.scan_from(first("a")).before(first("a0"))), (vec![1], 0));
+            assert_eq!(found_and_skipped(rows.scan_from(first("a2")).before(first("a"))), (vec![], 0));
+        }
+    }
 
     #[test]
     fn identify_decodes_every_key_kind() {

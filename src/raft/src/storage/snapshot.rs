@@ -98,6 +98,7 @@ impl StoreSnapshot {
 
     /// Passes the entries of `family` whose key starts with `prefix` to `visit`, in order and starting at `from`, until
     /// `visit` returns false.
+    #[cfg(test)]
     pub fn scan(
         &self,
         family: ColumnFamilySpec,

@@ -231,6 +231,7 @@ impl Store {
 
     /// Passes the entries of `family` whose key starts with `prefix` to `visit`, in order and starting at `from`, until
     /// `visit` returns false.
+    #[cfg(test)]
     pub fn scan(
         &self,
         family: ColumnFamilySpec,
@@ -244,6 +245,20 @@ impl Store {
             visit,
         )
         .map_err(|e| self.error(&e))
+    }
+
+    /// Passes the entries of `family` in `from..to` to `visit`, in order, until `visit` returns false.
+    pub fn scan_to(
+        &self,
+        family: ColumnFamilySpec,
+        from: &[u8],
+        to: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
+        let mut options = ReadOptions::default();
+        options.set_iterate_upper_bound(to);
+        snapshot::walk(self.db.raw_iterator_cf_opt(self.handle(family), options), from, visit)
+            .map_err(|e| self.error(&e))
     }
 
     /// Passes the keys of `family` that start with any of `prefixes` to `visit`. The prefixes must be sorted and should
@@ -268,7 +283,7 @@ impl Store {
         entries.status().map(|()| entries.valid()).map_err(|e| self.error(&e))
     }
 
-    /// Like [`Store::scan`], but for all entries of `family` starting at `from`. The scan does not fill the cache, so
+    /// Like [`Store::scan_to`], but for all entries of `family` starting at `from`. The scan does not fill the cache, so
     /// it does not evict blocks that are in use.
     pub fn scan_all(
         &self,

@@ -33,16 +33,9 @@ impl ApplyContext<'_> {
         }
 
         let now = self.wall();
-        let mut due = Vec::new();
-        self.state.changes.scan_from(self.rows, keys::BatchExpiry::default()).visit_while(
-            |keys::BatchExpiry(at, id), ()| {
-                if at > now {
-                    return false;
-                }
-                due.push((at, id));
-                due.len() < limits::TICK_CHUNK
-            },
-        );
+        let expiries = self.state.changes.scan_from(self.rows, keys::BatchExpiry::default());
+        let end = keys::BatchExpiry(WallMs(now.0.saturating_add(1)), 0);
+        let due = expiries.before(end).map_first(limits::TICK_CHUNK, |keys::BatchExpiry(at, id), ()| (at, id));
 
         let mut budget = limits::TICK_CHUNK;
         for (at, id) in due {
