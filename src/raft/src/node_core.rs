@@ -1,7 +1,7 @@
 //! [`NodeCore`] holds the state that the parts of a running node share.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     sync::{
         Arc, Mutex, OnceLock,
@@ -95,6 +95,8 @@ pub struct NodeCore {
     pub leadership: watch::Sender<Leadership>,
     /// The reason why this node is not serving requests, if known.
     pub problem: watch::Sender<Option<String>>,
+    /// The members that have a leader although this node has none.
+    pub members_with_leader: watch::Sender<BTreeSet<u64>>,
     /// The latest comparison of the members' wall clocks.
     pub wall_clock: watch::Sender<ClockConsensus>,
     pub peer_identities: PeerIdentities,

@@ -49,6 +49,8 @@ pub struct RaftStatus {
     pub leader: Option<LeaderInfo>,
     /// The reason why this node is not serving requests, if known.
     pub problem: Option<String>,
+    /// Whether other members have a leader that this node does not hear from.
+    pub is_cut_off: bool,
     /// Warnings for the operator about the nodes' configuration and disk space, one sentence each.
     pub remarks: Vec<String>,
     /// A cluster address that is reachable from other machines. Set only if this node is unsecured.

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cluster, Process, SETTLE, World, eventually};
+use crate::harness::{Call, Cluster, Process, SETTLE, World, eventually, raftq};
 
 #[test]
 fn recover_after_restart_keeps_jobs_and_stops_returning_members() {
@@ -50,6 +50,29 @@ fn recover_after_restart_keeps_jobs_and_stops_returning_members() {
     assert_eq!(code, Some(0), "{stderr}");
     cluster.settle();
     assert_eq!(world.submit(&world.task(1)), recovered["last_job"].as_u64().expect("a number") + 1);
+}
+
+#[test]
+fn recover_on_cut_off_node_is_refused_and_status_says_why() {
+    let cluster = Cluster::builder().wired().start();
+    let alone = cluster.followers()[0];
+    let others = || cluster.nodes.iter().filter(|node| node.id != alone.id);
+    let socket = format!("unix:{}", alone.data_dir().join("admin.sock").display());
+    let await_status = |diagnosis: &str, section: &str| {
+        eventually(diagnosis, SETTLE, || {
+            let notes = raftq(&cluster, &["--server", &socket, "cluster", "status"]).stderr;
+            (notes.contains(diagnosis) && notes.contains(section)).then_some(())
+        });
+    };
+
+    others().for_each(|node| cluster.wires.cut(alone.id, node.id));
+    await_status("is cut off from the leader", "One machine is down");
+    let refused = raftq(&cluster, &["--server", &socket, "cluster", "recover", "--yes"]);
+    assert_eq!(refused.code, 1, "{refused:?}");
+    assert!(refused.stderr.contains("this node is cut off"), "{refused:?}");
+
+    others().for_each(|node| node.kill());
+    await_status("reaches no majority", "Two of three are down");
 }
 
 /// Kills every node except `survivor`, and recovers the cluster there.

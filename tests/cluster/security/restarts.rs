@@ -132,3 +132,20 @@ fn read_from_lagging_follower_is_authorized_against_the_current_state() {
         cluster.wires.mend();
     });
 }
+
+#[test]
+fn request_with_new_token_to_lagging_follower_must_be_retried() {
+    let cluster = Cluster::builder().wired().start();
+    let (leader, follower) = (cluster.leader(), cluster.followers()[0]);
+    require_tokens(&cluster, leader);
+    let status = |call: &Call| first_response(&cluster, follower, call).status;
+    eventually("the follower requires tokens", SETTLE, || (status(&local("/v1/jobs")) == 401).then_some(()));
+
+    cluster.nodes.iter().filter(|node| node.id != follower.id).for_each(|node| cluster.wires.cut(node.id, follower.id));
+    let token = Token::parse(&administer(&cluster, leader, &["token", "create", "new", "--role", "read"]));
+    let read = token.sign(local("/v1/jobs").header("raftq-timeout-ms", "500"));
+    first_response(&cluster, follower, &read).refused(503, "no_leader");
+
+    cluster.wires.mend();
+    eventually("the follower accepts the token", SETTLE, || (status(&read) == 200).then_some(()));
+}

@@ -78,6 +78,12 @@ pub enum RecoverError {
     )]
     HasLeader,
     #[error(
+        "cannot recover: the cluster has a leader and is working on {}, but this node is cut off; check the \
+         connections between the peer ports",
+        NodeList(members)
+    )]
+    HasLeaderElsewhere { members: BTreeSet<u64> },
+    #[error(
         "cannot recover: a majority of the voters is running ({}) and can elect a leader; see `raftq cluster status`",
         NodeList(running)
     )]

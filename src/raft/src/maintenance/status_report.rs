@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use openraft::{Instant, LogIdOptionExt, ServerState};
 
 use crate::{
+    membership::joint_config::NodeList,
     node_core::NodeCore,
     status::{LeaderInfo, Leadership, MemberStatus, RaftRole, RaftStatus, SyncStatus},
 };
@@ -20,13 +21,28 @@ impl NodeCore {
     /// Why this node does not serve requests, if it knows.
     pub fn problem(&self) -> Option<String> {
         let known = self.problem.borrow().clone();
-        known.or_else(|| self.has_lost_quorum().then(|| QUORUM_LOST.to_owned()))
+        known.or_else(|| self.cut_off_reason()).or_else(|| self.has_lost_quorum().then(|| QUORUM_LOST.to_owned()))
+    }
+
+    fn cut_off_reason(&self) -> Option<String> {
+        let members = self.members_with_leader.borrow().clone();
+        (!members.is_empty() && !self.has_leader()).then(|| {
+            format!(
+                "node {} is cut off from the leader, but the cluster is working on {}; check the connections between \
+                 the peer ports",
+                self.options.id,
+                NodeList(&members)
+            )
+        })
+    }
+
+    fn has_leader(&self) -> bool {
+        self.leader().is_some() && !self.has_lost_quorum()
     }
 
     /// Explains why there is no leader, as far as this node can tell. Returns `None` if there is a leader.
     pub fn no_leader_reason(&self) -> Option<String> {
-        let is_led = self.leader().is_some() && !self.has_lost_quorum();
-        (!is_led).then(|| self.problem().unwrap_or_else(|| NO_LEADER.to_owned()))
+        (!self.has_leader()).then(|| self.problem().unwrap_or_else(|| NO_LEADER.to_owned()))
     }
 
     pub fn leadership(&self) -> Leadership {
@@ -44,6 +60,7 @@ impl NodeCore {
         let leader = leader.filter(|_| !self.has_lost_quorum());
         let summary = self.replica.summary();
         let hash = (summary.index, summary.hash);
+        let is_cut_off = leader.is_none() && self.cut_off_reason().is_some();
         let problem = self.problem().filter(|_| leader.is_none());
         // Release the borrow before building the status. Borrowing a watch channel twice deadlocks if a writer arrives
         // in between.
@@ -59,6 +76,7 @@ impl NodeCore {
             term,
             leader,
             problem,
+            is_cut_off,
             remarks: [self.snapshot_warnings(), self.config_warnings()].concat(),
             open_address: self.insecure_address().map(str::to_owned),
             reachable_address: self.options.exposure.address.clone(),

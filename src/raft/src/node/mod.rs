@@ -7,6 +7,7 @@ mod opened_storage;
 pub mod read_start;
 
 use std::{
+    collections::BTreeSet,
     path::PathBuf,
     sync::{
         Arc, Mutex, OnceLock,
@@ -228,6 +229,7 @@ impl Node {
             levels: watch::Sender::default(),
             wall_clock: watch::Sender::default(),
             problem: watch::Sender::new(None),
+            members_with_leader: watch::Sender::default(),
             lease: LeaderLeaseClock::default(),
             permit_terms: Arc::default(),
             range_hash: watch::Sender::default(),
@@ -433,6 +435,11 @@ impl Node {
     /// The reason why this node is not serving requests, if known.
     pub fn problem(&self) -> Option<String> {
         self.core.problem()
+    }
+
+    /// Records which members have a leader although this node has none. This affects only the node's diagnosis.
+    pub fn set_members_with_leader(&self, members: BTreeSet<u64>) {
+        self.core.members_with_leader.send_replace(members);
     }
 
     /// This node's diagnosis of why there is no leader. `None` if there is a leader.

@@ -341,7 +341,7 @@ impl HttpState {
     pub fn no_leader_error(&self) -> ApiError {
         match self.node.problem() {
             Some(problem) => ApiError::Http(
-                ErrorBody::new("no_leader", format!("no node leads: {problem}")).with("problem", problem),
+                ErrorBody::new("no_leader", format!("this node has no leader: {problem}")).with("problem", problem),
             ),
             None => ApiError::no_leader(),
         }

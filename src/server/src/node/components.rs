@@ -43,6 +43,7 @@ use crate::{
     config::Config,
     http, keyring_file,
     leader::{InitialSettings, LeaderConfig, LeaderTasks, PoolDrainHandle, pool},
+    member_probe,
     views::cluster::notes::security_notes,
 };
 
@@ -63,6 +64,7 @@ pub struct NodeComponents {
     /// Runs the connection to the supervisor, so that no request can delay the renewal of the commands' deadline.
     _link_thread: Arc<RuntimeThread>,
     key_sharing: JoinHandle<()>,
+    partition_watch: JoinHandle<()>,
     clients: JoinHandle<()>,
     clients_stop: CancellationToken,
 }
@@ -132,6 +134,8 @@ impl NodeComponents {
         }
         let key_sharing = certificates::share_keyring(node.clone(), tls.clone());
         let key_sharing = task::spawn(node.supervise("the task that shares the CA keys", key_sharing));
+        let partition_watch = member_probe::watch_for_partition(node.clone(), Arc::clone(&tls.api));
+        let partition_watch = task::spawn(node.supervise("the task that detects a partition", partition_watch));
         let duties = LeaderTasks::start(node.clone(), leader_config(config, clock, runner.clone(), resources, &tls));
         let pool = Box::new(LocalPoolHandle {
             handover: duties.drain_handle(),
@@ -172,6 +176,7 @@ impl NodeComponents {
             runner,
             _link_thread: link_thread,
             key_sharing,
+            partition_watch,
             clients,
             clients_stop,
         })
@@ -263,6 +268,7 @@ impl NodeComponents {
     async fn stop(self) {
         let events = http::ShutdownRecorder::start(&self.node);
         self.key_sharing.abort();
+        self.partition_watch.abort();
         self.duties.stop().await;
         self.clients_stop.cancel();
         if let Err(error) = self.clients.await {

@@ -28,7 +28,8 @@ pub async fn report_status(node: Node) {
         if now.role == RaftRole::Pristine || has_leader {
             (leader_seen_at, has_warned) = (Instant::now(), false);
         } else if leader_seen_at.elapsed() > LEADERLESS_WARNING_AFTER && !std::mem::replace(&mut has_warned, true) {
-            tracing::warn!("{sentence}; see `Two of three are down` in docs/operations/runbooks.md");
+            let section = if node.status().is_cut_off { "One machine is down" } else { "Two of three are down" };
+            tracing::warn!("{sentence}; see `{section}` in docs/operations/runbooks.md");
         }
         if sentence != reported {
             systemd::set_status(&sentence);

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The node waits a few seconds for members that do not respond.
-const CHECK_WAIT: Duration = Duration::from_secs(5);
+const CHECK_WAIT: Duration = Duration::from_secs(7);
 /// The node copies its whole state, which takes minutes with millions of jobs.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(3600);
 const JOIN_ADVICE: &str = "to add nodes again, run the output of `raftq cluster join-command` on their machines";

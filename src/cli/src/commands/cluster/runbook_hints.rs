@@ -1,19 +1,25 @@
 //! Maps problems in `raftq cluster status` to sections of docs/operations/runbooks.md.
 
-use raftq_api::ClusterStatus;
+use raftq_api::{ClusterStatus, HealthProblemView};
+
+const ONE_IS_DOWN: &str = "see docs/operations/runbooks.md, `One machine is down`";
+const MAJORITY_IS_DOWN: &str = "check the other nodes on their own machines; if they are down, see \
+                                docs/operations/runbooks.md, `Two of three are down`";
 
 /// Returns a reference for each emergency, in page order.
-pub fn runbook_hints(status: &ClusterStatus) -> Vec<&'static str> {
+pub fn runbook_hints(status: &ClusterStatus, problems: &[HealthProblemView]) -> Vec<&'static str> {
     if status.is_pristine() {
         return Vec::new();
     }
     if status.leader.is_none() {
-        return vec!["see docs/operations/runbooks.md, `Two of three are down`"];
+        // The problem names a node if only that node lacks a leader.
+        let is_cut_off = problems.iter().any(|problem| problem.code == "no_leader" && problem.node.is_some());
+        return vec![if is_cut_off { ONE_IS_DOWN } else { MAJORITY_IS_DOWN }];
     }
     let is_down = status.members.iter().any(|member| member.reachable == Some(false));
     let is_full = matches!(status.space.as_deref(), Some("low" | "full"));
     let known = [
-        (is_down, "see docs/operations/runbooks.md, `One machine is down`"),
+        (is_down, ONE_IS_DOWN),
         (is_full, "see docs/operations/runbooks.md, `A disk is full`"),
         (status.clock_problem.is_some(), "see docs/operations/runbooks.md, `A clock is wrong`"),
     ];
@@ -40,7 +46,7 @@ mod tests {
         ] {
             let mut status = healthy.clone();
             status[field] = value;
-            let hints = runbook_hints(&serde_json::from_value(status.clone()).unwrap());
+            let hints = runbook_hints(&serde_json::from_value(status.clone()).unwrap(), &[]);
             assert_eq!(hints.len(), parts.len(), "{status}: {hints:?}");
             assert!(hints.iter().zip(parts).all(|(hint, part)| hint.contains(part)), "{status}: {hints:?}");
         }

@@ -37,10 +37,12 @@ pub async fn status(context: &CliContext) -> CliResult {
     let has_leader = status.leader.is_some();
     match (status.problem.as_deref(), has_leader) {
         (Some(problem), _) => context.output.note(problem),
-        (None, false) => context.output.note("no leader: more than half of the members must be up"),
+        (None, false) => {
+            context.output.note(&format!("no leader: node {} reaches no majority of the members", status.id))
+        }
         (None, true) => {}
     }
-    runbook_hints::runbook_hints(&status).into_iter().for_each(|advice| context.output.note(advice));
+    runbook_hints::runbook_hints(&status, &problems).into_iter().for_each(|advice| context.output.note(advice));
     Ok(if has_leader { ExitKind::Ok } else { ExitKind::Unreachable })
 }
 

@@ -138,9 +138,15 @@ impl Authenticator {
             _ => Consistency::Linearizable,
         };
 
-        // Without a leader, fall back to the tokens that this node already knows.
-        if let Ok(view) = node.view(consistency, 0, deadline).await {
-            view.with_state(|reading| self.refresh(reading.state()));
+        match node.view(consistency, 0, deadline).await {
+            Ok(view) => view.with_state(|reading| self.refresh(reading.state())),
+            // The token may be in an entry that this node lacks, and a rejection would make its client give up.
+            Err(_) if self.access().mode == AuthMode::Require && request.permission != Permission::Public => {
+                let problem = "this node does not know the token, and has not caught up with a leader";
+                let error = ErrorBody::new("no_leader", format!("{problem}; retry")).with("problem", problem);
+                return self.admit(credentials, request).unwrap_or(Err(ApiError::Http(error)));
+            }
+            Err(_) => {}
         }
         self.admit_as_known(&self.access(), credentials, request)
     }

@@ -15,7 +15,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use raftq_api::endpoints::{Endpoint, InitCluster, Recover, Restore};
+use raftq_api::endpoints::{Endpoint, InitCluster, Recover, Restore, ShowCluster};
 use raftq_core::rows::has_initial_settings;
 
 use super::Permission;
@@ -89,22 +89,29 @@ impl HttpState {
         let requires_tokens = self.founding.config.requires_tokens;
         match permission {
             _ if has_settings => self.founding.is_over.store(true, Ordering::Relaxed),
-            Permission::Public | Permission::AnyToken => {}
+            Permission::Public => {}
+            // This node knows no tokens yet, and would take a valid one for none. Only its status does not depend on that.
+            Permission::AnyToken
+                if context.credentials.secret().is_none() || path(context) == ShowCluster::ROUTE.path => {}
             _ if is_bootstrap_request(context) => {}
             _ if requires_tokens && self.node.cluster().is_some() => {
                 return Err(ApiError::new("no_leader", NOT_READY_MESSAGE));
             }
             _ if requires_tokens => return Err(self.no_leader_error()),
-            Permission::Action(_) => {}
+            Permission::AnyToken | Permission::Action(_) => {}
         }
         Ok(())
     }
 }
 
 fn is_bootstrap_request(context: &RequestOptions) -> bool {
-    BOOTSTRAP_ROUTES.contains(&context.path.split('?').next().unwrap_or_default())
+    BOOTSTRAP_ROUTES.contains(&path(context))
+}
+
+fn path(context: &RequestOptions) -> &str {
+    context.path.split('?').next().unwrap_or_default()
 }
 
 const INIT_LOCALLY_MESSAGE: &str = "cannot initialize or restore the cluster remotely, because other machines can reach this node; run the same \
      command on the machine of one of the nodes, or set insecure = true on the nodes";
-const NOT_READY_MESSAGE: &str = "the cluster was just initialized and is still enabling tokens; retry";
+const NOT_READY_MESSAGE: &str = "this node is still catching up, or its cluster was just initialized; retry";

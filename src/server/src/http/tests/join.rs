@@ -1,8 +1,10 @@
 //! The routes that depend on a token's purpose instead of its roles.
 
+use raftq_common::token::Secret;
 use raftq_types::access::Role;
 
-use super::access::SecuredCluster;
+use super::{TestCluster, access::SecuredCluster};
+use crate::http::BootstrapConfig;
 
 /// Each route with a valid body.
 pub const ROUTES: [(&str, &str, &str); 5] = [
@@ -25,4 +27,23 @@ async fn join_with_any_role_is_forbidden() {
         assert_eq!(guarded.request(&secret, method, path, body).await.status, expected, "{path}");
     }
     guarded.stage.end().await;
+}
+
+#[tokio::test]
+async fn request_with_token_to_node_without_state_must_be_retried() {
+    let bearer = format!("Bearer {}", Secret::draw().reveal());
+    let headers = [("authorization", bearer.as_str())];
+
+    for (requires_tokens, routes) in [(true, &ROUTES[..]), (false, &ROUTES[1..])] {
+        let cluster =
+            TestCluster::beginning(1, BootstrapConfig { requires_tokens, ..BootstrapConfig::default() }).await;
+        for (method, path, body) in routes {
+            let response = cluster.send(0, method.parse().expect("a method"), path, &headers, body).await;
+            assert_eq!(response.code(), "no_leader", "{path}");
+        }
+
+        let status = cluster.send(0, hyper::Method::GET, "/v1/cluster", &headers, "").await;
+        assert_eq!(status.ok()["role"], "pristine");
+        cluster.end().await;
+    }
 }

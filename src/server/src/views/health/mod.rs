@@ -120,10 +120,15 @@ fn cluster_problems(status: &RaftStatus) -> Vec<HealthProblemView> {
     let explained = cluster::leadership_problem(status);
     if status.leader.is_none() {
         let why = explained.unwrap_or_else(|| "more than half of the members must be up".to_owned());
-        return vec![HealthProblemView::critical(
-            "no_leader",
-            format!("The cluster has no leader and cannot accept or start jobs: {why}."),
-        )];
+        if status.is_cut_off {
+            let problem = HealthProblemView::critical("no_leader", to_sentence(&why));
+            return vec![HealthProblemView { node: Some(status.id), ..problem }];
+        }
+        let text = format!(
+            "The cluster has no leader that node {} can reach, so this node cannot accept or start jobs: {why}.",
+            status.id
+        );
+        return vec![HealthProblemView::critical("no_leader", text)];
     }
     let mut problems: Vec<HealthProblemView> = disk_problem(status).into_iter().collect();
     problems.extend(member_problems(&status.members));

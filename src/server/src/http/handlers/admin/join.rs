@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     http::{
+        auth::Principal,
         error::ApiError,
         request::{
             ApiRequest,
@@ -62,7 +63,7 @@ pub async fn create_token(WithBody(call, request): WithBody<NewJoinToken>) -> Js
 
 /// An ID whose response is lost stays unused, which is harmless.
 pub async fn enroll_node(call: ApiRequest) -> JsonResult<NodeEnrollment> {
-    let by = node_join_token(&call)?;
+    let by = node_join_token(&call).await?;
     let Nothing {} = call.decode_or_empty().await?;
     ca::require_tls(&call)?;
     call.leader_only().await?;
@@ -85,7 +86,7 @@ pub async fn enroll_node(call: ApiRequest) -> JsonResult<NodeEnrollment> {
 }
 
 pub async fn join_node(WithBody(call, request): WithBody<JoiningNode>) -> JsonResult<JoinedNode> {
-    node_join_token(&call)?;
+    node_join_token(&call).await?;
     AddMember { peer: request.peer.clone(), ..AddMember::default() }.check()?;
     call.leader_only().await?;
     // The token may have been revoked in an entry that this node has not applied yet.
@@ -130,7 +131,7 @@ async fn member_to_replace(node: &Node, request: &JoiningNode) -> Result<Option<
 }
 
 pub async fn join_worker(WithBody(call, request): WithBody<JoiningWorker>) -> JsonResult<ClusterTrust> {
-    let by = token_for(&call, |purpose| purpose == TokenPurpose::JoinWorker, "a join token for workers")?;
+    let by = token_for(&call, |purpose| purpose == TokenPurpose::JoinWorker, "a join token for workers").await?;
     call.leader_only().await?;
     let keyring = active_keyring(&call)?;
     let token = request.token.into_seed(keyring.lifetime_s * 1_000)?;
@@ -141,7 +142,7 @@ pub async fn join_worker(WithBody(call, request): WithBody<JoiningWorker>) -> Js
 
 pub async fn renew_worker_token(WithBody(call, request): WithBody<TokenRenewal>) -> JsonResult<TokenIdResponse> {
     let is_worker = |purpose: TokenPurpose| matches!(purpose, TokenPurpose::Worker { .. });
-    let by = token_for(&call, is_worker, "the token of a joined worker")?;
+    let by = token_for(&call, is_worker, "the token of a joined worker").await?;
     call.leader_only().await?;
     let keyring = active_keyring(&call)?;
     // Renewals delete older tokens, so a worker that renewed at will could outrun a revocation by ID.
@@ -154,11 +155,18 @@ pub async fn renew_worker_token(WithBody(call, request): WithBody<TokenRenewal>)
     Ok(JsonResponse::json(&TokenIdResponse { id }))
 }
 
-fn node_join_token(call: &ApiRequest) -> Result<TokenId, ApiError> {
-    token_for(call, |purpose| matches!(purpose, TokenPurpose::JoinNode { .. }), "a join token for nodes")
+async fn node_join_token(call: &ApiRequest) -> Result<TokenId, ApiError> {
+    token_for(call, |purpose| matches!(purpose, TokenPurpose::JoinNode { .. }), "a join token for nodes").await
 }
 
-fn token_for(call: &ApiRequest, accepts: impl Fn(TokenPurpose) -> bool, needed: &str) -> Result<TokenId, ApiError> {
+async fn token_for(call: &ApiRequest, accepts: fn(TokenPurpose) -> bool, needed: &str) -> Result<TokenId, ApiError> {
+    // Unless tokens are required, a node that lags admits a new token as anonymous. Only the leader can reject it.
+    let is_unverified = matches!(call.principal, Principal::Anonymous) && call.context.credentials.secret().is_some();
+    if is_unverified && !call.http.is_leader() {
+        call.leader_only().await?;
+        return Err(call.http.no_leader_error());
+    }
+
     let known = call.principal.verified_token().filter(|known| accepts(known.token.purpose));
     let forbidden = || ApiError::new("forbidden", format!("this request requires {needed} that is still valid"));
     known.map(|known| Arc::clone(&known.id)).ok_or_else(forbidden)

@@ -5,17 +5,30 @@ use raftq_raft::{RecoverError, RecoverOptions, RecoveryOutcome};
 use raftq_types::ids::JobId;
 
 use super::backup;
-use crate::http::{
-    error::ApiError,
-    request::{
-        body::WithBody,
-        response::{JsonResponse, JsonResult},
+use crate::{
+    http::{
+        error::ApiError,
+        request::{
+            body::WithBody,
+            response::{JsonResponse, JsonResult},
+        },
     },
+    member_probe::members_with_leader,
 };
 
 pub async fn recover(WithBody(call, request): WithBody<RecoverRequest>) -> JsonResult<RecoverResponse> {
     let RecoverRequest { accept_data_loss, after_job } = request;
     let options = RecoverOptions { accept_data_loss, after_job: after_job.map(JobId) };
+
+    // The recovery itself sees only the peer ports.
+    let members = members_with_leader(&call.http.node, &call.http.tls.api).await;
+    if !members.is_empty() {
+        return Err(recover_error(match call.http.node.no_leader_reason() {
+            Some(_) => RecoverError::HasLeaderElsewhere { members },
+            None => RecoverError::HasLeader,
+        }));
+    }
+
     let recovered = call.http.node.recover(options).await.map_err(recover_error)?;
     call.http.refresh_cluster_id();
     Ok(JsonResponse::json(&recover_response(call.http.node.id(), &recovered)).at_index(recovered.restoration.index.0))
@@ -27,9 +40,10 @@ fn recover_error(error: RecoverError) -> ApiError {
         RecoverError::Unconfirmed { .. } => {
             ApiError::Http(ErrorBody::new("invalid", message).with("field", "accept_data_loss"))
         }
-        RecoverError::NotMember | RecoverError::HasLeader | RecoverError::HasMajority { .. } => {
-            ApiError::new("conflict", message)
-        }
+        RecoverError::NotMember
+        | RecoverError::HasLeader
+        | RecoverError::HasLeaderElsewhere { .. }
+        | RecoverError::HasMajority { .. } => ApiError::new("conflict", message),
         RecoverError::Outdated { api, .. } => {
             ApiError::Http(ErrorBody::new("conflict", message).with("newer_node", api))
         }
