@@ -1,5 +1,6 @@
 //! TLS and tokens.
 
+mod company_certificate;
 mod credentials;
 mod deployment;
 mod insecure;

@@ -14,7 +14,7 @@ use rustls::{
 };
 
 use super::{certificate::CertificateInfo, error::TlsError, provider::provider};
-use crate::small_file;
+use crate::{encoding, small_file};
 
 /// The locations of the system CA bundle on Debian and Alpine, Fedora, and SUSE.
 const SYSTEM_BUNDLES: [&str; 3] =
@@ -60,14 +60,7 @@ pub struct Credentials {
 impl Credentials {
     /// Reads and checks the files. `now` is in seconds since 1970.
     pub fn load(files: &PortFiles, now: u64) -> Result<Self, TlsError> {
-        let path = &files.certificate;
-        let chain = certificates(path)?;
-        let certificate = CertificateInfo::parse(&chain[0])
-            .ok_or_else(|| TlsError::malformed(path, "no certificate that raftq can read"))?;
-        check_validity_period(path, &certificate, now)?;
-        let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| TlsError::unreadable(&files.key, error))?;
-        let certified =
-            CertifiedKey::from_der(chain, key, &provider()).map_err(|error| key_mismatch_error(files, &error))?;
+        let (certified, certificate) = read_certified_key(files, now)?;
         let authorities = files.ca.as_deref().map(certificates).transpose()?;
         let ends = |der: &CertificateDer<'_>| CertificateInfo::parse(der).map(|ca| ca.ends);
         let ca_ends = authorities.iter().flatten().filter_map(ends).min();
@@ -94,6 +87,21 @@ impl Credentials {
     }
 }
 
+/// Reads a certificate that is valid at `now`, and its key. This does not check who has signed it.
+pub(super) fn read_certified_key(files: &PortFiles, now: u64) -> Result<(CertifiedKey, CertificateInfo), TlsError> {
+    let path = &files.certificate;
+    let chain = certificates(path)?;
+    let certificate = CertificateInfo::parse(&chain[0])
+        .ok_or_else(|| TlsError::malformed(path, "no certificate that raftq can read"))?;
+    check_validity_period(path, &certificate, now)?;
+
+    let key = PrivateKeyDer::from_pem_slice(&read_pem(&files.key)?)
+        .map_err(|error| TlsError::unreadable(&files.key, error))?;
+    let certified =
+        CertifiedKey::from_der(chain, key, &provider()).map_err(|error| key_mismatch_error(files, &error))?;
+    Ok((certified, certificate))
+}
+
 /// The CAs in a file.
 pub fn read_roots(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
     Ok(build_root_store(certificates(path)?))
@@ -113,7 +121,7 @@ pub fn system_roots() -> Result<Arc<RootCertStore>, TlsError> {
 
 /// All certificates in a file. There is at least one.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let bytes = small_file::read(path).map_err(|error| TlsError::unreadable(path, error))?;
+    let bytes = read_pem(path)?;
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     let read = read.map_err(|error| TlsError::malformed(path, format!("a corrupt certificate ({error})")))?;
     if read.is_empty() { Err(TlsError::malformed(path, "no certificate in PEM format")) } else { Ok(read) }
@@ -129,6 +137,12 @@ pub fn build_root_store(authorities: Vec<CertificateDer<'static>>) -> Arc<RootCe
     let mut roots = RootCertStore::empty();
     let _counts = roots.add_parsable_certificates(authorities);
     Arc::new(roots)
+}
+
+/// Drops byte order marks. A chain that was concatenated from several files can have one before each certificate.
+fn read_pem(path: &Path) -> Result<Vec<u8>, TlsError> {
+    let bytes = small_file::read(path).map_err(|error| TlsError::unreadable(path, error))?;
+    Ok(String::from_utf8_lossy(&encoding::decode_with_bom(&bytes)).replace('\u{feff}', "").into_bytes())
 }
 
 /// Why certificate and key can't be used together.

@@ -19,7 +19,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{
     error::TlsError,
-    external::{CLUSTER_CA_PROTOCOL, CertificateSelector, has_cluster_ca},
+    external::{CLUSTER_CA_PROTOCOL, CertificateSelector, ExternalCertificate, has_cluster_ca},
     files::{self, Credentials, format_date},
     provider::provider,
     stream::MaybeTlsStream,
@@ -126,7 +126,7 @@ fn plain_name(name: &str) -> String {
 }
 
 /// Builds the server configuration for the client port, which does not request client certificates.
-pub fn server_config(own: &Credentials, external: Option<&Credentials>) -> Result<Arc<ServerConfig>, TlsError> {
+pub fn server_config(own: &Credentials, external: Option<&ExternalCertificate>) -> Result<Arc<ServerConfig>, TlsError> {
     let builder =
         ServerConfig::builder_with_provider(provider()).with_protocol_versions(&VERSIONS).map_err(config_error)?;
     let resolver = Arc::new(CertificateSelector { own: own.clone(), external: external.cloned() });

@@ -7,7 +7,7 @@ use std::sync::{
 
 use super::{
     error::TlsError,
-    external,
+    external::{self, ExternalCertificate},
     files::{Credentials, PortFiles},
     handshake,
     keyring::KeyringSlot,
@@ -38,15 +38,8 @@ pub struct TlsSettings {
 }
 
 impl TlsSettings {
-    pub(super) fn load_external(&self, now: u64) -> Result<Option<Credentials>, TlsError> {
-        let Some(files) = &self.external else { return Ok(None) };
-        let credentials = Credentials::load(files, now)?;
-
-        if credentials.certificate.names.iter().all(|name| name.parse::<std::net::IpAddr>().is_ok()) {
-            let why = "it has only IP addresses, but clients can ask for it only by hostname".to_owned();
-            return Err(TlsError::Unusable { path: files.certificate.clone(), why });
-        }
-        Ok(Some(credentials))
+    pub(super) fn load_external(&self, now: u64) -> Result<Option<ExternalCertificate>, TlsError> {
+        self.external.as_ref().map(|files| ExternalCertificate::load(files, now)).transpose()
     }
 }
 
@@ -61,8 +54,10 @@ pub struct PortSettings {
 pub struct TlsPorts {
     pub api: Arc<TlsPort>,
     pub peer: Arc<TlsPort>,
-    /// The files have changed, and can't be used.
+    /// The node's own certificates have changed, and can't be used.
     pub reload_failed: Arc<AtomicBool>,
+    /// The files of the external certificate can't be used.
+    pub external_failed: Arc<AtomicBool>,
     /// Empty unless the node issues its own certificates.
     pub keyring: Arc<KeyringSlot>,
 }
@@ -89,9 +84,33 @@ impl ActiveCertificate {
 impl TlsPorts {
     /// Reads and checks the files of both ports. `now` is in seconds since 1970.
     pub fn open(settings: &TlsSettings, id: u64, now: u64) -> Result<Self, TlsError> {
-        let api = api_port_config(&settings.api, settings.load_external(now)?, settings.host.as_deref(), now)?;
+        let ports = Self::default();
+        let external_error = ports.load(settings, id, now)?;
+        ports.set_external_error(external_error.as_ref());
+        Ok(ports)
+    }
+
+    /// Starts to use the files, unless the node's own certificates are invalid. The cluster does not depend on the
+    /// external certificate, so an error in that one is only returned, and its predecessor stays if it is still valid.
+    pub(super) fn load(&self, settings: &TlsSettings, id: u64, now: u64) -> Result<Option<TlsError>, TlsError> {
+        let (external, external_error) = match settings.load_external(now) {
+            Ok(external) => (external, None),
+            Err(error) => (self.api.config().external.clone().filter(|old| old.certificate.ends > now), Some(error)),
+        };
+
+        let api = api_port_config(&settings.api, external, settings.host.as_deref(), now)?;
         let peer = peer_port_config(&settings.peer, settings.names.as_ref(), id, now)?;
-        Ok(Self { api: Arc::new(TlsPort::new(api)), peer: Arc::new(TlsPort::new(peer)), ..Self::default() })
+        self.api.set_config(api);
+        self.peer.set_config(peer);
+        Ok(external_error)
+    }
+
+    pub(super) fn set_external_error(&self, error: Option<&TlsError>) {
+        self.external_failed.store(error.is_some(), Ordering::Relaxed);
+        if let Some(error) = error {
+            let serving = if self.api.config().external.is_some() { "the previous one" } else { "the node's own" };
+            tracing::error!(%error, "cannot use the certificate in `tls.api`; serving {serving}");
+        }
     }
 
     /// Returns this node's advertised host if the API certificate does not cover it.
@@ -119,16 +138,16 @@ impl TlsPorts {
             }
         }
 
-        if let Some(Credentials { certificate, .. }) = &self.api.config().external {
+        if let Some(ExternalCertificate { certificate, .. }) = &self.api.config().external {
             let lifetime_s = certificate.ends.saturating_sub(certificate.begins);
             in_use.push(ActiveCertificate { purpose: external::PURPOSE, ends: certificate.ends, lifetime_s });
         }
         in_use
     }
 
-    /// Whether the files have changed and can't be used.
+    /// Whether any of the current files can't be used.
     pub fn has_reload_failed(&self) -> bool {
-        self.reload_failed.load(Ordering::Relaxed)
+        self.reload_failed.load(Ordering::Relaxed) || self.external_failed.load(Ordering::Relaxed)
     }
 
     /// Whether both ports accept only TLS.
@@ -139,7 +158,7 @@ impl TlsPorts {
 
 pub fn api_port_config(
     settings: &PortSettings,
-    external: Option<Credentials>,
+    external: Option<ExternalCertificate>,
     host: Option<&str>,
     now: u64,
 ) -> Result<PortConfig, TlsError> {

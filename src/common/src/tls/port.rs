@@ -17,6 +17,7 @@ use tokio::{
 };
 
 use super::{
+    external::ExternalCertificate,
     files::Credentials,
     handshake::{accept, connect_tls, explain_error, is_client_hello},
     handshake_limit::PendingHandshakes,
@@ -50,7 +51,7 @@ pub struct PortConfig {
     /// The credentials from which `server` and `client` were built.
     pub credentials: Option<Credentials>,
     /// The certificate of an external CA, which `server` presents for its hostnames.
-    pub external: Option<Credentials>,
+    pub external: Option<ExternalCertificate>,
     /// The name pattern of peer certificates. `None` for the client port.
     pub names: Option<PeerNamePattern>,
     /// This node's advertised host, if the certificate does not cover it.

@@ -11,7 +11,7 @@ use super::{
     external,
     files::PortFiles,
     mode::PortTlsMode,
-    node::{TlsPorts, TlsSettings, api_port_config, peer_port_config},
+    node::{TlsPorts, TlsSettings},
 };
 
 /// The number of failed checks after which invalid files are reported as an error.
@@ -48,15 +48,15 @@ impl CertReloader {
     pub fn reload_if_changed(&mut self, now: u64) {
         self.warn_if_expiring(now);
         let stamps = stamps(&self.settings);
-        if stamps == self.done {
+        if stamps == self.done && !self.has_external_recovered(now) {
             return;
         }
         self.check_count += 1;
-        match self.read(now) {
-            Ok(()) => self.finish(stamps),
-            Err(error) if self.check_count < FAILED_CHECKS_MAX => {
+        match self.ports.load(&self.settings, self.id, now) {
+            Ok(Some(error)) | Err(error) if self.check_count < FAILED_CHECKS_MAX => {
                 tracing::debug!(%error, "new certificates are not consistent yet");
             }
+            Ok(external_error) => self.finish(stamps, external_error.as_ref()),
             Err(error) => {
                 (self.done, self.check_count) = (stamps, 0);
                 self.fail(&error);
@@ -68,8 +68,8 @@ impl CertReloader {
     pub fn apply_settings(&mut self, settings: TlsSettings, now: u64) {
         let old = std::mem::replace(&mut self.settings, settings);
         let stamps = stamps(&self.settings);
-        match self.read(now) {
-            Ok(()) => self.finish(stamps),
+        match self.ports.load(&self.settings, self.id, now) {
+            Ok(external_error) => self.finish(stamps, external_error.as_ref()),
             // `done` is unchanged, because it describes the old settings, which are restored here.
             Err(error) => {
                 self.settings = old;
@@ -78,21 +78,13 @@ impl CertReloader {
         }
     }
 
-    fn read(&self, now: u64) -> Result<(), TlsError> {
-        let TlsSettings { api, peer, names, host, .. } = &self.settings;
-
-        // A bad external certificate must not prevent the renewal of the certificates that the cluster depends on.
-        let loaded = self.settings.load_external(now);
-        let external = loaded.as_ref().map_or_else(|_| self.ports.api.config().external.clone(), Clone::clone);
-
-        let api = api_port_config(api, external, host.as_deref(), now)?;
-        let peer = peer_port_config(peer, names.as_ref(), self.id, now)?;
-        self.ports.api.set_config(api);
-        self.ports.peer.set_config(peer);
-        loaded.map(drop)
+    /// Unchanged files become usable when their permissions are corrected, or when their validity begins.
+    fn has_external_recovered(&self, now: u64) -> bool {
+        self.ports.external_failed.load(Ordering::Relaxed) && self.settings.load_external(now).is_ok()
     }
 
-    fn finish(&mut self, stamps: FileStamps) {
+    fn finish(&mut self, stamps: FileStamps, external_error: Option<&TlsError>) {
+        self.ports.set_external_error(external_error);
         (self.done, self.check_count) = (stamps, 0);
         self.ports.reload_failed.store(false, Ordering::Relaxed);
         let api = self.ports.api.mode().name();
@@ -163,6 +155,28 @@ mod tests {
                 let last = reloader.warned.iter().find(|(known, _)| *known == purpose).map(|(_, days)| *days);
                 assert_eq!(last, warned, "{purpose}, {days_left} days before");
             }
+        }
+    }
+
+    #[test]
+    fn open_with_external_certificate_outside_its_validity_reports_it_until_it_is_valid() {
+        let own = Certificates::new(&[1], now());
+        let later = now() + 10 * DAY_S;
+
+        for (issued_at, becomes_valid) in [(now() - 400 * DAY_S, false), (later, true)] {
+            let company = Certificates::new(&[1], issued_at);
+            let external = Some(PortFiles::in_directory(&company.path("node1"), "api"));
+            let settings = TlsSettings { external, ..own.settings(1, PortTlsMode::Require) };
+            let error = settings.load_external(now()).expect_err("invalid").to_string();
+            assert!(!error.contains("raftq certs"), "{error}");
+
+            let (ports, mut reloader) = CertReloader::open(settings, 1, now()).expect("the node starts");
+            assert!(ports.api.config().external.is_none());
+            assert!(ports.report(now()).reload_failed);
+
+            reloader.reload_if_changed(later);
+            assert_eq!(ports.api.config().external.is_some(), becomes_valid);
+            assert_eq!(ports.report(later).reload_failed, !becomes_valid);
         }
     }
 }

@@ -196,7 +196,8 @@ impl NodeCertificates {
         self.config.issue(&keyring, now)?;
         self.reloader.apply_settings(self.config.issued_settings(), now);
         self.config.check_peer_settings()?;
-        if !self.ports.has_reload_failed() {
+        // An invalid external certificate must not hold up a rotation.
+        if !self.ports.reload_failed.load(Ordering::Relaxed) {
             self.issued_at = Some(now);
             self.ports.keyring.activate(keyring);
         }

@@ -66,7 +66,8 @@ fn node_problems(node: u64, report: &CertificateReport, should_renew: bool, now_
         warn("certificate", format!("Clients reject node {node} at {host}, {why}; {NEW_HOST_HINT}."));
     }
     if report.reload_failed {
-        warn("certificate", format!("Node {node} cannot use its new certificates; see its log."));
+        let external = if report.keyring_version.is_some() { " or the one in `tls.api`" } else { "" };
+        warn("certificate", format!("Node {node} cannot use its new certificates{external}; see its log."));
     }
     if should_renew && report.keyring_version.is_none() {
         warn("certificate", format!("Node {node} does not have the CA keys, so it cannot renew its certificates."));
