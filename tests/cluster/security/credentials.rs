@@ -102,3 +102,25 @@ fn restore_with_keys_from_before_rotation_warns() {
         assert_eq!(restored.stderr.contains("The CA keys are older"), warns, "{restored:?}");
     }
 }
+
+#[test]
+fn commands_for_restored_copy_leave_login_unchanged() {
+    let cluster = JoinedCluster::init("90d");
+    cluster.run(
+        "raftq cluster ca > ca.pem && raftq token create ann --role admin > ann && raftq cluster backup --out backup",
+    );
+    let restore = format!("--restore backup --keys m1/data/pki/keyring.json {}", cluster.node_flags(2));
+    cluster.run(&format!("raftq cluster init --host 127.0.0.1 {restore}"));
+    let [original, copy] = [1, 2].map(|id| format!("--server {} --ca ca.pem", cluster.layout.node(id).api));
+    laptop(&cluster, &format!("raftq {original} login < ann")).run_ok();
+    let stored = || cluster.run("sha256sum laptop/raftq/cluster/*");
+    let before = stored();
+
+    for command in ["list", "cluster rotate-ca --prepare", "login < m2/admin/token"] {
+        laptop(&cluster, &format!("raftq {copy} {command}")).run_ok();
+        assert_eq!(stored(), before, "{command}");
+    }
+
+    assert_eq!(user_with(&cluster, &copy), "admin");
+    assert_eq!(user_with(&cluster, ""), "ann");
+}

@@ -7,7 +7,7 @@ use std::{
 
 use raftq_api::{
     LoginRequest,
-    endpoints::{ClusterTrust, LogIn, ShowCa},
+    endpoints::{LogIn, ShowCa},
 };
 use raftq_client::{Client, ClientError, Options};
 use raftq_common::{small_file, tls::CaFingerprint, token::Secret};
@@ -19,7 +19,7 @@ use crate::{
     output::Console,
     requests::{
         credential_store::{self, CredentialStore},
-        credentials::{CredentialsDir, HTTP, HTTPS, file_error},
+        credentials::{CredentialsDir, HTTP, HTTPS, ReachedCluster, file_error},
     },
 };
 
@@ -43,6 +43,12 @@ pub fn run(output: Console, mut common: GlobalArgs) -> CliResult {
     let request = LoginRequest { token: secret.reveal().into() };
     let response = runtime.block_on(client.endpoint(LogIn).body(&request).send())?;
 
+    // The CA alone may have selected the directory, but a restored copy must not replace the login to its original.
+    let cluster =
+        if keeps_connection { None } else { runtime.block_on(fetch_cluster_ca(&common, &client, &secret))? };
+    let selected = selected.filter(|directory| {
+        common.credentials.is_some() || cluster.as_ref().is_none_or(|cluster| directory.belongs_to(cluster))
+    });
     let directory = match selected {
         Some(directory) => directory,
         None => choose_directory(output, &common.server)?,
@@ -50,7 +56,7 @@ pub fn run(output: Console, mut common: GlobalArgs) -> CliResult {
     if keeps_connection {
         directory.record_login(&[])?;
     } else {
-        runtime.block_on(save_connection(&directory, &common, &client, &secret))?;
+        runtime.block_on(save_connection(&directory, &common, &client, cluster.as_ref()))?;
     }
     let path = directory.save_token(&secret)?;
 
@@ -99,13 +105,14 @@ async fn save_connection(
     directory: &CredentialsDir,
     common: &GlobalArgs,
     client: &Client,
-    secret: &Secret,
+    cluster: Option<&ReachedCluster>,
 ) -> Result<(), CliError> {
     let servers: Vec<String> = client.servers().split(", ").map(str::to_owned).collect();
-    if let Some(trust) = fetch_cluster_ca(common, client, secret).await? {
+    if let Some(cluster) = cluster {
         directory.create()?;
         directory.forget_token()?;
-        directory.overwrite(&trust)?;
+        directory.overwrite(&cluster.trust)?;
+        directory.record_id(cluster)?;
         directory.add_servers(&servers)?;
         return directory.record_login(&[]);
     }
@@ -136,7 +143,7 @@ async fn fetch_cluster_ca(
     common: &GlobalArgs,
     client: &Client,
     secret: &Secret,
-) -> Result<Option<ClusterTrust>, CliError> {
+) -> Result<Option<ReachedCluster>, CliError> {
     let verifier = connect(common, secret)?;
     let Some(store) = verifier.trust_store() else { return Ok(None) };
 
@@ -151,8 +158,8 @@ async fn fetch_cluster_ca(
         Err(error) => return Err(error.into()),
     }
 
-    match verifier.endpoint(ShowCa).send().await {
-        Ok(trust) => Ok(Some(trust)),
+    match ReachedCluster::fetch(&verifier, verifier.deadline()).await {
+        Ok(cluster) => Ok(Some(cluster)),
         Err(ClientError::Unreachable { .. }) => Ok(None),
         Err(error) => Err(error.into()),
     }

@@ -63,7 +63,9 @@ pub fn select(common: &GlobalArgs) -> Option<CredentialsDir> {
     }
 
     let ca = common.ca.as_ref().map(|path| small_file::read_to_string(path).unwrap_or_default());
-    store.directories().into_iter().find(|directory| is_for(directory, &common.server, ca.as_deref()))
+    let usable = store.directories().into_iter().filter(|directory| is_for(directory, &common.server, ca.as_deref()));
+    // A restored copy can have its original's CA, so a login at the address takes precedence.
+    usable.min_by_key(|directory| !common.server.iter().any(|server| directory.knows(server)))
 }
 
 /// Fills in the servers and the CA.

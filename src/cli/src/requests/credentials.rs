@@ -6,6 +6,7 @@
 //!   login        marks a directory from `raftq login`, and lists further addresses that select it
 //!   ca.pem       the CA certificates
 //!   ca-version   exists if the nodes hold the CA, and keeps an outdated node from replacing it with an older one
+//!   cluster-id   tells the cluster from a restored copy, which can have the same CA and tokens
 //!   join.json    the machine on which a worker joined, and its queues
 //!   token        and token.new, while the cluster may not know the token yet
 //! ```
@@ -22,7 +23,7 @@ use std::{
 };
 
 use raftq_api::endpoints::{ClusterTrust, ShowCa, TokenDigest};
-use raftq_client::Client;
+use raftq_client::{Client, ClientError};
 use raftq_common::{
     net::Authority,
     small_file::{self, PRIVATE_MODE, PUBLIC_MODE},
@@ -40,6 +41,7 @@ const LEARNED: &str = "learned";
 const LOGIN: &str = "login";
 const CA: &str = "ca.pem";
 const CA_VERSION: &str = "ca-version";
+const CLUSTER_ID: &str = "cluster-id";
 const TOKEN: &str = "token";
 const PENDING_TOKEN: &str = "token.new";
 /// A command that has finished its work should not wait long for an update.
@@ -47,6 +49,28 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub struct CredentialsDir(PathBuf);
+
+/// What a client has learned about the cluster at its servers.
+pub struct ReachedCluster {
+    pub trust: ClusterTrust,
+    id: Option<String>,
+    /// The addresses with which the client was created.
+    configured: Vec<String>,
+    responder: String,
+}
+
+impl ReachedCluster {
+    pub async fn fetch(client: &Client, deadline: Instant) -> Result<Self, ClientError> {
+        let answer = client.endpoint(ShowCa).deadline(deadline).send_raw().await?;
+        let index = answer.headers.get("raftq-index").and_then(|index| index.to_str().ok());
+        Ok(Self {
+            trust: answer.json()?,
+            id: index.and_then(|index| index.rsplit_once('.')).map(|(cluster, _)| cluster.to_owned()),
+            configured: client.servers().split(", ").map(str::to_owned).collect(),
+            responder: client.current(),
+        })
+    }
+}
 
 /// Returns the part of a token that the cluster stores.
 pub fn digest_of(secret: &Secret) -> TokenDigest {
@@ -70,12 +94,12 @@ impl CredentialsDir {
         self.0.join(TOKEN)
     }
 
-    /// Whether this is the directory's own CA file, so that a client that trusts it has reached the directory's cluster.
+    /// Whether this is the directory's own CA file.
     pub fn has_ca(&self, ca: Option<&Path>) -> bool {
         std::path::absolute(self.0.join(CA)).ok().as_deref() == ca
     }
 
-    /// Whether the nodes hold the CA, which therefore identifies the cluster.
+    /// Whether the nodes hold the CA, which therefore signs only for the cluster and its restored copies.
     pub fn has_cluster_ca(&self) -> bool {
         self.0.join(CA_VERSION).exists()
     }
@@ -97,6 +121,18 @@ impl CredentialsDir {
     /// Whether this is an address of the directory's cluster.
     pub fn knows(&self, server: &str) -> bool {
         contains(&self.addresses(SERVERS), server) || contains(&self.addresses(LOGIN), server)
+    }
+
+    /// Whether this is the directory's cluster. Only its own addresses can introduce a new ID, as after a restore.
+    pub fn belongs_to(&self, cluster: &ReachedCluster) -> bool {
+        if cluster.configured.iter().all(|server| self.knows(server)) {
+            return true;
+        }
+        match (self.read(CLUSTER_ID), &cluster.id) {
+            (Some(stored), Some(id)) => stored.trim() == id,
+            // A directory from `raftq join` or from 0.14.0 has no ID.
+            _ => cluster.trust.servers.iter().any(|server| self.knows(server)),
+        }
     }
 
     /// Whether the directory has one of the CAs in a PEM bundle.
@@ -157,14 +193,14 @@ impl CredentialsDir {
     /// Stores the CA and the servers, possibly those of another cluster.
     pub fn overwrite(&self, trust: &ClusterTrust) -> Result<(), CliError> {
         if !self.trusts_any(&trust.ca) {
-            self.remove(&[SERVERS, LEARNED, LOGIN])?;
+            self.remove(&[SERVERS, LEARNED, LOGIN, CLUSTER_ID])?;
         }
         self.store(trust, "")
     }
 
     /// Stores servers and a CA that the cluster does not update.
     pub fn overwrite_fixed(&self, servers: &[String], ca: Option<&str>) -> Result<(), CliError> {
-        self.remove(&[CA_VERSION, LEARNED, LOGIN])?;
+        self.remove(&[CA_VERSION, LEARNED, LOGIN, CLUSTER_ID])?;
         match ca {
             Some(ca) => self.write(CA, ca, PUBLIC_MODE)?,
             None => self.remove(&[CA])?,
@@ -185,9 +221,21 @@ impl CredentialsDir {
 
     /// Updates the CA and the servers after a command. A failure is ignored, because the next command tries again.
     pub async fn refresh(&self, client: &Client) {
-        if let Ok(trust) = client.endpoint(ShowCa).deadline(Instant::now() + REFRESH_TIMEOUT).send().await {
-            drop(self.update(&trust, &client.current()));
+        if let Ok(cluster) = ReachedCluster::fetch(client, Instant::now() + REFRESH_TIMEOUT).await {
+            drop(self.follow(&cluster));
         }
+    }
+
+    /// Like [`Self::update`], but ignores any cluster other than the directory's own.
+    pub fn follow(&self, cluster: &ReachedCluster) -> Result<(), CliError> {
+        if self.belongs_to(cluster) && self.update(&cluster.trust, &cluster.responder)? {
+            self.record_id(cluster)?;
+        }
+        Ok(())
+    }
+
+    pub fn record_id(&self, cluster: &ReachedCluster) -> Result<(), CliError> {
+        cluster.id.as_ref().map_or(Ok(()), |id| self.write(CLUSTER_ID, &format!("{id}\n"), PUBLIC_MODE))
     }
 
     /// Returns the next token. It is stored before the cluster learns of it, so that every retry uses the same one.
@@ -304,5 +352,28 @@ mod tests {
         credentials.add_servers(&["balancer:1".to_owned(), "new:2".to_owned()]).expect("written");
         assert_eq!(update(&["new:2", "new:3"], "balancer:1"), ["balancer:1", "new:2", "new:3"]);
         assert_eq!(update(&["new:4"], "new:4"), ["new:4", "balancer:1", "new:2"]);
+    }
+
+    #[test]
+    fn follow_accepts_only_its_own_id_or_addresses() {
+        let directory = tempfile::tempdir().expect("created");
+        let credentials = CredentialsDir::new(directory.path());
+        credentials.overwrite(&trust(&["a:1"])).expect("written");
+        let follow = |id: &str, server: &str, members: &[&str]| {
+            let cluster = ReachedCluster {
+                trust: trust(members),
+                id: Some(id.to_owned()),
+                configured: vec![server.to_owned()],
+                responder: server.to_owned(),
+            };
+            credentials.follow(&cluster).expect("written");
+            credentials.servers().expect("read")
+        };
+
+        assert_eq!(follow("copy", "spare:1", &["spare:1"]), ["a:1"], "before the ID is known");
+        assert_eq!(follow("original", "tunnel:1", &["a:1", "b:1"]), ["a:1", "b:1"]);
+        assert_eq!(follow("copy", "tunnel:1", &["a:1"]), ["a:1", "b:1"], "in a network with the same addresses");
+        assert_eq!(follow("original", "moved:1", &["moved:1"]), ["moved:1"]);
+        assert_eq!(follow("restored", "moved:1", &["moved:1", "c:1"]), ["moved:1", "c:1"]);
     }
 }

@@ -12,7 +12,7 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::units,
-    requests::join_ticket,
+    requests::{credentials::ReachedCluster, join_ticket},
 };
 
 pub const LIFETIME_DEFAULT: &str = "90d";
@@ -102,9 +102,7 @@ pub async fn rotate(context: &CliContext, args: &RotateArgs) -> CliResult {
     if !args.finish {
         let ca = step(RotationGoal::Prepared, "run the command again").await?;
         if let Some(credentials) = &context.credentials {
-            let trust =
-                context.request(ShowCa).map_call(|call| call.deadline(context.client.deadline())).send().await?;
-            credentials.update(&trust, &context.client.current())?;
+            credentials.follow(&ReachedCluster::fetch(&context.client, context.client.deadline()).await?)?;
         }
         if args.prepare {
             context.output.note("give this file to all clients, and then run `raftq cluster rotate-ca --finish`");

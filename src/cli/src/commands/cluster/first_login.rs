@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use raftq_api::{
     TokenRequest,
-    endpoints::{ClusterTrust, CreateToken, ListTokens, ShowCa},
+    endpoints::{CreateToken, ListTokens},
 };
 use raftq_client::Client;
 use raftq_common::token::Secret;
@@ -12,7 +12,10 @@ use tokio::time::Instant;
 
 use crate::{
     error::CliError,
-    requests::{credential_store::CredentialStore, credentials::CredentialsDir},
+    requests::{
+        credential_store::CredentialStore,
+        credentials::{CredentialsDir, ReachedCluster},
+    },
     setup::{Account, Layout},
 };
 
@@ -20,9 +23,9 @@ const ADMINISTRATOR: &str = "admin";
 
 /// Returns the directory that has the administrator's token. Root needs no copy, because it has the admin socket.
 pub async fn log_in(client: &Client, layout: &Layout, deadline: Instant) -> Result<PathBuf, CliError> {
-    let trust = client.endpoint(ShowCa).deadline(deadline).send().await?;
+    let cluster = ReachedCluster::fetch(client, deadline).await?;
     let (account, directory) = match layout.is_packaged {
-        true => vacate_default_directory(&trust)?,
+        true => vacate_default_directory(&cluster)?,
         false => (Account::current(), CredentialsDir::new(&layout.config_dir.join(ADMINISTRATOR))),
     };
 
@@ -33,14 +36,15 @@ pub async fn log_in(client: &Client, layout: &Layout, deadline: Instant) -> Resu
 
     account.run(|| {
         directory.create()?;
-        directory.overwrite(&trust)?;
+        directory.overwrite(&cluster.trust)?;
+        directory.record_id(&cluster)?;
         directory.save_token(&secret)
     })?;
     Ok(directory.path().to_owned())
 }
 
 /// Returns the user and that user's default directory. A login to another cluster stays available by its addresses.
-fn vacate_default_directory(trust: &ClusterTrust) -> Result<(Account, CredentialsDir), CliError> {
+fn vacate_default_directory(cluster: &ReachedCluster) -> Result<(Account, CredentialsDir), CliError> {
     let (account, store) = match Account::behind_sudo() {
         Some((account, home)) => (account, Some(CredentialStore(home.join(".config/raftq")))),
         None => (Account::current(), CredentialStore::of_user()),
@@ -49,7 +53,8 @@ fn vacate_default_directory(trust: &ClusterTrust) -> Result<(Account, Credential
 
     let directory = store.default_directory();
     account.run(|| {
-        let is_same = directory.trusts_any(&trust.ca) || trust.servers.iter().any(|server| directory.knows(server));
+        let is_same =
+            directory.belongs_to(cluster) || cluster.trust.servers.iter().any(|server| directory.knows(server));
         match directory.servers().unwrap_or_default().first() {
             Some(server) if !is_same => directory.move_to(&store.other_directory(server)),
             _ => Ok(()),
