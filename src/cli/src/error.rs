@@ -1,6 +1,6 @@
 //! Exit codes (docs/reference/cli-conventions.md, Exit codes) and error messages of commands.
 
-use std::{io, process::ExitCode};
+use std::{io, path::Path, process::ExitCode};
 
 use raftq_api::ErrorBody;
 use raftq_client::ClientError;
@@ -9,7 +9,7 @@ use raftq_server::node::ServerError;
 #[cfg(feature = "server")]
 use raftq_worker::remote::WorkerError;
 
-use crate::loadgen::LoadError;
+use crate::{loadgen::LoadError, requests::credential_store::PACKAGED_NODE_CONFIG};
 
 /// The exit code of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -205,6 +205,11 @@ pub fn exit_for_code(code: &str) -> ExitKind {
     }
 }
 
+/// On a machine with a packaged node, `raftq node` would create a second, empty cluster.
+fn start_command(packaged_config: &Path) -> &'static str {
+    if packaged_config.exists() { "sudo systemctl start raftq" } else { "raftq node" }
+}
+
 /// Adds a hint to the client's error message.
 fn add_hint(error: &ClientError) -> String {
     match error {
@@ -218,7 +223,8 @@ fn add_hint(error: &ClientError) -> String {
             error.to_string()
         }
         ClientError::Unreachable { .. } => {
-            format!("{error}: start a node with `raftq node`, or specify a running node with --server or RAFTQ_SERVER")
+            let start = start_command(Path::new(PACKAGED_NODE_CONFIG));
+            format!("{error}: start a node with `{start}`, or specify a running node with --server or RAFTQ_SERVER")
         }
         ClientError::NoLeader { problem: None, .. } => format!("{error}; see `raftq cluster status --local`"),
         ClientError::Refused(refused) if refused.code == "internal" => {
@@ -296,5 +302,15 @@ mod tests {
             assert_eq!((&*body.code, &serde_json::json!(body.details)), (code, &details), "{failure}");
             assert_eq!(body.message, failure.to_string());
         }
+    }
+
+    #[test]
+    fn start_command_with_packaged_node_names_its_service() {
+        let directory = tempfile::tempdir().unwrap();
+        let config = directory.path().join("node.toml");
+        assert_eq!(start_command(&config), "raftq node");
+
+        std::fs::write(&config, "").unwrap();
+        assert_eq!(start_command(&config), "sudo systemctl start raftq");
     }
 }

@@ -114,7 +114,7 @@ fn catch_up_on_small_disk_survives_shortage_and_crash() {
     // The new state has used most of the space, so another snapshot would not fit.
     eventually("the health report warns", SETTLE, || {
         let health = cluster.client().get("/v1/health").ok();
-        health["problems"].to_string().contains("Node 3 could not catch up after a long outage").then_some(())
+        health["problems"].to_string().contains("Node 3 would be unable to catch up after a long outage").then_some(())
     });
     disk.set_free(ENOUGH);
     eventually("the warning is gone", SETTLE, || {

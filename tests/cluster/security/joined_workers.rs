@@ -38,6 +38,26 @@ fn join_with_queues_restricts_worker_and_its_clone_is_reported() {
 }
 
 #[test]
+fn join_with_only_a_pattern_warns() {
+    let cluster = JoinedCluster::init("90d");
+    let output = cluster.shell("$(raftq cluster join-command --worker --queue 'b*') --dir w1").run();
+    assert!(output.stderr.contains("unless you name its queues"), "{output:?}");
+}
+
+#[test]
+fn join_again_without_restriction_says_how_to_lift_it() {
+    let cluster = JoinedCluster::init("90d");
+    let joined = cluster.json("$(raftq cluster join-command --worker --queue build) --json --dir w1");
+    let revoke = format!("raftq token revoke {}", joined["token"].as_str().expect("an ID"));
+
+    let repeated = cluster.shell(&format!("{JOIN} --dir w1")).run_ok();
+    assert!(repeated.stderr.contains(&revoke), "{repeated:?}");
+
+    cluster.run(&format!("{revoke} && {JOIN} --dir w1"));
+    cluster.run("raftq worker --credentials w1/worker/credentials --queue prod --exit-when-idle");
+}
+
+#[test]
 fn join_as_user_of_node_requires_consent() {
     let cluster = JoinedCluster::init("90d");
     assert_fails(&cluster, &format!("{JOIN} --dir m1"), "--same-user");

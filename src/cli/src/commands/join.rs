@@ -11,6 +11,7 @@ use std::{
     io::Read,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
+    sync::Arc,
     time::Duration,
 };
 
@@ -266,13 +267,26 @@ async fn join_as_worker(output: Console, cluster: &Cluster, service: &Service<'_
     if let Some(token) = token.filter(|_| !is_clone) {
         match cluster.client.clone_with_token(token.clone())?.endpoint(ShowAuth).send().await {
             // A cluster that does not require tokens admits a revoked token as anonymous.
-            Ok(auth) => valid = auth.you.filter(|you| queues.is_empty() || you.queues == queues).map(|_| token),
+            Ok(auth) => {
+                valid = auth.you.filter(|you| queues.is_empty() || you.queues == queues).map(|you| (token, you.queues))
+            }
             Err(ClientError::Refused(_)) => {}
             Err(error) => return Err(error.into()),
         }
     }
+    warn_about_patterns(output, &queues);
     let secret = match valid {
-        Some(secret) => secret,
+        Some((secret, old_queues)) => {
+            if old_queues != queues {
+                output.note(&format!(
+                    "this worker keeps its token, which is restricted to {}; to lift that, run `raftq token revoke {}` \
+                     and join again",
+                    old_queues.join(", "),
+                    secret.id()
+                ));
+            }
+            secret
+        }
         None => {
             service.stop().await?;
             let secret = owner.run(|| credentials.forget_token().and_then(|()| credentials.pending_token()))?;
@@ -289,4 +303,17 @@ async fn join_as_worker(output: Console, cluster: &Cluster, service: &Service<'_
     service.start().await?;
     output.outcome("Joined the cluster as a worker.", &json!({ "token": secret.id() }))?;
     Ok(ExitKind::Ok)
+}
+
+/// A worker claims from named queues, so it cannot derive them from a token that has only patterns.
+fn warn_about_patterns(output: Console, queues: &[Arc<str>]) {
+    let excludes_default =
+        |queue: &Arc<str>| queue.strip_suffix('*').is_some_and(|prefix| !"default".starts_with(prefix));
+    if !queues.is_empty() && queues.iter().all(excludes_default) {
+        output.note(&format!(
+            "warning: the token permits only {}, so the worker fails unless you name its queues. Add a full name to \
+             `join-command --queue`, or add `--queue` to RAFTQ_WORKER_FLAGS in /etc/default/raftq",
+            queues.join(", ")
+        ));
+    }
 }

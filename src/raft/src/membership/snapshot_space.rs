@@ -189,7 +189,7 @@ impl NodeCore {
             let cause = self.snapshot_obstacle(id, member).await?.to_string();
             let warning = match self.snapshot_transfers.is_blocked(id) {
                 true => blocked_warning(id, &cause),
-                false => format!("node {id} could not catch up after a long outage: {cause}"),
+                false => format!("node {id} would be unable to catch up after a long outage: {cause}"),
             };
             Some((id, warning))
         });

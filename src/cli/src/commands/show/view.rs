@@ -201,9 +201,10 @@ fn summarize_attempt(attempt: &AttemptRecord) -> String {
     let is_interrupted = attempt.fail_reason.as_deref() == Some(INTERRUPTED);
     let cause = attempt.error.as_deref().filter(|_| is_interrupted).and_then(raftq_api::last_line);
     let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
+    let end_time = || attempt.ended_at.map(|at| format!("ended {}", units::format_time(at)));
     let parts = [
         Some(attempt_outcome(attempt) + &duration + &cause),
-        attempt.started_at.or(attempt.ended_at).map(units::format_time),
+        attempt.started_at.map(units::format_time).or_else(end_time),
         location(attempt.worker.as_deref(), attempt.host.as_deref()),
         (!attempt.gpus.is_empty()).then(|| format!("GPU {}", attempt.gpus.join("+"))),
         attempt.cpu_ms.map(|ms| format!("CPU {}", humanize::duration(ms))),
@@ -274,5 +275,12 @@ mod tests {
             lines(job),
             ["Job 17", "State on hold", "Note not before Monday (ops)", "Next step raftq unhold 17"]
         );
+    }
+
+    #[test]
+    fn summarize_attempt_without_start_time_labels_its_end_time() {
+        let attempt = serde_json::from_value(json!({ "fail_reason": INTERRUPTED, "ended_at": 5_000 })).unwrap();
+        let summary = summarize_attempt(&attempt);
+        assert!(summary.ends_with(&format!(", ended {}", units::format_time(5_000))), "{summary}");
     }
 }
