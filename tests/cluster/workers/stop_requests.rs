@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Cluster, Process, SETTLE, World, eventually, stays};
 
-/// Far longer than any test, so that no renewal is due and no grace period ends.
+/// Far longer than any test, so that no lease expires.
 const HOUR_MS: u64 = 3_600_000;
 /// Longer than the default grace period of five seconds.
 const BEYOND_DEFAULT_GRACE: Duration = Duration::from_secs(6);
@@ -141,4 +141,20 @@ fn submit_and_edit_set_grace_period_and_time_limit_of_any_kind() {
     assert!(shown.contains("grace_s") && shown.contains("timeout_s"), "{shown}");
     let (code, error) = Process::stderr(&cluster, &["submit", "--grace", "2d", "--", "true"]);
     assert!(code == Some(2) && error.contains("--grace"), "{error}");
+}
+
+/// Each run holds a lock for as long as its processes live, so a second run fails if it overlaps with the first.
+#[test]
+fn evicted_worker_stops_its_earlier_run_before_it_runs_the_job_again() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "2", "--name", "w"]);
+    let line = "trap '' TERM; flock --nonblock lock sh -c 'test -e ready || { sleep 1; touch ready; sleep 600; }'";
+    let id = world.submit(&json!({"queue": "remote", "shell": line, "cwd": cluster.directory(), "lease_ms": HOUR_MS}));
+    // By then, the worker has reported the process ID. A rejection of that call would also stop the command.
+    wait_for_file(&cluster, "ready");
+
+    world.post("/v1/workers/w/evict", &json!({"force": true})).ok();
+
+    assert_eq!(world.wait_status(id, "success")["lost"], 1);
 }

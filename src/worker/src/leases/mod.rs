@@ -208,12 +208,18 @@ impl LeaseHolder {
         &self.table
     }
 
-    /// Runs a job in response to [`HolderInstruction::Run`].
+    /// Runs a job in response to [`HolderInstruction::Run`], after stopping any earlier run of the job.
     pub fn start(&mut self, task: Task) -> TaskHandle {
+        // A job has only one lease, so this grant proves that its earlier leases have ended.
+        let earlier_leases = self.table.earlier_leases(task.job, task.lease);
+        for lease in &earlier_leases {
+            self.handle_lease_lost(*lease);
+        }
+
         let needs = self.table.active_grant(task.lease).map_or_else(Needs::default, |grant| grant.needs);
         let assignment = self.resources.assignment(task.lease, needs);
         self.prefetch.record_start(task.lease);
-        self.tasks.start(task, assignment)
+        self.tasks.start(task, assignment, &earlier_leases)
     }
 
     /// Removes a granted job that was deleted before it could start.

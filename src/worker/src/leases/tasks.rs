@@ -68,13 +68,15 @@ impl LeasedTasks {
         }
     }
 
-    pub fn start(&mut self, task: Task, assignment: ResourceAssignment) -> TaskHandle {
+    /// Starts a task once the commands of `earlier_leases` have exited.
+    pub fn start(&mut self, task: Task, assignment: ResourceAssignment, earlier_leases: &[LeaseId]) -> TaskHandle {
         let lease = task.lease;
         if self.peer_probe.is_some() {
             self.ops.insert(lease, JobOp { job: task.job, op: task.op });
         }
 
-        let handle = self.runner.run_with(task, assignment);
+        let earlier_runs = earlier_leases.iter().filter_map(|earlier| self.handles.get(earlier)).cloned().collect();
+        let handle = self.runner.run_with(task, assignment, earlier_runs);
         self.events.push(self.next_event_of(lease, handle.clone()));
         self.handles.insert(lease, handle.clone());
 

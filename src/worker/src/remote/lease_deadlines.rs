@@ -9,6 +9,9 @@ use raftq_common::clock::boottime::Boottime;
 /// A lease expires this much earlier for commands than for the cluster. SIGTERM, the grace period and SIGKILL must fit
 /// in this margin, if the lease is long enough.
 const MARGIN: Duration = Duration::from_millis(1500);
+/// Only a rejected renewal tells a worker that an eviction or a restore has ended its lease. A long lease therefore
+/// tolerates a longer outage, but is renewed as often as the default lease.
+const RENEWAL_INTERVAL_MS_MAX: u64 = 20_000;
 
 #[derive(Default)]
 pub struct LeaseRenewals(BTreeMap<LeaseId, LeaseRenewal>);
@@ -31,7 +34,7 @@ impl LeaseRenewals {
     pub fn insert(&mut self, lease: LeaseId, lease_ms: u64, sent_at: Boottime) -> Boottime {
         self.0.insert(
             lease,
-            LeaseRenewal { lease_ms, touch_at: sent_at.after_ms(lease_ms / 3), time_limit: Boottime::NEVER },
+            LeaseRenewal { lease_ms, touch_at: next_renewal(sent_at, lease_ms), time_limit: Boottime::NEVER },
         );
         valid_until(sent_at, lease_ms)
     }
@@ -50,11 +53,11 @@ impl LeaseRenewals {
         self.0.retain(|lease, _| is_held(*lease));
     }
 
-    /// The leases to touch now. Each is due again after a third of its length.
+    /// Returns the leases to touch now, and schedules their next renewals.
     pub fn take_due(&mut self, now: Boottime) -> Vec<LeaseId> {
         let due = self.0.iter_mut().filter(|(_, renewal)| renewal.due_at() <= now);
         due.map(|(lease, renewal)| {
-            renewal.touch_at = now.after_ms((renewal.lease_ms / 3).max(1));
+            renewal.touch_at = next_renewal(now, renewal.lease_ms);
             if renewal.time_limit <= now {
                 renewal.time_limit = Boottime::NEVER;
             }
@@ -66,6 +69,10 @@ impl LeaseRenewals {
     pub fn next_due(&self) -> Option<Boottime> {
         self.0.values().map(LeaseRenewal::due_at).min()
     }
+}
+
+fn next_renewal(renewed_at: Boottime, lease_ms: u64) -> Boottime {
+    renewed_at.after_ms((lease_ms / 3).clamp(1, RENEWAL_INTERVAL_MS_MAX))
 }
 
 fn valid_until(sent_at: Boottime, lease_ms: u64) -> Boottime {
@@ -87,5 +94,15 @@ mod tests {
         assert_eq!(renewals.record_renewal(lease, at(21_000)), Some(at(79_500)));
         renewals.retain(|held| held != lease);
         assert_eq!((renewals.next_due(), renewals.record_renewal(lease, at(0))), (None, None));
+    }
+
+    #[test]
+    fn long_lease_renews_every_20_seconds_and_keeps_its_deadline() {
+        let at = Boottime::from_ms;
+        let mut renewals = LeaseRenewals::default();
+
+        assert_eq!(renewals.insert(LeaseId(1), 3_600_000, at(0)), at(3_598_500));
+        assert_eq!(renewals.take_due(at(20_000)), [LeaseId(1)]);
+        assert_eq!(renewals.next_due(), Some(at(40_000)));
     }
 }

@@ -246,11 +246,12 @@ impl Runner {
 
     /// Starts a task. An invalid task produces a report that describes the error.
     pub fn run(&self, task: Task) -> TaskHandle {
-        self.run_with(task, ResourceAssignment::default())
+        self.run_with(task, ResourceAssignment::default(), Vec::new())
     }
 
-    /// Starts a task, and tells its command which cores and devices to use.
-    pub fn run_with(&self, task: Task, assignment: ResourceAssignment) -> TaskHandle {
+    /// Starts a task once the process trees of `earlier_runs` are gone, and tells its command which cores and devices
+    /// to use.
+    pub fn run_with(&self, task: Task, assignment: ResourceAssignment, earlier_runs: Vec<TaskHandle>) -> TaskHandle {
         let lease = task.lease.0;
         let lease_deadline = match task.permit {
             RunPermit::Leadership => None,
@@ -271,6 +272,11 @@ impl Runner {
 
         let shared = self.shared.clone();
         self.shared.background_tasks.spawn(async move {
+            // A stopped task need not wait, because its attempt starts no command.
+            for earlier_run in earlier_runs {
+                state.stopped.run_until_cancelled(earlier_run.wait()).await;
+            }
+
             let report = run_attempt(&shared, task, &assignment, &state, exit_receiver).await;
             // Publish the report before updating the count, so that a caller that waits for zero finds every report.
             report_sender.send_replace(Some(Arc::new(report)));

@@ -175,6 +175,15 @@ impl LeaseTable {
         self.entries.get(&lease).filter(|entry| entry.stage != LeaseStage::Reported).map(|entry| entry.grant)
     }
 
+    /// Returns the job's leases before `lease` whose commands are running, are still stopping, or might yet start.
+    pub fn earlier_leases(&self, job: JobId, lease: LeaseId) -> Vec<LeaseId> {
+        self.entries
+            .range(..lease)
+            .filter(|(_, entry)| entry.grant.job == job && entry.stage != LeaseStage::Reported)
+            .map(|(earlier, _)| *earlier)
+            .collect()
+    }
+
     /// Whether the job waits for the queue to confirm its start.
     pub fn is_reserved(&self, lease: LeaseId) -> bool {
         self.stage(lease) == Some(LeaseStage::Reserved)
