@@ -33,7 +33,9 @@ pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
                 "`raftq kill ID...` takes no signal: it sends SIGTERM, and SIGKILL after 5 s; run it again to kill immediately"
                     .into(),
             ),
-            ContextValue::String(flag) => unknown_flag_hint(flag, error, words).or_else(|| field_flag_hint(flag, words)),
+            ContextValue::String(flag) => unknown_flag_hint(flag, error, words)
+                .or_else(|| concurrency_hint(flag, words))
+                .or_else(|| field_flag_hint(flag, words)),
             _ => None,
         },
         ErrorKind::ValueValidation => match error.get(ContextKind::InvalidValue)? {
@@ -45,7 +47,7 @@ pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
 }
 
 /// Commands of other tools that have no single counterpart here, or one with a different name.
-const FOREIGN_COMMANDS: [(&str, &str); 18] = [
+const FOREIGN_COMMANDS: [(&str, &str); 22] = [
     ("sbatch", "use `raftq submit job.sh`"),
     ("srun", "use `raftq submit --follow -- COMMAND`"),
     ("squeue", "use `raftq list`, and `raftq list --waiting` shows only waiting jobs"),
@@ -62,6 +64,10 @@ const FOREIGN_COMMANDS: [(&str, &str); 18] = [
     ("get", "`raftq list` shows jobs, `raftq show ID` one of them"),
     ("describe", "use `raftq show ID`"),
     ("version", "use `raftq --version`, and `raftq cluster status` for the nodes"),
+    ("purge", "`raftq cancel -q QUEUE` cancels a queue's waiting jobs, `raftq delete -q QUEUE` deletes its jobs"),
+    ("update", "use `raftq edit ID...`"),
+    ("backup", "use `raftq cluster backup`"),
+    ("restore", "use `raftq cluster restore`"),
     ("cron", "use `raftq schedule`"),
     ("exec", "use `raftq submit --follow -- COMMAND`"),
 ];
@@ -122,6 +128,19 @@ fn field_flag_hint(flag: &str, words: &[OsString]) -> Option<String> {
     let has_filter = command.get_arguments().any(|argument| argument.get_long() == Some("filter"));
     has_filter
         .then(|| format!("unknown flag `--{name}`: to select by this field, use `--filter '{} = VALUE'`", field.name()))
+}
+
+/// What `--concurrency` means for each command. For a worker, clap would suggest `--cores`.
+const CONCURRENCY_HINTS: [(&str, &str); 2] = [
+    ("worker", "use `raftq worker --slots N`"),
+    ("queue", "create a limit group with `raftq limit set NAME MAX`, and submit the jobs with `--limit NAME`"),
+];
+
+/// Handles `raftq worker --concurrency 4`.
+fn concurrency_hint(flag: &str, words: &[OsString]) -> Option<String> {
+    let name = flag.split('=').next().filter(|name| *name == "--concurrency")?;
+    let (_, meant) = CONCURRENCY_HINTS.iter().find(|(command, _)| args_after_command(command, words).is_some())?;
+    Some(format!("unknown flag `{name}`: {meant}"))
 }
 
 /// Handles `raftq priority 17 high`.
@@ -324,6 +343,12 @@ mod tests {
             ("schedule set poll --every 2h", "--replace"),
             ("worker pause w1", "`raftq pause --worker ID`"),
             ("version", "raftq --version"),
+            ("purge mail", "`raftq delete -q QUEUE`"),
+            ("update 17", "`raftq edit 17`"),
+            ("backup", "`raftq cluster backup`"),
+            ("restore", "`raftq cluster restore`"),
+            ("worker --concurrency=4", "--slots N"),
+            ("queue set worker --concurrency 4", "`raftq limit set NAME MAX`"),
             ("status 2", "`raftq show 2`"),
             ("list --kind mail", "--filter 'kind = VALUE'"),
             ("retry --exit-code=3", "--filter 'exit_code = VALUE'"),
