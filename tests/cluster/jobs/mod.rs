@@ -13,6 +13,7 @@ mod lists;
 mod mailer;
 mod offers;
 mod processing;
+mod progress;
 mod queue_wide;
 mod registry;
 mod resubmit;

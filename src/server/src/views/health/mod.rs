@@ -7,7 +7,9 @@ pub mod exec_disabled;
 pub mod failing;
 pub mod gpus;
 mod queues;
+pub mod schedules;
 pub mod stalled_queue;
+pub mod unclaimed;
 mod unserved;
 
 use std::sync::Arc;
@@ -54,6 +56,9 @@ pub struct HealthInputs<'a> {
     /// The problems with the members' certificates.
     pub certificates: Vec<HealthProblemView>,
     pub failing: Vec<FailingQueue>,
+    pub blocked_schedules: Vec<HealthProblemView>,
+    /// The idle workers that have stopped claiming jobs, in order. Only the leader knows them.
+    pub workers_without_claims: Vec<Box<str>>,
     /// Whether this node has just rejected writes because it is overloaded.
     pub is_shedding: bool,
 }
@@ -67,6 +72,8 @@ pub fn check_health(state: &State, status: &RaftStatus, inputs: HealthInputs<'_>
     problems.extend(inputs.no_outputs.map(|why| output_problem(status.id, &why)));
     problems.extend(inputs.is_shedding.then(overload_problem));
     problems.extend(failing_queue_problems(&inputs.failing));
+    problems.extend(unclaimed::unclaimed_job_problems(state, &inputs.workers_without_claims, now, scope));
+    problems.extend(inputs.blocked_schedules);
     problems.extend(queue_problems(state, now, scope));
     problems.sort_by_key(|problem| problem.level);
     let level = problems.first().map_or(HealthLevel::Ok, |worst| worst.level);

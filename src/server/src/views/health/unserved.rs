@@ -24,17 +24,31 @@ const FUNCTIONS_NAMED_MAX: usize = 3;
 
 /// Returns the number of waiting jobs and the problem, for each queue's functions and for its other jobs.
 pub fn unserved_jobs(state: &State, now: WallMs, is_seen: &impl Fn(&str) -> bool) -> Vec<(usize, HealthProblemView)> {
-    let open = state.queues().map(|(name, _)| name).filter(|name| !state.is_paused(name) && is_seen(name));
-    let ready = open.flat_map(|name| state.ready_job_per_kind(name).take(KINDS_PER_QUEUE_MAX));
-    let mut waiting: Vec<&Job> = ready.filter(|job| job.changed_at.0 + UNSERVED_MS < now.0).collect();
-    waiting.sort_unstable_by_key(|job| (job.changed_at, job.id));
+    // A worker does not have to register, so its leases also show what it serves.
+    let mut served = BTreeSet::new();
+    for worker in state.unregistered_holders().into_iter().filter(|worker| !state.is_silent_holder(worker)) {
+        served.extend(state.leased_jobs(worker).map(|job| (&*job.shape.queue, kind_of(job))));
+    }
+
     let mut groups: BTreeMap<(&str, bool), Vec<&Job>> = BTreeMap::new();
-    for job in waiting.into_iter().take(KINDS_CHECKED_MAX) {
-        if state.wait_reasons(job.id).contains(&WaitReason::NoWorker) {
+    for job in overdue_jobs(state, now, is_seen) {
+        let is_served = served.contains(&(&*job.shape.queue, kind_of(job)));
+        if !is_served && state.wait_reasons(job.id).contains(&WaitReason::NoWorker) {
             groups.entry((&job.shape.queue, function_name(kind_of(job)).is_some())).or_default().push(job);
         }
     }
     groups.values().map(|examples| describe(state, examples, is_seen)).collect()
+}
+
+/// Returns a job of each queue and kind that has been ready for [`UNSERVED_MS`], longest wait first.
+pub fn overdue_jobs<'a>(state: &'a State, now: WallMs, is_seen: &impl Fn(&str) -> bool) -> Vec<&'a Job> {
+    let open = state.queues().map(|(name, _)| name).filter(|name| !state.is_paused(name) && is_seen(name));
+    let ready = open.flat_map(|name| state.ready_job_per_kind(name).take(KINDS_PER_QUEUE_MAX));
+
+    let mut waiting: Vec<&Job> = ready.filter(|job| job.changed_at.0 + UNSERVED_MS < now.0).collect();
+    waiting.sort_unstable_by_key(|job| (job.changed_at, job.id));
+    waiting.truncate(KINDS_CHECKED_MAX);
+    waiting
 }
 
 /// `1 job is waiting` or `2 jobs are waiting`.
@@ -162,5 +176,15 @@ mod tests {
         queue.submit(json!({ "kind": "digest" }));
         queue.register("old", &json!({ "kind": "typescript" }));
         assert!(problems(&queue).is_empty());
+    }
+
+    #[test]
+    fn backlog_of_a_busy_unregistered_worker_is_served() {
+        let mut queue = TestQueue::default();
+        queue.submit_all(&["digest", "digest", "zip"].map(|kind| json!({ "kind": kind })));
+
+        queue.claim(&json!({ "worker": { "id": "w" }, "queues": ["default"], "start": true }));
+
+        assert_eq!(problems(&queue)[0].kinds, ["zip"]);
     }
 }

@@ -20,19 +20,23 @@
 //! the same idempotency key get the same response, so when one of them may have taken jobs, the others are woken to
 //! fetch that response.
 
+mod idle_workers;
 mod rivals;
 mod sharing;
 #[cfg(test)]
 mod tests;
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::{Arc, Mutex, MutexGuard, atomic::AtomicBool},
     time::{Duration, Instant},
 };
 
 use raftq_core::State;
-use raftq_types::command::{Claim, ClaimTarget, CommandRequest};
+use raftq_types::{
+    command::{Claim, ClaimTarget, CommandRequest},
+    ids::WallMs,
+};
 use tokio::sync::Notify;
 
 pub use sharing::SharedAttempt;
@@ -107,6 +111,8 @@ struct WaitingClaims {
     due_queues: BTreeSet<Arc<str>>,
     /// The workers that have free slots but no waiting claim, by name.
     recent_offers: HashMap<Box<str>, rivals::RecentOffer>,
+    /// The first heartbeat since the last claim, for each worker that holds no job ([`idle_workers`]).
+    idle_since: BTreeMap<Box<str>, WallMs>,
 }
 
 #[derive(Default)]
@@ -246,6 +252,7 @@ impl ClaimQueue {
         let mut waiting = self.lock();
         waiting.woken.clear();
         waiting.recent_offers.clear();
+        waiting.idle_since.clear();
         for entry in waiting.claims.values_mut() {
             entry.phase = Phase::Closed;
             entry.notify.notify_one();

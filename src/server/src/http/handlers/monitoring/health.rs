@@ -26,6 +26,8 @@ use crate::{
             self, HealthInputs,
             failing::{self, FailingQueue},
             reachability_unknown,
+            schedules::blocked_schedule_problems,
+            unclaimed::CLAIM_GAP_MS_MAX,
         },
         jobs::read::query_state,
     },
@@ -55,6 +57,7 @@ pub async fn health_report(call: ApiRequest) -> JsonResult<HealthResponse> {
         certificates.extend(outdated.value);
     }
 
+    let claim_cutoff = WallMs(now.0.saturating_sub(CLAIM_GAP_MS_MAX));
     let inputs = HealthInputs {
         now,
         scope: scope.as_ref(),
@@ -63,6 +66,8 @@ pub async fn health_report(call: ApiRequest) -> JsonResult<HealthResponse> {
         notes,
         certificates,
         failing,
+        blocked_schedules: blocked_schedule_problems(&view, scope.as_ref()),
+        workers_without_claims: call.http.waiters.claims.workers_without_claims(claim_cutoff),
         is_shedding,
     };
     let status = node.status();

@@ -137,6 +137,7 @@ async fn wait_for_work(call: &ApiRequest, offer: &Arc<Offer>, until: Instant) ->
 }
 
 pub(super) fn record_response(call: &ApiRequest, claim: &Claim, grants: &Grants) {
+    call.http.waiters.claims.record_claim(&claim.worker);
     if call.http.waiters.claims.may_have_rivals() && grants.iter().all(Result::is_ok) {
         call.http.waiters.claims.record_response(claim, grants.len());
     }

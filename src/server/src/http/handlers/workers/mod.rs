@@ -17,6 +17,7 @@ use raftq_raft::Consistency;
 use raftq_types::{
     applied::CommandResponse,
     command::{Command, WorkerChange, WorkerRegistration},
+    ids::WallMs,
     refusal::Refusal,
 };
 use serde_json::value::RawValue;
@@ -70,6 +71,11 @@ fn decode_request(body: &[u8]) -> Result<WorkerRequest, Refusal> {
 pub async fn put(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<WorkerRegisteredResponse> {
     let request = call.decode_with(|body| Ok(decode_request(body)?)).await?;
     let change = request.into_queue(id.as_str().into(), call.http.node.feature_level())?;
+    if call.http.is_leader() {
+        let now = WallMs(call.http.node.clock().wall_ms());
+        call.http.node.with_state(|reading| call.http.waiters.claims.record_heartbeat(reading.state(), &id, now));
+    }
+
     let response = JsonResponse::json(&WorkerRegisteredResponse { id });
     if let WorkerChange::Register(registration) = &change
         && let Some(index) = wait_for_other_heartbeats(&call, registration).await?

@@ -2,6 +2,7 @@
 
 mod explanation;
 pub(super) mod history;
+pub mod limit_holders;
 pub mod obstacles;
 mod root_causes;
 
@@ -30,6 +31,7 @@ pub struct WhyContext {
     buried: Vec<Blocker>,
     buried_states: BTreeMap<JobId, JobState>,
     obstacles: Vec<Obstacle>,
+    limit_holders: Vec<String>,
     /// What to do about the job's worker, if it shows no sign of life.
     silence: Option<String>,
     root_causes: root_causes::RootCauses,
@@ -38,7 +40,7 @@ pub struct WhyContext {
 impl WhyContext {
     /// The job may have been read earlier.
     pub fn collect(view: &impl Stepwise, job: &Job, redaction: &Redaction) -> Self {
-        let direct_causes = view.step(|state, _| {
+        let direct_causes = view.step(|state, rows| {
             let job = state.job(job.id).filter(|current| current.status() == job.status())?;
             let buried = read::buried_in_awaited_groups(state, job.id);
             Some(Self {
@@ -46,6 +48,7 @@ impl WhyContext {
                 buried,
                 silence: describe_silence(state, job),
                 obstacles: obstacles::collect(state, job),
+                limit_holders: limit_holders::describe(state, job.id, &|holder| redaction.is_job_visible(rows, holder)),
                 root_causes: root_causes::RootCauses::default(),
             })
         });
@@ -66,7 +69,7 @@ fn describe_silence(state: &State, job: &Job) -> Option<String> {
 /// Builds the explanation for a job that was read with [`Field::HeldBy`]. The result is a [`WhyResponse`] with sorted
 /// fields, as every release has sent it.
 pub fn explain_job(rows: &dyn RowReader, parts: &mut JobDetails, context: WhyContext, redaction: &Redaction) -> Value {
-    let WhyContext { buried, buried_states, obstacles, silence, root_causes } = context;
+    let WhyContext { buried, buried_states, obstacles, limit_holders, silence, root_causes } = context;
     parts.blocked_by.extend(buried);
     parts.blocker_states.extend(buried_states);
     redaction.redact_blockers(rows, parts);
@@ -81,7 +84,12 @@ pub fn explain_job(rows: &dyn RowReader, parts: &mut JobDetails, context: WhyCon
         id: parts.job.id.0,
         status: parts.job.status().name().to_owned(),
         why,
-        explanation: explanation::explain(rows, parts).into_iter().chain(silence).chain(caveat).collect(),
+        explanation: explanation::explain(rows, parts)
+            .into_iter()
+            .chain(limit_holders)
+            .chain(silence)
+            .chain(caveat)
+            .collect(),
         wait_reasons: std::mem::take(&mut parts.wait_reasons),
         ready_at: parts.ready_at.map(|at| at.0),
         version: parts.job.version.0,

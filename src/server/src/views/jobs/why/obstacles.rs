@@ -135,6 +135,13 @@ pub fn busy_slots(state: &State, job: &Job) -> Option<BusySlots> {
     (busy.slots > 0).then_some(busy)
 }
 
+/// Returns whether a remote worker has announced that it runs such jobs. An autoscaler only starts other workers.
+pub fn is_expected_to_claim(state: &State, worker: &str, job: &Job) -> bool {
+    let info = || reported_info(state.workers().get(worker)?, job);
+    state.worker_placement(job, worker).is_some_and(|placement| placement.can_run_now())
+        && info().is_some_and(|info| info.metadata.runners.is_none())
+}
+
 fn busy_remote_slots(state: &State, job: &Job) -> Option<u32> {
     let workers = eligible_workers(state, job);
     let workers = workers.filter_map(|(name, worker)| Some((name, reported_info(worker, job)?.slots)));

@@ -387,3 +387,25 @@ fn explain_beyond_buried_limit_says_that_it_is_partial() {
         assert_eq!(lines.iter().any(|line| line == PARTIAL_SEARCH), is_partial, "{lines:?}");
     }
 }
+
+#[test]
+fn full_limit_names_its_holders_only_to_readers_who_can_see_them() {
+    for (max, expected) in [
+        (1, "job 1 holds limit group db"),
+        (2, "jobs 1, 2 hold limit group db"),
+        (5, "jobs 1, 2, 3 and 2 more hold limit group db"),
+    ] {
+        let mut queue = TestQueue::default();
+        for _ in 0..max {
+            queue.submit(json!({ "kind": "x", "limits": [format!("db:{max}")] }));
+            claim(&mut queue).expect("the group has room");
+        }
+        let waiting = queue.submit(json!({ "kind": "x", "queue": "mail", "limits": ["db"] }));
+
+        let lines = explain(&queue, waiting, &Redaction::default()).explanation;
+        assert_eq!(lines.last().unwrap(), expected);
+
+        let restricted = Redaction { scope: Some(reader_scope("mail")), ..Redaction::default() };
+        assert_eq!(explain(&queue, waiting, &restricted).explanation, lines[..lines.len() - 1]);
+    }
+}
