@@ -23,17 +23,10 @@ tests:
       - { series: 'raftq_certificate_expires_seconds{instance="a",use="api"}', values: "2592000x180" }
       - { series: 'raftq_certificate_reload_failed{instance="a"}', values: "0x180" }
       - { series: 'raftq_insecure{instance="a"}', values: "0x180" }
-      - { series: 'raftq_live_jobs_max{instance="a"}', values: "1000000x180" }
-      - { series: 'raftq_drained{instance="a"}', values: "0x180" }
-      - { series: 'raftq_all_paused{instance="a"}', values: "0x30 1x60 0x90" }
+      - { series: 'raftq_health_problems{instance="a",code="all_paused",level="critical"}', values: "_x30 1x60 stale" }
       - { series: 'raftq_version{instance="a",version="0.5.0"}', values: "1x180" }
-      - { series: 'raftq_token_expires_seconds{instance="a",token="k3f9x2ab"}', values: "2592000x180" }
       - { series: 'raftq_queue_oldest_waiting_seconds{instance="a",queue="etl"}', values: "20x180" }
-      - { series: 'raftq_jobs{instance="a",status="queued"}', values: "5x180" }
       - { series: 'raftq_jobs{instance="a",status="buried"}', values: "2x180" }
-      - { series: 'raftq_jobs{instance="a",status="running"}', values: "0x180" }
-      - { series: 'raftq_workers{instance="a",last_seen="1m"}', values: "3x180" }
-      - { series: 'raftq_leases_granted_total{instance="a"}', values: "0x180" }
       - { series: 'raftq_jobs_ended_total{instance="a",status="success"}', values: "0+100x180" }
       - { series: 'raftq_jobs_given_up_total{instance="a",reason="exit_nonzero"}', values: "0+5x180" }
       - { series: 'raftq_jobs_given_up_total{instance="a",reason="lost_contact"}', values: "0x180" }
@@ -63,17 +56,8 @@ tests:
       - { series: 'raftq_log_sync_seconds_count{instance="d"}', values: "_x60 0 20 20x118" }
       - { series: 'raftq_queue_oldest_waiting_seconds{instance="a",queue="etl"}', values: "20x180" }
       - { series: 'raftq_queue_oldest_waiting_seconds{instance="d",queue="etl"}', values: "_x60 90000x3 20x117" }
-      - { series: 'raftq_jobs{instance="a",status="queued"}', values: "5x180" }
-      - { series: 'raftq_jobs{instance="d",status="queued"}', values: "_x60 0 3 5x118" }
-      - { series: 'raftq_jobs{instance="a",status="running"}', values: "0x180" }
-      - { series: 'raftq_jobs{instance="d",status="running"}', values: "_x60 0x120" }
       - { series: 'raftq_jobs{instance="a",status="buried"}', values: "7x180" }
       - { series: 'raftq_jobs{instance="d",status="buried"}', values: "_x60 0 3 7x118" }
-      # Its workers speak HTTP and do not register.
-      - { series: 'raftq_workers{instance="a",last_seen="1m"}', values: "0x180" }
-      - { series: 'raftq_workers{instance="d",last_seen="1m"}', values: "_x60 0x120" }
-      - { series: 'raftq_leases_granted_total{instance="a"}', values: "900000+1x180" }
-      - { series: 'raftq_leases_granted_total{instance="d"}', values: "_x60 0 500000 900062+1x118" }
       - { series: 'raftq_jobs_ended_total{instance="a",status="success"}', values: "800000+100x180" }
       - { series: 'raftq_jobs_ended_total{instance="d",status="success"}', values: "_x60 0 400000 806200+100x118" }
       - { series: 'raftq_jobs_given_up_total{instance="a",reason="exit_nonzero"}', values: "20+5x180" }
@@ -105,16 +89,8 @@ tests:
       - { series: 'raftq_member_lag{instance="a",member="2"}', values: "0x59 200000 0x19 stale" }
       - { series: 'raftq_queue_oldest_waiting_seconds{instance="a",queue="etl"}', values: "20x79 stale 20x100" }
       - { series: 'raftq_queue_oldest_waiting_seconds{instance="b",queue="etl"}', values: "20x59 stale 4000 20x119" }
-      - { series: 'raftq_jobs{instance="a",status="queued"}', values: "5x79 stale 5x100" }
-      - { series: 'raftq_jobs{instance="b",status="queued"}', values: "5x59 stale 5x120" }
-      - { series: 'raftq_jobs{instance="a",status="running"}', values: "0x79 stale 0x100" }
-      - { series: 'raftq_jobs{instance="b",status="running"}', values: "0x59 stale 0x120" }
       - { series: 'raftq_jobs{instance="a",status="buried"}', values: "2x79 stale 2x100" }
       - { series: 'raftq_jobs{instance="b",status="buried"}', values: "2x59 stale 9 2x119" }
-      - { series: 'raftq_workers{instance="a",last_seen="1m"}', values: "0x79 stale 0x100" }
-      - { series: 'raftq_workers{instance="b",last_seen="1m"}', values: "0x59 stale 0x120" }
-      - { series: 'raftq_leases_granted_total{instance="a"}', values: "900000+1x78 stale 900080+1x99" }
-      - { series: 'raftq_leases_granted_total{instance="b"}', values: "900000+1x58 stale 900060+1x119" }
       - { series: 'raftq_jobs_ended_total{instance="a",status="success"}', values: "800000+100x78 stale 808000+100x99" }
       - { series: 'raftq_jobs_ended_total{instance="b",status="success"}', values: "800000+100x58 stale 806000+100x119" }
       - { series: 'raftq_jobs_given_up_total{instance="a",reason="exit_nonzero"}', values: "400+5x78 stale 0+5x99" }
@@ -191,16 +167,12 @@ tests:
       - { series: 'raftq_certificate_reload_failed{instance="a"}', values: "1x60" }
       - { series: 'raftq_left_out_index{instance="a"}', values: "0x40 812x20" }
       - { series: 'raftq_insecure{instance="a"}', values: "1x60" }
-      - { series: 'raftq_live_jobs_max{instance="a"}', values: "50x60" }
-      - { series: 'raftq_token_expires_seconds{instance="a",token="k3f9x2ab"}', values: "864000x60" }
+      - { series: 'raftq_health_problems{instance="a",code="nearly_full",level="warning"}', values: "1x60" }
+      - { series: 'raftq_health_problems{instance="a",code="tokens_expiring",level="warning"}', values: "1x60" }
       - { series: 'raftq_queue_oldest_waiting_seconds{instance="a",queue="etl"}', values: "4000x60" }
-      - { series: 'raftq_jobs{instance="a",status="queued"}', values: "5x60" }
       - { series: 'raftq_jobs{instance="a",status="buried"}', values: "2+1x60" }
-      - { series: 'raftq_jobs{instance="a",status="running"}', values: "0x60" }
-      - { series: 'raftq_workers_troubled{instance="a"}', values: "1x60" }
-      - { series: 'raftq_workers{instance="a",last_seen="1m"}', values: "0x60" }
-      - { series: 'raftq_leases_granted_total{instance="a"}', values: "900000x60" }
-      - { series: 'raftq_leases_granted_total{instance="b"}', values: "_x42 0 900000x17" }
+      - { series: 'raftq_health_problems{instance="a",code="worker_trouble",level="warning"}', values: "1x60" }
+      - { series: 'raftq_health_problems{instance="a",code="no_worker",level="critical",queue="etl"}', values: "1x60" }
       - { series: 'raftq_jobs_ended_total{instance="a",status="success"}', values: "800000+2x60" }
       - { series: 'raftq_jobs_ended_total{instance="b",status="success"}', values: "_x42 0 800086+2x17" }
       - { series: 'raftq_jobs_given_up_total{instance="a",reason="exit_nonzero"}', values: "0+1x60" }
@@ -241,8 +213,7 @@ tests:
     input_series:
       - { series: 'raftq_has_leader{instance="a"}', values: "1x60" }
       - { series: 'raftq_has_leader{instance="b"}', values: "1x60" }
-      - { series: 'raftq_workers_troubled{instance="a"}', values: "1x29 0x30" }
-      - { series: 'raftq_workers_troubled{instance="b"}', values: "1x29 0x30" }
+      - { series: 'raftq_health_problems{instance="a",code="worker_trouble",level="warning"}', values: "1x29 stale" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -309,7 +280,7 @@ tests:
     input_series:
       - { series: 'raftq_has_leader{instance="a"}', values: "1x1560" }
       - { series: 'raftq_last_backup_seconds{instance="a"}', values: "0+60x1560" }
-      - { series: 'raftq_drained{instance="a"}', values: "1x1560" }
+      - { series: 'raftq_health_problems{instance="a",code="closed",level="critical"}', values: "1x1560" }
       - { series: 'raftq_version{instance="a",version="0.5.0"}', values: "1x1560" }
       - { series: 'raftq_version{instance="b",version="0.4.0"}', values: "1x1560" }
     promql_expr_test:
@@ -365,3 +336,19 @@ tests:
         exp_samples:
           - { labels: '{alertname="RaftqGpuSuspected"}', value: 1 }
           - { labels: '{alertname="RaftqOverloaded"}', value: 1 }
+
+  - name: a health problem is reported by its level, unless it is brief or deliberate
+    interval: 1m
+    input_series:
+      - { series: 'raftq_health_problems{instance="a",code="job_unclaimed",level="critical",queue="mail"}', values: "1x10" }
+      - { series: 'raftq_health_problems{instance="a",code="schedule_blocked",level="warning"}', values: "1x10" }
+      - { series: 'raftq_health_problems{instance="a",code="worker_silent",level="warning"}', values: "1x10" }
+      - { series: 'raftq_health_problems{instance="a",code="members_change",level="warning"}', values: "1x2 stale" }
+      - { series: 'raftq_health_problems{instance="a",code="queue_paused",level="warning",queue="etl"}', values: "1x10" }
+    promql_expr_test:
+      - expr: count by (alertname, code, severity) (max_over_time(ALERTS{alertstate="firing"}[10m]))
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="RaftqUnhealthy",code="job_unclaimed",severity="page"}', value: 1 }
+          - { labels: '{alertname="RaftqUnhealthy",code="schedule_blocked",severity="ticket"}', value: 1 }
+          - { labels: '{alertname="RaftqUnhealthy",code="worker_silent",severity="ticket"}', value: 1 }

@@ -17,6 +17,9 @@
 # `help` names the page that says what to do, and its part. The pages are in docs/, and in /usr/share/doc/raftq/ on each
 # machine with the package. alerts-test.yml plays each alert.
 #
+# Rules on raftq_health_problems agree with `raftq status`. The other rules cover trends, early warnings, details that
+# need their own labels, and failures that the leader cannot report.
+#
 # All nodes hold the same queue. But one that was added or restarted has an old state until it has caught up, and one that
 # is cut off keeps it. So rules about the queue take the highest number of the nodes that know a leader, and only then
 # look at how it has changed.
@@ -47,6 +50,18 @@ groups:
         annotations:
           summary: Node {{ $labels.member }} does not answer the leader. `raftq cluster status` says why. With three nodes, the next loss stops the cluster.
           help: "operations/runbooks.md#one-machine-is-down"
+
+      - alert: RaftqUnhealthy
+        # An operator chose the problems on the first line. The others that are excluded have their own rules.
+        expr: >-
+          max by (code, level, queue) (raftq_health_problems{code!~"queue_paused|pool_off",
+          code!~"no_leader|member_silent|member_behind|disks_low|disks_full|clocks|full|nearly_full|closed|all_paused",
+          code!~"no_worker|worker_trouble|attempts_failing|gpu_suspected|overloaded|tokens_expiring|fault|buried"}) > 0
+        for: 5m
+        labels: { severity: '{{ if eq $labels.level "critical" }}page{{ else }}ticket{{ end }}' }
+        annotations:
+          summary: The health check reports {{ $labels.code }}. `raftq status` shows the cause and the remedy.
+          help: "operations/monitoring.md#health-problems"
 
       - alert: RaftqLeaderChanges
         expr: increase(max(raftq_term)[15m:15s]) > 3
@@ -97,15 +112,16 @@ groups:
           help: "reference/output-storage.md#output-storage"
 
       - alert: RaftqQueueFillsUp
-        expr: sum by (instance) (raftq_jobs) > on (instance) 0.9 * raftq_live_jobs_max and on (instance) raftq_has_leader == 1
+        expr: max(raftq_health_problems{code=~"full|nearly_full"}) > 0
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: "{{ $value | humanize }} jobs have not ended yet. New ones are refused when the cluster has `--live-jobs-max` of `raftq policy`."
+          summary: "The number of unfinished jobs is near its limit. New ones are refused when the cluster has `--live-jobs-max` of `raftq policy`."
           help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqClosed
-        expr: max(raftq_drained and on (instance) raftq_has_leader == 1) == 1 or max(raftq_all_paused and on (instance) raftq_has_leader == 1) == 1
+        # The range bridges a change of the leader, which would otherwise restart the two hours.
+        expr: max(max_over_time(raftq_health_problems{code=~"closed|all_paused"}[2m])) > 0
         for: 2h
         labels: { severity: ticket }
         annotations:
@@ -154,16 +170,16 @@ groups:
           help: "operations/certificates.md#automatic-renewal"
 
       - alert: RaftqTokenEnds
-        expr: min by (token) (raftq_token_expires_seconds) - time() < 14 * 86400
+        expr: max(raftq_health_problems{code="tokens_expiring"}) > 0
         for: 10m
         labels: { severity: ticket }
         annotations:
-          summary: "Token {{ $labels.token }} ends in {{ $value | humanizeDuration }}. `raftq token list` says whose it is, and `raftq token renew` makes a new one."
+          summary: A token expires within two weeks. Find it with `raftq token list`, and renew it with `raftq token renew`.
           help: "operations/tokens.md#tokens"
 
       - alert: RaftqFails
         # A node that is new, or was away, hears of it later than the others.
-        expr: max(raftq_put_off) > 0 or min(changes(raftq_left_out_index[1h])) > 0
+        expr: max(raftq_health_problems{code="fault"}) > 0 or min(changes(raftq_left_out_index[1h])) > 0
         labels: { severity: ticket }
         annotations:
           summary: raftq itself fails on something, and leaves it out. The log of each node says on what; please report it.
@@ -187,20 +203,15 @@ groups:
           help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqNoWorkers
-        # Workers that speak HTTP need not register. So nobody holds a job either, and none was handed out.
-        expr: >-
-          max(raftq_jobs{status="queued"}) > 0
-          and max(raftq_workers{last_seen="1m"}) == 0
-          and max(raftq_jobs{status=~"reserved|running|canceling"}) == 0
-          and increase(max(raftq_leases_granted_total)[10m:1m]) == 0
-        for: 10m
+        expr: max by (queue) (raftq_health_problems{code="no_worker"}) > 0
+        for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: Jobs wait, and no worker is there to take them.
+          summary: Jobs wait in queue {{ $labels.queue }}, and no worker serves them. `raftq status` says which worker to start.
           help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqWorkerTroubled
-        expr: max(raftq_workers_troubled and on (instance) raftq_has_leader == 1) > 0
+        expr: max(raftq_health_problems{code="worker_trouble"}) > 0
         for: 2m
         labels: { severity: ticket }
         annotations:

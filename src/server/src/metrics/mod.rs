@@ -1,6 +1,7 @@
 //! The node and queue metrics served at `/metrics`. Request metrics are counted where the requests are served.
 
 mod attempts;
+mod health;
 mod overload;
 mod prometheus;
 mod queues;
@@ -8,6 +9,7 @@ mod settings;
 
 use std::collections::BTreeMap;
 
+use raftq_api::HealthProblemView;
 use raftq_common::{
     os::stderr,
     tls::{ActiveCertificate, TlsPorts},
@@ -41,6 +43,8 @@ pub struct MetricSources<'a> {
     pub auth: AuthMode,
     pub attempts: &'a BTreeMap<SeriesKey, SeriesCounters>,
     pub failing: &'a [FailingQueue],
+    /// The result of the health check. Empty unless this node is the leader.
+    pub problems: &'a [HealthProblemView],
 }
 
 /// Writes the metrics. `view` is `None` if the state can't be read right now.
@@ -50,7 +54,8 @@ pub fn write(
     scope: Option<&ReadScope>,
     text: &mut PrometheusWriter,
 ) {
-    let MetricSources { node, waiters, tls, auth, attempts, failing } = *watched;
+    let MetricSources { node, waiters, tls, auth, attempts, failing, problems } = *watched;
+    health::write_problems(problems, text);
     write_replication(node, auth, text);
     if let Some(view) = view {
         write_jobs(view, text);

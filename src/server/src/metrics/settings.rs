@@ -1,23 +1,18 @@
 //! Metrics for settings that an operator may forget about: closed queues, the live job limit, versions and expiring
 //! tokens. This module also reports work that raftq panics on, and the process's resource usage.
 
-use std::{collections::BTreeMap, fs};
+use std::fs;
 
 use raftq_core::State;
 use raftq_output::OutputStore;
-use raftq_types::{
-    access::TokenValidity,
-    ids::{Index, WallMs},
-};
+use raftq_types::ids::{Index, WallMs};
 
 use super::prometheus::PrometheusWriter;
-use crate::views::read_scope::ReadScope;
+use crate::views::{health::credentials::unattended_tokens, joined_workers::departed_tokens, read_scope::ReadScope};
 
 const DAY_MS: u64 = 86_400_000;
 /// Tokens that expire within this time get a sample.
 const TOKEN_EXPIRY_WINDOW_MS: u64 = 30 * DAY_MS;
-/// Tokens issued for less than this are meant to expire, and get no sample.
-const TOKEN_LIFETIME_MS_MIN: u64 = 30 * DAY_MS;
 /// The maximum number of token samples. The tokens that expire first are reported.
 const TOKENS_MAX: usize = 20;
 /// Linux reports CPU time in hundredths of a second, regardless of the kernel's tick rate.
@@ -79,20 +74,11 @@ impl SettingsSample {
     }
 }
 
-/// Returns long-lived tokens that expire soon and have not been renewed. A renewed token has a successor with the same
-/// name and user.
+/// Returns the unattended tokens that expire first.
 fn expiring_tokens(state: &State, now: WallMs) -> Vec<(String, WallMs)> {
-    let mut newest = BTreeMap::new();
-    for (id, token) in state.access().tokens.iter().filter(|(_, token)| token.state_at(now) == TokenValidity::Valid) {
-        let end = token.expires_at.unwrap_or(WallMs(u64::MAX));
-        let lifetime_ms = end.0.saturating_sub(token.created_at.0);
-        let newest = newest.entry((&token.user, &token.name)).or_insert((end, lifetime_ms, id));
-        *newest = (end, lifetime_ms, id).max(*newest);
-    }
-    let expiring = newest.into_values().filter(|(end, lifetime_ms, _)| {
-        end.0 < now.0 + TOKEN_EXPIRY_WINDOW_MS && *lifetime_ms >= TOKEN_LIFETIME_MS_MIN
-    });
-    let mut expiring: Vec<_> = expiring.map(|(end, _, id)| (id.to_string(), end)).collect();
+    let tokens = unattended_tokens(state.access(), &departed_tokens(state, now), now, TOKEN_EXPIRY_WINDOW_MS);
+    let mut expiring: Vec<_> =
+        tokens.into_iter().filter_map(|(id, token)| Some((id.to_string(), token.expires_at?))).collect();
     expiring.sort_unstable_by_key(|(_, end)| *end);
     expiring.truncate(TOKENS_MAX);
     expiring
@@ -136,8 +122,8 @@ fn resident_bytes(status: &str) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use raftq_types::{
-        access::{Role, Roles},
-        command::{Command, NewToken, TokenChange},
+        access::{Role, Roles, TokenPurpose},
+        command::{Command, JoinChange, NewToken, TokenChange, TokenSeed},
     };
 
     use super::*;
@@ -171,5 +157,25 @@ mod tests {
         assert_eq!(cpu_seconds(stat), Some(3.0));
         assert_eq!(cpu_seconds(""), None);
         assert_eq!(resident_bytes("Name:\traftq\nVmRSS:\t   2048 kB\n"), Some(2_097_152.0));
+    }
+
+    #[test]
+    fn token_of_a_departed_worker_is_not_exported() {
+        let mut queue = TestQueue::default();
+        let seed = |id: &str, days: u64| TokenSeed { id: id.into(), digest: [7; 32], lifetime_ms: days * DAY_MS };
+        for change in [
+            JoinChange::CreateJoinToken { token: seed("workersa", 1), purpose: TokenPurpose::JoinWorker },
+            JoinChange::AddWorker {
+                by: "workersa".into(),
+                token: seed("machinea", 90),
+                host: "w1".into(),
+                ca_version: 1,
+            },
+        ] {
+            queue.apply(Command::Token(TokenChange::Join(Box::new(change))));
+        }
+
+        let later = WallMs(queue.state().position().clocks.wall.0 + 80 * DAY_MS);
+        assert!(expiring_tokens(queue.state(), later).is_empty());
     }
 }

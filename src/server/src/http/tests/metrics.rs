@@ -147,3 +147,19 @@ async fn metric_is_a_counter_only_if_its_name_ends_in_total() {
     }
     stage.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn health_problem_is_exported_by_the_leader_while_it_lasts() {
+    let cluster = TestCluster::formed(3).await;
+    let leader = cluster.leader().expect("there is a leader");
+    let series = r#"raftq_health_problems{code="queue_paused",level="warning",queue="mail"}"#;
+
+    cluster.put(leader, "/v1/queues/mail", r#"{"paused": true}"#).await.ok();
+    assert_eq!(metrics(&cluster, leader).await.get(series), Some(&1.0));
+    assert!(!metrics(&cluster, cluster.follower()).await.contains_key(series));
+
+    cluster.put(leader, "/v1/queues/mail", r#"{"paused": false}"#).await.ok();
+    let is_quiet = async || !cluster.get(leader, "/metrics").await.text.contains("raftq_health_problems{");
+    cluster.until("no problem is exported", is_quiet).await;
+    cluster.end().await;
+}

@@ -82,23 +82,11 @@ fn node_problems(node: u64, report: &CertificateReport, should_renew: bool, now_
 
 /// The texts name no token, because only administrators can list tokens.
 pub fn token_problems(access: &AccessState, departed: &BTreeSet<&TokenId>, now: WallMs) -> Vec<HealthProblemView> {
-    let general = access
-        .tokens
-        .values()
-        .map(|token| &**token)
-        .filter(|token| token.purpose == TokenPurpose::General && token.state_at(now) == TokenValidity::Valid);
-    let ends_soon =
-        |token: &Token| token.expires_at.is_some_and(|end| end.0 <= now.0.saturating_add(EXPIRY_WARNING_MS));
-    let renewed: BTreeSet<(&str, &str)> =
-        general.clone().filter(|token| !ends_soon(token)).map(|token| (&*token.user, &*token.name)).collect();
-    // A token for one build or one session is meant to expire.
-    let expiring = general.filter(|token| {
-        ends_soon(token) && lifetime_ms(token) > EXPIRY_WARNING_MS && !renewed.contains(&(&*token.user, &*token.name))
-    });
-    let overdue = joined_workers::newest_tokens(access, now)
-        .filter(|(id, _)| !departed.contains(id))
-        .map(|(_, token)| token)
-        .filter(|token| ends_soon(token) && now.0.saturating_sub(token.created_at.0) > lifetime_ms(token) / 3 * 2);
+    let unattended = unattended_tokens(access, departed, now, EXPIRY_WARNING_MS);
+    let tokens = unattended.iter().map(|(_, token)| *token);
+    let expiring = tokens.clone().filter(|token| token.purpose == TokenPurpose::General);
+    let overdue = tokens.filter(|token| matches!(token.purpose, TokenPurpose::Worker { .. }));
+
     let problems = [
         expiry_problem(expiring, "token", "Find the ID with `raftq token list`, and run `raftq token renew ID`."),
         expiry_problem(
@@ -108,6 +96,36 @@ pub fn token_problems(access: &AccessState, departed: &BTreeSet<&TokenId>, now: 
         ),
     ];
     problems.into_iter().flatten().collect()
+}
+
+/// Returns the tokens that expire within `window_ms`, are presumably still needed, and have not been renewed.
+pub fn unattended_tokens<'a>(
+    access: &'a AccessState,
+    departed: &BTreeSet<&TokenId>,
+    now: WallMs,
+    window_ms: u64,
+) -> Vec<(&'a TokenId, &'a Token)> {
+    let end_ms = |token: &Token| token.expires_at.map_or(u64::MAX, |end| end.0);
+    let issued = access.tokens.iter().map(|(id, token)| (id, &**token)).filter(|(_, token)| {
+        !matches!(token.purpose, TokenPurpose::Worker { .. }) && token.state_at(now) == TokenValidity::Valid
+    });
+
+    // A renewal has the same user and name, and counts only if it needs no warning itself.
+    let mut last_ends: BTreeMap<(&str, &str), u64> = BTreeMap::new();
+    for (_, token) in issued.clone() {
+        let last_end = last_ends.entry((&*token.user, &*token.name)).or_default();
+        *last_end = end_ms(token).max(*last_end);
+    }
+    let warning_end = now.0.saturating_add(EXPIRY_WARNING_MS);
+    let unrenewed =
+        issued.filter(|&(_, token)| last_ends[&(&*token.user, &*token.name)] <= end_ms(token).max(warning_end));
+
+    // A token for one build or one session is meant to expire, and a running worker renews its token by itself.
+    let long_lived = unrenewed.filter(|(_, token)| lifetime_ms(token) > window_ms);
+    let overdue = joined_workers::newest_tokens(access, now)
+        .filter(|(id, _)| !departed.contains(id))
+        .filter(|(_, token)| now.0.saturating_sub(token.created_at.0) > lifetime_ms(token) / 3 * 2);
+    long_lived.chain(overdue).filter(|(_, token)| end_ms(token) <= now.0.saturating_add(window_ms)).collect()
 }
 
 fn lifetime_ms(token: &Token) -> u64 {

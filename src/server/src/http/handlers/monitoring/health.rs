@@ -29,7 +29,7 @@ use crate::{
             schedules::blocked_schedule_problems,
             unclaimed::CLAIM_GAP_MS_MAX,
         },
-        jobs::read::query_state,
+        jobs::read::{AtIndex, query_state},
     },
 };
 
@@ -44,12 +44,23 @@ pub async fn health_report(call: ApiRequest) -> JsonResult<HealthResponse> {
         Some(leader) => Some(reachability_unknown(&leader, "was not queried")),
         None => None,
     };
-    let mut certificates = certificate_problems(&call).await;
+
+    let result = check_on_this_node(&call, unreachable_leader, failing_queues(&call).await?).await?;
+    Ok(JsonResponse::json(&result.value).at_index(result.index))
+}
+
+/// Runs every check. The result is complete only on the leader.
+pub async fn check_on_this_node(
+    call: &ApiRequest,
+    unreachable_leader: Option<HealthProblemView>,
+    failing: Vec<FailingQueue>,
+) -> Result<AtIndex<HealthResponse>, ApiError> {
+    let mut certificates = certificate_problems(call).await;
     let view = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
     let (node, scope) = (&call.http.node, call.read_scope());
     let no_outputs = node.outputs().local_store().recent_problem();
     let notes = security_notes(call.http.authenticator.access().mode, call.http.local_users.as_ref(), &call.http.tls);
-    let (failing, is_shedding) = (failing_queues(&call).await?, call.http.overload.is_shedding());
+    let is_shedding = call.http.overload.is_shedding();
     let now = WallMs(node.clock().wall_ms());
     if let Some(keyring) = call.http.tls.keyring.active() {
         let outdated =
@@ -71,8 +82,7 @@ pub async fn health_report(call: ApiRequest) -> JsonResult<HealthResponse> {
         is_shedding,
     };
     let status = node.status();
-    let result = query_state(&view, |state| health::check_health(state, &status, inputs));
-    Ok(JsonResponse::json(&result.value).at_index(result.index))
+    Ok(query_state(&view, |state| health::check_health(state, &status, inputs)))
 }
 
 /// Only the leader knows which members are worth asking, so any other node reports only its own certificates.

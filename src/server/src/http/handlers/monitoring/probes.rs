@@ -12,7 +12,7 @@ use raftq_raft::{Consistency, ReadError};
 use raftq_types::access::AuthMode;
 use tokio::time::Instant;
 
-use super::health::failing_queues;
+use super::health::{check_on_this_node, failing_queues};
 use crate::{
     http::{
         HttpState,
@@ -83,13 +83,15 @@ async fn read_problem(http: &HttpState) -> Option<String> {
 pub async fn metrics(call: ApiRequest) -> Response {
     let (scope, http) = (call.read_scope(), &call.http);
     let failing = &failing_queues(&call).await.unwrap_or_default();
+    let health = if http.is_leader() { check_on_this_node(&call, None, failing.clone()).await.ok() } else { None };
+    let problems = &health.map(|health| health.value.problems).unwrap_or_default();
     let attempts = &http.activity.read(&http.node, |record| record.counters.series().clone()).await;
     // A local view: metrics don't need the newest state, and must work without a majority.
     let view = call.view_at(Consistency::Local, 0, Instant::now()).await.ok();
     let (node, waiters, tls) = (&http.node, &http.waiters, &http.tls);
     let mut text = PrometheusWriter::default();
     metrics::write(
-        &MetricSources { node, waiters, tls, auth: http.authenticator.access().mode, attempts, failing },
+        &MetricSources { node, waiters, tls, auth: http.authenticator.access().mode, attempts, failing, problems },
         view.as_ref(),
         scope.as_ref(),
         &mut text,
