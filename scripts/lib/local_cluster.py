@@ -168,11 +168,14 @@ class Cluster:
     def log(self, node: int) -> str:
         return (self.directory / f"node{node}.log").read_text()
 
-    def request(self, method: str, path: str, body: object = None, *, node: int | None = None) -> Any:
+    def request(
+        self, method: str, path: str, body: object = None, *, node: int | None = None, headers: Mapping[str, str] | None = None
+    ) -> Any:
         """Calls the API on `node`, or else on any node. Retries through elections, with the same idempotency key."""
-        headers = {} if method == "GET" else {"content-type": "application/json", "idempotency-key": uuid.uuid4().hex}
+        defaults = {} if method == "GET" else {"content-type": "application/json", "idempotency-key": uuid.uuid4().hex}
         if node:
-            headers["raftq-forward"] = "1"
+            defaults["raftq-forward"] = "1"
+        headers = {**defaults, **(headers or {})}
         candidates = itertools.cycle([node] if node else sorted(self.addresses, key=lambda other: other != self._last_node))
 
         def attempt() -> tuple[int, Any] | None:

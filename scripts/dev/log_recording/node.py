@@ -7,6 +7,7 @@ import json
 import os
 import pathlib
 import socket
+import ssl
 import subprocess
 import time
 import urllib.error
@@ -39,8 +40,11 @@ class Node:
         self.process: subprocess.Popen[bytes] | None = None
         self.wall_offset_ms = START_MS - round(time.time() * 1000)
         self.level = 1
+        self.tls: ssl.SSLContext | None = None
         self.token: str | None = None
         self.user: str | None = None
+        #: The running job in whose name requests are sent.
+        self.parent_job: int | None = None
         self.requests = 0
         self.last_job = 0
         self.outcomes: collections.Counter[str] = collections.Counter()
@@ -60,7 +64,7 @@ class Node:
         if self.process and self.process.poll() is not None:
             raise SystemExit(f"cannot start the node: {(self.directory / 'node.log').read_text()}")
         try:
-            urllib.request.urlopen(f"http://{self.api}/readyz", timeout=5).close()
+            urllib.request.urlopen(self.url("/readyz"), timeout=5, context=self.tls).close()
         except OSError:
             return False
         return bool(self.get("/v1/cluster")["feature_level"] == self.level)
@@ -75,6 +79,9 @@ class Node:
         self.wall_offset_ms += clock_change_ms
         self.start(level)
 
+    def url(self, path: str) -> str:
+        return f"{'https' if self.tls else 'http'}://{self.api}{path}"
+
     def now_ms(self) -> int:
         return round(time.time() * 1000) + self.wall_offset_ms
 
@@ -88,11 +95,13 @@ class Node:
             headers["authorization"] = f"Bearer {self.token}"
         if self.user:
             headers["raftq-user"] = self.user
+        if self.parent_job:
+            headers["raftq-parent-job"] = str(self.parent_job)
         headers |= {name.replace("_", "-"): value for name, value in extra_headers.items()}
         data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request(f"http://{self.api}{path}", data, headers, method=method)
+        request = urllib.request.Request(self.url(path), data, headers, method=method)
         try:
-            with urllib.request.urlopen(request, timeout=60) as response:
+            with urllib.request.urlopen(request, timeout=60, context=self.tls) as response:
                 result = json.load(response)
         except urllib.error.HTTPError as error:
             result = json.load(error)
@@ -121,6 +130,15 @@ class Node:
         ids = [result.get("id", 0) for result in response.get("results", [{}] * len(specs))]
         self.last_job = max(self.last_job, *ids)
         return [job or 999_999 for job in ids]
+
+    def submit_keyed(self, group: str, rows: dict[str, Json]) -> list[int]:
+        """Submits the specs as the rows of a keyed table. A row's revision is its body."""
+        revisions = [spec["body"] for spec in rows.values()]
+        versions = [{"key": key, "revision": spec["body"]} for key, spec in rows.items()]
+        plan = self.call("POST", f"/v1/groups/{group}/plan", {"rows": versions})["rows"]
+
+        specs = [{**spec, "groups": [group], "unique": row["unique"]} for spec, row in zip(rows.values(), plan, strict=True)]
+        return self.submit(*specs, once=True, revisions=revisions)
 
     def claim(self, worker: str = "large", instance: int | None = None, **options: Any) -> list[Json]:
         """Returns the job and lease of each claimed job."""
@@ -162,8 +180,15 @@ class Node:
         wait_until("the leader ticks", lambda: self.get(f"/v1/jobs/{job}").get("status") != "delayed")
 
     def create_token(self, name: str, *flags: str) -> str:
-        command = [self.program, "--server", f"unix:{self.directory}/data/admin.sock", "token", "create", name, *flags]
-        return subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()
+        return self.administer("token", "create", name, *flags)
+
+    def administer(self, *arguments: str) -> str:
+        """Runs a command in the node's directory, with its admin socket as the server."""
+        command = [self.program, "--server", f"unix:{self.directory}/data/admin.sock", *arguments]
+        result = subprocess.run(command, cwd=self.directory, capture_output=True, text=True, check=False)
+        if result.returncode:
+            raise SystemExit(f"cannot run raftq {' '.join(arguments)}: {result.stderr}")
+        return result.stdout.strip()
 
 
 def free_address() -> str:

@@ -65,7 +65,8 @@ pub use oracle::Oracle;
 pub use power::Left;
 pub use process::Process;
 pub use releases::{
-    LATEST_RELEASE, LATEST_RELEASE_LEVEL, RELEASE_0_11, RELEASE_0_12, RELEASE_0_13, cache_directory, released_program,
+    LATEST_RELEASE, LATEST_RELEASE_LEVEL, RELEASE_0_11, RELEASE_0_12, RELEASE_0_13, RELEASE_0_14, cache_directory,
+    released_program,
 };
 pub use skip::{Tier, skip, skip_unless_root};
 pub use small_disk::SmallDisk;

@@ -5,9 +5,9 @@ use std::{env, path::PathBuf};
 use super::skip::{Tier, skip};
 
 /// The commit of the latest release. `scripts/lib/releases` lists all releases.
-pub const LATEST_RELEASE: &str = "0ba8ba4";
+pub const LATEST_RELEASE: &str = "d97d3ad";
 /// The newest feature level of the latest release.
-pub const LATEST_RELEASE_LEVEL: u32 = 13;
+pub const LATEST_RELEASE_LEVEL: u32 = 14;
 /// The commit of version 0.11.0, the last release without the protocols and fields that 0.12.0 added. Tests of the
 /// fallbacks for such nodes need this release, whichever release is the latest.
 pub const RELEASE_0_11: &str = "44643c4";
@@ -15,6 +15,8 @@ pub const RELEASE_0_11: &str = "44643c4";
 pub const RELEASE_0_12: &str = "ed7d29d";
 /// The commit of version 0.13.0, the last release that stores signals by name instead of in one mailbox.
 pub const RELEASE_0_13: &str = "0ba8ba4";
+/// The commit of version 0.14.0, the first release with receipts and continuations.
+pub const RELEASE_0_14: &str = "d97d3ad";
 
 /// Returns the cached binary of a release. If the binary is missing, reports the test as skipped and returns `None`.
 pub fn released_program(commit: &str) -> Option<PathBuf> {

@@ -133,6 +133,9 @@ fn open_data_of_each_release_preserves_state() {
             resume_entity(&release, &world);
             finish_compensation(&release, &world);
         }
+        if release.feature_level() >= 14 {
+            continue_work_of_level_14(&release, &world);
+        }
         let next = world.submit(&json!({"shell": "echo 1"}));
         world.wait_status(next, "success");
         assert!(next > last_job(&release), "{next} was given before");
@@ -213,8 +216,7 @@ fn resume_entity(release: &Release, world: &World) {
     }
 
     let history = world.get(&format!("/v1/jobs/{id}/steps")).ok();
-    let results: Value =
-        history["steps"].as_array().expect("a list").iter().map(|step| step["result"].clone()).collect();
+    let results = column(&history["steps"], "result");
     assert_eq!(results, json!([null, null, "new", 0, 2, "new", 1]), "{}: {history}", release.name);
     report(world, &grant, json!({"do": "finish", "outcome": "success"}));
     world.wait_status(id, "success");
@@ -237,6 +239,90 @@ fn finish_open_batch(release: &Release, world: &World) {
     world.wait_status(release.job_named("open-error"), "queued");
     world.wait_status(release.job_named("open-success"), "canceled");
     assert_eq!(world.get("/v1/groups/open").ok()["outcome"], "error");
+}
+
+fn continue_work_of_level_14(release: &Release, world: &World) {
+    resubmit_keyed_commands(release, world);
+    finish_corrected_row(release, world);
+    resume_continuation(release, world);
+    assert_step_backoff(world);
+    finish_schedule_run(world);
+}
+
+/// Submits the table of the released CLI again. Other keys or revisions would run its rows twice.
+fn resubmit_keyed_commands(release: &Release, world: &World) {
+    let table = release.directory.join("lanes.csv");
+    fs::write(&table, "lane,depth\na,1\nb,2\n").expect("a file can be written");
+    let mut arguments = vec!["submit", "--queue", "lanes", "--group", "lanes", "--name", "lane-{lane}", "--cwd", "/"];
+    arguments.extend(["--key", "lane", "--table", table.to_str().expect("text"), "--", "echo", "{depth}"]);
+
+    let (code, stdout) = Process::output(world.cluster, &arguments);
+
+    assert_eq!(code, Some(0), "{stdout}");
+    assert_eq!(stdout, format!("{}\n{}\n", release.job_named("lane-a"), release.job_named("lane-b")));
+}
+
+/// Finishes the replacement of a keyed row, which the old job's dependent and the batch must both follow.
+fn finish_corrected_row(release: &Release, world: &World) {
+    let rows = json!([{"key": "a", "revision": "1"}, {"key": "b", "revision": "1"}]);
+    let plan = world.post("/v1/groups/samples/plan", &json!({"rows": rows})).ok();
+    assert_eq!(plan["rows"][0]["action"], "keep");
+    assert_eq!(plan["rows"][0]["id"], release.job_named("sample-a1"));
+    assert_eq!(plan["rows"][1]["action"], "replace");
+    assert_eq!(plan["rows"][1]["id"], release.job_named("sample-b2"));
+
+    report(world, &claim(world, "samples"), json!({"do": "finish", "outcome": "success", "result": 30}));
+    world.wait_status(release.job_named("plot"), "queued");
+    let page = world.get("/v1/groups/samples/results").ok();
+    assert_eq!(column(&page["results"], "result"), json!([10, 30]));
+
+    // The stored callback succeeded before the correction, so it must run again.
+    let depends = json!([["group:samples", ["success"]]]);
+    let merge = json!({"queue": "merges", "kind": "task", "body": "a day", "unique": "merge", "depends": depends});
+    let response = world.post("/v1/jobs", &json!({"jobs": [merge], "once": true, "revisions": ["1"]})).ok();
+    assert_eq!(response["results"][0]["outcome"], "created");
+}
+
+/// Finishes a workflow that has continued twice. Its first ID must still reach the mailbox, which knows the key "0".
+fn resume_continuation(release: &Release, world: &World) {
+    let signals = format!("/v1/jobs/{}/signals", release.job_named("account-0"));
+    for (name, key) in [("deposit", "0"), ("deposit", "4"), ("close", "5")] {
+        world.post(&signals, &json!({"name": name, "key": key, "value": key})).ok();
+    }
+
+    let id = release.job_named("account-2");
+    let grant = claim_with_outcomes(world, "accounts");
+    assert_eq!(grant["job"]["id"], id);
+    assert_eq!(grant["replay"]["emitted"], 1);
+    assert_eq!(grant["replay"]["checksum"], 7);
+
+    let waits = ["stored", "new"].map(|name| json!({"name": name, "type": "signal", "signal": "deposit"}));
+    report(world, &grant, json!({"do": "record", "steps": waits, "receipt": {}}));
+    let history = world.get(&format!("/v1/jobs/{id}/steps")).ok();
+    assert_eq!(column(&history["steps"], "result"), json!([2, "5", 3, "4"]));
+
+    let receipt = json!({"received": 4, "read": ["deposit", "close", "stored", "new"]});
+    report(world, &grant, json!({"do": "finish", "outcome": "success", "receipt": receipt}));
+    world.wait_status(release.job_named("statement"), "queued");
+}
+
+fn assert_step_backoff(world: &World) {
+    let grant = claim_with_outcomes(world, "shipments");
+    assert_eq!(grant["replay"]["backoffs"][0]["name"], "ship");
+    assert_eq!(grant["replay"]["backoffs"][0]["failures"], 1);
+}
+
+/// Finishes the batch of the last of three runs. Only the schedule still knows the outcome of the first run's job.
+fn finish_schedule_run(world: &World) {
+    report(world, &claim(world, "loads"), json!({"do": "finish", "outcome": "success"}));
+
+    let schedule = world.get("/v1/schedules/loads").ok();
+    assert_eq!(column(&schedule["runs"], "state"), json!(["succeeded", "failed", "succeeded"]));
+}
+
+/// Returns one field of each object in a list.
+fn column(list: &Value, field: &str) -> Value {
+    list.as_array().expect("a list").iter().map(|item| item[field].clone()).collect()
 }
 
 /// Claims the next job of a queue, and returns its grant.
@@ -302,6 +388,9 @@ fn restore_backup_of_each_release_preserves_state() {
         if release.feature_level() >= 13 {
             resume_entity(&release, &world);
             finish_compensation(&release, &world);
+        }
+        if release.feature_level() >= 14 {
+            continue_work_of_level_14(&release, &world);
         }
     }
 }

@@ -48,9 +48,11 @@ fn replay_of_random_log_writes_the_rows_of_the_release() {
     // The recorder ignores rejections, so a workload that had become invalid would otherwise pass.
     let rows: Vec<Row> = stored.values().filter_map(|value| codec::decode(Format::ROW, value).ok()).collect();
     assert!(rows.iter().filter(|row| matches!(row, Row::Step(_))).count() > 50);
-    assert!(rows.iter().any(|row| matches!(row, Row::Signal(_))));
+    assert!(rows.iter().any(|row| matches!(row, Row::QueuedSignal(_))));
     assert!(rows.iter().any(|row| matches!(row, Row::Child(_, Some(_)))));
     assert!(rows.iter().any(|row| matches!(row, Row::Batch(_))));
+    assert!(rows.iter().any(|row| matches!(row, Row::RunRecord(_))));
+    assert!(rows.iter().any(|row| matches!(row, Row::Born(spec, _) if spec.revision.is_some())));
 }
 
 #[test]

@@ -1,9 +1,9 @@
-//! Workflows that 0.12.0 or 0.13.0 has suspended must resume after an upgrade, with a worker of either version.
+//! Workflows that a release has suspended must resume after an upgrade, with a worker of either version.
 
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Cluster, RELEASE_0_12, RELEASE_0_13, SETTLE, World, eventually, released_program,
+    Cluster, RELEASE_0_12, RELEASE_0_13, RELEASE_0_14, SETTLE, World, eventually, released_program,
     upgrade::restart_with,
     workflows::{claim_with_outcomes, claim_workflow, suspend_workflow},
 };
@@ -74,7 +74,51 @@ fn resume_workflows_that_0_12_suspended_works_with_both_kinds_of_claims() {
 
 #[test]
 fn resume_workflows_that_0_13_suspended_delivers_each_signal_once_and_in_order() {
-    let Some(released) = released_program(RELEASE_0_13) else { return };
+    assert_signals_survive_upgrade(RELEASE_0_13);
+}
+
+#[test]
+fn resume_workflows_that_0_14_suspended_delivers_each_signal_once_and_in_order() {
+    assert_signals_survive_upgrade(RELEASE_0_14);
+}
+
+#[test]
+fn resume_continuation_that_0_14_suspended_keeps_its_receipt_and_mailbox() {
+    let Some(released) = released_program(RELEASE_0_14) else { return };
+    let cluster = Cluster::builder().nodes(1).lay_out();
+    let node = cluster.node(1);
+    node.runs(Some(&released));
+    cluster.start_all();
+    cluster.settle();
+    cluster.wait_for_newest_level();
+
+    let world = World::new(&cluster, "q");
+    let first = world.submit(&world.task(1));
+    (0..3).for_each(|number| send_item(&world, first, number));
+    let finish = json!({"outcome": "success", "continue_as": world.task(1), "receipt": {}});
+    world.lease_ok(claim_with_outcomes(&world).item("finish", finish));
+
+    // The handler receives only the first of two signals that have ended its waits.
+    let held = claim_with_outcomes(&world);
+    world.lease_ok(held.item("record", json!({"steps": [item_wait(0), item_wait(1)], "receipt": {}})));
+    let receipt = json!({"received": 1, "read": ["item 0"]});
+    world.lease_ok(held.item("suspend", json!({"resume": true, "receipt": receipt})));
+
+    restart_with(&cluster, node, None);
+    cluster.wait_for_newest_level();
+    (2..4).for_each(|number| send_item(&world, first, number));
+
+    let held = claim_with_outcomes(&world);
+    assert_eq!(held.raw["replay"]["received"], 1);
+    assert_eq!(held.raw["replay"]["unread"], json!(["item 1"]));
+
+    let finish = json!({"outcome": "success", "continue_as": world.task(1), "receipt": receipt});
+    world.lease_ok(held.item("finish", finish));
+    assert_eq!(read_items(&world, json!({"receipt": {}})), json!([["item 1", 1], ["item 2", 2], ["item 3", 3]]));
+}
+
+fn assert_signals_survive_upgrade(release: &str) {
+    let Some(released) = released_program(release) else { return };
     let cluster = Cluster::builder().nodes(1).lay_out();
     let node = cluster.node(1);
     node.runs(Some(&released));
