@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
+use raftq_api::Release;
 use raftq_types::feature_level::FeatureLevel;
 use regex::Regex;
 
@@ -17,10 +18,49 @@ fn parse(text: &str) -> Version {
     (major, minor, patch)
 }
 
+/// Returns the release that added the newest feature level of a version.
+pub fn release_of(version: &str) -> Release {
+    let mut releases = (1..=FeatureLevel::NEWEST.0).map(Release);
+    releases.rfind(|release| parse(&release.to_string()) <= parse(version)).expect("no version precedes level 1")
+}
+
 #[test]
-fn version_is_newer_than_each_release_and_names_the_level() {
+fn first_versions_increase_with_the_level() {
+    for release in (1..=FeatureLevel::NEWEST.0).map(Release) {
+        assert_eq!(release_of(&release.to_string()), release, "a later level needs a later version");
+    }
+}
+
+#[test]
+fn version_supports_the_newest_level() {
+    assert_eq!(release_of(env!("CARGO_PKG_VERSION")), Release(FeatureLevel::NEWEST.0), "raise it in Cargo.toml");
+}
+
+#[test]
+fn upgrade_page_lists_the_level_of_each_version() {
+    let page = fs::read_to_string(root().join("docs/operations/upgrades.md")).expect("it is there");
+    let releases = fs::read_dir(root().join("tests/fixtures/released")).expect("there are releases");
+    let files = releases.map(|release| release.expect("a folder").path().join("version"));
+    let versions = files.map(|file| fs::read_to_string(file).expect("each release has a number"));
+
+    for version in versions.chain([env!("CARGO_PKG_VERSION").to_owned()]) {
+        let row = format!("| {} | {} |", version.trim(), release_of(&version).0);
+        assert!(page.contains(&row), "docs/operations/upgrades.md lacks `{row}`");
+    }
+}
+
+/// The crates share types that are not stable, so Cargo must never combine two versions of them.
+#[test]
+fn internal_crates_require_exactly_this_version() {
+    let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("it is there");
+    let pattern = Regex::new(r#"(?m)^raftq-.*version = "([^"]*)""#).expect("a valid pattern");
+    let required: BTreeSet<&str> = pattern.captures_iter(&manifest).map(|found| found.extract::<1>().1[0]).collect();
+    assert_eq!(required, BTreeSet::from([concat!("=", env!("CARGO_PKG_VERSION"))]));
+}
+
+#[test]
+fn version_is_newer_than_each_release() {
     let today = parse(env!("CARGO_PKG_VERSION"));
-    assert_eq!(today.1, FeatureLevel::NEWEST.0, "the second number is the newest feature level");
     for release in fs::read_dir(root().join("tests/fixtures/released")).expect("there are releases") {
         let file = release.expect("a folder").path().join("version");
         let released = parse(&fs::read_to_string(&file).expect("each release has a number"));

@@ -1,13 +1,32 @@
-//! The releases that added features to the HTTP API without changing the state machine.
+//! Maps feature levels to versions, and lists the features that changed the HTTP API but not the state machine.
 //!
 //! Such a feature has no [rule](raftq_types::feature_level::Rules). The feature level still shows whether every node
-//! has it, because version 0.N.0 was the first to support level N.
+//! has it, provided that the release with the feature also adds a level.
 
 use std::fmt;
 
 use raftq_types::feature_level::FeatureLevel;
 
-/// A version of raftq, identified by its minor number.
+/// Each feature level, and the first version that supports it. A version that adds no level has no row.
+const FIRST_VERSIONS: [(u32, &str); FeatureLevel::NEWEST.0 as usize] = [
+    (1, "0.1.0"),
+    (2, "0.2.0"),
+    (3, "0.3.0"),
+    (4, "0.4.0"),
+    (5, "0.5.0"),
+    (6, "0.6.0"),
+    (7, "0.7.0"),
+    (8, "0.8.0"),
+    (9, "0.9.0"),
+    (10, "0.10.0"),
+    (11, "0.11.0"),
+    (12, "0.12.0"),
+    (13, "0.13.0"),
+    (14, "0.14.0"),
+    (15, "0.15.0"),
+];
+
+/// The first version of raftq that supports a feature level, identified by that level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Release(pub u32);
 
@@ -53,7 +72,10 @@ impl Release {
 
 impl fmt::Display for Release {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "0.{}.0", self.0)
+        match FIRST_VERSIONS.iter().find(|(level, _)| *level == self.0) {
+            Some((_, version)) => f.write_str(version),
+            None => write!(f, "a version with feature level {}", self.0),
+        }
     }
 }
 
