@@ -32,6 +32,8 @@ storage:
   className: null      # the default one
 # Whether the nodes must run on different machines: required or preferred
 spread: preferred
+# The time that a node has to stop. It must exceed the longest --grace of the jobs in its pool.
+terminationGracePeriodSeconds: 60
 
 # A node that exceeds its memory limit is killed, which can cause a failover. A CPU limit would delay heartbeats.
 resources:
@@ -47,6 +49,8 @@ worker:
   slots: 1
   args: []             # further flags of `raftq worker`
   scratch: 10Gi        # the size of /tmp, and the disk space that the worker offers to jobs
+  # The time that a worker has to stop. It must exceed the longest --grace of its jobs.
+  terminationGracePeriodSeconds: 60
   resources:
     requests: { cpu: "1", memory: 1Gi }
     limits: { memory: 1Gi }

@@ -65,6 +65,11 @@ helm.sh/chart: {{ printf "%s-%s" .root.Chart.Name .root.Chart.Version }}
 {{ .Values.clusterDomain | default "cluster.local" | trimSuffix "." }}
 {{- end }}
 
+{{/* Takes the values of the nodes or of the workers. The default repeats values.yaml for `helm upgrade --reuse-values`. */}}
+{{- define "raftq.gracePeriod" -}}
+{{ .terminationGracePeriodSeconds | default 60 | int }}
+{{- end }}
+
 {{- define "raftq.servers" -}}
 {{- $servers := list }}
 {{- range $pod := until (int .Values.replicas) }}

@@ -92,7 +92,7 @@ spec:
   {{- include "raftq.pod" (dict "root" . "placement" .Values) | nindent 2 }}
   automountServiceAccountToken: false
   # A node lets its jobs end and another one lead before it stops.
-  terminationGracePeriodSeconds: 60
+  terminationGracePeriodSeconds: {{ include "raftq.gracePeriod" .Values }}
   affinity:
     podAntiAffinity:
       {{- if eq .Values.spread "required" }}

@@ -19,7 +19,7 @@ spec:
       # So there is a process that reaps what commands leave behind.
       shareProcessNamespace: true
       # A worker stops its commands and gives their jobs back.
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: {{ include "raftq.gracePeriod" .Values.worker }}
       containers:
         - name: worker
           image: {{ .Values.worker.image | default (include "raftq.image" .) }}
