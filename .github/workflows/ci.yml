@@ -17,19 +17,19 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrade tests build earlier releases from their commits.
           fetch-depth: 0
           persist-credentials: false
 
       # The scripts install the tools that the runner lacks from conda-forge.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
 
       # Holds RocksDB, the released binaries and the tools. The scripts replace outdated entries, so an older cache helps too.
-      - uses: actions/cache@v4
+      - uses: actions/cache@v6
         with:
           path: ~/.cache/raftq
           key: raftq-ubuntu-24.04-${{ hashFiles('Cargo.lock', 'scripts/lib/*', '**/requirements*.txt', '**/package-lock.json') }}
