@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 import pathlib
 import subprocess
+from typing import Any
 
 import pytest
-from conftest import PACKAGE, Run, until
+from conftest import PACKAGE, Run, eventually, until
 from local_cluster import ROOT
 from test_runtime import App
 from test_runtime import app as app  # noqa: PLC0414  Makes the fixture available.
@@ -18,6 +19,10 @@ COMMITS = {"0.5": "a4ce49b", "0.13.0": "0ba8ba41", "0.14.0": "d97d3ad8"}
 CALL = "import released_program as program; program.call_functions(); print('done')"
 
 FUNCTIONS = """
+@task
+def describe(chunks: list[bytes]):
+    return repr(chunks)
+
 @task
 def package_directory():
     job = raftq.current_task()
@@ -99,3 +104,35 @@ def test_released_worker_after_package_upgrade_runs_new_children(app: App, tmp_p
     until(job, progress="watching")
     app.stop()
     assert job.refresh().fields["checkpoint"] == "shutdown"
+
+
+def wait_for_registration(function: Any) -> None:
+    kind = f"python:{function.name}"
+    eventually(lambda: any(kind in worker.get("metadata", {}).get("kinds", ()) for worker in function.client.workers()))
+
+
+def test_bytes_argument_for_worker_of_0_13_warns_once(app: App, tmp_path: pathlib.Path, caplog: pytest.LogCaptureFixture) -> None:
+    describe = app.load(FUNCTIONS).describe
+    app.start("--name=outdated", path=extract("0.13.0", tmp_path))
+    wait_for_registration(describe)
+
+    describe.delay([b"a"])
+    describe.delay([b"b"])
+
+    assert caplog.text.count("check the version of outdated") == 1
+
+
+def test_bytes_argument_for_worker_of_0_14_arrives_intact(app: App, tmp_path: pathlib.Path) -> None:
+    describe = app.load(FUNCTIONS).describe
+    app.start(path=extract("0.14.0", tmp_path))
+
+    assert describe.delay([b"a"]).get(60) == "[b'a']"
+
+
+def test_bytes_argument_for_current_worker_logs_nothing(app: App, caplog: pytest.LogCaptureFixture) -> None:
+    describe = app.load(FUNCTIONS).describe
+    app.start()
+    wait_for_registration(describe)
+
+    assert describe.delay([b"a"]).get(60) == "[b'a']"
+    assert "check the version" not in caplog.text

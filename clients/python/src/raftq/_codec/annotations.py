@@ -17,6 +17,7 @@ from typing import Any
 from .._introspection import own_annotations
 from .base import SCALARS, Converter, Unresolved, Untyped, enumeration, file_path, literal
 from .containers import Deferred, Dictionary, Field, FixedTuple, Items, Model, Nullable, OneOf, Record
+from .parts import is_model
 
 #: The converters that replace the type variables of a generic class or alias.
 Variables = Mapping[Any, Converter]
@@ -95,7 +96,7 @@ def _for_class(kind: Any, variables: Variables) -> Converter:  # noqa: PLR0911
         return file_path(kind)
     if issubclass(kind, enum.Enum):
         return enumeration(kind)
-    if hasattr(kind, "model_validate_json") and hasattr(kind, "model_dump"):
+    if is_model(kind):
         return Model(kind)
     if hasattr(kind, "__dataclass_fields__"):
         return Record(kind, lambda: _dataclass_fields(kind, variables))

@@ -36,6 +36,7 @@ from ..worker.middleware import A, Pipeline
 from ..worker.task import NEVER_RUNS, Fail, Task, discard_result, is_generator_function
 from . import options as function_options
 from . import plain_kind
+from ._older_workers import OlderWorkerCheck
 from .application import Application
 from .naming import job_name, qualified_name, unimportable_reason
 from .redefinition import Definition
@@ -124,7 +125,7 @@ class Function(Generic[P, T]):
         An argument that is valid JSON arrives as JSON, so a tuple arrives as a list. Other arguments, such as dataclasses, are
         rebuilt from their annotations. To repeat a call safely, submit it with `using(idempotency_key=...)`.
         """
-        spec = self.spec(*args, **kwargs)
+        spec = self._spec_to_submit(*args, **kwargs)
         if function_options.retries_failed_call(self.options, spec):
             return Pending(self.client.functions.unique_calls.submit(spec))
         return Pending(self.client.submit(**cast("Any", spec)))
@@ -137,7 +138,7 @@ class Function(Generic[P, T]):
         """Submits one call per item, with the item as the only argument, and returns the group of these jobs."""
         if "idempotency_key" in self.options:
             raise TypeError("cannot use one idempotency_key for several calls: use unique_call=True instead")
-        spec: Callable[..., Spec] = self.spec
+        spec: Callable[..., Spec] = self._spec_to_submit
         return self.client.submit_group(map(spec, items), group=group)
 
     async def amap(self, items: Iterable[Any], /, *, group: str | None = None) -> Group[T]:
@@ -172,6 +173,12 @@ class Function(Generic[P, T]):
         if not when:
             return None
         return schedule(when, self._job_options() if "kind" in self.options else self._spec(GENERIC_KIND, (), {}))
+
+    def _spec_to_submit(self, /, *args: P.args, **kwargs: P.kwargs) -> Spec:
+        spec = self.spec(*args, **kwargs)
+        if self.client.fake_cluster is None:
+            self.client.functions.older_workers.check(spec, (args, kwargs))
+        return spec
 
     def _spec(self, kind: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         # Copy the arguments, because the caller may mutate them before submitting the job.
@@ -344,6 +351,7 @@ class FunctionRegistry:
         self.failure_hooks = FailureHooks(self.pipeline)
         self.lifespan = Lifespan(self.pipeline)
         self.workers = WorkerDirectory(lambda: client.request("GET", "/v1/workers")["workers"])
+        self.older_workers = OlderWorkerCheck(client.workers)
 
     def decorator(self, name: str | None, options: Mapping[str, Any]) -> Decorator:
         """Returns a decorator that registers a function as `name`, or as `module:function` by default."""

@@ -175,7 +175,7 @@ class Worker:
             "slots": self.slots,
             "host": socket.gethostname(),
             "pid": os.getpid(),
-            "metadata": {"queues": self._claim["queues"], "kinds": self._claim["kinds"]},
+            "metadata": {"queues": self._claim["queues"], "kinds": self._claim["kinds"], "rebuilds_bytes": True},
             "instance": uuid.uuid4().hex,
             **self._resources.capacity.fields,
         }
@@ -422,7 +422,7 @@ class Worker:
         is_declared = self._supports("declarations")
         has_gpus = bool(self._resources.gpus)
         if is_declared != self._is_declared and (is_declared or self._is_declared or has_gpus):
-            declaration = self._registration["metadata"] if is_declared else {}
+            declaration = {name: self._claim[name] for name in ("queues", "kinds")} if is_declared else {}
             entry = self._registration
             if has_gpus and self._supports("devices"):
                 entry = self._resources.with_gpu_identities(entry)
