@@ -69,6 +69,14 @@ def test_deploy_after_a_failed_import_prunes_only_with_force(run: Run, client: r
         assert output.split() == [action, "limit", "partial"], errors
 
 
+def test_deploy_with_only_limits_prunes(client: raftq.Client) -> None:
+    client.deploy("limited", limits={"former-limit": 1})
+
+    changes = client.deploy("limited", limits={"current-limit": 1}, prune=True)
+
+    assert ("limit", "former-limit", "remove") in changes
+
+
 def test_deploy_declares_queue_settings(client: raftq.Client, queue: str) -> None:
     with raftq.Client(client.servers, queue_settings={queue: {"fair": True, "delete_after_ms": timedelta(days=1)}}) as own:
         changes = [change for dry_run in (True, False, False) for change in own.deploy("queues", dry_run=dry_run)]

@@ -74,7 +74,8 @@ def _reason_not_to_prune(client: Client, options: DeployOptions) -> str | None:
         return None
     if failed := client.functions.application.failed_imports:
         return f"{', '.join(failed)} could not be imported"
-    return None if len(client.functions) or options.get("schedules") else "it has loaded no functions"
+    has_declarations = len(client.functions) or options.get("schedules") or options.get("limits")
+    return None if has_declarations else "it has loaded no functions"
 
 
 def _send(client: Client, application: str, body: Mapping[str, Any]) -> list[Change]:
