@@ -18,7 +18,7 @@ from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_co
 from ._pickling import PicklableClient
 from ._stream import StreamEvent, StreamReader
 from ._submission import H, SubmitHooks
-from ._transport.blocking import BlockingTransport
+from ._transport.blocking import BlockingTransport, flush_deferred_jobs
 from ._transport.clock import now
 from ._transport.credentials import Credentials
 from ._transport.directory import apply_directory
@@ -111,6 +111,7 @@ class Client(BlockingTransport, PicklableClient):
         Concurrent calls share requests automatically. Pass an `idempotency_key` to make your own retries safe.
         """
         encodable = serialize_spec(self._hooks.apply(spec) if idempotency_key is None else self._hooks.apply_keyed(spec))
+        flush_deferred_jobs.get()()  # Another thread might send this job.
         self._reset_after_fork()
         if idempotency_key is None and self._is_remote and not self._batcher.is_reentered and is_mergeable(encodable):
             return warn_if_failed(encodable, self._submitted(self._batcher.submit(encodable, self.timeout)))

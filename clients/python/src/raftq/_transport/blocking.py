@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import os
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, TypeVar
 
 from .._legacy_calls import call_with_fallback, may_need_fallback
@@ -17,6 +18,9 @@ if TYPE_CHECKING:
     from ..testing import FakeCluster
 
 T = TypeVar("T")
+
+#: Sends the jobs that the caller has submitted, but that an integration is still collecting. A later request must see them.
+flush_deferred_jobs: ContextVar[Callable[[], None]] = ContextVar("flush_deferred_jobs", default=lambda: None)
 
 
 class BlockingTransport:
@@ -35,6 +39,8 @@ class BlockingTransport:
         """Sends a prebuilt request."""
         if self.fake_cluster is not None:
             return self.fake_cluster.respond(call)
+
+        flush_deferred_jobs.get()()
         self._reset_after_fork()
         idle = self._idle  # `_using_nodes` can replace the attribute during the call.
         try:

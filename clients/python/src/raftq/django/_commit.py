@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from django.db import connections
 
+from .._transport.blocking import flush_deferred_jobs
 from ..client import Client
 from ..functions import Function
 from ..functions.options import retries_failed_call
@@ -43,10 +44,16 @@ class _Commit:
     def flush(self) -> None:
         if self.outer is not None:
             self.outer.flush()
-        while self.jobs:
-            client = next(iter(self.jobs))
-            submitter = self._submitters.setdefault(client, BatchSubmitter(client, self.errors))
-            submitter.submit(self.jobs.pop(client))
+
+        # These requests must not start another flush, whose jobs would overtake theirs.
+        before = flush_deferred_jobs.set(lambda: None)
+        try:
+            while self.jobs:
+                client = next(iter(self.jobs))
+                submitter = self._submitters.setdefault(client, BatchSubmitter(client, self.errors))
+                submitter.submit(self.jobs.pop(client))
+        finally:
+            flush_deferred_jobs.reset(before)
 
 
 def delay_on_commit(function: Function[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
@@ -65,16 +72,8 @@ def submit(job: CommittedJob) -> None:
         commit.jobs.setdefault(job.client, []).append(job)
         return
 
-    flush()
     job.submit_alone()
     job.on_submitted()
-
-
-def flush() -> None:
-    """Submits the jobs that the current commit has collected, for a callback that must see them or come after them."""
-    commit = _current_commit.get()
-    if commit is not None:
-        commit.flush()
 
 
 def after_commit(action: Callable[[], object]) -> None:
@@ -130,6 +129,7 @@ def _run_deferring_error(action: Callable[[], object]) -> None:
 def _run_commit_callbacks(connection: Any) -> None:
     commit = _Commit()
     before = _current_commit.set(commit)
+    flush_before = flush_deferred_jobs.set(commit.flush)
     try:
         try:
             type(connection).run_and_clear_commit_hooks(connection)
@@ -140,6 +140,7 @@ def _run_commit_callbacks(connection: Any) -> None:
         if commit.errors:
             raise commit.errors.pop(0)
     finally:
+        flush_deferred_jobs.reset(flush_before)
         _current_commit.reset(before)
         for error in commit.errors:
             log.error("cannot submit a job after the commit: %s", error, exc_info=error)

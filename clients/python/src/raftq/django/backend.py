@@ -90,7 +90,6 @@ class RaftqBackend(BaseTaskBackend):
 
     def get_result(self, result_id: str) -> Any:
         """Raises `TaskResultDoesNotExist` before the transaction has committed, and after raftq has deleted the job."""
-        _commit.flush()
         try:
             job = self._newest_job(KEY_PREFIX + uuid.UUID(str(result_id)).hex)
         except (ValueError, StopIteration, NotFound):
