@@ -16,8 +16,8 @@ import time
 from pathlib import Path
 
 import raftq
+from raftq.functions.prefork.watchdog import descendants
 from raftq.testing import Node
-from raftq.worker.prefork.watchdog import descendants
 
 SLOTS = 8
 START_S = 300

@@ -13,8 +13,8 @@ from fake_node import Mock, redirect, refusal
 import raftq
 from raftq import _endpoints as endpoints
 from raftq._transport import retry
-from raftq._transport.http11 import Response
 from raftq._transport.nodes import NodeSelector
+from raftq._wire.http11 import Response
 
 SUBMITTED = (200, {"results": [{"ok": True, "id": 7, "existed": False}]})
 

@@ -14,7 +14,7 @@ import pytest
 
 import raftq
 from raftq import aio
-from raftq._transport.http11 import HEAD_MAX, Response, ResponseParser
+from raftq._wire.http11 import HEAD_MAX, Response, ResponseParser
 from raftq.errors import BadAnswer
 
 OK = b"HTTP/1.1 200 OK\r\n"

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raftq.worker.prefork import messages
+from raftq.functions.prefork import messages
 
 RELEASED_FORMS = [
     (messages.Configure([], "n1:7401", "c"), ["configure", [], "n1:7401", "c"]),

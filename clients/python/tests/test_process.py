@@ -15,7 +15,7 @@ from conftest import Run, eventually, until
 from local_cluster import Cluster
 
 import raftq
-from raftq.worker.prefork.execution import Execution
+from raftq.functions.prefork.execution import Execution
 
 TASKS = """
 import os, time
@@ -201,7 +201,7 @@ for _ in range(600):
 """
 SIGNAL_DURING_START = """
 import signal, subprocess, sys
-from raftq.worker.prefork import autoreload
+from raftq.functions.prefork import autoreload
 
 def start(command, popen=subprocess.Popen):
     worker = popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
@@ -224,7 +224,7 @@ def test_reloader_stops_a_worker_that_it_is_still_starting(run: Run, tmp_path: p
 def test_reloader_ends_after_its_worker(run: Run, tmp_path: pathlib.Path, number: int, code: int) -> None:
     (tmp_path / "slow.py").write_text(SLOW)
     process = run(
-        "-c", "import sys; from raftq.worker.prefork import autoreload as r; sys.exit(r.run([sys.executable, 'slow.py']))"
+        "-c", "import sys; from raftq.functions.prefork import autoreload as r; sys.exit(r.run([sys.executable, 'slow.py']))"
     )
     assert process.stdout is not None
     assert process.stdout.readline() == "began\n"

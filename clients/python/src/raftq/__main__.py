@@ -16,13 +16,13 @@ from ._transport.contact import CONTACT_TIMEOUT_S
 from .client import Client
 from .errors import ApiError
 from .functions.loader import LoadError, load
+from .functions.prefork import autoreload
+from .functions.prefork.dispatcher import Dispatcher
+from .functions.prefork.pool import ProcessPool, RecyclePolicy
 from .functions.startup import started
 from .worker import Worker, log_setup, orphan_reaper
 from .worker.gpus import device_ids
 from .worker.lifespan import SHUTDOWN_S
-from .worker.prefork import autoreload
-from .worker.prefork.dispatcher import Dispatcher
-from .worker.prefork.pool import ProcessPool, RecyclePolicy
 from .worker.resources import check_resource
 from .worker.workflow.worker_link import HISTORY_CACHE_MB, PENDING_WORK_S
 

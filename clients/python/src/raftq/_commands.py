@@ -14,9 +14,9 @@ from ._transport.resolver import address
 from .client import Client
 from .errors import Error
 from .functions.loader import LoadError, NoFunctions, load
+from .functions.prefork import autoreload
 from .testing import Node
 from .worker import log_setup
-from .worker.prefork import autoreload
 
 #: The first address that a client tries by default.
 DEV_ADDRESS = "127.0.0.1:7401"

@@ -14,7 +14,7 @@ from weakref import WeakKeyDictionary
 
 from . import _endpoints as endpoints
 from ._transport.clock import now
-from ._transport.request import Request
+from ._wire.request import Request
 from .errors import Error
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ._running_job import parent_header
-from ._transport.request import Request, get, identity, segment, to_json, write
+from ._wire.request import Request, get, identity, segment, to_json, write
 from .errors import Aborted, ApiError
 from .spec import serialize_spec, times_to_ms
 

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, cast
 from . import _endpoints as endpoints
 from ._duplicates import is_muted
 from ._transport.clock import now
-from ._transport.request import Request, segment, to_json
+from ._wire.request import Request, segment, to_json
 from .errors import ApiError, Busy, Forbidden, Invalid, NotFound
 
 if TYPE_CHECKING:

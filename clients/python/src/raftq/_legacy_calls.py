@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Generator, Mapping
 from typing import Any, TypeVar, cast
 
 from ._legacy import requires_upgrade
-from ._transport.request import Request, identity, to_json
+from ._wire.request import Request, identity, to_json
 from .errors import ApiError, Error, Invalid, OutcomeUnknown
 
 log = logging.getLogger("raftq")

@@ -6,8 +6,8 @@ import codecs
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from ._transport.http11 import Response
-from ._transport.request import Request, get_raw
+from ._wire.http11 import Response
+from ._wire.request import Request, get_raw
 from .errors import ApiError, Invalid, NotFound
 from .job import SETTLED
 

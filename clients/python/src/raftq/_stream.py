@@ -6,7 +6,7 @@ import math
 from typing import Any, NamedTuple
 
 from ._transport.clock import now
-from ._transport.request import Request, get, identity
+from ._wire.request import Request, get, identity
 from .errors import OUTAGE_ERRORS, Error, NotFound, Unreachable
 
 # The duration of one long poll, which also bounds the time to detect a frozen node.

@@ -31,13 +31,13 @@ from ._transport.clock import now
 from ._transport.connection import CHUNK_SIZE
 from ._transport.credentials import Credentials
 from ._transport.directory import apply_directory
-from ._transport.http11 import Response, ResponseParser
 from ._transport.nodes import NodeSelector
-from ._transport.request import Request
 from ._transport.retry import ForeignResponse, IdempotencyKeys, RetryState, SlowNode, TransportFailure, connect_failure
 from ._transport.session import Session
 from ._transport.tls import Path
 from ._waiting import SharedWaiter
+from ._wire.http11 import Response, ResponseParser
+from ._wire.request import Request
 from .errors import ApiError, BadAnswer, Error, NotFound
 from .events import PAUSE_S, SILENCE_MAX_S, Event, EventParser, StreamFailover
 from .group import AsyncGroup as Group

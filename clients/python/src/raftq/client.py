@@ -10,6 +10,7 @@ from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from . import _endpoints as endpoints
+from ._base_client import BlockingTransport, flush_deferred_jobs
 from ._batching.queue import is_mergeable
 from ._batching.threads import ThreadBatcher
 from ._duplicates import warn_if_failed
@@ -18,15 +19,14 @@ from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_co
 from ._pickling import PicklableClient
 from ._stream import StreamEvent, StreamReader
 from ._submission import H, SubmitHooks
-from ._transport.blocking import BlockingTransport, flush_deferred_jobs
 from ._transport.clock import now
 from ._transport.credentials import Credentials
 from ._transport.directory import apply_directory
 from ._transport.nodes import NodeSelector
-from ._transport.request import Request as Request  # noqa: PLC0414  Released versions export this name and the next.
 from ._transport.session import Session as Session  # noqa: PLC0414
 from ._transport.tls import Path
 from ._waiting import SharedWaiter
+from ._wire.request import Request as Request  # noqa: PLC0414  Released versions export this name and the next.
 from .errors import ApiError, Error, NotFound
 from .events import EventStream
 from .functions import AsyncFunction, Decorator, Function, FunctionRegistry, Pending

@@ -13,10 +13,10 @@ from ._transport.clock import now
 from ._transport.cluster_guard import OTHER_CLUSTER, ClusterGuard, restriction
 from ._transport.connection import Connection
 from ._transport.credentials import Credentials
-from ._transport.http11 import Response, ResponseParser, encode
 from ._transport.nodes import NodeSelector
 from ._transport.retry import GATEWAY
 from ._transport.tls import UntrustedCertificate
+from ._wire.http11 import Response, ResponseParser, encode
 from .errors import ApiError, BadAnswer, Gone, Unreachable
 
 # Nodes send their position at least every 15 s, so a stream that is silent for longer is broken.

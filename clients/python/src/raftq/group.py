@@ -14,7 +14,7 @@ from . import _endpoints as endpoints
 from . import _legacy
 from ._results import JobResult
 from ._transport.clock import now
-from ._transport.request import Request
+from ._wire.request import Request
 from .errors import GroupFailed, NotFetched, NotFound
 from .job import JobFields, JobWaiter
 from .spec import INDEX_KEY, Depends, Final, Spec

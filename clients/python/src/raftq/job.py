@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from . import _endpoints as endpoints
 from . import _legacy, _results
 from ._transport.clock import now
-from ._transport.request import Request
+from ._wire.request import Request
 from .errors import JobFailed, NotFetched
 
 if TYPE_CHECKING:

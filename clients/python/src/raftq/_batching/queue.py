@@ -14,8 +14,8 @@ from .. import _endpoints as endpoints
 from .._endpoints import Submitted
 from .._running_job import parent_header
 from .._transport.clock import now
-from .._transport.request import Request, to_json
 from .._transport.retry import PAUSE_MAX_S, IdempotencyKeys
+from .._wire.request import Request, to_json
 from ..errors import ApiError, BadAnswer, Busy, Forbidden, Invalid, NoLeader, OutcomeUnknown, Timeout, TooLarge, Unreachable
 
 # Both limits are well below the server's, so that one batch can't occupy the leader for long.

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 from .._endpoints import Submitted
-from .._transport.request import Request
+from .._wire.request import Request
 from .queue import Batch, Submission, SubmitQueue
 
 

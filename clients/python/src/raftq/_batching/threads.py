@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from typing import Any
 
 from .._endpoints import Submitted
-from .._transport.request import Request
+from .._wire.request import Request
 from .queue import Batch, Submission, SubmitQueue
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from http import HTTPStatus
 
-from .http11 import Response, ResponseHead
+from .._wire.http11 import Response, ResponseHead
 
 #: What a node without a cluster sends in place of the cluster's ID.
 NO_CLUSTER = "none"

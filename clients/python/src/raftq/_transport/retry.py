@@ -19,13 +19,13 @@ from collections import Counter
 from typing import Generic, TypeVar
 
 from .. import _legacy, errors
+from .._wire.http11 import Response, encode, header_value
+from .._wire.request import Request
 from .addresses import ConnectTimeout
 from .advice import with_advice
 from .clock import now
 from .cluster_guard import OTHER_CLUSTER, restriction
-from .http11 import Response, encode, header_value
 from .nodes import NodeSelector, authority
-from .request import Request
 from .resolver import SlowLookup
 from .tls import SlowHandshake
 

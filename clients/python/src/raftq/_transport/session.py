@@ -8,12 +8,12 @@ import threading
 from contextlib import suppress
 from typing import Any, TypeVar
 
+from .._wire.http11 import Response, ResponseParser
+from .._wire.request import Request
 from ..errors import BadAnswer
 from .clock import now
 from .connection import Connection
-from .http11 import Response, ResponseParser
 from .nodes import NodeSelector
-from .request import Request
 from .retry import ForeignResponse, IdempotencyKeys, RetryState, SlowNode, TransportFailure, connect_failure
 
 T = TypeVar("T")

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from django.db import connections
 
-from .._transport.blocking import flush_deferred_jobs
+from .._base_client import flush_deferred_jobs
 from ..client import Client
 from ..functions import Function
 from ..functions.options import retries_failed_call

@@ -9,7 +9,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from .._transport.request import to_json
+from .._wire.request import to_json
 from ..errors import Invalid, TooLarge
 from ..spec import serialize_spec
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from .._transport.request import Request
+from .._wire.request import Request
 from ..client import Client, Job
 from ..worker.failures import Failure
 from ._discovery import raftq_backends

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast, overloa
 from .. import _results
 from .._introspection import signature
 from .._legacy import UniqueCallSubmitter
-from .._transport.request import encoder
+from .._wire.request import encoder
 from ..errors import NotFound, ResultDiscarded
 from ..job import SETTLED
 from ..spec import FunctionOptions, Spec

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, Union
 
-from .._transport.request import Request, segment, write
+from .._wire.request import Request, segment, write
 from ..errors import NotFound
 from ..spec import serialize_spec, times_to_ms
 from .schedules import with_own_kind

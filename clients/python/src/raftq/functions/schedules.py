@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from .. import _legacy
-from .._transport.request import segment
+from .._wire.request import segment
 from ..errors import Conflict, Error, Forbidden, Invalid, NotFound, TooLarge, Unauthorized
 from .routing import GENERIC_KIND, kind_of
 

@@ -22,7 +22,7 @@ from taskflow.jobs import base
 
 from .. import _endpoints as endpoints
 from .._transport.clock import now
-from .._transport.request import Request
+from .._wire.request import Request
 from ..client import Client
 from ..errors import Error, NotFound
 from ..worker.heartbeat import Heartbeat

@@ -24,7 +24,7 @@ from urllib.parse import parse_qs, unquote
 
 from .. import _legacy
 from .._legacy_calls import with_options_in_arguments
-from .._transport.request import Request
+from .._wire.request import Request
 from ..errors import ApiError, Conflict, Invalid, NotFound
 from ..job import ENDED, SETTLED
 from ..spec import Spec, unknown_field

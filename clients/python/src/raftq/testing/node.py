@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from .._transport.clock import now
-from .._transport.request import segment
+from .._wire.request import segment
 from ..errors import Error
 from ..functions.startup import started
 from .reset import reset

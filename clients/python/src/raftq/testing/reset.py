@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from .._transport.clock import now
-from .._transport.request import segment
+from .._wire.request import segment
 from ..errors import NotFound
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from .._transport.request import to_json
+from .._wire.request import to_json
 from ..errors import Finished, TooLarge
 from ..job import ENDED
 

@@ -25,8 +25,8 @@ from typing import TYPE_CHECKING, Any, TypedDict
 from .. import _endpoints as endpoints
 from .._transport.clock import now
 from .._transport.contact import CONTACT_TIMEOUT_S, ContactMonitor
-from .._transport.request import to_json
 from .._transport.session import Session, SessionClosed
+from .._wire.request import to_json
 from ..errors import ApiError, Error
 from ._main_thread import get_interruptibly
 from .gpus import Gpus

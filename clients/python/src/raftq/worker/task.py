@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol, Union
 from .. import _results
 from .._legacy_calls import with_options_in_arguments
 from .._transport.clock import now
-from .._transport.request import to_json
+from .._wire.request import to_json
 from ..spec import INDEX_KEY, Priority, Spec, decode_body, serialize_spec
 from .error_text import ERROR_BYTES_MAX, MESSAGE_BYTES_MAX, format_traceback, head, printable, shorten, summary_of
 from .failures import FailureReporting

@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 from .._transport.clock import now
-from .._transport.request import to_json
+from .._wire.request import to_json
 from .error_text import ERROR_BYTES_MAX, head
 from .outcomes import Fail
 from .workflow._emitted import EmittedValues

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from ... import _endpoints as endpoints
 from ... import _results
 from ..._transport.clock import now
-from ..._transport.request import Request, to_json
+from ..._wire.request import Request, to_json
 from ...errors import OUTAGE_ERRORS, Error, ResultDiscarded
 from ...functions import ChildCall
 from ...functions.values import FunctionValues

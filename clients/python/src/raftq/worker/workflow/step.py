@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from ..._results import JobResult
-from ..._transport.request import to_json
+from ..._wire.request import to_json
 from ...errors import StepCanceled, StepFailed, StepTimedOut
 
 if TYPE_CHECKING:

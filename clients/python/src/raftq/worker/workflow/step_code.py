@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from ..._transport.clock import now
-from ..._transport.request import to_json
+from ..._wire.request import to_json
 from ..error_text import format_traceback, printable, summary_of
 from ..failures import TIMEOUT_REASON
 from ..task import Fail, Interrupted, Snooze, _ms

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple, Union
 
-from ..stop_state import StopCause
+from ...worker.stop_state import StopCause
 
 # From the worker to a child.
 

@@ -10,16 +10,16 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from ..._transport.clock import now
-from ..lease_keeper import LEASE_ENDED
-from ..lifespan import SHUTDOWN_S
-from ..slots import SlotLoan
-from ..stop_state import DEFAULT_GRACE_S, StopCause
+from ...worker.lease_keeper import LEASE_ENDED
+from ...worker.lifespan import SHUTDOWN_S
+from ...worker.slots import SlotLoan
+from ...worker.stop_state import DEFAULT_GRACE_S, StopCause
 from . import messages
 from .channel import UnreadMessage
 
 if TYPE_CHECKING:
-    from .. import Worker
-    from ..task import Task
+    from ...worker import Worker
+    from ...worker.task import Task
     from .pool import ChildProcess
 
 log = logging.getLogger("raftq")

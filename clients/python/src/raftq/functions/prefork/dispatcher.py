@@ -17,15 +17,15 @@ from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING
 
 from ..._transport.clock import now
-from .._main_thread import join_interruptibly
-from ..lender import OPEN_MAX
-from ..slots import run_guarded
+from ...worker._main_thread import join_interruptibly
+from ...worker.lender import OPEN_MAX
+from ...worker.slots import run_guarded
 from .execution import Execution
 
 if TYPE_CHECKING:
-    from .. import Worker
-    from ..failures import Failure
-    from ..task import Task
+    from ...worker import Worker
+    from ...worker.failures import Failure
+    from ...worker.task import Task
     from .pool import ChildProcess, ProcessPool
 
 log = logging.getLogger("raftq")

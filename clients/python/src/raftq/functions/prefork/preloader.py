@@ -56,7 +56,7 @@ def _reseed_numpy() -> None:
 
 
 def main() -> None:
-    """The entry point: `python -m raftq.worker.prefork.preloader FD MODULE...`."""
+    """The entry point: `python -m raftq.functions.prefork.preloader FD MODULE...`."""
     number, *modules = sys.argv[1:]
     channel = Channel(inherited_socket(number))
     descriptor_socket = inherited_socket(os.environ.pop(RESULTS_VARIABLE))

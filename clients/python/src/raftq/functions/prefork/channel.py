@@ -8,7 +8,7 @@ import socket
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from ..._transport.request import to_json
+from ..._wire.request import to_json
 from .messages import Message, decode, encode
 
 CHUNK_SIZE = 1 << 16

@@ -28,14 +28,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ..._transport.request import to_json
-from ...functions.loader import LoadError
-from ...functions.options import time_limit
-from .. import Worker
-from ..failures import Failure
-from ..lender import OPEN_MAX, waiting_max
-from ..lifespan import SHUTDOWN_S
-from ..task import Task
+from ..._wire.request import to_json
+from ...worker import Worker
+from ...worker.failures import Failure
+from ...worker.lender import OPEN_MAX, waiting_max
+from ...worker.lifespan import SHUTDOWN_S
+from ...worker.task import Task
+from ..loader import LoadError
+from ..options import time_limit
 from . import messages, watchdog
 from .channel import Channel
 from .execution import POLL_INTERVAL_S, Execution

@@ -9,13 +9,13 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, TypeVar
 
-from .._legacy_calls import call_with_fallback, may_need_fallback
-from .nodes import NodeSelector
-from .request import Request
-from .session import Session
+from ._legacy_calls import call_with_fallback, may_need_fallback
+from ._transport.nodes import NodeSelector
+from ._transport.session import Session
+from ._wire.request import Request
 
 if TYPE_CHECKING:
-    from ..testing import FakeCluster
+    from .testing import FakeCluster
 
 T = TypeVar("T")
 

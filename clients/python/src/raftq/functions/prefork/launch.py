@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
-from ..gpus import restricted_environment
+from ...worker.gpus import restricted_environment
 from . import messages, watchdog
 from .channel import LENDS_VARIABLE, RESULTS_VARIABLE
 
@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 # The preloading process runs no jobs, so it responds immediately unless it is frozen.
 RESPONSE_S = 30.0
+# Releases know the programs by this path, and the package can be downgraded under a running worker.
+_PROGRAM_PACKAGE = "raftq.worker.prefork"
 
 
 class Process(Protocol):
@@ -44,7 +46,7 @@ class SpawnedProcess:
         """`program` is a module of this package. With `gpus`, the process sees only those devices."""
         environment = {**(os.environ if gpus is None else restricted_environment(gpus)), RESULTS_VARIABLE: str(results)}
         environment[LENDS_VARIABLE] = "1"
-        command = [sys.executable, "-m", f"{__package__}.{program}", str(channel), *modules]
+        command = [sys.executable, "-m", f"{_PROGRAM_PACKAGE}.{program}", str(channel), *modules]
         # A separate session prevents Ctrl-C from reaching the child.
         self._process = subprocess.Popen(
             command, pass_fds=[channel, results], stdin=subprocess.DEVNULL, env=environment, start_new_session=True

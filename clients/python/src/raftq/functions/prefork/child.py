@@ -22,22 +22,22 @@ from contextlib import ExitStack, contextmanager, suppress
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from ...functions.loader import LoadError, load
-from .. import log_setup
-from ..error_text import format_traceback
-from ..failures import Failure
-from ..lease_keeper import LEASE_ENDED
-from ..signals import Stopped, on_fork
-from ..slots import TOO_DEEP, default_loan
-from ..task import Task, as_fail, invoke_handler
-from ..workflow.worker_link import LoanAnswer, SlotLender, WorkerLink
+from ...worker import log_setup
+from ...worker.error_text import format_traceback
+from ...worker.failures import Failure
+from ...worker.lease_keeper import LEASE_ENDED
+from ...worker.signals import Stopped, on_fork
+from ...worker.slots import TOO_DEEP, default_loan
+from ...worker.task import Task, as_fail, invoke_handler
+from ...worker.workflow.worker_link import LoanAnswer, SlotLender, WorkerLink
+from ..loader import LoadError, load
 from . import messages
 from .channel import LENDS_VARIABLE, RESULTS_VARIABLE, Channel
 from .orphans import Orphans, become_subreaper
 
 if TYPE_CHECKING:
     from ...client import Client
-    from ...functions import FunctionRegistry
+    from .. import FunctionRegistry
 
 try:
     # `signal.getsignal` converts its result to an enum, which costs more than all other per-job cleanup.
@@ -425,7 +425,7 @@ def load_application(channel: Channel, modules: list[str]) -> Client | None:
 
 
 def main() -> None:
-    """The entry point: `python -m raftq.worker.prefork.child FD MODULE...`."""
+    """The entry point: `python -m raftq.functions.prefork.child FD MODULE...`."""
     number, *modules = sys.argv[1:]
     channel = Channel(inherited_socket(number))
     results = Channel(inherited_socket(os.environ.pop(RESULTS_VARIABLE))) if RESULTS_VARIABLE in os.environ else None

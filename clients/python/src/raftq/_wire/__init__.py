@@ -1,0 +1,1 @@
+"""Requests and responses as data. Nothing in this package performs I/O."""
