@@ -19,7 +19,7 @@ from conftest import LEASE_S, OUTLIVED_S, Run, eventually, until
 from local_cluster import Cluster
 
 import raftq
-from raftq.worker.slots import SlotLoan
+from raftq._slot_loan import SlotLoan
 
 TASKS = """
 import asyncio, concurrent.futures, ctypes, datetime, multiprocessing, os, pathlib, signal, subprocess, sys, threading, time

@@ -7,15 +7,12 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, TypeVar
+from typing import Protocol, TypeVar
 
 from ._legacy_calls import call_with_fallback, may_need_fallback
 from ._transport.nodes import NodeSelector
 from ._transport.session import Session
 from ._wire.request import Request
-
-if TYPE_CHECKING:
-    from .testing import FakeCluster
 
 T = TypeVar("T")
 
@@ -23,7 +20,13 @@ T = TypeVar("T")
 flush_deferred_jobs: ContextVar[Callable[[], None]] = ContextVar("flush_deferred_jobs", default=lambda: None)
 
 
-class BlockingTransport:
+class Responder(Protocol):
+    """Responds to requests in place of a cluster."""
+
+    def respond(self, call: Request[T]) -> T: ...
+
+
+class BaseClient:
     """The base class of `Client` that owns its connections. Each concurrent call uses a separate session."""
 
     def __init__(self, nodes: NodeSelector, user: str | None, timeout: float) -> None:
@@ -33,7 +36,7 @@ class BlockingTransport:
         self._idle: deque[Session] = deque()
         self._process = os.getpid()
         #: Replaces the cluster inside a `testing` block.
-        self.fake_cluster: FakeCluster | None = None
+        self.fake_cluster: Responder | None = None
 
     def call(self, call: Request[T], timeout: float | None = None) -> T:
         """Sends a prebuilt request."""
@@ -78,7 +81,7 @@ class BlockingTransport:
             self._idle.pop().close()
 
     @contextmanager
-    def _using_fake(self, fake: FakeCluster | None) -> Iterator[None]:
+    def _using_fake(self, fake: Responder | None) -> Iterator[None]:
         before = self.fake_cluster
         self.fake_cluster = fake
         try:

@@ -16,6 +16,7 @@ from .errors import Error
 from .functions.loader import LoadError, NoFunctions, load
 from .functions.prefork import autoreload
 from .testing import Node
+from .testing._redirection import redirected
 from .worker import log_setup
 
 #: The first address that a client tries by default.
@@ -67,7 +68,7 @@ def deploy(args: argparse.Namespace) -> int:
     try:
         client = _client_to_deploy(args)
         # The application might name a real cluster in its code, which `dev` must never prune.
-        with client._redirected(args.only_at) if args.only_at else nullcontext():  # noqa: SLF001
+        with redirected(client, args.only_at) if args.only_at else nullcontext():
             changes = client.deploy(args.app, prune=args.prune, force=args.force, dry_run=args.dry_run)
     except (Error, LoadError, ValueError) as error:
         return _fail(error)

@@ -9,20 +9,18 @@ import logging
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol, TypeVar
 from weakref import WeakKeyDictionary
 
 from . import _endpoints as endpoints
+from ._base_client import BaseClient
 from ._transport.clock import now
 from ._wire.request import Request
 from .errors import Error
+from .job import JobFields
 
-if TYPE_CHECKING:
-    from . import aio
-    from .client import Client, Job
-    from .job import JobFields
-
-    Submissions = Iterable[tuple[Mapping[str, Any], JobFields]]
+J = TypeVar("J", bound=JobFields)
+Submissions = Iterable[tuple[Mapping[str, Any], JobFields]]
 
 log = logging.getLogger("raftq")
 
@@ -38,14 +36,20 @@ is_muted = ContextVar("is_muted", default=False)
 _next_checks: WeakKeyDictionary[object, dict[int, float]] = WeakKeyDictionary()
 
 
-def warn_if_failed(spec: Mapping[str, Any], job: Job) -> Job:
+class AsyncClient(Protocol):
+    timeout: float
+
+    async def call(self, call: Request[Any], timeout: float | None = None) -> Any: ...
+
+
+def warn_if_failed(client: BaseClient, spec: Mapping[str, Any], job: J) -> J:
     """Checks the job that the submission of `spec` has returned, and passes it on."""
     if job.existed and not is_muted.get():
-        warn_of_failed(job.client, [(spec, job)])
+        warn_of_failed(client, [(spec, job)])
     return job
 
 
-async def warn_if_failed_async(client: aio.Client, spec: Mapping[str, Any], job: aio.Job) -> aio.Job:
+async def warn_if_failed_async(client: AsyncClient, spec: Mapping[str, Any], job: J) -> J:
     if job.existed and (request := _lookup(client, [(spec, job)])):
         with suppress(Error):
             rows, _ = await client.call(request, min(client.timeout, TIMEOUT_S))
@@ -53,7 +57,7 @@ async def warn_if_failed_async(client: aio.Client, spec: Mapping[str, Any], job:
     return job
 
 
-def warn_of_failed(client: Client, submissions: Submissions) -> None:
+def warn_of_failed(client: BaseClient, submissions: Submissions) -> None:
     """Checks up to one page of jobs with a single read."""
     if client.fake_cluster is None and (request := _lookup(client, submissions)):
         with suppress(Error):

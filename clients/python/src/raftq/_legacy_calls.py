@@ -13,7 +13,7 @@ import time
 from collections.abc import Awaitable, Callable, Generator, Mapping
 from typing import Any, TypeVar, cast
 
-from ._legacy import requires_upgrade
+from ._wire.rejections import requires_upgrade
 from ._wire.request import Request, identity, to_json
 from .errors import ApiError, Error, Invalid, OutcomeUnknown
 

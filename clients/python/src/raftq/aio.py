@@ -24,6 +24,7 @@ from ._endpoints import BulkResult
 from ._legacy_calls import acall_with_fallback, may_need_fallback
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
 from ._pickling import PicklableClient
+from ._slot_loan import current_loan
 from ._stream import StreamEvent, StreamReader
 from ._submission import H, SubmitHooks
 from ._transport.async_connection import Streams, connect
@@ -44,7 +45,6 @@ from .group import AsyncGroup as Group
 from .group import JobArray, array_specs
 from .job import JobFields, JobWaiter
 from .spec import LimitSettings, Priority, Spec, SubmitOptions, Timing, serialize_spec
-from .worker.slots import current_loan
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -273,14 +273,17 @@ class Client(PicklableClient):
                         raise TimeoutError(waiter.timeout_message(why))
 
     async def jobs(self, **query: object) -> AsyncIterator[Job]:
-        """Lists the jobs that match the query. Each job contains only the summary fields."""
+        """Lists the matching jobs with their summary fields, for example `client.jobs(queue="mail", state="failed")`."""
         after: str | None = None
         while True:
             rows, after = await self.call(endpoints.page({**query, "after": after or query.get("after")}))
             for row in rows:
-                yield Job(self, row["id"], fields=row)
+                yield self._listed(row)
             if after is None:
                 return
+
+    def _listed(self, row: dict[str, Any]) -> Job:
+        return Job(self, row["id"], fields=row)
 
     async def count(self, **query: object) -> int:
         """Counts the jobs that match the filters of `jobs`, with one request per 1,000 jobs."""

@@ -10,13 +10,14 @@ from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from . import _endpoints as endpoints
-from ._base_client import BlockingTransport, flush_deferred_jobs
+from ._base_client import BaseClient, flush_deferred_jobs
 from ._batching.queue import is_mergeable
 from ._batching.threads import ThreadBatcher
 from ._duplicates import warn_if_failed
 from ._endpoints import BulkResult
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
 from ._pickling import PicklableClient
+from ._slot_loan import blocking_wait
 from ._stream import StreamEvent, StreamReader
 from ._submission import H, SubmitHooks
 from ._transport.clock import now
@@ -42,7 +43,6 @@ from .worker.gpus import Gpus
 from .worker.lifespan import L
 from .worker.middleware import A
 from .worker.resources import Resources
-from .worker.slots import blocking_wait
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Self, Unpack
@@ -52,7 +52,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class Client(BlockingTransport, PicklableClient):
+class Client(BaseClient, PicklableClient):
     """A client for one cluster. Threads and processes can share a client.
 
     `servers` is a comma-separated list of `host:port` addresses. The client uses TLS if a server has the `https://` scheme, or if
@@ -63,6 +63,8 @@ class Client(BlockingTransport, PicklableClient):
     `encode` converts function arguments and results that are not JSON-serializable, for example `encode=str`.
     `defaults` contains options for all functions, and `queue_settings` is what `deploy` declares for each queue.
     """
+
+    fake_cluster: FakeCluster | None
 
     def __init__(
         self,
@@ -78,7 +80,7 @@ class Client(BlockingTransport, PicklableClient):
         queue_settings: Mapping[str, QueueSettings] | None = None,
     ) -> None:
         servers, ca, token_file = apply_directory(servers, ca, token, token_file)
-        BlockingTransport.__init__(self, NodeSelector(servers, ca, Credentials(token, token_file)), user, timeout)
+        BaseClient.__init__(self, NodeSelector(servers, ca, Credentials(token, token_file)), user, timeout)
         PicklableClient.__init__(self, self._nodes.given, ca, token, token_file, user, timeout)
         self._hooks = SubmitHooks()
         self._batcher = ThreadBatcher(self.call)
@@ -114,8 +116,8 @@ class Client(BlockingTransport, PicklableClient):
         flush_deferred_jobs.get()()  # Another thread might send this job.
         self._reset_after_fork()
         if idempotency_key is None and self._is_remote and not self._batcher.is_reentered and is_mergeable(encodable):
-            return warn_if_failed(encodable, self._submitted(self._batcher.submit(encodable, self.timeout)))
-        return warn_if_failed(encodable, self._submitted(self.call(endpoints.submit(encodable).with_key(idempotency_key))))
+            return warn_if_failed(self, encodable, self._submitted(self._batcher.submit(encodable, self.timeout)))
+        return warn_if_failed(self, encodable, self._submitted(self.call(endpoints.submit(encodable).with_key(idempotency_key))))
 
     def _wait_for_jobs(self, jobs: Sequence[Job], timeout: float | None) -> None:
         """Waits for all jobs to succeed, and raises the error of the first job that doesn't."""
@@ -133,16 +135,6 @@ class Client(BlockingTransport, PicklableClient):
                     fields = self.call(waiter.call(), waiter.left)
                 if not waiter.ended(fields):
                     raise TimeoutError(waiter.timeout_message(Job(self, waiter.job_id).why() if job.status == "blocked" else []))
-
-    def jobs(self, **query: object) -> Iterator[Job]:
-        """Lists the matching jobs with their summary fields, for example `client.jobs(queue="mail", state="failed")`."""
-        after: str | None = None
-        while True:
-            rows, after = self.call(endpoints.page({**query, "after": after or query.get("after")}))
-            for row in rows:
-                yield Job(self, row["id"], fields=row)
-            if after is None:
-                return
 
     def events(self, since: str | None = None) -> EventStream:
         """Streams cluster events indefinitely, starting now or after the event ID `since`."""
@@ -229,26 +221,9 @@ class Client(BlockingTransport, PicklableClient):
         Functions run during their submission, as do the `handlers` for custom kinds. With `run=False`, jobs are only recorded.
         With `lifespan`, the lifespan hooks run around the block.
         """
-        fake = FakeCluster(self.functions, lambda fields: Job(self, fields["id"], fields=fields), run=run, handlers=handlers)
+        fake = FakeCluster(self.functions, self._listed, run=run, handlers=handlers)
         with self._using_fake(fake), self.functions.lifespan.running() if lifespan else nullcontext():
             yield fake.jobs
-
-    @contextmanager
-    def _redirected(self, servers: str) -> Iterator[None]:
-        """Sends the requests in the block to a test node, without this client's credentials."""
-        settings = self.settings
-        waiter = self._waiter
-        with self._using_nodes(NodeSelector(servers, None, Credentials(""))):
-            self.settings = {**settings, "servers": servers, "ca": None, "token": "", "token_file": None}
-            self._waiter = SharedWaiter(self.session)
-            self.functions.workers.invalidate()
-            try:
-                yield
-            finally:
-                self._waiter.close()
-                self.settings = settings
-                self._waiter = waiter
-                self.functions.workers.invalidate()
 
     def close(self) -> None:
         """Closes idle connections. The client remains usable."""
@@ -308,6 +283,19 @@ class Client(BlockingTransport, PicklableClient):
     def job(self, job_id: int) -> Job:
         """Fetches a job with all its fields. Raises `NotFound` if the job doesn't exist."""
         return Job(self, job_id).refresh()
+
+    def jobs(self, **query: object) -> Iterator[Job]:
+        """Lists the matching jobs with their summary fields, for example `client.jobs(queue="mail", state="failed")`."""
+        after: str | None = None
+        while True:
+            rows, after = self.call(endpoints.page({**query, "after": after or query.get("after")}))
+            for row in rows:
+                yield self._listed(row)
+            if after is None:
+                return
+
+    def _listed(self, row: dict[str, Any]) -> Job:
+        return Job(self, row["id"], fields=row)
 
     def count(self, **query: object) -> int:
         """Counts the jobs that match the filters of `jobs`, with one request per 1,000 jobs."""

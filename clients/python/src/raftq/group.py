@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, cast
 from . import _endpoints as endpoints
 from . import _legacy
 from ._results import JobResult
+from ._slot_loan import blocking_wait, current_loan
 from ._transport.clock import now
 from ._wire.request import Request
 from .errors import GroupFailed, NotFetched, NotFound
 from .job import JobFields, JobWaiter
 from .spec import INDEX_KEY, Depends, Final, Spec
-from .worker.slots import blocking_wait, current_loan
 
 if TYPE_CHECKING:
     from typing_extensions import Self, TypeVar
@@ -129,15 +129,13 @@ class Group(GroupFields, Generic[R]):
         return [known.get(job.id, job).result for job in jobs]
 
     def _members(self) -> tuple[list[Job], dict[int, JobResult]]:
-        from .client import Job  # noqa: PLC0415  The client imports this module.
-
         listing = MemberListing(self.name, self._client.functions.may_rebuild)
         while listing.call is not None:
             try:
                 listing.feed(self._client.call(listing.call))
             except NotFound as error:
                 listing.recover(error)
-        return [Job(self._client, row["id"], fields=row) for row in listing.rows], listing.results
+        return [self._client._listed(row) for row in listing.rows], listing.results  # noqa: SLF001
 
     def _has_fields(self) -> bool:
         return bool(self.fields or self.refresh().fields)
@@ -197,15 +195,13 @@ class AsyncGroup(GroupFields):
         return [known.get(job.id, job).result for job in jobs]
 
     async def _members(self) -> tuple[list[aio.Job], dict[int, JobResult]]:
-        from .aio import Job  # noqa: PLC0415  The client imports this module.
-
         listing = MemberListing(self.name)
         while listing.call is not None:
             try:
                 listing.feed(await self._client.call(listing.call))
             except NotFound as error:
                 listing.recover(error)
-        return [Job(self._client, row["id"], fields=row) for row in listing.rows], listing.results
+        return [self._client._listed(row) for row in listing.rows], listing.results  # noqa: SLF001
 
 
 def _has_result(job: JobFields) -> bool:

@@ -18,8 +18,9 @@ import uuid
 from collections import Counter
 from typing import Generic, TypeVar
 
-from .. import _legacy, errors
+from .. import errors
 from .._wire.http11 import Response, encode, header_value
+from .._wire.rejections import requires_upgrade
 from .._wire.request import Request
 from .addresses import ConnectTimeout
 from .advice import with_advice
@@ -274,7 +275,7 @@ class RetryState(Generic[T]):
         return self._pause() if self._foreign[self.node] > 1 else self._within_deadline(0)
 
     def _is_transient(self, error: errors.ApiError) -> bool:
-        if self._call.has_fallback and _legacy.requires_upgrade(error):
+        if self._call.has_fallback and requires_upgrade(error):
             return False
         transient = (errors.NoLeader, errors.NotLeader, errors.Busy, errors.Timeout, errors.OutcomeUnknown)
         # A node may have applied a write before failing. Only a retry with the same key reveals the outcome.

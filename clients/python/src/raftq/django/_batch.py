@@ -7,7 +7,7 @@ from typing import Any, NamedTuple, cast
 
 from .._batching.queue import BYTES_MAX, JOB_ERRORS, JOBS_MAX, is_mergeable
 from .._duplicates import warn_of_failed
-from .._legacy import rejects_policy
+from .._wire.rejections import rejects_policy
 from .._wire.request import to_json
 from ..client import Client
 from ..errors import ApiError, NoLeader, OutcomeUnknown, Timeout, Unreachable

@@ -8,10 +8,10 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
-from .._legacy import submit_with_policy
 from ..client import Job
 from ..errors import NotFound
 from ..functions import options as function_options
+from ..functions._legacy import submit_with_policy
 from ..functions.naming import job_name
 from ..functions.routing import kind_of
 from ..functions.schedules import FIELDS as SCHEDULE_OPTIONS

@@ -24,7 +24,6 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast, overloa
 
 from .. import _results
 from .._introspection import signature
-from .._legacy import UniqueCallSubmitter
 from .._wire.request import encoder
 from ..errors import NotFound, ResultDiscarded
 from ..job import SETTLED
@@ -34,8 +33,10 @@ from ..worker.failures import F, FailureHooks
 from ..worker.lifespan import Lifespan
 from ..worker.middleware import A, Pipeline
 from ..worker.task import NEVER_RUNS, Fail, Task, discard_result, is_generator_function
+from ..worker.workflow.child_job import ChildJob
 from . import options as function_options
 from . import plain_kind
+from ._legacy import UniqueCallSubmitter
 from ._older_workers import OlderWorkerCheck
 from .application import Application
 from .naming import job_name, qualified_name, unimportable_reason
@@ -261,7 +262,7 @@ class AsyncFunction(Function[P, T]):
         return result
 
 
-class ChildCall(Generic[T]):
+class ChildCall(ChildJob[T]):
     """A call that a workflow can submit as a child job, with a result of type `T`."""
 
     def __init__(self, function: Function[..., T], spec: Spec) -> None:
@@ -406,6 +407,10 @@ class FunctionRegistry:
     def plain(self, value: Any) -> Any:
         """Returns a copy of `value` after a JSON round trip. Raises `TypeError` or `ValueError` if it is not serializable."""
         return json.loads(self._encode(value))
+
+    def result_codec(self, function: Callable[..., Any]) -> FunctionValues:
+        """Returns the converters for the function of a step."""
+        return FunctionValues(function, self.plain)
 
     async def wait(self, job: Job, timeout: float | None) -> Any:
         """Waits for the result of `job` without blocking the event loop."""

@@ -7,9 +7,9 @@ import threading
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from .. import _legacy
 from .._wire.request import segment
 from ..errors import Conflict, Error, Forbidden, Invalid, NotFound, TooLarge, Unauthorized
+from . import _legacy
 from .routing import GENERIC_KIND, kind_of
 
 if TYPE_CHECKING:

@@ -21,6 +21,7 @@ from .._transport.clock import now
 from .._wire.request import segment
 from ..errors import Error
 from ..functions.startup import started
+from ._redirection import redirected
 from .reset import reset
 
 if TYPE_CHECKING:
@@ -85,7 +86,7 @@ class Node:
     @contextmanager
     def connect(self, client: Client) -> Iterator[Client]:
         """Redirects an existing client, such as the client of your functions, to this node."""
-        with client._redirected(self.address):  # noqa: SLF001  Only tests may redirect a client.
+        with redirected(client, self.address):
             yield client
 
     @contextmanager

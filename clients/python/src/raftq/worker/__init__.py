@@ -46,7 +46,7 @@ from .workflow.worker_link import HISTORY_CACHE_MB, PENDING_WORK_S, WorkerLink
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-    from ..client import Client
+    from ._client import WorkerClient
 
 log = logging.getLogger("raftq")
 
@@ -86,7 +86,7 @@ class Worker:
 
     def __init__(
         self,
-        client: Client,
+        client: WorkerClient,
         queues: str | Iterable[str],
         kinds: str | Iterable[str],
         slots: int,
@@ -388,7 +388,7 @@ class Worker:
         running, unheard = self._lease_keeper.close(0, self._client.timeout)
         if running:
             log.warning("jobs that are still running will be released when this process exits: %s", [task.id for task in running])
-            from .release_on_exit import release_after_exit  # noqa: PLC0415  Avoids an import cycle through the client.
+            from .release_on_exit import release_after_exit  # noqa: PLC0415  That module also runs as a program.
 
             release_after_exit(self._client, running)
         if unheard:

@@ -18,6 +18,8 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple, TypeVar
 
+from .._slot_loan import blocking_hooks
+
 T = TypeVar("T")
 
 # How long the remaining asyncio tasks of an exiting process have to handle their cancellation.
@@ -143,6 +145,9 @@ def blocking() -> Iterator[None]:
     finally:
         for loop in current:
             loop.is_blocked = False
+
+
+blocking_hooks.append(blocking)
 
 
 class _Step(NamedTuple):

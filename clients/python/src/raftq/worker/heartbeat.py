@@ -7,11 +7,11 @@ import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from .. import _legacy
 from ..errors import Error
+from . import _legacy
 
 if TYPE_CHECKING:
-    from ..client import Client
+    from ._client import WorkerClient
 
 log = logging.getLogger("raftq")
 
@@ -21,7 +21,7 @@ TTL_S = 60.0
 class Heartbeat:
     """Renews registrations until closed. Registration is optional, so failures are only logged."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: WorkerClient) -> None:
         self._client = client
         self._entries: dict[str, dict[str, Any]] = {}
         self._changed = threading.Event()

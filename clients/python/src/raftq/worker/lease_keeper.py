@@ -22,10 +22,10 @@ from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple
 
 from .. import _endpoints as endpoints
-from .. import _legacy
 from .._transport.clock import now
 from .._transport.session import Session, SessionClosed
 from ..errors import ApiError, Error
+from . import _legacy
 from ._queues import Inbox, get_within
 from .task import Fail, Task
 from .workflow.rejection import outcome_of_rejection

@@ -17,10 +17,11 @@ from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any
 
 from .. import _endpoints as endpoints
+from .._slot_loan import Lend, SlotLoan
 from .._transport.clock import now
 from .._transport.session import Session, SessionClosed
 from ..errors import Error, NotFound
-from .slots import LENT_MAX, TOO_DEEP, Lend, SlotLoan
+from .slots import LENT_MAX, TOO_DEEP
 
 if TYPE_CHECKING:
     from . import Worker

@@ -19,7 +19,7 @@ from ..errors import Error
 from .resources import Offer
 
 if TYPE_CHECKING:
-    from ..client import Client
+    from ._client import WorkerClient
 
 log = logging.getLogger("raftq")
 
@@ -45,7 +45,7 @@ class _OpenClaim:
 class OfferSender:
     """Sends one claim at a time. Any thread can withdraw that claim."""
 
-    def __init__(self, client: Client, worker: str) -> None:
+    def __init__(self, client: WorkerClient, worker: str) -> None:
         self._client = client
         self._worker = worker
         self.session = client.session()

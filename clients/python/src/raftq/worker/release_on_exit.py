@@ -17,18 +17,23 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from .. import _endpoints as endpoints
-from ..client import Client
+from .._transport.credentials import Credentials
+from .._transport.directory import apply_directory
+from .._transport.nodes import NodeSelector
+from .._transport.session import Session
 from ..errors import Error
 from . import orphan_reaper
+from ._client import WorkerClient
 
 if TYPE_CHECKING:
     from .task import Task
 
 # A process closes its pipes shortly before it exits.
 END_S = 0.5
+_TIMEOUT_S = 10.0
 
 
-def release_after_exit(client: Client, tasks: Iterable[Task]) -> None:
+def release_after_exit(client: WorkerClient, tasks: Iterable[Task]) -> None:
     """Starts the helper process that releases the jobs of `tasks`."""
     items = [task.release_item("interrupted").decode() for task in tasks]
     package = str(Path(__file__).parents[2])
@@ -73,8 +78,11 @@ def main() -> None:
     given = json.loads(sys.stdin.readline())
     if _wait_for_exit(given["process"]):
         orphan_reaper.kill_marked(given["mark"])
+
+    servers, ca, token_file = apply_directory(sys.argv[1], None, given["token"], None)
+    session = Session(NodeSelector(servers, ca, Credentials(given["token"], token_file)), user=None)
     try:
-        Client(sys.argv[1], token=given["token"]).call(endpoints.leases([item.encode() for item in given["items"]]))
+        session.call(endpoints.leases([item.encode() for item in given["items"]]), _TIMEOUT_S)
     except Error:
         sys.exit(1)
 

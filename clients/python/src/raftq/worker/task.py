@@ -33,7 +33,7 @@ from .workflow.pending_work import is_in_event_loop
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-    from ..client import Client
+    from ._client import WorkerClient
 
 log = logging.getLogger("raftq")
 
@@ -96,7 +96,7 @@ class Task(TaskUpdates):
         "touch_at",
     )
 
-    def __init__(self, claimed: dict[str, Any], sent: float, holder: LeaseHolder, client: Client | None = None) -> None:
+    def __init__(self, claimed: dict[str, Any], sent: float, holder: LeaseHolder, client: WorkerClient | None = None) -> None:
         super().__init__(client)
         #: The job's entry in the claim response, to which the worker adds `gpus` and the cluster's `capabilities`.
         self.claimed = claimed

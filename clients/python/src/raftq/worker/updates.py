@@ -18,7 +18,7 @@ from .workflow._emitted import EmittedValues
 from .workflow.methods import WorkflowMethods
 
 if TYPE_CHECKING:
-    from ..client import Client
+    from ._client import WorkerClient
     from .task import Task
 
 log = logging.getLogger("raftq")
@@ -41,7 +41,7 @@ class TaskUpdates(WorkflowMethods):
 
     __slots__ = ("_dropped", "_emitted", "_log_seq", "_news", "has_values", "has_warned", "told_at")
 
-    def __init__(self, client: Client | None) -> None:
+    def __init__(self, client: WorkerClient | None) -> None:
         super().__init__(client)
         #: The field names and JSON values for the next renewal. Any thread can append.
         self._news: deque[tuple[str, str]] = deque()

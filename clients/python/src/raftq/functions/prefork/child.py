@@ -22,12 +22,13 @@ from contextlib import ExitStack, contextmanager, suppress
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from ..._slot_loan import default_loan
 from ...worker import log_setup
 from ...worker.error_text import format_traceback
 from ...worker.failures import Failure
 from ...worker.lease_keeper import LEASE_ENDED
 from ...worker.signals import Stopped, on_fork
-from ...worker.slots import TOO_DEEP, default_loan
+from ...worker.slots import TOO_DEEP
 from ...worker.task import Task, as_fail, invoke_handler
 from ...worker.workflow.worker_link import LoanAnswer, SlotLender, WorkerLink
 from ..loader import LoadError, load

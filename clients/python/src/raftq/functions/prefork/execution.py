@@ -9,10 +9,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from ..._slot_loan import SlotLoan
 from ..._transport.clock import now
 from ...worker.lease_keeper import LEASE_ENDED
 from ...worker.lifespan import SHUTDOWN_S
-from ...worker.slots import SlotLoan
 from ...worker.stop_state import DEFAULT_GRACE_S, StopCause
 from . import messages
 from .channel import UnreadMessage

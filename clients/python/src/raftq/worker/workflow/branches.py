@@ -14,7 +14,7 @@ from .step import Step, StepOptions
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec
 
-    from ...functions import ChildCall
+    from .child_job import ChildJob
     from .rules import RunRules
 
     P = ParamSpec("P")
@@ -56,10 +56,10 @@ class Branches:
     def step(self, name: str, function: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Branch:
         return Branch(name, lambda run: run.enter_run_step(name, function, partial(function, *args, **kwargs), self._options))
 
-    def all(self, name: str, jobs: Iterable[ChildCall[Any] | Mapping[str, Any]]) -> Branch:
+    def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]]) -> Branch:
         return Branch(name, lambda run: run.children(name, jobs))
 
-    def call(self, name: str, job: ChildCall[Any] | Mapping[str, Any]) -> Branch:
+    def call(self, name: str, job: ChildJob[Any] | Mapping[str, Any]) -> Branch:
         return Branch(name, lambda run: run.children(name, [job]), lambda results: results[0])
 
     def sleep(self, name: str, duration: float | timedelta) -> Branch:

@@ -23,9 +23,9 @@ if TYPE_CHECKING:
 
     from typing_extensions import ParamSpec
 
-    from ...client import Client
-    from ...functions import ChildCall
+    from .._client import WorkerClient
     from ..task import Task
+    from .child_job import ChildJob
     from .rules import RunRules
 
     P = ParamSpec("P")
@@ -60,7 +60,7 @@ class WorkflowMethods:
 
     __slots__ = ("_client", "_workflow", "asyncio_task", "compensate_on_cancel", "link", "scope")
 
-    def __init__(self, client: Client | None) -> None:
+    def __init__(self, client: WorkerClient | None) -> None:
         self._client = client
         self._workflow: RunRules | None = None
         #: The asyncio task that is running the handler, which is canceled when a step ends the run.
@@ -99,10 +99,10 @@ class WorkflowMethods:
         return _BRANCHES
 
     @overload
-    def all(self, name: str, jobs: Iterable[ChildCall[T]]) -> list[T]: ...
+    def all(self, name: str, jobs: Iterable[ChildJob[T]]) -> list[T]: ...
 
     @overload
-    def all(self, name: str, jobs: Iterable[ChildCall[Any] | Mapping[str, Any]]) -> list[Any]: ...
+    def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]]) -> list[Any]: ...
 
     def all(self, name: str, jobs: Iterable[Any]) -> list[Any]:
         """Submits child jobs once, suspends the job until they have ended, and returns their results in order.
@@ -112,7 +112,7 @@ class WorkflowMethods:
         return cast("list[Any]", _call(self._run, _BRANCHES.all(name, jobs)))
 
     @overload
-    def call(self, name: str, job: ChildCall[T]) -> T: ...
+    def call(self, name: str, job: ChildJob[T]) -> T: ...
 
     @overload
     def call(self, name: str, job: Mapping[str, Any]) -> Any: ...
@@ -129,7 +129,7 @@ class WorkflowMethods:
         """Suspends the job until it receives a signal, and returns the signal's value. `signal` defaults to `name`."""
         return _call(self._run, _BRANCHES.wait_for(name, timeout=timeout, signal=signal))
 
-    def continue_as(self, job: ChildCall[Any] | Mapping[str, Any]) -> NoReturn:
+    def continue_as(self, job: ChildJob[Any] | Mapping[str, Any]) -> NoReturn:
         """Ends this job, and starts `job` with an empty history and with this job's unique key and unread signals.
 
         Callers that await the result or read the stream follow the new job. Like a suspension, this call unwinds the handler.
@@ -249,17 +249,17 @@ class AsyncWorkflowMethods:
         return winner_of(branches, *await self._run.call_async(partial(enter_race, self._run, branches)))
 
     @overload
-    async def all(self, name: str, jobs: Iterable[ChildCall[T]]) -> list[T]: ...
+    async def all(self, name: str, jobs: Iterable[ChildJob[T]]) -> list[T]: ...
 
     @overload
-    async def all(self, name: str, jobs: Iterable[ChildCall[Any] | Mapping[str, Any]]) -> list[Any]: ...
+    async def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]]) -> list[Any]: ...
 
     async def all(self, name: str, jobs: Iterable[Any]) -> list[Any]:
         """See `Task.all`."""
         return cast("list[Any]", await _call_async(self._run, _BRANCHES.all(name, jobs)))
 
     @overload
-    async def call(self, name: str, job: ChildCall[T]) -> T: ...
+    async def call(self, name: str, job: ChildJob[T]) -> T: ...
 
     @overload
     async def call(self, name: str, job: Mapping[str, Any]) -> Any: ...
@@ -309,7 +309,7 @@ async def _call_async(run: RunRules, branch: Branch) -> Any:
     return (await run.call_async(lambda: [branch.enter(run)]))[1]
 
 
-def _new_run(task: Task, client: Client) -> RunRules:
+def _new_run(task: Task, client: WorkerClient) -> RunRules:
     # These modules import the task's module.
     if task.job.get("step_outcomes"):
         from .state import RunState  # noqa: PLC0415

@@ -22,12 +22,11 @@ from ... import _results
 from ..._transport.clock import now
 from ..._wire.request import Request, to_json
 from ...errors import OUTAGE_ERRORS, Error, ResultDiscarded
-from ...functions import ChildCall
-from ...functions.values import FunctionValues
 from ...spec import serialize_spec
 from ..signals import Stopped
 from ..task import Fail, Interrupted, Task, _ms
 from ..updates import excess_of
+from .child_job import ChildJob
 from .history import ReplayPosition
 from .methods import Continued, Suspended
 from .pending_work import HandlerScope, current_step
@@ -35,7 +34,7 @@ from .rejection import INVALID_STEP
 from .step import Fields, Rebuild, Step, StepOptions, StepType
 
 if TYPE_CHECKING:
-    from ...client import Client
+    from .._client import WorkerClient
 
 NAME_BYTES_MAX = 200
 RESULT_BYTES_MAX = 2 << 20
@@ -54,7 +53,7 @@ Enter = Callable[[], list[Step]]
 class RunRules(ABC):
     """The state that all threads and asyncio tasks of a handler share."""
 
-    def __init__(self, task: Task, client: Client) -> None:
+    def __init__(self, task: Task, client: WorkerClient) -> None:
         self.task = task
         self.client = client
         #: Why no further step runs.
@@ -125,7 +124,7 @@ class RunRules(ABC):
         step = self._enter(name, "run")
         if options.timeout_s is not None or options.retries is not None:
             self.require_outcomes(name, "a step's own time limit or retries")
-        values = FunctionValues(function, self.client.functions.plain)
+        values = self.client.functions.result_codec(function)
         step.rebuild = [lambda data, is_typed: values.decode_result(data) if is_typed else data]
         step.encode_result = values.encode_result
         step.code = code
@@ -133,16 +132,16 @@ class RunRules(ABC):
         step.options = options
         return step
 
-    def children(self, name: str, jobs: Iterable[ChildCall[Any] | Mapping[str, Any]]) -> Step:
+    def children(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]]) -> Step:
         children = list(jobs)
         step = self._enter(name, "children", len(children))
-        if not all(isinstance(child, (ChildCall, Mapping)) for child in children):
+        if not all(isinstance(child, (ChildJob, Mapping)) for child in children):
             self.reject(name, "expected calls such as `resize.with_args(path)`, or job specs")
         step.children = len(children)
         step.rebuild = [self._rebuild_for(child) for child in children]
         if not children:
             step.record = {"status": "success", "order": -1}
-        specs = self.client._hooks.apply_all(child.spec if isinstance(child, ChildCall) else child for child in children)  # noqa: SLF001
+        specs = self.client._hooks.apply_all(child.spec if isinstance(child, ChildJob) else child for child in children)  # noqa: SLF001
         return self._prepare_wait(step, lambda: {"jobs": [self.task._serialize_child(spec) for spec in specs]})  # noqa: SLF001
 
     def sleep(self, name: str, duration: Any) -> Step:
@@ -157,7 +156,7 @@ class RunRules(ABC):
         step.signal = name if signal is None else signal
         return self._prepare_wait(step, lambda: named if timeout is None else {**named, "timeout_ms": _ms(timeout)})
 
-    def continue_as(self, job: ChildCall[Any] | Mapping[str, Any]) -> NoReturn:
+    def continue_as(self, job: ChildJob[Any] | Mapping[str, Any]) -> NoReturn:
         try:
             self.end(Continued(self._continuation_spec(job)))
         except (TypeError, ValueError, OverflowError) as error:
@@ -374,16 +373,16 @@ class RunRules(ABC):
             if record is not None or was_waiting:
                 self._held_updates.clear()
 
-    def _continuation_spec(self, job: ChildCall[Any] | Mapping[str, Any]) -> Fields:
+    def _continuation_spec(self, job: ChildJob[Any] | Mapping[str, Any]) -> Fields:
         if (outer := self._enclosing_step()) is not None:
             outer.has_nested_step = True
             raise ValueError(f"the call is inside step {outer.name!r}; continue only from the handler")
         if not self.task.has_receipts:
             raise ValueError("that requires feature level 14; upgrade all nodes to raftq 0.14.0, or test with raftq.testing.Node")
-        if not isinstance(job, (ChildCall, Mapping)):
+        if not isinstance(job, (ChildJob, Mapping)):
             raise TypeError("expected a call such as `count.with_args(total)`, or a job spec")
 
-        spec = self.client._hooks.apply(job.spec if isinstance(job, ChildCall) else job)  # noqa: SLF001
+        spec = self.client._hooks.apply(job.spec if isinstance(job, ChildJob) else job)  # noqa: SLF001
         # The copy keeps the handler's cleanup code from changing the arguments.
         return dict(json.loads(to_json(serialize_spec(spec))))
 
@@ -404,8 +403,8 @@ class RunRules(ABC):
             self.encode(step, fields)
         return step
 
-    def _rebuild_for(self, child: ChildCall[Any] | Mapping[str, Any]) -> Rebuild:
-        if isinstance(child, ChildCall):
+    def _rebuild_for(self, child: ChildJob[Any] | Mapping[str, Any]) -> Rebuild:
+        if isinstance(child, ChildJob):
             return child.rebuild
         op = (child.get("ops") or [child])[-1]
         return lambda data, is_typed: self.client.functions.rebuild_result(op, data, is_typed=is_typed)

@@ -28,7 +28,7 @@ from .step import Fields, Step
 from .suspender import Suspender
 
 if TYPE_CHECKING:
-    from ...client import Client
+    from .._client import WorkerClient
     from .awaiting import CallScheduler
 
 # How long a run that must stop still waits for the commit of its finished steps.
@@ -39,7 +39,7 @@ POLL_INTERVAL_S = 0.1
 class RunState(RunRules):
     """Replays the stored steps of a task, and records its new steps."""
 
-    def __init__(self, task: Task, client: Client) -> None:
+    def __init__(self, task: Task, client: WorkerClient) -> None:
         super().__init__(task, client)
         self.history = History()
         self._emitted = task._emitted_values  # noqa: SLF001  A task can emit values before it has a run.

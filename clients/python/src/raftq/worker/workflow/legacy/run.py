@@ -21,7 +21,7 @@ from ..rules import Enter, RunRules
 from ..step import NEW_ORDER, Fields, Step, count_for_call, encode_call
 
 if TYPE_CHECKING:
-    from ....client import Client
+    from ..._client import WorkerClient
     from .scheduler import StepScheduler
 
 log = logging.getLogger("raftq")
@@ -30,7 +30,7 @@ log = logging.getLogger("raftq")
 class WorkflowRun(RunRules):
     """Replays the stored steps of a task, and records its new steps."""
 
-    def __init__(self, task: Task, client: Client) -> None:
+    def __init__(self, task: Task, client: WorkerClient) -> None:
         super().__init__(task, client)
         #: The number of `run` steps that have started and not committed.
         self.running = 0

@@ -1,0 +1,20 @@
+"""A child job whose result has a known type."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from typing import Any, Generic, TypeVar
+
+from ...spec import Spec
+
+T = TypeVar("T")
+
+
+class ChildJob(ABC, Generic[T]):
+    """What a workflow needs from a `raftq.ChildCall`, such as `resize.with_args(path)`."""
+
+    spec: Spec
+
+    @abstractmethod
+    def rebuild(self, data: Any, is_typed: bool) -> T:
+        """Converts the JSON form of the job's result."""
