@@ -233,3 +233,13 @@ def test_loop_that_ends_no_task_is_told_so(mock: Mock, caplog: pytest.LogCapture
             assert time.monotonic() < end
             time.sleep(0.01)
         task.succeed()
+
+
+def test_log_for_result_that_resembles_a_lease_call_reports_success(mock: Mock, caplog: pytest.LogCaptureFixture) -> None:
+    Queue(mock, jobs=1)
+    caplog.set_level("INFO", "raftq")
+
+    with raftq.Client(mock.address).worker() as worker:
+        next(worker).succeed({"do": "suspend"})
+
+    assert "job 1 (body) succeeded" in caplog.text

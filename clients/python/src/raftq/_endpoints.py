@@ -53,14 +53,14 @@ class BulkResult(NamedTuple):
 
 def submit(spec: Mapping[str, Any]) -> Request[Submitted]:
     body = to_json(serialize_spec(spec))
-    return Request("POST", "/v1/jobs", body, _only_result, 0, False, parent_header())
+    return Request("POST", "/v1/jobs", body, _only_result, headers=parent_header())
 
 
 def submit_encoded(jobs: list[bytes], key: str) -> Request[list[Submitted | ApiError]]:
     """Submits JSON-encoded specs, which the server accepts or rejects independently."""
     if len(jobs) == 1:
-        return Request("POST", "/v1/jobs", jobs[0], lambda response: [_only_result(response)], 0, False, key=key)
-    return Request("POST", "/v1/jobs", b'{"jobs":[%b]}' % b",".join(jobs), _results, 0, False, key=key)
+        return Request("POST", "/v1/jobs", jobs[0], lambda response: [_only_result(response)], key=key)
+    return Request("POST", "/v1/jobs", b'{"jobs":[%b]}' % b",".join(jobs), _results, key=key)
 
 
 def submit_each(specs: Iterable[Mapping[str, Any]], once: bool = False) -> Request[list[Submitted | ApiError]]:
@@ -76,7 +76,7 @@ def _batch(specs: Iterable[Mapping[str, Any]], atomic: bool, once: bool) -> Requ
     jobs = b",".join([to_json(serialize_spec(spec)) for spec in specs])
     # Omit `once` unless it is set, because older nodes reject the field.
     body = b'{"jobs":[%b],"atomic":%b%b}' % (jobs, to_json(atomic), b',"once":true' if once else b"")
-    return Request("POST", "/v1/jobs", body, _results, 0, False, parent_header())
+    return Request("POST", "/v1/jobs", body, _results, headers=parent_header())
 
 
 def _only_result(response: Fields) -> Submitted:
@@ -293,7 +293,7 @@ def group(name: str, seconds: float = 0) -> Request[Fields]:
 
 
 def start_batch(name: str) -> Request[Fields]:
-    return Request("POST", f"/v1/groups/{segment(name)}/batches", b"{}", identity, 0, False, parent_header())
+    return Request("POST", f"/v1/groups/{segment(name)}/batches", b"{}", identity, headers=parent_header())
 
 
 def group_results(name: str, after: str | None) -> Request[Fields]:
@@ -400,19 +400,13 @@ def claim(request: Mapping[str, Any]) -> Request[Grants]:
     return write("POST", "/v1/claim", request, _granted, request.get("wait_ms", 0) / 1000)
 
 
-def leases(items: list[bytes], claim: bytes | None = None) -> Request[tuple[list[Fields], Grants]]:
+def leases(items: list[bytes], claim: bytes | None = None, *, has_fallback: bool = False) -> Request[tuple[list[Fields], Grants]]:
     """Sends JSON-encoded lease calls and an optional claim. The result contains the call results and the claimed jobs."""
     body = b'{"items":[' + b",".join(items) + (b'],"claim":' + claim + b"}" if claim else b"]}")
-    # Child jobs must be accepted even while submissions are closed, because their parent's work is already done.
-    headers = "raftq-keep-jobs: true\r\n" if b'"jobs":[' in body else ""
-    return Request(
-        "POST",
-        "/v1/leases",
-        body,
-        lambda response: (response["results"], _granted(response)),
-        0,
-        False,
-        headers,
-        # Retrying until the cluster has been upgraded would block all renewals.
-        has_fallback=b'"delay_limit":' in body,
-    )
+    # Any child jobs must be accepted even while submissions are closed, because their parent's work is already done.
+    headers = "raftq-keep-jobs: true\r\n"
+    return Request("POST", "/v1/leases", body, _lease_results, headers=headers, has_fallback=has_fallback)
+
+
+def _lease_results(response: Fields) -> tuple[list[Fields], Grants]:
+    return response["results"], _granted(response)

@@ -34,9 +34,9 @@ class _Request(NamedTuple):
     #: Converts the decoded response body into the caller's result.
     read: Callable[[Any], Any]
     #: The duration of a long poll in seconds, which is added to the response timeout.
-    wait: float
+    wait: float = 0
     #: Whether the node can serve the request from its local, possibly stale state.
-    local: bool
+    local: bool = False
     #: Additional header lines, each terminated by CRLF.
     headers: str = ""
     #: Whether `read` receives the `Response` instead of the decoded body.
@@ -78,17 +78,17 @@ def identity(response: Any) -> Any:
 
 def get(path: str, read: Callable[[Any], T], query: Mapping[str, Any] | None = None, wait: float = 0) -> Request[T]:
     """Builds a read request."""
-    return Request("GET", path + _query(query), None, read, wait, False)
+    return Request("GET", path + _query(query), None, read, wait=wait)
 
 
 def get_raw(path: str, read: Callable[[Response], T], query: Mapping[str, Any], headers: str) -> Request[T]:
     """Builds a read request whose response is not JSON."""
-    return Request("GET", path + _query(query), None, read, 0, False, headers, True)
+    return Request("GET", path + _query(query), None, read, headers=headers, is_raw=True)
 
 
 def write(method: str, path: str, body: object, read: Callable[[Any], T], wait: float = 0) -> Request[T]:
     """Builds a write request. The session adds an idempotency key when sending the request."""
-    return Request(method, path, to_json(body), read, wait, False)
+    return Request(method, path, to_json(body), read, wait=wait)
 
 
 def segment(name: str) -> str:

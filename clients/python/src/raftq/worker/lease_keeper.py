@@ -12,6 +12,7 @@ the load. An outcome has no deadline: it is sent even if the lease has run out l
 from __future__ import annotations
 
 import contextlib
+import json
 import logging
 import math
 import threading
@@ -27,7 +28,7 @@ from .._transport.session import Session, SessionClosed
 from ..errors import ApiError, Error
 from . import _legacy
 from ._queues import Inbox, get_within
-from .task import Fail, Task
+from .task import SUCCESS, Fail, Task
 from .workflow.rejection import outcome_of_rejection
 
 log = logging.getLogger("raftq")
@@ -43,11 +44,11 @@ COHORT_WINDOW_S = 0.005
 ITEMS_MAX = 1000
 BYTES_MAX = 8 << 20
 
-# The log wording for each outcome.
+# The log wording for each outcome, by the leading members of its lease call.
 OUTCOMES = {
     b'"do":"suspend"': "was suspended",
-    b'"outcome":"success"': "succeeded",
-    b'"outcome":"failure"': "failed",
+    b'"do":"finish","outcome":"success"': "succeeded",
+    b'"do":"finish","outcome":"failure"': "failed",
     b'"do":"release"': "was released",
     b"": "was buried",
 }
@@ -67,13 +68,15 @@ class LeaseCall(NamedTuple):
     task: Task
     item: bytes
     #: Whether the call gives up the lease.
-    ends: bool
+    ends: bool = False
     #: The number of slots that the call frees.
-    slots: int
+    slots: int = 0
     #: For a `start`, receives the task once it can run.
     on_started: Callable[[list[Task]], None] | None = None
     #: For a `record`, receives the call's result.
     on_recorded: Callable[[dict[str, Any]], None] | None = None
+    #: Whether the call has `delay_limit`, which an older cluster rejects.
+    delays_limit: bool = False
 
 
 class _Renewal(NamedTuple):
@@ -133,7 +136,7 @@ class LeaseKeeper:
 
     def begin(self, tasks: list[Task], on_started: Callable[[list[Task]], None]) -> None:
         """Sends `start` for the tasks, and passes on those that can run. The slots of the others are freed."""
-        self._inbox.put([LeaseCall(task, task.item('"do":"start"'), False, 0, on_started) for task in tasks])
+        self._inbox.put([LeaseCall(task, task.item('"do":"start"'), on_started=on_started) for task in tasks])
 
     def renew(self, task: Task) -> None:
         """Renews the lease of `task` immediately."""
@@ -153,16 +156,18 @@ class LeaseKeeper:
     def end(self, task: Task, item: bytes) -> None:
         """Reports the outcome of `task`, after its pending updates."""
         if log.isEnabledFor(logging.INFO):
-            for sign, outcome in OUTCOMES.items():
-                if sign in item:
-                    log.info("job %s (%s) %s after %.3f s", task.id, task.title, outcome, now() - task.held_since)
-                    break
+            outcome = next((wording for members, wording in OUTCOMES.items() if task.begins_with(item, members)), "ended")
+            log.info("job %s (%s) %s after %.3f s", task.id, task.title, outcome, now() - task.held_since)
+
         slots = 0 if task.is_borrowed else 1
         if slots and self.surplus:
             with contextlib.suppress(IndexError):
                 self.surplus.pop()
                 slots = 0
-        self._inbox.put(LeaseCall(task, item, True, slots))
+
+        # A child process hands over only the encoded call. A success cannot delay a limit, which saves decoding most calls.
+        delays_limit = not task.begins_with(item, SUCCESS.encode()) and "delay_limit" in json.loads(item)
+        self._inbox.put(LeaseCall(task, item, ends=True, slots=slots, delays_limit=delays_limit))
 
     def record(self, task: Task, item: bytes) -> dict[str, Any]:
         """Sends a `record` call with the next request, and waits for the call's result."""
@@ -175,7 +180,7 @@ class LeaseKeeper:
 
     def begin_record(self, task: Task, item: bytes, on_recorded: Callable[[dict[str, Any]], None]) -> None:
         """Like `record`, but passes the result to a callback in this keeper's thread."""
-        self._inbox.put(LeaseCall(task, item, False, 0, on_recorded=on_recorded))
+        self._inbox.put(LeaseCall(task, item, on_recorded=on_recorded))
 
     def news(self, task: Task) -> None:
         """Schedules an early renewal to send the pending updates of `task`."""
@@ -281,13 +286,13 @@ class LeaseKeeper:
     def _take_renewal(self, request: _Renewal | _Emission) -> None:
         task = request.task
         if not (task.ended or task.left or task.is_lost) and (isinstance(request, _Renewal) or task.has_values):
-            self._outbox.append(LeaseCall(task, task.touch(), False, 0))
+            self._outbox.append(LeaseCall(task, task.touch()))
 
     def _take_call(self, call: LeaseCall) -> None:
         task = call.task
         # The updates precede a step's outcome, because a replay would not repeat them.
         while task.has_news and not task.is_revoked:
-            self._outbox.append(LeaseCall(task, task.touch(), False, 0))
+            self._outbox.append(LeaseCall(task, task.touch()))
         if call.ends and task.began == self._claimed_at:
             self._cohort -= 1
         if call.on_recorded is not None:
@@ -309,7 +314,7 @@ class LeaseKeeper:
                 task.reporting.announce_if_overdue(task)
                 task.touch_at = math.inf
             elif task.touch_at <= current:
-                self._outbox.append(LeaseCall(task, task.touch(), False, 0))
+                self._outbox.append(LeaseCall(task, task.touch()))
             else:
                 self._next_touch = min(self._next_touch, task.touch_at)
 
@@ -319,9 +324,13 @@ class LeaseKeeper:
             return
         free = sum(call.slots for call in batch)
         claim = self._claim(free) if free and not self._isolated else None
+        # Retrying until the cluster has been upgraded would block all renewals.
+        has_fallback = any(call.delays_limit for call in batch)
+        request = endpoints.leases([call.item for call in batch], claim, has_fallback=has_fallback)
+
         sent = now()
         try:
-            results, jobs = self._session.call(endpoints.leases([call.item for call in batch], claim), math.inf)
+            results, jobs = self._session.call(request, math.inf)
         except ApiError as error:
             if error.code not in TRANSIENT_CODES and len(batch) == 1 and not claim:
                 self._on_response(
@@ -344,7 +353,7 @@ class LeaseKeeper:
     def _renew_separately(self, rejected: list[LeaseCall]) -> None:
         """Renews the running tasks of a batch that the disks have no room for. Otherwise they would stop at their deadlines."""
         running = {call.task.lease: call.task for call in rejected if call.on_started is None and not call.task.ended}
-        calls = [LeaseCall(task, task.item('"do":"touch"'), False, 0) for task in running.values() if not task.is_lost]
+        calls = [LeaseCall(task, task.item('"do":"touch"')) for task in running.values() if not task.is_lost]
         if not calls:
             return
         sent = now()
@@ -393,7 +402,7 @@ class LeaseKeeper:
         item = task.release_item("interrupted")
         if isinstance(outcome, Fail):
             item = _replacement_failure(task, outcome.reason, outcome.error, retryable=outcome.retryable)
-        return self._outbox.append(LeaseCall(task, item, True, 0))
+        return self._outbox.append(LeaseCall(task, item, ends=True))
 
     def _on_renewed(self, call: LeaseCall, result: dict[str, Any], sent: float) -> None:
         task = call.task
@@ -427,20 +436,20 @@ class LeaseKeeper:
             return self._lose(task, error["message"])
         simpler = _legacy.without_optional_fields(call.item) if call.ends else None
         if simpler is not None:
-            if b'"delay_limit":' in call.item:
+            if call.delays_limit:
                 log.warning("cannot delay the limit group of job %s, so only this job waits: %s", task.id, error["message"])
-            return self._outbox.append(LeaseCall(task, simpler, True, 0))
+            return self._outbox.append(LeaseCall(task, simpler, ends=True))
         log.error("the cluster rejected a report for job %s: %s", task.id, error["message"])
         if not call.ends:
             # The log lines, progress or checkpoint were rejected, so the lease was not renewed. Renew without them.
             if not task.ended:
-                self._outbox.append(LeaseCall(task, task.touch(), False, 0))
+                self._outbox.append(LeaseCall(task, task.touch()))
             return
         # A job without its outcome data has not succeeded, so report a visible failure instead.
         plain = _replacement_failure(task, "refused", error["message"], retryable=False)
         if call.item == plain:
             return self._lose(task, error["message"])
-        self._outbox.append(LeaseCall(task, plain, True, 0))
+        self._outbox.append(LeaseCall(task, plain, ends=True))
         return
 
     def _lose(self, task: Task, why: str) -> None:

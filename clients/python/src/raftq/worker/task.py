@@ -448,13 +448,17 @@ class Task(TaskUpdates):
             fields = {**fields, "receipt": {} if self._workflow is None else self._workflow.receipt_for(outcome)}
         return self.item(to_json(fields)[1:-1].decode())
 
+    def begins_with(self, item: bytes, members: bytes) -> bool:
+        """Returns whether an encoded lease call of this task has these members first, where no user data can be."""
+        return item.startswith(self.item("").removesuffix(b"}") + members)
+
     def is_success(self, item: str) -> bool:
         """Returns whether an encoded lease call of this task reports a success."""
         return item.startswith(self.item(SUCCESS).decode().removesuffix("}"))
 
     def is_suspension(self, item: bytes) -> bool:
         """Returns whether an encoded lease call of this task suspends the job."""
-        return item.startswith(self.item(SUSPEND).removesuffix(b"}"))
+        return self.begins_with(item, SUSPEND.encode())
 
     def record(self, fields: str) -> dict[str, Any]:
         """Sends a `record` call with these JSON-encoded members, and returns the call's result."""
