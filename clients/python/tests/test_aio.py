@@ -14,7 +14,7 @@ import raftq.aio
 SUBMITTED = (200, {"results": [{"ok": True, "id": 7, "existed": False}]})
 
 
-def test_jobs_are_submitted_and_waited_for_at_once(cluster: Cluster) -> None:
+def test_concurrent_submits_and_waits_succeed(cluster: Cluster) -> None:
     async def main() -> None:
         async with raftq.aio.Client(cluster.servers) as client:
             jobs = await asyncio.gather(*(client.submit(shell=f"exit {code}") for code in (0, 3)))
@@ -27,7 +27,7 @@ def test_jobs_are_submitted_and_waited_for_at_once(cluster: Cluster) -> None:
     asyncio.run(main())
 
 
-def test_verbs_listings_and_events(cluster: Cluster, queue: str) -> None:
+def test_job_actions_appear_in_listings_and_events(cluster: Cluster, queue: str) -> None:
     async def main() -> None:
         async with raftq.aio.Client(cluster.servers) as client:
             jobs = await client.submit_all([{"queue": queue, "body": "x"}] * 3)
@@ -45,7 +45,7 @@ def test_verbs_listings_and_events(cluster: Cluster, queue: str) -> None:
     asyncio.run(main())
 
 
-def test_call_is_repeated_and_a_cancelled_one_leaves_nothing_behind(mock: Mock) -> None:
+def test_call_is_retried_and_cancellation_leaves_client_usable(mock: Mock) -> None:
     async def main() -> None:
         client = raftq.aio.Client(mock.address)
         mock.answers = [None, refusal("no_leader"), SUBMITTED]

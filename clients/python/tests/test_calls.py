@@ -1,4 +1,4 @@
-"""Retries, redirects, and the errors that callers receive."""
+"""The exception classes, and the retries and redirects that the conformance suite doesn't cover."""
 
 from __future__ import annotations
 
@@ -19,22 +19,7 @@ from raftq._wire.http11 import Response
 SUBMITTED = (200, {"results": [{"ok": True, "id": 7, "existed": False}]})
 
 
-def test_write_is_repeated_under_its_key_until_it_is_answered(mock: Mock) -> None:
-    mock.answers = [
-        None,
-        refusal("no_leader"),
-        refusal("outcome_unknown", 504),
-        refusal("internal", 500),
-        refusal("busy", 429),
-        SUBMITTED,
-    ]
-    assert raftq.Client(mock.address).submit(body="x").id == 7
-    first = mock.requests[0]
-    assert first.key
-    assert [(one.key, one.body) for one in mock.requests] == [(first.key, first.body)] * 6
-
-
-def test_each_write_has_a_key_of_its_own(mock: Mock) -> None:
+def test_sequential_writes_use_distinct_keys_on_one_connection(mock: Mock) -> None:
     mock.otherwise = lambda _: SUBMITTED
     client = raftq.Client(mock.address)
     for _ in range(3):
@@ -43,18 +28,7 @@ def test_each_write_has_a_key_of_its_own(mock: Mock) -> None:
     assert mock.connections == 1
 
 
-def test_redirect_is_followed_and_remembered(mock: Mock) -> None:
-    with Mock() as follower:
-        follower.otherwise = lambda _: redirect(mock.address)
-        mock.otherwise = lambda _: SUBMITTED
-        client = raftq.Client(follower.address)
-        client.submit(body="x")
-        client.submit(body="y")
-        assert (len(follower.requests), len(mock.requests)) == (1, 2)
-        assert follower.requests[0].key == mock.requests[0].key
-
-
-def test_leader_out_of_reach_is_asked_through_the_node_that_named_it(mock: Mock) -> None:
+def test_unreachable_leader_is_remembered_for_forwarding(mock: Mock) -> None:
     with Mock() as gone:
         leader = gone.address
     mock.otherwise = lambda request: SUBMITTED if request.headers.get("raftq-forward") == "1" else redirect(leader)
@@ -64,7 +38,7 @@ def test_leader_out_of_reach_is_asked_through_the_node_that_named_it(mock: Mock)
     assert forwards == ["0", "0", "1", "0", "1"]
 
 
-def test_nodes_that_redirect_to_each_other_do_not_make_a_busy_loop(mock: Mock) -> None:
+def test_redirect_loop_backs_off(mock: Mock) -> None:
     with Mock() as other:
         mock.otherwise = lambda _: redirect(other.address)
         other.otherwise = lambda _: redirect(mock.address)
@@ -73,47 +47,28 @@ def test_nodes_that_redirect_to_each_other_do_not_make_a_busy_loop(mock: Mock) -
         assert len(mock.requests) + len(other.requests) < 100
 
 
-@pytest.mark.parametrize(
-    ("answer", "expected"),
-    [
-        (None, raftq.OutcomeUnknown),
-        (refusal("outcome_unknown", 504), raftq.OutcomeUnknown),
-        (refusal("no_leader", problem="no majority"), raftq.NoLeader),
-        (refusal("busy", 429), raftq.Busy),
-    ],
-)
-def test_deadline_tells_what_is_known_of_a_write(mock: Mock, answer: Any, expected: type[raftq.ApiError]) -> None:
-    mock.otherwise = lambda _: answer
-    with pytest.raises(expected):
-        raftq.Client(mock.address, timeout=0.3).submit(body="x")
-
-
-def test_deadline_of_a_read_is_a_timeout(mock: Mock) -> None:
-    mock.otherwise = lambda _: None
-    with pytest.raises(raftq.Timeout):
-        raftq.Client(mock.address, timeout=0.3).queues()
-
-
-def test_unreachable_cluster_is_told_before_the_deadline() -> None:
+def test_submit_to_closed_port_raises_unreachable() -> None:
     with Mock() as gone:
         address = gone.address
     with pytest.raises(raftq.Unreachable):
         raftq.Client(address, timeout=60).submit(body="x")
 
 
-def test_refusal_is_raised_once_with_its_details(mock: Mock) -> None:
-    mock.otherwise = lambda _: refusal("drained", since=17)
-    with pytest.raises(raftq.Drained) as raised:
-        raftq.Client(mock.address).submit(body="x")
-    assert raised.value.details == {"since": 17}
-    assert len(mock.requests) == 1
+@pytest.mark.parametrize(
+    ("response", "expected"),
+    [
+        (refusal("drained"), raftq.Drained),
+        (refusal("code_of_a_later_version", 418), raftq.ApiError),
+        ((404, {"detail": "Not Found"}), raftq.BadAnswer),
+    ],
+)
+def test_error_response_raises_its_exception_class(mock: Mock, response: tuple[int, Any], expected: type[raftq.Error]) -> None:
+    mock.otherwise = lambda _: response
 
-
-def test_code_of_a_later_version_is_an_api_error(mock: Mock) -> None:
-    mock.otherwise = lambda _: refusal("tired", 418)
-    with pytest.raises(raftq.ApiError) as raised:
+    with pytest.raises(raftq.Error) as raised:
         raftq.Client(mock.address).submit(body="x")
-    assert raised.value.code == "tired"
+
+    assert raised.type is expected
 
 
 def test_every_documented_code_has_an_exception() -> None:
@@ -124,13 +79,7 @@ def test_every_documented_code_has_an_exception() -> None:
     assert codes == set(raftq.ApiError.by_code)
 
 
-def test_answer_of_another_server_is_no_refusal(mock: Mock) -> None:
-    mock.otherwise = lambda _: (404, {"detail": "Not Found"})
-    with pytest.raises(raftq.BadAnswer):
-        raftq.Client(mock.address).queues()
-
-
-def test_connection_that_was_closed_while_idle_costs_no_pause(mock: Mock) -> None:
+def test_write_on_closed_idle_connection_is_retried_with_its_key(mock: Mock) -> None:
     mock.answers = [SUBMITTED, None, SUBMITTED]
     client = raftq.Client(mock.address)
     client.submit(body="x")
@@ -138,46 +87,13 @@ def test_connection_that_was_closed_while_idle_costs_no_pause(mock: Mock) -> Non
     assert mock.requests[1].key == mock.requests[2].key
 
 
-def test_write_that_a_dying_node_may_have_taken_is_unknown(mock: Mock) -> None:
+def test_write_on_closed_idle_connection_without_leader_has_unknown_outcome(mock: Mock) -> None:
     mock.answers = [SUBMITTED, None]
     mock.otherwise = lambda _: refusal("no_leader")
     client = raftq.Client(mock.address, timeout=0.3)
     client.submit(body="x")
     with pytest.raises(raftq.OutcomeUnknown):
         client.submit(body="y")
-
-
-@pytest.mark.parametrize(
-    ("refused", "expected"),
-    [
-        (refusal("no_space", 507), raftq.OutcomeUnknown),
-        (refusal("unauthorized", 401), raftq.OutcomeUnknown),
-        (refusal("forbidden", 403), raftq.OutcomeUnknown),
-        (refusal("invalid", 400), raftq.OutcomeUnknown),
-        (refusal("key_expired", 409), raftq.OutcomeUnknown),
-        ((404, {"detail": "Not Found"}), raftq.OutcomeUnknown),
-        (refusal("conflict", 409), raftq.Conflict),
-        (refusal("drained"), raftq.Drained),
-    ],
-)
-def test_refusal_by_a_node_does_not_settle_a_write_that_was_sent_before(
-    mock: Mock, refused: tuple[int, Any], expected: type[raftq.ApiError]
-) -> None:
-    mock.answers = [None, refused]
-    with pytest.raises(expected):
-        raftq.Client(mock.address).submit(body="x")
-    assert len(mock.requests) == 2
-
-
-def test_write_whose_answer_a_load_balancer_lost_is_repeated(mock: Mock) -> None:
-    mock.answers = [(502, {"detail": "bad gateway"}), SUBMITTED]
-    assert raftq.Client(mock.address).submit(body="x").id == 7
-    assert mock.requests[0].key == mock.requests[1].key
-
-
-def test_read_after_bad_gateway_is_retried(mock: Mock) -> None:
-    mock.answers = [(502, {"detail": "bad gateway"}), (200, {"queues": []})]
-    assert raftq.Client(mock.address).queues() == []
 
 
 def test_deadline_after_busy_and_failed_connections_reports_busy(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -201,7 +117,7 @@ def test_read_that_fails_on_one_node_is_retried_on_the_next(mock: Mock) -> None:
         assert (len(corrupt.requests), len(mock.requests)) == (2, 1)
 
 
-def test_end_of_a_token_is_believed_only_if_all_nodes_say_it(mock: Mock) -> None:
+def test_expired_token_is_raised_only_if_all_nodes_agree(mock: Mock) -> None:
     with Mock() as wrong:
         wrong.otherwise = lambda _: refusal("unauthorized", 401, reason="expired")
         mock.answers = [SUBMITTED]
@@ -212,7 +128,7 @@ def test_end_of_a_token_is_believed_only_if_all_nodes_say_it(mock: Mock) -> None
             client.submit(body="x")
 
 
-def test_atomic_batch_raises_the_refusal_that_is_at_fault(mock: Mock) -> None:
+def test_aborted_atomic_batch_raises_its_cause(mock: Mock) -> None:
     refused = [
         {"ok": False, "error": {"code": code, "message": code, "details": {}}} for code in ("aborted", "invalid", "aborted")
     ]
@@ -222,17 +138,17 @@ def test_atomic_batch_raises_the_refusal_that_is_at_fault(mock: Mock) -> None:
 
 
 @pytest.mark.parametrize("servers", ["", "node1", "node1:x", ":7401", "me@node1:7401", "node1:0", "node 1:7401"])
-def test_wrong_server_address_is_refused(servers: str) -> None:
+def test_invalid_server_address_is_rejected(servers: str) -> None:
     with pytest.raises(ValueError, match="server"):
         raftq.Client(servers)
 
 
-def test_user_that_would_add_a_header_is_refused(mock: Mock) -> None:
+def test_user_with_line_break_is_rejected(mock: Mock) -> None:
     with pytest.raises(ValueError, match="header"):
         raftq.Client(mock.address, user="me\r\nraftq-forward: 1").queues()
 
 
-def test_value_that_is_no_json_is_refused_before_it_is_sent(mock: Mock) -> None:
+def test_submit_with_invalid_json_sends_nothing(mock: Mock) -> None:
     with pytest.raises(ValueError, match="JSON"):
         raftq.Client(mock.address).submit(kind="x", args=float("nan"))
     assert json.dumps(mock.requests) == "[]"

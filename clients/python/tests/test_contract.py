@@ -46,11 +46,11 @@ def contract(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Contract]:
         yield contract
 
 
-def test_answers_and_requests_are_as_described(contract: Contract) -> None:
+def test_requests_and_responses_match_the_specification(contract: Contract) -> None:
     assert not contract.faults, "\n".join(contract.faults)
 
 
-def test_each_operation_was_done_and_refused(contract: Contract) -> None:
+def test_each_operation_has_a_tested_success_and_error(contract: Contract) -> None:
     undone = [name for name, answered in contract.answered.items() if 200 not in answered]
     assert not undone
     never_refused = {name for name, answered in contract.answered.items() if not any(status >= 400 for status in answered)}
@@ -66,7 +66,7 @@ def test_everything_has_a_description(contract: Contract) -> None:
     assert not silent
 
 
-def test_limits_are_those_that_a_node_keeps_to(contract: Contract) -> None:
+def test_specified_limits_match_the_node(contract: Contract) -> None:
     faults = list(edges.faults(contract))
     assert not faults, "\n".join(faults)
 

@@ -13,7 +13,7 @@ import raftq
 KILLS = 2
 
 
-def test_leader_killed_under_work_loses_and_repeats_nothing(cluster: Cluster, client: raftq.Client, queue: str) -> None:
+def test_leader_killed_under_load_runs_each_job_once(cluster: Cluster, client: raftq.Client, queue: str) -> None:
     submitted: list[int] = []
     runs: collections.Counter[int] = collections.Counter()
     over = threading.Event()

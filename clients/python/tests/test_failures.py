@@ -165,7 +165,7 @@ def test_hook_that_kills_its_process_does_not_stop_the_worker(app: App) -> None:
     assert tasks.part.delay(1).get(60) == 1
 
 
-def test_hook_hears_of_failures_in_a_custom_worker(client: raftq.Client, queue: str) -> None:
+def test_failure_in_custom_worker_reaches_hook(client: raftq.Client, queue: str) -> None:
     failures: list[raftq.Failure] = []
     client.functions.on_failed(failures.append)
     job, error = client.submit(queue=queue, body=""), OSError("disk")

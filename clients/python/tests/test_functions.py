@@ -190,7 +190,7 @@ def running(name: str) -> bool:
         ("print", "Odd"),
     ],
 )
-def test_whatever_a_function_raises_fails_its_job_and_nothing_else(module: Module, how: str, reason: str) -> None:
+def test_any_exception_fails_only_its_job(module: Module, how: str, reason: str) -> None:
     module.worker()
     beside = module.hang.delay("beside", 0)
     with pytest.raises(raftq.JobFailed) as raised:
@@ -209,7 +209,7 @@ def test_signal_without_a_name_fails_the_job_and_frees_the_slot(module: Module) 
 
 
 @pytest.mark.parametrize("threads", [(), ("--threads",)])
-def test_faulty_fail_is_a_plain_failure(module: Module, threads: tuple[str, ...]) -> None:
+def test_malformed_fail_is_an_ordinary_failure(module: Module, threads: tuple[str, ...]) -> None:
     module.worker(*threads)
     for how, reason, attempts in [("bare", "Bare", 2), ("never", "Fail", 1)]:
         pending = module.die.using(retries=1, backoff={"base_ms": 1, "cap_ms": 1}).delay(how)
@@ -218,7 +218,7 @@ def test_faulty_fail_is_a_plain_failure(module: Module, threads: tuple[str, ...]
         assert (raised.value.reason, pending.job.refresh().fields["attempts"]) == (reason, attempts)
 
 
-def test_call_whose_name_is_no_text_fails(module: Module, client: raftq.Client, queue: str) -> None:
+def test_call_with_non_string_name_fails(module: Module, client: raftq.Client, queue: str) -> None:
     module.worker()
     with pytest.raises(raftq.JobFailed, match="has no function"):
         client.submit(queue=queue, kind="python", args={"function": ["add"]}).wait(60)
@@ -260,7 +260,7 @@ def test_program_submits_its_own_functions(run: Run, tmp_path: pathlib.Path, que
 
 
 @pytest.mark.parametrize("threads", [(), ("--threads",)])
-def test_functions_that_wait_for_functions_end(module: Module, threads: tuple[str, ...]) -> None:
+def test_nested_waits_do_not_deadlock(module: Module, threads: tuple[str, ...]) -> None:
     module.worker(*threads)
     assert module.total.delay(3).get(60) == 8
 
@@ -271,7 +271,7 @@ def test_function_waits_for_several_at_once(module: Module, name: str, threads: 
     assert getattr(module, name).delay().get(60) == 6
 
 
-def test_task_lends_its_slot_once_at_a_time() -> None:
+def test_concurrent_waits_lend_one_slot() -> None:
     seen = []
 
     @contextmanager
@@ -309,7 +309,7 @@ def test_function_that_forks_and_returns_twice_ends_once(module: Module, threads
     assert [module.fork.delay().get(60) for _ in range(3)] == [0, 0, 0]
 
 
-def test_ended_processes_of_functions_do_not_pile_up(module: Module) -> None:
+def test_exited_subprocesses_are_reaped(module: Module) -> None:
     module.worker("--slots", "1")
     assert max(module.orphans.delay().get(60) for _ in range(5)) <= 1
 
@@ -334,14 +334,14 @@ def test_cancel_stops_a_function_that_hangs(module: Module, queue: str, how: str
     assert not running(queue)
 
 
-def test_threads_have_no_time_limit_and_say_so(module: Module) -> None:
+def test_time_limit_with_threads_warns(module: Module) -> None:
     worker = module.worker("--threads")
     assert module.add.delay(1).get(60) == 2
     worker.terminate()
     assert "these functions can outrun their time limits: functions_" in worker.communicate(timeout=20)[1]
 
 
-def test_function_that_looks_whether_it_is_canceled_ends_in_order(module: Module, tmp_path: pathlib.Path) -> None:
+def test_function_that_checks_cancellation_stops_gracefully(module: Module, tmp_path: pathlib.Path) -> None:
     module.worker()
     job = module.polite.delay().job
     until(job, progress="began")
@@ -352,7 +352,7 @@ def test_function_that_looks_whether_it_is_canceled_ends_in_order(module: Module
 
 @pytest.mark.parametrize("threads", [(), ("--threads",)])
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_stop_ends_what_functions_have_started(module: Module, queue: str, number: int, threads: tuple[str, ...]) -> None:
+def test_shutdown_terminates_subprocesses(module: Module, queue: str, number: int, threads: tuple[str, ...]) -> None:
     worker = module.worker(*threads)
     job = module.hang.delay("shell", 600).job
     until(job, seconds=30, progress="shell")
@@ -365,7 +365,7 @@ def test_stop_ends_what_functions_have_started(module: Module, queue: str, numbe
 
 
 @pytest.mark.parametrize(("number", "threads"), [(signal.SIGKILL, ()), (signal.SIGSTOP, ()), (signal.SIGKILL, ("--threads",))])
-def test_functions_end_with_a_worker_that_can_not_end_them(
+def test_watchdog_kills_functions_of_unresponsive_worker(
     module: Module, queue: str, number: int, threads: tuple[str, ...]
 ) -> None:
     worker = module.worker(*threads)
@@ -382,7 +382,7 @@ def test_function_leaves_no_process_behind(module: Module, queue: str) -> None:
     eventually(lambda: not running(queue))
 
 
-def test_process_is_replaced_after_so_many_jobs(module: Module) -> None:
+def test_process_at_job_limit_is_replaced(module: Module) -> None:
     module.worker("--slots", "1", "--jobs-per-process", "2")
     processes = [module.process.delay().get(60) for _ in range(4)]
     assert processes[0] == processes[1] != processes[2] == processes[3]
@@ -428,19 +428,19 @@ def test_alarm_ends_with_its_function(module: Module) -> None:
     assert [module.alarm.delay().get(60) for _ in range(2)] == [0, 0]
 
 
-def test_process_is_replaced_if_it_has_too_much_memory(module: Module) -> None:
+def test_process_above_memory_limit_is_replaced(module: Module) -> None:
     module.worker("--slots", "1", "--ram-per-process", "1M")
     assert module.process.delay().get(60) != module.process.delay().get(60)
 
 
-def test_checkpoint_is_what_it_was_when_it_was_given(module: Module) -> None:
+def test_checkpoint_ignores_later_mutation(module: Module) -> None:
     module.worker()
     done = module.resume.delay()
     assert done.get(60) == [1]
     assert "42" in [line["text"] for line in done.job.log()]
 
 
-def test_result_that_can_not_be_kept_does_not_repeat_the_work(module: Module) -> None:
+def test_unencodable_result_causes_no_retry(module: Module) -> None:
     module.worker()
     done = module.odd.delay("date")
     with pytest.raises(raftq.ResultDiscarded, match="datetime is not JSON serializable"):
@@ -449,36 +449,36 @@ def test_result_that_can_not_be_kept_does_not_repeat_the_work(module: Module) ->
     assert any("was discarded" in line["text"] for line in done.job.log())
 
 
-def test_result_that_a_job_has_no_room_for_is_a_failure(module: Module) -> None:
+def test_oversized_result_fails_job(module: Module) -> None:
     module.worker()
     with pytest.raises(raftq.JobFailed, match="at most 2097152 bytes"):
         module.odd.delay("size").get(60)
 
 
-def test_functions_run_one_after_the_other_as_one_job(module: Module) -> None:
+def test_chain_runs_functions_in_order_as_one_job(module: Module) -> None:
     module.worker()
     assert module.client.chain(module.add.spec(1, 2), module.add, module.add).get(60) == 5
 
 
-def test_function_leaves_no_job_if_it_says_so(module: Module) -> None:
+def test_success_with_remove_deletes_job(module: Module) -> None:
     module.worker()
     with pytest.raises(raftq.NotFound):
         module.forget.delay().get(60)
 
 
-def test_function_that_holds_the_interpreter_keeps_its_lease(module: Module) -> None:
+def test_function_that_holds_the_gil_keeps_its_lease(module: Module) -> None:
     module.worker()
     done = module.hang.using(lease_ms=LEASE_S * 1000).delay("c", math.ceil(OUTLIVED_S))
     assert done.get(60) is None
     assert done.job.fields["attempts"] == 1
 
 
-def test_function_may_be_asynchronous(module: Module) -> None:
+def test_async_function_runs(module: Module) -> None:
     module.worker()
     assert module.later.delay(3).get(60) == 3
 
 
-def test_call_that_can_not_work_is_refused(module: Module) -> None:
+def test_invalid_call_is_rejected(module: Module) -> None:
     with pytest.raises(TypeError, match="missing a required argument: 'a'"):
         module.add.delay()
     with pytest.raises(TypeError, match="unexpected keyword argument 'c'"):

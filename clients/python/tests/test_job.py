@@ -38,13 +38,13 @@ def test_other_processes_use_the_client_and_its_jobs(client: raftq.Client, queue
     assert job.refresh().status == "buried"
 
 
-def test_wait_ends_after_its_time(client: raftq.Client, queue: str) -> None:
+def test_wait_past_timeout_raises(client: raftq.Client, queue: str) -> None:
     job = client.submit(queue=queue, body="x")
     with pytest.raises(TimeoutError, match="is waiting"):
         job.wait(0.2)
 
 
-def test_verbs_change_a_job(client: raftq.Client, queue: str) -> None:
+def test_actions_change_a_job(client: raftq.Client, queue: str) -> None:
     job = client.submit(queue=queue, body=b"\xff", priority="high")
     assert job.bury("wrong day").status == "buried"
     assert job.kick().status == "queued"
@@ -80,7 +80,7 @@ def test_job_is_rerun_as_a_new_one(client: raftq.Client, queue: str) -> None:
     assert (second.id > first.id, second.fields["name"], second.status) == (True, "report", "queued")
 
 
-def test_unique_call_that_has_failed_runs_again_unless_it_is_set_aside(client: raftq.Client, queue: str) -> None:
+def test_failed_unique_call_runs_again_unless_on_hold(client: raftq.Client, queue: str) -> None:
     @client.task(unique_call=True, queue=queue, name="call")
     def function() -> None: ...
 
@@ -93,12 +93,12 @@ def test_unique_call_that_has_failed_runs_again_unless_it_is_set_aside(client: r
     assert (function.delay().job.id, job.refresh().status) == (job.id, "buried")
 
 
-def test_listing_goes_on_from_page_to_page(client: raftq.Client, queue: str) -> None:
+def test_listing_follows_pages(client: raftq.Client, queue: str) -> None:
     jobs = client.submit_all([{"queue": queue, "body": str(number)} for number in range(25)])
     assert list(client.jobs(queue=queue, limit=10)) == jobs
 
 
-def test_batch_refuses_each_by_itself(client: raftq.Client, queue: str) -> None:
+def test_submit_each_rejects_jobs_independently(client: raftq.Client, queue: str) -> None:
     good, bad = client.submit_each([{"queue": queue, "body": "x"}, {"queue": queue, "retries": -1, "body": "x"}])
     assert isinstance(good, raftq.Job)
     assert isinstance(bad, raftq.Invalid)
@@ -111,7 +111,7 @@ def test_unique_key_finds_the_live_job(client: raftq.Client, queue: str) -> None
     assert (second.id, first.existed, second.existed) == (first.id, False, True)
 
 
-def test_list_that_is_given_again_runs_what_has_not_succeeded(client: raftq.Client, queue: str) -> None:
+def test_resubmitted_list_skips_succeeded_jobs(client: raftq.Client, queue: str) -> None:
     parts: list[Spec] = [{"queue": queue, "body": part, "unique": f"{queue}-{part}"} for part in "ab"]
     first = client.submit_all(parts, once=True)
     worker = {"id": "once"}
@@ -123,7 +123,7 @@ def test_list_that_is_given_again_runs_what_has_not_succeeded(client: raftq.Clie
     assert client.submit_all(parts)[0].id != first[0].id
 
 
-def test_paused_queue_says_so(client: raftq.Client, queue: str) -> None:
+def test_paused_queue_is_reported(client: raftq.Client, queue: str) -> None:
     client.submit(queue=queue, body="x")
     client.pause(queue)
     assert next(one for one in client.queues() if one["name"] == queue)["paused"]
@@ -131,7 +131,7 @@ def test_paused_queue_says_so(client: raftq.Client, queue: str) -> None:
     assert client.request("GET", "/v1/jobs", queue=queue, fields=["id"])["jobs"]
 
 
-def test_events_go_on_behind_an_id_at_any_node(cluster: Cluster, client: raftq.Client, queue: str) -> None:
+def test_events_resume_after_an_id_on_any_node(cluster: Cluster, client: raftq.Client, queue: str) -> None:
     # A node that another test has restarted no longer has the earliest events.
     stream = client.events()
     client.submit(queue=queue, body="marker")
@@ -148,7 +148,7 @@ def test_events_go_on_behind_an_id_at_any_node(cluster: Cluster, client: raftq.C
     assert [event.data["job"] for event in seen] == [job.id for job in jobs]
 
 
-def test_events_begin_now(client: raftq.Client, queue: str) -> None:
+def test_events_without_id_skip_earlier_events(client: raftq.Client, queue: str) -> None:
     events = client.events()
     job = client.submit(queue=queue, body="x")
     assert any(event.data.get("job") == job.id for event in events)
@@ -160,7 +160,7 @@ def test_position_that_is_too_old_is_gone_at_every_node(mock: Mock) -> None:
         next(raftq.Client(mock.address).events("1.0"))
 
 
-def test_buried_job_that_another_waits_for_is_named(client: raftq.Client, queue: str) -> None:
+def test_blocked_job_names_its_buried_dependency(client: raftq.Client, queue: str) -> None:
     member = client.submit(queue=queue, body="x", groups=[queue])
     report = client.submit(queue=queue, body="report", depends=[[f"group:{queue}"]])
     member.bury()
@@ -170,7 +170,7 @@ def test_buried_job_that_another_waits_for_is_named(client: raftq.Client, queue:
         report.wait(0.2)
 
 
-def test_every_byte_of_output_is_there(client: raftq.Client) -> None:
+def test_output_is_complete(client: raftq.Client) -> None:
     job = client.submit(shell="seq 1 200000; printf '\\377' >&2").wait(30)
     text = "".join(f"{number}\n" for number in range(1, 200_001))
     assert job.output()["stdout"] == text
@@ -178,7 +178,7 @@ def test_every_byte_of_output_is_there(client: raftq.Client) -> None:
     assert "".join(job.follow()) == text
 
 
-def test_output_is_followed_over_attempts_as_it_comes(client: raftq.Client, tmp_path: pathlib.Path) -> None:
+def test_follow_streams_output_across_attempts(client: raftq.Client, tmp_path: pathlib.Path) -> None:
     line = 'echo "attempt $RAFTQ_ATTEMPT"; until [ -e gate ]; do sleep 0.02; done; echo more; [ $RAFTQ_ATTEMPT = 2 ]'
     job = client.submit(shell=line, cwd=str(tmp_path), retries=1, backoff={"base_ms": 1, "cap_ms": 1})
     lines = job.follow()  # Following starts at the latest attempt.

@@ -32,7 +32,7 @@ def test_worker_without_declared_kinds_may_serve_any_function(workers: list[dict
     assert known.may_serve("tasks:send") == (NEW in workers)
 
 
-def test_long_names_are_kinds_too() -> None:
+def test_long_function_name_gives_valid_kind() -> None:
     assert kind_of("tasks:send") == "python:tasks:send"
     assert len(kind_of("tasks:" + "ä" * 200)) < 200
 
@@ -45,7 +45,7 @@ def answer(request: Request) -> tuple[int, Any]:
     return 200, {"workers": [NEW]} if request.path == "/v1/workers" else {"results": [{"id": 1, "existed": False}]}
 
 
-def test_function_is_decorated_in_any_usual_way(mock: Mock) -> None:
+def test_each_decorator_form_registers_function(mock: Mock) -> None:
     mock.otherwise = answer
     client = raftq.Client(mock.address)
     limits = ["smtp:5"]
@@ -92,9 +92,7 @@ class Told:
 
 
 @pytest.mark.parametrize(("job_name", "attempt", "is_kept"), [("blog:f", 100, True), ("blog:f", 1000, False), (None, 100, False)])
-def test_job_that_a_program_has_submitted_waits_for_a_worker_that_knows_it(
-    mock: Mock, job_name: str | None, attempt: int, is_kept: bool
-) -> None:
+def test_submitted_call_waits_for_worker_with_its_function(mock: Mock, job_name: str | None, attempt: int, is_kept: bool) -> None:
     mock.otherwise = answer
     op = {"kind": "python", "attempts": attempt, "args": {"function": "blog:f", "args": [], "kwargs": {}}}
     told = Told()
@@ -104,7 +102,7 @@ def test_job_that_a_program_has_submitted_waits_for_a_worker_that_knows_it(
     assert (b'"not_found"' in told.item) != is_kept
 
 
-def test_function_can_be_defined_again_but_no_other_by_its_name() -> None:
+def test_name_can_be_reused_only_by_same_function() -> None:
     client = raftq.Client()
     for _ in range(2):
 
@@ -117,7 +115,7 @@ def test_function_can_be_defined_again_but_no_other_by_its_name() -> None:
         def other() -> None: ...
 
 
-def test_functions_to_which_a_decorator_gives_one_name_are_told_apart() -> None:
+def test_wrappers_with_same_name_are_distinguished() -> None:
     def timed(body: Callable[[], int]) -> Callable[[], int]:
         return lambda: 2 * body()
 
@@ -135,12 +133,12 @@ def test_functions_to_which_a_decorator_gives_one_name_are_told_apart() -> None:
 
 
 @pytest.mark.parametrize("limit", [0, -1, "soon"])
-def test_time_limit_has_to_be_seconds(limit: Any) -> None:
+def test_invalid_time_limit_is_rejected(limit: Any) -> None:
     with pytest.raises(ValueError, match="expected a number of seconds"):
         raftq.Client().task(timeout_s=limit)(print)
 
 
-def test_body_that_is_json_is_refused_with_the_right_field() -> None:
+def test_json_body_is_rejected_with_hint() -> None:
     with pytest.raises(TypeError, match="pass JSON as `args`"):
         raftq.Client().submit(body={"to": "ann"})  # type: ignore[arg-type]
 
@@ -155,7 +153,7 @@ def test_asynchronous_client_works_in_one_event_loop_after_another(mock: Mock) -
     assert [asyncio.run(submit()) for _ in range(4)] == [1] * 4
 
 
-def test_specs_are_typed_as_the_manual_writes_them(mock: Mock) -> None:
+def test_specs_of_the_manual_pass_type_check(mock: Mock) -> None:
     mock.otherwise = answer
     raftq.Client(mock.address).submit(shell="make", depends=[[1, ["success"]]], stdout_file="out-%j", run_as="ann")
     assert submitted(mock) == [{"shell": "make", "depends": [[1, ["success"]]], "stdout_file": "out-%j", "run_as": "ann"}]

@@ -157,7 +157,7 @@ with numbers.client.testing() as jobs:
     assert printed == ["job 1, half:half: attempt 1", "returned 2", "2", "job 2, half:half: attempt 1", "bad value 1"]
 
 
-def test_failure_hook_of_the_manual_hears_of_a_final_failure(manual: pathlib.Path, environment: dict[str, str]) -> None:
+def test_failure_hook_of_the_manual_receives_final_failure(manual: pathlib.Path, environment: dict[str, str]) -> None:
     program = "from alerts import client\nwith client.testing(): client.task('divide', retries=1)(lambda: 1 / 0).delay()"
     assert run(sys.executable, "-c", program, cwd=manual, env=environment) == "job 1 gave up: ZeroDivisionError\n"
 
@@ -169,7 +169,7 @@ def test_fastapi_calls_functions(manual: pathlib.Path, environment: dict[str, st
         end(process)
 
 
-def test_programs_of_the_manual_are_typed(manual: pathlib.Path) -> None:
+def test_programs_of_the_manual_pass_type_check(manual: pathlib.Path) -> None:
     for package in ("mypy", "fastapi", "opentelemetry.propagate"):
         pytest.importorskip(package)
     environment = {**os.environ, "MYPYPATH": str(PACKAGE / "src")}
@@ -179,7 +179,7 @@ def test_programs_of_the_manual_are_typed(manual: pathlib.Path) -> None:
     run(sys.executable, "-m", "mypy", "--strict", *options, *FILES[:-1], cwd=manual, env=environment)
 
 
-def test_programs_of_the_manual_are_tidy(manual: pathlib.Path) -> None:
+def test_programs_of_the_manual_pass_lints(manual: pathlib.Path) -> None:
     pytest.importorskip("ruff")
     # The page may place imports next to the code that needs them.
     rules = ["--isolated", "--line-length", "130", "--target-version", "py39", "--ignore", "E402", "--select", "E,F,W,B,UP,ANN"]

@@ -54,7 +54,7 @@ SHELL_COMMAND = f"import code; exec({PROGRAM!r}, vars(code))"
         (["-c", SHELL_COMMAND], "write it into a file such as tasks.py"),
     ],
 )
-def test_function_has_the_name_by_which_workers_know_it(tmp_path: pathlib.Path, arguments: list[str], said: str) -> None:
+def test_function_name_is_importable_or_rejected(tmp_path: pathlib.Path, arguments: list[str], said: str) -> None:
     (tmp_path / "shop").mkdir()
     for name, text in {"app.py": PROGRAM, "shop/app.py": PROGRAM, "made.py": MADE}.items():
         (tmp_path / name).write_text(text)

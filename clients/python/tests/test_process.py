@@ -103,7 +103,7 @@ def test_functions_run_by_name(tasks: Any, client: raftq.Client, queue: str) -> 
 
 
 @pytest.mark.parametrize("grace", [600])
-def test_sigterm_lets_functions_end(tasks: Any, tmp_path: pathlib.Path) -> None:
+def test_sigterm_lets_functions_finish(tasks: Any, tmp_path: pathlib.Path) -> None:
     short = tasks.slow.delay()
     until(short.job, progress="began")
     tasks.worker.send_signal(signal.SIGTERM)
@@ -134,7 +134,7 @@ def test_sigterm_in_another_thread_ends_an_idle_loop(run: Run, client: raftq.Cli
     assert worker.wait(30) == 0
 
 
-def test_sigterm_gives_back_functions_that_do_not_end(tasks: Any) -> None:
+def test_sigterm_requeues_unfinished_functions(tasks: Any) -> None:
     long = tasks.slow.delay()
     until(long.job, progress="began")
     tasks.worker.send_signal(signal.SIGTERM)
@@ -162,7 +162,7 @@ def test_sigterm_ends_a_loop(
     assert first.fields["lost"] == waiting.fields["lost"] == 0
 
 
-def test_worker_starts_anew_with_changed_code(
+def test_reload_after_code_change_restarts_worker(
     run: Run, tmp_path: pathlib.Path, queue: str, cluster: Cluster, client: raftq.Client
 ) -> None:
     module = "import raftq\nclient = raftq.Client()\n@client.task(queue={!r})\ndef version(): return {}\n"
@@ -234,14 +234,14 @@ def test_reloader_ends_after_its_worker(run: Run, tmp_path: pathlib.Path, number
 
 
 @pytest.mark.parametrize("options", [(), ("--threads",)])
-def test_module_that_is_not_there_is_named(run: Run, options: tuple[str, ...]) -> None:
+def test_missing_module_is_named(run: Run, options: tuple[str, ...]) -> None:
     _, errors = run("-m", "raftq", "worker", "shop.tasks", *options).communicate(timeout=60)
     assert "cannot find the module shop in" in errors
     assert "Traceback" not in errors
 
 
 @pytest.mark.parametrize("words", [[7], [[]], [["done"]], [["news"]], [["news", 1, {}, {}, {}]]])
-def test_process_that_writes_nonsense_ends_only_its_function(words: list[Any]) -> None:
+def test_corrupt_channel_fails_only_its_function(words: list[Any]) -> None:
     task = raftq.Task({"job": {"id": 1}, "op": {"kind": "body", "attempts": 1}, "lease": 1, "lease_ms": 1000}, 0, Mock())
     run = Execution(task, 1.0, Mock(arrived=lambda: words), Mock(), Mock(), Mock())
     run.read_messages()

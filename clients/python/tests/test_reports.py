@@ -113,14 +113,14 @@ def test_job_is_started_once_there_is_space_again(mock: Mock) -> None:
     assert queue.ends() == [(1, "success")]
 
 
-def test_refused_request_is_sent_again_in_parts(mock: Mock) -> None:
+def test_rejected_batch_is_resent_in_parts(mock: Mock) -> None:
     queue = Queue(mock, jobs=3)
     queue.refusals = [refusal("too_large", 413), refusal("too_large", 413)]
     work(mock, slots=3, count=3)
     assert sorted(queue.ends()) == [(1, "failure"), (2, "success"), (3, "success")]
 
 
-def test_tasks_that_came_together_are_reported_together(mock: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tasks_of_one_claim_share_a_report(mock: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftq.worker.lease_keeper.COHORT_GAP_S", 600)
     monkeypatch.setattr("raftq.worker.lease_keeper.COHORT_WINDOW_S", 600)
     queue = Queue(mock, jobs=3)
@@ -145,7 +145,7 @@ def test_renewal_of_a_lone_task_waits_for_no_cohort(mock: Mock, monkeypatch: pyt
     assert [item["do"] for item in queue.calls] == ["touch", "finish"]
 
 
-def test_outcome_that_the_cluster_does_not_take_becomes_a_failure(mock: Mock) -> None:
+def test_rejected_outcome_becomes_a_failure(mock: Mock) -> None:
     queue = Queue(mock, jobs=1)
     queue.refusals = [{1: "too_large"}]
     work(mock)
@@ -172,7 +172,7 @@ def test_outcome_after_local_expiry_is_sent_unless_work_was_cut_short(mock: Mock
     assert queue.ends() == [(1, outcome)]
 
 
-def test_worker_ends_though_a_task_tells_something_after_its_end(mock: Mock, caplog: pytest.LogCaptureFixture) -> None:
+def test_update_after_outcome_does_not_block_shutdown(mock: Mock, caplog: pytest.LogCaptureFixture) -> None:
     queue = Queue(mock, jobs=1)
 
     def loop() -> None:
@@ -193,7 +193,7 @@ def test_worker_ends_though_a_task_tells_something_after_its_end(mock: Mock, cap
     assert "job 1 has finished, so its log was discarded" in caplog.text
 
 
-def test_refused_claim_leaves_running_tasks_their_time(mock: Mock) -> None:
+def test_rejected_claim_lets_running_tasks_finish(mock: Mock) -> None:
     queue = Queue(mock, jobs=1)
     with raftq.Client(mock.address, timeout=5).worker("q", slots=2, grace=0) as worker:
         task = next(worker)
@@ -221,7 +221,7 @@ def test_error_after_the_end_of_a_task_is_logged(mock: Mock, caplog: pytest.LogC
     assert "job 1 had already finished before this error: ValueError('too late')" in caplog.text
 
 
-def test_loop_that_ends_no_task_is_told_so(mock: Mock, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_loop_that_completes_no_task_warns(mock: Mock, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftq.worker.STALL_WARNING_S", 0.05)
     Queue(mock, jobs=2)
     with raftq.Client(mock.address, timeout=5).worker("q", grace=0) as worker:

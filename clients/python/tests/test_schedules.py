@@ -70,19 +70,19 @@ def test_schedule_at_level_11_is_defined_without_hash(mock: Mock) -> None:
     assert [schedule["spec"]["args"] for schedule in schedules.defined] == [{"function": "report", "args": [], "kwargs": {}}]
 
 
-def test_schedule_that_is_refused_is_given_up(mock: Mock) -> None:
+def test_rejected_schedule_is_not_retried(mock: Mock) -> None:
     schedules = Schedules(mock)
     mock.answers = [(200, {"feature_level": 11}), refusal("forbidden", 403)]
     schedules.start_worker(cron="@daily")
     assert not schedules.defined
 
 
-def test_function_that_needs_arguments_can_not_run_by_itself() -> None:
+def test_periodic_function_with_required_arguments_is_rejected() -> None:
     with pytest.raises(TypeError, match="missing a required argument"):
         raftq.Client().task(cron="@daily")(lambda number: number)
 
 
-def test_function_runs_by_itself(run: Run, tmp_path: pathlib.Path, queue: str) -> None:
+def test_periodic_function_runs(run: Run, tmp_path: pathlib.Path, queue: str) -> None:
     (tmp_path / "periodic.py").write_text(MODULE.format(queue=queue))
     run("-m", "raftq", "worker", "periodic", "--slots", "1")
     end = time.monotonic() + 30

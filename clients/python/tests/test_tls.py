@@ -49,7 +49,7 @@ def https(cluster: Cluster) -> str:
     return ",".join(f"https://{node}" for node in cluster.addresses.values())
 
 
-def test_calls_worker_and_events(secure: Cluster, queue: str) -> None:
+def test_calls_worker_and_events_use_tls(secure: Cluster, queue: str) -> None:
     with raftq.Client(secure.servers, ca=secure.ca) as client:
         events = client.events()
         text = "x" * 50_000  # Larger than one TLS record.
@@ -70,7 +70,7 @@ def test_each_node_leads_to_the_leader(secure: Cluster, queue: str) -> None:
             client.submit(queue=queue, body="x")
 
 
-def test_asyncio(secure: Cluster) -> None:
+def test_async_client_connects(secure: Cluster) -> None:
     async def main() -> None:
         async with raftq.aio.Client(secure.servers, ca=secure.ca) as client:
             jobs = await asyncio.gather(*(client.submit(shell="exit 0") for _ in range(3)))
@@ -85,7 +85,7 @@ def test_asyncio(secure: Cluster) -> None:
     asyncio.run(main())
 
 
-def test_ca_of_the_environment_and_of_the_system(secure: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ca_defaults_to_environment_and_then_system(secure: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as environment:
         environment.setenv("RAFTQ_CA", str(secure.ca))
         raftq.Client(secure.servers).queues()
@@ -93,7 +93,7 @@ def test_ca_of_the_environment_and_of_the_system(secure: Cluster, monkeypatch: p
     raftq.Client(https(secure)).queues()
 
 
-def test_job_board(secure: Cluster, queue: str) -> None:
+def test_job_board_connects(secure: Cluster, queue: str) -> None:
     pytest.importorskip("taskflow")
     from raftq.taskflow import RaftqJobBoard  # noqa: PLC0415
 
@@ -106,7 +106,7 @@ def test_job_board(secure: Cluster, queue: str) -> None:
     board.close()
 
 
-def test_jobs_go_back_when_a_worker_ends_in_another_directory(secure: Cluster, queue: str) -> None:
+def test_exit_after_directory_change_releases_jobs(secure: Cluster, queue: str) -> None:
     program = f"""
 import os, time, raftq
 client = raftq.Client("{secure.servers}", ca="ca/api-ca.pem")
@@ -138,7 +138,7 @@ def test_stream_ends_while_another_thread_waits_for_it(secure: Cluster) -> None:
     assert not reader.is_alive()
 
 
-def test_node_that_does_not_greet_has_got_no_write(secure: Cluster, queue: str) -> None:
+def test_write_with_stalled_handshake_is_not_applied(secure: Cluster, queue: str) -> None:
     async def submit(servers: str) -> None:
         async with raftq.aio.Client(servers, ca=secure.ca, timeout=1) as client:
             await client.submit(queue=queue, body="x")
@@ -152,7 +152,7 @@ def test_node_that_does_not_greet_has_got_no_write(secure: Cluster, queue: str) 
             asyncio.run(submit(silent))
 
 
-def test_untrusted_certificate_says_what_to_do(secure: Cluster, other_ca: pathlib.Path) -> None:
+def test_untrusted_certificate_raises_with_hint(secure: Cluster, other_ca: pathlib.Path) -> None:
     for client in (raftq.Client(https(secure)), raftq.Client(secure.servers, ca=other_ca)):
         with pytest.raises(raftq.Unreachable, match=UNTRUSTED):
             client.submit(body="x")
@@ -160,7 +160,7 @@ def test_untrusted_certificate_says_what_to_do(secure: Cluster, other_ca: pathli
             client.events()
 
 
-def test_certificate_for_another_host(secure: Cluster, tmp_path: pathlib.Path) -> None:
+def test_certificate_for_another_host_is_rejected(secure: Cluster, tmp_path: pathlib.Path) -> None:
     run_raftq("certs", "node", 9, "--ca", secure.ca.parent, "--host", "n9.example.org", "--out", tmp_path / "node9")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(tmp_path / "node9/api.pem", tmp_path / "node9/api.key")
@@ -180,27 +180,27 @@ def test_certificate_for_another_host(secure: Cluster, tmp_path: pathlib.Path) -
         listening.shutdown(socket.SHUT_RDWR)
 
 
-def test_one_side_without_tls(secure: Cluster, cluster: Cluster) -> None:
+def test_tls_on_only_one_side_fails(secure: Cluster, cluster: Cluster) -> None:
     with pytest.raises(raftq.TlsRequired, match="https://"):
         raftq.Client(secure.servers).queues()
     with pytest.raises(raftq.Unreachable, match="does not speak TLS"):
         raftq.Client(cluster.servers, ca=secure.ca).queues()
 
 
-def test_proxy_may_speak_an_older_version(secure: Cluster) -> None:
+def test_proxy_with_older_tls_version_is_accepted(secure: Cluster) -> None:
     client = raftq.Client(secure.servers, ca=secure.ca)
     assert client._nodes.security.context
     client._nodes.security.context.maximum_version = ssl.TLSVersion.TLSv1_2
     client.queues()
 
 
-def test_old_and_new_ca_in_one_file(secure: Cluster, other_ca: pathlib.Path, tmp_path: pathlib.Path) -> None:
+def test_ca_file_with_old_and_new_ca_is_accepted(secure: Cluster, other_ca: pathlib.Path, tmp_path: pathlib.Path) -> None:
     both = tmp_path / "both.pem"
     both.write_bytes(other_ca.read_bytes() + secure.ca.read_bytes())
     raftq.Client(secure.servers, ca=both).queues()
 
 
-def test_tls_is_spoken_with_all_servers_or_with_none(other_ca: pathlib.Path, tmp_path: pathlib.Path) -> None:
+def test_tls_applies_to_all_servers_or_none(other_ca: pathlib.Path, tmp_path: pathlib.Path) -> None:
     assert NodeSelector("a:1, b:2").named == "a:1,b:2"
     assert NodeSelector("a:1, b:2", other_ca).named == "https://a:1,https://b:2"
     assert NodeSelector(["https://a:1/", "b:2"]).named == "https://a:1,https://b:2"

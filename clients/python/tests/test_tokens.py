@@ -51,7 +51,7 @@ def no_token_in_environment(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(name, raising=False)
 
 
-def test_submitter_and_worker_each_show_their_own(guarded: Guarded, queue: str) -> None:
+def test_submitter_and_worker_send_their_own_tokens(guarded: Guarded, queue: str) -> None:
     ca = guarded.cluster.ca
     with (
         raftq.Client(guarded.servers, ca=ca, token_file=guarded.submitter) as submitter,
@@ -71,7 +71,7 @@ def test_submitter_and_worker_each_show_their_own(guarded: Guarded, queue: str) 
         events.close()
 
 
-def test_asyncio(guarded: Guarded) -> None:
+def test_async_client_connects(guarded: Guarded) -> None:
     async def main() -> None:
         ca = guarded.cluster.ca
         async with raftq.aio.Client(guarded.servers, ca=ca, token_file=guarded.submitter) as client:
@@ -87,7 +87,7 @@ def test_asyncio(guarded: Guarded) -> None:
     asyncio.run(main())
 
 
-def test_job_board(guarded: Guarded, queue: str) -> None:
+def test_job_board_connects(guarded: Guarded, queue: str) -> None:
     pytest.importorskip("taskflow")
     from raftq.taskflow import RaftqJobBoard  # noqa: PLC0415
 
@@ -123,7 +123,7 @@ def greet(name):
     assert worker.returncode == 0
 
 
-def test_token_that_ends_soon_is_told_once(guarded: Guarded, caplog: pytest.LogCaptureFixture) -> None:
+def test_expiring_token_warns_once(guarded: Guarded, caplog: pytest.LogCaptureFixture) -> None:
     for token in (guarded.worker, guarded.submitter):
         client = raftq.Client(guarded.servers, ca=guarded.cluster.ca, token_file=token)
         for _ in range(2):
@@ -148,7 +148,7 @@ def test_explicit_token_comes_first_then_the_file_then_the_variable(
     assert mock.requests[-1].headers["raftq-forward"] == "0"
 
 
-def test_faulty_token_is_not_told(tmp_path: pathlib.Path) -> None:
+def test_invalid_token_is_not_echoed(tmp_path: pathlib.Path) -> None:
     with pytest.raises(
         ValueError, match=r"^invalid token in `token`: expected one word of printable ASCII; copy the token again$"
     ):
@@ -180,7 +180,7 @@ def test_file_that_was_replaced_is_read_again(mock: Mock, tmp_path: pathlib.Path
 @pytest.mark.parametrize(
     ("of_directory", "of_file", "warnings"), [(0o755, 0o644, 1), (0o700, 0o644, 0), (0o755, 0o600, 0), (0o755, 0o640, 0)]
 )
-def test_file_that_others_can_read_is_told_once(
+def test_world_readable_token_file_warns_once(
     of_directory: int, of_file: int, warnings: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     # Other users can't traverse pytest's temporary directories.

@@ -28,7 +28,7 @@ def take(client: raftq.Client, queue: str, count: int, **options: object) -> lis
 
 
 @pytest.mark.parametrize("slots", [1, 8])
-def test_tasks_are_done_in_order(client: raftq.Client, queue: str, slots: int) -> None:
+def test_tasks_run_in_order(client: raftq.Client, queue: str, slots: int) -> None:
     jobs = client.submit_all([{"queue": queue, "body": str(number)} for number in range(50)])
     done = take(client, queue, 50, slots=slots)
     assert [task.body for task in done] == [str(number) for number in range(50)]
@@ -60,7 +60,7 @@ def test_result_and_exception_are_reported(client: raftq.Client, queue: str) -> 
     assert reasons[1] == ("smtp", "no such host")
 
 
-def test_lease_is_kept_and_cancel_is_heard(client: raftq.Client, queue: str) -> None:
+def test_running_task_keeps_lease_and_sees_cancellation(client: raftq.Client, queue: str) -> None:
     job = client.submit(queue=queue, body="x")
     with client.worker(queue, lease=LEASE_S) as worker:
         task = next(worker)
@@ -87,7 +87,7 @@ def test_lease_counts_from_the_start_and_not_from_the_long_poll(client: raftq.Cl
     assert job.wait(10).fields["attempts"] == 1
 
 
-def test_task_that_was_taken_away_is_lost(client: raftq.Client, queue: str) -> None:
+def test_revoked_task_is_lost(client: raftq.Client, queue: str) -> None:
     job = client.submit(queue=queue, body="x")
     with client.worker(queue, name=f"{queue}-1") as worker:
         task = next(worker)
@@ -98,7 +98,7 @@ def test_task_that_was_taken_away_is_lost(client: raftq.Client, queue: str) -> N
     assert job.refresh().status == "buried"
 
 
-def test_jobs_that_nobody_has_begun_go_back(client: raftq.Client, queue: str) -> None:
+def test_unstarted_jobs_are_released(client: raftq.Client, queue: str) -> None:
     jobs = client.submit_all([{"queue": queue, "body": "x"}] * 5)
     with client.worker(queue, slots=5) as worker, next(worker):
         pass
@@ -122,7 +122,7 @@ def test_checkpoint_comes_with_the_next_attempt(client: raftq.Client, queue: str
 
 @pytest.mark.parametrize(("name", "size"), [("progress", 4096), ("checkpoint", 349_544)])
 @pytest.mark.parametrize("how", ["large", "deep"])
-def test_value_that_a_node_would_refuse_is_dropped_alone(
+def test_invalid_update_is_dropped_alone(
     client: raftq.Client, queue: str, name: str, size: int, how: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     most = "ä" * (size // 2 - 1) if how == "large" else json.loads("[" * 100 + "]" * 100)
@@ -144,7 +144,7 @@ def test_value_that_a_node_would_refuse_is_dropped_alone(
     assert caplog.text.count("cannot store the") == 1
 
 
-def test_long_reason_for_burying_is_cut(client: raftq.Client, queue: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_long_bury_reason_is_truncated(client: raftq.Client, queue: str, caplog: pytest.LogCaptureFixture) -> None:
     job = client.submit(queue=queue, body="x", on_failure="error")
     with client.worker(queue) as worker:
         next(worker).bury("x" * 5000)
@@ -211,7 +211,7 @@ def test_worker_is_in_the_registry(client: raftq.Client, queue: str) -> None:
     assert queue not in names()
 
 
-def test_wrong_claim_is_raised(client: raftq.Client) -> None:
+def test_rejected_claim_raises(client: raftq.Client) -> None:
     with pytest.raises(raftq.Invalid), client.worker("no queue") as worker:
         next(worker)
 

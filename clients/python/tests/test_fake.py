@@ -22,7 +22,7 @@ def client() -> raftq.Client:
     return raftq.Client("127.0.0.1:1", encode=str, timeout=0.1)
 
 
-def test_functions_run_where_they_are_submitted(client: raftq.Client) -> None:
+def test_functions_run_during_submission(client: raftq.Client) -> None:
     @client.task(retries=2)
     def third(value: Any) -> Any:
         task = raftq.current_task()
@@ -49,7 +49,7 @@ def test_functions_run_where_they_are_submitted(client: raftq.Client) -> None:
         outer.delay(1)
 
 
-def test_functions_are_collected(client: raftq.Client) -> None:
+def test_calls_without_run_are_only_recorded(client: raftq.Client) -> None:
     @client.task(queue="mail")
     def send(to: list[str]) -> None: ...
 
@@ -68,7 +68,7 @@ def test_functions_are_collected(client: raftq.Client) -> None:
     assert (jobs[0].fields["queue"], jobs[0].fields["delay_ms"]) == ("mail", 60_000)
 
 
-def test_hook_is_around_each_function(client: raftq.Client) -> None:
+def test_middleware_wraps_each_function(client: raftq.Client) -> None:
     seen: list[Any] = []
 
     @client.around
@@ -99,7 +99,7 @@ def test_hook_is_around_each_function(client: raftq.Client) -> None:
     assert [job.fields["ops"][0]["attempts"] for job in jobs] == [1, 1, 2]
 
 
-def test_what_is_no_json_is_refused_where_it_is_handed_over() -> None:
+def test_invalid_json_raises_in_the_caller() -> None:
     client = raftq.Client("127.0.0.1:1")
 
     @client.task
@@ -127,7 +127,7 @@ def test_waiting_for_a_result_blocks_no_event_loop(client: raftq.Client) -> None
         assert asyncio.run(main()) == [1, 1, 1]
 
 
-def test_only_errors_that_may_pass_are_tried_again(client: raftq.Client) -> None:
+def test_retry_on_retries_only_listed_errors(client: raftq.Client) -> None:
     @client.task(retries=2, retry_on=(ConnectionError, TimeoutError))
     def function(number: int) -> None:
         raise [ConnectionResetError, KeyError, SystemExit, type("Panic", (BaseException,), {})][number]
@@ -149,7 +149,7 @@ def test_only_errors_that_may_pass_are_tried_again(client: raftq.Client) -> None
         function.using(retry_on=ConnectionError)
 
 
-def test_call_that_comes_too_late_does_not_run(client: raftq.Client) -> None:
+def test_expired_call_does_not_run(client: raftq.Client) -> None:
     @client.task(retries=2, expire_ms=datetime.timedelta(hours=1))
     def function() -> str:
         return "ran"
@@ -180,7 +180,7 @@ def test_calls_with_the_same_arguments_have_the_same_key(client: raftq.Client) -
     assert jobs[-1].fields["unique"] == "own"
 
 
-def test_chain_hands_results_on(client: raftq.Client) -> None:
+def test_chain_passes_each_result_to_next_function(client: raftq.Client) -> None:
     @client.task("fetch", queue="web", retries=1)
     def fetch(number: int) -> list[int]:
         if raftq.current_task().attempt == 1:
@@ -205,7 +205,7 @@ def test_chain_hands_results_on(client: raftq.Client) -> None:
     assert (jobs[0].fields["name"], jobs[0].fields["queue"]) == ("fetch | total | text", "web")
 
 
-def test_chain_does_not_go_on_without_a_result() -> None:
+def test_chain_with_unencodable_result_fails() -> None:
     client = raftq.Client("127.0.0.1:1")
 
     @client.task
@@ -250,7 +250,7 @@ def test_decorator_may_supply_arguments(client: raftq.Client) -> None:
             send.delay()  # type: ignore[call-arg]
 
 
-def test_task_is_known_in_threads_of_asyncio(client: raftq.Client) -> None:
+def test_current_task_works_in_asyncio_threads(client: raftq.Client) -> None:
     @client.task
     async def function() -> int:
         task = await asyncio.to_thread(raftq.current_task)
@@ -271,7 +271,7 @@ def test_job_that_deletes_itself_is_not_found(client: raftq.Client) -> None:
             function.using(remove=True).delay().get()
 
 
-def test_moment_is_no_span(client: raftq.Client) -> None:
+def test_timestamps_and_durations_are_not_interchangeable(client: raftq.Client) -> None:
     with pytest.raises(TypeError, match="invalid expire_ms: expected a duration"):
         client.task(expire_ms=datetime.datetime.now(datetime.timezone.utc))(print)  # type: ignore[call-overload]
 
@@ -300,7 +300,7 @@ def test_generator_that_a_decorator_runs_is_a_function(client: raftq.Client) -> 
 
 
 @pytest.mark.parametrize("handle", [rows, rows_later, asyncio.sleep])
-def test_worker_refuses_a_handler_that_would_not_run(client: raftq.Client, handle: Callable[..., Any]) -> None:
+def test_run_with_generator_or_async_handler_raises(client: raftq.Client, handle: Callable[..., Any]) -> None:
     worker = client.worker()
     worker.stop()
     with pytest.raises(TypeError, match="its code would never run"):
