@@ -25,7 +25,7 @@ pub(super) const CLUSTER_CA_PROTOCOL: &[u8] = b"raftq-ca";
 #[derive(Clone, Debug)]
 pub struct ExternalCertificate {
     certified: Arc<CertifiedKey>,
-    pub(super) certificate: CertificateInfo,
+    pub certificate: CertificateInfo,
 }
 
 #[derive(Debug)]

@@ -313,7 +313,8 @@ fn is_known_host(host: &str, names: &[String]) -> bool {
 fn is_covered_by_certificate(http: &HttpState, host: &str) -> bool {
     let tls = http.tls.api.config();
     let host = without_port(host);
-    tls.credentials.iter().chain(&tls.external).any(|served| served.certificate.covers(host))
+    tls.credentials.as_ref().is_some_and(|own| own.certificate.covers(host))
+        || tls.external.as_ref().is_some_and(|external| external.certificate.covers(host))
 }
 
 fn without_port(host: &str) -> &str {
