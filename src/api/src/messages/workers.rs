@@ -24,7 +24,7 @@ super::messages! {
     #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
     #[serde(default)]
     #[cfg_attr(test, derive(Serialize, schemars::JsonSchema), schemars(rename = "Worker"))]
-    #[cfg_attr(test, schemars(transform = schema::require(&["resources", "last_seen_at"])))]
+    #[cfg_attr(test, schemars(transform = schema::require("resources"), transform = schema::require("last_seen_at")))]
     pub struct WorkerView {
         pub id: String,
         /// `pool` for a node's pool. Other workers choose their kind.

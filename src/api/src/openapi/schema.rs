@@ -118,11 +118,11 @@ pub fn without_required(object: &mut Schema) {
     object.remove("required");
 }
 
-/// Marks added fields that every node sends.
-pub fn require(names: &'static [&'static str]) -> impl FnMut(&mut Schema) {
+/// Marks an added field that every node sends.
+pub fn require(name: &'static str) -> impl FnMut(&mut Schema) {
     move |object| {
         let required = object.ensure_object()["required"].as_array_mut().expect("other fields are required");
-        required.extend(names.iter().map(|name| json!(name)));
+        required.push(name.into());
     }
 }
 
