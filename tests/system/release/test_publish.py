@@ -40,6 +40,15 @@ def test_check_with_several_mistakes_names_them_all(clone):
     assert all(mistake in error for mistake in ("snakemake", "other/fork", "v0.0.2")), error
 
 
+def test_check_with_prerelease_version_fails(clone):
+    script = """
+        trap 'git checkout --quiet .' EXIT
+        sed -i 's/^version = .*/version = "1.0.0-rc.1"/' Cargo.toml
+        scripts/publish check
+    """
+    assert "the version has a suffix" in clone.run(script, fails=True)
+
+
 def test_publish_github_releases_every_file(clone, registries, packages):
     publish_with_interruption(clone, registries, "scripts/publish github ../packages", after=2)
     assert registries.files == {path.name: path.read_bytes() for path in packages.iterdir()}
