@@ -119,6 +119,7 @@ export type Batch = {
   on_conflict?: OnConflict;
   once?: boolean;
   revisions?: string[];
+  table?: string;
 };
 
 export type BatchStarted = {
@@ -157,10 +158,12 @@ export type BulkAnswer = {
   refusals: Refusal[];
   refused: number;
   results?: Record<string, unknown>[];
+  skipped_archived?: number;
   skipped_children?: number;
   skipped_on_hold?: number;
   started_workflows?: number;
   unchanged: number;
+  uncompensated_workflows?: number;
   would_change?: number;
 };
 
@@ -1417,6 +1420,8 @@ export type RowPlan = {
   index: number | null;
   member: boolean;
   repeatable: boolean;
+  shared?: boolean;
+  table?: string;
   unique: string;
 };
 

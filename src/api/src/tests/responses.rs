@@ -103,6 +103,7 @@ fn example(document: &Value, name: &str, schema: &Value) -> Value {
         (Some("object"), "results") => {
             json!({ "id": 1, "ok": true, "job": { "id": 1, "status": "buried", "version": 1, "state": "failed" } })
         }
+        (Some("object"), _) if schema["additionalProperties"] == false => json!({ UNKNOWN_FIELD: 1 }),
         (Some("object"), _) => json!({ "key": example(document, name, &schema["additionalProperties"]) }),
         // A grant has `ok` only if it is false.
         (Some("boolean"), _) => json!(name != "ok"),
