@@ -28,7 +28,6 @@ use crate::{
             headers,
             params::{NamePath, QueryParams},
             response::{JsonResponse, JsonResult},
-            run_blocking,
         },
     },
     views::{
