@@ -1,0 +1,73 @@
+"""Builds the tree in which a release's programs run: the release's files, with today's clients in place of its own."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+from local_cluster import ROOT
+
+RELEASED_PATHS = ["README.md", "clients", "docs", "examples", "scripts", "src/api/openapi.json"]
+
+#: Today's files, as patterns for `Path.glob`.
+CURRENT_PATHS = [
+    "clients/python/src",
+    "clients/python/pyproject.toml",
+    "clients/snakemake/src",
+    "clients/snakemake/pyproject.toml",
+    "clients/*/LICENSE-*",
+    "clients/typescript/src",
+    "clients/typescript/*.json",
+    "clients/typescript/build.js",
+    "clients/go/**/go.mod",
+    "clients/go/**/*.go",
+]
+
+
+def build_tree(commit: str, tree: Path) -> None:
+    archive = subprocess.run(["git", "archive", commit, *RELEASED_PATHS], cwd=ROOT, check=True, stdout=subprocess.PIPE)
+    tree.mkdir()
+    subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
+
+    for path in current_paths(tree):
+        if path.is_dir():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
+
+    for path in current_paths(ROOT):
+        copy = tree / path.relative_to(ROOT)
+        copy.parent.mkdir(parents=True, exist_ok=True)
+        if path.is_dir():
+            shutil.copytree(path, copy)
+        else:
+            shutil.copy(path, copy)
+    (tree / "clients/typescript/node_modules").symlink_to(ROOT / "clients/typescript/node_modules")
+
+
+def current_paths(root: Path) -> list[Path]:
+    paths = (path for pattern in CURRENT_PATHS for path in root.glob(pattern))
+    # Go keeps tests beside the implementation, and `export_test.go` depends on the latter.
+    return [path for path in paths if not path.name.endswith("_test.go") or path.name == "export_test.go"]
+
+
+def is_unchanged(commit: str, paths: list[str]) -> bool:
+    """Whether the checkout has the release's files. `PAGE#LANGUAGE` stands for a page's code blocks in that language."""
+    for entry in paths:
+        path, _, language = entry.partition("#")
+        if not language:
+            if subprocess.run(["git", "diff", "--quiet", commit, "--", path], cwd=ROOT).returncode != 0:
+                return False
+            continue
+
+        released = subprocess.check_output(["git", "show", f"{commit}:{path}"], cwd=ROOT, text=True)
+        current = (ROOT / path).read_text() if (ROOT / path).exists() else ""
+        if code_blocks(released, language) != code_blocks(current, language):
+            return False
+    return True
+
+
+def code_blocks(page: str, language: str) -> list[str]:
+    return re.findall(rf"```{language}\n(.*?)```", page, re.DOTALL)
