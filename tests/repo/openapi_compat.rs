@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use raftq_api::{Release, full::Field};
+use raftq_api::full::Field;
 use serde_json::{Map, Value, json};
 
 use crate::source::root;
@@ -41,14 +41,17 @@ fn job_fields_name_their_first_release() {
     for entry in fs::read_dir(root().join("tests/fixtures/released")).expect("the directory is readable") {
         let directory = entry.expect("the entry is readable").path();
         let version = fs::read_to_string(directory.join("version")).expect("each release has a version");
-        let minor = version.split('.').nth(1).and_then(|minor| minor.parse().ok()).expect("a minor version");
         let text = fs::read_to_string(directory.join("openapi.json")).expect("each release has a document");
         let released: Value = serde_json::from_str(&text).expect("the document is JSON");
         for field in Field::ALL {
             let property = &released["components"]["schemas"]["Job"]["properties"][field.name()];
             let is_selectable = property["x-list-marker"] != true || property["x-selectable"] == true;
             let is_released = property.is_object() && is_selectable;
-            assert_eq!(field.since() <= Release(minor), is_released, "`since` of {field:?} is wrong for {version}");
+            assert_eq!(
+                field.since() <= crate::version::release_of(&version),
+                is_released,
+                "`since` of {field:?} is wrong for {version}"
+            );
         }
     }
 }
