@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Failure, Interrupt, Task,
     claim::{Grant, Slot},
+    job_slot::JobSlot,
     lease::{self, Lease, LeaseError},
     session::Session,
     stops::StopRequest,
@@ -21,6 +22,8 @@ use crate::error::unexpected_response;
 const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 /// The cluster might reject a larger result, and a replacement job would then exceed the worker's slots.
 const RESULT_BYTES_WITH_CLAIM_MAX: usize = 64 << 10;
+const LATE_SUCCESS_WARNING: &str =
+    "raftq: the handler returned after a shutdown had interrupted it, so its work might be incomplete";
 
 struct Attempt {
     session: Arc<Session>,
@@ -62,10 +65,17 @@ fn run_settings(session: &Session, grant: &Grant) -> RunSettings {
 
 impl Attempt {
     async fn run(&mut self, slot: Slot) -> Result<(), LeaseError> {
-        if self.should_run() {
+        let mut slot = JobSlot::new(&self.session, slot);
+        if slot.can_run_handler() && self.should_run() {
             self.confirm_lease().await?;
         }
-        let outcome = if self.should_run() { self.supervise().await? } else { lease::release(ReleaseCause::Unstarted) };
+        let outcome = if slot.can_run_handler() && self.should_run() {
+            self.supervise(&mut slot).await?
+        } else {
+            lease::release(ReleaseCause::Unstarted)
+        };
+
+        let slot = slot.vacate(&self.session);
         self.report(outcome, slot).await
     }
 
@@ -93,12 +103,12 @@ impl Attempt {
     }
 
     /// Runs the handler, and renews the lease until the handler has stopped.
-    async fn supervise(&mut self) -> Result<LeaseItem, LeaseError> {
+    async fn supervise(&mut self, slot: &mut JobSlot) -> Result<LeaseItem, LeaseError> {
         let supervisor = Supervisor::new(Arc::clone(&self.session), self.task.clone());
         let stopped = CancellationToken::new();
         let handling = async {
             let _notify = stopped.clone().drop_guard();
-            supervisor.run().await
+            supervisor.run(slot).await
         };
         let renewing = async {
             if let Err(error) = self.renew_until(&stopped, &supervisor).await {
@@ -128,7 +138,12 @@ impl Attempt {
             self.task.updates().push_log(warning);
         }
         let call = workflow.change(|run| run.conclude(outcome));
-        let has_job_ended = call.outcome.as_deref() == Some(LeaseItem::SUCCESS) || call.retryable == Some(false);
+        let has_succeeded = call.outcome.as_deref() == Some(LeaseItem::SUCCESS);
+        if has_succeeded && self.task.interrupt() == Some(Interrupt::Shutdown) {
+            self.task.updates().push_log(LATE_SUCCESS_WARNING);
+        }
+
+        let has_job_ended = has_succeeded || call.retryable == Some(false);
         if !has_job_ended && let Some(history) = workflow.change(|run| run.take_history()) {
             self.session.histories().insert(self.task.id(), history);
         }
@@ -145,7 +160,7 @@ impl Attempt {
                 biased;
                 () = stopped.cancelled() => return Ok(()),
                 () = supervisor.renewal_requested.notified() => {}
-                () = sleep_until(self.lease.renewed_at + self.lease.duration / 3) => {}
+                () = sleep_until(self.lease.renewal_due()) => {}
                 () = updates_due => {}
                 () = self.task.workflow().wait_for_outbox() => {
                     Box::pin(self.record(supervisor)).await;
@@ -220,7 +235,7 @@ impl Attempt {
         }
     }
 
-    async fn report(&mut self, mut outcome: LeaseItem, slot: Slot) -> Result<(), LeaseError> {
+    async fn report(&mut self, mut outcome: LeaseItem, mut slot: Option<Slot>) -> Result<(), LeaseError> {
         self.flush_updates().await;
         if outcome.delay_limit.is_some() {
             let Err(error) = Box::pin(self.lease.send_alone(outcome.clone())).await else { return Ok(()) };
@@ -228,7 +243,6 @@ impl Attempt {
             outcome.delay_limit = None;
         }
         let waits = (&*outcome.verb == "suspend").then(|| outcome.steps.clone());
-        let mut slot = Some(slot);
         let result_bytes = outcome.result.as_ref().map_or(0, |result| result.get().len());
         match self.send_outcome(outcome, slot.take_if(|_| result_bytes <= RESULT_BYTES_WITH_CLAIM_MAX)).await {
             // Without an outcome, the lease would expire and the job would run again with the same problem.

@@ -15,6 +15,8 @@ use super::{
 };
 use crate::{ClientError, batcher, error::ResponseError};
 
+/// Only a renewal tells the worker that a long lease has ended early, for example through an eviction.
+const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(20);
 const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(15);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
 /// How long the cluster remembers an idempotency key. A call that takes longer continues under a new key.
@@ -98,6 +100,10 @@ impl Lease {
 
     pub fn expiry(&self) -> Instant {
         self.renewed_at + self.duration
+    }
+
+    pub fn renewal_due(&self) -> Instant {
+        self.renewed_at + (self.duration / 3).min(RENEWAL_INTERVAL_MAX)
     }
 
     /// Retries a call until the cluster accepts or rejects it, even past the local expiry, because leases do not expire

@@ -41,6 +41,10 @@ pub(super) struct Session {
     /// The fields that all claims share.
     pub claim: ClaimRequest,
     pub slots: Arc<Semaphore>,
+    /// Limits the handlers that run steps, whereas `slots` limits the claims.
+    pub handler_slots: Arc<Semaphore>,
+    /// The attempts that have lent their slots, and have none back yet.
+    pub lenders: TaskTracker,
     pub lease_calls: Batcher<Slot, LeaseStatus>,
     pub attempts: TaskTracker,
     /// The attempts whose handlers are running.
@@ -74,13 +78,16 @@ impl Session {
         };
         let chains =
             worker.handlers.iter().map(|(kind, handler)| (Arc::clone(kind), Next::new(handler, &worker.middleware)));
+        let permits = (worker.slots as usize).min(Semaphore::MAX_PERMITS);
         Ok(Arc::new(Self {
             client: worker.client.with_own_connections()?,
             chains: chains.collect(),
             application_client: worker.client,
             application_runtime: Handle::current(),
             claim,
-            slots: Arc::new(Semaphore::new((worker.slots as usize).min(Semaphore::MAX_PERMITS))),
+            slots: Arc::new(Semaphore::new(permits)),
+            handler_slots: Arc::new(Semaphore::new(permits)),
+            lenders: TaskTracker::new(),
             lease_calls: Batcher::default(),
             attempts: TaskTracker::new(),
             handlers: TaskTracker::new(),
@@ -124,7 +131,7 @@ impl Session {
     }
 
     pub fn has_free_slot(&self) -> bool {
-        self.attempts.len() < self.slot_count as usize
+        self.attempts.len().saturating_sub(self.lenders.len()) < self.slot_count as usize
     }
 
     pub fn histories(&self) -> MutexGuard<'_, HistoryCache> {

@@ -11,6 +11,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     Failure, Interrupt, Task,
+    job_slot::JobSlot,
     lease::{self, LeaseError},
     session::Session,
     stops::StopRequest,
@@ -41,7 +42,7 @@ impl Supervisor {
     }
 
     /// Returns the outcome once no code of the handler runs anymore.
-    pub async fn run(&self) -> Result<LeaseItem, LeaseError> {
+    pub async fn run(&self, slot: &mut JobSlot) -> Result<LeaseItem, LeaseError> {
         let _running = self.session.handlers.token();
         let outlasts_shutdown = async {
             tokio::join!(self.relay_shutdown(), self.mark_overdue());
@@ -53,6 +54,7 @@ impl Supervisor {
             never = self.relay_stop_requests() => match never {},
             never = self.task.workflow().run_timers() => match never {},
             never = workflow::follow_waits(&self.session, &self.task) => match never {},
+            never = slot.serve(&self.session, self.task.workflow()) => match never {},
             never = self.enforce_time_limit() => match never {},
             // A handler that still runs must not be released, so its lease is left to expire.
             () = outlasts_shutdown => Err(LeaseError::Abandoned),

@@ -30,7 +30,7 @@ use std::{
 
 use tokio::{sync::watch, time::sleep_until};
 
-use self::run::{Demand, Run};
+use self::run::{Demand, Run, SlotState};
 pub(super) use self::{
     cache::HistoryCache,
     driver::{drive, ignore_as_pending_work},
@@ -81,6 +81,16 @@ impl Workflow {
     pub async fn wait_for_time_limit_restart(&self) {
         let started_at = self.demand.borrow().time_limit_started_at;
         self.wait_until(|demand| demand.time_limit_started_at != started_at).await;
+    }
+
+    /// Completes when the run has lent its slot.
+    pub async fn wait_for_loan(&self) {
+        self.wait_until(|demand| demand.slot != SlotState::Held).await;
+    }
+
+    /// Completes when the run needs a slot back.
+    pub async fn wait_for_slot_request(&self) {
+        self.wait_until(|demand| matches!(demand.slot, SlotState::WantedSince(_))).await;
     }
 
     /// Runs the run's timers, because a blocking handler has no runtime of its own.

@@ -20,6 +20,9 @@ use crate::{
 /// Every `record` call also returns the changes, and abandoning a long poll closes its connection. Steps that follow each
 /// other more quickly than this therefore cause no poll.
 const BACKGROUND_POLL_DELAY: Duration = Duration::from_millis(50);
+/// Each long poll needs a connection, so more lenders than this take turns to read their histories.
+const LONG_POLLING_LENDERS_MAX: usize = 100;
+const POLL_PAUSE_PER_LENDER: Duration = Duration::from_millis(2);
 
 /// Gives the run all of the job's steps, even through an outage.
 pub(in crate::worker) async fn load_history(session: &Session, task: &Task) -> Result<(), ClientError> {
@@ -72,13 +75,17 @@ pub(in crate::worker) async fn follow_waits(session: &Session, task: &Task) -> I
 }
 
 async fn poll_changes(session: &Session, task: &Task, follow: Follow) -> Result<(), ClientError> {
-    if follow == Follow::InBackground {
+    let lenders = session.lenders.len();
+    let takes_turns = follow == Follow::InBackground && lenders > LONG_POLLING_LENDERS_MAX;
+    if takes_turns {
+        sleep(POLL_PAUSE_PER_LENDER * lenders as u32).await;
+    } else if follow == Follow::InBackground {
         sleep(BACKGROUND_POLL_DELAY).await;
     }
     let since = task.workflow().inspect(Run::version);
     let should_yield = follow == Follow::Lingering && !session.has_free_slot();
     let query = ReplayQuery {
-        wait_ms: Some(millis(LONG_POLL)),
+        wait_ms: (!takes_turns).then(|| millis(LONG_POLL)),
         yield_to: session.claim.queues.as_ref().filter(|_| should_yield).map(|queues| queues.join(",")),
         ..changes_query(task, since.as_deref())
     };

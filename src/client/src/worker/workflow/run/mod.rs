@@ -20,7 +20,7 @@ use std::{
 use raftq_api::{LeaseItem, ReplayState, StepSpec, StepType};
 use serde::Deserialize;
 
-pub(in crate::worker) use self::suspension::Follow;
+pub(in crate::worker) use self::suspension::{Follow, SlotState};
 use self::{
     backoff::Backoffs,
     receipts::Receipts,
@@ -70,6 +70,7 @@ pub(in crate::worker) struct RunSettings {
 pub(in crate::worker) struct Demand {
     pub has_call: bool,
     pub follow: Option<Follow>,
+    pub slot: SlotState,
     pub timer: Option<Instant>,
     pub time_limit_started_at: Option<Instant>,
 }
@@ -124,6 +125,7 @@ pub(in crate::worker) struct Run {
     backoffs: Backoffs,
     probe: Probe,
     idleness: Idleness,
+    slot: SlotState,
     ending: Option<Ending>,
     /// The run ends without waiting for the steps in flight.
     is_aborted: bool,
@@ -245,6 +247,7 @@ impl Run {
         Demand {
             has_call: self.outbox.has_call(),
             follow: self.follow(),
+            slot: self.slot,
             timer: self.announce_at.into_iter().chain(self.wake_at).chain(self.next_retry()).min(),
             time_limit_started_at: self.time_limit_started_at,
         }
@@ -460,6 +463,9 @@ impl Run {
     pub fn advance(&mut self, interrupt: Option<Interrupt>) -> Progress {
         self.offered = None;
         self.receipts.note_idle_handler();
+        if self.lacks_slot() {
+            return self.await_slot(interrupt);
+        }
         if self.ending.is_none() && (self.offer_next_outcome() || self.start_queued_steps()) {
             self.note_activity();
             return Progress::PollAgain;

@@ -5,7 +5,8 @@
 //! keeps a clone of it, apart from the steps, is other pending work: a timer, a socket, a channel or a spawned task.
 //!
 //! A channel can also connect two branches that only wait for steps, which is a correct program. Pending work therefore
-//! delays a suspension and leaves a line in the job's log, but never fails the job.
+//! delays a suspension and leaves a line in the job's log, but never fails the job. In that time, the run lends its slot
+//! to other jobs, and needs one back before it delivers an outcome or starts a step.
 
 use std::{
     sync::{
@@ -23,6 +24,8 @@ use crate::{Failure, Interrupt, worker::workflow::history::StoredStep};
 
 /// How long a run keeps its slot for a wait, because a replay costs more than a short delay.
 const LINGER: Duration = Duration::from_secs(1);
+/// Spares short waits the exchange of a slot, and bounds the number of lenders for each slot.
+const LENDING_DELAY: Duration = Duration::from_millis(100);
 const PENDING_WORK_WARNING: &str = "the job was suspended while its handler awaited something other than a step, which \
     was dropped; move I/O and timers into a step";
 const HIDDEN_WORK_WARNING: &str = "the job was suspended within a combinator such as join_all, which drops any I/O or \
@@ -34,6 +37,14 @@ pub(in crate::worker) enum Follow {
     InBackground,
     /// The handler has nothing else to do, so another job can have the slot.
     Lingering,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(in crate::worker) enum SlotState {
+    #[default]
+    Held,
+    Lent,
+    WantedSince(Instant),
 }
 
 #[derive(Default)]
@@ -121,6 +132,38 @@ impl Run {
         Some(if is_lingering { Follow::Lingering } else { Follow::InBackground })
     }
 
+    pub fn regain_slot(&mut self) {
+        self.slot = SlotState::Held;
+        self.wake_driver();
+    }
+
+    /// Returns whether the run could continue if it had not lent its slot.
+    pub(super) fn lacks_slot(&self) -> bool {
+        let has_work = !self.ready.is_empty() || !self.queued.is_empty() || !self.abandoned.is_empty();
+        has_work && self.ending.is_none() && self.slot != SlotState::Held
+    }
+
+    /// Asks for a slot, and requeues the job for other workers if the borrowers take too long.
+    pub(super) fn await_slot(&mut self, interrupt: Option<Interrupt>) -> Progress {
+        let since = match self.slot {
+            SlotState::WantedSince(since) => since,
+            SlotState::Held | SlotState::Lent => Instant::now(),
+        };
+        self.slot = SlotState::WantedSince(since);
+
+        // The next step needs the rest of the time limit.
+        let share = self.settings.time_limit.map_or(Duration::MAX, |limit| limit / 10);
+        let due = since + self.settings.pending_work_timeout.min(share);
+        if Instant::now() < due && !self.is_stopping && interrupt.is_none() {
+            self.wake_at = Some(due);
+        } else if self.outbox.fits_in_suspension() {
+            self.suspend(OtherWork::Pending, true, interrupt);
+        } else {
+            self.outbox.release_abandonments();
+        }
+        self.take_failure().map_or_else(|| self.keep_running(), Progress::Stop)
+    }
+
     /// Continues with an idle handler for which no outcome is available and no step can start.
     pub(super) fn rest(&mut self, interrupt: Option<Interrupt>) -> Progress {
         if self.ending.is_none() && !self.can_suspend() {
@@ -189,7 +232,21 @@ impl Run {
             self.wake_at = Some(due);
             if due <= Instant::now() {
                 self.suspend(other_work, must_leave, interrupt);
+            } else if other_work == OtherWork::Pending {
+                self.lend_slot_at(due.min(since + LENDING_DELAY));
             }
+        }
+    }
+
+    fn lend_slot_at(&mut self, due: Instant) {
+        // Without step outcomes, a run that gets no slot back could not requeue its job.
+        if self.slot != SlotState::Held || !self.has_step_outcomes() || !self.in_flight.is_empty() {
+            return;
+        }
+        if due <= Instant::now() {
+            self.slot = SlotState::Lent;
+        } else {
+            self.wake_at = Some(due);
         }
     }
 
