@@ -1,10 +1,13 @@
 """When a run suspends, and when it continues."""
 
+import pytest
+
 from runner.markers import function_workers
 from runner.messages import Json
 from runner.polling import let_time_pass, until
 from runner.scenario import Scenario, timing_sensitive
 from runner.workflows import (
+    DAY_MS,
     enqueue,
     held_step,
     log_lines,
@@ -17,6 +20,8 @@ from runner.workflows import (
 
 #: Longer than the second for which a run lingers.
 BEYOND_LINGERING_MS = 1500
+#: More lenders than can each have a long poll.
+CROWD = 130
 
 
 def ask_and_wait(scenario: Scenario) -> Json:
@@ -63,6 +68,79 @@ def test_pending_work_that_outlasts_its_limit_is_logged_and_changes_no_outcome(s
     scenario.release()
     send_signal(scenario, job_id, "answer", "yes")
     assert result_of(scenario, job_id) == [[["yes"], [None, "sent"]]]
+
+
+def test_waiting_runs_with_pending_work_keep_no_job_from_the_slot(scenario: Scenario) -> None:
+    workflows = [enqueue(scenario, ask_and_wait(scenario)) for _ in range(3)]
+    plain = scenario.enqueue(args="plain")
+    worker = scenario.worker(slots=1, pending_work_ms=DAY_MS)
+    assert result_of(scenario, plain) == "plain"
+
+    scenario.release()
+    for job_id in workflows:
+        worker.wait_for_event("step", job=job_id, name="ask")
+        send_signal(scenario, job_id, "answer", "yes")
+        assert result_of(scenario, job_id) == [[["yes"], [None, "sent"]]]
+
+
+@pytest.mark.only("typescript", "go", "rust")
+def test_last_of_many_lenders_hears_of_its_signal(scenario: Scenario) -> None:
+    instructions = [{"parallel": [[{"wait": "answer"}, {"run": "thank"}], [{"pause": str(scenario.release_file)}]]}]
+    *_, last = scenario.enqueue_all([scenario.spec("workflow", instructions)] * CROWD)
+    worker = scenario.worker(slots=10, pending_work_ms=DAY_MS)
+    until("the last wait to open", lambda: step_statuses(scenario, last))
+
+    send_signal(scenario, last, "answer")
+    worker.wait_for_event("step", job=last, name="thank")
+    worker.ok("stop")
+    scenario.release()
+    worker.assert_stops_cleanly()
+    assert "running" not in {job["status"] for job in scenario.jobs()}
+
+
+def test_run_that_has_lent_its_slot_starts_no_step_until_one_is_free(scenario: Scenario) -> None:
+    job_id = enqueue(scenario, ask_and_wait(scenario))
+    borrower_file = scenario.release_file.with_suffix(".borrower")
+    borrower = scenario.enqueue("hold", {"path": str(borrower_file)})
+    worker = scenario.worker(slots=1, pending_work_ms=DAY_MS)
+    worker.wait_for_event("started", job=borrower)
+
+    scenario.release()
+    send_signal(scenario, job_id, "answer", "yes")
+    let_time_pass(BEYOND_LINGERING_MS)
+    assert step_names(worker, job_id) == []
+
+    borrower_file.touch()
+    assert result_of(scenario, job_id) == [[["yes"], [None, "sent"]]]
+
+
+def test_run_that_gets_no_slot_back_continues_on_another_worker(scenario: Scenario) -> None:
+    job_id = enqueue(scenario, ask_and_wait(scenario))
+    borrower = scenario.enqueue("hold", {"path": str(scenario.release_file.with_suffix(".never"))})
+    scenario.worker(slots=1, pending_work_ms=BEYOND_LINGERING_MS).wait_for_event("started", job=borrower)
+
+    scenario.release()
+    send_signal(scenario, job_id, "answer", "yes")
+    scenario.worker()
+    assert result_of(scenario, job_id) == [[["yes"], [None, "sent"]]]
+
+
+def test_job_for_a_slot_that_its_lender_took_back_waits_and_uses_no_attempt(scenario: Scenario) -> None:
+    step_file = scenario.release_file.with_suffix(".step")
+    branch = [{"pause": str(scenario.release_file)}, {"run": "ask", "hold": str(step_file)}]
+    enqueue(scenario, {"parallel": [[{"wait": "answer"}], branch]})
+    worker = scenario.worker(slots=1, pending_work_ms=DAY_MS)
+    scenario.finished_job(scenario.enqueue())
+    scenario.release()
+    worker.wait_for_event("step", name="ask")
+
+    latecomer = scenario.enqueue()
+    let_time_pass(BEYOND_LINGERING_MS)
+    assert worker.events("started", job=latecomer) == []
+    assert len(scenario.proxy.lease_calls("release")) <= 1
+
+    step_file.touch()
+    assert scenario.finished_job(latecomer)["attempts"] == 1
 
 
 @function_workers

@@ -15,6 +15,7 @@ from runner.driver import Driver
 from runner.messages import Request, Response
 from runner.polling import PATIENCE_S
 from runner.proxy import Forward
+from runner.workflows import DAY_MS
 
 from .api import Api
 from .history import History
@@ -92,6 +93,12 @@ class Deployment:
     def start_workers(self) -> dict[str, Worker]:
         """Starts one more worker for each queue."""
         return {queue: self._start_worker(queue) for queue in [*self._clients, COMMAND_QUEUE]}
+
+    def patient_worker(self, language: str, queue: str) -> Driver:
+        """Starts a worker with one slot, which no timeout ever frees from a run that has pending work."""
+        driver = self._driver(language, self._worker_token)
+        driver.ok("work", queue=queue, slots=1, grace_ms=0, lease_ms=LEASE_MS, pending_work_ms=DAY_MS)
+        return driver
 
     def _start_worker(self, queue: str) -> Worker:
         worker = Worker(self._command_worker if queue == COMMAND_QUEUE else lambda: self._library_worker(queue))

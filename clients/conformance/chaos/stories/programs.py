@@ -2,6 +2,7 @@
 
 import itertools
 from collections.abc import Iterator
+from contextlib import closing
 from typing import Any
 
 from runner.messages import Json
@@ -112,6 +113,29 @@ def any_pace(story: Story) -> None:
     story.expect(Promise.ORDERED_SIGNALS, results["burst"] == results["in memory"], f"a burst changed the result: {results}")
     is_same = results["replayed"] == results["in memory"]
     story.expect(Promise.TRANSPARENT_SUSPENSION, is_same, f"replays changed the result: {results}")
+
+
+def crowded_worker(story: Story) -> None:
+    """Workflows that wait beside endless work outside steps share one slot with each other and with a plain job."""
+    programs = {}
+    for _ in range(story.random.randint(2, 4)):
+        program = Program(story, ["run", "wait", "sleep"])
+        waiting = [*program.instructions, {"run": "ask"}, {"wait": "answer"}]
+        instructions: list[Json] = [{"parallel": [waiting, [{"pause": story.gate("pause")}, {"run": "late"}]]}]
+        programs[story.submit(story.spec(instructions, queue=story.key))] = program
+
+    with closing(story.deployment.patient_worker(story.language, story.key)):
+        for job, program in programs.items():
+            for name in program.names("wait"):
+                story.signal(job, name, name)
+            assert story.reaches(job, "step", name="ask"), f"job {job} ended early"
+        story.result(story.submit({"kind": "echo", "queue": story.key, "args": "plain"}))
+
+        story.open("pause")
+        for job, program in programs.items():
+            story.signal(job, "answer", None)
+            story.result(job)
+            _check_steps(story, job, program)
 
 
 def deadline(story: Story) -> None:

@@ -42,14 +42,21 @@ def generate_round(deployment, verdict, plots, label):
     return random.Random(label).sample(stories, len(stories))
 
 
-def test_workflow_at_any_pace_has_same_result(deployment, verdict, seed, repetitions):
-    plots = [Plot(programs.any_pace, Promise.TRANSPARENT_SUSPENSION, 3 * repetitions)]
+def play_without_faults(deployment, verdict, plots, seed):
     with ThreadPoolExecutor(CONCURRENT_STORIES) as pool:
         plays = [
             pool.submit(story.play, plot.play, plot.promise) for story, plot in generate_round(deployment, verdict, plots, seed)
         ]
 
     assert all(play.result() for play in plays)
+
+
+def test_workflow_at_any_pace_has_same_result(deployment, verdict, seed, repetitions):
+    play_without_faults(deployment, verdict, [Plot(programs.any_pace, Promise.TRANSPARENT_SUSPENSION, 3 * repetitions)], seed)
+
+
+def test_waiting_workflows_keep_no_job_from_a_slot(deployment, verdict, seed, repetitions):
+    play_without_faults(deployment, verdict, [Plot(programs.crowded_worker, Promise.TRANSPARENT_SUSPENSION, repetitions)], seed)
 
 
 def test_stories_under_faults_keep_promises(request, deployment, verdict, note, seed, soak_s):
