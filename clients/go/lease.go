@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// Only a renewal tells the worker that a long lease has ended early, for example through an eviction.
+const maxRenewalInterval = 20 * time.Second
+
 // A lease is the exclusive right to run one job. One goroutine owns a lease, so its calls arrive in order.
 type lease struct {
 	batcher  *batcher
@@ -22,7 +25,7 @@ type lease struct {
 }
 
 func (l *lease) expiry() time.Time     { return l.renewedAt.Add(l.duration) }
-func (l *lease) renewalDue() time.Time { return l.renewedAt.Add(l.duration / 3) }
+func (l *lease) renewalDue() time.Time { return l.renewedAt.Add(min(l.duration/3, maxRenewalInterval)) }
 
 func (l *lease) newItem(call leaseCall) *batchItem {
 	call.Job, call.Lease = l.id.Job, l.id.Lease

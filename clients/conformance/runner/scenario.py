@@ -20,7 +20,7 @@ from .stalls import StallMeter
 
 T = TypeVar("T")
 
-#: Long enough that a lease neither expires nor needs a renewal during a scenario.
+#: Long enough that a lease does not expire during a scenario.
 LONG_LEASE_MS = 3_600_000
 LONG_GRACE_S = 3600
 TIME_SCALES = (1, 3, 9, 27)

@@ -1,5 +1,7 @@
 """Renewing and losing leases."""
 
+from urllib.parse import quote
+
 import pytest
 
 from runner.markers import command_worker, every_worker
@@ -72,3 +74,14 @@ def test_rejected_renewal_signals_lost_lease_and_frees_slot(scenario: Scenario, 
     worker = scenario.worker()
     scenario.assert_interrupted(worker, lost, "lost")
     assert scenario.finished_job(scenario.enqueue())["status"] == "success"
+
+
+@every_worker
+def test_eviction_during_long_lease_signals_lost_lease(scenario: Scenario) -> None:
+    job_id = scenario.enqueue_held()
+    worker = scenario.worker()
+    worker.wait_for_event("started", job=job_id)
+    name = scenario.proxy.requests(lambda request: request.path == "/v1/claim")[0].json["worker"]["id"]
+
+    scenario.cluster.request("POST", f"/v1/workers/{quote(name, safe='')}/evict", {"force": True})
+    scenario.assert_interrupted(worker, job_id, "lost")

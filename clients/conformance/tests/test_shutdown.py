@@ -1,9 +1,12 @@
 """Stopping a worker gracefully."""
 
+import pytest
+
 from runner.markers import command_worker, every_worker, function_workers
 from runner.messages import has_grant
 from runner.polling import let_time_pass
 from runner.scenario import LONG_GRACE_S, Scenario, timing_sensitive
+from runner.workflows import log_lines
 
 DEFAULT_GRACE_MS = 5000
 
@@ -18,6 +21,7 @@ def test_stop_within_grace_period_finishes_running_job_and_claims_no_more(scenar
     worker.assert_stops_cleanly()
     assert (scenario.job(running)["status"], scenario.job(waiting)["status"]) == ("success", "queued")
     assert not worker.events("interrupted")
+    assert log_lines(scenario, running) == []
 
 
 @function_workers
@@ -113,3 +117,18 @@ def test_repeated_stops_under_load_fail_no_at_most_once_job_and_use_no_attempt(s
     jobs = scenario.jobs()
     assert {(job["status"], job["ops"][0]["attempts"]) for job in jobs} <= {("success", 1), ("queued", 0)}
     assert sorted(runs) == sorted(job["id"] for job in jobs if job["status"] == "success")
+
+
+@pytest.mark.only("typescript", "go", "rust")
+def test_return_after_interruption_succeeds_with_warning_in_log(scenario: Scenario) -> None:
+    job_id = scenario.enqueue("block", scenario.held_args() | {"async": True}, grace_s=LONG_GRACE_S)
+    witness = scenario.enqueue_held()
+    worker = scenario.worker(slots=2, grace_ms=100)
+    worker.wait_for_events("started", 2)
+    worker.send("stop")
+    scenario.wait_for_job(witness, "to be interrupted", lambda job: job["status"] == "queued")
+
+    scenario.release()
+    worker.assert_stops_cleanly()
+    assert scenario.job(job_id)["status"] == "success"
+    assert any("shutdown" in line for line in log_lines(scenario, job_id))

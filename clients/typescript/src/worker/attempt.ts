@@ -37,6 +37,8 @@ import { describeError, summarizeError, truncate } from "./text.js";
 
 const MAX_BYTES = { progress: 4 * 1024, checkpoint: 256 * 1024, value: 64 * 1024 };
 const LATE_SNOOZE_ERROR = "cannot snooze the job: it exceeded its time limit";
+const LATE_SUCCESS_LINE =
+  "raftq: the handler returned after a shutdown had interrupted it, so its work might be incomplete";
 /** The reasons that a worker can report without making the cluster requeue the job. */
 const REASONS_KEPT_BY_FINAL_RUN = ["time", "pending_work"];
 /** Another worker can claim a resumed job, which then stays in the set. */
@@ -229,9 +231,11 @@ export class Attempt implements ActiveJob {
         this.#abandonHandler = resolve;
         void this.#runHandler(registration, middleware).then(resolve);
       });
+      const wasInterrupted = this.#isInterruptedByShutdown;
       if (!this.#run && handlerOutcome.type === "success") registration.isWorkflow ??= false;
       const outcome = this.#run ? await this.#concludeRun(this.#run, handlerOutcome) : this.#markRaised(handlerOutcome);
       const hasSucceeded = outcome.type === "success" || outcome.type === "continuation";
+      if (hasSucceeded && wasInterrupted) this.#send({ type: "log", slot: this.#slot, text: LATE_SUCCESS_LINE });
       const mightRunAgain = outcome.type === "failure" ? !this.isFinalFailure(outcome) : !hasSucceeded;
       if (this.#history && mightRunAgain) this.#session.histories.put(this.id, this.#history);
       return outcome;
@@ -240,6 +244,10 @@ export class Attempt implements ActiveJob {
     } finally {
       this.#finished = true;
     }
+  }
+
+  get #isInterruptedByShutdown(): boolean {
+    return this.#abortReason?.cause === "shutdown";
   }
 
   get #jobSignal(): AbortSignal {

@@ -12,6 +12,8 @@ const REJECTED_CODES = ["invalid", "too_large", "conflict", "aborted"];
 const DENIED_CODES = ["unauthorized", "forbidden", "tls_required"];
 /** Limits how often one job sends progress and log lines. */
 const UPDATE_INTERVAL_MS = 250;
+/** Only a renewal tells the worker that a long lease has ended early, for example through an eviction. */
+const MAX_RENEWAL_INTERVAL_MS = 20_000;
 const RETRY_DELAY_MS = 200;
 const RETRY_DELAY_AFTER_EXPIRY_MS = 2_000;
 
@@ -97,7 +99,7 @@ export class Lease {
   }
 
   get renewalIntervalMs(): number {
-    return Math.min(this.#leaseMs / 3, this.settings.heartbeatMs);
+    return Math.min(this.#leaseMs / 3, MAX_RENEWAL_INTERVAL_MS, this.settings.heartbeatMs);
   }
 
   get renewalDueAt(): number {
