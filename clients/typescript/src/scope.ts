@@ -8,6 +8,8 @@ interface Scope {
   jobId: number | undefined;
   /** Undefined in middleware and in the client's code. */
   owner: HandlerScope | StepAction | undefined;
+  /** Identifies the call of `onFailed` whose code is running. */
+  hookCall?: symbol;
 }
 
 /** The client has only one storage, because each storage adds a cost to every promise of the process. */

@@ -6,12 +6,13 @@ import { afterBatch, scheduleBatch } from "../callbacks.js";
 import { messageOf, RaftqError } from "../errors.js";
 import { copyJson } from "../json.js";
 import { pause } from "../signals.js";
-import { afterCurrentTurn, setImmediate } from "../timers.js";
+import { afterCurrentTurn, monotonicNow, setImmediate } from "../timers.js";
 import { errorFromWire } from "../wire.js";
 import { originalErrorOf } from "../workflow/errors.js";
 import { HistoryCache } from "../workflow/history.js";
 import { outsideHandler } from "../scope.js";
 import { Attempt, type AttemptSession, type ClientServices, type Registration } from "./attempt.js";
+import { FailureHooks } from "./failure-hooks.js";
 import type { FailureListener, WorkerMiddleware } from "./handler.js";
 import { Handoff } from "./handoff.js";
 import { JobAbortedError } from "./outcomes.js";
@@ -42,6 +43,7 @@ interface RunningJob {
 
 export class Session implements AttemptSession {
   readonly histories: HistoryCache;
+  readonly failureHooks = new FailureHooks();
   readonly slots: Slots;
   readonly patientJobs = new Set<number>();
   readonly #channel = new MessageChannel();
@@ -55,6 +57,7 @@ export class Session implements AttemptSession {
   readonly #drained = new AbortController();
   #outbox: SessionMessage[] = [];
   #phase: "working" | "draining" | "aborting" = "working";
+  #graceEndsAt = 0;
   #keeperStopped = false;
   #fatalError: RaftqError | undefined;
 
@@ -86,12 +89,14 @@ export class Session implements AttemptSession {
       this.#drained.abort();
       this.#port.close();
     }
+    await this.#awaitFailureHooks();
     if (this.#fatalError) throw this.#fatalError;
   }
 
   stop(): void {
     if (this.#phase !== "working") return;
     this.#phase = "draining";
+    this.#graceEndsAt = monotonicNow() + this.settings.graceMs;
     for (const { attempt } of this.#running.values()) attempt.onStopping();
     outsideHandler(() => void this.#shutDown());
   }
@@ -127,6 +132,12 @@ export class Session implements AttemptSession {
       const message = `cannot release job ${attempt.id}: its handler is still running; pass job.signal to slow operations`;
       this.warn(new RaftqError("timeout", message));
     }
+  }
+
+  async #awaitFailureHooks(): Promise<void> {
+    const timeoutMs = Math.max(this.#graceEndsAt - monotonicNow(), this.settings.abortTimeoutMs);
+    if (await this.failureHooks.wait(timeoutMs)) return;
+    this.warn(new RaftqError("timeout", "cannot wait any longer for onFailed: the worker is stopping; raise graceMs"));
   }
 
   /** No further handler starts after this call. */
@@ -216,7 +227,7 @@ export class Session implements AttemptSession {
   async #announceFailure(attempt: Attempt, error: unknown, failure: FailureOutcome): Promise<void> {
     const facts = { reason: failure.reason, isFinal: attempt.isFinalFailure(failure) };
     try {
-      await this.settings.onFailed(originalErrorOf(error), attempt, facts);
+      await this.failureHooks.run(() => this.settings.onFailed(originalErrorOf(error), attempt, facts));
     } catch (cause) {
       this.warn(
         new RaftqError("internal", `cannot run onFailed for job ${attempt.id}: ${messageOf(cause)}`, { cause }),

@@ -150,6 +150,7 @@ export class Worker {
 
   /** Starts a graceful shutdown and waits for its end. Errors are reported by `run`. */
   async stop(): Promise<void> {
+    this.#current?.session.failureHooks.ignoreCaller();
     this.#current?.session.stop();
     await this.#current?.finished.catch(() => undefined);
   }
