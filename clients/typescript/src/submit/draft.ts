@@ -60,7 +60,7 @@ export function encodeDraft(draft: JobDraft, offsetOf?: OffsetLookup): string {
     retries: draft.retries,
     backoff: draft.backoff === undefined ? undefined : encodeBackoff(draft.backoff),
     on_failure: draft.onFailure,
-    delay_ms: typeof draft.delayMs === "number" ? Math.ceil(draft.delayMs) : draft.delayMs,
+    delay_ms: typeof draft.delayMs === "number" ? Math.max(0, Math.ceil(draft.delayMs)) : draft.delayMs,
     run_at_ms: draft.runAt === undefined ? undefined : encodeDate(draft.runAt),
     expire_ms: typeof draft.expireMs === "number" ? Math.ceil(draft.expireMs) : draft.expireMs,
     unique: draft.unique,

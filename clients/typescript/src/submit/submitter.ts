@@ -1,7 +1,7 @@
 /** Takes job requests through validation and middleware to the cluster. */
 
 import type { Api } from "../api.js";
-import { type JobRequest, parsePayload } from "../definition.js";
+import { type JobRequest, parsePayload, type PayloadSchema } from "../definition.js";
 import { Job } from "../job.js";
 import { runMiddleware } from "../middleware.js";
 import { runningJobId } from "../running-job.js";
@@ -17,8 +17,8 @@ import {
   type SubmitMiddleware,
 } from "./draft.js";
 import { DuplicateWarnings } from "./duplicate-warnings.js";
-import { LimitWarnings } from "./limit-warnings.js";
 import { readSubmission } from "./response.js";
+import { SubmitWarnings } from "./warnings.js";
 
 interface WriteSettings {
   idempotencyKey?: string | undefined;
@@ -41,7 +41,7 @@ export class Submitter {
   readonly middleware: SubmitMiddleware[] = [];
   readonly #batcher: SubmitBatcher;
   readonly #duplicateWarnings: DuplicateWarnings;
-  readonly #limitWarnings = new LimitWarnings();
+  readonly #warnings = new SubmitWarnings();
 
   constructor(private readonly api: Api) {
     this.#batcher = new SubmitBatcher(api.transport, api.timeoutMs);
@@ -71,9 +71,9 @@ export class Submitter {
       const items = requests.map((request): BatchItem => ({ request }));
       for (const item of items) {
         try {
-          item.draft = createDraft(item.request);
+          item.draft = this.#createDraft(item.request);
           const { schema } = item.request.definition;
-          if (schema) await parsePayload(schema, item.request.payload);
+          if (schema) await this.#checkPayload(item.draft, schema);
         } catch (reason) {
           if (settings.atomic) throw reason;
           item.outcome = { status: "rejected", reason };
@@ -97,9 +97,11 @@ export class Submitter {
 
   /** Returns the specs of a step's children, which a lease call submits. */
   async prepareChildren(requests: readonly JobRequest[]): Promise<string[]> {
-    const jobs = requests.map(createDraft);
-    for (const { definition, payload } of requests)
-      if (definition.schema) await parsePayload(definition.schema, payload);
+    const jobs = requests.map((request) => this.#createDraft(request));
+    for (const [index, draft] of jobs.entries()) {
+      const schema = requests[index]?.definition.schema;
+      if (schema) await this.#checkPayload(draft, schema);
+    }
     const positions = new Map(requests.map((request, position) => [request, position]));
     const encode = (draft: JobDraft, index: number): string =>
       encodeDraft(draft, (request) => {
@@ -115,13 +117,24 @@ export class Submitter {
     send: (draft: JobDraft) => Promise<T>,
   ): Promise<T> {
     return this.api.track(async () => {
-      const draft = createDraft(request);
+      const draft = this.#createDraft(request);
       const { schema } = request.definition;
-      if (schema) await parsePayload(schema, request.payload);
+      if (schema) await this.#checkPayload(draft, schema);
       // Each promise costs several calls of the async hooks once the process runs a worker or a tracer.
       if (this.middleware.length === 0) return await send(draft);
       return this.#intercept({ operation, idempotencyKey, jobs: [draft] }, () => send(draft));
     });
+  }
+
+  #createDraft(request: JobRequest): JobDraft {
+    const draft = createDraft(request);
+    this.#warnings.checkBackoff(draft);
+    return draft;
+  }
+
+  async #checkPayload(draft: JobDraft, schema: PayloadSchema<unknown, unknown>): Promise<void> {
+    await parsePayload(schema, draft.payload);
+    await this.#warnings.checkDecodedPayload(draft, schema);
   }
 
   #intercept<T>(submission: Submission, send: () => Promise<T>): Promise<T> {
@@ -162,7 +175,7 @@ export class Submitter {
   }
 
   #toJob<Result>(submitted: Submitted): Job<Result> {
-    for (const difference of submitted.limit_differences ?? []) this.#limitWarnings.emit(difference);
+    for (const difference of submitted.limit_differences ?? []) this.#warnings.reportLimit(difference);
     return new Job(this.api, submitted.id, submitted);
   }
 

@@ -1,0 +1,58 @@
+/** Warns about submissions that succeed, but will not do what they appear to do. */
+
+import { isDeepStrictEqual } from "node:util";
+import { parsePayload, type PayloadSchema } from "../definition.js";
+import { messageOf } from "../errors.js";
+import { copyJson } from "../json.js";
+import type { LimitDifference } from "../schemas.js";
+import type { JobDraft } from "./draft.js";
+
+const DEFAULT_BACKOFF = { baseMs: 30_000, capMs: 1_800_000 };
+/** Bounds the memory of an application that has a limit group for each customer. */
+const MAX_REMEMBERED = 1_000;
+
+/** Emits each warning once, because every submission of a kind has the same problem. */
+export class SubmitWarnings {
+  readonly #emitted = new Set<string>();
+
+  checkBackoff({ kind, backoff }: JobDraft): void {
+    if (!backoff) return;
+    const { baseMs = DEFAULT_BACKOFF.baseMs, capMs = DEFAULT_BACKOFF.capMs } = backoff;
+    if (baseMs > capMs) {
+      const problem = `has a baseMs of ${baseMs}, above its capMs of ${capMs}, so its delays follow neither`;
+      this.#emit("backoff_above_cap", kind, `the backoff of '${kind}' ${problem}; set both`);
+    }
+  }
+
+  /** This is no error, because middleware can encode the payload, and the worker can have another schema. */
+  async checkDecodedPayload({ kind, payload }: JobDraft, schema: PayloadSchema<unknown, unknown>): Promise<void> {
+    try {
+      const decoded = copyJson(payload);
+      if (!isDeepStrictEqual(decoded, payload)) await parsePayload(schema, decoded);
+    } catch (error) {
+      const problem = `does not match its schema after conversion to JSON (${messageOf(error)})`;
+      this.#emit(
+        "payload_changed",
+        kind,
+        `the payload of '${kind}' ${problem}; for a Date, use a schema that converts a string`,
+      );
+    }
+  }
+
+  reportLimit({ name, requested, actual }: LimitDifference): void {
+    const problem =
+      actual === null
+        ? `already exists, so the limit of ${requested} does not apply`
+        : `keeps its limit of ${actual} instead of ${requested}`;
+    const message = `limit group '${name}' ${problem}; change the group with \`raftq limit\``;
+    this.#emit("limit_difference", message, message);
+  }
+
+  #emit(code: string, subject: string, message: string): void {
+    const key = `${code} ${subject}`;
+    if (this.#emitted.has(key)) return;
+    if (this.#emitted.size >= MAX_REMEMBERED) this.#emitted.clear();
+    this.#emitted.add(key);
+    process.emitWarning(message, { type: "RaftqWarning", code });
+  }
+}
