@@ -9,7 +9,9 @@ use raftq_server::node::ServerError;
 #[cfg(feature = "server")]
 use raftq_worker::remote::WorkerError;
 
-use crate::{loadgen::LoadError, requests::credential_store::PACKAGED_NODE_CONFIG};
+use crate::loadgen::LoadError;
+
+pub const PACKAGED_NODE_CONFIG: &str = "/etc/raftq/node.toml";
 
 /// The exit code of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,7 +13,6 @@ use super::{
 };
 use crate::{GlobalArgs, error::CliError};
 
-pub const PACKAGED_NODE_CONFIG: &str = "/etc/raftq/node.toml";
 const DEFAULT_NAME: &str = "cluster";
 const OTHERS_NAME: &str = "clusters";
 
@@ -142,7 +141,7 @@ fn admin_socket(common: &GlobalArgs) -> Option<PathBuf> {
 
     use raftq_server::config::{Config, Overrides};
 
-    let config = Config::load(Path::new(PACKAGED_NODE_CONFIG), Overrides::default()).ok()?;
+    let config = Config::load(Path::new(crate::error::PACKAGED_NODE_CONFIG), Overrides::default()).ok()?;
     if GlobalArgs::names_servers() {
         // A node that issues its own certificates would reject the command at its address. Other nodes might not.
         let own_address = Authority::parse(config.advertise.api.as_str());

@@ -46,10 +46,8 @@ mod tests {
     #[test]
     fn queue_without_workers_warns_with_suggestion() {
         let pool = PoolView { queues: vec!["default".into(), "mail".into()], ..PoolView::default() };
-        let unserved = JobRecord::from(raftq_api::JobRecord {
-            wait_reasons: vec![WaitCause::NoWorker.into()],
-            ..Default::default()
-        });
+        let mut unserved = JobRecord::default();
+        unserved.wait_reasons = vec![WaitCause::NoWorker.into()];
         assert_eq!(
             unserved_warning("defualt", &unserved, &pool).as_deref(),
             Some("no worker serves queue `defualt`: did you mean `default`?")

@@ -41,12 +41,11 @@ mod tests {
     #[test]
     fn group_failures_count_until_retried() {
         let job = |id, status: &str, unique: Option<&str>| {
-            JobRecord::from(raftq_api::JobRecord {
-                id: JobId(id),
-                status: status.into(),
-                unique: unique.map(str::to_owned),
-                ..Default::default()
-            })
+            let mut job = JobRecord::default();
+            job.id = JobId(id);
+            job.status = status.into();
+            job.unique = unique.map(str::to_owned);
+            job
         };
         let jobs = [
             job(1, "success", None),
@@ -65,13 +64,12 @@ mod tests {
     fn failures_from_previous_run_are_ignored() {
         const HOUR_MS: u64 = 3_600_000;
         let job = |id, received_h: u64, ended_h: u64| {
-            JobRecord::from(raftq_api::JobRecord {
-                id: JobId(id),
-                status: JobStatus::Error,
-                received_at: Some(received_h * HOUR_MS),
-                ended_at: Some(ended_h * HOUR_MS),
-                ..Default::default()
-            })
+            let mut job = JobRecord::default();
+            job.id = JobId(id);
+            job.status = JobStatus::Error;
+            job.received_at = Some(received_h * HOUR_MS);
+            job.ended_at = Some(ended_h * HOUR_MS);
+            job
         };
         assert_eq!(unsettled_jobs(&[job(1, 1, 2), job(2, 25, 26), job(3, 26, 27)]), [2, 3]);
     }
