@@ -188,3 +188,13 @@ def test_claim_for_lent_slot_withdraws_offer_of_same_resources(client: raftq.Cli
             assert pool.submit(worker.claim_by_id, client.session(), job.id).result(30)
         next(worker).succeed()
     assert job.refresh().status == "success"
+
+
+@pytest.mark.parametrize(("lease_s", "interval_s"), [(30, 10), (3600, 20)])
+def test_renewal_is_due_after_a_third_of_the_lease_or_20_seconds(lease_s: int, interval_s: int) -> None:
+    grant = {"job": {"id": 1}, "op": {}, "lease": 1, "lease_ms": lease_s * 1000}
+
+    task = raftq.Task(grant, sent=0, holder=Mock())
+
+    assert task.touch_at == interval_s
+    assert task.ends == lease_s

@@ -1,4 +1,4 @@
-"""Receives the leader's stop requests, which lease renewals would report only after a third of the lease duration."""
+"""Receives the leader's stop requests, which lease renewals would report only after up to 20 seconds."""
 
 from __future__ import annotations
 

@@ -41,6 +41,9 @@ log = logging.getLogger("raftq")
 SUCCESS = '"do":"finish","outcome":"success"'
 SUSPEND = '"do":"suspend"'
 
+# Only a renewal reveals an eviction or a restore, so a long lease must not make renewals rare.
+RENEWAL_INTERVAL_MAX_S = 20.0
+
 NEVER_RUNS = "has a `yield`, so its code would never run; return a list instead"
 
 
@@ -432,7 +435,7 @@ class Task(TaskUpdates):
     def renewed(self, sent: float, lease_ms: int) -> None:
         """Extends the lease from `sent`, the send time of the renewal. The cluster starts later, so this deadline is safe."""
         self.ends = sent + lease_ms / 1000
-        self.touch_at = sent + lease_ms / 3000
+        self.touch_at = sent + min(lease_ms / 3000, RENEWAL_INTERVAL_MAX_S)
         if sent < self.stop.limit_at < self.touch_at:
             self.touch_at = self.stop.limit_at  # That renewal starts the grace period in the cluster.
 
