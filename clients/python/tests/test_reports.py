@@ -243,3 +243,17 @@ def test_log_for_result_that_resembles_a_lease_call_reports_success(mock: Mock, 
         next(worker).succeed({"do": "suspend"})
 
     assert "job 1 (body) succeeded" in caplog.text
+
+
+def test_close_waits_for_failure_hook_of_rejected_result(mock: Mock) -> None:
+    Queue(mock, jobs=1).refusals = [{1: "too_large"}]
+    client = raftq.Client(mock.address)
+    is_closed = threading.Event()
+    closed_during_hook: list[bool] = []
+    client.functions.on_failed(lambda _: closed_during_hook.append(is_closed.wait(1)))
+
+    with client.worker(grace=60) as worker:
+        next(worker).succeed("result")
+    is_closed.set()
+
+    assert closed_during_hook == [False]

@@ -31,6 +31,27 @@ def save():
         time.sleep(0.05)
     task.checkpoint(task.stop_cause)
 
+@client.task(kind="swallow")
+def swallow():
+    try:
+        raftq.current_task().progress("began")
+        time.sleep(600)
+    except SystemExit:
+        return "partial"
+
+@client.task(kind="broken")
+def broken():
+    raise ValueError
+
+@client.functions.on_failed
+def slow_hook(failure):
+    if failure.task.kind == "broken":
+        failure.task.progress("in hook")
+        while failure.task.stop.cause != "shutdown":
+            time.sleep(0.01)
+        time.sleep(1)
+        pathlib.Path("notified").touch()
+
 @client.task(kind="hang")
 def hang():
     time.sleep(600)
@@ -198,3 +219,33 @@ def test_renewal_is_due_after_a_third_of_the_lease_or_20_seconds(lease_s: int, i
 
     assert task.touch_at == interval_s
     assert task.ends == lease_s
+
+
+@pytest.mark.parametrize("mode", [(), ("--threads",)], ids=["process", "main"])
+def test_return_after_interrupt_of_shutdown_warns_in_job_log(
+    client: raftq.Client, queue: str, start_worker: Run, mode: tuple[str, ...]
+) -> None:
+    job = client.submit(queue=queue, kind="swallow", grace_s=30)
+    worker = start_worker(*mode)
+    until(job, progress="began")
+
+    worker.terminate()
+
+    assert job.wait(60).result == "partial"
+    (line,) = job.log()
+    assert "its work may be incomplete" in line["text"]
+
+
+@MODES
+def test_shutdown_waits_for_running_failure_hook(
+    client: raftq.Client, queue: str, start_worker: Run, tmp_path: pathlib.Path, mode: tuple[str, ...]
+) -> None:
+    job = client.submit(queue=queue, kind="broken")
+    worker = start_worker(*mode)
+    until(job, progress="in hook")
+
+    worker.terminate()
+    worker.wait(60)
+
+    assert (tmp_path / "notified").exists()
+    assert job.refresh().fields["fail_reason"] == "ValueError"

@@ -38,6 +38,7 @@ from .offers import WAIT_MS, WITHDRAW_INTERVAL_S, OfferSender
 from .resources import ResourceLedger, Resources
 from .signals import Stopped, StopSignals
 from .slots import SlotThreads
+from .stop_state import DEFAULT_GRACE_S
 from .stop_watcher import StopWatcher
 from .task import Task, invoke_handler, is_generator_function
 from .waiting_runs import WaitingRuns
@@ -159,6 +160,7 @@ class Worker:
         #: In this mode, the process pool opens slots individually, and terminates its functions at `ends_at`.
         self._in_processes = in_processes
         self._signals = StopSignals(self.stop, grace, self.hurry if in_processes else None, self._signal_shutdown)
+        self.link.has_interrupted_caller = self._signals.has_interrupted_caller
         self._stop_watcher = StopWatcher(
             client.session(), self.name, partial(self._supports, "stop_requests"), self._lease_keeper.renew
         )
@@ -381,10 +383,12 @@ class Worker:
         self._abort_claims()
         self._release_ready()
         self._heartbeat.close()
+
         self._wait_for_tasks(lambda _: now() < self.ends_at)
         self._signal_shutdown()
         self._wait_for_tasks(lambda task: task.stop.is_in_grace)
         self._stop_watcher.close()
+
         running, unheard = self._lease_keeper.close(0, self._client.timeout)
         if running:
             log.warning("jobs that are still running will be released when this process exits: %s", [task.id for task in running])
@@ -394,8 +398,13 @@ class Worker:
         if unheard:
             log.warning("cannot report the outcomes of these jobs, so they count as lost: %s", [task.id for task in unheard])
 
+        # The rejection of an outcome can start a hook, so this comes last.
+        hooks_end_at = max(self.ends_at, now() + DEFAULT_GRACE_S)
+        while now() < hooks_end_at and any(thread.is_alive() for thread in self.link.hook_threads.copy()):
+            time.sleep(0.01)
+
     def _wait_for_tasks(self, has_time: Callable[[Task], bool]) -> None:
-        while any(has_time(task) and not task.is_revoked for task in self._stop_watcher.tasks):
+        while any(has_time(task) and (task.stop.is_in_hooks or not task.is_revoked) for task in self._stop_watcher.tasks):
             time.sleep(0.01)
 
     def _signal_shutdown(self) -> float:

@@ -199,18 +199,25 @@ class FailureReporting:
             reason = getattr(error, "reason", "failed") if isinstance(error, Fail) else self.reason_for(error)
             failure = Failure(task, reason, format_traceback(error), error, is_final=False)
             failure.step = name
+            task.stop.is_in_hooks = True
             self._hooks.announce(failure)
 
     def announce_in_background(self, task: Task, fields: Mapping[str, Any]) -> None:
         """Like `announce`, for the thread that renews leases, which must never wait for application code."""
-        threading.Thread(target=self.announce, args=(task, fields), name="raftq failure", daemon=False).start()
+        threads = task.link.hook_threads
+        threads.difference_update([thread for thread in threads.copy() if not thread.is_alive()])
+
+        thread = threading.Thread(target=self.announce, args=(task, fields), name="raftq failure", daemon=False)
+        thread.start()
+        threads.add(thread)
 
     def announce_if_overdue(self, task: Task) -> None:
         """Announces a thread that ignores its time limit. The cluster fails that attempt when the lease runs out."""
 
         def announce() -> None:
             if not task.ended:
-                self.announce(task, {"do": "finish", "fail_reason": TIMEOUT_REASON, "error": task.stop.timeout_message})
+                fields = {"do": "finish", "fail_reason": TIMEOUT_REASON, "error": task.stop.timeout_message}
+                self.announce_in_background(task, fields)
 
         if task.stop.cause == "timeout" and not task.ended:
             timer = threading.Timer(max(task.ends - now(), 0), announce)

@@ -21,6 +21,7 @@ class StopState:
         "_cause",
         "grace_ends",
         "grace_s",
+        "is_in_hooks",
         "is_interruptible",
         "is_recalled",
         "limit_at",
@@ -41,6 +42,8 @@ class StopState:
         self.noticed: StopCause | None = None
         #: Whether the code can be stopped even though it runs in another thread, because it is a coroutine.
         self.is_interruptible = False
+        #: Whether the failure hooks have started, which always get the grace period.
+        self.is_in_hooks = False
         #: Whether the cluster wants the job back. That interrupts nothing, but a workflow starts no further step.
         self.is_recalled = False
         if timeout_ms is not None:
@@ -93,10 +96,10 @@ class StopState:
         cause = self.cause
         if cause is None:
             return self.limit_at
-        return self.grace_ends if cause in self.watched else -math.inf
+        return self.grace_ends if cause in self.watched or self.is_in_hooks else -math.inf
 
     @property
     def is_in_grace(self) -> bool:
         """Whether an exiting worker should still wait for the task's thread."""
-        can_use_grace = self.grace_s is not None or self.is_interruptible or self.cause in self.watched
+        can_use_grace = self.grace_s is not None or self.is_interruptible or self.is_in_hooks or self.cause in self.watched
         return can_use_grace and now() < self.grace_ends

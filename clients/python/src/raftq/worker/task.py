@@ -45,6 +45,10 @@ SUSPEND = '"do":"suspend"'
 RENEWAL_INTERVAL_MAX_S = 20.0
 
 NEVER_RUNS = "has a `yield`, so its code would never run; return a list instead"
+_RETURNED_AFTER_SHUTDOWN = (
+    "the handler returned after a shutdown had interrupted it, so the job succeeds although its work may be incomplete; "
+    "let SystemExit propagate to run the job again"
+)
 
 
 Exceptions = Union[type[BaseException], tuple[type[BaseException], ...]]
@@ -403,6 +407,11 @@ class Task(TaskUpdates):
             self._fail(error)
 
     def _succeed(self) -> None:
+        # The handler may have finished its work despite the interrupt, so the job must not simply run again.
+        if self.link.has_interrupted_caller() and self.stop.cause == "shutdown":
+            log.warning("job %s: %s", self.id, _RETURNED_AFTER_SHUTDOWN)
+            self.log_always(_RETURNED_AFTER_SHUTDOWN)
+
         try:
             self.succeed(self.result, remove=self.is_removed)
         except Exception as cause:  # noqa: BLE001  Encoding a user's object can raise anything.
@@ -489,6 +498,8 @@ class Task(TaskUpdates):
         item = self.outcome_item(fields)
         if self.ended or self.ending is not None or self.reporting.is_in_hook:
             return self.send(item)  # This failure is not the task's outcome.
+
+        self.stop.is_in_hooks = True
         try:
             self.reporting.announce(self, fields, self.reporting.raised)
         finally:

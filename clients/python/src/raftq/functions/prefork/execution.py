@@ -219,6 +219,7 @@ class Execution:
             self._is_interrupted = True
         elif isinstance(message, messages.FailureHooksStarted):
             self.task.reporting.is_announced = True
+            self.task.stop.is_in_hooks = True
             self._hooks_end_at = now() + CLEAN_UP_S
         else:
             self._handle_loan_message(message)

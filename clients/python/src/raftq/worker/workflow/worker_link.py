@@ -1,7 +1,8 @@
-"""What a workflow needs to know about the worker that runs it."""
+"""What a task needs to know about the worker that runs it."""
 
 from __future__ import annotations
 
+import threading
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Literal
@@ -52,6 +53,10 @@ class WorkerLink:
         #: The IDs of the jobs whose latest run had to drop its pending work for other jobs.
         self.displaced_jobs: deque[int] = deque(maxlen=DISPLACED_JOBS_MAX)
         self.is_stopping: Callable[[], bool] = lambda: False
+        #: Whether the worker has raised `Stopped` in the calling thread.
+        self.has_interrupted_caller: Callable[[], bool] = lambda: False
+        #: The threads that run failure hooks outside a handler's own thread.
+        self.hook_threads: set[threading.Thread] = set()
         #: In a child process, reads what the parent has said.
         self.poll: Callable[[], object] = lambda: None
         self.has_free_slot: Callable[[], bool] = lambda: False
