@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
+from . import unset_fields
 from .base import Converter, Mismatch, Plain, at
 
 
@@ -163,6 +164,7 @@ class Model:
             if rebuilt.model_dump(round_trip=True) == original or (
                 _stable_dump(rebuilt, by_alias=by_alias) == data and not _is_lossy(original)
             ):
+                _warn_if_changed(value, rebuilt)
                 return data
         raise Mismatch(f"cannot rebuild {self._kind.__name__}: {problem}")
 
@@ -171,6 +173,26 @@ class Model:
             return self._kind.model_validate_json(json.dumps(data), **self._options)
         except ValueError as error:
             raise Mismatch(str(error)) from None
+
+
+def _warn_if_changed(original: Any, rebuilt: Any) -> None:
+    """Compares the objects, because their dumps both lack excluded fields, private attributes and the fields of subclasses."""
+    unset = unset_fields.collect(original)
+    unset_fields.restore(rebuilt, unset)
+    if _is_equal(rebuilt, original) and unset_fields.collect(rebuilt) == unset:
+        return
+
+    model = type(original)
+    changed = [name for name in model.model_fields if not _is_equal(vars(rebuilt).get(name), vars(original).get(name))]
+    lost = ", ".join(changed) or "all of its attributes"
+    unset_fields.warn_once(model.__qualname__, f"its JSON form doesn't preserve {lost}")
+
+
+def _is_equal(first: Any, second: Any) -> bool:
+    try:
+        return bool(first == second)
+    except Exception:  # noqa: BLE001  An excluded field can hold anything, such as an array that has no truth value.
+        return False
 
 
 def _stable_dump(model: Any, *, by_alias: bool) -> Any:

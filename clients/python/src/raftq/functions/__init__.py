@@ -183,7 +183,8 @@ class Function(Generic[P, T]):
 
     def _spec(self, kind: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         # Copy the arguments, because the caller may mutate them before submitting the job.
-        call: dict[str, Any] = {"function": self.name, **self._values.encode_call(args, kwargs)}
+        arguments = self._values.encode_call(args, kwargs, is_keyed=self.options.get("idempotency_key") is not None)
+        call: dict[str, Any] = {"function": self.name, **arguments}
         function_options.write(self.options, call)
         return {"name": job_name(self.name), **self._job_options(), "kind": kind, "args": call}
 

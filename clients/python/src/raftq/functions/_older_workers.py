@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping
 from pathlib import PurePath
 from typing import Any
 
+from .._codec.parts import walk
 from ..errors import Error
 from .routing import GENERIC_KIND, is_function_kind
 
@@ -47,8 +48,6 @@ class OlderWorkerCheck:
 
 
 def _has_bytes_or_path(arguments: object) -> bool:
-    from .._codec.parts import walk  # noqa: PLC0415  Most programs pass only JSON.
-
     return any(isinstance(part, (bytes, bytearray, PurePath)) for _, part in walk(arguments))
 
 

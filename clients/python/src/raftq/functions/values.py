@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from .. import _results
+from .._codec import unset_fields
 from .._introspection import signature
 from ..worker.task import Task
 from .options import Invocation, arguments
@@ -35,21 +36,29 @@ class FunctionValues:
         self._plain = plain
         self._converters: dict[str, Converter] = {}
 
-    def encode_call(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+    def encode_call(self, args: Sequence[Any], kwargs: Mapping[str, Any], *, is_keyed: bool = False) -> dict[str, Any]:
         """Returns a copy of the arguments for an invocation. `typed` lists the positions and keywords of the marked values."""
         with suppress(TypeError):
             call: dict[str, Any] = self._plain({"args": args, "kwargs": kwargs})
             return call
-        typed: list[int | str] = []
+
+        typed: dict[int | str, Any] = {}
 
         def encode(slot: int | str, value: Any) -> Any:
             with suppress(TypeError):
                 return self._plain(value)
-            typed.append(slot)
-            return self.encode_argument(slot, value)
+            typed[slot] = value
+            return self._encode(self._parameter(slot), value)
 
         positional = [encode(position, value) for position, value in enumerate(args)]
-        return {"args": positional, "kwargs": {name: encode(name, value) for name, value in kwargs.items()}, "typed": typed}
+        keywords = {name: encode(name, value) for name, value in kwargs.items()}
+        call = {"args": positional, "kwargs": keywords, "typed": list(typed)}
+
+        if is_keyed:  # Every try of an idempotency key must have the same bytes, even across an upgrade.
+            unset_fields.warn_if_any(typed, "an argument of a call with an idempotency key")
+        elif unset := unset_fields.collect(typed):
+            call["unset"] = unset
+        return call
 
     def decode_call(self, call: Invocation, task: Task) -> tuple[list[Any], dict[str, Any]]:
         """Returns the positional and keyword arguments of an invocation."""
@@ -61,10 +70,15 @@ class FunctionValues:
             return args, kwargs
 
         args = [self.decode_argument(at, data) if at in typed else data for at, data in enumerate(args)]
-        return args, {name: self.decode_argument(name, data) if name in typed else data for name, data in kwargs.items()}
+        kwargs = {name: self.decode_argument(name, data) if name in typed else data for name, data in kwargs.items()}
+        if "unset" in call:
+            unset_fields.restore(dict([*enumerate(args), *kwargs.items()]), call["unset"])
+        return args, kwargs
 
     def encode_argument(self, slot: int | str, value: Any) -> Any:
-        return self._encode(self._parameter(slot), value)
+        data = self._encode(self._parameter(slot), value)
+        unset_fields.warn_if_any(value, "the payload of a plain kind")
+        return data
 
     def decode_argument(self, slot: int | str, data: Any) -> Any:
         return self._decode(self._parameter(slot), data)
@@ -77,7 +91,9 @@ class FunctionValues:
             return _results.typed(self.encode_unmarked_result(value))
 
     def encode_unmarked_result(self, value: Any) -> Any:
-        return self._encode(RESULT, value)
+        data = self._encode(RESULT, value)
+        unset_fields.warn_if_any(value, "a result")
+        return data
 
     def decode_result(self, data: Any) -> Any:
         return self._decode(RESULT, data)
