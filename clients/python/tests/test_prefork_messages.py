@@ -50,5 +50,6 @@ def test_decode_with_later_tag_gives_unknown_message() -> None:
     assert isinstance(messages.decode(["later", 7]), messages.UnknownMessage)
 
 
-def test_decode_with_later_field_ignores_it() -> None:
-    assert messages.decode(["heard", 7, "later"]) == messages.InterruptReceived(7)
+def test_decode_with_surplus_field_raises() -> None:
+    with pytest.raises(TypeError):
+        messages.decode(["heard", 7, "surplus"])

@@ -43,17 +43,17 @@ class Channel:
 
     def receive(self, timeout: float | None = None) -> Message | None:
         """Returns the next message, or `None` after `timeout` seconds. Raises `EOFError` if the peer has exited."""
-        while (message := self._next()) is None:
+        while (array := self._next()) is None:
             if timeout is not None and not self._poll.poll(max(timeout * 1000, 0)):
                 return None
             self._read()
-        return message
+        return decode(array)
 
-    def arrived(self) -> Iterator[Message]:
-        """Reads once and yields the complete messages. Raises `EOFError` if the peer has exited."""
+    def arrived(self) -> Iterator[list[Any]]:
+        """Reads once and yields the complete messages, for `decode`. Raises `EOFError` if the peer has exited."""
         self._read()
-        while (message := self._next()) is not None:
-            yield message
+        while (array := self._next()) is not None:
+            yield array
 
     @property
     def has_buffered_data(self) -> bool:
@@ -66,7 +66,7 @@ class Channel:
         """Makes the peer's sends fail, and makes `receive` raise `EOFError` after the pending messages."""
         self._socket.shutdown(socket.SHUT_RD)
 
-    def _next(self) -> Message | None:
+    def _next(self) -> list[Any] | None:
         end = self._data.find(b"\n", self._seen)
         if end < 0:
             self._seen = len(self._data)
@@ -78,7 +78,7 @@ class Channel:
         array, length = _parse_json(line)
         if length != len(line):
             raise ValueError("cannot decode a message: other data follows it")
-        return decode(array)
+        return array
 
     def _read(self) -> None:
         try:

@@ -115,7 +115,7 @@ class Execution:
     def read_messages(self) -> None:
         """Handles the child's pending messages, or its exit."""
         try:
-            for message in self.child.arrived():
+            for message in map(messages.decode, self.child.arrived()):
                 if isinstance(message, messages.TaskFinished):
                     self._on_finished(message)
                     return

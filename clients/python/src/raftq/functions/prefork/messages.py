@@ -1,7 +1,8 @@
 """The messages between a worker and its child processes.
 
 On a channel, a message is a JSON array of its tag and its fields. After an upgrade of the package, a running worker starts
-children of the new version, so tags and the order of fields never change, and a new field needs a default.
+children of the new version, so tags and fields never change, and a new fact needs a new message. Defaults stand in for
+the fields that older workers omit.
 
 A message about a task names its lease, because a thread of an earlier function can still send messages.
 """
@@ -265,7 +266,7 @@ def encode(message: Message) -> Sequence[Any]:
 
 
 def decode(array: Sequence[Any]) -> Message:
-    """Ignores the fields that a later version has appended."""
+    """Raises `TypeError` if the fields don't match the tag, because a function can corrupt its channel."""
     tag, *fields = array
     if isinstance(tag, int):
         return Reply(tag, fields[0])
@@ -275,5 +276,5 @@ def decode(array: Sequence[Any]) -> Message:
         return UnknownMessage(tag)
     if message_class in _FLATTENED:
         fields = [fields[0], fields[1:]]
-    message: Message = message_class(*fields[: len(message_class._fields)])
+    message: Message = message_class(*fields)
     return message
