@@ -14,13 +14,14 @@ use clap::{Arg, ArgAction, Command, CommandFactory};
 
 use crate::{Cli, parse_words};
 
-const RELEASED: [&str; 6] = [
+const RELEASED: [&str; 7] = [
     include_str!("../../../../tests/fixtures/released/0ea4714/cli.txt"),
     include_str!("../../../../tests/fixtures/released/a4ce49b/cli.txt"),
     include_str!("../../../../tests/fixtures/released/cc49442/cli.txt"),
     include_str!("../../../../tests/fixtures/released/44643c4/cli.txt"),
     include_str!("../../../../tests/fixtures/released/ed7d29d/cli.txt"),
     include_str!("../../../../tests/fixtures/released/0ba8ba4/cli.txt"),
+    include_str!("../../../../tests/fixtures/released/d97d3ad/cli.txt"),
 ];
 const REQUIRED: &str = "required";
 
