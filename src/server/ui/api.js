@@ -14,6 +14,8 @@ export class NoAnswer extends Error {}
 
 // The node may take this long for a read. A node that is frozen does not answer at all, so the browser waits a bit longer.
 const READ_MS = 8000, WRITE_MS = 10000, SPARE_MS = 2000;
+// These errors leave open whether this try or an earlier one was applied. A proxy's error has no code.
+const UNDECIDED_CODES = [undefined, "outcome_unknown", "internal", "timeout", "no_leader", "not_leader", "busy", "unavailable", "unauthorized"];
 
 /** Where "yesterday" and "06:10" in a filter are read. */
 export const OWN_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
@@ -45,12 +47,24 @@ export const parseJson = text => JSON.parse(text.replace(TOKENS, keepDigits));
 /** Returns whether a request reached no node. A proxy responds in the node's place, but without an error code. */
 export const isOutage = error => error instanceof NoAnswer || (error instanceof Refusal && !error.code && error.status >= 500);
 
+// A dialog that is submitted again after an unknown outcome repeats its key, so that the node applies the write only once.
+const unansweredKeys = new Map();
+export const forgetUnansweredWrites = () => unansweredKeys.clear();
+
+function idempotencyKey(request) {
+  const key = crypto.getRandomValues(new Uint32Array(4)).join("-");
+  if (!document.querySelector("dialog[open]")) return key;
+  if (!unansweredKeys.has(request)) unansweredKeys.set(request, key);
+  return unansweredKeys.get(request);
+}
+
 export async function ask(path, method = "GET", body, { timeoutMs, isLocal } = {}) {
   const isRead = method === "GET", time = timeoutMs ?? (isRead ? READ_MS : WRITE_MS);
   const headers = { "raftq-forward": "1", "raftq-timeout-ms": String(time), "raftq-time-zone": OWN_ZONE };
   if (isLocal) headers["raftq-consistency"] = "local";
   if (body) headers["content-type"] = "application/json";
-  if (!isRead) headers["idempotency-key"] = crypto.getRandomValues(new Uint32Array(4)).join("-");
+  const request = `${method} ${path} ${jsonText(body, 0)}`;
+  if (!isRead) headers["idempotency-key"] = idempotencyKey(request);
   const sentAt = performance.now();
   let answer, text;
   try {
@@ -68,6 +82,8 @@ export async function ask(path, method = "GET", body, { timeoutMs, isLocal } = {
   } catch {
     throw new Refusal(null, answer.status);
   }
+  // The node stores a final answer under the key, and would repeat a refusal even after its cause is gone.
+  if (answer.ok || !UNDECIDED_CODES.includes(json.error?.code)) unansweredKeys.delete(request);
   if (answer.status === 401 && path !== "/v1/session") dispatchEvent(new CustomEvent("unauthorized", { detail: { ...json.error, sentAt } }));
   if (!answer.ok) throw new Refusal(json.error, answer.status);
   return json;

@@ -1,6 +1,6 @@
 // Elements, texts and actions that all views share. Users' text gets into the page as text nodes only.
 
-import { now, plain } from "./api.js";
+import { forgetUnansweredWrites, now, plain } from "./api.js";
 
 /** An element: `h("td.number", { title: "..." }, "text", other)`. Children that are null or false are left out. */
 export function h(what, properties = {}, ...children) {
@@ -97,6 +97,9 @@ export function form(question, verb, fields, run = () => {}, { destroys = false,
   const labels = fields.map(({ label }, at) => h("label", {}, label, " ", inputs[at]));
   const done = async event => {
     event.preventDefault();
+    // A disabled button would lose the focus.
+    if (yes.ariaDisabled) return;
+    yes.ariaDisabled = "true";
     const values = Object.fromEntries(fields.map(({ name }, at) => [name, inputs[at].value === untouched[at] ? given[at] || untouched[at] : inputs[at].value]));
     try {
       await run(values);
@@ -104,10 +107,12 @@ export function form(question, verb, fields, run = () => {}, { destroys = false,
       dialog.close();
     } catch (error) {
       refused.say(error.message);
+      yes.ariaDisabled = null;
     }
   };
   const yes = h(destroys ? "button.main.bad" : "button.main", {}, verb), no = h("button", { type: "button", onclick: () => dialog.close() }, "Back");
   const dialog = h("dialog", { "aria-label": question }, h("form", { onsubmit: done }, h("p.question", {}, question), about && h("div.about", {}, about), labels, refused, h("p.buttons", {}, yes, no)));
+  if (!document.querySelector("dialog[open]")) forgetUnansweredWrites();
   document.body.append(dialog);
   dialog.showModal();
   (inputs[0] ?? (destroys ? no : yes)).focus();
