@@ -31,8 +31,6 @@ mod compat;
 pub mod endpoints;
 mod error;
 mod filter;
-#[doc(hidden)]
-pub mod full;
 mod inferred_facts;
 pub mod json;
 mod messages;
@@ -90,6 +88,8 @@ pub use messages::cluster_status::{
 };
 pub use messages::demand::{DemandAnswer, DemandView};
 pub use messages::failures::{FailureGroupView, FailureSelector, FailuresResponse};
+#[doc(hidden)]
+pub use messages::full;
 pub use messages::groups::{
     GroupCountsView, GroupListResponse, GroupResetResponse, GroupView, ReplaceMembersRequest, ReplaceMembersResponse,
     ReplacedMember, StartBatchRequest, StartBatchResponse,

@@ -12,7 +12,6 @@ mod history;
 pub mod http;
 pub mod keyring_file;
 pub mod leader;
-mod member_probe;
 mod metrics;
 pub mod node;
 mod views;

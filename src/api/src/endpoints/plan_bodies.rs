@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::Depends;
-pub use crate::messages::plan::{PlanResponse, RowPlan};
+pub use crate::messages::plan::{PlanResponse, RowAction, RowPlan};
 
 /// Rows of a table.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -33,15 +33,4 @@ pub struct RowVersion {
     /// dependencies nor a revision.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub depends: Vec<Depends>,
-}
-
-/// Whether a row keeps its job, retries its failed job, gets its first job, or gets another job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
-pub enum RowAction {
-    Keep,
-    Retry,
-    Add,
-    Replace,
 }

@@ -14,6 +14,7 @@ mod declare;
 pub mod demand;
 pub mod failures;
 pub mod field_type;
+pub mod full;
 pub mod groups;
 pub mod health;
 pub mod job;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{JobId, endpoints::RowAction};
+use crate::JobId;
 
 super::messages! {
     /// What submitting the rows with `once` would do.
@@ -44,4 +44,15 @@ super::messages! {
         /// Whether several tables have submitted that job. Omitted if false.
         pub shared: Option<bool>,
     }
+}
+
+/// Whether a row keeps its job, retries its failed job, gets its first job, or gets another job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+pub enum RowAction {
+    Keep,
+    Retry,
+    Add,
+    Replace,
 }

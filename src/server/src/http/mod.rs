@@ -19,6 +19,7 @@ mod conn;
 mod error;
 mod fast_routes;
 mod handlers;
+pub(crate) mod member_probe;
 mod members_header;
 mod metrics;
 mod middleware;
@@ -47,7 +48,6 @@ pub use crate::waiters::ShutdownRecorder;
 pub use auth::bootstrap::BootstrapConfig;
 pub use conn::admin_socket::SOCKET as ADMIN_SOCKET;
 pub use output::local_pool::{LiveOutput, LiveText, LocalPool};
-pub(crate) use request::headers::INDEX as INDEX_HEADER;
 pub use state::{HttpConfig, HttpState};
 
 /// Serves the API until `shutdown`, then lets in-flight requests complete.

@@ -43,7 +43,6 @@ use crate::{
     config::Config,
     http, keyring_file,
     leader::{InitialSettings, LeaderConfig, LeaderTasks, PoolDrainHandle, pool},
-    member_probe,
     views::cluster::notes::security_notes,
 };
 
@@ -134,7 +133,7 @@ impl NodeComponents {
         }
         let key_sharing = certificates::share_keyring(node.clone(), tls.clone());
         let key_sharing = task::spawn(node.supervise("the task that shares the CA keys", key_sharing));
-        let partition_watch = member_probe::watch_for_partition(node.clone(), Arc::clone(&tls.api));
+        let partition_watch = http::member_probe::watch_for_partition(node.clone(), Arc::clone(&tls.api));
         let partition_watch = task::spawn(node.supervise("the task that detects a partition", partition_watch));
         let duties = LeaderTasks::start(node.clone(), leader_config(config, clock, runner.clone(), resources, &tls));
         let pool = Box::new(LocalPoolHandle {

@@ -5,15 +5,13 @@ use raftq_raft::{RecoverError, RecoverOptions, RecoveryOutcome};
 use raftq_types::ids::JobId;
 
 use super::backup;
-use crate::{
-    http::{
-        error::ApiError,
-        request::{
-            body::WithBody,
-            response::{JsonResponse, JsonResult},
-        },
-    },
+use crate::http::{
+    error::ApiError,
     member_probe::members_with_leader,
+    request::{
+        body::WithBody,
+        response::{JsonResponse, JsonResult},
+    },
 };
 
 pub async fn recover(WithBody(call, request): WithBody<RecoverRequest>) -> JsonResult<RecoverResponse> {

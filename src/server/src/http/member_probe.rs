@@ -14,7 +14,7 @@ use raftq_common::tls::{Connector, TlsPort};
 use raftq_raft::Node;
 use tokio::time::{sleep, timeout};
 
-use crate::http::INDEX_HEADER;
+use super::request::headers::INDEX as INDEX_HEADER;
 
 /// A member takes up to a second to confirm its leader.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
