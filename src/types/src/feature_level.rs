@@ -362,6 +362,8 @@ rules! {
         written_keys_run_once,
         /// A row without a key records the table that submitted it.
         source_tables,
+        /// The batch of a schedule's run does not expire while the run's job is live.
+        live_runs_keep_batches,
         /// A rerun keeps a dependency on a deleted job, so that reading its inputs fails instead of omitting one.
         reruns_keep_deleted_inputs,
         /// A scan neither reads nor pays for the first row beyond its range.

@@ -6,6 +6,7 @@ use raftq_core::rows::RowKey;
 use raftq_types::{
     access::Role,
     command::{Command, Definition, DueSlot, LeaseAction, ScheduleChange},
+    feature_level::FeatureLevel,
     ids::{JobId, WallMs},
     job::{JobState, Origin, Spec, Status},
     limits::{RECENT_RUNS, RUNS_KEPT},
@@ -152,6 +153,21 @@ fn submit_from_continued_run_joins_its_batch_and_decides_its_outcome() {
     replica.run_to_failure(failed);
     let summary = replica.state.schedule_run(&replica.rows, run).expect("the run is recorded");
     assert_eq!((summary.state, summary.batches.jobs), (JobState::Failed, 3));
+}
+
+#[test]
+fn tick_during_overlapping_runs_keeps_the_empty_batch_of_the_older_run() {
+    for (level, is_kept) in [(FeatureLevel(14), false), (FeatureLevel::NEWEST, true)] {
+        let mut replica = Replica::at(level);
+        let empty_run = start_run(&mut replica, "nightly");
+        replica.accept(Command::StartBatch { group: GROUP.into(), sender: Some(empty_run), only_for_run: true });
+        let next_run = start_run(&mut replica, "nightly");
+        replica.submit(from(next_run, member()));
+
+        replica.run(Command::Tick { hold_wall: false });
+
+        assert_eq!(replica.state.run_members(&replica.rows, &GROUP.into(), empty_run, None).is_some(), is_kept);
+    }
 }
 
 /// Backfills a run of the schedule, and starts its job.

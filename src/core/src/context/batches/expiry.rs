@@ -15,6 +15,9 @@ use crate::{
     },
 };
 
+/// How long a batch that only a live run needs is kept before the next check.
+const LIVE_RUN_RECHECK_MS: u64 = 60_000;
+
 impl ApplyContext<'_> {
     /// Call this when something stops referring to a batch. New references leave the row alone, because
     /// [`Self::expire_batches`] checks again.
@@ -64,12 +67,27 @@ impl ApplyContext<'_> {
         if batch.references > 0 || has_legacy_members || self.state.dependencies.batches.is_referenced(batch.id) {
             return None;
         }
+
         let kept_ms = match batch.failures {
             _ if batch.is_replaced => 0,
             0 => limits::GROUP_IDLE_MS,
             _ => limits::FAILED_BATCH_KEPT_MS,
         };
-        Some(WallMs(batch.last_finished_at.0.saturating_add(kept_ms)))
+        let at = WallMs(batch.last_finished_at.0.saturating_add(kept_ms));
+
+        // Without its batch, a run that has submitted nothing would read the results of another run.
+        if at <= self.wall() && self.has_live_run(batch.id) {
+            return Some(WallMs(self.wall().0.saturating_add(LIVE_RUN_RECHECK_MS)));
+        }
+        Some(at)
+    }
+
+    fn has_live_run(&self, batch: BatchId) -> bool {
+        if !self.state.rules().live_runs_keep_batches {
+            return false;
+        }
+        let run = self.read(keys::DeclaredBatch(batch)).flatten();
+        run.is_some_and(|run| self.live_job(self.follow_continuations(run.job)).is_some())
     }
 
     /// Detaches the batch from its group, and returns whether the budget sufficed to delete all of its failures.
