@@ -150,7 +150,9 @@ export class Attention {
     const repeatsCause = line?.startsWith(failureCause(group));
     const { state } = group;
     const retry = state === "retrying" ? ACTIONS.retryNow : ACTIONS.retry;
+    const isPartial = Boolean(this.#failures.after);
     const targets = group.queues.map((queue) => ({ queue }));
+    const amount = `${digits(group.count)}${isPartial ? "+" : ""}`;
     const context = () => h("p", {}, joined([!repeatsCause && h("b", {}, cause), line && h("code", {}, line)], ": "));
     // A job that finished as `error` cannot be canceled, but archiving also removes the job from this list.
     const dismiss = group.status === "error" ? ACTIONS.archive : ACTIONS.cancel;
@@ -167,8 +169,12 @@ export class Attention {
       { "data-key": `${group.select.status} ${causeFilter(group)}` },
       h(
         `a.amount.${state}`,
-        { href: listHref, "aria-label": `${digits(group.count)} ${state}, show the jobs` },
-        digits(group.count),
+        {
+          href: listHref,
+          "aria-label": `${amount} ${state}, show the jobs`,
+          title: isPartial ? `At least ${digits(group.count)}` : null,
+        },
+        amount,
       ),
       h(
         "div.summary",

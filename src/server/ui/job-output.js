@@ -75,7 +75,7 @@ export class JobOutput {
       const lines = this.#stream.node.hidden ? unread : unread.filter(({ type }) => type !== "value");
 
       this.#log.append(
-        lines.map((line) => `${new Date(line.at).toLocaleTimeString()}  ${plain(line.text)}\n`).join(""),
+        lines.map((line) => `${new Date(line.at).toLocaleTimeString("en-GB")}  ${plain(line.text)}\n`).join(""),
       );
       this.#logSerial = unread.at(-1)?.serial ?? this.#logSerial;
     } while (this.#logSerial < job.log_serial);

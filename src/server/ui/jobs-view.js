@@ -70,13 +70,15 @@ export class JobsView {
   /** @param {number | null} id */
   #open(id) {
     if (id === (this.#panel?.id ?? null)) return;
+    if (this.#panel?.node.contains(document.activeElement))
+      this.#content.querySelector("tr.open")?.querySelector("a")?.focus({ preventScroll: true });
     this.#panel?.node.remove();
     this.#panel = id === null ? null : new JobPanel(id);
     this.node.classList.toggle("split", id !== null);
     if (!this.#panel) return;
     this.node.append(this.#panel.node);
-    // On a narrow screen the panel covers the list, so the keyboard focus must follow.
-    if (getComputedStyle(this.#panel.node).position === "fixed") this.#panel.node.focus();
+    // The panel follows every row in the tab order, and covers the list on a narrow screen.
+    this.#panel.node.focus({ preventScroll: true });
   }
 
   async #refreshList() {

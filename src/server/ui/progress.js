@@ -23,7 +23,7 @@ export function elapsed(job) {
 }
 
 export function bar(job) {
-  const done = share(job.progress), text = job.progress?.text ?? (done == null && job.progress != null ? plain(job.progress) : "");
+  const done = share(job.progress), text = job.progress?.text ?? (done == null && job.progress != null ? `Progress: ${plain(job.progress)}` : "");
   if (done == null) return text ? h("span.dim", {}, text) : null;
   const ran = now() - runsSince(job), isKnown = done >= ESTIMATE_FROM && done < 1 && ran > ESTIMATE_AFTER_MS;
   const left = isKnown ? `about ${duration(ran * (1 - done) / done)} left` : "";

@@ -9,6 +9,10 @@ import { render } from "./render.js";
 
 const PYTHON_PREFIX = "python:";
 
+const DIFFERENCES =
+  "The job gets none of the options that your code sets, such as limits and retries, and its arguments stay plain JSON. " +
+  "To keep options and types such as Decimal, edit and rerun an earlier job.";
+
 const FIELDS = [
   { name: "kind", label: "Function or kind", hint: "send-mail, or python:tasks:send_mail" },
   { name: "args", label: "Arguments (JSON)", hint: '{"to": "ann"}', type: "textarea" },
@@ -36,11 +40,7 @@ export function jobTypeSwitch(current, openOther) {
 /** @param {() => unknown} openCommandForm */
 export async function functionForm(openCommandForm) {
   const suggestions = h("datalist", { id: "job-kinds" });
-  const about = [
-    jobTypeSwitch("Function", openCommandForm),
-    h("p.dim", {}, "The job gets the default options, not those that your code sets, such as retries."),
-    suggestions,
-  ];
+  const about = [jobTypeSwitch("Function", openCommandForm), h("p.dim", {}, DIFFERENCES), suggestions];
   await Promise.all([form("New job", "Submit", FIELDS, submit, { about }), suggestKinds(suggestions)]);
 }
 

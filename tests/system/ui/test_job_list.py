@@ -254,8 +254,10 @@ def test_press_shortcuts_move_select_open_and_close(page: Page, node: Node) -> N
     page.browser.press("k")
     page.browser.press(ENTER)
     page.see(".panel h2", f"Job {newer}")
+    page.see(".panel:focus")
     page.browser.press(ESCAPE)
     page.see_none(".panel")
+    page.see(f"{row(newer)} a:focus")
     page.browser.press("/")
     page.see("#words:focus")
 
