@@ -65,6 +65,19 @@ def test_removing_failed_row_repairs_the_batch(lifetime):
     assert user.results("--group", user.name) == ["10", "30"], user.take_transcript()
 
 
+def test_table_that_starts_a_batch_names_the_rows_that_it_leaves_behind(lifetime):
+    user = lifetime.user
+    submit_table(user, "first.csv", ["1"])
+    submit_table(user, "second.csv", ["2"])
+    lifetime.end_batch()
+
+    submit_table(user, "first.csv", ["1", "3"])
+    assert "new batch omits 1 earlier job" in user.last_notes
+
+    submit_table(user, "second.csv", ["2"])
+    assert user.results("--group", user.name) == ["1", "2", "3"], user.take_transcript()
+
+
 def submit_table(user, name, rows, exit_code=0):
     (user.directory / name).write_text("\n".join(["amount", *rows]))
     command = "expr {amount} + 0 > $RAFTQ_RESULT_FILE"

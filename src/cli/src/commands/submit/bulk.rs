@@ -199,10 +199,11 @@ async fn repair_batches(
         return Ok(());
     }
 
-    if let (Some(plan), JobList::Table { jobs, .. }) = (plan, &options.jobs) {
+    if let (Some(mut plan), JobList::Table { jobs, .. }) = (plan, &options.jobs) {
         if !plan.starts_batch {
             repair_table(context, options, &plan, &tally.ids).await?;
         }
+        plan.note_rows_left_behind(context).await?;
         plan.print_summary(context, jobs);
     } else if !options.jobs.is_sweep() && !tally.ids.is_empty() {
         let first_new = tally.created.map_or(u64::MAX, |(first, _)| first);

@@ -115,6 +115,27 @@ impl TablePlan {
         (0..self.actions.len()).filter(|position| self.actions[*position] != Some(RowAction::Keep))
     }
 
+    /// Call this after the submission. If it has started a batch, the rows that the table lacks are no longer members.
+    pub async fn note_rows_left_behind(&mut self, context: &CliContext) -> Result<(), CliError> {
+        if self.is_keyed || self.lacking.is_empty() {
+            return Ok(());
+        }
+
+        let members = repair::read_members(context, &self.group, &[], &[Field::Id]).await?;
+        let members: HashSet<u64> = members.iter().map(JobJson::id).collect();
+        let left: Vec<u64> = self.lacking.extract_if(.., |id| !members.contains(id)).collect();
+        if !left.is_empty() {
+            context.output.note(&format!(
+                "the batch of group `{}` had ended, so its new batch omits {} ({}); to include such rows, submit their \
+                 table again",
+                self.group,
+                pluralize(left.len() as u64, "earlier job"),
+                list_ids(&left)
+            ));
+        }
+        Ok(())
+    }
+
     pub fn print_summary(&self, context: &CliContext, jobs: &TableJobs) {
         let lines = |wanted: RowAction| -> Vec<u64> {
             let positions = (0..jobs.count()).filter(|position| self.actions[*position] == Some(wanted));
@@ -140,7 +161,7 @@ impl TablePlan {
         if !self.lacking.is_empty() {
             let count = pluralize(self.lacking.len() as u64, "job");
             let ids = list_ids(&self.lacking);
-            context.output.note(&format!("group `{group}` keeps {count} that the table lacks ({ids}); {hint}"));
+            context.output.note(&format!("group `{group}` has {count} that the table lacks ({ids}); {hint}"));
         }
         if self.deleted > 0 {
             context
