@@ -5,6 +5,7 @@
 use raftq_types::{
     applied::CommandResponse,
     command::{Command, CommandRequest, FinishReport, IdempotencyKey, LeaseAction, LeaseActionModifier, PolicyChange},
+    feature_level::FeatureLevel,
     ids::JobId,
     job::{Json, Status},
     limits,
@@ -14,7 +15,7 @@ use raftq_types::{
 use crate::{
     rows::{Cost, RowKey},
     testing::{
-        apply_completely,
+        TestReplica, apply_completely,
         leader::{TestLeader, await_children, cancel, claim, fail, jobs, succeed},
     },
 };
@@ -265,10 +266,15 @@ fn unhold_costs_the_same_however_many_batches_exist() {
     assert_eq!(cost_of_unhold(10), cost_of_unhold(300));
 }
 
-/// The charges decide where an entry stops, so a change to one needs a feature level once level 13 is released.
+/// The charges decide where an entry stops, so a change to one needs a feature level.
 #[test]
 fn charges_of_common_commands_are_stable() {
-    let mut leader = TestLeader::default();
+    assert_eq!(charges_at(FeatureLevel(14)), [7, 1, 14, 20, 10, 18]);
+    assert_eq!(charges_at(FeatureLevel::NEWEST), [7, 1, 14, 20, 10, 17]);
+}
+
+fn charges_at(level: FeatureLevel) -> Vec<u64> {
+    let mut leader = TestLeader { replica: TestReplica::with_level(level), ..TestLeader::default() };
     let mut rows = Vec::new();
     let mut record = |leader: &TestLeader| rows.push(leader.replica.state.last_entry_cost().rows);
     let ids = leader.submit(&["name=plain"]);
@@ -284,5 +290,5 @@ fn charges_of_common_commands_are_stable() {
     record(&leader);
     leader.run(Command::Delete { ids });
     record(&leader);
-    assert_eq!(rows, [7, 1, 14, 20, 10, 18]);
+    rows
 }

@@ -87,13 +87,17 @@ pub struct TestReplica {
 
 impl Default for TestReplica {
     fn default() -> Self {
-        let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
-        let leader_term = LeaderTerm { term: 1, node: 1, incarnation: 1 };
-        Self::at_level(FeatureLevel::NEWEST, clocks, leader_term)
+        Self::with_level(FeatureLevel::NEWEST)
     }
 }
 
 impl TestReplica {
+    pub fn with_level(level: FeatureLevel) -> Self {
+        let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
+        let leader_term = LeaderTerm { term: 1, node: 1, incarnation: 1 };
+        Self::at_level(level, clocks, leader_term)
+    }
+
     /// A replica at this feature level.
     pub fn at_level(level: FeatureLevel, clocks: EntryClocks, leader_term: LeaderTerm) -> Self {
         let mut state = State::default();
