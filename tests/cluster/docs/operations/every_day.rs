@@ -105,13 +105,14 @@ fn drain_and_pause_match_documented_table() {
 
 #[test]
 fn monitoring_commands_succeed() {
-    let [status, members, why, workers, _again, failed] = commands("What to watch");
+    let [status, members, why, workers, _stuck_worker, _blocked_schedule, _again, failed] = commands("What to watch");
+    let [health, _remedy] = commands("Health problems");
     let [_warning, _exit_code, by_queue, by_name] = commands("Failing queues");
     let [table, json, verify] = commands("The cluster at a glance");
     let site = Site::without_worker(Cluster::of_one());
     let world = World::new(&site.cluster, "q");
     let why = why.replace("ID", &world.submit(&world.task(1)).to_string());
-    for typed in [&status, &members, &why, &workers, &failed, &by_queue, &by_name, &table, &json, &verify] {
+    for typed in [&status, &health, &members, &why, &workers, &failed, &by_queue, &by_name, &table, &json, &verify] {
         site.types(1, typed);
     }
 }
