@@ -88,6 +88,7 @@ fn may_be_left(model: &Model, key: &RowKey, row: &Row) -> bool {
         | RowKey::PlainJobsFrom
         | RowKey::Batch(_)
         | RowKey::CurrentBatch(..)
+        | RowKey::NextBatch(_)
         | RowKey::BatchSpan(_)
         | RowKey::BatchFailure(..)
         | RowKey::FailedKey(..)
