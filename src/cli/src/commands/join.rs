@@ -268,7 +268,7 @@ async fn join_as_worker(output: Console, cluster: &Cluster, service: &Service<'_
         match cluster.client.clone_with_token(token.clone())?.endpoint(ShowAuth).send().await {
             // A cluster that does not require tokens admits a revoked token as anonymous.
             Ok(auth) => {
-                valid = auth.you.filter(|you| queues.is_empty() || you.queues == queues).map(|you| (token, you.queues))
+                valid = auth.you.filter(|you| queues.is_empty() || you.queues == queues).map(|you| (token, you.queues));
             }
             Err(ClientError::Refused(_)) => {}
             Err(error) => return Err(error.into()),

@@ -38,7 +38,7 @@ pub async fn status(context: &CliContext) -> CliResult {
     match (status.problem.as_deref(), has_leader) {
         (Some(problem), _) => context.output.note(problem),
         (None, false) => {
-            context.output.note(&format!("no leader: node {} reaches no majority of the members", status.id))
+            context.output.note(&format!("no leader: node {} reaches no majority of the members", status.id));
         }
         (None, true) => {}
     }
