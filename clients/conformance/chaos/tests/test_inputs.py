@@ -165,11 +165,13 @@ def test_resubmit_callback_runs_it_only_after_its_batch_has_changed(terminal, ve
 
 
 def submit_script(terminal, rows):
-    def submit(payload, inputs=(), **fields):
-        return terminal.api.submit([job(terminal, payload, inputs, unique=f"{terminal.name} {payload}", **fields)], once=True)[0]
+    specs = [job(terminal, row, unique=f"{terminal.name} {row}", groups=[terminal.name]) for row in rows]
+    members = [terminal.api.submit([spec], once=True)[0] for spec in specs]
 
-    members = [submit(row, groups=[terminal.name]) for row in rows]
-    submit("report", [submit("merge", [f"group:{terminal.name}"])])
+    # The CLI derives these keys. A key that the user wrote would run only once.
+    dependency = f"group:{terminal.name}"
+    for payload in ("merge", "report"):
+        dependency = int(terminal.run("submit", "--once", "--file", "-", stdin=json.dumps(job(terminal, payload, [dependency]))))
     return members
 
 
