@@ -1,4 +1,4 @@
-"""Runs the Python examples in docs/clients/ and docs/guides/patterns.md in a production setup."""
+"""Runs the Python examples in docs/clients/ and docs/guides/production.md in a production setup."""
 
 from __future__ import annotations
 
@@ -43,17 +43,6 @@ FILES = [
 REQUEST = """
 import asyncio, web
 print(asyncio.run(web.mail("ann")), [route.path for route in web.app.routes if route.path == "/mail"])
-"""
-# Restoring the row simulates a relay that crashed before it deleted the row.
-RELAY_TWICE = """
-import json
-from outbox import db, relay, sign_up
-sign_up("ann")
-(spec,) = db.execute("SELECT spec FROM outbox").fetchone()
-relay()
-db.execute("INSERT INTO outbox (spec) VALUES (?)", [spec])
-relay()
-print(db.execute("SELECT count(*) FROM outbox").fetchone()[0], json.loads(spec)["unique"])
 """
 
 Start = Callable[..., "subprocess.Popen[str]"]
@@ -137,12 +126,21 @@ def test_worker_without_client_library_runs_job(tmp_path: pathlib.Path) -> None:
             assert process.communicate()[0] == "sending to ann\n"
 
 
-def test_outbox_relay_submits_each_row_once(client: raftq.Client, manual: pathlib.Path, environment: dict[str, str]) -> None:
-    (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/patterns.md").read_text(), re.DOTALL)
-    (manual / "outbox.py").write_text(program)
-    remaining, key = run(sys.executable, "-c", RELAY_TWICE, cwd=manual, env=environment).split()
-    assert remaining == "0"
-    assert [job.fields["unique"] for job in client.jobs(queue="default", fields="id,unique")].count(key) == 1
+@pytest.mark.parametrize("failure", ["raise FileNotFoundError(path)", "import os; os._exit(1)"], ids=["error", "crash"])
+def test_callback_of_production_guide_follows_failure(
+    manual: pathlib.Path, environment: dict[str, str], start: Start, failure: str
+) -> None:
+    (example,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/production.md").read_text(), re.DOTALL)
+    functions, submission = example.replace("raise FileNotFoundError(path)", failure).split("group = ", 1)
+    (manual / "imports.py").write_text(f"import raftq\nclient = raftq.Client()\n{functions}")
+    worker = start("-m", "raftq", "worker", "imports", "--slots", "1")
+
+    try:
+        printed = run(sys.executable, "-c", f"from imports import *\ngroup = {submission}", cwd=manual, env=environment)
+    finally:
+        end(worker)
+
+    assert printed == "could not import users.csv\n"
 
 
 def test_functions_of_the_manual_need_no_cluster(manual: pathlib.Path, environment: dict[str, str]) -> None:
