@@ -146,8 +146,8 @@ func (c *call) try(ctx context.Context, to route) tryResult {
 		}
 		return tryResult{failure: failure, transient: true, uncertain: true, timedOut: ctx.Err() != nil, peer: peer}
 	}
-	if !c.transport.guard.accepts(response, expectedCluster) {
-		failure := newError(ErrUnreachable, "cannot use the node at %s: it does not belong to this client's cluster", to.address)
+	if objection := c.transport.guard.check(response, to.address, expectedCluster); objection != "" {
+		failure := newError(ErrUnreachable, "cannot use the node at %s: %s", to.address, objection)
 		// Unless the node has rejected the request, its ID might have changed while it was acting.
 		uncertain := response.StatusCode/100 != 4 || c.connections.Load() > 1
 		return tryResult{failure: failure, transient: true, uncertain: uncertain, peer: peer}

@@ -110,3 +110,57 @@ def test_worker_follows_new_cluster_at_configured_address(scenario: Scenario, ot
 
     new.close()
     assert other.finished_job(other.enqueue())["status"] == "success", "the learned address is of the new cluster"
+
+
+def restore_stand_in(scenario: Scenario, other: Scenario) -> tuple[Proxy, Proxy, list[str]]:
+    """Returns the proxies of an old and a new cluster, and the addresses of both."""
+    old = scenario.enter(closing(Proxy([scenario.cluster.addresses[scenario.cluster.leader()]])))
+    new = scenario.enter(closing(Proxy(other.cluster.addresses.values())))
+    return old, new, [*old.addresses.values(), *new.addresses.values()]
+
+
+@pytest.mark.also("asyncio")
+def test_submit_during_outage_does_not_return_to_former_cluster(scenario: Scenario, other: Scenario) -> None:
+    old, new, addresses = restore_stand_in(scenario, other)
+    before_restore = new.drop_requests(bool)
+    driver = scenario.driver(addresses)
+    driver.ok("submit", job=scenario.spec())
+
+    power_failure = old.drop_requests(bool)
+    before_restore.remove()
+    driver.ok("submit", job=scenario.spec())
+
+    restart = new.drop_requests(bool)
+    power_failure.remove()
+    earlier = len(old.requests(is_submission))
+    call = driver.send("submit", job=scenario.spec())
+    until("a response of the old cluster", lambda: any(request.response for request in old.requests(is_submission)[earlier:]))
+    restart.remove()
+    call.ok()
+
+    assert len(scenario.jobs()) == 1
+    assert len(other.jobs()) == 2
+
+
+@every_worker
+def test_worker_during_outage_claims_nothing_from_former_cluster(scenario: Scenario, other: Scenario) -> None:
+    old, new, addresses = restore_stand_in(scenario, other)
+    before_restore = new.drop_requests(bool)
+    scenario.worker(driver=scenario.driver(addresses))
+    scenario.finished_job(scenario.enqueue())
+
+    power_failure = old.drop_requests(bool)
+    old.break_connections()
+    before_restore.remove()
+    other.finished_job(other.enqueue())
+
+    restart = new.drop_requests(bool)
+    new.break_connections()
+    stranded = scenario.enqueue()
+    earlier = len(old.requests(is_offer))
+    power_failure.remove()
+    until("a response of the old cluster", lambda: any(request.response for request in old.requests(is_offer)[earlier:]))
+    assert scenario.job(stranded)["attempts"] == 0
+
+    restart.remove()
+    assert other.finished_job(other.enqueue())["status"] == "success"

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from ._transport.advice import with_advice
 from ._transport.clock import now
-from ._transport.cluster_guard import OTHER_CLUSTER, ClusterGuard, restriction
+from ._transport.cluster_guard import ClusterGuard, restriction
 from ._transport.connection import Connection
 from ._transport.credentials import Credentials
 from ._transport.nodes import NodeSelector
@@ -47,6 +47,7 @@ class EventParser:
         self.has_ended = False
         self._credentials = credentials
         self._guard = guard or ClusterGuard((), trusts_members=True)
+        self._node = ""
         self._expected_cluster: str | None = None
         self._parser = ResponseParser()
         self._text = bytearray()
@@ -67,6 +68,7 @@ class EventParser:
         self._parser = ResponseParser()
         self._text = bytearray()
         self.has_ended = False
+        self._node = node
         self._expected_cluster = self._guard.expected_at(node)
         headers = self._credentials.headers + restriction(self._expected_cluster)
         return encode("GET", f"/v1/events?from={self.since}" if self.since else "/v1/events", node, headers, None)
@@ -76,8 +78,8 @@ class EventParser:
         had_head = self._parser.head is not None
         response = self._parser.feed(data)
         head = self._parser.head
-        if head is not None and not had_head and not self._guard.accepts(head, self._expected_cluster):
-            raise ConnectionError(OTHER_CLUSTER)
+        if head is not None and not had_head and (objection := self._guard.check(head, self._node, self._expected_cluster)):
+            raise ConnectionError(objection)
 
         self.has_ended = response is not None
         if not self.is_streaming:

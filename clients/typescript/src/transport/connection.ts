@@ -119,7 +119,7 @@ export class Connection implements Transport {
 
   learnMembers(members: readonly string[], cluster: string | undefined): void {
     if (members.length === 0) return;
-    this.#guard.cluster = cluster;
+    this.#guard.adopt(cluster);
     this.members = members;
     this.#router.learn(members);
   }
@@ -155,7 +155,7 @@ export class Connection implements Transport {
       connectTimeoutMs,
       timeoutMs: connectTimeoutMs + waitMs,
     };
-    return this.#guard.check(await this.#http.send(request, signal), expectedCluster);
+    return this.#guard.check(await this.#http.send(request, signal), route.node, expectedCluster);
   }
 
   #readMembers(header: string | undefined): void {

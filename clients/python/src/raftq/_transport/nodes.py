@@ -108,7 +108,7 @@ class NodeSelector:
 
     def inherit(self, members: str, cluster: str | None) -> None:
         """Takes over what another process has learned about the same cluster."""
-        self.guard.cluster = cluster or self.guard.cluster
+        self.guard.adopt(cluster)
         self.learn(members)
 
     def add_monitor(self, monitor: ContactMonitor) -> None:

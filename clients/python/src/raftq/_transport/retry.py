@@ -25,7 +25,7 @@ from .._wire.request import Request
 from .addresses import ConnectTimeout
 from .advice import with_advice
 from .clock import now
-from .cluster_guard import OTHER_CLUSTER, restriction
+from .cluster_guard import restriction
 from .nodes import NodeSelector, authority
 from .resolver import SlowLookup
 from .tls import SlowHandshake
@@ -227,9 +227,9 @@ class RetryState(Generic[T]):
         return self._result
 
     def _check_cluster(self, response: Response) -> None:
-        if not self._nodes.guard.accepts(response, self._expected_cluster):
+        if objection := self._nodes.guard.check(response, self.node, self._expected_cluster):
             # Unless the node has rejected the request, its ID might have changed while it was acting.
-            raise TransportFailure(f"{self.node}: {OTHER_CLUSTER}", sent=not 400 <= response.status < 500)
+            raise TransportFailure(f"{self.node}: {objection}", sent=not 400 <= response.status < 500)
 
     def _on_node_response(self, response: Response) -> None:
         self._nodes.reached = True
