@@ -168,6 +168,15 @@ class Cluster:
     def log(self, node: int) -> str:
         return (self.directory / f"node{node}.log").read_text()
 
+    def metric(self, node: int, name: str) -> float | None:
+        """The sum of a metric over all of its labels, or `None` if the node does not respond."""
+        status, text = self._send(node, "GET", "/metrics")
+        if status != 200:
+            return None
+        samples = [line.split() for line in text.splitlines() if line.startswith((f"{name} ", f"{name}{{"))]
+        assert samples, f"there is no metric {name}"
+        return sum(float(sample[-1]) for sample in samples)
+
     def request(
         self, method: str, path: str, body: object = None, *, node: int | None = None, headers: Mapping[str, str] | None = None
     ) -> Any:
@@ -269,7 +278,8 @@ class Cluster:
             with closing(connection):
                 connection.request(method, path, None if body is None else json.dumps(body), {**authorization, **(headers or {})})
                 response = connection.getresponse()
-                return response.status, json.load(response)
+                is_metrics = path == "/metrics"
+                return response.status, response.read().decode() if is_metrics else json.load(response)
         except (OSError, http.client.HTTPException):
             return None, {}
 

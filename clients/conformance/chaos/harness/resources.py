@@ -2,6 +2,7 @@
 
 import os
 from collections import defaultdict
+from collections.abc import Callable
 from pathlib import Path
 from statistics import median
 
@@ -9,22 +10,26 @@ from statistics import median
 SLOWDOWN = 0.5
 #: Growth up to these amounts is noise from allocators and connection pools.
 NOISE = {"MiB": 16, "descriptors": 32}
-#: A node's write buffers and caches fill steadily up to about this size, which takes hours under a light load.
-NODE_CACHES_MIB = 256
+#: Apart from its store, a node fills its log cache and its event log up to about this size, slowly under a light load.
+NODE_CACHES_MIB = 96
 #: After a large block is freed, glibc raises this threshold, and each arena then keeps megabytes of free memory. Large values
 #: reach the arenas one by one, which looks like a leak. A fixed threshold returns that memory, but not a block that is in use.
 ALLOCATOR_VARIABLES = {"MALLOC_MMAP_THRESHOLD_": str(128 * 1024)}
 
 
 class ResourceMonitor:
-    def __init__(self, node_pid: int, client_pids: dict[str, int]) -> None:
+    def __init__(self, node_pid: int, client_pids: dict[str, int], store_bytes: Callable[[], float | None]) -> None:
+        """`store_bytes` returns the memory that the node reports for its store's buffers and caches, if it responds."""
+        self._store_bytes = store_bytes
         self._pids = {"node": node_pid, **client_pids}
         self._samples: defaultdict[tuple[str, str], list[float]] = defaultdict(list)
 
     def sample(self) -> None:
         for name, pid in self._pids.items():
             _, resident, shared, *_ = map(int, Path(f"/proc/{pid}/statm").read_text().split())
-            self._samples[name, "MiB"].append((resident - shared) * os.sysconf("SC_PAGESIZE") / 2**20)
+            explained = self._store_bytes() if name == "node" else 0
+            if explained is not None:
+                self._samples[name, "MiB"].append(((resident - shared) * os.sysconf("SC_PAGESIZE") - explained) / 2**20)
 
             # Only root can list the descriptors of a node, but since Linux 6.2, the directory's size is their number.
             descriptors = Path(f"/proc/{pid}/fd")

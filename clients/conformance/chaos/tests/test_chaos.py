@@ -107,4 +107,6 @@ def monitor_spared_processes(deployment):
     """A restart would hide a leak, so this adds workers that the faults never restart."""
     workers = {f"{queue} worker": worker.process.pid for queue, worker in deployment.start_workers().items()}
     callers = {f"{language} caller": caller.pid for language, caller in deployment.callers.items()}
-    return ResourceMonitor(deployment.cluster.processes[SPARED_NODE].pid, workers | callers)
+    cluster = deployment.cluster
+    node_pid = cluster.processes[SPARED_NODE].pid
+    return ResourceMonitor(node_pid, workers | callers, lambda: cluster.metric(SPARED_NODE, "raftq_store_memory_bytes"))

@@ -18,6 +18,14 @@ import os, sys
 for line in sys.stdin:
     print([os.dup(0) for _ in range(int(line))], flush=True)
 """
+GROWING_PROGRAM = """
+import sys
+blocks = []
+for line in sys.stdin:
+    blocks.append(b"x" * int(line))
+    print(flush=True)
+"""
+GROWTH_BYTES = 40 << 20
 
 
 def test_partition_of_leader_elects_another_node(tmp_path):
@@ -36,9 +44,24 @@ def test_monitor_reports_only_steady_growth(opened, leaks):
     with subprocess.Popen(
         [sys.executable, "-c", LEAKING_PROGRAM], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     ) as process:
-        monitor = ResourceMonitor(process.pid, {})
+        monitor = ResourceMonitor(process.pid, {}, lambda: 0)
         for count in opened:
             print(count, file=process.stdin, flush=True)
+            process.stdout.readline()
+            monitor.sample()
+
+    assert len(monitor.leaks()) == leaks
+
+
+@pytest.mark.parametrize(("reported_growth", "leaks"), [(0, 1), (GROWTH_BYTES, 0)])
+def test_monitor_reports_small_node_whose_store_does_not_explain_its_growth(reported_growth, leaks):
+    with subprocess.Popen(
+        [sys.executable, "-c", GROWING_PROGRAM], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
+    ) as process:
+        reports = iter([reported_growth, 2 * reported_growth, 3 * reported_growth])
+        monitor = ResourceMonitor(process.pid, {}, lambda: next(reports))
+        for _ in range(3):
+            print(GROWTH_BYTES, file=process.stdin, flush=True)
             process.stdout.readline()
             monitor.sample()
 
