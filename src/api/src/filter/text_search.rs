@@ -14,13 +14,19 @@ pub struct Words(Vec<Regex>);
 
 /// More words make a search slow, and never find more.
 const WORDS_MAX: usize = 10;
-/// A UUID, or a token with a digest or a trace ID. The rest of such a token, such as a prefix, is generated too.
-static GENERATED_ID: LazyLock<Regex> = LazyLock::new(|| {
-    let pattern = r#"[^" ]*[[:xdigit:]]{32}[^" ]*|[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}"#;
-    Regex::new(pattern).expect("the pattern is valid")
-});
-/// A shorter word would occur in some job's generated ID by chance.
-const DIGEST_MATCH_BYTES_MIN: usize = 12;
+const UUID: &str = "[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}";
+/// Programs generate keys and `meta`, so the rest of a token with a digest, such as a prefix, is generated too.
+static IDS_IN_METADATA: LazyLock<GeneratedIds> =
+    LazyLock::new(|| GeneratedIds::new(r#"[^" ]*[[:xdigit:]]{32}[^" ]*"#, 12));
+/// Elsewhere, a user can search for the rest of a path, or for a commit hash as Git abbreviates it.
+static IDS_IN_TEXT: LazyLock<GeneratedIds> = LazyLock::new(|| GeneratedIds::new("[[:xdigit:]]{32,}", 7));
+
+/// UUIDs, digests and trace IDs.
+struct GeneratedIds {
+    pattern: Regex,
+    /// A shorter word would occur in some job's ID by chance.
+    match_bytes_min: usize,
+}
 
 impl Words {
     /// Splits the text at whitespace. Matching is case-insensitive.
@@ -50,8 +56,12 @@ impl Words {
         let key = spec.unique.as_deref().unwrap_or_default();
         let meta: Vec<Cow<'_, str>> = spec.meta.iter().flat_map(json_texts).collect();
         self.0.iter().all(|word| {
-            texts.iter().any(|text| word.is_match(text))
-                || meta.iter().map(|text| &**text).chain([key]).any(|text| is_deliberate_match(word, text))
+            texts.iter().any(|text| IDS_IN_TEXT.is_deliberate_match(word, text))
+                || meta
+                    .iter()
+                    .map(|text| &**text)
+                    .chain([key])
+                    .any(|text| IDS_IN_METADATA.is_deliberate_match(word, text))
         })
     }
 }
@@ -117,14 +127,16 @@ fn parameter_labels(params: &Json) -> Vec<Cow<'_, str>> {
     fields.into_iter().map(label).collect()
 }
 
-/// Returns whether the word is in a text that can contain generated IDs, other than by chance.
-fn is_deliberate_match(word: &Regex, text: &str) -> bool {
-    let Some(found) = word.find(text) else { return false };
-    if found.len() >= DIGEST_MATCH_BYTES_MIN {
-        return true;
+impl GeneratedIds {
+    fn new(digest: &str, match_bytes_min: usize) -> Self {
+        Self { pattern: Regex::new(&format!("{digest}|{UUID}")).expect("the pattern is valid"), match_bytes_min }
     }
 
-    word.is_match(&GENERATED_ID.replace_all(text, " "))
+    /// Returns whether the word is in the text, other than by chance.
+    fn is_deliberate_match(&self, word: &Regex, text: &str) -> bool {
+        let Some(found) = word.find(text) else { return false };
+        found.len() >= self.match_bytes_min || word.is_match(&self.pattern.replace_all(text, " "))
+    }
 }
 
 #[cfg(test)]
@@ -154,6 +166,19 @@ mod tests {
             ("123e4567-e89b-5031-a456-426614174000", true),
         ] {
             assert_eq!(Words::parse(word).expect("a word").fit(&spec), is_found, "{word}");
+        }
+    }
+
+    #[test]
+    fn search_ignores_chance_matches_in_ids_of_the_input_and_error() {
+        let params = r#"{"path": "/builds/9fceb02d0ae598e95dc970b74767f19372d61af8/report.csv"}"#;
+        let spec = Spec { params: Some(Json(params.into())), ..Spec::of_ops(Vec::new()) };
+        let error = "status 503 for request 123e4567-e89b-4101-a456-426614174000";
+
+        for (word, is_found) in
+            [("410", false), ("970", false), ("503", true), ("report", true), ("9fceb02", true), ("123e4567", true)]
+        {
+            assert_eq!(Words::parse(word).expect("a word").fit_with(&spec, error), is_found, "{word}");
         }
     }
 
