@@ -60,7 +60,23 @@ super::messages! {
         pub last_at: u64,
         /// Selects the group's jobs in a list request or a bulk request.
         pub select: FailureSelector,
-    } adds {}
+    } adds {
+        /// The text that the error lines share, with `#` for each part that varies. Omitted if all lines are equal.
+        pub common_text: Option<String>,
+        /// The 3 most frequent variants of `common_text`. Omitted if all lines are equal.
+        pub variants: Vec<FailureVariant>,
+    }
+}
+
+/// The jobs of a failure group whose error lines agree in the part that varies least, such as a status code.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct FailureVariant {
+    pub count: u64,
+    /// The text that their error lines share, with `#` for each part that varies.
+    pub text: String,
 }
 
 /// Selects the jobs of a failure group in `POST /v1/jobs/bulk` and `GET /v1/jobs`.

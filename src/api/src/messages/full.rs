@@ -5,7 +5,8 @@
 //! subset with `into()`.
 
 pub use crate::messages::{
-    backfill::full::*, bulk::full::*, claim::full::*, failures::full::*, job_actions::full::*, job_fields::full::*,
-    job_record::full::*, job_view::full::*, lease_results::full::*, plan::full::*, schedule::full::*, signals::full::*,
-    stats::full::*, stream::full::*, submit::full::*, workers::full::*,
+    backfill::full::*, bulk::full::*, claim::full::*, failures::FailureVariant, failures::full::*,
+    job_actions::full::*, job_fields::full::*, job_record::full::*, job_view::full::*, lease_results::full::*,
+    plan::full::*, schedule::full::*, signals::full::*, stats::full::*, stream::full::*, submit::full::*,
+    workers::full::*,
 };

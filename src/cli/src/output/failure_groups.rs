@@ -19,7 +19,7 @@ pub fn state_of(group: &FailureGroupView) -> JobState {
     group.state.as_ref().and_then(MaybeKnown::known).unwrap_or(JobState::Failed)
 }
 
-/// Renders one line per group. `examples` provides the commands.
+/// Renders one line per group, followed by the variants of its error. `examples` provides the commands.
 pub fn render_table(groups: &[FailureGroupView], examples: &[JobJson], render_context: RenderContext) -> String {
     let states = states_of(groups);
     let row = |group: &FailureGroupView| {
@@ -47,7 +47,29 @@ pub fn render_table(groups: &[FailureGroupView], examples: &[JobJson], render_co
         ("CAUSE", ColumnWidth::Fill),
         ("LAST", ColumnWidth::Optional),
     ]);
-    render_columns(&headings, &groups.iter().map(row).collect::<Vec<_>>(), render_context)
+
+    let cause_column = headings.len() - 2;
+    let mut rows = Vec::new();
+    for group in groups {
+        rows.push(row(group));
+        for variant in describe_variants(group) {
+            let blanks = (0..cause_column).map(|_| Cell::from(String::new()));
+            rows.push(blanks.chain([Cell::new(format!("  {variant}"), Style::Dim), String::new().into()]).collect());
+        }
+    }
+    render_columns(&headings, &rows, render_context)
+}
+
+/// Returns a line for each main variant of the group's error, and one for the remaining jobs.
+pub fn describe_variants(group: &FailureGroupView) -> Vec<String> {
+    let mut lines: Vec<String> =
+        group.variants.iter().map(|variant| format!("{}: {}", pluralize(variant.count, "job"), variant.text)).collect();
+
+    let listed: u64 = group.variants.iter().map(|variant| variant.count).sum();
+    if listed > 0 && listed < group.count {
+        lines.push(format!("{}: other variants", pluralize(group.count - listed, "job")));
+    }
+    lines
 }
 
 /// Describes each group without truncation. `selection` is the selection that produced the groups.
@@ -58,6 +80,9 @@ pub fn describe(groups: &[FailureGroupView], examples: &[JobJson], selection: &S
             details.start_section();
         }
         details.add_styled("Cause", cause(group), Style::Bad);
+        for variant in describe_variants(group) {
+            details.add("Variant", variant);
+        }
         let jobs = format!("{} in {}", pluralize(group.count, "job"), group.queues.join(", "));
         details.add(&humanize::words(state_of(group).label()), jobs);
         details.add_optional("Blocks", (group.blocks > 0).then(|| pluralize(group.blocks, "job")));
@@ -96,7 +121,10 @@ fn cause(group: &FailureGroupView) -> String {
     let (exit_code, signal) = (group.exit_code.map(i64::from), group.signal_number.map(i64::from));
     // If the command printed nothing, the error line only repeats the signal.
     let line = group.error_line.as_deref().filter(|line| signal.is_none() || Some(*line) != group.signal.as_deref());
-    with_error_line(describe_failure(Some(&group.fail_reason), exit_code, signal), line)
+    with_error_line(
+        describe_failure(Some(&group.fail_reason), exit_code, signal),
+        group.common_text.as_deref().or(line),
+    )
 }
 
 fn example_of<'a>(group: &FailureGroupView, examples: &'a [JobJson]) -> Option<&'a JobJson> {

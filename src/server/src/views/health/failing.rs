@@ -26,7 +26,8 @@ use crate::{
     history::activity::{AttemptSource, FailureRatio},
     views::{
         jobs::{
-            error_causes::{Causes, MaskedLine, common_text, shorten},
+            error_causes::{Causes, MaskedLine, hide_long_values},
+            error_variants::ErrorVariants,
             read,
         },
         read_scope::ReadScope,
@@ -148,7 +149,7 @@ fn is_explained_by_functions(
 impl FailingQueue {
     /// Returns the most common error with `#` in place of the parts that vary, so that it can serve as a metric label.
     pub fn stable_error(&self) -> String {
-        common_text(&self.most_common_errors())
+        self.most_common_cause().map(|(_, errors)| hide_long_values(&errors.common_text)).unwrap_or_default()
     }
 
     fn describe(&self) -> String {
@@ -159,15 +160,21 @@ impl FailingQueue {
             true => format!("In queue {queue}, {retrying} jobs{function} are retrying"),
             false => format!("In queue {queue}, {failed} of the last {attempts} attempts{function} failed"),
         };
-        match self.most_common_errors().as_slice() {
-            [] => format!("{description}."),
-            all @ [newest, ..] if all.len() == self.errors.len() => format!("{description}: {}", shorten(newest)),
-            [newest, ..] => format!("{description}. The most common error is: {}", shorten(newest)),
+        let Some((count, errors)) = self.most_common_cause() else { return format!("{description}.") };
+
+        let mut text = errors.common_text;
+        if let Some(variant) = errors.variants.first().filter(|variant| variant.count > 1) {
+            text = format!("{text} ({} of the last {}: {})", variant.count, self.errors.len(), variant.text);
+        }
+        if count == self.errors.len() {
+            format!("{description}: {text}")
+        } else {
+            format!("{description}. The most common error is: {text}")
         }
     }
 
-    /// Returns the errors of the most common cause, newest first.
-    fn most_common_errors(&self) -> Vec<&str> {
+    /// Returns how many errors have the most common cause, and their description.
+    fn most_common_cause(&self) -> Option<(usize, ErrorVariants)> {
         let masked: Vec<MaskedLine> = self.errors.iter().map(|error| MaskedLine::new(error)).collect();
         let causes = Causes::among(&masked);
 
@@ -175,7 +182,9 @@ impl FailingQueue {
         for (error, line) in self.errors.iter().zip(&masked) {
             groups.entry(causes.of(line)).or_default().push(error);
         }
-        groups.into_values().max_by_key(Vec::len).unwrap_or_default()
+
+        let (cause, lines) = groups.into_iter().max_by_key(|(_, lines)| lines.len())?;
+        Some((lines.len(), ErrorVariants::of(cause, &lines)))
     }
 }
 
@@ -256,9 +265,17 @@ mod tests {
         let failing = FailingQueue { queue: "mail".into(), kind: None, retrying: 0, failed: 12, attempts: 20, errors };
         assert_eq!(
             failing.describe(),
-            "In queue mail, 12 of the last 20 attempts failed. The most common error is: order 7 at 1800000000: 503 \
+            "In queue mail, 12 of the last 20 attempts failed. The most common error is: order # at 1800000000: 503 \
              Überlastet"
         );
         assert_eq!(failing.stable_error(), "order # at #: 503 Überlastet");
+    }
+
+    #[test]
+    fn describe_varying_status_counts_the_main_variant() {
+        let errors = ["status 410", "status 503", "status 503"].map(str::to_owned).into();
+        let failing = FailingQueue { queue: "mail".into(), kind: None, retrying: 9, failed: 3, attempts: 3, errors };
+
+        assert_eq!(failing.describe(), "In queue mail, 9 jobs are retrying: status # (2 of the last 3: status 503)");
     }
 }

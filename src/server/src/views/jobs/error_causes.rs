@@ -20,8 +20,8 @@ const VARIANTS_MAX: usize = 3;
 const WORD_VARIANTS_MAX: usize = 9;
 /// A shorter line, such as `error: timeout`, says too little without one of its words.
 const WORDS_MIN: usize = 3;
-/// Values with more digits are assumed to be IDs, times or ports.
-const STABLE_DIGITS_MAX: usize = 3;
+/// The length of a status code or an exit code.
+const STATUS_DIGITS_MAX: usize = 3;
 
 /// A word that contains a digit. It spans hyphens, because a part of a UUID can consist of letters.
 const IDENTIFIER: &str = "[A-Za-z_-]*[0-9][0-9A-Za-z_-]*";
@@ -123,41 +123,43 @@ fn around_plain_words(message: &str) -> Vec<(&str, &str)> {
 
 /// Returns a regular expression for the lines of a cause.
 pub fn line_pattern(cause: &str) -> String {
-    let unmask = |letter: char| match letter {
-        IDENTIFIER_MASK => IDENTIFIER.to_owned(),
-        EMAIL_ADDRESS_MASK => EMAIL_ADDRESS.to_owned(),
-        QUOTED_MASK => QUOTED.to_owned(),
-        PATH_MASK => PATH.to_owned(),
-        WORD_MASK => WORD.to_owned(),
-        _ => regex::escape(&letter.to_string()),
-    };
+    expand_masks(cause, str::to_owned)
+}
+
+/// Like [`line_pattern`], with a capture group for each mask.
+pub fn capturing_pattern(cause: &str) -> String {
+    expand_masks(cause, |part| format!("({part})"))
+}
+
+pub fn is_mask(letter: char) -> bool {
+    masked_pattern(letter).is_some()
+}
+
+fn masked_pattern(letter: char) -> Option<&'static str> {
+    match letter {
+        IDENTIFIER_MASK => Some(IDENTIFIER),
+        EMAIL_ADDRESS_MASK => Some(EMAIL_ADDRESS),
+        QUOTED_MASK => Some(QUOTED),
+        PATH_MASK => Some(PATH),
+        WORD_MASK => Some(WORD),
+        _ => None,
+    }
+}
+
+fn expand_masks(cause: &str, wrap: fn(&str) -> String) -> String {
+    let unmask = |letter: char| masked_pattern(letter).map_or_else(|| regex::escape(&letter.to_string()), wrap);
     let escaped: String = cause.chars().map(unmask).collect();
     let end = if cause.chars().count() < LINE_CHARS_MAX { "$" } else { "" };
     format!("^{escaped}{end}")
 }
 
-/// Returns what the lines of one cause have in common, with `#` for each part that varies or is likely to.
-pub fn common_text(lines: &[&str]) -> String {
-    let masked: Vec<MaskedLine> = lines.iter().map(|line| MaskedLine::new(line)).collect();
-    if let Some((_, shared)) = Causes::among(&masked).without_word.pop_first() {
-        return shared.replace(|letter: char| letter.is_ascii_digit(), "#");
-    }
-
-    let variants: BTreeSet<String> = masked.into_iter().map(|line| line.without_values).collect();
-    let hide_names = |line: &&str| if variants.len() > 1 { mask(line, &NAME, '#', '#') } else { (*line).to_owned() };
-    let lines: Vec<String> = lines.iter().map(hide_names).collect();
-    let Some(first) = lines.first() else { return String::new() };
-
-    let values: Vec<Vec<&str>> =
-        lines.iter().map(|line| VALUE.find_iter(line).map(|value| value.as_str()).collect()).collect();
-    let mut position = 0;
-    shorten(&VALUE.replace_all(first, |value: &Captures<'_>| {
-        let value = &value[0];
-        let is_short = value.bytes().filter(u8::is_ascii_digit).count() <= STABLE_DIGITS_MAX;
-        let is_shared = values.iter().all(|line| line.get(position) == Some(&value));
-        position += 1;
-        String::from(if is_short && is_shared { value } else { "#" })
-    }))
+/// Replaces each value that is probably an ID, a time or a port with `#`, even if no other value has been seen yet.
+pub fn hide_long_values(text: &str) -> String {
+    let hide = |value: &Captures<'_>| {
+        let digits = value[0].bytes().filter(u8::is_ascii_digit).count();
+        String::from(if digits > STATUS_DIGITS_MAX { "#" } else { &value[0] })
+    };
+    VALUE.replace_all(text, hide).into_owned()
 }
 
 pub fn shorten(line: &str) -> String {
@@ -207,7 +209,6 @@ mod tests {
     #[test]
     fn plain_word_with_many_variants_is_one_cause() {
         let mut lines: Vec<String> = ('a'..='j').map(|name| format!("cat: {name}.csv: not found")).collect();
-        assert_eq!(common_text(&lines.iter().map(String::as_str).collect::<Vec<_>>()), "cat: # not found");
 
         // The first of these sets overlaps with the one above.
         lines.extend(('a'..='j').map(|name| format!("cat: a.csv: not {name}")));
@@ -224,10 +225,5 @@ mod tests {
             let expected = if position < 10 { 10 } else { 1 };
             assert_eq!([selected, counted], [expected; 2], "{pattern}");
         }
-    }
-
-    #[test]
-    fn common_text_hides_what_varies() {
-        assert_eq!(common_text(&["404 for 'ann' at a1-bc", "404 for 'bo' at d2-ef"]), "404 for # at #");
     }
 }

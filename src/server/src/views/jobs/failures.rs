@@ -26,6 +26,7 @@ use raftq_types::{
 use super::{
     dependents::{count_blocked, waiters_of},
     error_causes::{Causes, MaskedLine, line_pattern, shorten},
+    error_variants::ErrorVariants,
     read::{self, AtIndex},
     select::{IdCursor, JobSelector},
 };
@@ -84,8 +85,11 @@ struct FailedJob {
     masked_line: Option<MaskedLine>,
 }
 
-struct FailureGroup {
+struct FailureGroup<'a> {
     view: FailureGroupView,
+    /// The masked text that the error lines share.
+    cause: Option<String>,
+    lines: Vec<&'a str>,
     is_example_blocking: bool,
     /// The members that have not finished. Finished jobs block nothing.
     live: Vec<JobId>,
@@ -198,17 +202,17 @@ impl FailureGrouper<'_> {
             reason: reason.clone(),
             exit_code: attempt.exit_code,
             signal_number: signal.as_ref().and_then(|_| attempt_signal(attempt)),
-            line: line.as_deref().map(shorten),
             // If the command printed no error, the signal alone identifies the failure.
             masked_line: line.as_deref().filter(|line| signal.as_deref() != Some(*line)).map(MaskedLine::new),
+            line,
             signal,
         });
     }
 
     /// Runs after the scan, because the cause of a line depends on the other lines.
-    fn group(&self) -> Vec<FailureGroup> {
+    fn group(&self) -> Vec<FailureGroup<'_>> {
         let causes = Causes::among(self.failures.iter().filter_map(|job| job.masked_line.as_ref()));
-        let mut groups: BTreeMap<FailureKey<'_>, FailureGroup> = BTreeMap::new();
+        let mut groups: BTreeMap<FailureKey<'_>, FailureGroup<'_>> = BTreeMap::new();
         for job in &self.failures {
             let cause = job.masked_line.as_ref().map(|line| causes.of(line));
             let key = (job.state, job.status, &*job.reason, job.exit_code, job.signal.as_deref(), cause);
@@ -217,7 +221,7 @@ impl FailureGrouper<'_> {
         groups.into_values().collect()
     }
 
-    fn empty_group(&self, job: &FailedJob, cause: Option<&str>) -> FailureGroup {
+    fn empty_group(&self, job: &FailedJob, cause: Option<&str>) -> FailureGroup<'_> {
         let filter = group_filter(&job.reason, job.exit_code, job.signal.as_deref(), cause);
         let view = FailureGroupView::from(raftq_api::FailureGroupView {
             select: self.selector(job.state, job.status, &filter),
@@ -230,7 +234,8 @@ impl FailureGrouper<'_> {
             first_at: job.at,
             ..Default::default()
         });
-        FailureGroup { view, is_example_blocking: false, live: Vec::new() }
+        let cause = cause.map(str::to_owned);
+        FailureGroup { view, cause, lines: Vec::new(), is_example_blocking: false, live: Vec::new() }
     }
 
     /// Narrows the request's conditions to one group.
@@ -276,21 +281,23 @@ impl FailureGrouper<'_> {
                 response.blocks_capped = Some(true);
             }
             group.view.blocks = blocked.count;
-            groups.push(group.view);
+            groups.push(group);
         }
 
         let is_root_cause = |group: &FailureGroupView| &*group.fail_reason != DEPENDENCY;
-        groups.sort_by_key(|group| Reverse((group.blocks, is_root_cause(group), group.count, group.example)));
+        groups.sort_by_key(|FailureGroup { view, .. }| {
+            Reverse((view.blocks, is_root_cause(view), view.count, view.example))
+        });
 
         response.omitted_groups = (groups.len() > GROUPS_MAX).then(|| (groups.len() - GROUPS_MAX) as u64);
         groups.truncate(GROUPS_MAX);
-        response.groups = groups;
+        response.groups = groups.into_iter().map(FailureGroup::into_view).collect();
         response
     }
 }
 
-impl FailureGroup {
-    fn add(&mut self, job: &FailedJob, blocking: &BTreeSet<JobId>) {
+impl<'a> FailureGroup<'a> {
+    fn add(&mut self, job: &'a FailedJob, blocking: &BTreeSet<JobId>) {
         let view = &mut self.view;
         view.count += 1;
         view.first_at = view.first_at.min(job.at);
@@ -301,13 +308,23 @@ impl FailureGroup {
             view.queues.insert(position, job.queue.to_string());
         }
         self.live.extend((!job.status.is_final()).then_some(job.id));
+        self.lines.extend(job.line.as_deref());
 
         let is_blocking = blocking.contains(&job.id);
         if (is_blocking, job.id.0) > (self.is_example_blocking, view.example) {
             self.is_example_blocking = is_blocking;
             view.example = job.id.0;
-            view.error_line.clone_from(&job.line);
+            view.error_line = job.line.as_deref().map(shorten);
         }
+    }
+
+    fn into_view(mut self) -> FailureGroupView {
+        let errors = self.cause.map(|cause| ErrorVariants::of(&cause, &self.lines));
+        if let Some(errors) = errors.filter(|errors| !errors.variants.is_empty()) {
+            self.view.common_text = Some(errors.common_text);
+            self.view.variants = errors.variants;
+        }
+        self.view
     }
 }
 

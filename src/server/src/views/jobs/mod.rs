@@ -4,6 +4,7 @@ pub mod claimed;
 pub mod dependents;
 pub mod downstream_members;
 pub mod error_causes;
+pub mod error_variants;
 pub mod failures;
 pub mod graph;
 pub mod list;
