@@ -58,6 +58,7 @@ export function workerCard(worker, { title, queues, jobs, shownJobs, isDisabled,
         labelsOf(worker).map((label) => h("span.tag.resource", { title: `Label ${label}` }, label)),
       ),
       worker.unhealthy && unhealthyText(worker.unhealthy),
+      hasStuckHandlers(worker) && h("p.error-text", {}, `This worker is unhealthy: ${worker.trouble}.`),
       worker.abandoned_jobs && h("div.callout.failed", {}, h("p", {}, workerWarning(worker)), evictButton(worker)),
       functionList(worker),
       h(
@@ -86,11 +87,20 @@ export function workerCard(worker, { title, queues, jobs, shownJobs, isDisabled,
 }
 
 /**
+ * The other causes of `trouble` have their own fields and texts.
+ *
+ * @param {RegisteredWorker} worker
+ */
+function hasStuckHandlers(worker) {
+  return Boolean(worker.trouble) && !worker.unhealthy && !worker.abandoned_jobs;
+}
+
+/**
  * @param {RegisteredWorker} worker
  * @param {boolean} [isDisabled]
  */
 function workerBadge(worker, isDisabled) {
-  const problem = unresponsiveText(worker) || (worker.unhealthy && "unhealthy");
+  const problem = unresponsiveText(worker) || ((worker.unhealthy || hasStuckHandlers(worker)) && "unhealthy");
   if (problem) return h("span.badge.failed", {}, problem);
   if (worker.paused) return h("span.badge.on-hold", {}, worker.held > 0 ? "pausing" : "paused");
   if (isDisabled) return h("span.badge.on-hold", {}, "disabled");

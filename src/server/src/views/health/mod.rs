@@ -9,6 +9,7 @@ pub mod gpus;
 mod queues;
 pub mod schedules;
 pub mod stalled_queue;
+mod stuck_workers;
 pub mod unclaimed;
 mod unserved;
 
@@ -72,6 +73,7 @@ pub fn check_health(state: &State, status: &RaftStatus, inputs: HealthInputs<'_>
     problems.extend(inputs.no_outputs.map(|why| output_problem(status.id, &why)));
     problems.extend(inputs.is_shedding.then(overload_problem));
     problems.extend(failing_queue_problems(&inputs.failing));
+    problems.extend(stuck_workers::stuck_worker_problems(state, scope));
     problems.extend(unclaimed::unclaimed_job_problems(state, &inputs.workers_without_claims, now, scope));
     problems.extend(inputs.blocked_schedules);
     problems.extend(queue_problems(state, now, scope));

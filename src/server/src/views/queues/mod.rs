@@ -7,6 +7,7 @@ pub mod predecessors;
 pub mod schedule_runs;
 pub mod schedules;
 pub mod stats;
+pub mod stuck_handlers;
 pub mod workers;
 
 use std::{collections::BTreeMap, sync::Arc};

@@ -13,7 +13,10 @@ use raftq_types::{
 };
 use serde_json::{Map, Value, json};
 
-use super::predecessors;
+use super::{
+    predecessors,
+    stuck_handlers::{self, StuckHandlers},
+};
 use crate::views::read_scope::ReadScope;
 
 /// The context of a registry query.
@@ -47,6 +50,10 @@ pub fn list_workers(state: &State, viewer: &ViewerContext<'_>) -> Vec<Value> {
         let streak = unhealthy_reason(state, id, worker).filter(|_| viewer.scope.is_none());
         fields.insert("unhealthy".to_owned(), json!(streak.map(unhealthy_view)));
         fields.extend(streak.map(|streak| ("trouble".into(), format_unhealthy_reason(streak).into())));
+        if let Some(stuck) = StuckHandlers::of(worker) {
+            let cause = if viewer.scope.is_none() { stuck.describe_with_job() } else { stuck.describe() };
+            fields.insert("trouble".to_owned(), cause.into());
+        }
         let mut abandoned = predecessors::abandoned_jobs(state, id);
         abandoned.retain(|job| viewer.scope.is_none_or(|scope| scope.includes_queue(&job.shape.queue)));
         if !abandoned.is_empty() {
@@ -107,8 +114,9 @@ fn pool_stopped_at(state: &State, pool: &WorkerRecord) -> WallMs {
 }
 
 fn hide_queues(fields: &mut Map<String, Value>, scope: &ReadScope) {
-    let metadata = fields.get_mut("metadata").and_then(Value::as_object_mut);
-    if let Some(queues) = metadata.and_then(|metadata| metadata.get_mut("queues")?.as_array_mut()) {
+    let Some(metadata) = fields.get_mut("metadata").and_then(Value::as_object_mut) else { return };
+    metadata.remove(stuck_handlers::METADATA_KEY);
+    if let Some(queues) = metadata.get_mut("queues").and_then(Value::as_array_mut) {
         queues.retain(|queue| queue.as_str().is_some_and(|queue| scope.includes_queue(queue)));
     }
 }

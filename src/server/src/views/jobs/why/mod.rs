@@ -32,7 +32,7 @@ pub struct WhyContext {
     buried_states: BTreeMap<JobId, JobState>,
     obstacles: Vec<Obstacle>,
     limit_holders: Vec<String>,
-    /// What to do about the job's worker, if it shows no sign of life.
+    /// What to do about the job's worker, if it shows no sign of life or is stuck.
     silence: Option<String>,
     root_causes: root_causes::RootCauses,
 }
@@ -46,7 +46,7 @@ impl WhyContext {
             Some(Self {
                 buried_states: read::blocker_states(state, &buried),
                 buried,
-                silence: describe_silence(state, job),
+                silence: describe_silence(state, job).or_else(|| obstacles::describe_stuck_worker(state, job)),
                 obstacles: obstacles::collect(state, job),
                 limit_holders: limit_holders::describe(state, job.id, &|holder| redaction.is_job_visible(rows, holder)),
                 root_causes: root_causes::RootCauses::default(),

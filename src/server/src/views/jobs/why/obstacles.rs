@@ -14,7 +14,7 @@ use raftq_types::{
 };
 use serde::Deserialize;
 
-use crate::views::health::exec_disabled;
+use crate::views::{health::exec_disabled, queues::stuck_handlers::StuckHandlers};
 
 #[derive(Debug)]
 pub enum Obstacle {
@@ -144,8 +144,22 @@ pub fn is_expected_to_claim(state: &State, worker: &str, job: &Job) -> bool {
 
 fn busy_remote_slots(state: &State, job: &Job) -> Option<u32> {
     let workers = eligible_workers(state, job);
-    let workers = workers.filter_map(|(name, worker)| Some((name, reported_info(worker, job)?.slots)));
-    workers.map(|(name, slots)| (state.jobs_leased_by(name).count() >= slots as usize).then_some(slots)).sum()
+    let usage = workers.filter_map(|(name, worker)| {
+        let stuck = StuckHandlers::of(worker).map_or(0, |stuck| stuck.slots as usize);
+        Some((state.jobs_leased_by(name).count() + stuck, reported_info(worker, job)?.slots))
+    });
+    usage.map(|(used, slots)| (used >= slots as usize).then_some(slots)).sum()
+}
+
+/// Describes a worker that could run the job, if every such worker is stuck.
+pub fn describe_stuck_worker(state: &State, job: &Job) -> Option<String> {
+    let stuck = |worker: &WorkerRecord| StuckHandlers::of(worker).filter(|stuck| stuck.fills_worker());
+    if job.status() != Status::Queued || !holds_for_all_workers(state, job, |_, worker| stuck(worker).is_some()) {
+        return None;
+    }
+
+    let (name, worker) = eligible_workers(state, job).next()?;
+    Some(format!("worker {name} is stuck: {}; restart the worker", stuck(worker)?.describe()))
 }
 
 /// Returns the named resources in short supply, if no eligible worker has enough free resources for the job.
