@@ -187,7 +187,12 @@ func (a *attempt) supervise() (leaseCall, error) {
 	}
 	outcomes := make(chan leaseCall, 1)
 	recordLease := *a.lease
-	go func() { outcomes <- a.runWorkflow(ctx, &recordLease) }()
+	onReturn := a.watchHandler(ctx)
+	go func() {
+		outcome := a.runWorkflow(ctx, &recordLease)
+		onReturn()
+		outcomes <- outcome
+	}()
 
 	due := a.lease.renewalDue()
 	for {

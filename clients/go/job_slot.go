@@ -20,6 +20,12 @@ func (j *jobSlot) occupy() bool {
 	return j.tryOccupy()
 }
 
+func (j *jobSlot) isHeld() bool {
+	j.counter.mu.Lock()
+	defer j.counter.mu.Unlock()
+	return j.isOccupied
+}
+
 func (j *jobSlot) lend() {
 	s := j.counter
 	s.mu.Lock()

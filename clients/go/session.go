@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,6 +35,7 @@ type session struct {
 	active    *attemptSet
 	histories *historyCache
 	contact   *contactMonitor
+	stuck     *stuckHandlers
 	// patienceByJob has a time.Duration for the ID of each job that this worker has suspended prematurely.
 	patienceByJob sync.Map
 	// isWaitingForJobs means that the worker has a free slot.
@@ -41,8 +43,9 @@ type session struct {
 	// capabilities comes from the latest response, and is nil before the first one.
 	capabilities    atomic.Pointer[capabilities]
 	wakeStopWatcher chan struct{}
-	// declarationIsDue asks for a registration, because the cluster now accepts the queues and kinds.
-	declarationIsDue chan struct{}
+	// registrationIsDue asks for a registration, because the cluster now accepts the queues and kinds, or the
+	// stuck handlers have changed.
+	registrationIsDue chan struct{}
 
 	// A shutdown cancels these contexts in order. They stop claims, signal handlers, abandon handlers, and abandon lease calls.
 	claiming, handling, supervising, reporting context.Context
@@ -52,10 +55,11 @@ func newSession(client *Client, config WorkerConfig, handlers map[string]Handler
 	s := &session{
 		client: client, config: config, handlers: handlers, logger: client.transport.logger.With("worker", config.ID),
 		claim: newClaimRequest(config, handlers), slots: newSlotCounter(config.Slots), active: newAttemptSet(),
-		wakeStopWatcher: make(chan struct{}, 1), declarationIsDue: make(chan struct{}, 1),
+		wakeStopWatcher: make(chan struct{}, 1), registrationIsDue: make(chan struct{}, 1),
 		histories: &historyCache{maxBytes: config.HistoryCacheBytes, byJob: map[int64]*list.Element{}},
 	}
 	s.contact = &contactMonitor{logger: s.logger, timeout: config.ContactTimeout}
+	s.stuck = &stuckHandlers{slots: config.Slots, changed: s.registrationIsDue}
 	s.leases = &batcher{transport: client.transport, prepare: s.prepareLeaseCalls}
 	return s
 }
@@ -124,14 +128,14 @@ func (s *session) setCapabilities(supported capabilities) {
 		notify(s.wakeStopWatcher)
 	}
 	if supported.Declarations && (previous == nil || !previous.Declarations) {
-		notify(s.declarationIsDue)
+		notify(s.registrationIsDue)
 	}
 }
 
 func (s *session) workerPath() string { return "/v1/workers/" + url.PathEscape(s.config.ID) }
 
 // stayRegistered lists the worker in `raftq worker list` until ctx is done. Claims work without a registration, so errors are
-// only logged.
+// only logged. It also ends the process of a stuck worker, so that no registration can follow the removal.
 func (s *session) stayRegistered(ctx context.Context) {
 	path := s.workerPath()
 	registration := map[string]any{
@@ -142,18 +146,31 @@ func (s *session) stayRegistered(ctx context.Context) {
 		if s.supports().Declarations {
 			registration["queues"], registration["kinds"] = s.claim.Queues, s.claim.Kinds
 		}
+		delete(registration, "metadata")
+		if report := s.stuck.report(); report != nil {
+			registration["metadata"] = map[string]any{"stuck_handlers": report}
+		}
+
 		if err := s.client.Do(ctx, http.MethodPut, path, registration, nil); err != nil && ctx.Err() == nil {
 			s.logger.Warn("raftq: cannot register the worker", "error", err)
 		}
 		select {
 		case <-time.After(registrationTTL / 3):
-		case <-s.declarationIsDue:
+		case <-s.registrationIsDue:
+		case <-s.stuck.exitDue(s.config.ExitWhenStuck):
+			s.logger.Error("raftq: exiting, because stuck handlers have left the worker without a slot")
+			s.unregister(ctx)
+			os.Exit(1)
 		case <-ctx.Done():
 		}
 	}
+	s.unregister(ctx)
+}
+
+func (s *session) unregister(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
-	if err := s.client.Do(ctx, http.MethodDelete, path, nil, nil); err != nil && !hasCode(err, ErrNotFound) {
+	if err := s.client.Do(ctx, http.MethodDelete, s.workerPath(), nil, nil); err != nil && !hasCode(err, ErrNotFound) {
 		s.logger.Warn("raftq: cannot unregister the worker; the registration will expire", "error", err)
 	}
 }

@@ -42,6 +42,9 @@ type WorkerConfig struct {
 	// HistoryCacheBytes limits the memory for the steps of suspended workflows, which saves reading them again. The default
 	// is 64 MiB, and a negative value disables the cache.
 	HistoryCacheBytes int
+	// ExitWhenStuck ends the process with status 1 once handlers that ignore the end of their contexts have occupied all slots
+	// for this long, so that its supervisor restarts it. By default, the worker only reports such handlers.
+	ExitWhenStuck time.Duration
 }
 
 // A HandlerFunc is a handler as [Middleware] sees it, regardless of the payload and result types.

@@ -196,6 +196,7 @@ def work(request: Json) -> None:
         grace=request["grace_ms"] / 1000,
         pending_work_timeout=request.get("pending_work_ms", DEFAULT_TIMEOUT_MS) / 1000,
         contact_timeout=request.get("contact_ms", DEFAULT_TIMEOUT_MS) / 1000,
+        exit_when_stuck=request["exit_when_stuck_ms"] / 1000 if "exit_when_stuck_ms" in request else None,
     )
     worker.around(report_events)
     try:
@@ -208,7 +209,7 @@ def work(request: Json) -> None:
         emit({"event": "stopped"})
 
 
-def report_contact(record: logging.LogRecord) -> bool:
+def report_logged_event(record: logging.LogRecord) -> bool:
     if event := getattr(record, "raftq_event", None):
         emit({"event": event})
     return True
@@ -217,7 +218,7 @@ def report_contact(record: logging.LogRecord) -> bool:
 def serve(run_worker: Callable[[Json], None]) -> None:
     # An idle worker can stop, and restore this handler, before the signal from `stop` arrives.
     signal.signal(signal.SIGTERM, lambda _number, _frame: None)
-    logging.getLogger("raftq").addFilter(report_contact)
+    logging.getLogger("raftq").addFilter(report_logged_event)
     threading.Thread(target=read_requests, daemon=True).start()
     run_worker(work_requests.get())
 

@@ -67,6 +67,9 @@ class Driver:
         assert not self.wait_for_event("stopped").get("error")
         assert self._process.wait(PATIENCE_S) == 0
 
+    def wait_for_exit(self) -> int:
+        return self._process.wait(PATIENCE_S)
+
     def has_exited(self) -> bool:
         return self._process.poll() is not None
 

@@ -102,6 +102,7 @@ type Request = { id: number } & (
       grace_ms: number;
       pending_work_ms?: number;
       contact_ms?: number;
+      exit_when_stuck_ms?: number;
       lease_ms?: number;
     }
 );
@@ -185,6 +186,7 @@ async function execute(request: Request): Promise<object> {
           graceMs: request.grace_ms,
           pendingWorkTimeoutMs: request.pending_work_ms,
           contactTimeoutMs: request.contact_ms,
+          exitWhenStuckMs: request.exit_when_stuck_ms,
           leaseMs: request.lease_ms,
           onError: reportProblem,
         }),
@@ -292,7 +294,7 @@ function toError({ message, permanent, cause, members }: FailArguments): Error {
 }
 
 function reportProblem(error: RaftqError): void {
-  if (error.code === "contact_lost" || error.code === "contact_restored") emit({ event: error.code });
+  if (["contact_lost", "contact_restored", "handler_stuck"].includes(error.code)) emit({ event: error.code });
   process.emitWarning(error);
 }
 

@@ -15,6 +15,7 @@ export type ErrorCode =
   | "drained"
   | "finished"
   | "forbidden"
+  | "handler_stuck"
   | "internal"
   | "invalid"
   | "job_failed"

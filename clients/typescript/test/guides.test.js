@@ -39,6 +39,7 @@ console.log((await webhook.info()).state); // scheduled
 service.closeAllConnections();
 `,
   "guides/batches.md": "",
+  "guides/production.md": "",
   "about/migrating-from-bullmq.md": "",
   "guides/workflows.md": `
 import { EventEmitter, once } from "node:events";
@@ -99,7 +100,7 @@ before(async () => {
   writeFileSync(join(project, "jobs.mts"), codeBlocks("README.md", "ts")[0]);
   writeFileSync(join(project, "package.json"), '{"type": "module"}');
   writeFileSync(join(project, "application.ts"), APPLICATION);
-  writeFileSync(join(project, "production.mts"), codeBlocks("guides/production.md", "ts")[0]);
+  writeFileSync(join(project, "production-worker.mts"), codeBlocks("guides/production.md", "ts")[0]);
   for (const page of Object.keys(GUIDES)) {
     writeFileSync(join(project, `${programName(page)}.mts`), guideProgram(page));
   }
@@ -128,7 +129,9 @@ function programName(page) {
 
 function guideProgram(page) {
   const [setup] = codeBlocks("README.md", "ts")[0].split("void worker.run();");
-  const statements = codeBlocks(page, "ts").join("").split(STATEMENT_START);
+  // The production guide begins with a complete program, which has its own test.
+  const blocks = codeBlocks(page, "ts").slice(page === "guides/production.md" ? 1 : 0);
+  const statements = blocks.join("").split(STATEMENT_START);
   const definitions = statements.filter((statement) => DEFINITION.test(statement));
   const calls = statements.filter((statement) => !DEFINITION.test(statement));
   return [setup, ...definitions, "void worker.run();", ...calls, GUIDES[page], "await raftq.close();"].join("\n");
@@ -157,7 +160,7 @@ describe("examples", { concurrency: true }, () => {
   });
 
   test("run_production_worker_reports_a_failure_and_stops_on_sigterm", async () => {
-    assert.deepEqual(await runNode(["production.mjs"]), ["crash Error: broken"]);
+    assert.deepEqual(await runNode(["production-worker.mjs"]), ["crash Error: broken"]);
   });
 
   for (const page of Object.keys(GUIDES)) {

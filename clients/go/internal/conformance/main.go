@@ -36,6 +36,7 @@ type request struct {
 	GraceMs       int64 `json:"grace_ms"`
 	PendingWorkMs int64 `json:"pending_work_ms"`
 	ContactMs     int64 `json:"contact_ms"`
+	ExitMs        int64 `json:"exit_when_stuck_ms"`
 }
 
 type driver struct {
@@ -49,7 +50,7 @@ var outputMutex sync.Mutex
 
 func main() {
 	timeoutMs, _ := strconv.ParseInt(os.Getenv("CONFORMANCE_TIMEOUT_MS"), 10, 64) // 0 selects the default.
-	d := &driver{config: raftq.Config{Timeout: millis(timeoutMs), Logger: slog.New(contactEvents{slog.Default().Handler()})}}
+	d := &driver{config: raftq.Config{Timeout: millis(timeoutMs), Logger: slog.New(logEvents{slog.Default().Handler()})}}
 	var err error
 	if d.client, err = raftq.NewClient(d.config); err != nil {
 		log.Fatal(err)

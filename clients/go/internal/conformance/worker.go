@@ -34,7 +34,7 @@ var echo = raftq.NewKind[any, any]("echo")
 func (d *driver) work(r request) {
 	worker := raftq.NewWorker(d.client, raftq.WorkerConfig{
 		Queues: []string{r.Queue}, Slots: r.Slots, GracePeriod: cmp.Or(millis(r.GraceMs), -1),
-		PendingWorkTimeout: millis(r.PendingWorkMs), ContactTimeout: millis(r.ContactMs),
+		PendingWorkTimeout: millis(r.PendingWorkMs), ContactTimeout: millis(r.ContactMs), ExitWhenStuck: millis(r.ExitMs),
 	})
 	worker.Use(emitEvents)
 	addHandlers(worker)

@@ -109,6 +109,12 @@ def _add_worker_options(worker: argparse.ArgumentParser) -> None:
         metavar="SECONDS",
         help="log an error after this long without a response from the cluster (default: %(default)g)",
     )
+    worker.add_argument(
+        "--exit-when-stuck",
+        type=_positive_seconds,
+        metavar="SECONDS",
+        help="with --threads, exit after functions that ignore their stop have left no usable slot for this long",
+    )
     worker.add_argument("--ready-file", type=_ready_file, metavar="PATH", help="create this file once the worker can claim jobs")
     worker.add_argument("--reload", action="store_true", help="restart when a Python file changes (for development)")
     # Marks the process that `--reload` starts.
@@ -260,6 +266,7 @@ def _worker(
         pending_work_timeout=args.pending_work_timeout,
         history_cache_mb=args.history_cache,
         contact_timeout=args.contact_timeout,
+        exit_when_stuck=args.exit_when_stuck,
     )
 
 

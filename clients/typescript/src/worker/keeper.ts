@@ -16,10 +16,12 @@ import { FIRST_TRY_MS } from "../transport/connection.js";
 import { MAX_TIMER_MS } from "../validate.js";
 import { errorFromWire, type Grant, type LeaseResult, type WireError } from "../wire.js";
 import { ContactMonitor } from "./contact.js";
+import { forceExit, logSynchronously } from "./exit.js";
 import { Handoff } from "./handoff.js";
 import { Lease, type Verb } from "./lease.js";
 import type { KeeperMessage, KeeperSettings, Outcome, RecordResult, SessionMessage, StopCause } from "./protocol.js";
 import { StopWatcher } from "./stop-watcher.js";
+import { StuckMonitor } from "./stuck.js";
 import { Watchdog } from "./watchdog.js";
 import { WorkerApi } from "./worker-api.js";
 
@@ -46,6 +48,7 @@ export class LeaseKeeper {
   readonly #api: WorkerApi;
   readonly #stops: StopWatcher;
   readonly #handoff: Handoff;
+  readonly #stuck: StuckMonitor;
   readonly #watchdog = new Watchdog();
   readonly #leases = new Map<number, Lease>();
   readonly #exiting = new AbortController();
@@ -65,6 +68,7 @@ export class LeaseKeeper {
   #phase: "working" | "stopping" | "stopped" = "working";
   #sessionStuck = false;
   #isReady = false;
+  #endsProcess = false;
   /** When to give up on the pending outcomes. Set when the session closes. */
   #closeDeadline: number | undefined;
   #stepScheduled = false;
@@ -78,6 +82,7 @@ export class LeaseKeeper {
     this.#api = new WorkerApi(transport, settings, this.#exiting.signal);
     this.#contact = new ContactMonitor(settings.contactTimeoutMs);
     this.#handoff = new Handoff(settings.handoff);
+    this.#stuck = new StuckMonitor(settings.concurrency, settings.exitWhenStuckMs);
     const listener = {
       onPolled: () => this.#applyStopRequests(),
       onError: (error: unknown) => this.#report("warning", "watch for canceled jobs", error),
@@ -93,6 +98,11 @@ export class LeaseKeeper {
     });
     this.#scheduleStep();
     await this.#api.stayRegistered();
+    if (this.#endsProcess) {
+      logSynchronously("exiting, because stuck handlers have left the worker without a slot");
+      this.port.postMessage([{ type: "exit" }] satisfies KeeperMessage[]);
+      await forceExit();
+    }
     this.port.close();
   }
 
@@ -156,6 +166,7 @@ export class LeaseKeeper {
       this.#reportRecall(lease);
       if (lease.end === "revoked" && lease.stepCall) this.#finishRecord(lease, { error: REVOKED });
     }
+    this.#watchHandlers(now);
     while (this.#sendDueCalls(now));
     for (const [slot, target] of this.#resumptions) if (!this.#leases.has(slot)) void this.#resume(slot, target);
     if (!this.#offer && this.#claimableSlots() > 0) void this.#claim();
@@ -166,7 +177,7 @@ export class LeaseKeeper {
     }
 
     clearTimeout(this.#timer);
-    if (this.#shouldExit(now)) this.#exiting.abort();
+    if (this.#endsProcess || this.#shouldExit(now)) this.#exiting.abort();
     else this.#timer = setTimeout(() => this.#scheduleStep(), Math.min(this.#nextWakeUp(now) - now, MAX_TIMER_MS));
     if (this.#outbox.length > 0) this.port.postMessage(this.#outbox);
     this.#outbox = [];
@@ -184,6 +195,22 @@ export class LeaseKeeper {
     for (const lease of this.#leases.values()) {
       if (lease.ticket !== undefined && lease.ticket >= firstRevoked) this.#complete(lease, UNSTARTED);
     }
+  }
+
+  #watchHandlers(now: number): void {
+    for (const { grant } of this.#stuck.update(this.#leases.values(), this.#watchdog.blockedSince(now), now)) {
+      const job = grant.job.id;
+      const consequence = this.#sessionStuck
+        ? "the event loop is blocked, so the worker runs no jobs; call job.throwIfAborted() in long loops"
+        : "its slot takes no jobs until it returns; pass job.signal to every call that can hang";
+      const message = `cannot stop the handler of job ${job} (${grant.op.kind}): ${consequence}`;
+      // The application's listener has to wait for the event loop.
+      if (this.#sessionStuck) logSynchronously(message);
+      this.#outbox.push({ type: "warning", error: { code: "handler_stuck", message, details: { id: job } } });
+    }
+
+    this.#api.reportStuckHandlers(this.#stuck.report);
+    this.#endsProcess = now >= this.#stuck.exitAt;
   }
 
   /** The session's connection can be idle for months, so it learns the members from the keeper. */
@@ -219,8 +246,9 @@ export class LeaseKeeper {
   /** A call that is already due waits for a request in flight, and the end of that request schedules a step. */
   #nextWakeUp(now: number): number {
     let next = Math.min(this.#closeDeadline ?? Infinity, this.#sessionStuck ? Infinity : this.#watchdog.wakeUpAt);
-    for (const lease of this.#leases.values()) {
-      for (const time of [lease.dueAt, lease.renewalDueAt, lease.lostAt, lease.timesOutAt, lease.overdueAt])
+    next = Math.min(next, this.#stuck.exitAt);
+    for (const { dueAt, renewalDueAt, lostAt, timesOutAt, overdueAt, stuckAt } of this.#leases.values()) {
+      for (const time of [dueAt, renewalDueAt, lostAt, timesOutAt, overdueAt, stuckAt])
         if (time > now) next = Math.min(next, time);
     }
     return next;
@@ -449,8 +477,10 @@ export class LeaseKeeper {
     this.#report("warning", `complete job ${lease.grant.job.id}`, cause);
   }
 
-  #abort({ running, slot }: Lease, cause: StopCause | "lost"): void {
-    if (running) this.#outbox.push({ type: "abort", slot, cause });
+  #abort(lease: Lease, cause: StopCause | "lost"): void {
+    if (!lease.running) return;
+    lease.recordAbort(monotonicNow());
+    this.#outbox.push({ type: "abort", slot: lease.slot, cause });
   }
 
   #report(type: "warning" | "fatal", action: string, cause: unknown): void {

@@ -14,6 +14,10 @@ const DENIED_CODES = ["unauthorized", "forbidden", "tls_required"];
 const UPDATE_INTERVAL_MS = 250;
 /** Only a renewal tells the worker that a long lease has ended early, for example through an eviction. */
 const MAX_RENEWAL_INTERVAL_MS = 20_000;
+/** The cluster's grace period for a job without its own. */
+const DEFAULT_GRACE_MS = 5_000;
+/** How long a handler can outlast its grace period before it counts as stuck. */
+const STUCK_AFTER_GRACE_MS = 5_000;
 const RETRY_DELAY_MS = 200;
 const RETRY_DELAY_AFTER_EXPIRY_MS = 2_000;
 
@@ -38,6 +42,8 @@ export class Lease {
   /** When the running job reaches its time limit, until it has. */
   timesOutAt = Infinity;
   stopCause: StopCause | undefined;
+  /** When a handler that was told to stop counts as stuck, if it is still running. */
+  stuckAt = Infinity;
   /** Set if a workflow has to stop at its next step. The session is told once. */
   recall: "requested" | "reported" | undefined;
   /**
@@ -144,6 +150,11 @@ export class Lease {
     this.stopCause ??= cause;
     this.timesOutAt = Infinity;
     this.#touchNeeded = !this.#stopConfirmed;
+  }
+
+  recordAbort(now: number): void {
+    const graceMs = this.grant.job.grace_ms ?? DEFAULT_GRACE_MS;
+    this.stuckAt = Math.min(this.stuckAt, now + graceMs + STUCK_AFTER_GRACE_MS);
   }
 
   /** An older cluster recalls only prefetched jobs, and this worker prefetches nothing. */

@@ -20,6 +20,7 @@ export interface KeeperSettings {
   removeOnSuccess: boolean;
   timeoutMs: number;
   contactTimeoutMs: number;
+  exitWhenStuckMs: number;
   /** The memory of the `Handoff`. */
   handoff: SharedArrayBuffer;
 }
@@ -121,6 +122,8 @@ export type KeeperMessage =
   /** The cluster has rejected the handler's outcome, and the keeper reports this failure instead. */
   | ({ type: "failed"; failure: FailureOutcome; cause: WireError } & AttemptData)
   | { type: "ping" }
+  /** Stuck handlers have left no slot for `exitWhenStuckMs`, so the process has to end. */
+  | { type: "exit" }
   /** The cluster has accepted the first claim. */
   | { type: "ready" }
   | { type: "members"; members: readonly string[]; cluster: string | undefined }

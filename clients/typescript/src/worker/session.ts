@@ -169,6 +169,8 @@ export class Session implements AttemptSession {
         void this.#announceFailure(attempt, errorFromWire(message.cause), message.failure);
       } else if (message.type === "ping") {
         setImmediate(() => this.send({ type: "pong" }));
+      } else if (message.type === "exit") {
+        process.exit(1);
       } else if (message.type === "ready") {
         void Promise.resolve().then(this.settings.onReady);
       } else if (message.type === "members") {

@@ -16,6 +16,11 @@ export class Watchdog {
     return this.#pingedAt !== undefined && now >= this.wakeUpAt;
   }
 
+  /** Returns `Infinity` unless the event loop is stuck. */
+  blockedSince(now: number): number {
+    return this.isStuck(now) ? (this.#pingedAt ?? now) : Infinity;
+  }
+
   /** Returns whether a ping is due, and marks that ping as sent. */
   takePing(now: number): boolean {
     if (this.#pingedAt !== undefined || now < this.#nextPingAt) return false;

@@ -6,6 +6,7 @@ import { monotonicNow } from "../timers.js";
 import { Call, resultsOf, type Transport } from "../transport/call.js";
 import type { Capabilities, ClaimResponse, Grant, LeaseResult, StopList } from "../wire.js";
 import type { KeeperSettings } from "./protocol.js";
+import type { StuckReport } from "./stuck.js";
 
 /** Bounds how long a frozen leader can delay the next job or a stop request. */
 const POLL_MS = 5_000;
@@ -42,6 +43,7 @@ export class WorkerApi {
   readonly #workerPath: string;
   #capabilities: Capabilities | undefined;
   #hasClaimed = false;
+  #stuckHandlers: StuckReport | undefined;
   /** Aborts when the registration has to change. */
   #registrationOutdated = new AbortController();
 
@@ -112,6 +114,12 @@ export class WorkerApi {
     return (await this.transport.send(call, monotonicNow() + POLL_MS, this.exiting)) as StopList;
   }
 
+  reportStuckHandlers(report: StuckReport | undefined): void {
+    if (report?.slots === this.#stuckHandlers?.slots && report?.job === this.#stuckHandlers?.job) return;
+    this.#stuckHandlers = report;
+    this.#registrationOutdated.abort();
+  }
+
   /** Keeps the worker listed in `raftq worker list` until it exits. Claims work without a registration. */
   async stayRegistered(): Promise<void> {
     const { concurrency, queues, kinds } = this.settings;
@@ -119,7 +127,8 @@ export class WorkerApi {
     while (!this.exiting.aborted) {
       this.#registrationOutdated = new AbortController();
       const declarations = this.capabilities.declarations ? { queues, kinds } : {};
-      const body = JSON.stringify({ ...entry, ...declarations, ttl_ms: REGISTRATION_TTL_MS });
+      const metadata = this.#stuckHandlers && { stuck_handlers: this.#stuckHandlers };
+      const body = JSON.stringify({ ...entry, ...declarations, metadata, ttl_ms: REGISTRATION_TTL_MS });
       // Aborting the request could let the registration arrive after its removal.
       const response = await this.#sendOptional(new Call("PUT", this.#workerPath, { body }));
       const intervalMs = response === undefined ? REGISTRATION_RETRY_MS : REGISTRATION_TTL_MS / 3;

@@ -25,6 +25,7 @@ const OPTION_NAMES: readonly (keyof WorkerOptions)[] = [
   "pendingWorkTimeoutMs",
   "historyCacheBytes",
   "contactTimeoutMs",
+  "exitWhenStuckMs",
   "onReady",
   "onError",
   "onFailed",
@@ -34,6 +35,7 @@ const DEFAULT_GRACE_MS = 5_000;
 const DEFAULT_PENDING_WORK_TIMEOUT_MS = 30_000;
 const DEFAULT_HISTORY_CACHE_BYTES = 64 * 1024 * 1024;
 const DEFAULT_CONTACT_TIMEOUT_MS = 30_000;
+const CONSOLE_CODES = ["contact_lost", "contact_restored", "handler_stuck"];
 
 export interface WorkerOptions {
   /** How many jobs run concurrently. Defaults to 1. */
@@ -62,6 +64,11 @@ export interface WorkerOptions {
   historyCacheBytes?: number | undefined;
   /** How long an outage lasts before `onError` receives the code `contact_lost`. Defaults to 30,000. */
   contactTimeoutMs?: number | undefined;
+  /**
+   * Ends the process once handlers that ignore their signals have occupied all slots, or blocked the event loop, for this
+   * long, so that its supervisor restarts it. By default, the worker only reports such handlers.
+   */
+  exitWhenStuckMs?: number | undefined;
   /** Called once per run, when the cluster has accepted the worker's first claim. Use it for a readiness probe. */
   onReady?: (() => void) | undefined;
   /** Receives the problems that the worker recovers from, such as an outage. Defaults to `process.emitWarning`. */
@@ -175,6 +182,7 @@ export class Worker {
         removeOnSuccess: options.removeOnSuccess ?? false,
         timeoutMs: this.#owner.client.api.timeoutMs,
         contactTimeoutMs: options.contactTimeoutMs ?? DEFAULT_CONTACT_TIMEOUT_MS,
+        exitWhenStuckMs: options.exitWhenStuckMs ?? Infinity,
         handoff: Handoff.allocate(),
       },
       client: this.#owner.client,
@@ -193,7 +201,7 @@ export class Worker {
 
 function logProblem(error: RaftqError): void {
   // Applications often suppress warnings, but must hear that a worker does nothing.
-  if (error.code === "contact_lost" || error.code === "contact_restored") console.error("raftq: %s", error.message);
+  if (CONSOLE_CODES.includes(error.code)) console.error("raftq: %s", error.message);
   else process.emitWarning(error);
 }
 
@@ -212,7 +220,7 @@ function checkOptions(options: WorkerOptions): void {
   checkRange("graceMs", graceMs, 0, Infinity);
   checkRange("abortTimeoutMs", abortTimeoutMs, 0, Infinity);
   checkRange("heartbeatMs", heartbeatMs, 10, Infinity);
-  for (const name of ["pendingWorkTimeoutMs", "historyCacheBytes", "contactTimeoutMs"] as const) {
+  for (const name of ["pendingWorkTimeoutMs", "historyCacheBytes", "contactTimeoutMs", "exitWhenStuckMs"] as const) {
     checkRange(name, options[name] ?? 0, 0, Infinity);
   }
   if (queues !== undefined && (!Array.isArray(queues) || queues.length === 0)) {

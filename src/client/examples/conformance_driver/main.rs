@@ -25,7 +25,7 @@ struct Envelope {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    tracing::subscriber::set_global_default(tracing_subscriber::registry().with(output::ContactEvents))?;
+    tracing::subscriber::set_global_default(tracing_subscriber::registry().with(output::LogEvents))?;
     // The `block` handler occupies one of these threads.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(4).enable_all().build()?;
     let result = runtime.block_on(run());

@@ -9,14 +9,18 @@ use tracing_subscriber::{Layer, layer::Context};
 #[derive(Serialize)]
 pub struct DriverError(ErrorBody);
 
-/// Turns the worker's log records about its contact with the cluster into events.
-pub struct ContactEvents;
+/// Turns the worker's log records about its contact with the cluster and its stuck handlers into events.
+pub struct LogEvents;
 
-impl<S: Subscriber> Layer<S> for ContactEvents {
+impl<S: Subscriber> Layer<S> for LogEvents {
     fn on_event(&self, event: &Event<'_>, _context: Context<'_, S>) {
         if event.metadata().target() == "raftq_client::worker::contact" {
             let is_lost = *event.metadata().level() == Level::ERROR;
             emit(json!({ "event": if is_lost { "contact_lost" } else { "contact_restored" } }));
+        } else if event.metadata().target() == "raftq_client::worker::stuck"
+            && event.fields().any(|field| field.name() == "job")
+        {
+            emit(json!({ "event": "handler_stuck" }));
         }
     }
 }

@@ -48,9 +48,19 @@ pub enum Request {
     Retry { job: JobId, from_step: String },
     GroupResults { group: String },
     Schedule { name: String, cron: String, job: Job },
-    Work { queue: String, slots: u32, grace_ms: u64, pending_work_ms: Option<u64>, contact_ms: Option<u64> },
+    Work(WorkerSettings),
     Simulate { job: Job },
     Stop,
+}
+
+#[derive(Deserialize)]
+pub struct WorkerSettings {
+    queue: String,
+    slots: u32,
+    grace_ms: u64,
+    pending_work_ms: Option<u64>,
+    contact_ms: Option<u64>,
+    exit_when_stuck_ms: Option<u64>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -121,7 +131,14 @@ impl Driver {
             Request::Schedule { name, cron, job } => {
                 self.client?.set_schedule(&name, Schedule::cron(&cron, job.into())).await?;
             }
-            Request::Work { queue, slots, grace_ms, pending_work_ms, contact_ms } => {
+            Request::Work(WorkerSettings {
+                queue,
+                slots,
+                grace_ms,
+                pending_work_ms,
+                contact_ms,
+                exit_when_stuck_ms,
+            }) => {
                 let grace_period = Duration::from_millis(grace_ms);
                 let mut worker = handlers::worker(self.client?).queue(&queue).slots(slots).grace_period(grace_period);
                 if let Some(ms) = pending_work_ms {
@@ -129,6 +146,9 @@ impl Driver {
                 }
                 if let Some(ms) = contact_ms {
                     worker = worker.contact_timeout(Duration::from_millis(ms));
+                }
+                if let Some(ms) = exit_when_stuck_ms {
+                    worker = worker.exit_when_stuck(Duration::from_millis(ms));
                 }
                 tokio::spawn(async move {
                     emit(match worker.run_until(self.stop.cancelled()).await {

@@ -20,6 +20,7 @@ mod job_slot;
 mod lease;
 mod session;
 mod stops;
+mod stuck;
 mod summary;
 mod supervisor;
 mod task;
@@ -71,6 +72,7 @@ pub struct Worker {
     stop_timeout: Option<Duration>,
     pending_work_timeout: Duration,
     contact_timeout: Duration,
+    exit_when_stuck: Option<Duration>,
     history_cache_bytes: usize,
     handlers: BTreeMap<Arc<str>, Handler>,
     duplicate_kind: Option<&'static str>,
@@ -90,6 +92,7 @@ impl Worker {
             stop_timeout: None,
             pending_work_timeout: PENDING_WORK_TIMEOUT_DEFAULT,
             contact_timeout: CONTACT_TIMEOUT_DEFAULT,
+            exit_when_stuck: None,
             history_cache_bytes: HISTORY_CACHE_BYTES_DEFAULT,
             handlers: BTreeMap::new(),
             duplicate_kind: None,
@@ -135,6 +138,12 @@ impl Worker {
     /// Sets how long the cluster can be unavailable before the worker logs an error. The default is 30 s.
     pub fn contact_timeout(self, contact_timeout: Duration) -> Self {
         Self { contact_timeout, ..self }
+    }
+
+    /// Ends the process with status 1 once handlers that ignore their interruption have left no usable slot for this long,
+    /// so that its supervisor restarts it. By default, the worker only reports such handlers.
+    pub fn exit_when_stuck(self, delay: Duration) -> Self {
+        Self { exit_when_stuck: Some(delay), ..self }
     }
 
     /// Limits the memory for the steps of suspended workflows, which the worker otherwise fetches again for each replay.

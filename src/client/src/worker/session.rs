@@ -12,10 +12,11 @@ use raftq_api::{
     Capabilities, ClaimRequest, WorkerRef, WorkerRequest,
     endpoints::{EnterWorker, RemoveWorker},
 };
+use serde_json::{Map, json};
 use tokio::{
     runtime::Handle,
     sync::{Notify, Semaphore, watch},
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -25,6 +26,7 @@ use super::{
     contact,
     lease::LeaseStatus,
     stops::{self, StopList},
+    stuck::{self, StuckHandlers},
     workflow::HistoryCache,
 };
 use crate::{Client, ClientError, batcher::Batcher, request::millis};
@@ -49,6 +51,7 @@ pub(super) struct Session {
     pub attempts: TaskTracker,
     /// The attempts whose handlers are running.
     pub handlers: TaskTracker,
+    pub stuck_handlers: StuckHandlers,
     pub stops: watch::Sender<StopList>,
     /// Notified after each response that can change the capabilities or grant jobs.
     pub responded: Notify,
@@ -61,6 +64,7 @@ pub(super) struct Session {
     capabilities: watch::Sender<Capabilities>,
     histories: Mutex<HistoryCache>,
     contact_timeout: Duration,
+    exit_when_stuck: Option<Duration>,
     slot_count: u32,
     grace_period: Duration,
 }
@@ -91,6 +95,7 @@ impl Session {
             lease_calls: Batcher::default(),
             attempts: TaskTracker::new(),
             handlers: TaskTracker::new(),
+            stuck_handlers: StuckHandlers::new(worker.slots),
             stops: watch::Sender::default(),
             responded: Notify::new(),
             stop_timeout: worker.stop_timeout,
@@ -100,6 +105,7 @@ impl Session {
             capabilities: watch::Sender::default(),
             histories: Mutex::new(HistoryCache::new(worker.history_cache_bytes)),
             contact_timeout: worker.contact_timeout,
+            exit_when_stuck: worker.exit_when_stuck,
             slot_count: worker.slots,
             grace_period: worker.grace_period,
         }))
@@ -107,14 +113,15 @@ impl Session {
 
     pub async fn run(self: Arc<Self>) -> Result<(), ClientError> {
         let result = tokio::select! {
-            result = self.work() => result,
+            result = self.work() => Some(result),
+            () = self.stuck_handlers.exit_due(self.exit_when_stuck) => None,
             never = self.interrupt_after_grace_period() => match never {},
             never = stops::watch(&self) => match never {},
             never = contact::watch(&self.client, self.contact_timeout) => match never {},
             never = self.stay_registered() => match never {},
         };
         self.unregister().await;
-        result
+        result.unwrap_or_else(|| stuck::exit_process())
     }
 
     pub fn worker_id(&self) -> String {
@@ -180,12 +187,19 @@ impl Session {
             let declares = self.capabilities().declarations;
             registration.queues = self.claim.queues.clone().filter(|_| declares);
             registration.kinds = self.claim.kinds.clone().filter(|_| declares);
+            let stuck = self.stuck_handlers.report();
+            registration.metadata = stuck.map(|stuck| Map::from_iter([("stuck_handlers".to_owned(), json!(stuck))]));
+
             let call = self.client.endpoint(EnterWorker(self.worker_id())).body(&registration);
             if let Err(error) = call.execute().await {
                 tracing::warn!(%error, "cannot register the worker");
             }
-            let changed = capabilities.wait_for(|capabilities| capabilities.declarations != declares);
-            drop(timeout(REGISTRATION_TTL / 3, changed).await);
+
+            tokio::select! {
+                _changed = capabilities.wait_for(|capabilities| capabilities.declarations != declares) => {}
+                () = self.stuck_handlers.wait_until(|report| report != stuck) => {}
+                () = sleep(REGISTRATION_TTL / 3) => {}
+            }
         }
     }
 

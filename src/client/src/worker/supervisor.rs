@@ -15,6 +15,7 @@ use super::{
     lease::{self, LeaseError},
     session::Session,
     stops::StopRequest,
+    stuck::STUCK_AFTER_GRACE,
     workflow,
 };
 
@@ -56,6 +57,7 @@ impl Supervisor {
             never = workflow::follow_waits(&self.session, &self.task) => match never {},
             never = slot.serve(&self.session, self.task.workflow()) => match never {},
             never = self.enforce_time_limit() => match never {},
+            never = self.report_if_stuck() => match never {},
             // A handler that still runs must not be released, so its lease is left to expire.
             () = outlasts_shutdown => Err(LeaseError::Abandoned),
         }
@@ -162,6 +164,17 @@ impl Supervisor {
             } => {}
         }
         self.overdue.cancel();
+    }
+
+    async fn report_if_stuck(&self) -> Infallible {
+        self.overdue.cancelled().await;
+        let report = async {
+            sleep(STUCK_AFTER_GRACE).await;
+            self.task.workflow().wait_for_held_slot().await;
+            let Session { stuck_handlers, application_runtime, .. } = &*self.session;
+            stuck_handlers.track(self.task.id(), self.task.lease(), application_runtime).await
+        };
+        Box::pin(report).await
     }
 
     fn grace_period(&self, reason: Interrupt) -> Duration {

@@ -29,6 +29,7 @@ from .._transport.session import Session, SessionClosed
 from .._wire.request import to_json
 from ..errors import ApiError, Error
 from ._main_thread import get_interruptibly
+from ._stuck import StuckMonitor
 from .gpus import Gpus
 from .heartbeat import Heartbeat
 from .lease_keeper import PAUSE_S, TRANSIENT_CODES, LeaseKeeper
@@ -65,6 +66,7 @@ class WorkerOptions(TypedDict, total=False):
     pending_work_timeout: float
     history_cache_mb: float
     contact_timeout: float
+    exit_when_stuck: float | None
 
 
 class Worker:
@@ -101,6 +103,7 @@ class Worker:
         pending_work_timeout: float = PENDING_WORK_S,
         history_cache_mb: float = HISTORY_CACHE_MB,
         contact_timeout: float = CONTACT_TIMEOUT_S,
+        exit_when_stuck: float | None = None,
     ) -> None:
         if not 1 <= slots <= SLOTS_MAX:
             raise ValueError(f"invalid slots {slots}: expected 1 to {SLOTS_MAX}")
@@ -164,6 +167,7 @@ class Worker:
         self._stop_watcher = StopWatcher(
             client.session(), self.name, partial(self._supports, "stop_requests"), self._lease_keeper.renew
         )
+        self._stuck = StuckMonitor(self, self._heartbeat, lambda: self._stop_watcher.tasks, exit_when_stuck)
         self._pipeline = Pipeline()
         #: Fills the slots of tasks that are waiting for other jobs.
         self.lender = Lender(self, client.session(), self._claim["queues"])
@@ -186,6 +190,7 @@ class Worker:
             self._heartbeat.enter(self.name, **self._registration)
         if not self._in_processes:
             self._free.put(self.slots)
+            self._stuck.start()
         self._lease_keeper.start()
         self._claims.start()
         self._stop_watcher.start()
@@ -205,6 +210,7 @@ class Worker:
             if self._rejection is not None:
                 raise self._rejection
             raise StopIteration
+        task.is_taken = True
         return task
 
     def _take(self) -> Task | None:
@@ -373,6 +379,7 @@ class Worker:
             if self._claims.ident is not None:
                 self._finish()
         finally:
+            self._stuck.close()
             self._nodes.remove_monitor(self._contact)
             self._signals.restore()
 

@@ -134,6 +134,17 @@ def cancel_remaining_tasks() -> None:
         loop.run_until_complete(asyncio.wait(tasks, timeout=CANCEL_WAIT_S))
 
 
+def probe_shared_loop() -> threading.Event:
+    """Returns an event that is set once the loop that new jobs would use has turned."""
+    turned = threading.Event()
+    shared = next((loop for loop in _process_loops().threads if not loop.is_blocked), None)
+    if shared is None:
+        turned.set()
+    else:
+        shared.loop.call_soon_threadsafe(turned.set, context=contextvars.Context())
+    return turned
+
+
 @contextmanager
 def blocking() -> Iterator[None]:
     """Marks a synchronous wait for another job. If the caller is blocking the shared loop, new jobs use a different loop."""

@@ -24,6 +24,7 @@ class Heartbeat:
     def __init__(self, client: WorkerClient) -> None:
         self._client = client
         self._entries: dict[str, dict[str, Any]] = {}
+        self._metadata: dict[str, object] = {}
         self._changed = threading.Event()
         self._closed = False
         self._thread: threading.Thread | None = None
@@ -36,6 +37,12 @@ class Heartbeat:
             self._thread = threading.Thread(target=self._renew, name="raftq registry", daemon=True)
             self._thread.start()
 
+    def set_metadata(self, key: str, value: object) -> None:
+        """Adds a key to the `metadata` of every registration, or removes it if `value` is `None`."""
+        if self._metadata.get(key) != value:
+            self._metadata = {name: item for name, item in {**self._metadata, key: value}.items() if item is not None}
+            self._changed.set()
+
     def close(self) -> None:
         """Removes the registrations."""
         self._closed = True
@@ -47,7 +54,8 @@ class Heartbeat:
         while not self._closed:
             self._changed.clear()
             for name, entry in list(self._entries.items()):
-                self._try(_legacy.register_worker, self._client, name, entry)
+                metadata = {"metadata": {**entry.get("metadata", {}), **self._metadata}} if self._metadata else {}
+                self._try(_legacy.register_worker, self._client, name, {**entry, **metadata})
             self._changed.wait(TTL_S / 3)
         for name in self._entries:
             self._try(self._client.remove_worker, name)

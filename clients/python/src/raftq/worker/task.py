@@ -93,6 +93,7 @@ class Task(TaskUpdates):
         "is_borrowed",
         "is_removed",
         "is_revoked",
+        "is_taken",
         "lease",
         "left",
         "reporting",
@@ -119,6 +120,8 @@ class Task(TaskUpdates):
         self.gone = False
         #: Whether the cluster has ended the lease, so that it would also reject an outcome.
         self.is_revoked = False
+        #: Whether a loop over the worker has received the task.
+        self.is_taken = False
         self.stop = StopState(claimed)
         #: Whether the task runs in a lent slot, which a regular claim must not refill.
         self.is_borrowed = False

@@ -48,6 +48,9 @@ class WaitingRuns(SlotLender):
     def lent_slots(self) -> int:
         return len(self._lent)
 
+    def has_lent_slot(self, task: Task) -> bool:
+        return task in self._runs
+
     def lend(self, task: Task) -> LoanAnswer:
         if self._extra_runner is None:
             return "unsupported"

@@ -88,6 +88,11 @@ impl Workflow {
         self.wait_until(|demand| demand.slot != SlotState::Held).await;
     }
 
+    /// Completes when the run has a slot, which is immediately unless it has lent its slot.
+    pub async fn wait_for_held_slot(&self) {
+        self.wait_until(|demand| demand.slot == SlotState::Held).await;
+    }
+
     /// Completes when the run needs a slot back.
     pub async fn wait_for_slot_request(&self) {
         self.wait_until(|demand| matches!(demand.slot, SlotState::WantedSince(_))).await;
