@@ -31,6 +31,7 @@ class Promise(Enum):
     FUNCTION_ROUTING = "Function routing"
     START_DEADLINES = "Start deadlines"
     VISIBLE_HOLDERS = "Visible lease holders"
+    EXPLAINED_WAITS = "Explained waits"
     VISIBLE_RUNS = "Visible runs"
     ONE_VOCABULARY = "One vocabulary"
     ATOMIC_DEPLOYS = "Atomic deploys"
