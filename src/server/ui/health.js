@@ -52,7 +52,8 @@ function withLinks(problem) {
 function remedyHref({ code, queue, job }) {
   if (job) return href(`jobs/${job}`);
   if (code === "buried") return href("jobs", { state: "failed" });
-  if (["no_worker", "pool_off", "worker_trouble", "worker_stuck", "gpu_suspected"].includes(code)) return href("workers");
+  if (["no_worker", "pool_off", "worker_trouble", "worker_stuck", "gpu_suspected"].includes(code))
+    return href("workers");
   if (queue) return queueHref(queue);
   return href(["queue_paused", "all_paused"].includes(code) ? "queues" : "cluster");
 }
