@@ -148,8 +148,8 @@ func (c *Client) sendBatch(ctx context.Context, batch *Batch) ([]SubmitResult, e
 		return nil, err
 	}
 	results := make([]SubmitResult, len(response.Results))
-	for index, result := range response.Results {
-		results[index] = c.toSubmitResult(result)
+	for index := range response.Results {
+		results[index] = c.toSubmitResult(response.result(index))
 	}
 	if batch.Atomic {
 		return results, atomicFailure(results)
@@ -202,6 +202,9 @@ func (c *Client) toSubmitResult(r itemResult) SubmitResult {
 	}
 	for _, difference := range r.LimitDifferences {
 		c.limitWarnings.log(c.transport.logger, difference)
+	}
+	if r.hasFailed {
+		c.holderWarnings.log(c.transport.logger, r.ID)
 	}
 	// Older nodes report no outcome.
 	fallback := OutcomeCreated

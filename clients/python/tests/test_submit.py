@@ -5,13 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import datetime
-from typing import Any
 
 import pytest
 from fake_node import Mock, refusal
 
 import raftq
-from raftq import aio
 from raftq.spec import Spec
 
 
@@ -60,31 +58,15 @@ def test_submit_rejected_by_cluster_limit_is_not_retried(mock: Mock, monkeypatch
     assert len(mock.requests) == 1
 
 
-def test_submit_absorbed_by_failed_job_warns(
-    client: raftq.Client, queue: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("raftq._duplicates.RECHECK_S", 0)
-    monkeypatch.setattr("raftq._duplicates.TIMEOUT_S", 60)
+def test_submit_absorbed_by_failed_job_warns(client: raftq.Client, queue: str, caplog: pytest.LogCaptureFixture) -> None:
     spec: Spec = {"queue": queue, "body": "x", "unique": queue}
     job = client.submit(**spec)
     client.submit(**spec)
-    assert caplog.messages == []
-
-    async def submit_async() -> None:
-        async with aio.Client(client.servers) as async_client:
-            await async_client.submit(**spec)
-
     with client.worker(queue) as worker:
         next(worker).fail("broken")
+    client.submit(**spec, on_conflict="keep")
+    assert "unique key" not in caplog.text
+
     client.submit(**spec)
-    asyncio.run(submit_async())
-    assert caplog.text.count(f"job {job.id} has failed and still holds the unique key") == 2
 
-
-@pytest.mark.parametrize(("outcome", "policy", "reads"), [("created", None, 0), ("existing", "keep", 0), ("existing", None, 1)])
-def test_submit_reads_only_a_duplicate_and_ignores_the_error(mock: Mock, outcome: str, policy: Any, reads: int) -> None:
-    result = {"ok": True, "id": 7, "existed": outcome == "existing", "outcome": outcome}
-    mock.otherwise = lambda request: (200, {"results": [result]}) if request.method == "POST" else refusal("forbidden", 403)
-    with raftq.Client(mock.address) as client:
-        assert [client.submit(body="x", unique="k", on_conflict=policy).id for _ in range(2)] == [7, 7]
-    assert [request.method for request in mock.requests].count("GET") == reads
+    assert f"job {job.id} has failed and still holds the unique key" in caplog.text

@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import itertools
 import logging
+import time
 import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -23,6 +24,7 @@ WAIT_MS_MAX = 60_000
 PAGE = 1000
 # The number of distinct limit warnings to remember, so that each is logged only once.
 WARNINGS_REMEMBERED = 1024
+HOLDER_WARNING_PERIOD_S = 10.0
 
 
 class Submitted(tuple[int, bool]):
@@ -80,14 +82,12 @@ def _batch(specs: Iterable[Mapping[str, Any]], atomic: bool, once: bool) -> Requ
 
 
 def _only_result(response: Fields) -> Submitted:
-    for warning in response.get("warnings", ()):
-        _warn_once(warning)
+    _log_warnings(response)
     return _submitted(response["results"][0])
 
 
 def _results(response: Fields) -> list[Submitted | ApiError]:
-    for warning in response.get("warnings", ()):
-        _warn_once(warning)
+    _log_warnings(response)
     return [_submitted_or_error(result) for result in response["results"]]
 
 
@@ -97,6 +97,23 @@ def _submitted(result: Fields) -> Submitted:
     submitted = Submitted((result["id"], result["existed"]))
     submitted.result = result
     return submitted
+
+
+def _log_warnings(response: Fields) -> None:
+    for warning in response.get("warnings", ()):
+        _warn_once(warning)
+    for job_id in response.get("failed_holders", ()):
+        _warn_of_failed_holder(job_id, time.monotonic() // HOLDER_WARNING_PERIOD_S)
+
+
+@functools.lru_cache(WARNINGS_REMEMBERED)
+def _warn_of_failed_holder(job_id: int, _period: float) -> None:
+    """The period is part of the cache's key, so a burst of duplicates shares one warning."""
+    logger.warning(
+        "no job was submitted: job %(id)s has failed and still holds the unique key; "
+        "run `raftq retry %(id)s`, or choose another on_conflict policy",
+        {"id": job_id},
+    )
 
 
 @functools.lru_cache(WARNINGS_REMEMBERED)

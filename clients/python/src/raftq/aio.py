@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from . import _endpoints as endpoints
 from ._batching.queue import is_mergeable
 from ._batching.tasks import TaskBatcher
-from ._duplicates import warn_if_failed_async
 from ._endpoints import BulkResult
 from ._legacy_calls import acall_with_fallback, may_need_fallback
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
@@ -202,7 +201,7 @@ class Client(PicklableClient):
             submitted = await self._loop_state().batcher.submit(encodable, self.timeout)
         else:
             submitted = await self.call(endpoints.submit(encodable).with_key(idempotency_key))
-        return await warn_if_failed_async(self, encodable, self._submitted(submitted))
+        return self._submitted(submitted)
 
     async def submit_all(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job]:
         """Submits up to 10,000 jobs atomically.

@@ -13,7 +13,6 @@ from . import _endpoints as endpoints
 from ._base_client import BaseClient, flush_deferred_jobs
 from ._batching.queue import is_mergeable
 from ._batching.threads import ThreadBatcher
-from ._duplicates import warn_if_failed
 from ._endpoints import BulkResult
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
 from ._pickling import PicklableClient
@@ -116,8 +115,8 @@ class Client(BaseClient, PicklableClient):
         flush_deferred_jobs.get()()  # Another thread might send this job.
         self._reset_after_fork()
         if idempotency_key is None and self._is_remote and not self._batcher.is_reentered and is_mergeable(encodable):
-            return warn_if_failed(self, encodable, self._submitted(self._batcher.submit(encodable, self.timeout)))
-        return warn_if_failed(self, encodable, self._submitted(self.call(endpoints.submit(encodable).with_key(idempotency_key))))
+            return self._submitted(self._batcher.submit(encodable, self.timeout))
+        return self._submitted(self.call(endpoints.submit(encodable).with_key(idempotency_key)))
 
     def _wait_for_jobs(self, jobs: Sequence[Job], timeout: float | None) -> None:
         """Waits for all jobs to succeed, and raises the error of the first job that doesn't."""

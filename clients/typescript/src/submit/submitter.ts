@@ -16,7 +16,6 @@ import {
   type Submission,
   type SubmitMiddleware,
 } from "./draft.js";
-import { DuplicateWarnings } from "./duplicate-warnings.js";
 import { readSubmission } from "./response.js";
 import { SubmitWarnings } from "./warnings.js";
 
@@ -40,12 +39,10 @@ interface BatchItem {
 export class Submitter {
   readonly middleware: SubmitMiddleware[] = [];
   readonly #batcher: SubmitBatcher;
-  readonly #duplicateWarnings: DuplicateWarnings;
   readonly #warnings = new SubmitWarnings();
 
   constructor(private readonly api: Api) {
     this.#batcher = new SubmitBatcher(api.transport, api.timeoutMs);
-    this.#duplicateWarnings = new DuplicateWarnings(api);
   }
 
   submit<Result>(request: JobRequest<Result>, settings: WriteSettings): Promise<Job<Result>> {
@@ -58,9 +55,6 @@ export class Submitter {
           ? [await this.#batcher.submit(spec, settings.signal)]
           : ((await this.#post(`{"jobs":[${spec}]}`, 1, settings)) as [SubmitResult]);
       if (!result.ok) throw errorFromWire(result.error);
-
-      const policy = draft.spec?.on_conflict ?? draft.onConflict;
-      if (result.outcome === "existing" && policy !== "keep") await this.#duplicateWarnings.check(result.id);
       return this.#toJob<Result>(result);
     });
   }

@@ -324,6 +324,9 @@ super::messages! {
         /// Advice for people, such as that the pool may restart a long command. Omitted if empty.
         #[cfg_attr(test, schemars(transform = schema::list_marker))]
         pub warnings: Option<Vec<String>>,
+        /// The existing jobs among the results that have failed, so that nothing runs until someone retries them. A spec
+        /// whose `on_conflict` is explicitly `keep` is not reported. Omitted if empty.
+        pub failed_holders: Vec<JobId>,
     }
 }
 

@@ -45,6 +45,8 @@ pub(crate) struct Submitted {
 #[derive(Deserialize)]
 struct SubmitResponse {
     results: Vec<ItemResult>,
+    #[serde(default)]
+    failed_holders: Vec<JobId>,
 }
 
 #[derive(Deserialize)]
@@ -156,6 +158,9 @@ impl Client {
         let response: SubmitResponse = call.fetch().await?;
         for difference in response.results.iter().flat_map(|result| &result.limit_differences) {
             self.shared.limit_warnings.log(difference);
+        }
+        for id in response.failed_holders {
+            self.shared.holder_warnings.log(id);
         }
         Ok(response.results.into_iter().map(ItemResult::into_result).collect())
     }

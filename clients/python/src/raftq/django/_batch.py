@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple, cast
 
 from .._batching.queue import BYTES_MAX, JOB_ERRORS, JOBS_MAX, is_mergeable
-from .._duplicates import warn_of_failed
 from .._wire.rejections import rejects_policy
 from .._wire.request import to_json
 from ..client import Client
@@ -60,17 +59,14 @@ class BatchSubmitter:
             self._errors.extend([error] * len(batch))
             return []
 
-        accepted = []
         remaining = []
         for job, result in zip(batch, results):
             if not isinstance(result, ApiError):
-                accepted.append((job.spec, result))
                 self._notify(job)
             elif rejects_policy(result):
                 remaining.append(job)
             else:
                 self._errors.append(result)
-        warn_of_failed(self._client, accepted)
         return remaining
 
     def _submit_alone(self, job: CommittedJob) -> None:

@@ -9,7 +9,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, cast
 
 from .. import _endpoints as endpoints
-from .._duplicates import is_muted
 from .._transport.clock import now
 from .._wire.rejections import rejects_policy
 from .._wire.request import segment, to_json
@@ -50,11 +49,7 @@ class UniqueCallSubmitter:
                 if not rejects_policy(error):
                     raise
 
-        before = is_muted.set(True)
-        try:
-            job = self._client.submit(**cast("Any", spec))
-        finally:
-            is_muted.reset(before)
+        job = self._client.submit(**cast("Any", spec))
 
         # The first rejection might have concerned another feature, so only a success shows that the policy was the cause.
         if now() >= self._emulates_until:

@@ -9,6 +9,8 @@ use raftq_api::{LimitDifference, SubmitResult, full::SubmitAnswer};
 pub struct IgnoredSettings {
     /// The existing jobs that were not updated, by the fields that differ.
     jobs: BTreeMap<Vec<Box<str>>, Vec<u64>>,
+    /// The existing jobs that have failed, and that the submission did not retry.
+    failed_holders: BTreeSet<u64>,
     /// The warnings that each request would repeat, such as about limit groups that already have other limits.
     messages: BTreeSet<String>,
 }
@@ -26,6 +28,7 @@ impl IgnoredSettings {
 
     pub fn add_warnings(&mut self, response: &SubmitAnswer) {
         self.messages.extend(response.warnings.iter().flatten().cloned());
+        self.failed_holders.extend(response.failed_holders.iter().map(|id| id.0));
     }
 
     pub fn warnings(&self) -> impl Iterator<Item = String> {
@@ -38,7 +41,13 @@ impl IgnoredSettings {
                 }
             }
         });
-        jobs.chain(self.messages.iter().cloned())
+        let failed = self.failed_holders.first().map(|id| match self.failed_holders.len() - 1 {
+            0 => format!("job {id} has failed and still holds its unique key, so it does not run"),
+            more => {
+                format!("job {id} and {more} more have failed and still hold their unique keys, so they do not run")
+            }
+        });
+        jobs.chain(failed).chain(self.messages.iter().cloned())
     }
 }
 

@@ -265,7 +265,9 @@ async fn send(context: &CliContext, mut spec: JobSpec, once: bool) -> Result<Sub
     let request = JobBatch { jobs: vec![spec], once, ..JobBatch::default() };
     let response: SubmitAnswer =
         context.request(SubmitJobs).map_call(from_running_job).extended_body(&request).send_as().await?;
-    response.warnings.iter().flatten().for_each(|warning| context.output.note(warning));
+    let mut ignored = IgnoredSettings::default();
+    ignored.add_warnings(&response);
+    ignored.warnings().for_each(|warning| context.output.note(&warning));
     Ok(response.results.into_iter().next().unwrap_or_default())
 }
 
