@@ -1,6 +1,7 @@
 package raftq
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -108,36 +109,53 @@ func (j *Job[R]) Wait(ctx context.Context) (R, error) {
 	return result, nil
 }
 
-// Info returns the job's current state.
-func (j *Job[R]) Info(ctx context.Context) (*JobInfo, error) { return j.client.JobInfo(ctx, j.ID) }
+// Info returns the current state of the job, or of its latest continuation. [Client.JobInfo] reads one job of a chain.
+func (j *Job[R]) Info(ctx context.Context) (*JobInfo, error) {
+	record, err := followContinuations(ctx, j.ID, j.client.readJob)
+	if err != nil {
+		return nil, err
+	}
+	return record.toInfo(), nil
+}
 
 // Cancel cancels the job. See [Client.Cancel].
 func (j *Job[R]) Cancel(ctx context.Context) error { return j.client.Cancel(ctx, j.ID) }
 
 // Wait is the untyped form of [Job.Wait]. A [*JobError] comes with the job's final state.
 func (c *Client) Wait(ctx context.Context, id int64) (*JobInfo, error) {
-	record, err := c.waiter.wait(ctx, id)
-	for err == nil && record.ContinuedAs != 0 {
-		id = record.ContinuedAs
-		record, err = c.waiter.wait(ctx, id)
-	}
+	record, err := followContinuations(ctx, id, c.waiter.wait)
 	if err != nil {
 		return nil, err
 	}
 	info := record.toInfo()
 	if info.Status != StatusSuccess {
-		return info, &JobError{JobID: id, Status: info.Status, Reason: info.FailReason, Message: info.Error, Summary: info.Summary}
+		return info, &JobError{JobID: info.ID, Status: info.Status, Reason: info.FailReason, Message: info.Error, Summary: info.Summary}
 	}
 	return info, nil
 }
 
 // JobInfo returns the current state of a job.
 func (c *Client) JobInfo(ctx context.Context, id int64) (*JobInfo, error) {
-	var record jobRecord
-	if err := c.Do(ctx, http.MethodGet, fmt.Sprintf("/v1/jobs/%d", id), nil, &record); err != nil {
+	record, err := c.readJob(ctx, id)
+	if err != nil {
 		return nil, err
 	}
 	return record.toInfo(), nil
+}
+
+func (c *Client) readJob(ctx context.Context, id int64) (*jobRecord, error) {
+	var record jobRecord
+	err := c.Do(ctx, http.MethodGet, fmt.Sprintf("/v1/jobs/%d", id), nil, &record)
+	return &record, err
+}
+
+// followContinuations returns the latest job of a workflow. Older nodes report only the next job of the chain.
+func followContinuations(ctx context.Context, id int64, read func(context.Context, int64) (*jobRecord, error)) (*jobRecord, error) {
+	record, err := read(ctx, id)
+	for err == nil && record.ContinuedAs != 0 {
+		record, err = read(ctx, cmp.Or(record.LatestJob, record.ContinuedAs))
+	}
+	return record, err
 }
 
 // JobLog returns the stored log lines of a job, oldest first.
@@ -214,6 +232,7 @@ type jobRecord struct {
 	Progress          json.RawMessage
 	FailReason        string `json:"fail_reason"`
 	ContinuedAs       int64  `json:"continued_as"`
+	LatestJob         int64  `json:"latest_continuation"`
 	ReceivedAt        int64  `json:"received_at"`
 	StartedAt         int64  `json:"started_at"`
 	EndedAt           int64  `json:"ended_at"`

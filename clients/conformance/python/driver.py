@@ -67,6 +67,9 @@ def call(client: raftq.Client, request: Json) -> Json:
             return {"results": [describe_submission(job) for job in submit(request["jobs"], once=request["once"])]}
         case "get":
             return {"status": client.job(request["job"]).status}
+        case "follow":
+            pending: raftq.Pending[object] = raftq.Pending(raftq.Job(client, request["job"]))
+            return {"state": pending.state}
         case "wait":
             return {"result": client.job(request["job"]).wait(request["timeout_ms"] / 1000).result}
         case "cancel":

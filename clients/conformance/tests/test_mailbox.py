@@ -2,6 +2,7 @@
 
 import pytest
 
+from runner.messages import Json
 from runner.polling import PATIENCE_S
 from runner.scenario import Scenario
 from runner.workflows import enqueue, send_signal
@@ -21,15 +22,36 @@ def test_unread_signal_with_a_spec_goes_to_a_successor(scenario: Scenario) -> No
     assert len(scenario.jobs()) == 2
 
 
-def test_wait_for_a_result_follows_a_continuation(scenario: Scenario) -> None:
-    job_id = enqueue(scenario)
-    claim = {"worker": {"id": scenario.queue}, "queues": [scenario.queue], "kinds": ["workflow"], "start": True}
-    (grant,) = scenario.cluster.request("POST", "/v1/claim", claim | {"steps": True, "step_outcomes": True})["jobs"]
-    finish = {"job": job_id, "lease": grant["lease"], "do": "finish", "outcome": "success", "receipt": {}}
-    continuation = finish | {"continue_as": scenario.spec(args="last")}
-    assert scenario.cluster.request("POST", "/v1/leases", {"items": [continuation]})["results"][0]["ok"]
+def continue_job(scenario: Scenario, job_id: int, spec: Json) -> int:
+    """Acts as a worker whose handler continues, and returns the new job."""
+    claim = {"worker": {"id": scenario.queue}, "ids": [job_id], "start": True, "steps": True, "step_outcomes": True}
+    (grant,) = scenario.cluster.request("POST", "/v1/claim", claim)["jobs"]
 
-    assert scenario.worker().ok("wait", job=job_id, timeout_ms=WAIT_MS) == {"result": "last"}
+    finish = {"job": job_id, "lease": grant["lease"], "do": "finish", "outcome": "success", "receipt": {}}
+    assert scenario.cluster.request("POST", "/v1/leases", {"items": [finish | {"continue_as": spec}]})["results"][0]["ok"]
+    return int(scenario.job(job_id)["continued_as"])
+
+
+def test_wait_for_a_result_follows_continuations_past_a_deleted_job(scenario: Scenario) -> None:
+    first = enqueue(scenario)
+    middle = continue_job(scenario, first, scenario.spec("workflow", []))
+    continue_job(scenario, middle, scenario.spec(args="last"))
+    scenario.cluster.request("DELETE", f"/v1/jobs/{middle}")
+
+    assert scenario.worker().ok("wait", job=first, timeout_ms=WAIT_MS) == {"result": "last"}
+
+
+@pytest.mark.only("python", "typescript", "go")
+def test_handle_of_continued_job_has_the_state_of_the_workflow(scenario: Scenario) -> None:
+    first = enqueue(scenario)
+    latest = continue_job(scenario, first, scenario.spec())
+    driver = scenario.driver()
+    assert driver.ok("follow", job=first) == {"state": "waiting"}
+
+    scenario.cancel(latest)
+
+    assert driver.ok("follow", job=first) == {"state": "canceled"}
+    assert driver.ok("get", job=first) == {"status": "success"}
 
 
 @pytest.mark.only("python", "python-process", "typescript")

@@ -87,7 +87,7 @@ type Request = { id: number } & (
   | { op: "ping" | "stop" }
   | { op: "submit"; job: JobFields; key?: string; token?: string }
   | { op: "submit_batch"; jobs: JobFields[]; atomic?: boolean; once?: boolean }
-  | { op: "get" | "cancel" | "stream"; job: number }
+  | { op: "get" | "follow" | "cancel" | "stream"; job: number }
   | { op: "wait"; job: number; timeout_ms: number }
   | { op: "signal"; job: number; name: string; value: unknown; key?: string }
   | { op: "signal_unique"; unique: string; name: string; value: unknown; job?: JobFields }
@@ -147,6 +147,9 @@ async function execute(request: Request): Promise<object> {
     }
     case "get":
       return { status: (await raftq.job(request.job).info()).status };
+    case "follow":
+      for await (const { state } of raftq.job(request.job).watch()) return { state };
+      return {};
     case "wait":
       return { result: await raftq.job(request.job).result({ timeoutMs: request.timeout_ms }) };
     case "stream": {

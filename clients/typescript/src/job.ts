@@ -12,7 +12,17 @@ import { clearTimeout, setTimeout } from "./timers.js";
 import { Call } from "./transport/call.js";
 import type { CallOptions } from "./transport/options.js";
 import { checkOptionNames, checkRange, MAX_TIMER_MS } from "./validate.js";
-import type { JobState, JobStatus, SubmitOutcome, Submitted, WireJob, WireLogLine, WireSignalResult } from "./wire.js";
+import type {
+  ContinuationLinks,
+  JobState,
+  JobStatus,
+  SettledJob,
+  SubmitOutcome,
+  Submitted,
+  WireJob,
+  WireLogLine,
+  WireSignalResult,
+} from "./wire.js";
 
 const BASIC_FIELDS = "id,queue,kind,name,status,version,attempts,fail_reason,meta,progress,ops";
 const PROGRESS_POLL_MS = 500;
@@ -148,14 +158,17 @@ export class Job<Result = unknown> {
     });
   }
 
-  /** Yields the job now and after each change of its status or progress, until the job finishes or is buried. */
+  /** Yields the job or its latest continuation now and after each change of its status or progress, until it ends or is buried. */
   async *watch({ signal }: CallOptions = {}): AsyncGenerator<JobInfo<Result>, void> {
     let previous: WireJob | undefined;
     while (!previous || !isSettled(previous.status)) {
       // Progress does not change the job's version and ends no long poll, so the job is also read after each short poll.
-      const changed = previous && (await this.#poll(previous.version, signal));
-      const job = changed ?? (await this.#read(signal));
-      const isNew = job.version !== previous?.version || !isDeepStrictEqual(job.progress, previous.progress);
+      const changed = previous && (await this.#poll(previous, signal));
+      const read = (id: number): Promise<WireJob> => this.#read(id, signal);
+      const job = await followContinuations(changed ?? (await read(previous?.id ?? this.id)), read);
+
+      const isSameVersion = job.id === previous?.id && job.version === previous.version;
+      const isNew = !isSameVersion || !isDeepStrictEqual(job.progress, previous?.progress);
       previous = job;
       if (isNew) yield toJobInfo(job);
     }
@@ -182,7 +195,7 @@ export class Job<Result = unknown> {
   }
 
   async info({ signal }: CallOptions = {}): Promise<JobInfo<Result>> {
-    return toJobInfo(await withJobFields((fields) => this.#api.send<WireJob>(this.#readCall(fields), signal)));
+    return toJobInfo(await withJobFields((fields) => this.#api.send<WireJob>(readCall(this.id, fields), signal)));
   }
 
   async logs({ signal }: CallOptions = {}): Promise<LogLine[]> {
@@ -230,18 +243,14 @@ export class Job<Result = unknown> {
     await this.#api.send(new Call("DELETE", `/v1/jobs/${this.id}`), signal);
   }
 
-  #read(signal: AbortSignal | undefined): Promise<WireJob> {
-    return withJobFields((fields) => this.#api.sendPatiently<WireJob>(this.#readCall(fields), signal));
+  #read(id: number, signal: AbortSignal | undefined): Promise<WireJob> {
+    return withJobFields((fields) => this.#api.sendPatiently<WireJob>(readCall(id, fields), signal));
   }
 
-  #readCall(fields: string): Call {
-    return new Call("GET", `/v1/jobs/${this.id}?fields=${fields}`);
-  }
-
-  /** Waits briefly for a version after `version`, and returns `undefined` if the job does not change. */
-  async #poll(version: number, signal: AbortSignal | undefined): Promise<WireJob | undefined> {
+  /** Waits briefly for the job's next version, and returns `undefined` if the job does not change. */
+  async #poll({ id, version }: WireJob, signal: AbortSignal | undefined): Promise<WireJob | undefined> {
     const waitMs = PROGRESS_POLL_MS;
-    const path = `/v1/jobs/${this.id}/wait?since=${version}&timeout_ms=${waitMs}`;
+    const path = `/v1/jobs/${id}/wait?since=${version}&timeout_ms=${waitMs}`;
     const { job } = await withJobFields((fields) =>
       this.#api.sendPatiently<{ job?: WireJob }>(new Call("GET", `${path}&fields=${fields}`, { waitMs }), signal),
     );
@@ -249,8 +258,8 @@ export class Job<Result = unknown> {
   }
 
   async #awaitResult(signal: AbortSignal | undefined): Promise<Result> {
-    let job = await this.#api.waiter.wait(this.id, signal);
-    while (job.continued_as) job = await this.#api.waiter.wait(job.continued_as, signal);
+    const wait = (id: number): Promise<SettledJob> => this.#api.waiter.wait(id, signal);
+    const job = await followContinuations(await wait(this.id), wait);
 
     if (job.status === "success") return resultOf(job) as Result;
     throw new JobFailedError({ jobId: job.id, status: job.status, reason: job.fail_reason, ...failureOf(job) });
@@ -300,6 +309,20 @@ export function toRecipient<Result>(job: Job<Result>, response: WireSignalResult
     process.emitWarning(new RaftqError("job_failed", message, { details: { id: job.id } }));
   }
   return Object.assign(job, { state: response.state, streamAfter: response.stream_after });
+}
+
+function readCall(id: number, fields: string): Call {
+  return new Call("GET", `/v1/jobs/${id}?fields=${fields}`);
+}
+
+/** Returns the latest job of a workflow. Older nodes report only the next job of the chain. */
+async function followContinuations<Fields extends ContinuationLinks>(
+  first: Fields,
+  read: (id: number) => Promise<Fields>,
+): Promise<Fields> {
+  let job = first;
+  while (job.continued_as) job = await read(job.latest_continuation ?? job.continued_as);
+  return job;
 }
 
 function resultOf({ ops }: Pick<WireJob, "ops">): unknown {

@@ -48,15 +48,17 @@ export interface StopList {
 type JobField =
   "id" | "queue" | "kind" | "name" | "status" | "version" | "attempts" | "fail_reason" | "meta" | "progress";
 
+export type ContinuationLinks = Pick<Schema.Job, "continued_as" | "latest_continuation">;
+
 export interface WireJob
-  extends Present<Schema.Job, JobField>, Pick<Schema.Job, "state" | "title" | "index" | "params" | "continued_as"> {
+  extends Present<Schema.Job, JobField>, Pick<Schema.Job, "state" | "title" | "index" | "params">, ContinuationLinks {
   ops: (Pick<Schema.JobOp, "kind" | "args" | "result"> & {
     history: (Pick<Schema.Attempt, "error"> & Nullable<Pick<Schema.Attempt, "summary">>)[];
   })[];
 }
 
 /** A job that has finished or is buried, with the fields that describe its outcome. */
-export interface SettledJob extends Pick<WireJob, "id" | "fail_reason" | "ops" | "continued_as"> {
+export interface SettledJob extends Pick<WireJob, "id" | "fail_reason" | "ops">, ContinuationLinks {
   status: Extract<JobStatus, "success" | "error" | "canceled" | "buried">;
 }
 

@@ -107,6 +107,12 @@ func (d *driver) execute(ctx context.Context, r request) (object, error) {
 			return nil, err
 		}
 		return object{"status": info.Status}, nil
+	case "follow":
+		info, err := raftq.Kind[any, any]{}.Job(d.client, id).Info(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return object{"state": info.State}, nil
 	case "wait":
 		ctx, cancel := context.WithTimeout(ctx, millis(r.TimeoutMs))
 		defer cancel()

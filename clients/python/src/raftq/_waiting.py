@@ -22,7 +22,7 @@ from . import _endpoints as endpoints
 from ._transport.clock import now
 from ._transport.session import Session, SessionClosed
 from .errors import OUTAGE_ERRORS, Invalid, NotFound, Unreachable
-from .job import SETTLED, JobWaiter
+from .job import SETTLED, JobWaiter, continuation_of
 
 Fields = dict[str, Any]
 
@@ -38,7 +38,7 @@ PAUSE_S = 0.25
 #: A job includes these fields only if they are not zero. The newest field is last.
 COUNTERS = ("releases", "buries", "kicks", "step_count")
 #: A list cannot request these fields by name.
-LINKS = ("continued_as", "successor", "failure_owner")
+LINKS = ("continued_as", "latest_continuation", "successor", "failure_owner")
 
 
 class SettledJob(Future[Fields]):
@@ -67,8 +67,8 @@ class _Wait:
         with suppress(InvalidStateError):  # The caller has stopped waiting.
             if isinstance(outcome, Exception):
                 self.settled.set_exception(outcome)
-            elif outcome.get("continued_as") is not None:
-                self.settled.job_id = outcome["continued_as"]
+            elif continuation := continuation_of(outcome):
+                self.settled.job_id = continuation
                 self.version = 0
             else:
                 self.settled.set_result(outcome)

@@ -24,6 +24,11 @@ ENDED = frozenset({"success", "error", "canceled"})
 SETTLED = ENDED | {"buried"}
 
 
+def continuation_of(fields: Mapping[str, Any]) -> int | None:
+    """Returns the latest known job of a workflow that has continued. Older nodes report only the next job."""
+    return fields.get("latest_continuation") or fields.get("continued_as")
+
+
 class JobFields:
     """The last known state of a job. `fields` is empty until the job has been fetched."""
 
@@ -206,10 +211,9 @@ class JobWaiter:
 
     def follow(self, fields: dict[str, Any] | None) -> bool:
         """Returns whether the job has continued as a new job, which `call` then checks."""
-        if fields is None or fields.get("continued_as") is None:
-            return False
-        self.job_id = fields["continued_as"]
-        return True
+        continuation = continuation_of(fields or {})
+        self.job_id = continuation or self.job_id
+        return continuation is not None
 
     def ended(self, fields: dict[str, Any] | None) -> bool:
         """Returns whether the job has succeeded. Raises `JobFailed` if the job failed."""

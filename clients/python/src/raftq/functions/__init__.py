@@ -26,7 +26,7 @@ from .. import _results
 from .._introspection import signature
 from .._wire.request import encoder
 from ..errors import NotFound, ResultDiscarded
-from ..job import SETTLED
+from ..job import SETTLED, continuation_of
 from ..spec import FunctionOptions, Spec
 from ..worker.coroutine_watch import CoroutineWatch
 from ..worker.failures import F, FailureHooks
@@ -287,7 +287,7 @@ class Decorator(Protocol):
 
 
 class Pending(Generic[T]):
-    """A handle to the future result of a submitted call."""
+    """A handle to the future result of a submitted call. It follows a workflow through all of its continuations."""
 
     def __init__(self, job: Job) -> None:
         self.job = job
@@ -313,12 +313,12 @@ class Pending(Generic[T]):
     @property
     def status(self) -> str | None:
         """The job's current status; see docs/reference/jobs.md."""
-        return self.job.refresh().status
+        return self._refresh().status
 
     @property
     def state(self) -> str | None:
         """The job's current state, such as `waiting`, `running` or `failed`."""
-        return self.job.refresh().state
+        return self._refresh().state
 
     def stream(self, *, after: int | None = None, follow: bool = True, timeout: float | None = None) -> Iterator[StreamEvent]:
         """Yields the values that the function emits; see `Job.stream`."""
@@ -330,6 +330,13 @@ class Pending(Generic[T]):
             return self.status in SETTLED
         except NotFound:  # With `remove=True`, a success deletes the job.
             return True
+
+    def _refresh(self) -> Job:
+        """Like a wait, this gives the handle the fields of the latest continuation."""
+        job = self.job.refresh()
+        while continuation := continuation_of(job.fields):
+            job.with_all_fields(job.client.job(continuation).fields)
+        return job
 
     def __repr__(self) -> str:
         return f"<result of {self.job!r}>"
