@@ -4,8 +4,9 @@
 //! - [`definition`] validates user input and produces the stored form.
 //! - [`expression`] finds the local times that match an expression.
 //! - [`cron`] maps those times to a time zone with clock changes.
+//! - [`time_zones`] chooses the tz database.
 //!
-//! Time zones come from the built-in tz database. Fixed intervals are measured from when the schedule was defined.
+//! Fixed intervals are measured from when the schedule was defined.
 //!
 //! The leader computes the next slot and writes it to the log. The API uses this crate to validate definitions.
 //! Nothing in this crate reads a clock.
@@ -15,11 +16,9 @@ pub mod definition;
 pub mod duration;
 mod expression;
 mod human_time;
+mod time_zones;
 
-use jiff::{
-    Timestamp,
-    tz::{TimeZone, TimeZoneDatabase},
-};
+use jiff::{Timestamp, tz::TimeZone};
 use raftq_types::{ids::WallMs, refusal::Refusal, schedule::Timing};
 
 use self::{cron::ZonedCron, expression::CronExpression};
@@ -117,7 +116,7 @@ fn load_time_zone(name: &str) -> Result<TimeZone, Refusal> {
     if name == UTC {
         return Ok(TimeZone::UTC);
     }
-    TimeZoneDatabase::bundled().get(name).map_err(|_| {
+    time_zones::find(name).ok_or_else(|| {
         let message = format!("invalid time zone '{name}': expected a name such as Europe/Berlin or UTC");
         Refusal::invalid("time_zone", message)
     })
