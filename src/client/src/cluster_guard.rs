@@ -4,7 +4,8 @@
 //! `127.0.0.1:7401` is a local node. A request to a learned address therefore has `raftq-min-index: CLUSTER.0`, which
 //! the nodes of any other cluster reject before they act. A dedicated header would be ignored by released nodes.
 //!
-//! Only a configured address can introduce a new cluster ID, as it does after a restore.
+//! Only a configured address can introduce a new cluster ID, as it does after a restore. The old nodes can come back
+//! at such an address, so a client that has left a cluster restricts every request, and never returns to that cluster.
 
 use std::{
     collections::BTreeSet,
@@ -26,9 +27,20 @@ pub(super) struct ClusterGuard {
     state: Mutex<GuardState>,
 }
 
+/// Whether a response can move a client to another cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestPurpose {
+    /// The client depends on the node that it has selected.
+    Call,
+    /// The client only inspects a node, and its own cluster may be fine.
+    Probe,
+}
+
 #[derive(Default)]
 struct GuardState {
     cluster: Option<String>,
+    /// The clusters that this client has left.
+    former: BTreeSet<String>,
     /// The learned addresses whose last response came from `cluster`.
     confirmed: BTreeSet<Authority>,
     trusts_members: bool,
@@ -50,10 +62,11 @@ impl ClusterGuard {
         self.is_configured(&state, node) || state.confirmed.contains(node)
     }
 
-    /// Restricts a request for a learned address to this client's cluster, whose ID it then returns.
+    /// Restricts a request that could reach the wrong cluster to this client's cluster, whose ID it then returns.
     pub fn restrict(&self, node: &Authority, request: &mut HeaderMap) -> Option<String> {
         let state = self.lock();
-        let cluster = state.cluster.as_ref().filter(|_| !self.is_configured(&state, node))?;
+        let cluster =
+            state.cluster.as_ref().filter(|_| !state.former.is_empty() || !self.is_configured(&state, node))?;
         request.insert("raftq-min-index", HeaderValue::try_from(format!("{cluster}.0")).ok()?);
         Some(cluster.clone())
     }
@@ -62,6 +75,7 @@ impl ClusterGuard {
     pub fn check(
         &self,
         node: &Authority,
+        purpose: RequestPurpose,
         expected: Option<&str>,
         status: StatusCode,
         response: &HeaderMap,
@@ -69,24 +83,33 @@ impl ClusterGuard {
         let Some(cluster) = cluster_of(response) else { return Ok(()) };
         let mut state = self.lock();
 
-        let Some(expected) = expected else {
-            // A node that a recovery has left behind still responds, but only with errors.
-            let may_introduce = state.cluster.is_none() || !status.is_server_error();
-            if may_introduce && cluster != NO_CLUSTER && state.cluster.as_deref() != Some(cluster) {
-                state.cluster = Some(cluster.to_owned());
-                state.confirmed.clear();
-            }
-            return Ok(());
-        };
-        if cluster == expected {
-            state.confirmed.insert(node.clone());
+        // A node that a recovery has left behind still responds, but only with errors.
+        let may_move = purpose == RequestPurpose::Call && self.is_configured(&state, node) && !status.is_server_error();
+        let is_former = state.former.contains(cluster);
+        if (may_move || state.cluster.is_none())
+            && !is_former
+            && cluster != NO_CLUSTER
+            && state.cluster.as_deref() != Some(cluster)
+        {
+            let previous = state.cluster.replace(cluster.to_owned());
+            state.former.extend(previous);
+            state.confirmed.clear();
+        }
+
+        if !is_former && expected.is_none_or(|expected| expected == cluster) {
+            state.confirmed.extend(expected.map(|_| node.clone()));
             return Ok(());
         }
 
         // Any rejection counts, because a node checks the token first. Otherwise, the route is a probe that ignores the
         // header, or the ID changed while the node was acting on the request.
         state.confirmed.remove(node);
-        let cause = format!("the node at {node} does not belong to this client's cluster");
+        let cause = match is_former {
+            true => format!(
+                "the node at {node} belongs to a cluster that this client has left; restart the client to return"
+            ),
+            false => format!("the node at {node} does not belong to this client's cluster"),
+        };
         Err(if status.is_client_error() { TransportError::NotSent(cause) } else { TransportError::Lost(cause) })
     }
 

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{
     Client,
     call::{AttemptHeaders, Call},
-    cluster_guard::formed_cluster_of,
+    cluster_guard::{RequestPurpose, formed_cluster_of},
 };
 
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -64,7 +64,7 @@ impl Client {
     async fn fetch_cluster_id(&self, node: &Authority, end: Instant) -> Option<(String, String)> {
         let headers = AttemptHeaders { key: None, user: None, token: None, timeout: TIMEOUT, forwards: false };
         let request = Call::read(IsAlive.path(), end).local().request(node, &headers).ok()?;
-        let answer = self.shared.send(node, request, end).await.ok()?;
+        let answer = self.shared.send_for(RequestPurpose::Probe, node, request, end).await.ok()?;
         Some((formed_cluster_of(&answer.headers)?.to_owned(), node.to_string()))
     }
 }

@@ -117,7 +117,7 @@ use raftq_common::{
 use self::{
     batcher::Batcher,
     call::AttemptHeaders,
-    cluster_guard::ClusterGuard,
+    cluster_guard::{ClusterGuard, RequestPurpose},
     credential_reload::CredentialFiles,
     idempotency::{KeyPool, PooledKey},
     jobs::{HolderWarnings, LimitWarnings, SubmitMiddleware, Submitted, Waiter},
@@ -503,11 +503,26 @@ const LONG_POLL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const PAUSE_DIVISOR: u32 = 8;
 
 impl ClientInner {
-    /// Sends one attempt, which fails if a learned address leads to another cluster.
-    async fn send(&self, node: &Authority, mut request: Request<Body>, end: Instant) -> Result<Answer, TransportError> {
+    /// Sends one attempt, which fails if the address leads to the wrong cluster.
+    async fn send(&self, node: &Authority, request: Request<Body>, end: Instant) -> Result<Answer, TransportError> {
+        self.send_for(self.purpose(), node, request, end).await
+    }
+
+    /// A client for one specific node shares its guard with a client that it must not move.
+    fn purpose(&self) -> RequestPurpose {
+        if self.nodes.is_pinned() { RequestPurpose::Probe } else { RequestPurpose::Call }
+    }
+
+    async fn send_for(
+        &self,
+        purpose: RequestPurpose,
+        node: &Authority,
+        mut request: Request<Body>,
+        end: Instant,
+    ) -> Result<Answer, TransportError> {
         let expected = self.guard.restrict(node, request.headers_mut());
         let answer = self.transport.send(request, end).await?;
-        self.guard.check(node, expected.as_deref(), answer.status, &answer.headers)?;
+        self.guard.check(node, purpose, expected.as_deref(), answer.status, &answer.headers)?;
         Ok(answer)
     }
 
@@ -541,6 +556,6 @@ impl ClientInner {
         let call = Call::read(path, end).local();
         let timeout = end.saturating_duration_since(Instant::now());
         let headers = AttemptHeaders { key: None, user: None, token: self.security.token(), timeout, forwards: false };
-        self.send(node, call.request(node, &headers).ok()?, end).await.ok()
+        self.send_for(RequestPurpose::Probe, node, call.request(node, &headers).ok()?, end).await.ok()
     }
 }

@@ -167,6 +167,10 @@ impl NodeSelector {
         self.lock().is_pinned = true;
     }
 
+    pub fn is_pinned(&self) -> bool {
+        self.lock().is_pinned
+    }
+
     /// Returns whether the cluster lists its members in its responses.
     pub fn has_member_list(&self) -> bool {
         self.lock().member_list.is_some()

@@ -77,7 +77,13 @@ impl Client {
             let expected = shared.guard.restrict(&node, request.headers_mut());
             let head = tokio::time::timeout_at(retry_state.attempt_deadline(), shared.transport.open(request)).await;
             let head = head.unwrap_or(Err(TransportError::Silent)).and_then(|response| {
-                shared.guard.check(&node, expected.as_deref(), response.status(), response.headers())?;
+                shared.guard.check(
+                    &node,
+                    shared.purpose(),
+                    expected.as_deref(),
+                    response.status(),
+                    response.headers(),
+                )?;
                 Ok(response)
             });
             let outcome = match head {
