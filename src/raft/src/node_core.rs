@@ -105,8 +105,7 @@ pub struct NodeCore {
     /// The most recently requested slice of this node's rows.
     pub range_hash: watch::Sender<Option<RangeHashStatus>>,
     pub last_backup: LastBackup,
-    /// Tells the compaction task to free the space of deleted jobs now, however little that is.
-    pub compaction_requested: Notify,
+    pub compaction: CompactionSignals,
     /// Held while the membership is being changed.
     pub membership_change: tokio::sync::Mutex<()>,
 
@@ -147,6 +146,14 @@ pub struct NodeCore {
     /// Whether a restore is in progress or has completed on this node. Access it only while holding the `identity`
     /// lock.
     pub restoring: AtomicBool,
+}
+
+#[derive(Default)]
+pub struct CompactionSignals {
+    /// Tells the compaction task to free the space of deleted jobs now, however little that is.
+    pub requested: Notify,
+    /// How many more free bytes the store needs for its compactions.
+    pub shortage: watch::Sender<Option<u64>>,
 }
 
 impl NodeCore {

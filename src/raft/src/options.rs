@@ -8,7 +8,7 @@ use raftq_output::OutputStore;
 use raftq_types::feature_level::FeatureLevel;
 use serde::{Deserialize, Serialize};
 
-use crate::{state::panic_recovery::RecoveryPolicy, upgrade::level_pin::LevelLimit};
+use crate::{state::panic_recovery::RecoveryPolicy, storage::DiskReserve, upgrade::level_pin::LevelLimit};
 
 /// The settings that a node needs in order to start.
 #[derive(Clone, Debug)]
@@ -127,10 +127,8 @@ pub struct RaftOptions {
     /// other versions.
     pub feature_level: FeatureLevel,
     pub program: RecoveryPolicy,
-    /// New jobs are rejected if a majority of the disks has less free space than this. Below `space_full_bytes`,
-    /// workers' results are also rejected.
-    pub space_low_bytes: u64,
-    pub space_full_bytes: u64,
+    /// Replaces the reserve that follows from a disk's size, for tests that simulate a full disk.
+    pub disk_reserve: Option<DiskReserve>,
     /// Whether no other node knows this node's address. If so, the node bootstraps immediately instead of first
     /// listening for members that may be looking for it.
     pub is_alone: bool,
@@ -157,8 +155,7 @@ impl RaftOptions {
             hash_interval: Duration::from_secs(10),
             feature_level: FeatureLevel::NEWEST,
             program: RecoveryPolicy::default(),
-            space_low_bytes: 512 << 20,
-            space_full_bytes: 128 << 20,
+            disk_reserve: None,
             is_alone: false,
             // Members retry an unreachable peer five times per second, and a candidate requests votes in every election.
             listen_time: Duration::from_millis(timers.election_max_ms * 2).max(Duration::from_secs(2)),

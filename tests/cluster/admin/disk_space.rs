@@ -1,26 +1,12 @@
 //! Tests that deleting jobs frees their disk space.
 
-use std::{fs, path::Path, time::Duration};
+use std::time::Duration;
 
 use serde_json::json;
 
-use crate::harness::{Cluster, World, eventually};
+use crate::harness::{Cluster, World, eventually, table_bytes};
 
 const SOON: Duration = Duration::from_secs(60);
-
-/// Returns the size of the table files below a directory.
-fn table_bytes(directory: &Path) -> u64 {
-    let mut bytes = 0;
-    for path in fs::read_dir(directory).expect("readable").map(|entry| entry.expect("readable").path()) {
-        if path.is_dir() {
-            bytes += table_bytes(&path);
-        } else if path.extension().is_some_and(|extension| extension == "sst") {
-            // A compaction can remove the file at any time.
-            bytes += fs::metadata(&path).map_or(0, |file| file.len());
-        }
-    }
-    bytes
-}
 
 #[test]
 fn delete_frees_space_although_other_jobs_were_written_since() {

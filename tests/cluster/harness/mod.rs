@@ -69,7 +69,7 @@ pub use releases::{
     released_program,
 };
 pub use skip::{Tier, skip, skip_unless_root};
-pub use small_disk::SmallDisk;
+pub use small_disk::{SmallDisk, table_bytes};
 pub use wait::{eventually, stays, within};
 pub use worker::Held;
 pub use world::{World, scenario, scenarios};

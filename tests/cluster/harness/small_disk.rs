@@ -52,8 +52,18 @@ impl SmallDisk {
         let line = BufReader::new(holder.stdout.as_mut().expect("piped")).lines().next();
         assert!(line.is_some(), "cannot mount a tmpfs");
         let disk = Self { holder, mount_point };
-        node.runs_after(&format!("exec {} {} \"$@\"", disk.enter().join(" "), program.display()));
+        disk.run(node, program);
         disk
+    }
+
+    /// Makes the node run `program` on this disk from its next start.
+    pub fn run(&self, node: &Node, program: &Path) {
+        node.runs_after(&format!("exec {} {} \"$@\"", self.enter().join(" "), program.display()));
+    }
+
+    pub fn free_bytes(&self) -> u64 {
+        let stat = statvfs(&self.path()).expect("it is mounted");
+        stat.blocks_free() * stat.fragment_size()
     }
 
     /// Resizes the disk, so that `bytes` are free.
@@ -85,4 +95,18 @@ impl Drop for SmallDisk {
         // Waiting closes the standard input first.
         self.holder.wait().expect("a child can be waited for");
     }
+}
+
+/// Returns the size of the table files below a directory.
+pub fn table_bytes(directory: &Path) -> u64 {
+    let mut bytes = 0;
+    for path in fs::read_dir(directory).expect("readable").map(|entry| entry.expect("readable").path()) {
+        if path.is_dir() {
+            bytes += table_bytes(&path);
+        } else if path.extension().is_some_and(|extension| extension == "sst") {
+            // A compaction can remove the file at any time.
+            bytes += fs::metadata(&path).map_or(0, |file| file.len());
+        }
+    }
+    bytes
 }

@@ -45,11 +45,14 @@ impl CompactionTask {
 
     /// Runs until the node stops.
     pub async fn run(mut self) {
-        let mut pause = CHECK_INTERVAL;
+        let mut paused_until = Instant::now();
         loop {
-            self.is_requested |= timeout(pause, self.core.compaction_requested.notified()).await.is_ok();
+            self.is_requested |= timeout(CHECK_INTERVAL, self.core.compaction.requested.notified()).await.is_ok();
+            if Instant::now() < paused_until && !self.is_requested && !self.core.is_short_of_space() {
+                continue;
+            }
             match self.check().await {
-                Ok(work) => pause = CHECK_INTERVAL.max(work * PAUSE_FACTOR),
+                Ok(work) => paused_until = Instant::now() + work * PAUSE_FACTOR,
                 Err(error) => return self.core.fatal_error.set(FatalError::from_storage_error(&error)),
             }
         }
@@ -59,14 +62,16 @@ impl CompactionTask {
     async fn check(&mut self) -> Result<Duration, StorageError> {
         let deleted = self.core.replica.take_deleted_jobs();
         let store = self.core.replica.store();
-        if store.path() != self.store_path {
+        let is_new_store = store.path() != self.store_path;
+        if is_new_store {
             // An installed snapshot contains no deleted rows, and its writes are numbered from the start.
             self.store_path = store.path().to_path_buf();
             self.garbage = Garbage::default();
+            self.deleted_at = WritePosition::default();
         }
         if !deleted.is_empty() {
             self.deleted_at = store.write_position();
-        } else if self.garbage.bytes() == 0 {
+        } else if self.garbage.bytes() == 0 && !is_new_store {
             self.is_requested = false;
             return Ok(Duration::ZERO);
         }
@@ -77,12 +82,14 @@ impl CompactionTask {
         let working = self.core.blocking.spawn_blocking(move || {
             let started_at = Instant::now();
             garbage.add(&deleted, &store);
-            let disk = core.free_space();
+            if is_new_store {
+                garbage.add_earlier(&store)?;
+            }
+            garbage.refresh(&store);
+
             let is_large = garbage.bytes() >= store.stored_bytes() / GARBAGE_SHARE_DIVISOR;
-            if !is_pinned && (is_large || is_requested || disk.state() != DiskState::Sufficient) {
-                // A disk of unknown size has no thresholds.
-                let free_bytes = if disk.full == 0 { u64::MAX } else { disk.free };
-                garbage.compact(&store, free_bytes)?;
+            if !is_pinned && (is_large || is_requested || core.is_short_of_space()) {
+                garbage.compact(&store, || core.free_bytes())?;
             }
             Ok::<_, StorageError>((garbage, started_at.elapsed()))
         });
@@ -106,7 +113,7 @@ impl CompactionTask {
         tokio::select! {
             () = marked => {}
             // The next check handles the request.
-            () = self.core.compaction_requested.notified() => self.core.compaction_requested.notify_one(),
+            () = self.core.compaction.requested.notified() => self.core.compaction.requested.notify_one(),
         }
         if store.has_pin_before(self.deleted_at) {
             self.core.replica.set_rows_at_mark(None);
@@ -118,5 +125,11 @@ impl CompactionTask {
         while store.has_pin_before(self.deleted_at) {
             sleep(PIN_POLL_INTERVAL).await;
         }
+    }
+}
+
+impl NodeCore {
+    fn is_short_of_space(&self) -> bool {
+        self.free_space().state() != DiskState::Sufficient || self.compaction.shortage.borrow().is_some()
     }
 }

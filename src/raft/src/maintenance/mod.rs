@@ -2,6 +2,7 @@
 //! The leader also checks the members' state hashes, clocks and disk space.
 
 pub mod compaction;
+mod compaction_space;
 pub mod consistency_check;
 pub mod data_dir_check;
 pub mod stall_check;
@@ -26,6 +27,7 @@ use crate::{
     proposal::admission::{DiskState, FreeSpace},
     rpc::message::{RpcKind, StatusReply, StatusRequest},
     state::range_hash::RangeStart,
+    storage::DiskReserve,
     types::{EntryBody, Payload},
     upgrade::feature_upgrade::LocalPinEffect,
 };
@@ -146,16 +148,16 @@ impl MaintenanceTask {
         let is_old = self.last_snapshot.elapsed() >= options.snapshot_interval;
         let deleted = core.replica.deleted_since_snapshot.load(Ordering::Relaxed);
         let many_deleted = deleted >= DELETED_ROWS_MAX && self.last_snapshot.elapsed() >= DELETED_ROWS_INTERVAL;
+        let disk = core.free_space();
         let is_low_on_space = || {
-            let disk = core.free_space();
             self.last_snapshot.elapsed() >= LOW_SPACE_INTERVAL
                 && disk.state() != DiskState::Sufficient
-                && bytes < disk.free / 4
+                && core.replica.store().unflushed_bytes() < disk.free / 2
         };
         // A later version must not replay an entry of which a part was skipped. A snapshot allows purging that entry.
         let last_skipped_index = core.replica.last_skipped_index.load(Ordering::Relaxed);
         let covers_skipped = core.snapshots.last_flushed().is_some_and(|flushed| flushed.index >= last_skipped_index);
-        if bytes >= options.snapshot_bytes
+        if bytes >= scale_to_disk(options.snapshot_bytes, disk)
             || apply_time >= options.snapshot_apply_time
             || last_skipped_index > 0 && !covers_skipped
             || many_deleted
@@ -202,7 +204,7 @@ impl MaintenanceTask {
 
     async fn run_leader_checks(&mut self) {
         let term = self.core.own_leadership().map(|leader| leader.term);
-        if self.last_status.elapsed() >= STATUS_INTERVAL || self.status_term != term {
+        if self.last_status.elapsed() >= STATUS_INTERVAL || self.status_term != term || self.is_disk_filling() {
             (self.last_status, self.status_term) = (Instant::now(), term);
             let replies = self.core.member_statuses(STATUS_TIMEOUT).await;
             self.stall.compare_applied(&self.core, &replies);
@@ -226,6 +228,14 @@ impl MaintenanceTask {
             // The mark and verdict entries must not trigger another mark.
             self.marked_at = applied + 2;
         }
+    }
+
+    /// Whether the writes since the last status could matter to a reserve. Large jobs can fill a small one in a second.
+    fn is_disk_filling(&self) -> bool {
+        let free_now = self.core.free_space().free;
+        let disks = self.core.disks.borrow();
+        let written = disks.get(&self.core.options.id).map_or(0, |before| before.free.saturating_sub(free_now));
+        disks.values().any(|disk| written > disk.low / 8 && disk.free.saturating_sub(written) / 2 < disk.low)
     }
 
     /// Logs the members' hashes at the last mark, once every responding member has applied that mark.
@@ -257,6 +267,12 @@ impl MaintenanceTask {
             tracing::debug!(%error, "cannot write the maintenance entry");
         }
     }
+}
+
+/// Reduces a limit on the log's size for a small disk, whose reserve the log could otherwise exceed.
+fn scale_to_disk(bytes: u64, disk: FreeSpace) -> u64 {
+    // A disk of unknown size has no reserve.
+    if disk.low == 0 { bytes } else { DiskReserve(disk.low).scale(bytes) }
 }
 
 /// The lowest last index among reachable followers. Each item is the time since a follower's last response and that
@@ -306,9 +322,10 @@ impl NodeCore {
     /// stop growing before it takes the last free space.
     fn log_keep_bytes(&self) -> u64 {
         let disk = self.free_space();
+        let keep_bytes = scale_to_disk(self.options.raft.log_keep_bytes, disk);
         match disk.state() {
-            DiskState::Sufficient => self.options.raft.log_keep_bytes,
-            DiskState::Low | DiskState::Full => self.options.raft.log_keep_bytes.min(disk.free / 2),
+            DiskState::Sufficient => keep_bytes,
+            DiskState::Low | DiskState::Full => keep_bytes.min(disk.free / 2),
         }
     }
 

@@ -77,7 +77,7 @@ impl NodeCore {
             leader,
             problem,
             is_cut_off,
-            remarks: [self.snapshot_warnings(), self.config_warnings()].concat(),
+            remarks: [self.disk_warnings(), self.snapshot_warnings(), self.config_warnings()].concat(),
             open_address: self.insecure_address().map(str::to_owned),
             reachable_address: self.options.exposure.address.clone(),
             applied: hash.0,

@@ -129,7 +129,7 @@ impl Node {
     pub async fn snapshot_now(&self, deadline: Instant) -> Result<u64, MembershipError> {
         let applied = *self.core.replica.watch_index().borrow();
         self.core.snapshot_through(applied, deadline).await?;
-        self.core.compaction_requested.notify_one();
+        self.core.compaction.requested.notify_one();
         Ok(applied)
     }
 

@@ -44,7 +44,7 @@ use crate::{
         admin_tickets::AdminTickets, peer_identities::PeerIdentities, snapshot_space::SnapshotTransfers,
         stop_requests::StopRequests,
     },
-    node_core::{NodeCore, Raft},
+    node_core::{CompactionSignals, NodeCore, Raft},
     options::NodeOptions,
     outputs::locate::ClusterOutputs,
     proposal::{
@@ -84,9 +84,9 @@ pub enum OpenError {
     #[error("node {id} was removed from its cluster and its ID cannot be reused. {REJOIN_HINT}")]
     Removed { id: u64 },
     #[error(
-        "cannot start: another member replaced this node's cluster (raftq cluster recover). The data in {} is \
-         obsolete. {REJOIN_HINT}. If the recovery was a mistake, stop the recovered cluster and \
-         delete {} (docs/operations/runbooks.md, `Two of three are down`)",
+        "cannot start: a recovery or a restore replaced this node's cluster. The data in {} is obsolete. \
+         {REJOIN_HINT}. If that was a mistake, stop the new cluster and delete {} \
+         (docs/reference/node-failures.md, `Special cases of a recovery`)",
         data_dir.display(),
         marker.display()
     )]
@@ -220,7 +220,7 @@ impl Node {
             peers,
             fatal_error,
             blocking: TaskTracker::new(),
-            compaction_requested: tokio::sync::Notify::new(),
+            compaction: CompactionSignals::default(),
             membership_change: tokio::sync::Mutex::new(()),
             restoring: AtomicBool::new(false),
             leadership: watch::Sender::new(Leadership { role: RaftRole::Pristine, term: 0, leader: None }),
@@ -265,6 +265,7 @@ impl Node {
         node.spawn("the task that proposes requests", proposer.run());
         node.spawn("the task that serves reads", read_index_task.run());
         node.spawn("the maintenance task", MaintenanceTask::new(Arc::clone(&node.core)).run());
+        node.spawn("the disk space check", Arc::clone(&node.core).watch_compaction_space());
         node.spawn("the compaction task", CompactionTask::new(Arc::clone(&node.core)).run());
         node.spawn("the snapshot space check", Arc::clone(&node.core).watch_snapshot_space());
         node.spawn("the pool timeout check", Arc::clone(&node.core).maintain_pool_timeout());

@@ -6,15 +6,8 @@ use std::collections::BTreeSet;
 
 use raftq_types::command::{Command, LeaseItem, facts::DiskClass};
 
-use crate::options::RaftOptions;
+use crate::{options::RaftOptions, storage::DiskReserve};
 use raftq_common::os::disk::DiskSpace;
-
-/// The limits apply in full to disks of at least this size. A smaller disk has proportionally lower limits, because it
-/// might otherwise never accept a job.
-const FULL_SIZE_MB: u64 = 4096;
-/// The size of a log file. A node exits if it cannot allocate the next file, so the limits are never lower than two
-/// files (full) and three files (low).
-const LOG_FILE_BYTES: u64 = 16 << 20;
 
 /// The leader's view of the free space on a majority of the disks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,16 +32,12 @@ pub struct FreeSpace {
 
 impl FreeSpace {
     pub fn from_disk(disk: DiskSpace, options: &RaftOptions) -> Self {
-        let scaled_limit = |watermark: u64, files: u64| match disk.total {
-            // The size is unknown.
-            0 => 0,
-            total => (watermark / FULL_SIZE_MB * (total >> 20).min(FULL_SIZE_MB)).max(files * LOG_FILE_BYTES),
-        };
-        Self {
-            free: disk.free,
-            low: scaled_limit(options.space_low_bytes, 3),
-            full: scaled_limit(options.space_full_bytes, 2),
+        // The size is unknown.
+        if disk.total == 0 {
+            return Self { free: disk.free, low: 0, full: 0 };
         }
+        let reserve = options.disk_reserve.unwrap_or_else(|| DiskReserve::for_disk(disk.total));
+        Self { free: disk.free, low: reserve.0, full: reserve.last_resort_bytes() }
     }
 
     pub fn state(self) -> DiskState {

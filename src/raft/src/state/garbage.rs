@@ -3,16 +3,16 @@
 //! RocksDB schedules compactions by the number of tombstones. It knows neither how large the deleted rows are, nor how
 //! many a range tombstone covers, so it can leave gigabytes in place because of a few newer rows.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{cmp::Reverse, collections::BTreeMap, ops::Range};
 
 use raftq_types::ids::JobId;
 
 use crate::{
     state::{
         job_deletion::prefix,
-        rows::{KINDS, RowOwnership},
+        rows::{FAMILIES, KINDS, RowOwnership},
     },
-    storage::{ColumnFamilySpec, KeyRange, StorageError, Store},
+    storage::{ColumnFamilySpec, KeyRange, StorageError, Store, key::KeyDecoder},
 };
 
 /// A run of at least this many jobs is always measured. Shorter runs are sampled.
@@ -48,6 +48,25 @@ impl DeletedJobs {
         self.0.is_empty()
     }
 
+    /// Finds the runs without rows of a kind that begin with the first ID, or with one of `file_starts`.
+    fn find(store: &Store, family: ColumnFamilySpec, kind: u8, file_starts: &[Vec<u8>]) -> Result<Self, StorageError> {
+        let mut runs: Vec<Range<u64>> = Vec::new();
+        for start in std::iter::once(0).chain(file_starts.iter().filter_map(|key| job_of(kind, key))) {
+            if runs.last().is_some_and(|run| start <= run.end) {
+                continue;
+            }
+
+            let mut end = u64::MAX;
+            let rest = keys(kind, &(start..end));
+            store.scan_to(family, &rest.start, &rest.end, &mut |key, _| {
+                end = job_of(kind, key).unwrap_or(start);
+                false
+            })?;
+            runs.extend(Some(start..end).filter(|run| !run.is_empty()));
+        }
+        Ok(Self(runs))
+    }
+
     fn span(&self) -> Option<Range<u64>> {
         self.0.iter().cloned().reduce(|span, run| union(&span, &run))
     }
@@ -74,7 +93,31 @@ impl Garbage {
             span.ids = union(&span.ids, &ids);
             span.bytes += deleted.file_bytes(store, family, kind);
         }
-        // RocksDB's own compactions may have removed some of the garbage in the meantime.
+    }
+
+    /// Adds the rows of jobs that were deleted before the store was opened, by looking for a run of deleted jobs at the
+    /// start of each file. That finds any run that is larger than a file, without reading the live rows.
+    pub fn add_earlier(&mut self, store: &Store) -> Result<(), StorageError> {
+        for &family in FAMILIES {
+            let file_starts = store.file_starts(family)?;
+            for &(kind_family, kind, ownership) in KINDS {
+                if kind_family != family || matches!(ownership, RowOwnership::Independent) {
+                    continue;
+                }
+                let deleted = DeletedJobs::find(store, family, kind, &file_starts)?;
+                let Some(ids) = deleted.span() else { continue };
+
+                // The deletions that the log has just repeated are already counted.
+                let span = self.0.entry((family, kind)).or_insert(GarbageSpan { ids: ids.clone(), bytes: 0 });
+                span.ids = union(&span.ids, &ids);
+                span.bytes = span.bytes.max(deleted.file_bytes(store, family, kind));
+            }
+        }
+        Ok(())
+    }
+
+    /// Forgets the garbage that RocksDB's own compactions have removed.
+    pub fn refresh(&mut self, store: &Store) {
         self.0.retain(|&(family, kind), span| {
             span.bytes = span.bytes.min(store.file_bytes_in(family, &[keys(kind, &span.ids)]));
             span.bytes > 0
@@ -86,20 +129,30 @@ impl Garbage {
         self.0.values().map(|span| span.bytes).filter(|bytes| *bytes >= COMPACTION_BYTES_MIN).sum()
     }
 
-    /// Rewrites the files that hold the garbage, as far as the remaining rows of those files fit into `free_bytes`.
-    pub fn compact(&mut self, store: &Store, free_bytes: u64) -> Result<(), StorageError> {
-        for ((family, kind), span) in self.0.clone() {
+    /// Rewrites the files that hold the garbage, as far as their remaining rows fit into `free_bytes`.
+    pub fn compact(&mut self, store: &Store, free_bytes: impl Fn() -> u64) -> Result<(), StorageError> {
+        // The largest span comes first, because it makes room for the others.
+        let mut spans: Vec<_> = self.0.clone().into_iter().collect();
+        spans.sort_by_key(|(_, span)| Reverse(span.bytes));
+
+        for ((family, kind), span) in spans.into_iter().filter(|(_, span)| span.bytes >= COMPACTION_BYTES_MIN) {
             let of_family = self.0.iter().filter(|((other, _), _)| *other == family);
-            let family_bytes: u64 = of_family.map(|(_, span)| span.bytes).sum();
-            let keys = keys(kind, &span.ids);
-            let output_bytes = store.compaction_input_bytes(family, &keys)?.saturating_sub(family_bytes);
-            if span.bytes >= COMPACTION_BYTES_MIN && output_bytes <= free_bytes {
-                store.compact(family, &keys);
+            let garbage_bytes = of_family.map(|(_, span)| span.bytes).sum();
+            if store.space_to_compact(family, garbage_bytes)? <= free_bytes() {
+                store.compact(family, &keys(kind, &span.ids));
                 self.0.remove(&(family, kind));
+                self.refresh(store);
             }
         }
         Ok(())
     }
+}
+
+/// The job that a key belongs to, if the key is of this kind.
+fn job_of(kind: u8, key: &[u8]) -> Option<u64> {
+    let mut key = KeyDecoder(key);
+    key.byte().filter(|found| *found == kind)?;
+    key.u64()
 }
 
 fn keys(kind: u8, ids: &Range<u64>) -> KeyRange {
@@ -116,10 +169,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        state::{
-            job_deletion::delete_job_rows,
-            rows::{FAMILIES, encode_key},
-        },
+        state::{job_deletion::delete_job_rows, rows::encode_key},
         storage::Batch,
     };
 
@@ -157,11 +207,31 @@ mod tests {
 
             let remaining_bytes = 3_000 * ROW_BYTES - deleted_bytes;
             if remaining_bytes > 0 {
-                garbage.compact(&store, remaining_bytes / 2).expect("lists the files");
+                garbage.compact(&store, || remaining_bytes / 2).expect("lists the files");
                 assert!(garbage.bytes() > 0, "the remaining rows don't fit");
             }
-            garbage.compact(&store, u64::MAX).expect("lists the files");
+            garbage.compact(&store, || u64::MAX).expect("lists the files");
             assert!(store.stored_bytes() < remaining_bytes + 1_000_000, "{}", store.stored_bytes());
         }
+    }
+
+    #[test]
+    fn add_earlier_after_restart_finds_deleted_jobs_behind_live_ones() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let store = Store::open(directory.path(), FAMILIES).expect("opens");
+        for ids in [0..200, 200..1_200, 1_200..1_400] {
+            write_specs(&store, ids, ROW_BYTES);
+            store.flush().expect("flushes");
+        }
+        let mut batch = Batch::new();
+        delete_job_rows(&(200..1_200).map(JobId).collect::<Vec<_>>(), &store, &mut batch).expect("reads");
+        store.write(batch).expect("writes");
+
+        let mut garbage = Garbage::default();
+        garbage.add_earlier(&store).expect("reads");
+        assert!(garbage.bytes().abs_diff(1_000 * ROW_BYTES) < 100 * ROW_BYTES, "{garbage:?}");
+
+        garbage.compact(&store, || u64::MAX).expect("lists the files");
+        assert!(store.stored_bytes() < 500 * ROW_BYTES, "{}", store.stored_bytes());
     }
 }

@@ -15,7 +15,8 @@
 //!   state/CURRENT       the name of the state store in use; replaced atomically when a snapshot is installed
 //!   state/00000001/     the state store
 //!   snapshot/           the temporary files of a restore or a recovery
-//!   superseded          exists if another member has replaced the cluster in a recovery
+//!   superseded          exists if a recovery or a restore has replaced the cluster
+//!   restored-from       the cluster whose backup was restored on this node
 //!   output/             what commands have written ([`raftq_output`])
 //! ```
 //!
@@ -34,6 +35,7 @@ mod journal;
 pub mod key;
 mod options;
 mod permissions;
+mod reserve;
 mod snapshot;
 mod store;
 
@@ -47,5 +49,6 @@ pub use identity::{ClusterId, DiskId, DiskIdentity};
 #[cfg(test)]
 pub use journal::damage;
 pub use journal::{Frame, Journal, MetadataKey};
+pub use reserve::{DiskReserve, SMALLEST_DISK_BYTES};
 pub use snapshot::StoreSnapshot;
 pub use store::{Batch, ColumnFamilySpec, Store, StoreUsage};

@@ -3,14 +3,11 @@
 use nix::sys::resource::{Resource, getrlimit};
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options};
 
-use super::store::ColumnFamilySpec;
+use super::{reserve::DiskReserve, store::ColumnFamilySpec};
 
 const MIB: usize = 1 << 20;
 /// Memory for blocks read from disk.
 const CACHE_BYTES: usize = 64 * MIB;
-/// The memtable size. Memory blocks that are returned to the kernel after each use were rejected: they save 50 to 90 MB
-/// under load, but cost 800 kernel instructions per job.
-const MEMTABLE_BYTES: usize = 32 * MIB;
 /// A file is marked for compaction if a window of this many consecutive entries contains `DELETIONS_MAX` deletions.
 const DELETIONS_WINDOW: usize = 8192;
 const DELETIONS_MAX: usize = 4096;
@@ -22,7 +19,6 @@ const HISTORY_BLOCK_BYTES: usize = 16 << 10;
 /// History is compacted less often than by default, so that short-lived rows are deleted before they are rewritten.
 /// Every additional file slows down scans, and RocksDB throttles writes at 20 files.
 const HISTORY_LEVEL_0_FILES: i32 = 12;
-const HISTORY_LEVEL_0_BYTES: u64 = 512 << 20;
 /// How long data that only a released snapshot needed can remain, unless its file is rewritten for another reason.
 const STALE_DATA_LIFETIME_S: u64 = 24 * 3600;
 /// Files are synced in chunks of this size while they are written. Direct I/O was rejected because it increased tail
@@ -44,7 +40,6 @@ pub(super) fn family_options(options: &Options, family: ColumnFamilySpec) -> Opt
     if family.has_history {
         options.add_compact_on_deletion_collector_factory(0, 0, HISTORY_DELETIONS_RATIO);
         options.set_level_zero_file_num_compaction_trigger(HISTORY_LEVEL_0_FILES);
-        options.set_max_bytes_for_level_base(HISTORY_LEVEL_0_BYTES);
         options = with_raw_option(&options, &format!("block_based_table_factory={{block_size={HISTORY_BLOCK_BYTES}}}"));
     } else {
         options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_MAX, 0.0);
@@ -73,7 +68,7 @@ fn max_open_files() -> i32 {
 }
 
 /// Flushes are atomic across all families, so the store holds only complete batches after a crash.
-pub(super) fn options() -> Options {
+pub(super) fn options(reserve: DiskReserve) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
@@ -103,8 +98,13 @@ pub(super) fn options() -> Options {
     options.set_bytes_per_sync(CHUNK_BYTES);
     let mut options = with_raw_option(&options, "strict_bytes_per_sync=true");
     options.set_atomic_flush(true);
-    options.set_write_buffer_size(MEMTABLE_BYTES);
+    // Memory blocks that are returned to the kernel after each use were rejected: they save 50 to 90 MB under load, but
+    // cost 800 kernel instructions per job.
+    options.set_write_buffer_size(reserve.memtable_bytes() as usize);
     options.set_max_write_buffer_number(4);
+    options.set_max_bytes_for_level_base(reserve.level_bytes());
+    options.set_max_compaction_bytes(reserve.level_bytes());
+    options.set_target_file_size_base(reserve.file_bytes());
     // Every read pins a snapshot. When a snapshot is released, RocksDB rewrites each older file in the bottommost level
     // to drop the data that the snapshot retained. The leader reads for every entry, so without a delay these
     // compactions would run constantly.

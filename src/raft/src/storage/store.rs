@@ -1,21 +1,25 @@
 //! The state store: a RocksDB database with families of ordered keys and atomic write batches.
 
 use std::{
+    collections::BTreeSet,
     ops::Range,
     path::{Path, PathBuf},
     sync::{
-        Arc, LazyLock,
+        Arc, LazyLock, Mutex,
         atomic::{AtomicBool, Ordering},
     },
 };
 
+use raftq_common::os::disk::disk_space;
 use rocksdb::{ColumnFamily, DB, FlushOptions, Options, ReadOptions, WriteBatch, WriteOptions};
 
 use super::{
     bulk_load::BulkLoader,
+    compaction::directory_bytes,
     error::StorageError,
     file_id::{FileId, verify_exists},
     options::{family_options, options},
+    reserve::DiskReserve,
     snapshot::{self, StoreSnapshot},
 };
 
@@ -52,7 +56,10 @@ pub struct Store {
     options: Options,
     path: PathBuf,
     directory: FileId,
-    families: &'static [ColumnFamilySpec],
+    pub(super) families: &'static [ColumnFamilySpec],
+    pub(super) reserve: DiskReserve,
+    /// The families in which RocksDB starts no compaction by itself. See [`Store::limit_compactions`].
+    pub(super) paused: Mutex<BTreeSet<ColumnFamilySpec>>,
     // Declared after `db`: fields drop in this order, and the files may be removed only once the database is closed.
     superseded: RemoveOnDrop,
 }
@@ -130,7 +137,15 @@ impl Store {
     /// # Errors
     /// The store is in use, corrupt or unreadable. Nothing is repaired or deleted.
     pub fn open(path: &Path, families: &'static [ColumnFamilySpec]) -> Result<Self, StorageError> {
-        let options = options();
+        let disk = path.ancestors().find_map(|directory| disk_space(directory).ok());
+        let reserve = DiskReserve::for_disk(disk.map_or(0, |disk| disk.total));
+        let mut options = options(reserve);
+
+        // RocksDB starts to compact while it opens the store, before anyone can check that the compaction fits.
+        let starts_paused = disk.is_some_and(|disk| disk.free < 2 * directory_bytes(path));
+        options.set_disable_auto_compactions(starts_paused);
+        let paused = Mutex::new(families.iter().copied().filter(|_| starts_paused).collect());
+
         #[cfg(test)]
         let options = super::fault::apply_fault_options(path, options);
         let descriptors = families
@@ -141,12 +156,13 @@ impl Store {
             .map_err(|error| StorageError::from_rocksdb(path, &error))?;
         let superseded = RemoveOnDrop { path: path.to_path_buf(), set: AtomicBool::new(false) };
         let directory = FileId::from_path(path).map_err(|error| StorageError::from_io(path, &error))?;
-        Ok(Self { db, options, path: path.to_path_buf(), directory, families, superseded })
+        Ok(Self { db, options, path: path.to_path_buf(), directory, families, reserve, paused, superseded })
     }
 
     /// Opens some families of an existing store read-only, without changing any file or locking out other processes.
     pub(super) fn open_read_only(path: &Path, families: &'static [ColumnFamilySpec]) -> Result<Self, StorageError> {
-        let mut options = options();
+        let reserve = DiskReserve::STANDARD;
+        let mut options = options(reserve);
         // Otherwise RocksDB would open all files, here and once more when the store is opened for use.
         options.set_max_open_files(READ_ONLY_FILES_MAX);
         let names = families.iter().map(|family| family.name).chain(["default"]);
@@ -160,7 +176,16 @@ impl Store {
         })?;
         let superseded = RemoveOnDrop { path: path.to_path_buf(), set: AtomicBool::new(false) };
         let directory = FileId::from_path(path).map_err(|error| StorageError::from_io(path, &error))?;
-        Ok(Self { db, options, path: path.to_path_buf(), directory, families, superseded })
+        Ok(Self {
+            db,
+            options,
+            path: path.to_path_buf(),
+            directory,
+            families,
+            reserve,
+            paused: Mutex::default(),
+            superseded,
+        })
     }
 
     /// Marks this store as permanently replaced. Its files are removed when the store is dropped.
@@ -317,10 +342,15 @@ impl Store {
 
     /// The size of the files and the memtables. It includes deleted and overwritten rows until they are compacted.
     pub fn stored_bytes(&self) -> u64 {
-        self.property_sum("rocksdb.live-sst-files-size") + self.property_sum("rocksdb.cur-size-all-mem-tables")
+        self.property_sum("rocksdb.live-sst-files-size") + self.unflushed_bytes()
     }
 
-    fn property(&self, family: ColumnFamilySpec, name: &str) -> u64 {
+    /// The disk space that a flush would take.
+    pub fn unflushed_bytes(&self) -> u64 {
+        self.property_sum("rocksdb.cur-size-all-mem-tables")
+    }
+
+    pub(super) fn property(&self, family: ColumnFamilySpec, name: &str) -> u64 {
         self.db.property_int_value_cf(self.handle(family), name).ok().flatten().unwrap_or(0)
     }
 

@@ -245,8 +245,8 @@ async fn store_is_flushed_after_many_finished_jobs_are_removed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn store_is_flushed_when_disk_is_low() {
-    let cluster =
-        TestCluster::bootstrapped(1, RaftOptions { space_low_bytes: u64::MAX, ..RaftOptions::for_tests() }).await;
+    let disk_reserve = Some(crate::storage::DiskReserve(u64::MAX));
+    let cluster = TestCluster::bootstrapped(1, RaftOptions { disk_reserve, ..RaftOptions::for_tests() }).await;
     let leader = cluster.leader().await;
     let index = leader.propose(tick(), test_deadline()).await.expect("commits").index;
     let core = leader.core();
