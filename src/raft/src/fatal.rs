@@ -58,6 +58,13 @@ pub enum FatalError {
         path.display()
     )]
     Superseded { survivor: u64, cluster: ClusterId, path: PathBuf },
+    /// A node at a member's address has restored a backup of this node's cluster.
+    #[error(
+        "cannot rejoin: a backup of this node's cluster was restored at {at}, as cluster {cluster}. The data in {} is \
+         obsolete. {REJOIN_HINT} (docs/operations/backup.md, `Effects of a restore`)",
+        path.display()
+    )]
+    Restored { at: String, cluster: ClusterId, path: PathBuf },
     /// The members are connected to another process that has this node's disk ID.
     #[error(
         "node {node} is running twice: another process responds at {at} with the same data, and the members connect \

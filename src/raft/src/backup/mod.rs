@@ -8,6 +8,7 @@
 
 mod counters;
 pub mod last_backup;
+mod predecessor;
 pub mod recover;
 pub mod restore;
 

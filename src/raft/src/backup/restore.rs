@@ -207,6 +207,9 @@ impl NodeCore {
         let path = backup.path().to_path_buf();
         let summary = run_blocking(move || Ok(verify_backup(&path, &mut |_| {})?)).await?;
         self.check_restore_space(summary.bytes)?;
+        let path = backup.path().to_path_buf();
+        let header = run_blocking(move || read_header(&path)).await?;
+        self.ensure_original_is_down(summary.cluster, header.applied.membership.membership()).await?;
 
         let BackupSummary { index, taken: wall, last_job, last_lease, .. } = summary;
         let marks = HighWaterMarks { index, wall, last_job, last_lease };
@@ -315,13 +318,17 @@ impl NodeCore {
     }
 
     async fn bootstrap_snapshot_from_backup(
-        &self,
+        self: &Arc<Self>,
         backup: TempSnapshotFile,
         founding: &BootstrapPlan,
     ) -> Result<BootstrapSnapshot, RestoreError> {
-        let snapshots = Arc::clone(&self.snapshots);
+        let core = Arc::clone(self);
         let founding = founding.clone();
         run_blocking(move || {
+            let original = read_header(backup.path())?.cluster;
+            core.record_predecessor(founding.cluster, original).map_err(restore_failed)?;
+
+            let snapshots = &core.snapshots;
             let store = snapshots.load_scratch_store(backup.path())?;
             drop(backup);
             snapshots.write_bootstrap_snapshot(store, StateOrigin::Backup, &founding)
@@ -496,6 +503,10 @@ impl SnapshotManager {
         file.sync_all().map_err(SnapshotError::Io)?;
         Ok(BootstrapSnapshot { header, file: incoming, leases_ended })
     }
+}
+
+fn read_header(backup: &Path) -> Result<SnapshotHeader, RestoreError> {
+    Ok(SnapshotDecoder::new(std::fs::File::open(backup).map_err(SnapshotError::Io)?).header()?)
 }
 
 /// Runs file work off the runtime's threads.

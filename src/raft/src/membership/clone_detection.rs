@@ -221,6 +221,7 @@ impl NodeCore {
             let reply = self.send_hello(&peer, ProbeTarget::ForSender).await.ok()?;
             // Do not wait for slower members: the old majority could elect a leader during that time.
             self.stop_if_superseded(&reply.receiver).await;
+            self.stop_if_restored(&peer, &reply.receiver).await;
             Some((id, reply))
         });
         let replies: Vec<(u64, HelloReply)> = join_all(calls).await.into_iter().flatten().collect();

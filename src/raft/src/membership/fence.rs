@@ -1,8 +1,12 @@
 //! Keeps the members of a superseded cluster down.
 //!
-//! After a recovery, a majority of the old members could still elect a leader, accept writes and run the same jobs as
-//! the new cluster. A member that meets the survivor therefore stops, and leaves a marker file that prevents it from
-//! starting again, even while the survivor is down. An operator overrides the fence by deleting the file.
+//! After a recovery or a restore, a majority of the old members could still elect a leader, accept writes and run the
+//! same jobs as the new cluster. A member that meets the successor therefore stops, and leaves a marker file that
+//! prevents it from starting again, even while the successor is down. An operator overrides the fence by deleting the
+//! file.
+//!
+//! A restored cluster is a successor only at a member's address. Anywhere else it is a copy, such as a rehearsal, so the
+//! old members ask at those addresses, and the restored cluster never announces itself.
 //!
 //! Only the file's existence matters, so the fence also works on a full disk. The fact is not part of the
 //! [`DiskIdentity`], which an operator cannot edit.
@@ -19,13 +23,17 @@ use tokio::time::timeout;
 use crate::{
     fatal::FatalError,
     node_core::NodeCore,
-    rpc::message::ProcessIdentity,
+    rpc::{
+        message::{ProcessIdentity, RpcKind},
+        pool::ConnectionKind,
+    },
     storage::{ClusterId, DataDir, DiskIdentity, StorageError},
 };
 
 const MARKER: &str = "superseded";
 /// A node with a hung disk stops without the marker after this time.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub fn marker(data: &DataDir) -> PathBuf {
     data.path().join(MARKER)
@@ -48,9 +56,28 @@ impl NodeCore {
     pub(super) async fn stop_if_superseded(&self, peer: &ProcessIdentity) {
         let Some(cluster) = self.superseding_cluster(peer) else { return };
         let reason = FatalError::Superseded { survivor: peer.node, cluster, path: self.options.data_dir.clone() };
+        self.fence(reason, format!("node {} recovered as cluster {cluster}\n", peer.node)).await;
+    }
+
+    /// Fences and stops this node if `peer`, which responds at a member's `address`, was restored from this cluster.
+    pub(super) async fn stop_if_restored(&self, address: &str, peer: &ProcessIdentity) {
+        let Some((own, cluster)) = self.identity().cluster.zip(peer.cluster).filter(|(own, other)| own != other) else {
+            return;
+        };
+        let link = self.peers.link(address, ConnectionKind::Service);
+        let predecessor: Result<Option<ClusterId>, _> =
+            link.call(RpcKind::Predecessor, self.envelope(0, None), &(), RESPONSE_TIMEOUT).await;
+        if !predecessor.is_ok_and(|predecessor| predecessor == Some(own)) {
+            return;
+        }
+
+        let reason = FatalError::Restored { at: address.to_owned(), cluster, path: self.options.data_dir.clone() };
+        self.fence(reason, format!("restored at {address} as cluster {cluster}\n")).await;
+    }
+
+    async fn fence(&self, reason: FatalError, note: String) {
         self.raft.runtime_config().elect(false);
         let data = self.data.clone();
-        let note = format!("node {} recovered as cluster {cluster}\n", peer.node);
         let writing = tokio::task::spawn_blocking(move || write_marker(&data, &note));
         let written = async { timeout(WRITE_TIMEOUT, writing).await?? };
         if let Err(error) = written.await {

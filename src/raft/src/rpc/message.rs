@@ -74,6 +74,8 @@ pub enum RpcKind {
     Keyring,
     /// Requests a ticket for one request from the admin socket. Releases up to 0.13.0 reject this topic.
     AdminTicket,
+    /// Asks a node of any cluster from which cluster it was restored. Releases up to 0.14.0 reject this topic.
+    Predecessor,
 }
 
 /// Addresses a request. A node serves only requests for its own cluster, ID and disk.

@@ -378,7 +378,7 @@ impl NodeCore {
             return Err(PeerRejection::Protocol { known: PROTOCOL_VERSION });
         }
         // A node uses these requests to find out who is at an address, so it cannot name the receiver yet.
-        if topic == RpcKind::Probe || topic == RpcKind::Introduce {
+        if matches!(topic, RpcKind::Probe | RpcKind::Introduce | RpcKind::Predecessor) {
             return Ok(());
         }
 

@@ -71,6 +71,7 @@ impl ServerError {
             Self::Stopped(
                 FatalError::ClusterMismatch { .. }
                 | FatalError::Superseded { .. }
+                | FatalError::Restored { .. }
                 | FatalError::Cloned { .. }
                 | FatalError::NewerLevel { .. }
                 | FatalError::Corrupt(_),
