@@ -33,6 +33,8 @@ const FIRST_MISTAKES: [&str; 2] = [
     "/v1/jobs/{id}/patch/requestBody",
     "/v1/cluster/get/responses/200/content/application/json/schema/properties/mark/type",
 ];
+/// Releases up to 0.14.0 declared text to be `binary`, from which generators made code that cannot run.
+const PLAIN_TEXT_SCHEMA: &str = "/content/text/plain/schema";
 /// Keywords whose members are user-defined names, which may be added freely.
 const NAMED: [&str; 7] = ["properties", "paths", "schemas", "headers", "parameters", "responses", "content"];
 
@@ -127,6 +129,7 @@ impl Comparison {
         for (name, value) in released {
             match today.get(name) {
                 Some(now) => self.values(&format!("{place}/{name}"), value, now),
+                None if place.ends_with(PLAIN_TEXT_SCHEMA) && name == "format" && value == "binary" => {}
                 None => self.broken.push(format!("{place}/{name} is gone")),
             }
         }

@@ -60,5 +60,6 @@ def test_generated_client_works_for_a_worker(
     assert call("workers.update_leases", body=models.Leases(items=[finish])).results[0].ok
     assert call("jobs.wait_job", job).job.status == models.Status.SUCCESS
     assert [listed.id for listed in call("jobs.list_jobs", queue=queue).jobs] == [job]
+    assert call("jobs.read_stdout", job) == ""
     refused = call("jobs.cancel_job", job)
     assert (refused.error.code, refused.error.details.status) == ("finished", models.Status.SUCCESS)

@@ -267,7 +267,6 @@ impl Operation {
         }
         let success = &mut self.json["responses"]["200"];
         success["headers"]["raftq-lease"]["schema"] = json!({ "type": "integer", "format": "int64" });
-        success["content"]["text/plain"]["schema"]["format"] = "binary".into();
         self = self.status(200, "The text.").status(206, "The requested range.");
         self.json["responses"]["206"]["headers"]["content-range"] =
             text_header("The returned byte range. The length is `*` while the command runs.");
