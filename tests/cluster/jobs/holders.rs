@@ -17,7 +17,7 @@ fn claim_any(world: &World, ids: &[u64]) -> Vec<Value> {
 }
 
 #[test]
-fn finish_with_remove_deletes_the_job_and_wakes_its_dependents() {
+fn finish_with_remove_deletes_the_job_once_its_dependent_has_ended() {
     scenario(|world| {
         world.cluster.wait_for_newest_level();
         let id = world.submit(&world.task(1));
@@ -25,9 +25,13 @@ fn finish_with_remove_deletes_the_job_and_wakes_its_dependents() {
         let held = world.take();
         let finish = held.item("finish", json!({"outcome": "success", "result": 1, "remove": true}));
         world.lease_ok(finish.clone());
+        assert_eq!(world.job(id)["ops"][0]["result"], 1);
+
+        let dependent = world.take();
+        assert_eq!(dependent.job, next);
+        world.lease_ok(dependent.item("finish", json!({"outcome": "success"})));
         assert!(is_gone(world, id));
         world.lease_ok(finish);
-        assert_eq!(world.take().job, next);
     });
 }
 

@@ -6,16 +6,19 @@
 
 use raftq_types::{
     command::{LeaseActionModifier, LeaseItem},
-    ids::LeaseId,
+    ids::{JobId, LeaseId},
     job::Job,
     limits,
 };
 
 use crate::{
-    commands::delete,
+    commands::{delete, retention},
     context::{ApplyContext, authorized_job::AuthorizedJob},
-    rows::{Removal, keys},
+    rows::{FinishedJob, Removal, keys},
 };
+
+/// Before feature level 15, the number of jobs that return to retention between two checks of the budget.
+const LEGACY_RELEASED_JOBS_MAX: usize = 256;
 
 /// Deletes the job unless it has another op to run. Dependents are woken as for any finished job.
 pub fn remove_if_ended(context: &mut ApplyContext, target: AuthorizedJob, lease: LeaseId) {
@@ -30,14 +33,51 @@ pub fn remove_if_ended(context: &mut ApplyContext, target: AuthorizedJob, lease:
         return;
     }
 
-    delete::remove(context, target);
+    if context.state.rules().removal_spares_inputs {
+        let ended = context.finished_row(id).expect("a job that is no longer live has finished");
+        remove_or_defer(context, ended);
+    } else {
+        delete::remove(context, target);
+    }
     context.state.changes.put(slot(lease), Removal { job: id, lease });
+}
+
+/// Releases inputs of a reader that has ended, and resumes their deferred removals. Returns false if there are none.
+pub fn release_next_inputs(context: &mut ApplyContext) -> bool {
+    if !context.state.rules().removal_spares_inputs {
+        return context.release_next_inputs(LEGACY_RELEASED_JOBS_MAX).is_some();
+    }
+
+    // A single deletion can use up the budget, so the caller checks it after each job.
+    let Some(released) = context.release_next_inputs(1) else { return false };
+    released.into_iter().for_each(|id| resume_removal(context, id));
+    true
 }
 
 /// Returns whether this call is a retry of a call that already finished and deleted the job.
 pub fn is_retry(context: &ApplyContext, item: &LeaseItem) -> bool {
     item.action.modifiers().any(|modifier| *modifier == LeaseActionModifier::Remove)
         && context.read(slot(item.lease)) == Some(Removal { job: item.job, lease: item.lease })
+}
+
+fn remove_or_defer(context: &mut ApplyContext, ended: FinishedJob) {
+    let id = ended.job.id;
+    match retention::spare_inputs(context, vec![ended]).pop() {
+        Some(unneeded) => delete::remove_finished(context, &[&unneeded.job]),
+        None => context.state.changes.mark(keys::DeferredRemoval(id)),
+    }
+}
+
+fn resume_removal(context: &mut ApplyContext, id: JobId) {
+    if context.read(keys::DeferredRemoval(id)).is_none() {
+        return;
+    }
+    context.state.changes.delete(keys::DeferredRemoval(id));
+
+    // A user may have deleted or retried the job in the meantime, and another reader may still need it.
+    if let Some(ended) = context.finished_row(id).filter(|ended| ended.job.archived) {
+        remove_or_defer(context, ended);
+    }
 }
 
 fn slot(lease: LeaseId) -> keys::Removal {

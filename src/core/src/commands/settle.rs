@@ -4,7 +4,7 @@
 //! next tick due, so the work continues on whichever node leads then.
 
 use crate::{
-    commands::workflow::orphans,
+    commands::{removal, workflow::orphans},
     context::{ApplyContext, budget::Account, wake},
 };
 
@@ -43,7 +43,7 @@ fn run_work_lists(context: &mut ApplyContext) {
     loop {
         while advance_workflows(context) {}
         wake::dependents(context);
-        while context.has_budget() && context.release_next_inputs() {}
+        while context.has_budget() && removal::release_next_inputs(context) {}
 
         // Waking a job can end it, which orphans its children and gives its parents an outcome.
         if !advance_workflows(context) {

@@ -212,6 +212,11 @@ macro_rules! row_keys {
             DiscardedRuns(schedule: Arc<str>) = SETTINGS 80 Independent;
             /// A schedule whose overlap policy also considers the batches of its runs.
             WholeRunOverlap(schedule: Arc<str>) = SETTINGS 81 Independent;
+            /// The entry in which an implicit limit group was last in use while its table was full. Requires feature
+            /// level 15.
+            LimitUsedAt(name: Arc<str>) = SETTINGS 82 Independent;
+            /// A `RetainedInput` that has asked to be deleted on success. Requires feature level 15.
+            DeferredRemoval(job: JobId) = INDEX 90 Independent;
         }
     };
 }

@@ -86,6 +86,9 @@ values! {
     keys::MovingDependents, keys::OutdatedCallbacks, keys::CountedRunBatch, keys::DiscardedRuns => Count(u64);
     keys::Halting, keys::PlainJobsFrom, keys::MailboxOwner, keys::LatestContinuation => Count(u64);
 
+    // Log indexes
+    keys::LimitUsedAt => Count(u64);
+
     // Batch IDs
     keys::NextBatch => Count(u64);
 
@@ -149,7 +152,7 @@ marks! {
     keys::Fair, keys::SharedLimit,
     workflow::ReceivedKey, workflow::SharedResultUseKey,
     keys::PausedWorker, keys::PausedDevice, keys::PausedHostGpu,
-    keys::BatchExpiry, keys::Guest, keys::BatchReader, keys::RetainedInput,
+    keys::BatchExpiry, keys::Guest, keys::BatchReader, keys::RetainedInput, keys::DeferredRemoval,
 }
 
 /// Everything that is needed to rebuild a job as it was submitted.

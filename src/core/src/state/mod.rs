@@ -247,6 +247,7 @@ impl State {
                 | RowKey::MailboxKeySlot(..)
                 | RowKey::MailboxSpec(_)
                 | RowKey::MailboxOwner(_)
+                | RowKey::DeferredRemoval(_)
                 | RowKey::LatestContinuation(_)
                 | RowKey::SharedResult(_)
                 | RowKey::SharedResultUses(_)

@@ -131,6 +131,9 @@ fn expect_ends(rows: &mut Expected<'_>, model: &Model) {
     for (reader, input) in &model.inputs.retained {
         rows.insert(RowKey::RetainedInput(*reader, *input), ExpectedRow::Exactly(Row::Mark));
     }
+    for id in &model.inputs.deferred_removals {
+        rows.insert(RowKey::DeferredRemoval(*id), ExpectedRow::Exactly(Row::Mark));
+    }
 
     let (mut minutes, mut ended): (BTreeMap<u64, u64>, BTreeMap<RowKey, u64>) = Default::default();
     for job in model.jobs.values() {

@@ -28,6 +28,8 @@ pub struct Inputs {
     pub retained: BTreeSet<(JobId, JobId)>,
     /// The archived jobs that retention currently ignores.
     pub spared: BTreeSet<JobId>,
+    /// The spared jobs that have asked to be deleted on success.
+    pub deferred_removals: BTreeSet<JobId>,
 }
 
 impl Model {
@@ -135,11 +137,21 @@ impl Model {
         self.inputs.spared.insert(id);
     }
 
+    pub(super) fn remove_or_defer(&mut self, id: JobId) {
+        self.remove_unless_input(id);
+        if self.jobs.contains_key(&id) {
+            self.inputs.deferred_removals.insert(id);
+        }
+    }
+
     pub(super) fn release_inputs(&mut self) {
         for (reader, id) in self.inputs.retained.clone() {
             if self.jobs.get(&reader).is_none_or(|job| job.status().is_final()) {
                 self.inputs.retained.remove(&(reader, id));
                 self.inputs.spared.remove(&id);
+                if self.inputs.deferred_removals.remove(&id) && self.jobs.get(&id).is_some_and(|job| job.archived) {
+                    self.remove_or_defer(id);
+                }
             }
         }
     }

@@ -142,7 +142,7 @@ impl Model {
                 self.holders_call(id, op, lease, action)?;
                 if self.jobs[&id].status().is_final() {
                     self.removed.insert(lease.id, id);
-                    self.remove(id);
+                    self.remove_or_defer(id);
                 }
             }
             LeaseAction::With(action, LeaseActionModifier::DelayLimit { name, delay_ms }) => {

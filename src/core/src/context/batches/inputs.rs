@@ -15,9 +15,6 @@ use crate::{
     rows::{batches::BatchId, keys},
 };
 
-/// The number of jobs that return to the index between two checks of the budget.
-const RELEASED_JOBS_MAX: usize = 256;
-
 impl ApplyContext<'_> {
     /// Finds the finished jobs that are inputs of a live callback, and returns that callback for each.
     pub fn readers_of(&self, mut ids: Vec<JobId>) -> BTreeMap<JobId, JobId> {
@@ -56,14 +53,15 @@ impl ApplyContext<'_> {
         state.dependencies.batches.retained_inputs.insert((reader, id));
     }
 
-    /// Returns some inputs of a callback that has ended to retention, and returns whether there was anything to do.
-    pub fn release_next_inputs(&mut self) -> bool {
-        let Some(reader) = self.state.dependencies.batches.ended_readers.pending.first().copied() else { return false };
-        let inputs = self.retained_inputs(JobId(reader), RELEASED_JOBS_MAX);
-        if inputs.len() < RELEASED_JOBS_MAX {
+    /// Hands up to `limit` inputs of a reader that has ended back to retention. Returns them, or `None` if no reader has
+    /// ended.
+    pub fn release_next_inputs(&mut self, limit: usize) -> Option<Vec<JobId>> {
+        let reader = *self.state.dependencies.batches.ended_readers.pending.first()?;
+        let inputs = self.retained_inputs(JobId(reader), limit);
+        if inputs.len() < limit {
             self.state.dependencies.batches.ended_readers.pending.remove(&reader);
         }
-        for id in inputs {
+        for &id in &inputs {
             self.state.changes.delete(keys::RetainedInput(JobId(reader), id));
             self.state.dependencies.batches.retained_inputs.remove(&(JobId(reader), id));
             // A user may have deleted or retried the job in the meantime.
@@ -74,7 +72,7 @@ impl ApplyContext<'_> {
                 state.ended_index.add_archived(&mut state.changes, self.rows, ended_at, id);
             }
         }
-        true
+        Some(inputs)
     }
 
     pub(super) fn start_reading_batches(&mut self, id: JobId, bindings: &[(Arc<str>, BatchId)]) {

@@ -73,12 +73,12 @@ const UNSET_FIELDS: [&str; 35] = [
     ".WorkerAndMore[].failure_streak.Some.rests_until",
 ];
 
-/// These kinds of rows exist only while work exceeds the budget of an entry, after a retention period, or at an older
-/// level.
+/// These kinds of rows exist only while work exceeds the budget of an entry, after a retention period, in a full
+/// table, or at an older level.
 const UNWRITTEN_KINDS: [&str; 12] = [
+    "LimitUsedAt",
     "DiscardedRuns",
     "MovingDependents",
-    "RetainedInput",
     "EndedReaders",
     "Waking",
     "Orphan",
@@ -258,9 +258,11 @@ async fn left_to_others(leader: &Node) -> Vec<(JobId, LeaseId)> {
     held
 }
 
-/// Submits one more job, which is deleted when it finishes.
+/// Submits one more job, which asks to be deleted when it finishes, and a dependent that defers the deletion.
 async fn removed(leader: &Node) {
-    let answer = propose_ok(leader, Command::Submit { jobs: vec![Ok(spec(|_| {}))], atomic: false }).await;
+    let input = Depends { on: JobRef::Back(1), accept: FinalStatuses::ANY };
+    let jobs = vec![Ok(spec(|_| {})), Ok(spec(|spec| spec.ops[0].depends.push(input)))];
+    let answer = propose_ok(leader, Command::Submit { jobs, atomic: true }).await;
     let CommandResponse::Submitted(submitted) = answer else { panic!("{answer:?}") };
     let job = submitted[0].as_ref().expect("there is room").id;
     let lease = claim(leader, job, false).await;
