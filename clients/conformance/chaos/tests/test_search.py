@@ -1,10 +1,12 @@
 """A user finds a job by whatever its submitter attached, and a failure by its cause."""
 
 import random
+import re
 import string
 import uuid
+from contextlib import closing
 
-from chaos.harness.terminal import finish
+from chaos.harness.terminal import Terminal, finish
 from chaos.promises import Promise
 
 #: Each place in which a submitter can put a text, by the name that a filter has for it.
@@ -92,6 +94,22 @@ def test_one_bug_is_one_cause_whatever_its_identifiers(node, terminal, verdict, 
         causes = node.request("GET", f"/v1/failures?queue={terminal.name}")["groups"]
         reported = sorted((cause["count"], select(terminal, **cause["select"])) for cause in causes)
         verdict.compare(Promise.ONE_CAUSE, {"bugs": sorted((len(jobs), jobs) for jobs in bugs), "causes": reported}, str(causes))
+
+
+def test_cause_with_varying_status_shows_each_status_with_its_count(node, terminal, tmp_path):
+    # The newest job, which is the group's example, has the rare status.
+    statuses = [503] * 26 + [410] * 4
+    fail_jobs(terminal, [f"order {uuid.uuid4()} failed with status code {status}" for status in statuses])
+
+    with closing(Terminal(node, tmp_path, node.admin_token_file)) as operator:
+        reports = [operator.run(*options, "failures", "-q", terminal.name) + operator.last_notes for options in ([], ["--human"])]
+        reports.append(operator.run("--human", "failures", "--verbose", "-q", terminal.name))
+
+    for report in reports:
+        assert re.search(
+            r"26 jobs: order # failed with status code 503.*4 jobs: order # failed with status code 410", report, re.DOTALL
+        )
+    assert len(select(terminal, words="status code 410")) == 4
 
 
 def test_shortened_report_counts_omitted_causes(node, terminal, verdict, seed):

@@ -15,7 +15,7 @@ const VARYING_PART: &str = "#";
 
 pub struct ErrorVariants {
     pub common_text: String,
-    /// The most frequent variants first. Empty if the lines do not differ.
+    /// The most frequent variants first. Empty if the lines are equal, or differ only in IDs.
     pub variants: Vec<FailureVariant>,
 }
 
@@ -40,6 +40,11 @@ impl ErrorVariants {
         let splits = (0..mask_count).map(|position| split_by_part(&lines, position));
         let mut variants = splits.filter(|split| split.len() > 1).min_by_key(Vec::len).unwrap_or_default();
         variants.sort_by_key(|lines| Reverse(lines.len()));
+
+        // If every line has its own value, a few arbitrary lines would add nothing to the common text.
+        if variants.len() == lines.len() && variants.len() > VARIANTS_MAX {
+            variants.clear();
+        }
 
         Self {
             common_text: shared_text(cause, &Vec::from_iter(&lines)),
@@ -117,6 +122,13 @@ mod tests {
             "1 of cat: b.csv: not found",
         ];
         assert_eq!(describe(&lines), expected);
+    }
+
+    #[test]
+    fn describe_lines_that_differ_only_in_ids_has_no_variants() {
+        let lines: Vec<String> = (0..30).map(|order| format!("order {order}: status 503")).collect();
+
+        assert_eq!(describe(&lines), ["order #: status 503"]);
     }
 
     #[test]

@@ -320,7 +320,7 @@ impl<'a> FailureGroup<'a> {
 
     fn into_view(mut self) -> FailureGroupView {
         let errors = self.cause.map(|cause| ErrorVariants::of(&cause, &self.lines));
-        if let Some(errors) = errors.filter(|errors| !errors.variants.is_empty()) {
+        if let Some(errors) = errors.filter(|errors| Some(&errors.common_text) != self.view.error_line.as_ref()) {
             self.view.common_text = Some(errors.common_text);
             self.view.variants = errors.variants;
         }
