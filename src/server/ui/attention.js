@@ -5,7 +5,7 @@ import { selectJobs } from "./bulk.js";
 import { QueryCache } from "./cache.js";
 import { button, capitalize, card, emptyState, joined } from "./controls.js";
 import { count, digits, h, sentence, shorten, when } from "./dom.js";
-import { causeFilter, loadFailures } from "./failure-groups.js";
+import { causeFilter, loadFailures, variantList } from "./failure-groups.js";
 import { problemKey, stopsWork } from "./health-banner.js";
 import { latest } from "./health.js";
 import { icon } from "./icons.js";
@@ -153,7 +153,11 @@ export class Attention {
     const isPartial = Boolean(this.#failures.after);
     const targets = group.queues.map((queue) => ({ queue }));
     const amount = `${digits(group.count)}${isPartial ? "+" : ""}`;
-    const context = () => h("p", {}, joined([!repeatsCause && h("b", {}, cause), line && h("code", {}, line)], ": "));
+    const context = () => [
+      h("p", {}, joined([!repeatsCause && h("b", {}, cause), line && h("code", {}, line)], ": ")),
+      variantList(group),
+      isPartial && h("p.dim", {}, `The report has examined only ${count(group.count, "job")} with this error.`),
+    ];
     // A job that finished as `error` cannot be canceled, but archiving also removes the job from this list.
     const dismiss = group.status === "error" ? ACTIONS.archive : ACTIONS.cancel;
     const example = group.job && (group.job.name ? plain(group.job.name) : shorten(group.job.title ?? "", 44));
@@ -187,6 +191,7 @@ export class Attention {
           state === "retrying" && [stateBadge(state), " "],
           group.blocks > 0 && h("span.badge.on-hold", {}, `blocks ${count(group.blocks, "job")}`),
         ),
+        variantList(group),
         h(
           "p.dim.truncate",
           {},

@@ -14,10 +14,16 @@ const MAX_SELECTED_JOBS = 100_000;
 /** A link with more IDs would be too long to share. */
 const MAX_LINKED_JOBS = 200;
 const MAX_LISTED_JOBS = 100;
+const MAX_NAMED = 10;
 const MAX_REPORTED_ERRORS = 3;
 
 /** @typedef {{ id: number, code: string, message: string }} Rejection */
-/** @typedef {{ changed: number[], rejections: Rejection[] }} BulkResult */
+/**
+ * @typedef {object} BulkResult
+ * @property {number[]} changed
+ * @property {Rejection[]} rejections
+ * @property {number} [skipped] How many jobs were neither changed nor rejected, because their state had changed.
+ */
 /**
  * @typedef {object} BulkOptions
  * @property {JobState[]} [states] Skips the jobs whose state changed after the user saw them.
@@ -56,7 +62,8 @@ export async function applyBulk(verb, ids, { states, ...fields } = {}) {
     for (const id of response.dependents ?? []) dependents.add(id);
   }
   for (const id of ids) dependents.delete(id);
-  return { ...result, dependents: [...dependents] };
+  const skipped = ids.length - result.changed.length - result.rejections.length;
+  return { ...result, skipped, dependents: [...dependents] };
 }
 
 /**
@@ -79,7 +86,8 @@ export async function requeue(ids, states, verb = "retry") {
     states,
     verb,
   );
-  return { changed: [...result.changed, ...rest.changed], rejections: rest.rejections };
+  const skipped = (result.skipped ?? 0) + (rest.skipped ?? 0);
+  return { changed: [...result.changed, ...rest.changed], rejections: rest.rejections, skipped };
 }
 
 /**
@@ -87,11 +95,12 @@ export async function requeue(ids, states, verb = "retry") {
  * @param {BulkResult} result
  * @param {{ verb: string, outcome: string, undo?: () => Promise<string>, undoLabel?: string }} wording
  */
-export function report({ changed, rejections }, { verb, outcome, undo, undoLabel }) {
+export function report({ changed, rejections, skipped = 0 }, { verb, outcome, undo, undoLabel }) {
   refreshSoon();
   if (changed.length > 0) {
     const link = changed.length <= MAX_LINKED_JOBS ? href("jobs", { ids: changed.join() }) : undefined;
-    done(`${capitalize(describeIds(changed))} ${outcome}.`, { href: link, undo, undoLabel });
+    const rest = skipped > 0 ? ` Skipped ${count(skipped, "job")} that no longer needed the change.` : "";
+    done(`${capitalize(describeIds(changed))} ${outcome}.${rest}`, { href: link, undo, undoLabel });
   }
   if (rejections.length > 0) throw new Error(`cannot ${verb} ${describeRejections(rejections)}`);
   if (changed.length === 0) throw new Error(`cannot ${verb}: no job needed the change; check the current state`);
@@ -118,6 +127,16 @@ export function describeUndo(verb, { changed, rejections }, expected) {
  */
 export function describeJobs(jobs) {
   return describeIds(idsOf(jobs));
+}
+
+/**
+ * Names the selected jobs and their queues in a confirmation dialog.
+ * @param {Job[]} jobs
+ */
+export function describeSelection(jobs) {
+  const queues = [...new Set(jobs.map((job) => job.queue))];
+  const place = `${queues.length > 1 ? "queues" : "queue"} ${abbreviate(queues)}`;
+  return h("p", {}, `Selected: ${jobs.length > 1 ? "jobs" : "job"} ${abbreviate(idsOf(jobs))}, in ${place}.`);
 }
 
 /**
@@ -157,6 +176,12 @@ async function sendBulk(verb, ids, state, fields) {
 /** @param {number[]} ids */
 function describeIds(ids) {
   return ids.length === 1 ? `job ${ids[0]}` : count(ids.length, "job");
+}
+
+/** @param {(string | number)[]} names */
+function abbreviate(names) {
+  const rest = names.length > MAX_NAMED ? ` and ${digits(names.length - MAX_NAMED)} more` : "";
+  return names.slice(0, MAX_NAMED).join(", ") + rest;
 }
 
 /** @param {Rejection[]} rejections */

@@ -1,13 +1,13 @@
 // The actions that apply to one or more jobs. An action asks for confirmation unless it is harmless for a single job.
 
 import { ask, now, plain } from "./api.js";
-import { affectedJobs, applyBulk, describeJobs, describeUndo, report, requeue } from "./bulk.js";
+import { affectedJobs, applyBulk, describeJobs, describeSelection, describeUndo, report, requeue } from "./bulk.js";
 import { cancelJobs } from "./cancel.js";
 import { button } from "./controls.js";
 import { findEndedDependents } from "./dependencies.js";
 import { confirm, count, date, form, h, refreshSoon, typed } from "./dom.js";
 import { idsOf, readEach } from "./job-queries.js";
-import { isFinished, isPending, PENDING_STATES } from "./job-state.js";
+import { isFinished, isPending, PENDING_STATES, stateLabel } from "./job-state.js";
 import { done } from "./notice.js";
 import { denial, guarded } from "./permissions.js";
 import { jobHref } from "./routes.js";
@@ -21,7 +21,8 @@ const HOUR_MS = 3_600_000;
  * @property {import("./icons.js").IconName} icon
  * @property {"primary" | "danger"} [kind]
  * @property {(job: Job) => boolean} appliesTo
- * @property {(jobs: Job[], context?: Content) => Promise<boolean>} run Resolves to whether the user confirmed.
+ * @property {(jobs: Job[], context?: Content) => Promise<boolean>} run Resolves to whether the user confirmed. A
+ *   selection has a `context`, which describes it in the dialog.
  */
 
 /** @satisfies {Record<string, JobAction>} */
@@ -60,7 +61,7 @@ export const ACTIONS = {
 };
 
 /**
- * Runs an action on the jobs that it applies to and that the token can change.
+ * Runs an action on the jobs that it applies to and that the token can change. The dialog counts the other jobs.
  * @param {JobAction} action
  * @param {Job[]} jobs
  * @param {Content} [context] Describes the selection in the dialog.
@@ -68,7 +69,10 @@ export const ACTIONS = {
 export async function runAction(action, jobs, context) {
   const applicable = jobs.filter(action.appliesTo);
   const targets = applicable.filter(canChange);
-  if (targets.length > 0) return action.run(targets, context);
+  if (targets.length > 0) {
+    const about = jobs.length > 1 ? [context ?? describeSelection(targets), describeSkipped(action, jobs)] : context;
+    return action.run(targets, about);
+  }
   refreshSoon();
   const reason = applicable.length > 0 && denial("changeJobs", applicable[0]);
   throw new Error(reason || `cannot ${action.label.toLowerCase()}: no matching jobs remain`);
@@ -107,6 +111,31 @@ export async function rerun(job) {
   refreshSoon();
 }
 
+/**
+ * @param {JobAction} action
+ * @param {Job[]} jobs
+ */
+function describeSkipped(action, jobs) {
+  /** @type {Map<string, number>} */
+  const counts = new Map();
+  for (const job of jobs) {
+    const reason = skipReason(action, job);
+    if (reason) counts.set(reason, (counts.get(reason) ?? 0) + 1);
+  }
+  return [...counts].map(([reason, amount]) => h("p", {}, `This skips ${count(amount, "job")}: ${reason}.`));
+}
+
+/**
+ * @param {JobAction} action
+ * @param {Job} job
+ */
+function skipReason(action, job) {
+  if (action.appliesTo(job)) return canChange(job) ? null : "not permitted for your token";
+  if (job.continued_as) return "continued, so select the workflow's latest job instead";
+  if (job.replaced_by) return "replaced";
+  return job.archived && action === ACTIONS.archive ? "already archived" : stateLabel(job.state);
+}
+
 /** @param {import("./permissions.js").Target} target */
 function canChange(target) {
   return denial("changeJobs", target) === null;
@@ -114,7 +143,7 @@ function canChange(target) {
 
 /** @type {JobAction["run"]} */
 async function retry(selected, context) {
-  const isSelection = selected.length > 1 || Boolean(context);
+  const isSelection = Boolean(context);
   const skipped = isSelection ? await findReceivedFailures(selected) : [];
   const skippedIds = new Set(idsOf(skipped));
   const jobs = selected.filter((job) => !skippedIds.has(job.id));
@@ -164,8 +193,8 @@ async function findReceivedFailures(jobs) {
 }
 
 /** @type {JobAction["run"]} */
-async function unhold(jobs) {
-  if (jobs.length > 1 && !(await confirmPlain("Unhold", jobs))) return false;
+async function unhold(jobs, context) {
+  if (context && !(await confirmPlain("Unhold", jobs, context))) return false;
   const result = await requeue(idsOf(jobs), ["on_hold"], "unhold");
   report(result, { verb: "unhold", outcome: "no longer on hold", undo: () => holdAgain(result.changed) });
   return true;
@@ -175,28 +204,29 @@ async function unhold(jobs) {
 async function retryNow(jobs, context) {
   const about = [context, h("p", {}, "The jobs skip the rest of their backoff delay.")];
   const question = `Retry ${describeJobs(jobs)} now?`;
-  if ((jobs.length > 1 || context) && !(await confirm(question, "Retry now", null, { about }))) return false;
+  if (context && !(await confirm(question, "Retry now", null, { about }))) return false;
   report(await requeue(idsOf(jobs), ["retrying"]), { verb: "retry", outcome: "queued for retry" });
   return true;
 }
 
 /** @type {JobAction["run"]} */
-async function startNow(jobs) {
-  const about = h("p", {}, "This discards the scheduled start time, and cannot be undone.");
+async function startNow(jobs, context) {
+  const about = [context, h("p", {}, "This discards the scheduled start time, and cannot be undone.")];
   if (!(await confirm(`Start ${describeJobs(jobs)} now?`, "Start now", null, { about }))) return false;
   report(await requeue(idsOf(jobs), ["scheduled"]), { verb: "start", outcome: "queued" });
   return true;
 }
 
 /** @type {JobAction["run"]} */
-async function reschedule(jobs) {
+async function reschedule(jobs, context) {
   const previous = jobs[0].ready_at;
   const suggested = new Date(previous ?? now() + HOUR_MS);
   const value = new Date(suggested.getTime() - suggested.getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
   const field = { name: "start", label: "Start time", type: "datetime-local", value };
   /** @type {(ids: number[], at: number) => ReturnType<typeof applyBulk>} */
   const moveTo = (ids, at) => applyBulk("edit", ids, { set: { run_at_ms: at }, states: ["scheduled", "waiting"] });
-  const values = await form(`Reschedule ${describeJobs(jobs)}`, "Save", [field], async ({ start }) => {
+  /** @param {Record<string, string>} values */
+  const save = async ({ start }) => {
     const at = Date.parse(start);
     if (Number.isNaN(at)) throw new Error("Enter a date and a time.");
     const result = await moveTo(idsOf(jobs), at);
@@ -206,13 +236,13 @@ async function reschedule(jobs) {
             describeUndo("Restored the start time of", await moveTo(result.changed, previous), result.changed.length)
         : undefined;
     report(result, { verb: "reschedule", outcome: `rescheduled for ${date(at)}`, undo });
-  });
-  return Boolean(values);
+  };
+  return Boolean(await form(`Reschedule ${describeJobs(jobs)}`, "Save", [field], save, { about: context }));
 }
 
 /** @type {JobAction["run"]} */
-async function hold(jobs) {
-  if (jobs.length > 1 && !(await confirmPlain("Hold", jobs))) return false;
+async function hold(jobs, context) {
+  if (context && !(await confirmPlain("Hold", jobs, context))) return false;
   const result = await applyBulk("bury", idsOf(jobs));
   // Unholding would start a failed job instead of restoring its failure.
   const isReversible = jobs.every(isPending);
@@ -223,7 +253,7 @@ async function hold(jobs) {
 }
 
 /** @type {JobAction["run"]} */
-async function changePriority(jobs) {
+async function changePriority(jobs, context) {
   const field = {
     name: "priority",
     label: "Priority: high, normal, low, or a number (lower numbers run first)",
@@ -238,16 +268,17 @@ async function changePriority(jobs) {
     const changed = results.flatMap((result) => result.changed);
     return describeUndo("Restored the priority of", { changed, rejections }, changed.length + rejections.length);
   }
-  const values = await form(`Change the priority of ${describeJobs(jobs)}`, "Save", [field], async ({ priority }) => {
+  /** @param {Record<string, string>} values */
+  const save = async ({ priority }) => {
     const result = await applyBulk("priority", idsOf(jobs), { priority: typed(priority) });
     report(result, { verb: "change the priority of", outcome: "reprioritized", undo });
-  });
-  return Boolean(values);
+  };
+  return Boolean(await form(`Change the priority of ${describeJobs(jobs)}`, "Save", [field], save, { about: context }));
 }
 
 /** @type {JobAction["run"]} */
 async function archive(jobs, context) {
-  if ((jobs.length > 1 || context) && !(await confirmPlain("Archive", jobs, context))) return false;
+  if (context && !(await confirmPlain("Archive", jobs, context))) return false;
   report(await applyBulk("archive", idsOf(jobs)), { verb: "archive", outcome: "archived" });
   return true;
 }

@@ -21,7 +21,7 @@ import {
   parametersSection,
   resultSection,
 } from "./job-sections.js";
-import { isFinished, isPending, isRunning, jobBadge } from "./job-state.js";
+import { continuationOf, isFinished, isPending, isRunning, jobBadge } from "./job-state.js";
 import { stepsSection } from "./job-steps.js";
 import { bar, runsSince } from "./progress.js";
 import { render } from "./render.js";
@@ -41,6 +41,7 @@ const MAX_CHILDREN = 100;
  * @property {JobGraph} [graph]
  * @property {import("./root-cause.js").RootCause | null} [rootCause]
  * @property {Workflow | null} [workflow]
+ * @property {Job} [latest] The latest job of a workflow that has continued.
  * @property {RegisteredWorker} [lateWorker] The job's worker, if it is unresponsive.
  */
 
@@ -80,7 +81,7 @@ export class JobPanel {
   }
 
   async refresh() {
-    const job = await this.#fetchJob();
+    const job = await fetchJob(this.id);
     for (const section of [this.#output.node, this.#children, this.#attempts.node, this.#details])
       section.hidden = !job;
     if (!job) {
@@ -113,48 +114,40 @@ export class JobPanel {
 
   /** @param {Job} job */
   async #refreshProgress(job) {
-    const [workflow, children, lateWorker] = await Promise.all([
+    const [workflow, children, lateWorker, latest] = await Promise.all([
       this.#workflow.get(String(job.version), () => fetchWorkflow(job)),
       fetchJobs(childIds(job).slice(0, MAX_CHILDREN), BRIEF_FIELDS),
       fetchLateWorker(job),
+      fetchLatestContinuation(job),
       (isRunning(job) || job.version !== this.#outputVersion) && this.#output.refresh(job),
     ]);
     this.#outputVersion = job.version;
-    Object.assign(this.#related, { workflow, lateWorker });
+    Object.assign(this.#related, { workflow, lateWorker, latest });
+    this.#renderHeader(job);
     this.#renderSummary(job);
     render(this.#children, childrenSection(job, children));
   }
 
   /** @param {Job} job */
   #renderSummary(job) {
-    const { why = null, graph, rootCause, workflow, lateWorker } = this.#related;
+    const { why = null, graph, rootCause, workflow, lateWorker, latest } = this.#related;
     render(
       this.#summary,
       h("p.dim.milestones", {}, joined(timeline(job, this.#output.liveMemoryMb))),
-      h("div.actions", { role: "group", "aria-label": "Actions" }, panelActions(job)),
+      h("div.actions", { role: "group", "aria-label": "Actions" }, panelActions(latest ?? job, job)),
       isRunning(job) && bar(job),
       // The ETA of a bar assumes that the job is running, and a suspended workflow is not.
       isPending(job) && job.step_count > 0 && bar({ ...job, run_started_at: now() }),
       lateWorker && h("div.callout.failed", {}, h("p", {}, workerWarning(lateWorker)), evictButton(lateWorker)),
       explanation(job, why),
-      handoverCallout(job),
+      handoverCallout(job, latest),
       rootCause && rootCauseCallout(job, rootCause),
       workflow && stepsSection(job, workflow),
       graph && dependencyGraph(job, graph),
       inputSection(job),
       parametersSection(job),
-      resultSection(job),
+      resultSection(latest ?? job),
     );
-  }
-
-  /** @returns {Promise<Job | null>} */
-  async #fetchJob() {
-    try {
-      return await ask(`/v1/jobs/${this.id}`);
-    } catch (error) {
-      if (error instanceof Refusal && error.code === "not_found") return null;
-      throw error;
-    }
   }
 
   /** @param {Job | null} job */
@@ -166,7 +159,7 @@ export class JobPanel {
     render(
       this.#header,
       h("h2", {}, `Job ${this.id}`, job?.name && ` · ${plain(job.name)}`),
-      job && jobBadge(job),
+      job && jobBadge(this.#related.latest ?? job),
       h(
         "button.icon-button",
         { type: "button", "aria-label": "Close job", title: "Close (Esc)", onclick: close, "data-key": "close" },
@@ -174,6 +167,31 @@ export class JobPanel {
       ),
     );
   }
+}
+
+/**
+ * @param {number} id
+ * @returns {Promise<Job | null>}
+ */
+async function fetchJob(id) {
+  try {
+    return await ask(`/v1/jobs/${id}`);
+  } catch (error) {
+    if (error instanceof Refusal && error.code === "not_found") return null;
+    throw error;
+  }
+}
+
+/**
+ * Returns `undefined` if the job has not continued, or if the workflow's latest job was deleted.
+ * @param {Job} job
+ * @returns {Promise<Job | undefined>}
+ */
+async function fetchLatestContinuation(job) {
+  const id = continuationOf(job);
+  const next = id && (await fetchJob(id));
+  if (!next) return undefined;
+  return continuationOf(next) ? fetchLatestContinuation(next) : next;
 }
 
 /**
@@ -222,8 +240,11 @@ function totalRunMs(job) {
   return job.step_count > 0 && end !== null && job.started_at !== null ? end - job.started_at : job.run_ms;
 }
 
-/** @param {Job} job */
-function panelActions(job) {
+/**
+ * @param {Job} job
+ * @param {Job} opened The job that the user has opened, whose spec a rerun starts from.
+ */
+function panelActions(job, opened) {
   const stopAfterStep = async () => {
     await ask(`/v1/jobs/${job.id}/cancel`, "POST", { after_op: true });
     refreshSoon();
@@ -231,7 +252,7 @@ function panelActions(job) {
   const edit = editLabel(job);
   return [
     actionButtons([job]),
-    isFinished(job) && changeButton([job], "Rerun", () => rerun(job), { icon: "plus" }),
+    isFinished(job) && changeButton([job], "Rerun", () => rerun(opened), { icon: "plus" }),
     edit && changeButton([job], edit, () => editJob(job), { icon: "edit" }),
     job.status === "running" &&
       job.ops.length > 1 &&

@@ -2,6 +2,7 @@
 
 import { plain } from "./api.js";
 import { coming, h } from "./dom.js";
+import { continuationOf } from "./job-state.js";
 import { failureSummary } from "./job-text.js";
 import { requestedResources } from "./named-resources.js";
 import { bar } from "./progress.js";
@@ -44,7 +45,7 @@ export function jobDetails(job, { position, workerWarning }) {
     case "canceled":
       return job.replaced_by ? `replaced by job ${job.replaced_by}` : failure;
     case "succeeded":
-      return null;
+      return job.continued_as ? `continued as job ${continuationOf(job)}` : null;
     case "retrying":
       return [
         job.ready_at !== null && ["retries ", coming(job.ready_at), " · "],

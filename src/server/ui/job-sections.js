@@ -54,17 +54,27 @@ export function explanation(job, why) {
 /**
  * Links to the job that has taken over this job's work, its signals or its failure.
  * @param {Job} job
+ * @param {Job | undefined} latest The latest job of a workflow that has continued.
  */
-export function handoverCallout(job) {
-  /** @type {(text: string, id: number) => Content} */
-  const callout = (text, id) =>
+export function handoverCallout(job, latest) {
+  /** @type {(text: string, id: number, more?: Content) => Content} */
+  const callout = (text, id, more) =>
     h(
       "div.callout.canceled",
       { "data-key": "handover" },
       h("p", {}, text, h("a", { href: jobHref(id) }, `job ${id}`), "."),
+      more,
     );
 
-  if (job.continued_as) return callout("Continued as ", job.continued_as);
+  if (job.continued_as) {
+    const current = latest && [
+      "The actions apply to the workflow's latest job: ",
+      jobLink(latest),
+      " ",
+      jobBadge(latest),
+    ];
+    return callout("Continued as ", job.continued_as, current && h("p", {}, current));
+  }
   if (job.successor) return callout("Unread signals were handed over to ", job.successor);
   return job.failure_owner ? callout("This failure was received by the parent, ", job.failure_owner) : null;
 }

@@ -43,7 +43,18 @@ export function stateBadge(state, label = stateLabel(state)) {
 
 /** @param {Job} job */
 export function jobBadge(job) {
-  return job.missing ? h("span.badge.canceled", {}, "deleted") : stateBadge(job.state);
+  if (job.missing) return h("span.badge.canceled", {}, "deleted");
+  // The state of such a job is `succeeded`, even if its workflow still runs or has failed.
+  return continuationOf(job) ? h("span.badge.canceled", {}, "continued") : stateBadge(job.state);
+}
+
+/**
+ * Returns the ID of the workflow's latest job, if this job has continued. Older nodes report only the next job.
+ * @param {Job} job
+ * @returns {number | undefined}
+ */
+export function continuationOf(job) {
+  return job.latest_continuation ?? job.continued_as;
 }
 
 /**

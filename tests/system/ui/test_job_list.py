@@ -4,6 +4,7 @@ import re
 
 from browser import DOWN, ENTER, ESCAPE
 from cluster import HOUR_MS, Node
+from local_cluster import ClusterError
 from page import Page, row
 from polling import until
 
@@ -73,12 +74,24 @@ def test_search_by_key_or_nested_field_finds_job(page: Page, node: Node) -> None
         page.see_jobs(job)
 
 
+def is_filter_field(node: Node, name: str) -> bool:
+    try:
+        node.get(f"jobs?limit=1&filter={name}!=null")
+    except ClusterError as error:
+        # A field that is never null is rejected with another message.
+        return "is no field of a job" not in str(error)
+    return True
+
+
 def test_search_filter_fields_match_server(page: Page, node: Node) -> None:
     job = node.submit_delayed()
     page.open("jobs")
     fields = page.browser.run("return import('/ui/job-fields.js').then((module) => module.FILTER_FIELDS)")
-    # A full job omits the counts that are 0.
-    assert set(fields) == set(node.get(f"jobs/{job}")) | {"releases", "buries", "kicks", "step_count"}
+    # A job omits the fields that are unset, so only the filter's parser can tell which fields exist.
+    assert set(fields) >= set(node.get(f"jobs/{job}"))
+    assert set(fields) == {
+        name for name in node.get("openapi.json")["components"]["schemas"]["Job"]["properties"] if is_filter_field(node, name)
+    }
     page.search(f"step_count = 0 and id = {job}")
     page.see_jobs(job)
 
@@ -144,6 +157,8 @@ def test_retry_mixed_selection_leaves_delayed_and_held_jobs(page: Page, node: No
     page.open("jobs")
     page.click("thead input")
     page.click(".selection-bar button", "Retry")
+    page.see("dialog", f"Selected: job {failed}, in queue default", "skips 1 job: scheduled", "skips 1 job: on hold")
+    page.confirm(f"Retry job {failed}")
     page.see("#notice", f"Job {failed} queued for retry")
     assert node.field("status", delayed, held) == ["delayed", "buried"]
 

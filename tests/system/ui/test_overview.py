@@ -82,6 +82,19 @@ def test_retry_failure_group_runs_all_of_its_jobs(page: Page, node: Node) -> Non
     page.see("#notice", "2 jobs queued for retry")
 
 
+def test_failure_group_with_varying_status_shows_its_variants(page: Page, node: Node) -> None:
+    for status in (503, 503, 410):
+        node.submit_failure(f"status code {status}")
+    description = ["status code #", "2 jobs: status code 503", "1 job: status code 410"]
+
+    page.open()
+    page.see(".failure", *description)
+    page.audit()
+
+    page.click(".failure button.danger", "Cancel")
+    page.see("dialog", "Cancel 3 jobs?", *description)
+
+
 def test_cancel_failure_group_needs_explicit_confirmation(page: Page, node: Node) -> None:
     jobs = [node.submit_failure(f"port {port} refused") for port in (17, 4711)]
     page.open()
@@ -250,5 +263,5 @@ def test_retry_failure_group_skips_job_held_during_dialog(page: Page, node: Node
     page.see("dialog", "Retry 2 jobs?")
     node.act("bury", held)
     page.confirm("Retry 2 jobs")
-    page.see("#notice", f"Job {failed} queued for retry")
+    page.see("#notice", f"Job {failed} queued for retry", "Skipped 1 job")
     assert (node.field("suspended", held), node.field("attempts", held)) == (["on_hold"], [1])

@@ -101,6 +101,23 @@ def test_open_continued_workflow_leads_to_its_signals_and_backoff(page: Page, no
     page.see(".step", "retrying", "pay", "runs again after its backoff")
 
 
+def test_first_job_of_continued_workflow_shows_and_changes_the_latest_job(page: Page, node: Node) -> None:
+    spec = {"kind": "cart", "queue": "carts"}
+    first = node.submit(**spec)
+    for _ in range(2):
+        call(node, claim(node, "carts", step_outcomes=True), "finish", outcome="success", continue_as=spec, receipt={})
+    lease = claim(node, "carts", step_outcomes=True)
+
+    page.open(f"jobs/{first}")
+    page.see(".panel header .badge", "running")
+    page.see_all("td.status", ["running", "continued", "continued"])
+
+    call(node, lease, "finish", outcome="failure", fail_reason="error", retryable=False, receipt={})
+    page.see(".panel .callout", f"latest job: job {lease['job']} failed")
+    page.click(".panel button", "Retry")
+    node.wait_for("queued", lease["job"])
+
+
 def test_retry_failed_jobs_skips_child_whose_parent_received_the_failure(page: Page, node: Node) -> None:
     parent = node.submit(kind="order", queue="orders")
     steps = [{"name": "pack", "type": "children", "jobs": [{"kind": "pack", "queue": "parcels"}]}]
