@@ -27,7 +27,7 @@ LINE_WIDTH = 1500
 
 
 class Inconclusive(Exception):
-    """The faults exhausted the attempts of a job whose loss limit the story cannot set, and the job has visibly failed."""
+    """A job has visibly failed, because its input was deleted, or the faults exhausted a loss limit that the story cannot set."""
 
 
 class Story:
@@ -42,6 +42,10 @@ class Story:
         self.key = uuid.uuid4().hex[:8]
         #: The jobs whose history a violation shows.
         self.jobs: set[int] = set()
+        #: Lets someone else act on these jobs whenever the story waits or calls a client.
+        self.interruption: Callable[[], None] = lambda: None
+        #: Whether someone else has deleted one of these jobs, which excuses a visible failure.
+        self.has_lost_jobs = False
         self._verdict = verdict
         self._caller = self.random.choice(list(deployment.callers))
         self._lines: list[Line] = []
@@ -55,6 +59,8 @@ class Story:
         except Inconclusive:
             return False
         except (AssertionError, Rejected) as failure:
+            if self.has_lost_jobs and isinstance(failure, Rejected) and failure.code == "not_found":
+                return False
             self._record(traceback.format_exc(limit=3))
             self.expect(promise, False, str(failure))
         finally:
@@ -104,8 +110,10 @@ class Story:
 
     def call(self, op: str, **fields: object) -> Any:
         """Calls a client library, which need not have the worker's language."""
-        self._record(f"{self._caller} {op} {json.dumps(fields)}")
-        response = self.deployment.callers[self._caller].send(op, **fields).response()
+        self.interruption()
+        caller = self.language if op == "stream" else self._caller
+        self._record(f"{caller} {op} {json.dumps(fields)}")
+        response = self.deployment.callers[caller].send(op, **fields).response()
         self._record(f"  -> {json.dumps(response)}")
         if "error" in response:
             raise Rejected(op, response["error"])
@@ -124,13 +132,13 @@ class Story:
     def emitted_values(self, job: int) -> list[str]:
         if self.language not in STREAM_LANGUAGES:
             return [line["text"] for line in self.api.get(f"/v1/jobs/{job}/log")["log"]]
-        return list(self.deployment.callers[self.language].ok("stream", job=job)["values"])
+        return list(self.call("stream", job=job)["values"])
 
     def job(self, job: int) -> Json:
         return dict(self.api.get(f"/v1/jobs/{job}"))
 
     def find_jobs(self, **query: object) -> list[Json]:
-        jobs = self.api.pages("/v1/jobs", "jobs", fields="id,status,ops,fail_reason", **query)
+        jobs = self.api.pages("/v1/jobs", "jobs", fields="id,status,ops,fail_reason", archived="true", **query)
         self.jobs.update(job["id"] for job in jobs)
         return jobs
 
@@ -143,6 +151,8 @@ class Story:
         count = 0
         while time.monotonic() < deadline:
             count += 1
+            if interval_s >= REQUEST_INTERVAL_S or count == 1:
+                self.interruption()
             yield count
             time.sleep(interval_s)
         raise AssertionError(f"timed out while waiting for {description}")
@@ -171,6 +181,8 @@ class Story:
         view = self.finished(job)
         if view["status"] != "success":
             self.excuse_losses(job)
+            if self.has_lost_jobs and "deleted" in (view["error_line"] or ""):
+                raise Inconclusive
         assert view["status"] == "success", f"job {job} ended as {view['status']}: {view['fail_reason']}: {view['error_line']}"
         return view["ops"][0]["result"]
 
@@ -201,7 +213,10 @@ class Story:
         query = {"ids": job, "status": ",".join(statuses), "wait_ms": 2000, "fields": "id,status,ops,fail_reason,error_line"}
         pages = (self.api.get("/v1/jobs", **query) for _ in self.polls(f"job {job} to be one of {statuses}", INTERVAL_S))
         view: Json = next(page["jobs"][0] for page in pages if page["jobs"])
+        if view.get("missing"):
+            raise Rejected(f"read job {job}", {"code": "not_found"})
         self._record(f"job {job} is {view['status']}: {view['error_line'] or view['ops'][0]['result']}")
+        self.interruption()
         return view
 
     def _record(self, text: str) -> None:

@@ -17,6 +17,8 @@ class Plot(NamedTuple):
     #: The number of stories per language in each round.
     weight: int = 1
     languages: tuple[str, ...] = LANGUAGES
+    #: Whether the story judges a list of jobs, from which a deleted job is rightly absent.
+    lists_jobs: bool = False
 
 
 PLOTS = [
@@ -24,7 +26,7 @@ PLOTS = [
     Plot(sagas.failing_saga, Promise.COMPENSATION, 3),
     Plot(signals.cart, Promise.ORDERED_SIGNALS, 2),
     Plot(signals.renamed_wait, Promise.ORDERED_SIGNALS),
-    Plot(signals.batcher, Promise.NO_LOST_SIGNALS),
+    Plot(signals.batcher, Promise.NO_LOST_SIGNALS, lists_jobs=True),
     Plot(signals.failed_recipient, Promise.NO_LOST_SIGNALS),
     Plot(signals.entity, Promise.CONTINUATIONS, 2, STREAM_LANGUAGES),
     Plot(programs.branches, Promise.TRANSPARENT_SUSPENSION, 4),
@@ -33,7 +35,7 @@ PLOTS = [
     Plot(commands.batch, Promise.COMPLETE_CALLBACKS),
     Plot(commands.canceled_command, Promise.FINAL_CANCELLATION),
     Plot(commands.late_job, Promise.START_DEADLINES),
-    Plot(commands.schedule, Promise.SCHEDULED_ONCE),
+    Plot(commands.schedule, Promise.SCHEDULED_ONCE, lists_jobs=True),
     Plot(deploys.declared_queue, Promise.ATOMIC_DEPLOYS, languages=("python",)),
 ]
 #: These would starve the other stories, so only a soak plays them, one at a time after the faults.

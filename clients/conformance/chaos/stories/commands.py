@@ -5,24 +5,29 @@ from pathlib import Path
 from runner.messages import Json
 
 from ..harness.deployment import COMMAND_QUEUE, EPHEMERAL_QUEUE, POOL_QUEUE
-from ..harness.story import JOB_DEFAULTS, Story
+from ..harness.story import JOB_DEFAULTS, STREAM_LANGUAGES, Story
 from ..promises import Promise
 
 
 def batch(story: Story) -> None:
-    """A callback collects the results of a batch, some of whose members retention is waiting to delete."""
+    """A callback collects the results of a batch. Retention is waiting to delete some members, and one continues as a new job."""
     numbers = list(range(story.random.randint(2, 8)))
     members = [
         _command(story, f"sleep 0.{story.random.randrange(4)}; echo {number} | tee -a $EFFECTS >$RAFTQ_RESULT_FILE")
         | {"groups": [story.key], "queue": story.random.choice([POOL_QUEUE, COMMAND_QUEUE, EPHEMERAL_QUEUE])}
         for number in numbers
     ]
+    expected: list[object] = [*numbers]
+    if story.language in STREAM_LANGUAGES:
+        members.append(JOB_DEFAULTS | story.spec([{"continue": [{"run": "page", "result": "last"}]}], groups=[story.key]))
+        expected.append(["last"])
     callback = JOB_DEFAULTS | story.spec([{"inputs": True}], depends=[[f"group:{story.key}", ["success"]]], retries=100)
     jobs = [result["id"] for result in story.request("POST", "/v1/jobs", {"jobs": [*members, callback]})["results"]]
     story.jobs.update(jobs)
 
     (inputs,) = story.result(jobs[-1])
-    story.expect(Promise.COMPLETE_CALLBACKS, sorted(inputs) == numbers, f"the callback received {inputs} of {numbers}")
+    is_complete = sorted(inputs, key=str) == expected
+    story.expect(Promise.COMPLETE_CALLBACKS, is_complete, f"the callback received {inputs} of {expected}")
     story.expect(Promise.NO_LOST_JOBS, set(map(int, _effects(story))) == set(numbers), "a command succeeded without running")
 
 
@@ -75,7 +80,7 @@ def schedule(story: Story) -> None:
         story.request("PUT", f"/v1/applications/{story.key}", {"schedules": schedules, "prune": True}, operator)
 
     def runs() -> set[int]:
-        return {job["id"] for job in operator.pages("/v1/jobs", "jobs", name=story.key)}
+        return {job["id"] for job in operator.pages("/v1/jobs", "jobs", name=story.key, archived="true")}
 
     spec = _command(story, "echo $RAFTQ_SCHEDULED_AT $RAFTQ_JOB_ID >>$EFFECTS") | {"name": story.key}
     for version in range(2):

@@ -4,12 +4,14 @@ import itertools
 import random
 import time
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
 
+from chaos.harness.api import Api
 from chaos.harness.deployment import Deployment
 from chaos.harness.faults import Faults
+from chaos.harness.housekeeper import Housekeeper
 from chaos.harness.resources import ResourceMonitor
 from chaos.harness.story import Story
 from chaos.promises import Promise
@@ -57,6 +59,25 @@ def test_workflow_at_any_pace_has_same_result(deployment, verdict, seed, repetit
 
 def test_waiting_workflows_keep_no_job_from_a_slot(deployment, verdict, seed, repetitions):
     play_without_faults(deployment, verdict, [Plot(programs.crowded_worker, Promise.TRANSPARENT_SUSPENSION, repetitions)], seed)
+
+
+def test_stories_with_archiving_and_deletion_keep_promises(deployment, verdict, note, seed, repetitions):
+    plays = []
+    for number in range(repetitions):
+        # One story of each plot is enough, because the languages share the cluster's rules.
+        stories = generate_round(deployment, verdict, PLOTS, f"{seed}.housekeeping.{number}")
+        plays += {plot: (story, plot) for story, plot in stories}.values()
+
+    colleague = Api(deployment.cluster, deployment.cluster.token_file("colleague", "submit"))
+    housekeeper = Housekeeper(deployment.admin_api, colleague)
+    for story, plot in plays:
+        housekeeper.attend(story, ["archive", "delete"] if story.chance(0.5) and not plot.lists_jobs else ["archive"])
+    with closing(colleague), ThreadPoolExecutor(CONCURRENT_STORIES) as pool:
+        results = {story: pool.submit(story.play, plot.play, plot.promise) for story, plot in plays}
+
+    failed = [story for story, result in results.items() if not result.result()]
+    note(f"{len(plays)} stories ({len(failed)} failed visibly), with these changes to their jobs: {dict(housekeeper.counts)}")
+    assert all(story.has_lost_jobs for story in failed)
 
 
 def test_stories_under_faults_keep_promises(request, deployment, verdict, note, seed, soak_s):
