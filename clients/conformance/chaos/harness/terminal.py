@@ -28,8 +28,9 @@ class Terminal:
         self._environment = cluster.client_environment(token_file)
         self._root = directory
         self._transcript: list[str] = []
-        #: The standard error of the last command.
+        #: The standard error and the exit code of the last command.
         self.last_notes = ""
+        self.last_exit_code = 0
         self.start_over()
 
     def close(self) -> None:
@@ -53,6 +54,7 @@ class Terminal:
             [*self._command, *arguments], cwd=self.directory, env=environment, input=stdin, capture_output=True, text=True
         )
         self.last_notes = result.stderr
+        self.last_exit_code = result.returncode
         texts = (f"$ raftq {shlex.join(arguments)}", stdin, result.stdout, result.stderr)
         self._transcript += [text.strip()[:TRANSCRIPT_CHARACTERS] for text in texts if text]
 
