@@ -22,6 +22,7 @@ mod restores;
 mod snapshots;
 mod suite;
 mod tokens;
+mod tombstones;
 
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 

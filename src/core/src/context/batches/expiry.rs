@@ -26,6 +26,8 @@ impl ApplyContext<'_> {
         let Some(at) = self.expiry(&batch).filter(|at| batch.expires_at.is_none_or(|old| *at < old)) else { return };
         batch.expires_at.inspect(|old| self.state.changes.delete(keys::BatchExpiry(*old, id)));
         self.state.changes.mark(keys::BatchExpiry(at, id));
+        let start = &mut self.state.dependencies.batches.expiries_from.0;
+        *start = at.min(*start);
         self.save_batch(Batch { expires_at: Some(at), ..batch });
     }
 
@@ -36,9 +38,11 @@ impl ApplyContext<'_> {
         }
 
         let now = self.wall();
-        let expiries = self.state.changes.scan_from(self.rows, keys::BatchExpiry::default());
+        let start = now.min(self.state.dependencies.batches.expiries_from.0);
+        let expiries = self.state.changes.scan_from(self.rows, keys::BatchExpiry(start, 0));
         let end = keys::BatchExpiry(WallMs(now.0.saturating_add(1)), 0);
         let due = expiries.before(end).map_first(limits::TICK_CHUNK, |keys::BatchExpiry(at, id), ()| (at, id));
+        self.state.dependencies.batches.expiries_from.0 = due.first().map_or(now, |(at, _)| *at);
 
         let mut budget = limits::TICK_CHUNK;
         for (at, id) in due {

@@ -17,7 +17,7 @@ use std::{
 
 use raftq_types::{
     id_bitmap,
-    ids::JobId,
+    ids::{JobId, WallMs},
     job::{FinalStatuses, Job, Status},
 };
 
@@ -54,6 +54,19 @@ pub struct BatchWait {
     pub accept: FinalStatuses,
 }
 
+/// Where a scan can begin in order to skip the tombstones of the rows that it has consumed. Any earlier start finds the
+/// same rows at the same charge, so the value is not part of the replicated state, and a restart resets it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ScanStart<T>(pub T);
+
+impl<T> PartialEq for ScanStart<T> {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl<T> Eq for ScanStart<T> {}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BatchIndex {
     pub last_id: BatchId,
@@ -83,6 +96,8 @@ pub struct BatchIndex {
     pub halting: WorkList,
     /// The IDs of the callbacks that have ended, and whose inputs retention still spares.
     pub ended_readers: WorkList,
+    /// No `BatchExpiry` row is earlier than this.
+    pub expiries_from: ScanStart<WallMs>,
     /// Copies of the `BatchReader` and `RetainedInput` rows. Those rows are short-lived, so a scan of the store would
     /// pass a tombstone for every reader that has ended.
     pub readers: BTreeSet<(BatchId, JobId)>,
