@@ -181,7 +181,7 @@ impl RowChanges {
     }
 
     /// Merges the stored and the pending rows, which are both sorted. `visit` receives `None` for a deleted row.
-    fn scan_merged(
+    pub(super) fn scan_merged(
         &self,
         rows: &dyn RowReader,
         first: &RowKey,

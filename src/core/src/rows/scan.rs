@@ -14,11 +14,12 @@ pub struct Scan<'a, K> {
     first: K,
     /// The exclusive upper bound.
     end: Option<RowKey>,
+    is_charged: bool,
 }
 
 impl<'a, K: TypedKey + ScanKey> Scan<'a, K> {
     pub(super) fn new(rows: &'a dyn RowReader, changes: Option<&'a RowChanges>, first: K) -> Self {
-        Self { rows, changes, first, end: None }
+        Self { rows, changes, first, end: None, is_charged: true }
     }
 
     pub(super) fn within_prefix(self) -> Self
@@ -32,6 +33,11 @@ impl<'a, K: TypedKey + ScanKey> Scan<'a, K> {
     pub fn before(self, end: K) -> Self {
         let end: RowKey = end.into();
         if self.end.as_ref().is_some_and(|earlier| *earlier < end) { self } else { Self { end: Some(end), ..self } }
+    }
+
+    /// Reads without charging the entry's budget, so the caller must limit the number of rows.
+    pub(crate) fn uncharged(self) -> Self {
+        Self { is_charged: false, ..self }
     }
 
     pub fn for_each(self, mut visit: impl FnMut(K, K::Value)) {
@@ -83,7 +89,10 @@ impl<'a, K: TypedKey + ScanKey> Scan<'a, K> {
 
         let first: RowKey = self.first.into();
         match self.changes {
-            Some(changes) => changes.scan_rows(self.rows, &first, self.end.as_ref(), &mut visit_row),
+            Some(changes) if self.is_charged => changes.scan_rows(self.rows, &first, self.end.as_ref(), &mut visit_row),
+            Some(changes) => changes.scan_merged(self.rows, &first, self.end.as_ref(), &mut |key, row| {
+                row.is_none_or(|row| visit_row(key, row))
+            }),
             None => self.rows.scan(&first, self.end.as_ref(), &mut visit_row),
         }
     }

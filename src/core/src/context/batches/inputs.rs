@@ -50,7 +50,7 @@ impl ApplyContext<'_> {
         let state = &mut *self.state;
         state.ended_index.remove_archived(&mut state.changes, self.rows, ended_at, id);
         state.changes.mark(keys::RetainedInput(reader, id));
-        state.dependencies.batches.retained_inputs.insert((reader, id));
+        state.dependencies.batches.add_retained_input(reader, id);
     }
 
     /// Hands up to `limit` inputs of a reader that has ended back to retention. Returns them, or `None` if no reader has
@@ -63,7 +63,6 @@ impl ApplyContext<'_> {
         }
         for &id in &inputs {
             self.state.changes.delete(keys::RetainedInput(JobId(reader), id));
-            self.state.dependencies.batches.retained_inputs.remove(&(JobId(reader), id));
             // A user may have deleted or retried the job in the meantime.
             let archived = self.finished_job(id).filter(|job| job.archived);
             if let Some((job, ended_at)) = archived.as_ref().and_then(|job| Some((job, job.ended_at.time()?))) {
@@ -71,6 +70,13 @@ impl ApplyContext<'_> {
                 let state = &mut *self.state;
                 state.ended_index.add_archived(&mut state.changes, self.rows, ended_at, id);
             }
+        }
+
+        if let Some(&last) = inputs.last() {
+            let next = self.read_retained_inputs(JobId(reader), last, 1).pop();
+            let firsts = &mut self.state.dependencies.batches.first_retained_inputs;
+            firsts.remove(&JobId(reader));
+            firsts.extend(next.map(|next| (JobId(reader), next)));
         }
         Some(inputs)
     }
@@ -131,7 +137,13 @@ impl ApplyContext<'_> {
         if !self.state.rules().splits_preserve_results {
             return self.scan_retained_inputs(reader, limit);
         }
-        let inputs = &self.state.dependencies.batches.retained_inputs;
-        inputs.range((reader, JobId(0))..=(reader, JobId(u64::MAX))).take(limit).map(|(_, id)| *id).collect()
+        let first = self.state.dependencies.batches.first_retained_inputs.get(&reader);
+        first.map_or_else(Vec::new, |first| self.read_retained_inputs(reader, *first, limit))
+    }
+
+    /// Feature level 14 does not charge for these rows. Releasing an input pays for deleting its row.
+    fn read_retained_inputs(&self, reader: JobId, first: JobId, limit: usize) -> Vec<JobId> {
+        let inputs = self.state.changes.scan_prefix(self.rows, keys::RetainedInput(reader, first));
+        inputs.uncharged().map_first(limit, |keys::RetainedInput(_, id), ()| id)
     }
 }

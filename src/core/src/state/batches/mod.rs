@@ -98,10 +98,11 @@ pub struct BatchIndex {
     pub ended_readers: WorkList,
     /// No `BatchExpiry` row is earlier than this.
     pub expiries_from: ScanStart<WallMs>,
-    /// Copies of the `BatchReader` and `RetainedInput` rows. Those rows are short-lived, so a scan of the store would
-    /// pass a tombstone for every reader that has ended.
+    /// The `BatchReader` rows, which only live jobs have. Retention asks whether there is any, and no bound keeps that
+    /// scan from passing a tombstone for every reader that has ended.
     pub readers: BTreeSet<(BatchId, JobId)>,
-    pub retained_inputs: BTreeSet<(JobId, JobId)>,
+    /// The lowest of the `RetainedInput` rows of each reader that has any.
+    pub first_retained_inputs: BTreeMap<JobId, JobId>,
 }
 
 impl Activity {
@@ -131,8 +132,13 @@ impl BatchIndex {
         index.changed.clear();
 
         index.readers.extend(rows.scan_all().map_all(|keys::BatchReader(batch, reader), ()| (batch, reader)));
-        index.retained_inputs.extend(rows.scan_all().map_all(|keys::RetainedInput(reader, id), ()| (reader, id)));
+        rows.scan_all().for_each(|keys::RetainedInput(reader, id), ()| index.add_retained_input(reader, id));
         index
+    }
+
+    pub fn add_retained_input(&mut self, reader: JobId, input: JobId) {
+        let first = self.first_retained_inputs.entry(reader).or_insert(input);
+        *first = input.min(*first);
     }
 
     pub fn load_work(&mut self, rows: &dyn RowReader) {
