@@ -87,6 +87,7 @@ pub mod state;
 #[doc(hidden)]
 pub mod testing;
 
+pub use apply::dry_run::{DryRun, Prediction};
 pub use commands::{
     admin::restore::RestorePoint,
     legacy::batch_limit::{is_large_batch, rewrite_large_batch},

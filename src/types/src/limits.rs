@@ -122,8 +122,8 @@ pub const RECENT_RUNS: usize = 20;
 pub const TOKEN_QUEUES_MAX: usize = 100;
 /// More frequent work belongs in a loop inside a worker.
 pub const SCHEDULE_EVERY_MS_MIN: u64 = 1_000;
-/// The number of distinct stored environments, and the size of each. Linux allows 128 KiB per variable, and most
-/// environments have only a few KiB.
+/// The number of stored environments that no job uses, and the size of each environment. Linux allows 128 KiB per
+/// variable, and most environments have only a few KiB.
 pub const ENVIRONMENTS_MAX: usize = 1_000;
 pub const ENVIRONMENT_BYTES_MAX: usize = 256 << 10;
 /// Workers send heartbeats more often than this.

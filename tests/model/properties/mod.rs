@@ -10,6 +10,7 @@ mod actions;
 mod api;
 mod checks;
 mod completion;
+mod dry_runs;
 mod history;
 mod run;
 

@@ -13,7 +13,7 @@ use super::{
     actions::{self, Clients},
     api::Api,
     checks::{self, Observation, Property, Violation},
-    completion,
+    completion, dry_runs,
     history::{Exchange, History},
 };
 use crate::harness::{
@@ -88,6 +88,8 @@ impl Run {
     pub fn send_request(&mut self, mut request: CommandRequest) -> CommandResponse {
         let level = self.replica.state.level();
         request.command.downgrade(level.rules());
+        let predicted = dry_runs::predict(&self.replica, &request);
+
         let entry =
             QueueEntry { clocks: self.replica.clocks, leader_term: self.replica.leader_term, requests: vec![request] };
         let (applied, cost) = self.replica.apply_metered(&entry);
@@ -103,7 +105,7 @@ impl Run {
             api,
             requires_tokens: self.requires_tokens,
         };
-        let mut violations = Vec::new();
+        let mut violations = Vec::from_iter(dry_runs::compare(predicted, &applied.answers[0]));
         self.properties.iter_mut().for_each(|property| property.check(&observation, &mut violations));
         let response = applied.answers[0].clone();
         self.log.push(LogStep { level, restore_point: None, entry });

@@ -1,19 +1,23 @@
 //! Whatever waits for a job receives the outcome of its last continuation.
 
+use std::collections::BTreeSet;
+
+use raftq_core::rows::{TypedRows, keys};
 use raftq_types::{
+    applied::CommandResponse,
     command::{
         CancelHow, Command, Definition, DueSlot,
         LeaseAction::{Record, Suspend},
         PolicyChange, ScheduleAdvance, ScheduleChange,
     },
-    ids::JobId,
+    ids::{JobId, Priority},
     job::{JobRef, Spec, Status},
     schedule::{Missed, NextSlot, Overlap, Timing},
     workflow::StepStatus,
 };
 
 use crate::harness::{
-    batches::member,
+    batches::{delete_after, member},
     log::{after, cancel, spec},
     replica::Replica,
     workflows::{all, child, continue_as, fail, json, run, signal, succeed},
@@ -94,6 +98,94 @@ fn address_first_job_reaches_the_last() {
 
     replica.accept(cancel(first.0, CancelHow::Waiting));
     assert_eq!(replica.status(last), Status::Canceled);
+}
+
+#[test]
+fn change_any_job_of_a_chain_changes_the_last() {
+    for deletes_first in [false, true] {
+        let mut replica = Replica::new();
+        let first = replica.submit(spec());
+        let last = continue_thrice(&mut replica, first);
+        let middle = replica.job(first).continued_as().expect("the job has continued");
+        if deletes_first {
+            replica.accept(Command::Delete { ids: vec![first] });
+        }
+
+        for id in [first, middle] {
+            let priority = Priority(id.0 as i64);
+            replica.accept(Command::Priority { ids: vec![id], priority });
+            assert_eq!(replica.job(last).priority(), priority);
+
+            replica.accept(Command::Bury { ids: vec![id], reason: None });
+            assert!(replica.job(last).is_on_hold());
+
+            replica.accept(Command::Kick { ids: vec![id] });
+            assert_eq!(replica.status(last), Status::Queued);
+        }
+    }
+}
+
+#[test]
+fn cancel_continuation_before_its_first_step_reaches_the_next() {
+    let mut replica = Replica::new();
+    let first = replica.submit(spec());
+    let last = continue_thrice(&mut replica, first);
+    replica.resume(last);
+
+    replica.accept(cancel(first.0, CancelHow::Waiting));
+    replica.call(last, continue_as(spec()));
+
+    let next = replica.job(last).continued_as().expect("the job has continued");
+    assert_eq!(replica.status(next), Status::Canceled);
+}
+
+#[test]
+fn retention_keeps_the_first_job_of_a_chain_as_long_as_the_last() {
+    let mut replica = Replica::new();
+    replica.accept(delete_after(1_000));
+    let first = replica.submit(spec());
+    let last = continue_thrice(&mut replica, first);
+
+    replica.advance(10_000);
+    replica.reload();
+    assert_eq!(replica.all_jobs().map(|job| job.id).collect::<BTreeSet<_>>(), BTreeSet::from([first, last]));
+
+    replica.end(last, succeed("7"));
+    replica.advance(500);
+    assert!(replica.find_job(first).is_some(), "a reader or a rerun may still use this ID");
+
+    replica.advance(10_000);
+    assert_eq!(replica.all_jobs().count(), 0);
+}
+
+#[test]
+fn depend_on_middle_of_a_chain_stores_its_first_job() {
+    let mut replica = Replica::new();
+    let first = replica.submit(spec());
+    continue_thrice(&mut replica, first);
+    let middle = replica.job(first).continued_as().expect("the job has continued");
+
+    let dependent = replica.submit(after(JobRef::Id(middle)));
+
+    let stored = replica.rows.read(keys::Spec(dependent)).expect("each job has a spec");
+    assert_eq!(stored.spec.awaited().collect::<Vec<_>>(), [&JobRef::Id(first)]);
+}
+
+#[test]
+fn depend_on_job_with_too_many_successors_is_rejected() {
+    let mut replica = Replica::new();
+    replica.checks_every_entry = false;
+    let first = replica.submit(spec());
+    let mut current = first;
+    let submit_dependent = Command::Submit { jobs: vec![Ok(after(JobRef::Id(first)).into())], atomic: false };
+
+    for _ in 0..65 {
+        replica.run_to_success(current);
+        current = replica.rerun(current, spec());
+    }
+
+    let CommandResponse::Submitted(results) = replica.run(submit_dependent) else { panic!("expected results") };
+    assert!(results[0].as_ref().is_err_and(|refusal| refusal.to_string().contains("replaced too")), "{results:?}");
 }
 
 #[test]

@@ -73,7 +73,7 @@ impl CauseDetails {
             FieldCause::QueueOutOfScope { queue: name, .. } | FieldCause::UnknownBatchName { name } => {
                 self.name = Some(name.to_string());
             }
-            FieldCause::UnknownJob { id } => self.id = Some(id.0),
+            FieldCause::UnknownJob { id } | FieldCause::ReplacedTooOften { id } => self.id = Some(id.0),
             FieldCause::DependencyRejected { position } => self.position = Some(*position),
             FieldCause::DependencyCycle { cycle } => self.cycle = Some(cycle.jobs.iter().map(to_reference).collect()),
             _ => {}

@@ -1,5 +1,6 @@
 //! Applies a log entry and produces a response for each of its requests. Start reading here.
 
+pub mod dry_run;
 mod idempotency;
 mod idle_claim;
 

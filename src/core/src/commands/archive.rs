@@ -14,6 +14,7 @@ use crate::{
         ApplyContext,
         authorized_job::{AuthorizedJob, FoundJob},
         brief,
+        view::RequestView,
     },
     rows::{FinishedJob, JobSpan, keys},
 };
@@ -22,19 +23,27 @@ pub fn archive(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
     super::apply_to_each(context, ids, None, archive_one)
 }
 
+/// Returns the job's brief before the command, and whether the command changes the job.
+pub fn check(view: RequestView, id: JobId) -> Result<(AuthorizedJob, JobBrief), Refusal> {
+    let found = view.find_authorized(id)?;
+    match &found {
+        FoundJob::Live(job) => Err(Refusal::NotFinal { status: job.status() }),
+        FoundJob::Ended(job) => Ok((found.authorized(), brief(job, !job.archived))),
+    }
+}
+
 fn archive_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
     if !context.state.rules().invisible_jobs_do_not_exist
         && let Some(result) = legacy::archive::unauthorized_result(context, id)
     {
         return result;
     }
-    let found = context.find_authorized(id)?;
-    let target = found.authorized();
-    match found {
-        FoundJob::Live(job) => return Err(Refusal::NotFinal { status: job.status() }),
-        FoundJob::Ended(job) if job.archived => return Ok(brief(&job, false)),
-        FoundJob::Ended(_) => move_to_archive(context, target),
+
+    let (target, before) = check(context.view(), id)?;
+    if !before.changed {
+        return Ok(before);
     }
+    move_to_archive(context, target);
     Ok(context.brief(id, true))
 }
 

@@ -15,34 +15,57 @@ use crate::{
         ApplyContext,
         attempt::{self, append_reason},
         authorized_job::AuthorizedJob,
+        view::RequestView,
     },
 };
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum HoldAction {
+    Nothing,
+    Recall,
+    Suspend,
+}
 
 pub fn bury(context: &mut ApplyContext, ids: &[JobId], reason: Option<&str>) -> CommandResponse {
     super::apply_to_each(context, ids, reason, |context, id| bury_one(context, id, reason))
 }
 
-fn bury_one(context: &mut ApplyContext, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
-    let found = context.find_authorized(id)?;
+/// Returns the job, and what a hold does with it.
+pub fn check(view: RequestView, id: JobId) -> Result<(AuthorizedJob, HoldAction), Refusal> {
+    let rules = view.state.rules();
+    let found = view.find_current(id)?;
     let target = found.authorized();
-    if recall::can_recall(context, id) {
-        let changed = recall::recall(context, target, |lease| &mut lease.hold_after, reason);
-        return Ok(context.brief(id, changed));
+
+    if recall::can_recall(rules, found.job()) {
+        let is_recalled = found.job().lease().is_some_and(|lease| lease.hold_after);
+        return Ok((target, if is_recalled { HoldAction::Nothing } else { HoldAction::Recall }));
     }
-    let job = found.require_waiting()?;
+
     // Without a new hold, an unschedulable job would be requeued when a larger worker appears, and a failed job would
     // be kicked along with all other failed jobs.
-    let would_run = job.is_unschedulable() || (job.awaits_retry() && context.state.rules().failed_jobs_can_be_held);
-    if job.status() == Status::Buried && !would_run {
-        return Ok(context.brief(id, false));
+    let job = found.require_waiting()?;
+    let would_run = job.is_unschedulable() || (job.awaits_retry() && rules.failed_jobs_can_be_held);
+    let is_held = job.status() == Status::Buried && !would_run;
+    Ok((target, if is_held { HoldAction::Nothing } else { HoldAction::Suspend }))
+}
+
+fn bury_one(context: &mut ApplyContext, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
+    let (target, action) = check(context.view(), id)?;
+    match action {
+        HoldAction::Nothing => {}
+        HoldAction::Recall => recall::recall(context, target, |lease| &mut lease.hold_after, reason),
+        HoldAction::Suspend => suspend(context, target, reason),
     }
+    Ok(context.brief(target.id(), action != HoldAction::Nothing))
+}
+
+fn suspend(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {
     let suspension = if context.state.rules().holds { Suspension::OnHold } else { Suspension::Failed };
     let principal = context.principal.clone();
     context.change(target, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &principal, text));
         attempt::suspend(job, writer, suspension);
     });
-    Ok(context.brief(id, true))
 }
 
 /// Buries a job on behalf of its lease holder.

@@ -4,6 +4,7 @@
 use raftq_types::{
     applied::{CommandResponse, Effect, JobBrief},
     command::CancelHow,
+    feature_level::Rules,
     ids::JobId,
     job::{CancelSignal, Job, LeaseEnd, OpStatus, Status},
     refusal::Refusal,
@@ -12,38 +13,77 @@ use raftq_types::{
 
 use crate::{
     commands::{recall, workflow::orphans},
-    context::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
+    context::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob, view::RequestView},
 };
+
+/// What a cancel does with one job.
+pub struct Cancellation {
+    pub target: AuthorizedJob,
+    pub action: CancelAction,
+    /// The way of stopping that applies to this job, which can be gentler than the requested one.
+    how: CancelHow,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum CancelAction {
+    /// The job has already been canceled, and has yet to complete its compensation.
+    AwaitCompensation,
+    /// The holder has already been asked to stop.
+    AwaitHolder,
+    EndWaiting,
+    EndReserved,
+    Recall,
+    StopAfterOp,
+    Terminate,
+    /// A second `kill` ends the grace period.
+    Escalate,
+}
+
+impl CancelAction {
+    pub fn changes_job(self) -> bool {
+        !matches!(self, Self::AwaitCompensation | Self::AwaitHolder)
+    }
+}
 
 pub fn cancel(context: &mut ApplyContext, ids: &[JobId], how: CancelHow, reason: Option<&str>) -> CommandResponse {
     super::apply_to_each(context, ids, reason, |context, id| cancel_one(context, id, how, reason))
 }
 
+pub fn check(view: RequestView, id: JobId, requested: CancelHow) -> Result<Cancellation, Refusal> {
+    let rules = view.state.rules();
+    let found = if rules.ids_name_current_jobs { view.find_current(id) } else { view.find_latest_continuation(id) }?;
+    let target = found.authorized();
+    let job = found.require_live()?;
+
+    let how = match requested {
+        CancelHow::Force => CancelHow::Kill,
+        _ if stops_at_step_boundary(rules, job, requested) => CancelHow::AfterOp,
+        _ => requested,
+    };
+    let action = if requested != CancelHow::Force && is_compensation_due(job) {
+        CancelAction::AwaitCompensation
+    } else {
+        choose_action(rules, job, how)?
+    };
+    Ok(Cancellation { target, action, how })
+}
+
 pub fn cancel_one(
     context: &mut ApplyContext,
     id: JobId,
-    how: CancelHow,
+    requested: CancelHow,
     reason: Option<&str>,
 ) -> Result<JobBrief, Refusal> {
-    // A workflow that has continued lives on as another job, which is the one to cancel.
-    let mut found = context.find_authorized(id)?;
-    if let Some(continuation) = context.latest_continuation(found.job()) {
-        found = context.find_authorized(continuation)?;
-    }
-    let target = found.authorized();
+    let Cancellation { target, action, how } = check(context.view(), id, requested)?;
     let id = target.id();
-    let status = found.require_live()?.status();
-
-    let how = match how {
-        CancelHow::Force => skip_compensation(context, target),
-        _ if stops_at_step_boundary(context, &context.state.live[&id], how) => CancelHow::AfterOp,
-        _ => how,
-    };
-    if is_compensation_due(&context.state.live[&id]) {
+    if action == CancelAction::AwaitCompensation {
         return Ok(context.brief(id, false));
     }
 
-    if how != CancelHow::Waiting || recall::can_recall(context, id) {
+    if requested == CancelHow::Force {
+        context.change(target, |job, _| job.update_step_state(|state| state.compensation = Compensation::Off));
+    }
+    if how != CancelHow::Waiting || recall::can_recall(context.state.rules(), &context.state.live[&id]) {
         orphans::confirm_cancellation(context, id);
     }
 
@@ -52,23 +92,16 @@ pub fn cancel_one(
         context.change_silently(target, |job, _| job.workflow_mut().kills_children = true);
     }
 
-    let changed = match status {
-        Status::Queued | Status::Delayed | Status::Blocked | Status::Buried => {
-            cancel_waiting(context, target, reason);
-            true
-        }
-        Status::Reserved => {
-            cancel_reserved(context, target, reason);
-            true
-        }
-        Status::Running if how != CancelHow::Kill && recall::can_recall(context, id) => {
-            recall::recall(context, target, |lease| &mut lease.cancel_after, reason)
-        }
-        Status::Running => cancel_running(context, target, how, reason)?,
-        Status::Canceling => escalate(context, target, how),
-        Status::Success | Status::Error | Status::Canceled => panic!("job {id} is final and not live"),
-    };
-    Ok(context.brief(id, changed))
+    match action {
+        CancelAction::AwaitCompensation | CancelAction::AwaitHolder => {}
+        CancelAction::EndWaiting => cancel_waiting(context, target, reason),
+        CancelAction::EndReserved => cancel_reserved(context, target, reason),
+        CancelAction::Recall => recall::recall(context, target, |lease| &mut lease.cancel_after, reason),
+        CancelAction::StopAfterOp => cancel_after(context, target, reason),
+        CancelAction::Terminate => request_stop(context, target, CancelSignal::Term, reason),
+        CancelAction::Escalate => request_stop(context, target, CancelSignal::Kill, None),
+    }
+    Ok(context.brief(id, action.changes_job()))
 }
 
 /// Cancels a job whose work is obsolete. A job that is already stopping keeps its grace period.
@@ -80,17 +113,34 @@ pub fn stop(context: &mut ApplyContext, id: JobId, reason: &str) {
 
 /// Returns whether a running workflow finishes its current steps first. Its steps give it safe places to stop, so it
 /// needs no `kill`, and an interrupted compensation would leave its work half undone.
-fn stops_at_step_boundary(context: &ApplyContext, job: &Job, how: CancelHow) -> bool {
-    let is_running_workflow = job.status() == Status::Running && job.has_steps();
-    context.state.rules().reliable_compensation
-        && is_running_workflow
+fn stops_at_step_boundary(rules: &Rules, job: &Job, how: CancelHow) -> bool {
+    // A continuation is a part of a workflow even before its first step.
+    let is_workflow = job.has_steps() || (rules.ids_name_current_jobs && job.chain().is_some());
+
+    rules.reliable_compensation
+        && is_workflow
+        && job.status() == Status::Running
         && (how == CancelHow::Waiting || job.run_facts().is_in_compensation_step)
 }
 
-/// Returns how the cancellation continues.
-fn skip_compensation(context: &mut ApplyContext, target: AuthorizedJob) -> CancelHow {
-    context.change(target, |job, _| job.update_step_state(|state| state.compensation = Compensation::Off));
-    CancelHow::Kill
+/// A running job keeps its lease, because only the holder can stop the work.
+fn choose_action(rules: &Rules, job: &Job, how: CancelHow) -> Result<CancelAction, Refusal> {
+    let is_kill = how == CancelHow::Kill;
+    let can_recall = recall::can_recall(rules, job);
+
+    Ok(match &job.current_op().status {
+        OpStatus::Reserved(_) => CancelAction::EndReserved,
+        OpStatus::Running(_) if is_kill => CancelAction::Terminate,
+        OpStatus::Running(_) if how == CancelHow::Waiting && !can_recall => {
+            return Err(Refusal::NotCancelable { status: Status::Running });
+        }
+        OpStatus::Running(lease) if lease.cancel_after => CancelAction::AwaitHolder,
+        OpStatus::Running(_) if can_recall => CancelAction::Recall,
+        OpStatus::Running(_) => CancelAction::StopAfterOp,
+        OpStatus::Canceling(_, CancelSignal::Term) if is_kill => CancelAction::Escalate,
+        OpStatus::Canceling(..) => CancelAction::AwaitHolder,
+        OpStatus::Queued | OpStatus::Success | OpStatus::Error | OpStatus::Canceled => CancelAction::EndWaiting,
+    })
 }
 
 /// Returns whether the job has already been canceled, and has yet to complete its compensation.
@@ -131,23 +181,6 @@ fn cancel_reserved(context: &mut ApplyContext, target: AuthorizedJob, reason: Op
     context.emit(Effect::LeaseEnded { job: target.id(), lease, expired: false });
 }
 
-/// Returns whether the job has changed. It keeps its lease, because only the holder can stop the work.
-fn cancel_running(
-    context: &mut ApplyContext,
-    target: AuthorizedJob,
-    how: CancelHow,
-    reason: Option<&str>,
-) -> Result<bool, Refusal> {
-    match how {
-        CancelHow::Waiting => Err(Refusal::NotCancelable { status: Status::Running }),
-        CancelHow::Kill | CancelHow::Force => {
-            request_stop(context, target, CancelSignal::Term, reason);
-            Ok(true)
-        }
-        CancelHow::AfterOp => Ok(cancel_after(context, target, reason)),
-    }
-}
-
 fn request_stop(context: &mut ApplyContext, target: AuthorizedJob, signal: CancelSignal, reason: Option<&str>) {
     let principal = context.principal.clone();
     let lease = context.change(target, |job, writer| {
@@ -158,13 +191,8 @@ fn request_stop(context: &mut ApplyContext, target: AuthorizedJob, signal: Cance
     context.emit(Effect::Stop { job: target.id(), lease, signal });
 }
 
-/// Lets the current op finish first. Returns false if that was already requested.
-fn cancel_after(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) -> bool {
-    let stop_requested =
-        context.live_job(target.id()).and_then(|job| job.lease()).is_some_and(|lease| lease.cancel_after);
-    if stop_requested {
-        return false;
-    }
+/// Lets the current op finish first.
+fn cancel_after(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {
     let principal = context.principal.clone();
     context.change(target, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &principal, text));
@@ -175,15 +203,4 @@ fn cancel_after(context: &mut ApplyContext, target: AuthorizedJob, reason: Optio
     if let Some(lease) = job.lease().filter(|_| job.stops_between_steps()) {
         context.emit(Effect::Recall { job: target.id(), lease: lease.id });
     }
-    true
-}
-
-/// Handles a job that is already canceling. A second `kill` escalates to KILL, and any other request has no effect.
-fn escalate(context: &mut ApplyContext, target: AuthorizedJob, how: CancelHow) -> bool {
-    let op_status = &context.live_job(target.id()).expect("a canceling job is live").current_op().status;
-    let escalates = how == CancelHow::Kill && matches!(op_status, OpStatus::Canceling(_, CancelSignal::Term));
-    if escalates {
-        request_stop(context, target, CancelSignal::Kill, None);
-    }
-    escalates
 }

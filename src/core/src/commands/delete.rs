@@ -18,12 +18,14 @@ use crate::{
         authorized_job::{AuthorizedJob, FoundJob},
         brief,
         budget::{Account, deletion_cost},
+        view::RequestView,
     },
     rows::{JobSpan, SubmittedSpec, keys},
 };
 
 pub fn delete(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
-    let mut verdicts = context.charge_to(Account::Checks, |context| check_deletions(context, ids));
+    let mut verdicts =
+        context.charge_to(Account::Checks, |context| check(context.view(), ids, || context.has_budget()));
     super::apply_to_each(context, ids, None, |context, id| match verdicts.remove(&id) {
         Some(Ok(found)) => {
             remove_loaded(context, found.target, found.ended);
@@ -38,10 +40,10 @@ pub fn delete(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
     })
 }
 
-type DeletionChecks = BTreeMap<JobId, Result<DeletableJob, Refusal>>;
+pub type DeletionChecks = BTreeMap<JobId, Result<DeletableJob, Refusal>>;
 
 /// A job that passed the checks for deletion.
-struct DeletableJob {
+pub struct DeletableJob {
     target: AuthorizedJob,
     brief: JobBrief,
     /// The job, if it is finished and was therefore already read from its row.
@@ -49,36 +51,37 @@ struct DeletableJob {
 }
 
 /// Decides which jobs can be deleted. A dependency of an unfinished job can only be deleted together with that job.
-fn check_deletions(context: &ApplyContext, ids: &[JobId]) -> DeletionChecks {
+pub fn check(view: RequestView, ids: &[JobId], has_budget: impl Fn() -> bool) -> DeletionChecks {
     let mut verdicts = DeletionChecks::new();
     for id in ids {
         // Only a finished job has to be read, and no other job's deletion depends on it.
-        let must_wait = !verdicts.is_empty() && !context.has_budget() && context.live_job(*id).is_none();
-        verdicts.entry(*id).or_insert_with(|| if must_wait { Err(POSTPONED) } else { check_deletable(context, *id) });
+        let must_wait = !verdicts.is_empty() && !has_budget() && view.live_job(*id).is_none();
+        verdicts.entry(*id).or_insert_with(|| if must_wait { Err(POSTPONED) } else { check_deletable(view, *id) });
     }
+
     let mut retained: Vec<JobId> = verdicts.keys().copied().collect();
     while let Some(id) = retained.pop() {
         if verdicts.get(&id).is_none_or(Result::is_err) {
             continue;
         }
-        let needed = |by: &JobId| !matches!(verdicts.get(by), Some(Ok(_)));
-        if let Some(by) = context.state.dependencies.dependents_of(id).find(needed) {
-            verdicts.insert(id, Err(Refusal::InUse { by: context.visible_id(by) }));
+        let needed = |by: &JobId| !matches!(verdicts.get(by), Some(Ok(_))) && !view.predicted.jobs.contains(by);
+        if let Some(by) = view.state.dependencies.dependents_of(id).find(needed) {
+            verdicts.insert(id, Err(Refusal::InUse { by: view.visible_id(by) }));
             // This job stays, so the jobs that it depends on stay as well.
-            retained.extend(context.state.dependencies.for_job(id).iter().map(|dep| dep.on));
+            retained.extend(view.state.dependencies.for_job(id).iter().map(|dep| dep.on));
         }
     }
     verdicts
 }
 
-fn check_deletable(context: &ApplyContext, id: JobId) -> Result<DeletableJob, Refusal> {
-    let found = context.find_authorized(id)?;
+fn check_deletable(view: RequestView, id: JobId) -> Result<DeletableJob, Refusal> {
+    let found = view.find_authorized(id)?;
     let job = found.job();
     if job.status() == Status::Canceling {
         return Err(Refusal::Canceling);
     }
     found.check_not_leased()?;
-    deferred_children::check_deletion(context, job)?;
+    deferred_children::check_deletion(view.state, job)?;
     let target = found.authorized();
     let brief = brief(job, true);
     let ended = match found {

@@ -114,7 +114,7 @@ fn check_declared_schedule(
     definition: &Definition,
 ) -> Result<(), Refusal> {
     limits::check_name("schedules", name)?;
-    context.authorize_new_job(&definition.spec.queue, None)?;
+    context.view().authorize_new_job(&definition.spec.queue, None)?;
     context.check_schedule(name).map_err(|_| StateCause::ScheduleNameTaken)?;
     check_owner(deploy, name, context.state.owners.of_schedule(name))?;
     schedule::check(context, name, definition).map_err(|refusal| refusal.within(&format!("schedules.{name}")))
@@ -134,7 +134,7 @@ fn plan_limits(context: &ApplyContext, deploy: &Deploy) -> Result<Vec<DeployChan
     let mut names = state.owners.names(&deploy.application, DeployedType::Limit);
     if !deploy.limits.is_empty() || (deploy.prune && !names.is_empty()) {
         // A limit group can hold back the jobs of any queue.
-        context.authorize_new_job(ALL_QUEUES, None)?;
+        context.view().authorize_new_job(ALL_QUEUES, None)?;
     }
     names.extend(deploy.limits.keys().cloned());
     let mut changes = Vec::new();
@@ -190,7 +190,7 @@ fn plan_queues(context: &ApplyContext, queues: &DeclaredQueues) -> Result<Vec<De
     let mut changes = Vec::new();
     for (name, declared) in queues {
         limits::check_queue("queues", name)?;
-        context.authorize_new_job(name, None)?;
+        context.view().authorize_new_job(name, None)?;
         declared.retention.check().map_err(|refusal| refusal.within(&format!("queues.{name}")))?;
 
         let was_fair = state.turns.is_fair(name);

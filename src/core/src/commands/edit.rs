@@ -14,7 +14,7 @@ use raftq_types::{
 
 use crate::{
     commands::submit::{cardinality, environment},
-    context::{ApplyContext, attempt, authorized_job::AuthorizedJob, unschedulable},
+    context::{ApplyContext, attempt, authorized_job::AuthorizedJob, unschedulable, view::RequestView},
     rows::{GroupEntry, SubmittedSpec, keys},
 };
 
@@ -70,37 +70,49 @@ pub fn check_version(context: &ApplyContext, id: JobId, version: Index) -> Resul
     Err(StateCause::VersionMismatch { id, expected: version.0, version: now.0 }.into())
 }
 
+/// Returns the job and its new spec, or no spec if the edit changes nothing.
+pub fn check<'a>(
+    view: RequestView,
+    id: JobId,
+    edit: &'a JobEdit,
+) -> Result<(AuthorizedJob, Option<&'a Arc<Spec>>), Refusal> {
+    let found = view.find_authorized(id)?;
+    let target = found.authorized();
+    if edit.read_at.is_some_and(|version| version != found.job().version) {
+        return Err(Refusal::Changed { id });
+    }
+
+    let spec = edit.spec.as_ref().map_err(Refusal::clone)?.as_ref();
+    if found.job().status() == Status::Canceling {
+        return Err(Refusal::Canceling);
+    }
+
+    let job = found.require_waiting()?;
+    spec.map_or(Ok(()), |spec| check_spec(view, job, spec))?;
+    Ok((target, spec))
+}
+
 pub fn edit_one(
     context: &mut ApplyContext,
     id: JobId,
     edit: &JobEdit,
     needs_intent: NeedsIntent,
 ) -> Result<JobBrief, Refusal> {
-    let found = context.find_authorized(id)?;
-    let target = found.authorized();
-    if edit.read_at.is_some_and(|version| version != found.job().version) {
-        return Err(Refusal::Changed { id });
-    }
-    let spec = edit.spec.as_ref().map_err(Refusal::clone)?;
-    if found.job().status() == Status::Canceling {
-        return Err(Refusal::Canceling);
-    }
-    let job = found.require_waiting()?;
-    let Some(spec) = spec else { return Ok(context.brief(id, false)) };
-    check_spec(context, job, spec)?;
+    let (target, Some(spec)) = check(context.view(), id, edit)? else { return Ok(context.brief(id, false)) };
+
     let SubmittedSpec { spec: old, submitted_at } = context.read(keys::Spec(id)).expect("a live job has a spec");
     replace(context, target, (&old, submitted_at), spec, needs_intent);
     Ok(context.brief(id, true))
 }
 
 /// Checks that a waiting job can take this spec.
-pub fn check_spec(context: &ApplyContext, job: &Job, spec: &Spec) -> Result<(), Refusal> {
-    let old = context.spec(job.id).expect("a live job has a spec");
-    context.authorize_new_job(&spec.queue, spec.unique.as_deref())?;
+pub fn check_spec(view: RequestView, job: &Job, spec: &Spec) -> Result<(), Refusal> {
+    let old = view.spec(job.id).expect("a live job has a spec");
+    view.authorize_new_job(&spec.queue, spec.unique.as_deref())?;
     if !runs_same_work(&old, spec) {
-        context.check_author(old.submitted_by.as_deref())?;
+        view.check_author(old.submitted_by.as_deref())?;
     }
-    check(context, job, &old, spec)
+    check_changes(view, job, &old, spec)
 }
 
 /// Returns whether both specs run the same work: the same kinds, payloads, environment and failure command.
@@ -110,9 +122,9 @@ fn runs_same_work(old: &Spec, new: &Spec) -> bool {
     old.ops.iter().zip(&new.ops).all(same) && old.environment == new.environment && same_on_failure
 }
 
-fn check(context: &ApplyContext, job: &Job, old: &Spec, new: &Spec) -> Result<(), Refusal> {
-    new.check_under(context.state.rules())?;
-    environment::check(context, new)?;
+fn check_changes(view: RequestView, job: &Job, old: &Spec, new: &Spec) -> Result<(), Refusal> {
+    new.check_under(view.state.rules())?;
+    environment::check(view.state, new)?;
     if !attempt::spec_fits_size_limit(job, new.bytes()) {
         return Err(attempt::too_large());
     }
@@ -127,15 +139,11 @@ fn check(context: &ApplyContext, job: &Job, old: &Spec, new: &Spec) -> Result<()
             return Err(Constraint::DependenciesChanged.at(format!("ops[{op_index}].depends")));
         }
     }
-    let taken = new
-        .unique
-        .as_ref()
-        .filter(|_| new.unique != old.unique)
-        .and_then(|unique| context.state.indexes.job_with_unique_key(unique));
+    let taken = new.unique.as_ref().filter(|_| new.unique != old.unique).and_then(|unique| view.key_holder(unique));
     match taken.filter(|holder| *holder != job.id) {
-        Some(holder) if !context.can_disclose(holder) => Err(StateCause::UniqueKeyTaken.into()),
+        Some(holder) if !view.can_disclose(holder) => Err(StateCause::UniqueKeyTaken.into()),
         Some(holder) => Err(StateCause::NewKeyTaken { id: holder }.into()),
-        None => cardinality::check_cardinality(context, new),
+        None => cardinality::check_cardinality(view.state, new),
     }
 }
 

@@ -30,10 +30,22 @@ use crate::{
         ApplyContext,
         authorized_job::{AuthorizedJob, FoundJob},
         brief, counts, successors,
+        view::RequestView,
     },
     query::{deferred_children, waiters::Waiters},
     rows::{SubmittedSpec, keys},
 };
+
+/// What a kick does with one job.
+pub enum KickAction {
+    Nothing(JobBrief),
+    /// The job is prefetched, and would be put on hold when its worker returns it.
+    WithdrawHold,
+    /// Lets a live job run, with new dependencies if its own are outdated.
+    Requeue(Option<Box<[Dependency]>>),
+    /// Makes a finished job live again, with these dependencies.
+    Revive(Box<Job>, Box<[Dependency]>),
+}
 
 pub fn kick(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
     if !context.state.rules().retry_in_dependency_order {
@@ -43,7 +55,7 @@ pub fn kick(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
         return CommandResponse::Refused(refusal);
     }
     let mut kicked = BTreeMap::new();
-    for id in dependency_order(context, ids) {
+    for id in dependency_order(context.view(), ids) {
         let must_wait = !kicked.is_empty() && !context.has_budget();
         let result = if must_wait { Err(POSTPONED) } else { run_job_unit(context, |context| kick_one(context, id)) };
         kicked.insert(id, result);
@@ -53,15 +65,14 @@ pub fn kick(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
 
 /// Kicks all jobs, regardless of the budget, as a part of another command.
 pub fn kick_all(context: &mut ApplyContext, ids: &[JobId]) {
-    for id in dependency_order(context, ids) {
+    for id in dependency_order(context.view(), ids) {
         drop(run_job_unit(context, |context| kick_one(context, id)));
     }
 }
 
 /// Returns each job once, after those of its dependencies that are among the jobs.
-fn dependency_order(context: &ApplyContext, ids: &[JobId]) -> Vec<JobId> {
-    let mut requested: BTreeSet<JobId> = BTreeSet::new();
-    requested.extend(ids.iter().copied());
+pub fn dependency_order(view: RequestView, ids: &[JobId]) -> Vec<JobId> {
+    let requested: BTreeSet<JobId> = ids.iter().copied().collect();
     let mut visited = BTreeSet::new();
     let mut unplaced = requested.clone();
     let mut order = Vec::with_capacity(requested.len());
@@ -71,7 +82,7 @@ fn dependency_order(context: &ApplyContext, ids: &[JobId]) -> Vec<JobId> {
             if visited.insert(id) {
                 path.push(id);
                 path.extend(
-                    dependency_ids(context, id).rev().filter(|on| requested.contains(on) && !visited.contains(on)),
+                    dependency_ids(view, id).rev().filter(|on| requested.contains(on) && !visited.contains(on)),
                 );
             } else if unplaced.remove(&id) {
                 order.push(id);
@@ -81,10 +92,10 @@ fn dependency_order(context: &ApplyContext, ids: &[JobId]) -> Vec<JobId> {
     order
 }
 
-fn dependency_ids(context: &ApplyContext, id: JobId) -> impl DoubleEndedIterator<Item = JobId> + use<> {
-    let deps = if context.live_job(id).is_some() {
-        context.state.dependencies.for_job(id).to_vec()
-    } else if let Some(deps) = context.read(keys::Dependencies(id)) {
+fn dependency_ids(view: RequestView, id: JobId) -> impl DoubleEndedIterator<Item = JobId> + use<> {
+    let deps = if view.live_job(id).is_some() {
+        view.state.dependencies.for_job(id).to_vec()
+    } else if let Some(deps) = view.read(keys::Dependencies(id)) {
         deps.into_vec()
     } else {
         Vec::new()
@@ -92,33 +103,53 @@ fn dependency_ids(context: &ApplyContext, id: JobId) -> impl DoubleEndedIterator
     deps.into_iter().filter(|dep| dep.group_position().is_none()).map(|dep| dep.on)
 }
 
-pub(super) fn kick_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
-    let is_together = context.state.rules().retry_in_dependency_order;
-    let found = context.find_authorized(id)?;
+pub fn check(view: RequestView, id: JobId) -> Result<(AuthorizedJob, KickAction), Refusal> {
+    let rules = view.state.rules();
+    let found = view.find_current(id)?;
     let target = found.authorized();
-    let job = match found {
-        FoundJob::Live(job) if is_held_back(context, job) => {
-            kick_live(context, target)?;
-            return Ok(context.brief(id, true));
+
+    let action = match found {
+        FoundJob::Live(job) if is_held_back(view, job) => KickAction::Requeue(check_requeue(view, job)?),
+        FoundJob::Live(job) if job.lease().is_some_and(|lease| lease.hold_after) => KickAction::WithdrawHold,
+        FoundJob::Live(job) => KickAction::Nothing(brief(job, false)),
+        FoundJob::Ended(job)
+            if job.status() == Status::Success || (job.archived && !rules.retry_in_dependency_order) =>
+        {
+            KickAction::Nothing(brief(&job, false))
         }
-        FoundJob::Live(job) if job.lease().is_some_and(|lease| lease.hold_after) => {
-            context.change(target, |job, _| current_lease(job).hold_after = false);
-            return Ok(context.brief(id, true));
+        FoundJob::Ended(job) => {
+            let deps = check_revival(view, &job)?;
+            KickAction::Revive(job, deps)
         }
-        FoundJob::Live(job) => return Ok(brief(job, false)),
-        FoundJob::Ended(job) if job.status() == Status::Success || (job.archived && !is_together) => {
-            return Ok(brief(&job, false));
-        }
-        FoundJob::Ended(job) => job,
     };
-    check_revival(context, &job)?;
-    let deps = match is_together {
-        true => satisfiable_deps(context, &job)?,
-        false => legacy::kick::refreshed_deps(context, &job),
-    };
+    Ok((target, action))
+}
+
+pub(super) fn kick_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
+    let (target, action) = check(context.view(), id)?;
+    carry_out(context, target, action)
+}
+
+pub(super) fn carry_out(
+    context: &mut ApplyContext,
+    target: AuthorizedJob,
+    action: KickAction,
+) -> Result<JobBrief, Refusal> {
+    match action {
+        KickAction::Nothing(unchanged) => return Ok(unchanged),
+        KickAction::WithdrawHold => context.change(target, |job, _| current_lease(job).hold_after = false),
+        KickAction::Requeue(deps) => requeue(context, target, deps),
+        KickAction::Revive(job, deps) => revive(context, job, deps)?,
+    }
+    Ok(context.brief(target.id(), true))
+}
+
+fn revive(context: &mut ApplyContext, job: Box<Job>, deps: Box<[Dependency]>) -> Result<(), Refusal> {
+    let id = job.id;
     if context.state.rules().unused_groups_are_evicted {
         cardinality::recreate_limit_groups(context, &job)?;
     }
+
     let not_before = original_start_time(context, &job);
     context.record_current_inputs(id, &deps);
     let now = context.wall();
@@ -127,16 +158,17 @@ pub(super) fn kick_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief
         reset(job);
         job.wait = WaitState::until(not_before);
     });
+
     reopen::reopen_failed_steps(context, id);
     counts::update(context, id, |counts| counts.kicks += 1);
-    Ok(context.brief(id, true))
+    Ok(())
 }
 
 /// Returns whether a kick changes a live job. A ready job can still be held back by its excluded workers.
-fn is_held_back(context: &ApplyContext, job: &Job) -> bool {
+fn is_held_back(view: RequestView, job: &Job) -> bool {
     match job.status() {
         Status::Buried | Status::Delayed => true,
-        Status::Queued => context.state.rules().lasting_exclusions && !job.excluded_workers().is_empty(),
+        Status::Queued => view.state.rules().lasting_exclusions && !job.excluded_workers().is_empty(),
         _ => false,
     }
 }
@@ -161,19 +193,28 @@ fn is_future(context: &ApplyContext, time: NotBefore) -> bool {
     }
 }
 
-fn kick_live(context: &mut ApplyContext, target: AuthorizedJob) -> Result<(), Refusal> {
-    let id = target.id();
-    let job = context.live_job(id).expect("the caller has found it");
+/// Returns the new dependencies of a live job that can be kicked, unless it keeps its own.
+fn check_requeue(view: RequestView, job: &Job) -> Result<Option<Box<[Dependency]>>, Refusal> {
+    let rules = view.state.rules();
     if let Some(id) = job.extras().superseded_by.filter(|_| job.awaits_retry() && !job.has_steps()) {
         return Err(StateCause::Replaced { id }.into());
     }
+
     // A job that has not failed already shares its key with any newer job, for example after `unique_until_start`.
-    if job.awaits_retry() || !context.state.rules().conflict_policies {
-        check_key(context, job)?;
+    if job.awaits_retry() || !rules.conflict_policies {
+        check_key(view, job)?;
     }
+
+    let needs_refresh = rules.retry_in_dependency_order && job.extras().waits && !has_current_deps(view, job);
+    needs_refresh.then(|| satisfiable_deps(view, job)).transpose()
+}
+
+fn requeue(context: &mut ApplyContext, target: AuthorizedJob, deps: Option<Box<[Dependency]>>) {
+    let id = target.id();
+    let job = context.live_job(id).expect("the caller has found it");
     let not_before = job.wait.not_before.filter(|time| job.wait.suspension.is_some() && is_future(context, *time));
-    if context.state.rules().retry_in_dependency_order && job.extras().waits && !has_current_deps(context, job) {
-        let deps = satisfiable_deps(context, job)?;
+
+    if let Some(deps) = deps {
         context.record_current_inputs(id, &deps);
         context.replace_dependencies(id, deps);
     }
@@ -181,6 +222,7 @@ fn kick_live(context: &mut ApplyContext, target: AuthorizedJob) -> Result<(), Re
         context.note_arrival(id);
     }
     context.rejoin_batches_if_superseded(id);
+
     context.change(target, |job, writer| {
         // Only a retry asks for the work anew. Lifting a hold must not run a job that has gone stale.
         if job.awaits_retry() {
@@ -189,32 +231,34 @@ fn kick_live(context: &mut ApplyContext, target: AuthorizedJob) -> Result<(), Re
         reset(job);
         job.wait = WaitState::until(not_before);
     });
+
     reopen::reopen_failed_steps(context, id);
     counts::update(context, id, |counts| counts.kicks += 1);
-    Ok(())
 }
 
 /// Returns whether refreshing the job's dependencies would change nothing. A job on hold keeps receiving outcomes, so
 /// only an outcome that it has already received can be outdated.
-fn has_current_deps(context: &ApplyContext, job: &Job) -> bool {
-    context.state.rules().entry_budget
+fn has_current_deps(view: RequestView, job: &Job) -> bool {
+    view.state.rules().entry_budget
         && job.is_on_hold()
-        && context.state.dependencies.for_job(job.id).iter().all(Dependency::is_pending)
+        && view.state.dependencies.for_job(job.id).iter().all(Dependency::is_pending)
 }
 
 /// Kicks a buried job and returns whether the job can run. The caller must have authorized the request.
 pub fn kick_buried(context: &mut ApplyContext, id: JobId) -> bool {
-    kick_live(context, AuthorizedJob::system(id)).is_ok()
+    let Ok(deps) = check_requeue(context.view(), &context.state.live[&id]) else { return false };
+    requeue(context, AuthorizedJob::system(id), deps);
+    true
 }
 
 /// Returns the refreshed dependencies, or an error if a failed dependency would immediately terminate the job again.
-fn satisfiable_deps(context: &ApplyContext, job: &Job) -> Result<Box<[Dependency]>, Refusal> {
-    let deps = refreshed_deps(context, job);
+fn satisfiable_deps(view: RequestView, job: &Job) -> Result<Box<[Dependency]>, Refusal> {
+    let deps = refreshed_deps(view, job);
     let Some(failed) = dependency::first_failed(&deps, job.current()) else { return Ok(deps) };
     let status = failed.outcome.expect("a failed dependency has an outcome");
     let required = failed.accept;
     Err(Refusal::State(match failed.group_position() {
-        _ if !context.can_disclose(failed.on) => StateCause::HiddenDependencyFailed,
+        _ if !view.can_disclose(failed.on) => StateCause::HiddenDependencyFailed,
         Some(_) => StateCause::GroupFailed { status, required },
         None => StateCause::DependencyFailed { id: failed.on, status, required },
     }))
@@ -223,20 +267,23 @@ fn satisfiable_deps(context: &ApplyContext, job: &Job) -> Result<Box<[Dependency
 /// Refreshes the dependencies of a kicked job. The job waits again for live dependencies. A finished dependency retains
 /// its recorded outcome if the job accepted that outcome, and otherwise uses its current outcome. A dependency that was
 /// deleted before its outcome was recorded is dropped.
-fn refreshed_deps(context: &ApplyContext, job: &Job) -> Box<[Dependency]> {
-    let (deps, groups) = stored_deps(context, job);
-    let spec = LazyCell::new(|| context.spec(job.id).expect("each job has a spec"));
+fn refreshed_deps(view: RequestView, job: &Job) -> Box<[Dependency]> {
+    let (deps, groups) = stored_deps(view, job);
+    let spec = LazyCell::new(|| view.spec(job.id).expect("each job has a spec"));
     let check_dependency = |dep: &Dependency| {
-        let dep = &with_current_input(context, job, dep);
-        let on = if dep.group_position().is_some() { dep.on } else { context.follow_continuations(dep.on) };
+        let dep = &with_current_input(view, job, dep);
+        let on =
+            if dep.group_position().is_some() { dep.on } else { view.state.follow_continuations(view.rows, dep.on) };
         let dep = &Dependency { on, ..*dep };
         let outcome = match dep.group_position() {
             _ if (dep.op as usize) < job.current() => return Some(*dep),
-            Some(position) => depend::group_outcome(context, &groups[&position], job.id, &spec, dep.accept),
-            None if context.live_job(dep.on).is_some() => depend::known_outcome(context, dep.on, dep.accept),
+            Some(position) if view.predicted.groups.contains(&groups[&position]) => None,
+            None if view.predicted.jobs.contains(&dep.on) => None,
+            Some(position) => depend::group_outcome(view, &groups[&position], job.id, &spec, dep.accept),
+            None if view.live_job(dep.on).is_some() => depend::known_outcome(view, dep.on, dep.accept),
             None => {
                 let accepted = dep.outcome.filter(|outcome| dep.accepts(*outcome));
-                Some(accepted.or_else(|| depend::outcome(context, dep.on)).or(dep.outcome)?)
+                Some(accepted.or_else(|| depend::outcome(view, dep.on)).or(dep.outcome)?)
             }
         };
         Some(Dependency { outcome, ..*dep })
@@ -245,26 +292,25 @@ fn refreshed_deps(context: &ApplyContext, job: &Job) -> Box<[Dependency]> {
 }
 
 /// Follows an input that was replaced while the job was running or finished. A cleanup keeps its failure.
-fn with_current_input(context: &ApplyContext, job: &Job, dep: &Dependency) -> Dependency {
+fn with_current_input(view: RequestView, job: &Job, dep: &Dependency) -> Dependency {
     if dep.group_position().is_some() || !successors::can_move(job, dep) {
         return *dep;
     }
 
-    let on = context.current_input(dep.on);
-    let would_wait_for_itself =
-        || context.live_job(on).is_some() && Waiters::of(context.state, job.id).jobs.contains(&on);
-    if on == dep.on || on == job.id || context.shares_key(job, dep.on) || would_wait_for_itself() {
+    let on = view.current_input(dep.on);
+    let would_wait_for_itself = || view.live_job(on).is_some() && Waiters::of(view.state, job.id).jobs.contains(&on);
+    if on == dep.on || on == job.id || view.shares_key(job, dep.on) || would_wait_for_itself() {
         return *dep;
     }
     Dependency { on, outcome: None, ..*dep }
 }
 
 /// Returns a job's stored dependencies and the names of the groups among them.
-pub(super) fn stored_deps(context: &ApplyContext, job: &Job) -> (Box<[Dependency]>, BTreeMap<u32, Arc<str>>) {
-    let Some(deps) = context.read(keys::Dependencies(job.id)) else {
+pub(super) fn stored_deps(view: RequestView, job: &Job) -> (Box<[Dependency]>, BTreeMap<u32, Arc<str>>) {
+    let Some(deps) = view.read(keys::Dependencies(job.id)) else {
         return (Box::default(), BTreeMap::new());
     };
-    let groups = match context.spec(job.id) {
+    let groups = match view.spec(job.id) {
         Some(spec) if deps.iter().any(|dep| dep.group_position().is_some()) => {
             dependency::group_dependencies(&spec).collect()
         }
@@ -274,34 +320,44 @@ pub(super) fn stored_deps(context: &ApplyContext, job: &Job) -> (Box<[Dependency
 }
 
 /// Checks that no other job has acquired this job's unique key.
-fn check_key(context: &ApplyContext, job: &Job) -> Result<(), Refusal> {
-    let holder = job.extras().unique.as_ref().and_then(|unique| context.state.indexes.job_with_unique_key(unique));
+fn check_key(view: RequestView, job: &Job) -> Result<(), Refusal> {
+    let holder = job.extras().unique.as_ref().and_then(|unique| view.key_holder(unique));
     match holder.filter(|holder| *holder != job.id) {
         None => Ok(()),
-        Some(other) if !context.can_disclose(other) => Err(StateCause::UniqueKeyTaken.into()),
+        Some(other) if !view.can_disclose(other) => Err(StateCause::UniqueKeyTaken.into()),
         Some(other) => Err(StateCause::OwnKeyTaken { id: other }.into()),
     }
 }
 
-fn check_revival(context: &ApplyContext, job: &Job) -> Result<(), Refusal> {
-    context.authorize_new_job(&job.shape.queue, job.extras().unique.as_deref())?;
+/// Returns the new dependencies of a finished job that can be kicked.
+fn check_revival(view: RequestView, job: &Job) -> Result<Box<[Dependency]>, Refusal> {
+    view.authorize_new_job(&job.shape.queue, job.extras().unique.as_deref())?;
+
     // The successor has taken over the work, so a kick would run the work twice.
     // An old revision of a row would also overwrite the files of the current one, which a resubmission then keeps.
     let is_keyed_row =
-        || context.state.rules().keyed_rows && context.spec(job.id).is_some_and(|spec| spec.revision.is_some());
+        || view.state.rules().keyed_rows && view.spec(job.id).is_some_and(|spec| spec.revision.is_some());
     if let Some(id) = job.extras().replaced_by.or(job.extras().place_taken_by.filter(|_| is_keyed_row())) {
         return Err(StateCause::Replaced { id }.into());
     }
-    legacy::kick::check_not_replaced(context, job)?;
-    check_key(context, job)?;
-    if context.state.dependencies.is_waking(job.id) {
+    legacy::kick::check_not_replaced(view, job)?;
+
+    check_key(view, job)?;
+    if view.state.dependencies.is_waking(job.id) {
         return Err(StateCause::DependentsPending.into());
     }
-    let limit = context.state.settings.live_jobs_max;
-    if context.state.live.len() as u64 + deferred_children::reserved_capacity(context.state) >= limit {
+
+    let limit = view.state.settings.live_jobs_max;
+    let live = view.state.live.len() as u64 + view.predicted.revived;
+    if live + deferred_children::reserved_capacity(view.state) >= limit {
         return Err(Refusal::QueueFull { limit });
     }
-    Ok(())
+
+    if view.state.rules().retry_in_dependency_order {
+        satisfiable_deps(view, job)
+    } else {
+        Ok(legacy::kick::refreshed_deps(view, job))
+    }
 }
 
 /// Requeues all unsuccessful ops and restores their retries. Successful ops are unchanged.

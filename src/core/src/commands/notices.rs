@@ -54,7 +54,7 @@ fn try_submit(context: &mut ApplyContext, job: &Arc<Spec>) -> bool {
         return false;
     }
     let mut job = job.clone();
-    if environment::check(context, &job).is_err() {
+    if environment::check(context.state, &job).is_err() {
         Arc::make_mut(&mut job).environment = None;
     }
     // A job's failure command is authorized as the job's submitter. The cluster-wide command has no submitter.

@@ -5,8 +5,8 @@
 
 use raftq_types::{
     applied::Effect,
-    ids::JobId,
-    job::{Lease, LeasePhase},
+    feature_level::Rules,
+    job::{Job, Lease, LeasePhase},
 };
 
 use crate::{
@@ -14,27 +14,23 @@ use crate::{
     context::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
 };
 
-pub fn can_recall(context: &ApplyContext, id: JobId) -> bool {
-    context.state.rules().recalls
-        && context.live_job(id).and_then(|job| job.lease_phase()) == Some(LeasePhase::Prefetched)
+pub fn can_recall(rules: &Rules, job: &Job) -> bool {
+    rules.recalls && job.lease_phase() == Some(LeasePhase::Prefetched)
 }
 
-/// Sets one of the lease's flags and asks its holder to return the job. Returns false if the flag was already set.
+/// Sets one of the lease's flags and asks its holder to return the job.
 pub fn recall(
     context: &mut ApplyContext,
     target: AuthorizedJob,
     flag: fn(&mut Lease) -> &mut bool,
     reason: Option<&str>,
-) -> bool {
-    let mut lease = context.live_job(target.id()).and_then(|job| job.lease()).expect("the job is prefetched").clone();
-    if *flag(&mut lease) {
-        return false;
-    }
+) {
     let principal = context.principal.clone();
-    context.change(target, |job, writer| {
+    let lease = context.change(target, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &principal, text));
-        *flag(current_lease(job)) = true;
+        let lease = current_lease(job);
+        *flag(lease) = true;
+        lease.id
     });
-    context.emit(Effect::Recall { job: target.id(), lease: lease.id });
-    true
+    context.emit(Effect::Recall { job: target.id(), lease });
 }

@@ -172,12 +172,21 @@ fn read_and_process(
     }
 }
 
-/// Archives the jobs whose results a live job can still read, and returns the others.
+/// Archives the jobs whose results a live job can still read, or whose IDs still name a workflow. Returns the others.
 pub fn spare_inputs(context: &mut ApplyContext, finished: Vec<FinishedJob>) -> Vec<FinishedJob> {
     let readers = context.readers_of(finished.iter().map(|ended| ended.job.id).collect());
     let mut others = Vec::with_capacity(finished.len());
     for ended in finished {
         let id = ended.job.id;
+        if context.is_start_of_stored_chain(&ended.job) {
+            let ended_at = ended.job.ended_at.time().expect("a finished job has a finish time");
+            if !ended.job.archived {
+                archive::move_all_to_archive(context, vec![ended]);
+            }
+            context.retain_start_of_chain(id, ended_at);
+            continue;
+        }
+
         let reader = readers.get(&id).copied().or_else(|| context.reader_by_id(id));
         let Some((reader, ended_at)) = reader.zip(ended.job.ended_at.time()) else {
             others.push(ended);

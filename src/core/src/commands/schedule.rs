@@ -92,7 +92,8 @@ pub(super) fn put(
     let old = old.unwrap_or_else(|| new_schedule(context, definition));
     // Since feature level 8, the caller becomes the owner if its scope is narrower than the owner's. Otherwise the new
     // command could submit jobs to queues outside the token's scope.
-    let takes_over = context.state.rules().authors_must_cover_scope && !context.covers_scope_of(Some(&old.created_by));
+    let takes_over =
+        context.state.rules().authors_must_cover_scope && !context.view().covers_scope_of(Some(&old.created_by));
     let keeps_timing = context.state.rules().redefinition_keeps_timing && old.timing == definition.timing;
     let keeps_slot = keeps_timing && definition.paused.is_none_or(|paused| paused == old.paused);
     let schedule = Schedule {
@@ -165,7 +166,7 @@ fn check_spec(context: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
     if spec.batch_name.is_some() {
         return Err(Constraint::ScheduleWithBatchName.at("as"));
     }
-    environment::check(context, spec)
+    environment::check(context.state, spec)
 }
 
 /// Stores the schedule's spec. Acquires the new environment before releasing the old environment, because they may be

@@ -22,7 +22,7 @@ use raftq_types::{
 };
 
 use crate::{
-    context::{ApplyContext, legacy::pause_role, observe, permissions::RequestPermissions},
+    context::{ApplyContext, legacy::pause_role, observe, permissions::RequestPermissions, view::RequestView},
     rows::{WorkerRecord, keys},
     state::State,
 };
@@ -75,6 +75,23 @@ pub fn admitted_command<'a>(state: &State, wall: WallMs, request: &'a Command) -
     }
 }
 
+/// Returns the command of an API request, and the permissions that [`run_authorized`] would enforce for it.
+pub fn enforced_permissions<'a>(
+    state: &State,
+    request: &'a Command,
+) -> Result<(&'a Command, Option<RequestPermissions>), Refusal> {
+    let is_enforced = !matches!(state.access.mode, AuthMode::Off | AuthMode::Observe);
+    match request {
+        Command::As(token, command) if is_enforced => {
+            let wall = state.counters.position.clocks.wall;
+            let rights = token_permissions(state, wall, token, command).map_err(Refusal::Denied)?;
+            Ok((command, Some(rights)))
+        }
+        Command::As(_, command) | Command::Anonymous(command) => Ok((command, None)),
+        command => Ok((command, None)),
+    }
+}
+
 fn token_permissions(state: &State, wall: WallMs, id: &str, command: &Command) -> Result<RequestPermissions, Denial> {
     let token = state.access.tokens.get(id).ok_or(Denial::Unknown)?;
     match token.state_at(wall) {
@@ -108,17 +125,17 @@ fn enforces_cluster_scope(state: &State, command: &Command) -> bool {
 
 impl RequestPermissions {
     /// Checks access to a job that the request specifies.
-    pub fn check_job(&self, context: &ApplyContext, job: &Job) -> Result<(), Refusal> {
-        self.enforce(self.check_job_scope(context, job, self.only_own))
+    pub fn check_job(&self, view: RequestView, job: &Job) -> Result<(), Refusal> {
+        self.enforce(self.check_job_scope(view, job, self.only_own))
     }
 
-    fn check_job_scope(&self, context: &ApplyContext, job: &Job, only_own: bool) -> Result<(), Refusal> {
+    fn check_job_scope(&self, view: RequestView, job: &Job, only_own: bool) -> Result<(), Refusal> {
         let id = job.id;
         if !self.token.reaches(&job.shape.queue) {
             return Err(Refusal::NotFound { id });
         }
-        match only_own && !self.is_own(context, id) {
-            true if context.state.rules().invisible_jobs_do_not_exist && !self.token.roles.allows(Role::Read) => {
+        match only_own && !self.is_own(view, id) {
+            true if view.state.rules().invisible_jobs_do_not_exist && !self.token.roles.allows(Role::Read) => {
                 Err(Refusal::NotFound { id })
             }
             true => Err(Refusal::Denied(Denial::OtherSubmitter { id })),
@@ -126,19 +143,19 @@ impl RequestPermissions {
         }
     }
 
-    fn is_own(&self, context: &ApplyContext, id: JobId) -> bool {
+    fn is_own(&self, view: RequestView, id: JobId) -> bool {
         // A gateway submits jobs as the user that it acts for.
-        let acts_as_user = self.token.speaks_for_others && context.state.rules().gateway_acts_as_user;
-        let user = if acts_as_user { &context.principal } else { &self.token.user };
-        context.spec(id).is_some_and(|spec| spec.submitted_by.as_deref() == Some(&**user))
+        let acts_as_user = self.token.speaks_for_others && view.state.rules().gateway_acts_as_user;
+        let user = if acts_as_user { view.principal } else { &*self.token.user };
+        view.spec(id).is_some_and(|spec| spec.submitted_by.as_deref() == Some(user))
     }
 
-    /// See [`ApplyContext::authorize_new_job`].
-    fn check_new(&self, context: &ApplyContext, queue: &str, unique: Option<&str>) -> Result<(), Refusal> {
-        let denied = |denial: Denial| Refusal::Denied(denial.abbreviate(context.state.level));
+    /// See [`RequestView::authorize_new_job`].
+    fn check_new(&self, view: RequestView, queue: &str, unique: Option<&str>) -> Result<(), Refusal> {
+        let denied = |denial: Denial| Refusal::Denied(denial.abbreviate(view.state.level));
         self.enforce(check_queue_scope(&self.token, queue).map_err(denied))?;
-        let holder = unique.and_then(|unique| context.state.indexes.job_with_unique_key(unique));
-        self.check_key_holder(holder.and_then(|id| context.live_job(id)))
+        let holder = unique.and_then(|unique| view.state.indexes.job_with_unique_key(unique));
+        self.check_key_holder(holder.and_then(|id| view.live_job(id)))
     }
 
     fn check_key_holder(&self, holder: Option<&Job>) -> Result<(), Refusal> {
@@ -163,12 +180,66 @@ impl RequestPermissions {
     }
 }
 
-impl ApplyContext<'_> {
+impl RequestView<'_> {
     /// Checks that the token has access to a new job's queue, and to any live job with the same unique key.
-    pub fn authorize_new_job(&self, queue: &str, unique: Option<&str>) -> Result<(), Refusal> {
-        self.rights.as_ref().map_or(Ok(()), |rights| rights.check_new(self, queue, unique))
+    pub fn authorize_new_job(self, queue: &str, unique: Option<&str>) -> Result<(), Refusal> {
+        self.rights.map_or(Ok(()), |rights| rights.check_new(self, queue, unique))
     }
 
+    /// Returns whether the job exists and is visible to the request's token. Depending on a job requires visibility,
+    /// because a dependent reveals the job's outcome.
+    pub fn is_visible(self, id: JobId) -> bool {
+        let Ok(found) = self.find_authorized(id) else { return false };
+        let Some(rights) = self.rights.filter(|_| self.state.rules().invisible_jobs_do_not_exist) else {
+            return true;
+        };
+        let only_own = !rights.token.roles.allows(Role::Read);
+        rights.enforce(rights.check_job_scope(self, found.job(), only_own)).is_ok()
+    }
+
+    /// Returns the ID to show in a response about another job. Since feature level 6, the ID is 0 if the job is not
+    /// visible to the request's token.
+    pub fn visible_id(self, id: JobId) -> JobId {
+        let checks_scope =
+            |rights: &&RequestPermissions| rights.observed.is_none() && self.state.rules().invisible_jobs_do_not_exist;
+        let Some(rights) = self.rights.filter(checks_scope) else { return id };
+        let only_own = !rights.token.roles.allows(Role::Read);
+        let is_in_scope = |job: &Job| rights.check_job_scope(self, job, only_own).is_ok();
+        let is_seen =
+            self.live_job(id).is_some_and(is_in_scope) || self.finished_job(id).as_deref().is_some_and(is_in_scope);
+        if is_seen { id } else { JobId(0) }
+    }
+
+    /// Returns whether an error can disclose the ID of a conflicting job. Before feature level 7, errors always do.
+    pub fn can_disclose(self, id: JobId) -> bool {
+        !self.state.rules().rejections_hide_invisible_jobs || self.visible_id(id) == id
+    }
+
+    /// Checks whether the request can change what a job of `user` runs. That job can submit children to all of the
+    /// user's queues, so the token must have access to those queues. Applies since feature level 8.
+    pub fn check_author(self, user: Option<&str>) -> Result<(), Refusal> {
+        let Some(rights) = self.rights.filter(|_| self.state.rules().authors_must_cover_scope) else {
+            return Ok(());
+        };
+        rights.enforce(match self.covers_scope_of(user) {
+            true => Ok(()),
+            false => check_queue_scope(&rights.token, ALL_QUEUES).map_err(Refusal::Denied),
+        })
+    }
+
+    /// Returns whether the request comes from `user`, or its token covers every queue that the user's jobs can submit
+    /// to.
+    pub fn covers_scope_of(self, user: Option<&str>) -> bool {
+        let Some(RequestPermissions { token, .. }) = self.rights else { return true };
+        if token.queues.is_empty() || user == Some(self.principal) {
+            return true;
+        }
+        let Some((_, his)) = user.and_then(|user| self.state.access.combined_token(user)) else { return false };
+        !his.queues.is_empty() && his.queues.iter().all(|queue| queue.is_empty() || token.reaches(queue))
+    }
+}
+
+impl ApplyContext<'_> {
     /// Gives the spec the tenant that the request's token fixes, if any.
     pub fn apply_token_tenant(&self, spec: &mut Arc<Spec>) {
         let fixed = self.rights.as_ref().and_then(|rights| rights.token.tenant.as_ref());
@@ -192,35 +263,6 @@ impl ApplyContext<'_> {
         self.rights.as_ref().map_or(Ok(()), |rights| rights.check_schedule(self, name))
     }
 
-    /// Returns whether the job exists and is visible to the request's token. Depending on a job requires visibility,
-    /// because a dependent reveals the job's outcome.
-    pub fn is_visible(&self, id: JobId) -> bool {
-        let Ok(found) = self.find_authorized(id) else { return false };
-        let Some(rights) = self.rights.as_ref().filter(|_| self.state.rules().invisible_jobs_do_not_exist) else {
-            return true;
-        };
-        let only_own = !rights.token.roles.allows(Role::Read);
-        rights.enforce(rights.check_job_scope(self, found.job(), only_own)).is_ok()
-    }
-
-    /// Returns the ID to show in a response about another job. Since feature level 6, the ID is 0 if the job is not
-    /// visible to the request's token.
-    pub fn visible_id(&self, id: JobId) -> JobId {
-        let checks_scope =
-            |rights: &&RequestPermissions| rights.observed.is_none() && self.state.rules().invisible_jobs_do_not_exist;
-        let Some(rights) = self.rights.as_ref().filter(checks_scope) else { return id };
-        let only_own = !rights.token.roles.allows(Role::Read);
-        let is_in_scope = |job: &Job| rights.check_job_scope(self, job, only_own).is_ok();
-        let is_seen =
-            self.live_job(id).is_some_and(is_in_scope) || self.finished_job(id).as_deref().is_some_and(is_in_scope);
-        if is_seen { id } else { JobId(0) }
-    }
-
-    /// Returns whether an error can disclose the ID of a conflicting job. Before feature level 7, errors always do.
-    pub fn can_disclose(&self, id: JobId) -> bool {
-        !self.state.rules().rejections_hide_invisible_jobs || self.visible_id(id) == id
-    }
-
     /// Returns whether a queue is in the token's scope. Use this to filter rather than to reject.
     pub fn has_queue_access(&self, queue: &str) -> bool {
         self.rights.as_ref().is_none_or(|rights| rights.observed.is_some() || rights.token.reaches(queue))
@@ -229,37 +271,14 @@ impl ApplyContext<'_> {
     /// Returns whether the request can change a job that it affects only indirectly.
     pub fn can_change(&self, id: JobId) -> bool {
         let Some(rights) = self.rights.as_ref().filter(|rights| rights.observed.is_none()) else { return true };
-        rights.token.roles.allows(Role::Operate) || rights.is_own(self, id)
+        rights.token.roles.allows(Role::Operate) || rights.is_own(self.view(), id)
     }
 
     /// Checks permission for an indirect change that is about to be made. Observe mode records the denial.
     pub fn check_change(&self, id: JobId) -> Result<(), Refusal> {
         let Some(rights) = &self.rights else { return Ok(()) };
-        let is_allowed = rights.token.roles.allows(Role::Operate) || rights.is_own(self, id);
+        let is_allowed = rights.token.roles.allows(Role::Operate) || rights.is_own(self.view(), id);
         rights.enforce(if is_allowed { Ok(()) } else { Err(Refusal::Denied(Denial::OtherSubmitter { id })) })
-    }
-
-    /// Checks whether the request can change what a job of `user` runs. That job can submit children to all of the
-    /// user's queues, so the token must have access to those queues. Applies since feature level 8.
-    pub fn check_author(&self, user: Option<&str>) -> Result<(), Refusal> {
-        let Some(rights) = self.rights.as_ref().filter(|_| self.state.rules().authors_must_cover_scope) else {
-            return Ok(());
-        };
-        rights.enforce(match self.covers_scope_of(user) {
-            true => Ok(()),
-            false => check_queue_scope(&rights.token, ALL_QUEUES).map_err(Refusal::Denied),
-        })
-    }
-
-    /// Returns whether the request comes from `user`, or its token covers every queue that the user's jobs can submit
-    /// to.
-    pub fn covers_scope_of(&self, user: Option<&str>) -> bool {
-        let Some(RequestPermissions { token, .. }) = &self.rights else { return true };
-        if token.queues.is_empty() || user == Some(&*self.principal) {
-            return true;
-        }
-        let Some((_, his)) = user.and_then(|user| self.state.access.combined_token(user)) else { return false };
-        !his.queues.is_empty() && his.queues.iter().all(|queue| queue.is_empty() || token.reaches(queue))
     }
 
     /// Checks that the specified lease is not held by another user or by the pool.

@@ -9,6 +9,9 @@ use crate::{
     state::{State, turns::tenant_of},
 };
 
+/// Bounds the work of one eviction.
+const EVICTION_CANDIDATES_MAX: usize = 4;
+
 impl State {
     /// Completes a request. Cleanup waits until now because a job briefly has no shape while it is edited.
     pub(crate) fn finish_request(&mut self) {
@@ -29,17 +32,38 @@ impl State {
         self.refresh_ready();
     }
 
-    /// Removes an implicit limit group that has no live jobs and no recent claims, if there are too many to retain.
-    /// The next job that declares the group recreates it.
+    /// Call this when a limit group may have become unused. If there are too many implicit groups to retain, removes an
+    /// unused one. The next job that declares that group recreates it.
     pub(crate) fn evict_limit_if_unused(&mut self, name: &Arc<str>) {
-        let is_idle = |group: &LimitGroup| group.is_implicit && group.deadline().is_none();
-        if self.rules().unbounded_classes
-            && self.limits.implicit_count() > limits::LIMIT_GROUPS_MAX
-            && self.limits.get(name).is_some_and(is_idle)
-            && self.shared.shapes.count_with_limit(name) == 0
-        {
-            self.edit_limit(name, |group| *group = LimitGroup::default());
+        let is_full = self.rules().unbounded_classes && self.limits.implicit_count() > limits::LIMIT_GROUPS_MAX;
+        if !is_full || !self.is_unused_limit(name) {
+            return;
         }
+
+        let mut evicted = name.clone();
+        if self.rules().tables_favor_new_entries {
+            self.record_limit_use(name);
+            evicted = self.find_old_unused_limit().unwrap_or(evicted);
+        }
+        self.edit_limit(&evicted, |group| *group = LimitGroup::default());
+    }
+
+    /// Moves the groups that are still in use to the end of the order, so that the next search gets further.
+    fn find_old_unused_limit(&mut self) -> Option<Arc<str>> {
+        for _ in 0..EVICTION_CANDIDATES_MAX {
+            let oldest = self.limits.least_recently_used()?.clone();
+            if self.is_unused_limit(&oldest) {
+                return Some(oldest);
+            }
+            self.record_limit_use(&oldest);
+        }
+        None
+    }
+
+    /// Returns whether the group is implicit, and has neither live jobs nor recent claims.
+    fn is_unused_limit(&self, name: &Arc<str>) -> bool {
+        let is_idle = self.limits.get(name).is_some_and(|group| group.is_implicit && group.deadline().is_none());
+        is_idle && self.shared.shapes.count_with_limit(name) == 0
     }
 
     /// Records the limit groups that a second tenant of a fair queue has begun to use, which changes the profiles of

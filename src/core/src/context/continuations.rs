@@ -4,7 +4,7 @@
 //! outcomes. In those lists, a continued job has the status `Running`, because its work still is.
 
 use raftq_types::{
-    ids::JobId,
+    ids::{JobId, WallMs},
     job::{Job, Status},
     workflow::Child,
 };
@@ -25,6 +25,33 @@ impl ApplyContext<'_> {
     /// Returns the job whose outcome counts in place of job `id`, which is usually that job itself.
     pub fn follow_continuations(&self, id: JobId) -> JobId {
         self.state.follow_continuations(self.rows, id)
+    }
+
+    /// Returns whether the job has started a chain whose latest job still exists. Readers of the workflow know only this
+    /// job's ID, and a rerun needs its spec.
+    pub fn is_start_of_stored_chain(&self, job: &Job) -> bool {
+        self.state.rules().ids_name_current_jobs && job.starts_chain() && self.latest_continuation(job).is_some()
+    }
+
+    /// Hides an archived job from retention until [`Self::release_start_of_chain`].
+    pub fn retain_start_of_chain(&mut self, id: JobId, ended_at: WallMs) {
+        let state = &mut *self.state;
+        state.ended_index.remove_archived(&mut state.changes, self.rows, ended_at, id);
+    }
+
+    /// Returns the first job of a chain to retention. Call this when the latest job is deleted.
+    pub fn release_start_of_chain(&mut self, id: JobId) {
+        if !self.state.rules().ids_name_current_jobs {
+            return;
+        }
+        let Some(job) = self.finished_job(id).filter(|job| job.archived) else { return };
+        let ended_at = job.ended_at.time().expect("a finished job has a finish time");
+
+        // Retention may not have reached the job yet, and it must not be listed twice.
+        self.retain_start_of_chain(id, ended_at);
+        self.index_for_queue_retention(&job);
+        let state = &mut *self.state;
+        state.ended_index.add_archived(&mut state.changes, self.rows, ended_at, id);
     }
 
     /// Makes a step wait for the continuation of its child. Returns false if that job was deleted.

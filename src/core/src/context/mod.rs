@@ -33,6 +33,7 @@ mod shared_results;
 mod submitter;
 pub mod successors;
 pub mod unschedulable;
+pub mod view;
 mod waits;
 pub mod wake;
 pub mod writer;
@@ -50,8 +51,12 @@ use raftq_types::{
 
 use crate::{
     context::{
-        authorized_job::FoundJob, batches::BatchContext, budget::Budget, legacy::counters::EntryCounters,
+        authorized_job::FoundJob,
+        batches::BatchContext,
+        budget::Budget,
+        legacy::counters::EntryCounters,
         permissions::RequestPermissions,
+        view::{NOTHING_PREDICTED, RequestView},
     },
     rows::{FinishedJob, Meter, RowReader, TypedKey, UpgradeProgress, keys},
     scheduler::legacy::starvation::Moment,
@@ -195,18 +200,30 @@ impl<'a> ApplyContext<'a> {
         self.effects.push(effect);
     }
 
-    /// Reads a row, including the changes that are not stored yet, and charges the read to the budget.
+    /// Returns what the current request can see, for checks that change nothing.
+    #[inline]
+    pub fn view(&self) -> RequestView<'_> {
+        RequestView {
+            state: self.state,
+            rows: self.rows,
+            principal: &self.principal,
+            rights: self.rights.as_ref(),
+            predicted: &NOTHING_PREDICTED,
+        }
+    }
+
+    /// See [`RequestView::read`].
     pub fn read<K: TypedKey>(&self, key: K) -> Option<K::Value> {
-        self.state.changes.read(self.rows, key)
+        self.view().read(key)
     }
 
     pub fn live_job(&self, id: JobId) -> Option<&Job> {
-        self.state.live.get(&id).map(|job| &**job)
+        self.view().live_job(id)
     }
 
-    /// Reads a finished job, which may be archived.
+    /// See [`RequestView::finished_job`].
     pub fn finished_job(&self, id: JobId) -> Option<Box<Job>> {
-        self.finished_row(id).map(|ended| ended.job)
+        self.view().finished_job(id)
     }
 
     /// Reads a finished job together with any attempt that is inlined in its row. Use this when rewriting the row.
@@ -220,19 +237,17 @@ impl<'a> ApplyContext<'a> {
     }
 
     pub fn spec(&self, id: JobId) -> Option<Arc<Spec>> {
-        self.read(keys::Spec(id)).map(|submitted| submitted.spec)
+        self.view().spec(id)
     }
 
-    /// Looks up a job that the request specifies, and checks that the token has access to the job.
+    /// See [`RequestView::find_authorized`].
     pub fn find_authorized(&self, id: JobId) -> Result<FoundJob<'_>, Refusal> {
-        let found = self.find_unchecked(id).ok_or(Refusal::NotFound { id })?;
-        self.rights.as_ref().map_or(Ok(()), |rights| rights.check_job(self, found.job()))?;
-        Ok(found)
+        self.view().find_authorized(id)
     }
 
-    /// Looks up a job without checking the token's scope.
+    /// See [`RequestView::find_unchecked`].
     pub fn find_unchecked(&self, id: JobId) -> Option<FoundJob<'_>> {
-        self.live_job(id).map(FoundJob::Live).or_else(|| self.finished_job(id).map(FoundJob::Ended))
+        self.view().find_unchecked(id)
     }
 
     /// Builds a command's result for a job that is known to exist.

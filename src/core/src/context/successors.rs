@@ -13,19 +13,27 @@ use raftq_types::{
 };
 
 use crate::{
-    context::{ApplyContext, authorized_job::AuthorizedJob, continuations::final_status},
+    context::{ApplyContext, authorized_job::AuthorizedJob, continuations::final_status, view::RequestView},
     rows::{SubmittedSpec, keys},
 };
 
-impl ApplyContext<'_> {
+impl RequestView<'_> {
     /// Returns the job that a new dependency on job `id` means, which is usually that job itself.
-    pub fn current_input(&self, id: JobId) -> JobId {
+    pub fn current_input(self, id: JobId) -> JobId {
         if !self.state.rules().dependencies_follow_repairs {
             return id;
         }
         self.state.holder_of_place(self.rows, id).filter(|current| self.is_visible(*current)).unwrap_or(id)
     }
 
+    /// A job that waits for another job with its own key needs that very job to stop, so it follows no successor.
+    pub fn shares_key(self, job: &Job, other: JobId) -> bool {
+        let key = job.extras().unique.as_ref();
+        key.is_some() && self.find_unchecked(other).is_some_and(|found| found.job().extras().unique.as_ref() == key)
+    }
+}
+
+impl ApplyContext<'_> {
     /// Call this when a job may have gained a successor.
     pub fn hand_over_dependents(&mut self, id: JobId) {
         if self.state.rules().dependencies_follow_repairs {
@@ -71,16 +79,10 @@ impl ApplyContext<'_> {
             return;
         }
         self.rename_inputs(dependent, |context, op, id| {
-            let current = context.current_input(id);
+            let current = context.view().current_input(id);
             let awaited = context.follow_continuations(current);
             deps.iter().any(|dep| dep.op == op && dep.on == awaited).then_some(current)
         });
-    }
-
-    /// A job that waits for another job with its own key needs that very job to stop, so it follows no successor.
-    pub fn shares_key(&self, job: &Job, other: JobId) -> bool {
-        let key = job.extras().unique.as_ref();
-        key.is_some() && self.find_unchecked(other).is_some_and(|found| found.job().extras().unique.as_ref() == key)
     }
 
     fn move_dependent(&mut self, dependent: JobId, old: JobId) {
@@ -89,7 +91,7 @@ impl ApplyContext<'_> {
         };
         let mut deps: Box<[Dependency]> = self.state.dependencies.for_job(dependent).into();
         let job = &self.state.live[&dependent];
-        if self.shares_key(job, old) {
+        if self.view().shares_key(job, old) {
             return;
         }
 

@@ -1,6 +1,6 @@
 //! Summarizes groups from their counters, without reading their jobs.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use raftq_types::{
     ids::{JobId, WallMs},
@@ -133,6 +133,11 @@ impl State {
     /// Like [`Self::group_names`], for the groups that have live jobs.
     pub fn active_group_names(&self, after: &str, limit: usize) -> Vec<Arc<str>> {
         self.dependencies.groups.active_after(after).take(limit).cloned().collect()
+    }
+
+    /// Returns the live jobs within this range of IDs whose own groups name the group, in ascending order.
+    pub fn live_members(&self, group: &Arc<str>, ids: Range<JobId>) -> impl DoubleEndedIterator<Item = JobId> {
+        self.dependencies.groups.members_in(group, ids)
     }
 
     /// Returns whether the dependency of job `id` at this position is a dependency on a group that waits for `member`.

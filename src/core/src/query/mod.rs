@@ -21,7 +21,7 @@ pub mod revisions;
 pub mod runs;
 mod state_counts;
 mod stops;
-mod successors;
+pub mod successors;
 pub mod wait_reasons;
 pub mod waiters;
 mod workflows;

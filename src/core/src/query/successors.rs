@@ -5,12 +5,23 @@ use std::borrow::Cow;
 use raftq_types::{ids::JobId, job::Job};
 
 use crate::{
-    rows::{RowReader, keys},
+    rows::{RowReader, TypedRows, keys},
     state::State,
 };
 
 /// The maximum length of a chain of replacements. A job with a longer chain is treated as having no successor.
 const SUCCESSORS_MAX: usize = 64;
+
+/// Returns the latest job of the chain that job `first` has started, even if `first` was deleted.
+pub fn latest_of_chain(rows: &dyn RowReader, first: JobId) -> Option<JobId> {
+    rows.read(keys::LatestContinuation(first)).map(JobId)
+}
+
+/// Returns the job that does the work of a continued job by now, or `None` if that job was deleted.
+pub fn latest_continuation(rows: &dyn RowReader, job: &Job) -> Option<JobId> {
+    job.continued_as()?;
+    latest_of_chain(rows, job.first_of_chain())
+}
 
 impl State {
     /// Returns the job that has taken the place of job `id` or of its continuation.
@@ -24,7 +35,13 @@ impl State {
 
     /// Returns the job that holds this job's place by now, or `None` if there is no successor or one was deleted.
     pub(crate) fn current_job(&self, rows: &dyn RowReader, job: &Job) -> Option<JobId> {
-        self.last_successor(rows, job, |job| job.extras().place_taken_by.or_else(|| direct_successor(job)))
+        self.last_successor(rows, job, next_holder)
+    }
+
+    /// Returns whether the job has so many successors that [`Self::current_job`] cannot find the last.
+    pub(crate) fn has_too_many_successors(&self, rows: &dyn RowReader, job: &Job) -> bool {
+        let next_of = |id: &JobId| next_holder(&*self.live_or_finished(rows, *id)?);
+        std::iter::successors(next_holder(job), next_of).nth(SUCCESSORS_MAX).is_some()
     }
 
     /// Like [`Self::current_job`], but follows only replacements.
@@ -71,6 +88,10 @@ impl State {
     fn live_or_finished(&self, rows: &dyn RowReader, id: JobId) -> Option<Cow<'_, Job>> {
         self.job(id).map(Cow::Borrowed).or_else(|| Some(Cow::Owned(*self.changes.read_finished(rows, id)?.job)))
     }
+}
+
+fn next_holder(job: &Job) -> Option<JobId> {
+    job.extras().place_taken_by.or_else(|| direct_successor(job))
 }
 
 /// A superseded job that has failed is not retried, unless it has steps, so its work also passes to the newer job.

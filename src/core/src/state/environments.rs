@@ -58,6 +58,10 @@ impl EnvironmentTable {
         self.uses.len()
     }
 
+    pub fn unused_count(&self) -> usize {
+        self.unused.len()
+    }
+
     /// Adds an environment without references.
     pub fn add(&mut self, changes: &mut RowChanges, digest: u128) {
         self.set_uses(changes, digest, 0);

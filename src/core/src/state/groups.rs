@@ -14,7 +14,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    ops::Bound,
+    ops::{Bound, Range},
     sync::Arc,
 };
 
@@ -215,6 +215,15 @@ impl GroupIndex {
     pub fn next_member(&self, group: &Arc<str>, id: JobId) -> Option<JobId> {
         let spans = self.members.range((group.clone(), id_bitmap::span_and_bit(id).0)..=(group.clone(), u64::MAX));
         spans.flat_map(|((_, span), bits)| id_bitmap::ids(*span, *bits)).find(|member| *member > id)
+    }
+
+    pub fn members_in(&self, group: &Arc<str>, ids: Range<JobId>) -> impl DoubleEndedIterator<Item = JobId> {
+        let first_span = id_bitmap::span_and_bit(ids.start).0;
+        let last_span = id_bitmap::span_and_bit(ids.end).0.max(first_span);
+
+        let spans = self.members.range((group.clone(), first_span)..=(group.clone(), last_span));
+        let members = spans.flat_map(|((_, span), bits)| id_bitmap::ids(*span, *bits).collect::<Vec<_>>());
+        members.filter(move |id| ids.contains(id))
     }
 
     /// Returns whether this live job is in the group.

@@ -15,7 +15,10 @@ use crate::{
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LimitTable {
     groups: BTreeMap<Arc<str>, LimitGroup>,
-    implicit: usize,
+    /// The implicit groups in the order of their eviction, each with its entry of `used_at`, or else 0.
+    implicit: BTreeSet<(u64, Arc<str>)>,
+    /// See [`keys::LimitUsedAt`]. A table that has never been full has no entries.
+    used_at: BTreeMap<Arc<str>, u64>,
     /// When a tick must expire the delay or the recent claims of each group.
     deadlines: BTreeSet<(ClusterMs, Arc<str>)>,
 }
@@ -52,6 +55,9 @@ impl LimitGroup {
 impl LimitTable {
     pub fn load(rows: &dyn RowReader) -> Self {
         let mut table = Self::default();
+        rows.scan_all().for_each(|keys::LimitUsedAt(name), index| {
+            table.used_at.insert(name, index);
+        });
         rows.scan_all().for_each(|keys::Limit(name), group| table.insert(name, group));
         table
     }
@@ -65,11 +71,15 @@ impl LimitTable {
     }
 
     pub fn implicit_count(&self) -> usize {
-        self.implicit
+        self.implicit.len()
+    }
+
+    pub fn least_recently_used(&self) -> Option<&Arc<str>> {
+        self.implicit.first().map(|(_, name)| name)
     }
 
     pub fn explicit_count(&self) -> usize {
-        self.groups.len() - self.implicit
+        self.groups.len() - self.implicit.len()
     }
 
     pub fn first_deadline(&self) -> Option<&(ClusterMs, Arc<str>)> {
@@ -77,18 +87,24 @@ impl LimitTable {
     }
 
     fn insert(&mut self, name: Arc<str>, group: LimitGroup) {
-        self.implicit += usize::from(group.is_implicit);
+        if group.is_implicit {
+            self.implicit.insert(self.eviction_rank(&name));
+        }
         self.deadlines.extend(group.deadline().map(|deadline| (deadline, name.clone())));
         self.groups.insert(name, group);
     }
 
     fn remove(&mut self, name: &Arc<str>) -> Option<LimitGroup> {
         let group = self.groups.remove(name)?;
-        self.implicit -= usize::from(group.is_implicit);
+        self.implicit.remove(&self.eviction_rank(name));
         if let Some(deadline) = group.deadline() {
             self.deadlines.remove(&(deadline, name.clone()));
         }
         Some(group)
+    }
+
+    fn eviction_rank(&self, name: &Arc<str>) -> (u64, Arc<str>) {
+        (self.used_at.get(name).copied().unwrap_or(0), name.clone())
     }
 }
 
@@ -105,7 +121,19 @@ impl State {
         }
         if let Some(group) = after {
             self.limits.insert(name.clone(), group);
+        } else if self.limits.used_at.remove(name).is_some() {
+            self.changes.delete(keys::LimitUsedAt(name.clone()));
         }
+    }
+
+    /// Makes a limit group the last that is evicted.
+    pub(crate) fn record_limit_use(&mut self, name: &Arc<str>) {
+        let Some(group) = self.limits.remove(name) else { return };
+        let index = self.counters.position.index.0;
+
+        self.limits.used_at.insert(name.clone(), index);
+        self.changes.put(keys::LimitUsedAt(name.clone()), index);
+        self.limits.insert(name.clone(), group);
     }
 
     /// Returns how many more jobs of a limit group can be claimed now, or `None` if the group has no limit.

@@ -188,9 +188,30 @@ fn new_limit_group_at_limit_is_rejected() {
 }
 
 #[test]
-fn implicit_limit_groups_beyond_the_cap_are_accepted_and_evicted_when_unused() {
+fn full_table_of_limit_groups_evicts_least_recently_used() {
     let mut filled = BulkReplica::default();
     filled.state.set_level(FeatureLevel::NEWEST);
+    let max = limits::LIMIT_GROUPS_MAX;
+    let cancel = |ids: Vec<JobId>| Command::Cancel { ids, how: CancelHow::Waiting, reason: None };
+    assert_eq!(filled.submit(0..max, |number| spec(&format!("limits=c{number}:1"))), []);
+    filled.run(cancel((1..=max as u64).map(JobId).collect()));
+
+    // These names sort first, so only their age can protect them.
+    for (id, name) in (max as u64 + 1..).zip(["a", "b"]) {
+        assert_eq!(filled.submit(0..1, |_| spec(&format!("limits={name}:1"))), []);
+        filled.run(cancel(vec![JobId(id)]));
+    }
+
+    assert_eq!(filled.state.limits.implicit_count(), max);
+    assert_eq!(filled.state.limit("a").max, Some(1));
+    assert_eq!(filled.state.limit("b").max, Some(1));
+    assert_eq!(filled.state.limit("c0").max, None);
+}
+
+#[test]
+fn implicit_limit_groups_beyond_the_cap_are_accepted_and_evicted_when_unused_at_level_14() {
+    let mut filled = BulkReplica::default();
+    filled.state.set_level(FeatureLevel(14));
     let (max, customer) = (limits::LIMIT_GROUPS_MAX, |number: usize| spec(&format!("limits=c{number}:1")));
     assert_eq!(filled.submit(0..max, customer), []);
     assert_eq!(filled.submit(max..max + 5, customer), []);
@@ -342,7 +363,22 @@ fn new_key_name_at_limit_is_rejected_without_eviction() {
 }
 
 #[test]
-fn new_environment_at_limit_is_rejected_until_one_is_unused() {
+fn environments_in_use_leave_room_for_new_ones() {
+    let mut filled = BulkReplica::default();
+    filled.state.set_level(FeatureLevel::NEWEST);
+    let max = limits::ENVIRONMENTS_MAX;
+    let environment = |number: usize| Command::Environment { digest: number as u128, value: Json("{}".into()) };
+    filled.apply((0..max).map(|number| request(None, environment(number))).collect());
+    assert_eq!(filled.submit(0..max, |number| Spec { environment: Some(number as u128), ..spec("") }), []);
+
+    let responses = filled.apply((max..=2 * max).map(|number| request(None, environment(number))).collect());
+
+    assert!(responses.iter().all(|response| *response == CommandResponse::Done));
+    assert_eq!(filled.state.environments.count(), 2 * max, "only unused environments are evicted");
+}
+
+#[test]
+fn new_environment_at_limit_is_rejected_until_one_is_unused_before_level_15() {
     let mut filled = BulkReplica::default();
     let environment = |number: usize| Command::Environment { digest: number as u128, value: Json("{}".into()) };
     for number in 0..limits::ENVIRONMENTS_MAX {

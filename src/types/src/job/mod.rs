@@ -18,6 +18,7 @@ mod start_deadline;
 mod state;
 pub(crate) mod step_state;
 mod stored_wait;
+mod successors;
 mod wait;
 pub(crate) mod workflow;
 

@@ -73,6 +73,10 @@ pub enum FieldCause {
     },
     /// Applying the request caused a panic ([`crate::command::panic_record`]).
     Panicked,
+    /// The dependency has been replaced too often for the cluster to find the job that now does its work.
+    ReplacedTooOften {
+        id: JobId,
+    },
 }
 
 /// Why the current state rules out a valid request.

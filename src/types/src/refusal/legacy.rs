@@ -179,6 +179,7 @@ texts!(FieldCause {
         "the user who has submitted this job does not reach the queue {queue}, only: {allowed}",
     UnknownEnvironment => "is not kept any more; send it again",
     UnknownJob { id } => "there is no job {id}",
+    ReplacedTooOften { id } => "job {id} was replaced too often; depend on the job that has its place now",
     UnknownBatchName { name } => "no job of this batch says \"as\": \"{name}\"",
     BeforeBatch { distance } => "-{distance} points before the first job of this batch",
     DependencyRejected { position } => "job {position} of the batch, for which it waits, is refused",

@@ -121,6 +121,9 @@ fn describe_field(cause: &FieldCause) -> String {
         }
         FieldCause::UnknownEnvironment => "is no longer stored; send it again".to_owned(),
         FieldCause::UnknownJob { id } => format!("there is no job {id}"),
+        FieldCause::ReplacedTooOften { id } => {
+            format!("job {id} has been replaced too many times to follow; depend on the current job instead")
+        }
         FieldCause::UnknownBatchName { name } => format!("no job in this batch has \"as\": \"{name}\""),
         FieldCause::BeforeBatch { distance } => format!("-{distance} points before the first job of this batch"),
         FieldCause::DependencyRejected { position } => {

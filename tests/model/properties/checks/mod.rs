@@ -57,6 +57,7 @@ pub enum Fault {
     FinalRunSkipped,
     JobNeverFinishes,
     UnboundedEntry,
+    DryRunDiffers,
 }
 
 pub struct Violation {

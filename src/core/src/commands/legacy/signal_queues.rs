@@ -50,7 +50,7 @@ pub fn send_by_key(
 fn find_or_submit(context: &mut ApplyContext, unique: &str, job: Option<&Arc<Spec>>) -> Result<(JobId, bool), Refusal> {
     let holder = context.state.indexes.job_with_unique_key(unique);
     match (holder, job) {
-        (Some(id), _) if context.can_disclose(id) => Ok((id, false)),
+        (Some(id), _) if context.view().can_disclose(id) => Ok((id, false)),
         (Some(_), Some(_)) => Err(StateCause::UniqueKeyTaken.into()),
         (_, None) => Err(StateCause::NoUniqueJob { name: unique.into() }.into()),
         (None, Some(spec)) => {

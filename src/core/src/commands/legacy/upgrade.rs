@@ -25,7 +25,7 @@ fn count(context: &mut ApplyContext, job: &Job, progress: &UpgradeProgress) {
     for group in &spec.groups {
         let is_current = age_ms < limits::GROUP_IDLE_MS || context.state.dependencies.groups.is_active(group);
         let is_counted = context.read(keys::Group(group.clone(), job.id)) != Some(GroupEntry::Listed);
-        if !is_current || is_counted || kick::replacement_reason(context, job).is_some() {
+        if !is_current || is_counted || kick::replacement_reason(context.view(), job).is_some() {
             continue;
         }
         match context.state.rules().batches {

@@ -202,7 +202,7 @@ fn not_ready_cause(context: &ApplyContext, reason: &WaitReason) -> ClaimCause {
         WaitReason::Unschedulable => ClaimCause::Unschedulable,
         WaitReason::Delay => ClaimCause::Delay,
         WaitReason::RunAt => ClaimCause::StartTime,
-        WaitReason::Job(id) if context.can_disclose(*id) => ClaimCause::Dependency { id: *id },
+        WaitReason::Job(id) if context.view().can_disclose(*id) => ClaimCause::Dependency { id: *id },
         WaitReason::Job(_) => ClaimCause::HiddenDependency,
         WaitReason::Group(name) => ClaimCause::Group { name: (&**name).into() },
         WaitReason::Step(_) => ClaimCause::AwaitsSteps,

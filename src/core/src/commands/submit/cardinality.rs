@@ -59,8 +59,8 @@ impl NewNames {
 }
 
 /// Checks that the queue, shape and groups of the spec fit within the limits.
-pub fn check_cardinality(context: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
-    NewNames::default().add(context.state, spec, &context.state.shared.template(spec).shape)
+pub fn check_cardinality(state: &State, spec: &Spec) -> Result<(), Refusal> {
+    NewNames::default().add(state, spec, &state.shared.template(spec).shape)
 }
 
 /// The current and maximum number of names of one kind.

@@ -70,7 +70,7 @@ fn has_other_inputs(
     let mut inputs = BTreeSet::new();
     for on in line.awaited() {
         inputs.insert(match on {
-            JobRef::Id(input) => JobRef::Id(context.current_input(*input)),
+            JobRef::Id(input) => JobRef::Id(context.view().current_input(*input)),
             JobRef::Group(_) => on.clone(),
             JobRef::Back(_) | JobRef::Named(_) => match input_of(on) {
                 Some(input) => JobRef::Id(input),

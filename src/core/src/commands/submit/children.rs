@@ -106,6 +106,7 @@ fn submit_or_defer(
     // Check permissions now, because deferred jobs are submitted later without the token.
     for (position, spec) in jobs.iter().enumerate().filter_map(|(position, job)| Some((position, job.as_ref().ok()?))) {
         context
+            .view()
             .authorize_new_job(&spec.queue, spec.unique.as_deref())
             .map_err(|rejection| child_error(position, scope_denial_to_invalid(context, rejection)))?;
     }

@@ -63,7 +63,7 @@ pub fn completed_job(context: &ApplyContext, spec: &Spec) -> Option<JobId> {
 /// Checks that [`resolve`] would succeed, so that an atomic batch can be rejected before anything changes.
 pub fn check(context: &ApplyContext, holder: &Job, spec: &Spec, policy: OnConflict) -> Result<(), Refusal> {
     match policy {
-        OnConflict::Replace => edit::check_spec(context, holder, &replacement(context, holder, spec)?),
+        OnConflict::Replace => edit::check_spec(context.view(), holder, &replacement(context, holder, spec)?),
         OnConflict::Keep | OnConflict::RetryFailed | OnConflict::SkipSucceeded | OnConflict::AddIfFailed => Ok(()),
     }
 }
@@ -157,8 +157,8 @@ fn retry(context: &mut ApplyContext, id: JobId, new: &Spec) -> SubmitOutcome {
 
     let job = &context.state.live[&id];
     let old = context.spec(id).expect("a live job has a spec");
-    let merged =
-        resubmitted_list::merged_spec(job, &old, new).filter(|spec| edit::check_spec(context, job, spec).is_ok());
+    let merged = resubmitted_list::merged_spec(job, &old, new)
+        .filter(|spec| edit::check_spec(context.view(), job, spec).is_ok());
     let spec = merged.unwrap_or_else(|| Spec::clone(&old));
     update(context, id, Spec { when: new.when, ..spec }).ok();
 

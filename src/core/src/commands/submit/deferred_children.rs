@@ -47,9 +47,9 @@ pub fn defer(context: &mut ApplyContext, parent: JobId, jobs: Vec<Arc<Spec>>, ca
 }
 
 /// Rejects the deletion of a live job that a deferred job depends on. Applies since feature level 10.
-pub fn check_deletion(context: &ApplyContext, job: &Job) -> Result<(), Refusal> {
-    let is_awaited = !job.status().is_final() && context.state.deferred_children.waiting_for(job.id).next().is_some();
-    if !is_awaited || !context.state.rules().deferred_dependencies_are_protected {
+pub fn check_deletion(state: &crate::State, job: &Job) -> Result<(), Refusal> {
+    let is_awaited = !job.status().is_final() && state.deferred_children.waiting_for(job.id).next().is_some();
+    if !is_awaited || !state.rules().deferred_dependencies_are_protected {
         return Ok(());
     }
     Err(StateCause::DeferredDependent.into())
@@ -242,7 +242,7 @@ fn drop_deleted_references(context: &ApplyContext, mut spec: Arc<Spec>) -> Batch
         }
     }
 
-    if environment::check(context, &spec).is_err() {
+    if environment::check(context.state, &spec).is_err() {
         Arc::make_mut(&mut spec).environment = None;
     }
     Ok(spec)

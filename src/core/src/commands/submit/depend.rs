@@ -14,18 +14,18 @@ use raftq_types::{
 
 use crate::{
     commands::submit::environment,
-    context::{ApplyContext, continuations::final_status},
+    context::{ApplyContext, continuations::final_status, view::RequestView},
 };
 
 /// Resolves every dependency in a batch. Rejects jobs with unknown or out-of-range references, self-references or
 /// cyclic dependencies.
-pub fn resolve(context: &ApplyContext, jobs: &[BatchItem]) -> BatchDependencies {
+pub fn resolve(view: RequestView, jobs: &[BatchItem]) -> BatchDependencies {
     let names = index_names(jobs);
     let mut dependencies: BatchDependencies =
-        jobs.iter().enumerate().map(|(position, job)| resolve_job(context, job, position, &names)).collect();
+        jobs.iter().enumerate().map(|(position, job)| resolve_job(view, job, position, &names)).collect();
 
     reject_groups_with_forward_references(&mut dependencies);
-    cycles::reject_cycles(jobs, &mut dependencies, context.state.level);
+    cycles::reject_cycles(jobs, &mut dependencies, view.state.level);
     dependencies
 }
 
@@ -46,14 +46,14 @@ fn reject_groups_with_forward_references(dependencies: &mut BatchDependencies) {
 
 /// Validates the job at this position of the batch, and returns the targets of all its ops.
 fn resolve_job(
-    context: &ApplyContext,
+    view: RequestView,
     job: &BatchItem,
     position: usize,
     names: &BatchNames,
 ) -> Result<Vec<DependencyTarget>, Refusal> {
     let spec = job.as_ref().map_err(Refusal::clone)?;
-    spec.check_under(context.state.rules())?;
-    environment::check(context, spec)?;
+    spec.check_under(view.state.rules())?;
+    environment::check(view.state, spec)?;
     if spec.batch_name.as_deref().is_some_and(|name| names.get(name) != Some(&position)) {
         return Err(Constraint::DuplicateBatchName.at("as"));
     }
@@ -62,8 +62,8 @@ fn resolve_job(
     for (op_index, op) in spec.ops.iter().enumerate() {
         for (index, depends) in op.depends.iter().enumerate() {
             let target = match depends.on {
-                JobRef::Id(id) if is_deleted_input(context, spec.origin, id) => Ok(DependencyTarget::Job(id)),
-                _ => resolve_target(context, &depends.on, position, names),
+                JobRef::Id(id) if is_deleted_input(view, spec.origin, id) => Ok(DependencyTarget::Job(id)),
+                _ => resolve_target(view, &depends.on, position, names),
             };
             targets.push(target.map_err(|cause| cause.at(format!("ops[{op_index}].depends[{index}]")))?);
         }
@@ -72,26 +72,42 @@ fn resolve_job(
 }
 
 fn resolve_target(
-    context: &ApplyContext,
+    view: RequestView,
     reference: &JobRef,
     position: usize,
     names: &BatchNames,
 ) -> Result<DependencyTarget, FieldCause> {
     match resolve_reference(reference, position, names)? {
         // A job outside the token's scope gets the same error as a missing job, so that its existence stays hidden.
-        DependencyTarget::Job(id) if !context.is_visible(id) => Err(FieldCause::UnknownJob { id }),
-        DependencyTarget::Job(id) => Ok(DependencyTarget::Job(context.current_input(id))),
+        DependencyTarget::Job(id) if !view.is_visible(id) => Err(FieldCause::UnknownJob { id }),
+        DependencyTarget::Job(id) => resolve_input(view, id).map(DependencyTarget::Job),
         target => Ok(target),
     }
 }
 
+/// Returns the ID that the dependent's spec stores for a visible job.
+fn resolve_input(view: RequestView, id: JobId) -> Result<JobId, FieldCause> {
+    let current = view.current_input(id);
+    if !view.state.rules().ids_name_current_jobs {
+        return Ok(current);
+    }
+
+    let found = view.find_unchecked(current).expect("a visible job exists");
+    if view.state.has_too_many_successors(view.rows, found.job()) {
+        return Err(FieldCause::ReplacedTooOften { id });
+    }
+
+    // Retention deletes the jobs in the middle of a chain, but the ID of its first job always leads to the latest.
+    Ok(found.job().first_of_chain())
+}
+
 /// Returns whether job `id` was an input of a rerun's original, and has been deleted. The copy does not wait for it,
 /// because the dependency may only have set an order.
-pub fn is_deleted_input(context: &ApplyContext, origin: Option<Origin>, id: JobId) -> bool {
+pub fn is_deleted_input(view: RequestView, origin: Option<Origin>, id: JobId) -> bool {
     let Some(Origin::Rerun(original)) = origin else { return false };
-    context.state.rules().reruns_keep_deleted_inputs
-        && context.find_unchecked(id).is_none()
-        && context.spec(original).is_some_and(|spec| spec.awaited().any(|on| *on == JobRef::Id(id)))
+    view.state.rules().reruns_keep_deleted_inputs
+        && view.find_unchecked(id).is_none()
+        && view.spec(original).is_some_and(|spec| spec.awaited().any(|on| *on == JobRef::Id(id)))
 }
 
 /// Returns the spec with every job reference replaced by a job ID.
@@ -115,45 +131,43 @@ pub fn stored_statuses(context: &ApplyContext, depends: &Depends) -> FinalStatus
 
 /// Returns the group's outcome for job `id`, if all jobs that the dependency waits for have finished.
 pub fn group_outcome(
-    context: &ApplyContext,
+    view: RequestView,
     group: &Arc<str>,
     id: JobId,
     spec: &Spec,
     accept: FinalStatuses,
 ) -> Option<Status> {
-    if context.state.rules().batches && !accept.is_empty() {
-        let batches = context.state.awaited_batches(context.rows, group, id, spec.submitted_by.as_deref());
+    if view.state.rules().batches && !accept.is_empty() {
+        let batches = view.state.awaited_batches(view.rows, group, id, spec.submitted_by.as_deref());
         let batches: Vec<_> = batches.iter().map(|batch| batch.id).collect();
         if !batches.is_empty() {
-            return context.state.batch_outcome(context.rows, &batches, id);
+            return view.state.batch_outcome(view.rows, &batches, id);
         }
-        let totals = context.state.legacy_group(context.rows, group, |_| true);
+        let totals = view.state.legacy_group(view.rows, group, |_| true);
         return Some(totals.counts.worst_status());
     }
 
-    let worst_status = || context.state.group_counts(context.rows, group).worst_status();
-    (!context.state.dependencies.groups.blocks(group, id)).then(|| accept.group_outcome(worst_status))
+    let worst_status = || view.state.group_counts(view.rows, group).worst_status();
+    (!view.state.dependencies.groups.blocks(group, id)).then(|| accept.group_outcome(worst_status))
 }
 
 /// Returns the outcome of job `on` as a dependent sees it. Since feature level 7, a job that was buried after a failure
 /// satisfies a dependent that waits for a failure.
-pub fn known_outcome(context: &ApplyContext, on: JobId, accept: FinalStatuses) -> Option<Status> {
-    match context.live_job(on) {
+pub fn known_outcome(view: RequestView, on: JobId, accept: FinalStatuses) -> Option<Status> {
+    match view.live_job(on) {
         Some(job)
-            if accept.wants_failure()
-                && job.awaits_retry()
-                && context.state.rules().burial_meets_failure_dependencies =>
+            if accept.wants_failure() && job.awaits_retry() && view.state.rules().burial_meets_failure_dependencies =>
         {
             Some(Status::Error)
         }
-        _ => outcome(context, on),
+        _ => outcome(view, on),
     }
 }
 
 /// Returns the job's final status. Returns `None` for a live job, and for a job of this batch that does not exist yet.
-pub fn outcome(context: &ApplyContext, on: JobId) -> Option<Status> {
-    match context.live_job(on) {
+pub fn outcome(view: RequestView, on: JobId) -> Option<Status> {
+    match view.live_job(on) {
         Some(_) => None,
-        None => context.finished_job(on).map(|job| final_status(&job)),
+        None => view.finished_job(on).map(|job| final_status(&job)),
     }
 }

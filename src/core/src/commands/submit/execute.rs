@@ -129,12 +129,12 @@ fn evaluate_dependencies(context: &ApplyContext, id: JobId, spec: &Spec, origin:
             let (on, outcome) = match &depends.on {
                 JobRef::Id(target) => {
                     let target = context.follow_continuations(*target);
-                    let assumed = depend::is_deleted_input(context, origin, target).then_some(Status::Success);
-                    (target, assumed.or_else(|| depend::known_outcome(context, target, accept)))
+                    let assumed = depend::is_deleted_input(context.view(), origin, target).then_some(Status::Success);
+                    (target, assumed.or_else(|| depend::known_outcome(context.view(), target, accept)))
                 }
                 JobRef::Group(group) => {
                     let marker = Dependency::group_marker(dependencies.len());
-                    (marker, depend::group_outcome(context, group, id, spec, accept))
+                    (marker, depend::group_outcome(context.view(), group, id, spec, accept))
                 }
                 JobRef::Back(_) | JobRef::Named(_) => panic!("a stored spec refers to jobs by ID"),
             };

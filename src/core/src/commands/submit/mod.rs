@@ -174,7 +174,7 @@ fn check_request(context: &ApplyContext, jobs: &[BatchItem]) -> Result<(), Refus
     limits::check_count("jobs", jobs.len(), limits::JOBS_PER_REQUEST_MAX)?;
 
     // The node stores the environment again and repeats the request, which is safe only if no job was created.
-    let lacks_environment = |job: &Arc<Spec>| environment::check(context, job).is_err();
+    let lacks_environment = |job: &Arc<Spec>| environment::check(context.state, job).is_err();
     if context.state.rules().missing_environment_rejects_request && jobs.iter().flatten().any(lacks_environment) {
         return Err(Refusal::EnvironmentGone);
     }

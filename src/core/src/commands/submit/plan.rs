@@ -98,7 +98,7 @@ impl<'a> Submission<'a> {
 
     /// Plans the batch as if the `replaced` jobs had finished.
     pub fn plan_without(&self, context: &ApplyContext, replaced: &BTreeSet<JobId>) -> JobPlans {
-        let dependencies = depend::resolve(context, self.jobs);
+        let dependencies = depend::resolve(context.view(), self.jobs);
 
         let mut planner = BatchPlanner {
             context,
@@ -166,7 +166,7 @@ impl<'a> BatchPlanner<'a, '_> {
         targets: Vec<DependencyTarget>,
     ) -> Result<JobPlan, Refusal> {
         let context = self.context;
-        context.authorize_new_job(&spec.queue, spec.unique.as_deref())?;
+        context.view().authorize_new_job(&spec.queue, spec.unique.as_deref())?;
 
         // The key is checked before the capacity, so that a full cluster still accepts a job that it already has.
         let holder = spec.unique.as_ref().and_then(|unique| context.state.indexes.job_with_unique_key(unique));

@@ -21,14 +21,14 @@ pub fn check(context: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Resul
     let waiters = LazyCell::new(|| Waiters::of(context.state, parent));
     for (position, spec) in jobs.iter().enumerate().filter_map(|(position, job)| Some((position, job.as_ref().ok()?))) {
         let holder = key_holder(context, spec);
-        if holder.is_some_and(|id| !context.is_visible(id)) {
+        if holder.is_some_and(|id| !context.view().is_visible(id)) {
             return Err((position, StateCause::UniqueKeyTaken.into()));
         }
         if holder.is_some_and(|id| waiters.jobs.contains(&id)) {
             return Err((position, Constraint::WaitCycle.at("unique")));
         }
         let waits_for_parent = |depends: &Depends| match &depends.on {
-            JobRef::Id(id) => waiters.jobs.contains(&context.follow_continuations(context.current_input(*id))),
+            JobRef::Id(id) => waiters.jobs.contains(&context.follow_continuations(context.view().current_input(*id))),
             JobRef::Group(name) if stored_statuses(context, depends).is_empty() => waiters.groups.contains_key(name),
             JobRef::Group(name) => {
                 let batches = context.state.batches_for(context.rows, name, spec.submitted_by.as_deref());

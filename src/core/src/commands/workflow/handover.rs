@@ -37,6 +37,11 @@ pub fn submit_continuation(context: &mut ApplyContext, id: JobId, jobs: &[BatchI
     let own_spec = context.spec(id).expect("a live job has a spec");
     spec.groups.extend(own_spec.groups.iter().cloned());
     spec.unique = held_key(context, job);
+    if context.state.rules().ids_name_current_jobs && spec.name.is_none() {
+        // Otherwise, a command that selects the workflow by its name would find only finished jobs.
+        spec.name.clone_from(&own_spec.name);
+    }
+
     // The API rejects dependencies, which could end the successor at once, or make it wait for itself.
     spec.ops.iter_mut().for_each(|op| op.depends.clear());
 
@@ -101,6 +106,7 @@ pub fn delete_rows(context: &mut ApplyContext, job: &Job) {
     }
     if let Some(chain) = job.chain().filter(|_| job.continued_as().is_none()) {
         context.state.changes.delete(keys::LatestContinuation(chain));
+        context.release_start_of_chain(chain);
     }
 }
 

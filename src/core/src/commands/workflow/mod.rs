@@ -28,7 +28,7 @@ use raftq_types::{
 };
 
 use crate::{
-    context::ApplyContext,
+    context::{ApplyContext, view::RequestView},
     rows::workflow::{StepId, step_name_key},
 };
 
@@ -57,13 +57,13 @@ fn next_due(context: &ApplyContext) -> Option<StepId> {
 
 /// Finds a step of a live job's current op.
 fn find_step(context: &ApplyContext, job: JobId, name: &str) -> Option<StepId> {
-    find_step_of(context, context.live_job(job)?, name)
+    find_step_of(context.view(), context.live_job(job)?, name)
 }
 
-fn find_step_of(context: &ApplyContext, job: &Job, name: &str) -> Option<StepId> {
+fn find_step_of(view: RequestView, job: &Job, name: &str) -> Option<StepId> {
     if !job.has_steps() {
         return None;
     }
-    let position = context.read(step_name_key(job.id, job.current() as u32, name))?;
+    let position = view.read(step_name_key(job.id, job.current() as u32, name))?;
     Some(StepId { job: job.id, position: position as u32 })
 }

@@ -3,6 +3,8 @@
 //! The steps are discarded from the last to the first, so the remaining history is always one that the job once had. If
 //! the entry's budget runs out, the job is on hold until the request continues in a later entry.
 
+use std::ops::Range;
+
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::CancelHow,
@@ -16,8 +18,8 @@ use raftq_types::{
 
 use super::{find_step_of, mailbox};
 use crate::{
-    commands::kick,
-    context::{ApplyContext, authorized_job::AuthorizedJob, brief},
+    commands::kick::{self, KickAction},
+    context::{ApplyContext, authorized_job::AuthorizedJob, brief, view::RequestView},
     rows::workflow::StepId,
 };
 
@@ -25,28 +27,37 @@ pub fn retry_from(context: &mut ApplyContext, id: JobId, step: &str) -> CommandR
     CommandResponse::Jobs(vec![retry_job(context, id, step)])
 }
 
-fn retry_job(context: &mut ApplyContext, id: JobId, step: &str) -> Result<JobBrief, Refusal> {
+/// Returns the job, the kick that lets it run, and the positions of the steps to discard.
+pub fn check(view: RequestView, id: JobId, step: &str) -> Result<(AuthorizedJob, KickAction, Range<u32>), Refusal> {
     limits::check_name("from_step", step)?;
-    let found = context.find_authorized(id)?;
-    let target = found.authorized();
+    let found = view.find_current(id)?;
     let job = found.job();
+
     let is_stopped = matches!(job.status(), Status::Buried | Status::Delayed | Status::Error | Status::Canceled);
     if !is_stopped || job.is_compensating() {
-        return Ok(brief(job, false));
+        return Ok((found.authorized(), KickAction::Nothing(brief(job, false)), 0..0));
     }
-    let first = find_step_of(context, job, step).ok_or_else(|| StateCause::NoStep { name: step.into() })?.position;
+
+    let first = find_step_of(view, job, step).ok_or_else(|| StateCause::NoStep { name: step.into() })?.position;
     let end = job.workflow().map_or(0, |workflow| workflow.steps);
-    let kicked = kick::kick_one(context, id)?;
-    if kicked.status.is_final() {
+    let (target, action) = kick::check(view, job.id)?;
+    Ok((target, action, first..end))
+}
+
+fn retry_job(context: &mut ApplyContext, id: JobId, step: &str) -> Result<JobBrief, Refusal> {
+    let (target, action, positions) = check(context.view(), id, step)?;
+    let id = target.id();
+    let kicked = kick::carry_out(context, target, action)?;
+    if !kicked.changed || kicked.status.is_final() {
         return Ok(kicked);
     }
 
     // Signals that no handler has received must not be discarded with their waits.
     let mut unread = mailbox::unread_waits(context, id);
-    unread.retain(|wait| wait.position >= first);
+    unread.retain(|wait| wait.position >= positions.start);
     let returned_signals = mailbox::withdraw(context, &unread);
 
-    let (freed_bytes, is_complete) = discard_steps(context, id, first..end);
+    let (freed_bytes, is_complete) = discard_steps(context, id, positions);
     mailbox::deliver(context, id, returned_signals);
     resume(context, target, freed_bytes);
     if !is_complete {
@@ -57,7 +68,7 @@ fn retry_job(context: &mut ApplyContext, id: JobId, step: &str) -> Result<JobBri
 }
 
 /// Returns the size of the discarded outcomes, and whether the budget sufficed for all steps.
-fn discard_steps(context: &mut ApplyContext, job: JobId, positions: std::ops::Range<u32>) -> (u64, bool) {
+fn discard_steps(context: &mut ApplyContext, job: JobId, positions: Range<u32>) -> (u64, bool) {
     let mut freed_bytes = 0;
     let mut has_progressed = false;
     for position in positions.rev() {

@@ -71,7 +71,7 @@ fn send_to_key_holder(
     signal.check()?;
 
     let holder = context.state.indexes.job_with_unique_key(unique);
-    let visible_holder = holder.filter(|id| context.can_disclose(*id));
+    let visible_holder = holder.filter(|id| context.view().can_disclose(*id));
     let Some(spec) = spec else {
         let id = visible_holder.ok_or_else(|| StateCause::NoUniqueJob { name: unique.into() })?;
         return send_to_job(context, id, signal, None);
@@ -122,7 +122,7 @@ fn send_to_job(
     signal: &Signal,
     spec: Option<&Arc<Spec>>,
 ) -> Result<Delivery, Refusal> {
-    let mut found = context.find_authorized(id)?;
+    let mut found = context.view().find_current(id)?;
     if let Some(owner) = found.job().handover().and_then(|handover| context.read(keys::MailboxOwner(handover.mailbox)))
     {
         found = context.find_authorized(JobId(owner))?;
@@ -176,7 +176,7 @@ fn spec_for_successor(context: &ApplyContext, spec: &Arc<Spec>) -> Option<Arc<Sp
     if spec.on_conflict == Some(OnConflict::SkipSucceeded) {
         return None;
     }
-    context.authorize_new_job(&spec.queue, spec.unique.as_deref()).ok()?;
+    context.view().authorize_new_job(&spec.queue, spec.unique.as_deref()).ok()?;
 
     let mut spec = submit::with_submitter(spec.clone(), &context.principal);
     context.apply_token_tenant(&mut spec);

@@ -50,7 +50,7 @@ impl ApplyContext<'_> {
     pub fn resume_callback(&mut self, id: JobId, origin: Option<Origin>) {
         let Some(Origin::RunningJob(sender)) = origin.filter(|_| self.state.rules().run_outcomes) else { return };
         let Some((last, others)) = self.state.dependencies.for_job(id).split_last() else { return };
-        if last.on != sender || !last.is_pending() || self.shares_key(&self.state.live[&id], sender) {
+        if last.on != sender || !last.is_pending() || self.view().shares_key(&self.state.live[&id], sender) {
             return;
         }
 

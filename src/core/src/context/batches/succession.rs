@@ -262,6 +262,6 @@ impl ApplyContext<'_> {
             return false;
         }
         let submitter = self.spec(parent).and_then(|spec| spec.submitted_by.clone());
-        self.with_permissions_of(submitter.as_deref(), |context| context.is_visible(id))
+        self.with_permissions_of(submitter.as_deref(), |context| context.view().is_visible(id))
     }
 }

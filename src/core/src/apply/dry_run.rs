@@ -1,0 +1,185 @@
+//! Predicts what a request would do with its jobs, by calling the same checks as the commands
+//! ([`crate::context::view`]).
+
+use std::sync::Arc;
+
+use raftq_types::{
+    command::{CancelHow, Command, CommandRequest},
+    ids::JobId,
+    job::Job,
+    refusal::Refusal,
+    workflow::Compensation,
+};
+
+use crate::{
+    commands::{
+        archive,
+        bury::{self, HoldAction},
+        cancel, delete, edit,
+        kick::{self, KickAction},
+        priority,
+        submit::depend,
+        workflow::retry_from,
+    },
+    context::{
+        authorize,
+        view::{NOTHING_PREDICTED, PredictedChanges, RequestView},
+    },
+    rows::RowReader,
+    state::State,
+};
+
+/// What a command would do with one job that it does not reject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Prediction {
+    /// The job that the command acts on. For a workflow that has continued, this is not the requested job.
+    pub job: JobId,
+    pub changes_job: bool,
+    /// Whether the command ends a started workflow without its compensation.
+    pub abandons_workflow: bool,
+}
+
+/// A dry run of one action, which can span several commands. Each prediction takes the earlier ones into account.
+#[derive(Debug, Default)]
+pub struct DryRun {
+    predicted: PredictedChanges,
+}
+
+impl Prediction {
+    fn new(job: JobId, changes_job: bool) -> Self {
+        Self { job, changes_job, abandons_workflow: false }
+    }
+}
+
+impl DryRun {
+    /// Returns a result for each job of the request, in the order in which the command handles them. Panics if the
+    /// command does not act on existing jobs.
+    pub fn predict(
+        &mut self,
+        state: &State,
+        rows: &dyn RowReader,
+        request: &CommandRequest,
+    ) -> Result<Vec<Result<Prediction, Refusal>>, Refusal> {
+        let (command, rights) = authorize::enforced_permissions(state, &request.command)?;
+        let view = RequestView {
+            state,
+            rows,
+            principal: &request.principal,
+            rights: rights.as_ref(),
+            predicted: &NOTHING_PREDICTED,
+        };
+
+        let ids = match command {
+            Command::Delete { ids } => return Ok(self.predict_deletions(view, ids)),
+            Command::Kick { ids } => kick::dependency_order(view, ids),
+            Command::Cancel { ids, .. }
+            | Command::Bury { ids, .. }
+            | Command::Priority { ids, .. }
+            | Command::Archive { ids } => ids.clone(),
+            Command::Edit { id, .. } | Command::EditNeeds { id, .. } | Command::RetryFrom { id, .. } => vec![*id],
+            other => panic!("a dry run cannot predict {other:?}"),
+        };
+        Ok(ids.into_iter().map(|id| self.predict_job(view, command, id)).collect())
+    }
+
+    /// Returns whether the action would change this job.
+    pub fn changes(&self, id: JobId) -> bool {
+        self.predicted.jobs.contains(&id)
+    }
+
+    /// Returns for each job of a submission whether its spec and its dependencies are acceptable. Panics for any other
+    /// command.
+    pub fn check_submission(
+        state: &State,
+        rows: &dyn RowReader,
+        request: &CommandRequest,
+    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        let (command, rights) = authorize::enforced_permissions(state, &request.command)?;
+        let Command::Submit { jobs, .. } = command else { panic!("expected a submission") };
+        let view = RequestView {
+            state,
+            rows,
+            principal: &request.principal,
+            rights: rights.as_ref(),
+            predicted: &NOTHING_PREDICTED,
+        };
+        Ok(depend::resolve(view, jobs).into_iter().map(|targets| targets.map(drop)).collect())
+    }
+
+    fn predict_deletions(&mut self, view: RequestView, ids: &[JobId]) -> Vec<Result<Prediction, Refusal>> {
+        let mut checks = delete::check(RequestView { predicted: &self.predicted, ..view }, ids, || true);
+
+        let predict = |id: &JobId| {
+            checks.remove(id).unwrap_or(Err(Refusal::NotFound { id: *id }))?;
+            self.predicted.jobs.insert(*id);
+            Ok(Prediction {
+                job: *id,
+                changes_job: true,
+                abandons_workflow: view.live_job(*id).is_some_and(Job::has_steps),
+            })
+        };
+        ids.iter().map(predict).collect()
+    }
+
+    fn predict_job(&mut self, view: RequestView, command: &Command, id: JobId) -> Result<Prediction, Refusal> {
+        let prediction = check(RequestView { predicted: &self.predicted, ..view }, command, id)?;
+
+        // Several IDs of one chain name the same job, which changes only once.
+        if !prediction.changes_job || !self.predicted.jobs.insert(prediction.job) {
+            return Ok(Prediction::new(prediction.job, false));
+        }
+
+        match command {
+            Command::Kick { .. } | Command::RetryFrom { .. } => self.record_retry(view, prediction.job),
+            Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => {
+                let key = edit.spec.iter().flatten().find_map(|spec| spec.unique.clone());
+                self.record_key(key, prediction.job);
+            }
+            _ => {}
+        }
+        Ok(prediction)
+    }
+
+    fn record_retry(&mut self, view: RequestView, id: JobId) {
+        let spec = view.spec(id).expect("each job has a spec");
+        self.predicted.groups.extend(spec.groups.iter().cloned());
+        self.predicted.revived += u64::from(view.live_job(id).is_none());
+        self.record_key(spec.unique.clone(), id);
+    }
+
+    fn record_key(&mut self, key: Option<Arc<str>>, holder: JobId) {
+        self.predicted.keys.extend(key.map(|key| (key, holder)));
+    }
+}
+
+fn check(view: RequestView, command: &Command, id: JobId) -> Result<Prediction, Refusal> {
+    let (target, changes_job) = match command {
+        Command::Cancel { how, .. } => return check_cancel(view, id, *how),
+        Command::Kick { .. } => {
+            kick::check(view, id).map(|(target, action)| (target, !matches!(action, KickAction::Nothing(_))))
+        }
+        Command::RetryFrom { step, .. } => retry_from::check(view, id, step)
+            .map(|(target, action, _)| (target, !matches!(action, KickAction::Nothing(_)))),
+        Command::Bury { .. } => bury::check(view, id).map(|(target, action)| (target, action != HoldAction::Nothing)),
+        Command::Priority { priority, .. } => {
+            priority::check(view, id, *priority).map(|(target, brief)| (target, brief.changed))
+        }
+        Command::Archive { .. } => archive::check(view, id).map(|(target, brief)| (target, brief.changed)),
+        Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => {
+            edit::check(view, id, edit).map(|(target, spec)| (target, spec.is_some()))
+        }
+        other => panic!("a dry run cannot predict {other:?}"),
+    }?;
+    Ok(Prediction::new(target.id(), changes_job))
+}
+
+fn check_cancel(view: RequestView, id: JobId, how: CancelHow) -> Result<Prediction, Refusal> {
+    let cancellation = cancel::check(view, id, how)?;
+    let job = view.live_job(cancellation.target.id()).expect("only a live job can be canceled");
+    let changes_job = cancellation.action.changes_job();
+
+    // A failed workflow has already stopped.
+    let is_under_way = job.has_steps() && !job.awaits_retry();
+    let compensates = job.compensation() != Compensation::Off && how != CancelHow::Force;
+    Ok(Prediction { job: job.id, changes_job, abandons_workflow: changes_job && is_under_way && !compensates })
+}
