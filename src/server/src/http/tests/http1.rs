@@ -164,11 +164,17 @@ async fn request_after_transfer_gets_full_response_from_new_leader() {
 async fn slow_reader_receives_all_responses() {
     let stage = TestCluster::formed(1).await;
     let mut wire = TestConnection::to(&stage, 0).await;
-    let refused = vec!["{}"; 100].join(",");
+    let body = "x".repeat(15_000);
+    wire.send(&request("/v1/jobs", "", &format!(r#"{{"kind": "k", "body": "{body}"}}"#))).await;
+    wire.ok().await;
+
     let count = 1000;
-    wire.send(&request("/v1/jobs", "", &format!(r#"{{"jobs": [{refused}]}}"#)).repeat(count)).await;
+    let write_and_read = request("/v1/jobs", "", r#"{"sleep": 1}"#) + &read("/v1/jobs/1?fields=ops", "");
+    wire.send(&write_and_read.repeat(count)).await;
+
     for _ in 0..count {
-        assert_eq!(wire.ok().await["results"].as_array().map(Vec::len), Some(100));
+        assert_eq!(wire.ok().await["results"][0]["ok"], true);
+        assert!(wire.answer().await.2.contains(&body));
     }
     stage.end().await;
 }
