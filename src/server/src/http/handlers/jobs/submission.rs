@@ -72,10 +72,12 @@ impl SubmittedJobs {
         if is_resubmission {
             warnings.extend(Box::pin(unique_keys::warn_of_stale_inputs(call, index, &keyed_specs, &results)).await);
         }
+        let failed_holders = unique_keys::failed_holders(call, index, &keyed_specs, &results).await;
         unique_keys::report_differences(call, index, keyed_specs, &mut results).await;
         limits.report(call, index, &mut results).await;
 
         let mut response = SubmitAnswer::default();
+        response.failed_holders = failed_holders;
         if !long_command_queues.is_empty() && results.iter().any(|result| result.ok) {
             warnings.extend(pool_warnings(call, index, &long_command_queues).await.unwrap_or_default());
         }

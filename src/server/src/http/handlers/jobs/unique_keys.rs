@@ -9,7 +9,7 @@ use std::{
 };
 
 use raftq_api::{
-    Inherited, Submission, SubmitResult, differences, does_the_same, hide_values, inherited, is_first_part,
+    Inherited, JobDetails, Submission, SubmitResult, differences, does_the_same, hide_values, inherited, is_first_part,
     legacy_inherited, whole_key,
 };
 use raftq_core::{
@@ -19,8 +19,9 @@ use raftq_core::{
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
+    applied::SubmitOutcome,
     ids::JobId,
-    job::{JobRef, OnConflict, Spec},
+    job::{Job, JobRef, OnConflict, Spec},
 };
 
 use crate::{
@@ -161,6 +162,31 @@ pub async fn warn_of_stale_inputs(
     run_blocking(move || Ok(lines.warning(&view, scope.as_ref(), &reused))).await.ok()?
 }
 
+/// Returns the failed jobs that have absorbed a spec. This includes jobs that the token cannot read, because the caller
+/// would otherwise believe that its work is going to run. Read errors are ignored, because the submission is committed.
+pub async fn failed_holders(
+    call: &ApiRequest,
+    index: u64,
+    specs: &[Option<Arc<Spec>>],
+    results: &[SubmitResult],
+) -> Vec<JobId> {
+    let mut holders = BTreeSet::new();
+    for (spec, result) in specs.iter().zip(results) {
+        let expects_run = spec.as_ref().is_some_and(|spec| spec.on_conflict != Some(OnConflict::Keep));
+        if expects_run && result.outcome == Some(SubmitOutcome::Existing) {
+            holders.extend(result.id);
+        }
+    }
+    if holders.is_empty() {
+        return Vec::new();
+    }
+
+    let Ok(view) = call.command_view(Consistency::Local, index, call.context.deadline).await else { return Vec::new() };
+    view.with_state(|reading| {
+        holders.into_iter().filter(|id| reading.state().job(*id).is_some_and(Job::awaits_retry)).collect()
+    })
+}
+
 /// Reports the fields in which each existing live job differs from the submitted spec. Only fields visible to the token
 /// are compared, because repeated guesses would otherwise reveal hidden values. Read errors are ignored, because the
 /// jobs have already been submitted.
@@ -194,7 +220,10 @@ pub async fn report_differences(
             JobRef::Group(_) => None,
         };
         let compared = existing.into_iter().zip(snapshot.value).filter_map(|((at, mut new, id), parts)| {
-            let (mut parts, mut old) = (parts?, stored_spec(rows, id)?);
+            // A short job can finish between the submission and this read.
+            let has_just_finished = |parts: &JobDetails| parts.job.version.0 >= index;
+            let mut parts = parts.or_else(|| read::read_finished_job(rows, id).filter(has_just_finished))?;
+            let mut old = stored_spec(rows, id)?;
             if scope.as_ref().is_some_and(|scope| !scope.is_visible(rows, &mut parts)) {
                 return None;
             }
