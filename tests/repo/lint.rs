@@ -21,7 +21,14 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("hyper", HYPER_OWNERS),
     ("hyper_util", HYPER_OWNERS),
     ("SystemTime", &["src/common/src/clock/", "src/client/"]),
+    ("place_taken_by", SUCCESSOR_OWNERS),
+    ("superseded_by", SUCCESSOR_OWNERS),
+    ("Standing", SUCCESSOR_OWNERS),
+    ("keys::LatestContinuation", SUCCESSOR_OWNERS),
+    ("replaced_by", &["src/types/", "src/core/", "src/api/src/messages/", "src/compat.rs"]),
 ];
+/// Other code asks the questions in `src/types/src/job/successors.rs` and `src/core/src/query/successors.rs`.
+const SUCCESSOR_OWNERS: &[&str] = &["src/types/", "src/core/"];
 const HYPER_OWNERS: &[&str] =
     &["src/server/src/http/", "src/client/", "src/common/src/net/", "src/common/src/tls/", "src/cli/src/loadgen/"];
 

@@ -222,6 +222,9 @@ def change(contract: Contract) -> None:
     assert ask("changeJobs", body={"do": "edit", "set": {"params": {"lr": 1}}, "select": select})["changed"] == 1
     ask("rerunJobs", body={"ids": [job, 10**9]})
     ask("rerunJobs", body={"ids": []}, expect=400)
+    ask("rerunJobs", body={"ids": [job], "dry_run": True})
+    ask("selectJobs", purpose="rerun", state="failed")
+    ask("selectJobs", purpose="rerun", state="done", expect=400)
     ask("archiveJob", job, expect=409)
     ask("cancelJob", job, body={"after_op": False})
     ask("buryJob", job, expect=409)

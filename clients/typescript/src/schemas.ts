@@ -152,6 +152,7 @@ export type Bulk = {
 
 export type BulkAnswer = {
   changed: number;
+  continued_workflows?: number;
   dependents?: number[];
   matched: number;
   next: string | null;
@@ -160,11 +161,16 @@ export type BulkAnswer = {
   results?: Record<string, unknown>[];
   skipped_archived?: number;
   skipped_children?: number;
+  skipped_finished?: number;
+  skipped_is_partial?: boolean;
   skipped_on_hold?: number;
+  skipped_replaced?: number;
+  skipped_scheduled?: number;
   started_workflows?: number;
   unchanged: number;
   uncompensated_workflows?: number;
   would_change?: number;
+  would_refuse?: number;
 };
 
 export type BulkVerb = "cancel" | "kick" | "bury" | "priority" | "archive" | "delete" | "retry" | "hold" | "unhold" | "edit";
@@ -528,6 +534,7 @@ export type Evicted = {
 
 export type FailureGroup = {
   blocks?: number;
+  common_text?: string;
   count: number;
   error_line: string | null;
   example: number;
@@ -551,6 +558,12 @@ export type FailureGroup = {
   signal_number?: number;
   state?: JobState;
   status: "buried" | "error" | "delayed";
+  variants?: FailureVariant[];
+};
+
+export type FailureVariant = {
+  count: number;
+  text: string;
 };
 
 export type Failures = {
@@ -768,6 +781,7 @@ export type Job = {
   kicks?: number;
   kind?: string;
   later_expire_ms?: (number | null)[];
+  latest_continuation?: number;
   lease_ms?: number;
   lease_phase?: LeasePhase | null;
   limits?: string[];
@@ -826,6 +840,7 @@ export type JobAnswer = {
   changed: boolean;
   dependents?: number[];
   job: JobBrief;
+  latest_continuation?: number;
   state?: JobState;
   stream_after?: number;
 };
@@ -1361,6 +1376,7 @@ export type Rerun = {
 };
 
 export type RerunJobs = {
+  dry_run?: boolean;
   ids: number[];
 };
 
@@ -1511,6 +1527,12 @@ export type SecurityNote = {
   message: string;
 };
 
+export type SelectResponse = {
+  ids: number[];
+  next: string | null;
+  skipped: SkippedJobs;
+};
+
 export type Selection = {
   name?: string;
   archived?: boolean;
@@ -1580,6 +1602,17 @@ export type SignaledJob = {
   created: boolean;
   state?: JobState;
   stream_after?: number;
+};
+
+export type SkippedJobs = {
+  archived: number;
+  children: number;
+  finished: number;
+  is_partial: boolean;
+  on_hold: number;
+  replaced: number;
+  scheduled: number;
+  unfinished: number;
 };
 
 export type Slot = {
@@ -1800,6 +1833,7 @@ export type Submission = Spec | Batch;
 
 export type SubmitAnswer = {
   error?: ErrorBody;
+  failed_holders?: number[];
   results: SubmitResult[];
   warnings?: string[];
 };

@@ -31,6 +31,7 @@ export const FILTER_FIELDS = [
   "kicks",
   "kind",
   "later_expire_ms",
+  "latest_continuation",
   "lease_ms",
   "lease_phase",
   "limits",

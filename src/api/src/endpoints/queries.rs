@@ -237,6 +237,9 @@ pub struct FailuresQuery {
     /// Includes the jobs that wait for another attempt.
     #[cfg_attr(test, schemars(extend("default" = false)))]
     pub retrying: Option<bool>,
+    /// Includes archived jobs.
+    #[cfg_attr(test, schemars(extend("default" = false)))]
+    pub archived: Option<bool>,
     /// Selects the jobs in this queue.
     pub queue: Option<String>,
     /// Selects the jobs in this group.

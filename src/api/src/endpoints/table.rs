@@ -34,7 +34,14 @@ endpoints! {
         /// Submits copies of several jobs in one step.
         ///
         /// Dependencies among the jobs also apply to the copies. Other dependencies are dropped.
-        RerunJobs = Post "/jobs/rerun", ChangeJobs, body: api::RerunJobsRequest => api::RerunJobsResponse;
+        RerunJobs = Post "/jobs/rerun", ChangeJobs, body: api::RerunJobsRequest | full::RerunJobsRequest
+            => api::RerunJobsResponse;
+
+        /// Resolves a selection to the jobs that a command covers, and counts the matching jobs that it skips.
+        ///
+        /// Repeat the request with `after` until `next` is null, and add up the counts.
+        #[openapi(request_header("raftq-parent-job", "The ID of the running job that sends the request."))]
+        SelectJobs = Get "/selection", ReadJobs, query: super::SelectQuery => super::SelectResponse;
 
         /// Shows a job.
         ShowJob(JobId) = Get "/jobs/{id}", ReadJobs, query: queries::JobQuery => api::JobRecord | full::JobRecord;

@@ -229,9 +229,24 @@ super::messages! {
         /// For `cancel`: the number of selected workflows that have started, and that it stops without any
         /// compensation. Omitted if 0.
         pub uncompensated_workflows: Option<u64>,
-        /// For `retry` and `delete` by group, without `limit`: the number of matching jobs that were skipped because they
-        /// are archived. Omitted if 0.
+        /// For `retry` and `delete` without `limit`: the number of matching jobs that were skipped because they are
+        /// archived. Omitted if 0.
         pub skipped_archived: Option<u64>,
+        /// For `retry` without `limit`, states or statuses: the number of matching jobs that were skipped because they
+        /// have finished as failed or canceled. Omitted if 0.
+        pub skipped_finished: Option<u64>,
+        /// For `retry`: the number of selected jobs that were skipped because another job has taken their place.
+        /// Omitted if 0.
+        pub skipped_replaced: Option<u64>,
+        /// For `retry` without states or statuses: the number of selected jobs that were skipped because their start
+        /// time has not come. Omitted if 0.
+        pub skipped_scheduled: Option<u64>,
+        /// True if `skipped_archived` and `skipped_finished` are lower bounds. Otherwise omitted.
+        pub skipped_is_partial: Option<bool>,
+        /// For `delete`: the number of deleted jobs that started a workflow which goes on as another job. Omitted if 0.
+        pub continued_workflows: Option<u64>,
+        /// For a dry run: the number of selected jobs for which the action would be rejected. Omitted if 0.
+        pub would_refuse: Option<u64>,
     }
 
     /// The results of a bulk action.

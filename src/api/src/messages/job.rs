@@ -90,6 +90,7 @@ pub struct JobDoc<'a> {
     pub(super) parts: &'a JobParts,
     pub(super) wait_reasons: &'a [WaitReasonView],
     blocker_states: Option<&'a BTreeMap<JobId, JobState>>,
+    pub(super) latest_continuation: Option<JobId>,
     fields: Cow<'a, [Field]>,
     similar: Option<u64>,
 }
@@ -101,11 +102,16 @@ impl<'a> JobDoc<'a> {
     }
 
     pub(super) fn select(parts: &'a JobParts, fields: Cow<'a, [Field]>) -> Self {
-        Self { parts, wait_reasons: &[], blocker_states: None, fields, similar: None }
+        Self { parts, wait_reasons: &[], blocker_states: None, latest_continuation: None, fields, similar: None }
     }
 
     pub(super) fn with_details(self, details: &'a JobDetails) -> Self {
-        Self { wait_reasons: &details.wait_reasons, blocker_states: Some(&details.blocker_states), ..self }
+        Self {
+            wait_reasons: &details.wait_reasons,
+            blocker_states: Some(&details.blocker_states),
+            latest_continuation: details.latest_continuation,
+            ..self
+        }
     }
 
     pub(super) fn blockers(&self) -> Vec<BlockerRecord> {
@@ -130,7 +136,11 @@ impl<'a> JobDoc<'a> {
 
         // Whoever reads a status must learn that the work goes on elsewhere.
         let has_continued = self.parts.job.continued_as().is_some();
-        if has_continued && self.fields.contains(&Field::Status) { &[Field::ContinuedAs] } else { &[] }
+        if has_continued && self.fields.contains(&Field::Status) {
+            &[Field::ContinuedAs, Field::LatestContinuation]
+        } else {
+            &[]
+        }
     }
 
     /// Marks the job as an example of `count` similar ones.

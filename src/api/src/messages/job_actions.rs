@@ -120,6 +120,8 @@ super::messages! {
         pub state: Option<MaybeKnown<JobState>>,
         /// For a signal: the `after` parameter with which to read the reply from the job's stream.
         pub stream_after: Option<u64>,
+        /// For a delete: the unfinished job as which the deleted job's workflow goes on.
+        pub latest_continuation: Option<JobId>,
     }
 
     /// A job's status after a change.

@@ -19,11 +19,19 @@ pub struct JobDetails {
     /// The states of the jobs in [`JobParts::blocked_by`].
     #[doc(hidden)]
     pub blocker_states: BTreeMap<JobId, JobState>,
+    /// The latest job of the chain, if this job has continued.
+    #[doc(hidden)]
+    pub latest_continuation: Option<JobId>,
 }
 
 impl JobDetails {
     pub fn new(job: Job) -> Self {
-        Self { parts: JobParts::new(job), wait_reasons: Vec::new(), blocker_states: BTreeMap::new() }
+        Self {
+            parts: JobParts::new(job),
+            wait_reasons: Vec::new(),
+            blocker_states: BTreeMap::new(),
+            latest_continuation: None,
+        }
     }
 
     /// Selects the fields to serialize.

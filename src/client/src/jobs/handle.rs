@@ -159,7 +159,7 @@ impl<T: DeserializeOwned> JobHandle<T> {
     /// If the job continues as a new job, this method returns the outcome of the last job in that chain.
     pub async fn wait(&self) -> Result<T, WaitError> {
         let mut job = waiter::wait_for_end(&self.client, self.id).await?;
-        while let Some(continuation) = job.continued_as {
+        while let Some(continuation) = job.latest_continuation.or(job.continued_as) {
             job = waiter::wait_for_end(&self.client, continuation).await?;
         }
 

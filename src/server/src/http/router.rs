@@ -22,7 +22,7 @@ use super::{
             test_clock, tokens,
         },
         jobs::{
-            actions, archive, bulk, edit, graph, list, output_upload, read, replay, rerun, results, steps,
+            actions, archive, bulk, edit, graph, list, output_upload, read, replay, rerun, results, select, steps,
             value_stream, wait, why,
         },
         monitoring::{activity, events, failures, groups, health, probes, stats},
@@ -53,6 +53,7 @@ fn job_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::ListJobs, _>(list::list)
         .audited_route::<api::ChangeJobs, _>(bulk::bulk)
         .route::<api::RerunJobs, _>(rerun::rerun_jobs)
+        .route::<api::SelectJobs, _>(select::select)
         .route::<api::ShowJob, _>(read::show)
         .route::<api::DeleteJob, _>(actions::delete)
         .route::<api::EditJob, _>(edit::edit)

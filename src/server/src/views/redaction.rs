@@ -4,7 +4,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_api::{JobDetails, WaitCause, full::Field, hide_values};
-use raftq_core::rows::{RowReader, TypedRows, keys};
+use raftq_core::{
+    query::successors,
+    rows::{RowReader, TypedRows, keys},
+};
 use raftq_types::{ids::JobId, job::Job};
 
 use super::{
@@ -25,6 +28,7 @@ impl Redaction {
     /// Reads the rows that these fields need, and redacts the data that this user cannot see.
     pub fn load_and_redact(&self, rows: &dyn RowReader, parts: &mut JobDetails, fields: &[Field]) {
         read::load_fields(rows, parts, fields);
+        parts.latest_continuation = successors::latest_continuation(rows, &parts.job);
         self.redact_blockers(rows, parts);
         // No other field shows the input of a command.
         if self.user.is_none() || !fields.contains(&Field::Ops) {

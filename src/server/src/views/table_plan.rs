@@ -97,7 +97,7 @@ impl TablePlanner {
             Some(revision) => {
                 spec.revision == Some(revision_digest(revision)) && revisions::is_reusable(job, &memberships)
             }
-            None if finished && job.extras().place_taken_by.is_some() => return None,
+            None if finished && job.has_lost_place() => return None,
             None => !finished || revisions::is_reusable(job, &[]),
         };
 
@@ -160,7 +160,7 @@ fn finished_job(rows: &dyn RowReader, version: &RowVersion) -> Option<JobDetails
     if version.revision.is_none()
         && let Some(id) = once::find_succeeded(&changes, rows, &version.key)
         && let Some(details) = read::read_finished_job(rows, id)
-        && details.job.extras().place_taken_by.is_none()
+        && !details.job.has_lost_place()
     {
         return Some(details);
     }

@@ -238,7 +238,7 @@ fields!(getters use doc, job, spec; {
         from Job => job.failed_at();
     /// The job that took over this job's work, after a resubmitted list or a `replace` submission.
     replaced_by: Option<JobId> = ReplacedBy, since 11, display [Derived],
-        from Job => job.extras().replaced_by;
+        from Job => job.replacement();
     /// How far the worker that holds the job has progressed.
     lease_phase: Option<MaybeKnown<LeasePhase>> = LeasePhase, since 11, display [Derived, Dedicated],
         from Job => job.lease_phase();
@@ -295,4 +295,8 @@ fields!(getters use doc, job, spec; {
     #[schemars(with = "u64", transform = schema::selectable_marker)]
     expires_at: Option<u64> as Option<DueMs> = ExpiresAt, since 15, display [Dedicated],
         from Job => job.expires_at();
+    /// The latest job of the chain, if this job has continued. Also accompanies `status`. Omitted if unset.
+    #[schemars(with = "JobId", transform = schema::selectable_marker)]
+    latest_continuation: Option<JobId> = LatestContinuation, since 15, display [Derived, Dedicated],
+        from Job => doc.latest_continuation;
 });

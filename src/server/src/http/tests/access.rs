@@ -56,6 +56,7 @@ const NEEDS: &[(&str, &str, &str)] = &[
     ("POST", "/v1/jobs/{id}/retry", "submit"),
     ("POST", "/v1/jobs/bulk", "submit"),
     ("POST", "/v1/jobs/rerun", "submit"),
+    ("GET", "/v1/selection", "submit"),
     ("PUT", "/v1/jobs/{id}/output/stdout", "work"),
     ("PUT", "/v1/jobs/{id}/output/stderr", "work"),
     ("POST", "/v1/claim", "work"),

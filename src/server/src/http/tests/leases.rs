@@ -311,8 +311,8 @@ async fn attempt_without_output_returns_empty() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn environment_is_inlined_when_store_is_full() {
-    let stage = TestCluster::formed(1).await;
+async fn environment_is_inlined_when_store_is_full_at_level_14() {
+    let stage = TestCluster::formed_at(1, raftq_raft::FeatureLevel(14)).await;
     let job =
         |build: u32| json!({ "queue": "hold", "shell": "true", "environment": { "BUILD_ID": build.to_string() } });
     let jobs: Vec<_> = (0..1000).map(job).collect();

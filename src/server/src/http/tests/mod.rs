@@ -159,7 +159,13 @@ impl TestCluster {
 
     /// Forms the cluster through the API, and waits until every node is ready and has the newest feature level.
     async fn formed(size: u64) -> Self {
+        Self::formed_at(size, raftq_raft::FeatureLevel::NEWEST).await
+    }
+
+    /// Like [`Self::formed`], for members that support no higher feature level than this one.
+    async fn formed_at(size: u64, level: raftq_raft::FeatureLevel) -> Self {
         let stage = Self::of(size).await;
+        stage.level_max.set((level != raftq_raft::FeatureLevel::NEWEST).then_some(level));
         let (formed, ()) = tokio::join!(stage.post(0, "/v1/cluster/init", ""), stage.give_settings());
         formed.ok();
         stage
@@ -172,7 +178,7 @@ impl TestCluster {
             })
             .await;
         for node in stage.nodes.iter().filter_map(|member| member.node.as_ref()) {
-            stage.until("the newest level", async || node.feature_level() == raftq_raft::FeatureLevel::NEWEST).await;
+            stage.until("the feature level", async || node.feature_level() == level).await;
         }
         stage
     }

@@ -38,12 +38,7 @@ async fn search_with_few_matches_needs_one_page() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn search_during_and_after_upgrade_matches_scan() {
-    let cluster = TestCluster::of(1).await;
-    cluster.level_max.set(Some(FeatureLevel(10)));
-    let (formed, ()) = tokio::join!(cluster.post(0, "/v1/cluster/init", ""), cluster.give_settings());
-    formed.ok();
-    cluster.until("readiness", async || cluster.get(0, "/readyz").await.status == StatusCode::OK).await;
-    wait_for_level(&cluster, FeatureLevel(10)).await;
+    let cluster = TestCluster::formed_at(1, FeatureLevel(10)).await;
     fill_history(&cluster).await;
 
     cluster.level_max.set(None);

@@ -6,6 +6,7 @@ use raftq_api::HealthProblemView;
 use raftq_calendar::Calendar;
 use raftq_core::{
     State,
+    query::successors::latest_of_chain,
     rows::{RowReader, TypedRows, keys},
 };
 use raftq_types::{
@@ -77,7 +78,7 @@ fn unfinished_run(
 ) -> Option<BlockingJob> {
     // A run is recorded under its first job, whereas the skip can name a continuation.
     let run = state.schedule_run(rows, overlapped).or_else(|| state.schedule_run(rows, schedule.last_job?));
-    let id = run.as_ref().and_then(|run| rows.read(keys::LatestContinuation(run.job))).map_or(overlapped, JobId);
+    let id = run.as_ref().and_then(|run| latest_of_chain(rows, run.job)).unwrap_or(overlapped);
 
     if let Some(job) = state.job(id).filter(|job| job.status() != Status::Buried || job.is_unschedulable()) {
         return Some(BlockingJob { id, submitted_at: run.map_or(job.received_at, |run| run.submitted_at) });

@@ -75,6 +75,7 @@ pub fn canceled_with(view: &impl Stepwise, ids: &[JobId], how: CancelHow, redact
     let for_children = if matches!(how, CancelHow::Kill | CancelHow::Force) { how } else { CancelHow::AfterOp };
     let mut canceled = BTreeSet::new();
     let checks = view.select(ids.iter().copied(), |state, rows, id| {
+        let id = state.follow_continuations(rows, id);
         let job = state.job(id).filter(|job| is_canceled_by(state, job, how) && canceled.insert(id))?;
         let affects_others = waiters_of(state, id).next().is_some() || state.awaited_children(id).next().is_some();
 

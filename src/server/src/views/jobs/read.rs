@@ -9,7 +9,7 @@ use std::{
 use raftq_api::{Blocker, Inherited, JobDetails, JobParts, JobState, Source, StatusName, full::Field};
 use raftq_core::{
     State,
-    rows::{FinishedJob, JobLogEntry, RowReader, TypedRows, batches::read_memberships, keys},
+    rows::{FinishedJob, JobLogEntry, RowReader, TypedRows, batches::read_memberships, keys, live},
 };
 use raftq_raft::{PinnedRows, ReadGuard, StateView};
 use raftq_types::{
@@ -100,6 +100,11 @@ pub fn blocker_states(state: &State, blockers: &[Blocker]) -> BTreeMap<JobId, Jo
 
 pub fn buried_in_awaited_groups(state: &State, id: JobId) -> Vec<Blocker> {
     state.buried_in_awaited_groups(id).into_iter().map(|id| blocker(state, id)).collect()
+}
+
+/// Reads a live or finished job from its rows alone.
+pub fn read_stored_job(rows: &dyn RowReader, id: JobId) -> Option<JobDetails> {
+    live::read_job(rows, id).map(|job| JobDetails::new(*job)).or_else(|| read_finished_job(rows, id))
 }
 
 pub fn read_finished_job(rows: &dyn RowReader, id: JobId) -> Option<JobDetails> {

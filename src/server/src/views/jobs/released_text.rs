@@ -105,7 +105,7 @@ fn explain_outcome(parts: &JobParts, needs: Vec<String>) -> Vec<String> {
         Status::Buried if parts.job.is_unschedulable() => "it is queued again once a worker has that".to_owned(),
         Status::Buried => format!("kick it to run it again: `raftq kick {id}`"),
         Status::Success => explain_status(status).to_owned(),
-        _ if parts.job.extras().replaced_by.is_some() => "it has ended; the new job does its work".to_owned(),
+        _ if parts.job.replacement().is_some() => "it has ended; the new job does its work".to_owned(),
         _ => format!("{}: `raftq kick {id}`", explain_status(status)),
     });
     lines

@@ -13,7 +13,12 @@ use raftq_types::{
     job::{JobRef, Status},
 };
 
-use super::{downstream_members::DownstreamMembers, page::PageBudget, read, select::current_members};
+use super::{
+    downstream_members::DownstreamMembers,
+    page::PageBudget,
+    read,
+    select::{current_members, latest_job},
+};
 use crate::views::read_scope::ReadScope;
 
 /// The number of group members that are read at a time.
@@ -104,16 +109,10 @@ impl<'a> ResultReader<'a> {
 
     /// Returns whether the job fit into the page.
     fn add_job(&mut self, id: JobId) -> bool {
-        let read::WithRows { rows, mut value, .. } = read::read_job(self.view, id, &[]);
+        let read::WithRows { rows, mut value, .. } = read::read_job(self.view, latest_job(self.view, id), &[]);
 
-        // A chain of continuations outlives its first job, under whose ID it is stored.
-        let continued = value.take_if(|parts| parts.job.continued_as().is_some());
-        let chain = continued.and_then(|parts| parts.job.chain()).unwrap_or(id);
-        if value.is_none()
-            && let Some(latest) = rows.read(keys::LatestContinuation(chain))
-        {
-            return self.add_job(JobId(latest));
-        }
+        // A job that has continued has no result of its own, so it is a deleted input if its latest job is gone.
+        value.take_if(|parts| parts.job.continued_as().is_some());
 
         let record = value.take_if(|parts| self.is_visible(&*rows, parts)).map(|parts| describe(&*rows, parts));
         self.push(record.unwrap_or_else(|| ResultRecord { id, ..ResultRecord::default() }))
@@ -166,7 +165,7 @@ impl<'a> ResultReader<'a> {
     fn with_result(&self, rows: &dyn RowReader, name: &Arc<str>, mut parts: JobDetails) -> Option<JobDetails> {
         let job = &parts.job;
         let has_outcome = job.status().is_final() || job.has_failed();
-        if job.extras().replaced_by.is_some() || (self.dependent.is_some() && !has_outcome) {
+        if job.replacement().is_some() || (self.dependent.is_some() && !has_outcome) {
             return None;
         }
 

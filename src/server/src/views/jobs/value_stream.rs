@@ -1,8 +1,13 @@
 //! Reads the events of a job's stream from its log.
 
 use raftq_api::{StreamEventView, full::StreamPage, raw_value};
-use raftq_core::rows::{JobLogEntry, RowReader, TypedRows, keys};
+use raftq_core::{
+    query::successors::latest_continuation,
+    rows::{JobLogEntry, RowReader, TypedRows, keys},
+};
 use raftq_types::{job::Job, stream::StreamContent};
+
+use super::read::read_stored_job;
 
 /// Returns up to `limit` events after the event with the ID `after`.
 pub fn read_events(rows: &dyn RowReader, job: &Job, after: u64, limit: usize) -> StreamPage {
@@ -17,7 +22,36 @@ pub fn read_events(rows: &dyn RowReader, job: &Job, after: u64, limit: usize) ->
     let mut page = StreamPage::from(raftq_api::StreamPage { events, next, done, status: job.status().into() });
     page.state = Some(job.state().into());
     page.successor = job.successor().filter(|_| done);
+    skip_deleted_continuations(rows, job, limit, &mut page);
     page
+}
+
+/// Retention keeps the first job of a chain, but not the jobs after it. The reader goes on with the latest job instead,
+/// and learns that it has missed events.
+fn skip_deleted_continuations(rows: &dyn RowReader, job: &Job, limit: usize, page: &mut StreamPage) {
+    let is_deleted = |id| read_stored_job(rows, id).is_none();
+    if !page.done || !job.continued_as().is_some_and(is_deleted) {
+        return;
+    }
+    let Some(latest) = latest_continuation(rows, job).and_then(|id| read_stored_job(rows, id)) else { return };
+
+    let last_missed = latest.job.event_id(0);
+    page.successor = Some(latest.job.id);
+    if page.next >= last_missed {
+        return;
+    }
+
+    if page.events.len() < limit {
+        page.events.push(gap(last_missed));
+        page.next = last_missed;
+    } else {
+        page.done = false;
+        page.successor = None;
+    }
+}
+
+fn gap(id: u64) -> StreamEventView {
+    StreamEventView { id, kind: "gap".into(), ..StreamEventView::default() }
 }
 
 fn events_after(rows: &dyn RowReader, job: &Job, after: u64, limit: usize) -> Vec<StreamEventView> {
@@ -27,8 +61,7 @@ fn events_after(rows: &dyn RowReader, job: &Job, after: u64, limit: usize) -> Ve
 
     let mut events = Vec::new();
     if after_serial < stream.last_dropped {
-        let id = job.event_id(stream.last_dropped);
-        events.push(StreamEventView { id, kind: "gap".into(), ..StreamEventView::default() });
+        events.push(gap(job.event_id(stream.last_dropped)));
     }
 
     rows.scan_prefix(keys::Log(job.id, after_serial + 1)).visit_while(|keys::Log(_, serial), entry| {

@@ -7,7 +7,10 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use super::{action_response::add_state, cascade::Cascade};
+use super::{
+    action_response::{add_state, continued_workflows},
+    cascade::Cascade,
+};
 use crate::http::{
     error::ApiError,
     request::{
@@ -67,7 +70,12 @@ pub async fn bury(JobPath(id): JobPath, WithBody(call, request): WithBody<BuryRe
 
 pub async fn delete(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
     let Nothing {} = call.decode_or_empty().await?;
-    propose_for_job(&call, Command::Delete { ids: vec![id] }).await
+    let committed = call.propose(Command::Delete { ids: vec![id] }).await?;
+    let CommandResponse::Jobs(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
+
+    let mut response = single_result(&call, results).await?;
+    response.latest_continuation = continued_workflows(&call, vec![id], committed.index).await.pop();
+    Ok(JsonResponse::json(&response).at_index(committed.index))
 }
 
 /// Proposes a command for a single job and returns the result.

@@ -16,21 +16,27 @@ use raftq_types::{
     ids::{Index, JobId},
     refusal::Refusal,
 };
+use tokio::time::Instant;
 
 use super::{
-    action_response::add_state,
+    action_response::{add_state, count_continued},
     bulk_cancel,
     bulk_cursor::{BulkCursor, StoredCursorFormat},
-    bulk_edit, bulk_forecast, bulk_restart,
-    bulk_selection::{BulkChunk, BulkSelection, CHUNK_MAX, Targets},
+    bulk_edit,
+    bulk_forecast::{self, Forecast},
+    bulk_restart,
+    bulk_selection::{BulkChunk, BulkSelection, CHUNK_MAX},
     cascade::Cascade,
 };
-use crate::http::{
-    error::ApiError,
-    request::{
-        ApiRequest,
-        response::{JsonResponse, JsonResult},
+use crate::{
+    http::{
+        error::ApiError,
+        request::{
+            ApiRequest,
+            response::{JsonResponse, JsonResult},
+        },
     },
+    views::jobs::select::Purpose,
 };
 
 /// The maximum number of rejections that a response lists. All rejections are counted.
@@ -43,6 +49,9 @@ pub(super) const ROUNDS_MAX: u64 = 8;
 const END_BATCH_PART: u64 = ROUNDS_MAX;
 /// Identifies the first of the proposals that precede the rounds of a large cancellation.
 const FIRST_WAITERS_PART: u64 = END_BATCH_PART + 1;
+
+/// The number of jobs after which a dry run leaves the rest to another request.
+const FORECAST_JOBS_MAX: u64 = 100_000;
 
 /// One bulk request in progress.
 struct BulkCall<'a> {
@@ -92,7 +101,7 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
     if let Some(PerJobAction::RetryFrom(step)) = &per_job {
         // Once the chunk is stored, a rejection of the whole request would look like an unknown outcome.
         call.check_level(&Command::RetryFrom { id: JobId(0), step: Arc::clone(step) })?;
-        selection.default_to_failed_jobs();
+        selection.selection.default_to_failed_jobs();
     }
 
     let is_named = selection.named.is_some();
@@ -162,7 +171,9 @@ impl BulkCall<'_> {
                 return Ok(outcome);
             }
         }
-        (self.selection.targets, self.cursor.lifts_holds) = (Targets::OnHold, true);
+
+        self.selection.selection.purpose = Purpose::Unhold;
+        self.cursor.lifts_holds = true;
         let chunk = self.selection.chunk(self.call, self.request, self.cursor).await?;
         self.process(chunk).await
     }
@@ -173,57 +184,73 @@ impl BulkCall<'_> {
         let rest = chunk.next.map(|last| self.cursor.advanced_to(last));
         let answer = BulkAnswer::from(raftq_api::BulkAnswer {
             next: self.cursor.next_text(rest, chunk.chosen.iter().map(|(id, _)| *id)),
-            skipped_on_hold: (self.request.act.verb() == Some("retry")).then_some(chunk.skipped_on_hold),
+            skipped_on_hold: (self.request.act.verb() == Some("retry")).then_some(0),
             ..Default::default()
         });
         let mut outcome =
             BulkOutcome { index: chunk.index, answer, was_exhausted: chunk.is_exhausted(), ..BulkOutcome::default() };
-        outcome.answer.skipped_children = Some(chunk.skipped_children).filter(|count| *count > 0);
-        outcome.answer.skipped_archived = Some(chunk.skipped_archived).filter(|count| *count > 0);
+        chunk.skipped.add_to_bulk(&mut outcome.answer);
 
         if self.request.dry_run {
-            self.forecast(&chunk, &mut outcome).await?;
-            return Ok(outcome);
-        }
-        if let Some(action) = &self.per_job {
-            self.apply_per_job(chunk, action, &mut outcome).await?;
+            self.forecast(chunk, &mut outcome).await?;
             return Ok(outcome);
         }
 
         let unchanged = std::mem::take(&mut chunk.unchanged);
-        self.apply(chunk, &mut outcome).await?;
+        let chain_starts = std::mem::take(&mut chunk.chain_starts);
+        match &self.per_job {
+            Some(action) => self.apply_per_job(chunk, action, &mut outcome).await?,
+            None => self.apply(chunk, &mut outcome).await?,
+        }
+
         outcome.add_unchanged(unchanged);
         outcome.answer.dependents.sort_unstable();
         outcome.answer.dependents.dedup();
+        if self.selection.selection.purpose == Purpose::Delete {
+            outcome.answer.continued_workflows = count_continued(self.call, chain_starts, outcome.index).await;
+        }
         Ok(outcome)
     }
 
-    async fn forecast(&self, chunk: &BulkChunk, outcome: &mut BulkOutcome) -> Result<(), ApiError> {
-        let ids: Vec<JobId> = chunk.chosen.iter().map(|(id, _)| *id).collect();
-        outcome.answer.matched = (chunk.chosen.len() + chunk.unchanged.len()) as u64;
+    /// A dry run takes many chunks at once, because a chunk's outcome can depend on the earlier ones, and because the
+    /// dependents of a cancel would otherwise be followed again for each chunk.
+    async fn forecast(&mut self, mut chunk: BulkChunk, outcome: &mut BulkOutcome) -> Result<(), ApiError> {
+        let started = Instant::now();
+        let pause_at = started + self.call.context.deadline.saturating_duration_since(started) / 3;
+        let mut forecast = Forecast::default();
 
-        outcome.answer.would_change = Some(match &self.per_job {
-            Some(PerJobAction::Edit(patch)) => bulk_forecast::count_edits(self.call, Arc::clone(patch), ids).await?,
-            Some(PerJobAction::RetryFrom(step)) => {
-                bulk_forecast::count_restarts(self.call, Arc::clone(step), ids).await?
+        loop {
+            outcome.answer.matched += (chunk.chosen.len() + chunk.unchanged.len()) as u64;
+            self.predict(&chunk, &mut forecast).await?;
+
+            let rest = chunk.next.map(|last| self.cursor.advanced_to(last));
+            outcome.answer.next = rest.map(|rest| rest.to_string());
+            let has_room = outcome.answer.matched < FORECAST_JOBS_MAX && Instant::now() < pause_at;
+            let Some(rest) = rest.filter(|_| has_room && self.request.limit.is_none()) else { break };
+
+            // The first chunk has decided that a kick has something to retry.
+            self.selection.can_fall_back_to_holds = false;
+            chunk = self.selection.chunk(self.call, self.request, rest).await?;
+            chunk.chosen.sort_unstable();
+            chunk.skipped.add_to_bulk(&mut outcome.answer);
+        }
+
+        let verb = if self.per_job.is_none() { Some(self.request.act.command(Vec::new())?) } else { None };
+        forecast.report(self.call, verb, &mut outcome.answer).await
+    }
+
+    async fn predict(&self, chunk: &BulkChunk, forecast: &mut Forecast) -> Result<(), ApiError> {
+        forecast.chain_starts.extend(&chunk.chain_starts);
+        let ids = chunk.ids();
+
+        let commands = match &self.per_job {
+            Some(PerJobAction::Edit(patch)) => {
+                return bulk_edit::predict_edits(self.call, &self.selection, patch, &ids, forecast).await;
             }
-            None => {
-                let ids = match self.request.act.verb() {
-                    Some("cancel") => bulk_forecast::follow_continuations(self.call, ids).await?,
-                    _ => ids,
-                };
-                let command = self.request.act.command(ids.clone())?;
-                outcome.answer.dependents = Cascade::predict(self.call, &command).await?.dependents;
-                if matches!(command, Command::Delete { .. }) {
-                    let count = bulk_forecast::count_deleted_workflows(self.call, ids.clone()).await?;
-                    outcome.answer.started_workflows = (count > 0).then_some(count);
-                }
-                outcome.answer.uncompensated_workflows =
-                    bulk_forecast::count_uncompensated_workflows(self.call, &command).await?;
-                bulk_forecast::count_changes(self.call, command, ids).await?
-            }
-        });
-        Ok(())
+            Some(PerJobAction::RetryFrom(step)) => bulk_restart::commands(step, &ids).collect(),
+            None => vec![self.request.act.command(ids)?],
+        };
+        forecast.add(self.call, commands).await
     }
 
     async fn apply_per_job(
@@ -233,7 +260,7 @@ impl BulkCall<'_> {
         outcome: &mut BulkOutcome,
     ) -> Result<(), ApiError> {
         // This proposal changes nothing, but returns the chunk of the first attempt if the request is a retry.
-        let ids = chunk.chosen.iter().map(|(id, _)| *id).collect();
+        let ids = chunk.ids();
         let next = chunk.next.map(|last| self.cursor.advanced_to(last).to_stored(self.cursor_format));
         let command = Command::Chunk { command: Box::new(bulk_edit::placeholder()), ids, versions: Vec::new(), next };
         let committed = self.call.propose(command).await?;
@@ -242,7 +269,7 @@ impl BulkCall<'_> {
         };
 
         let applied = match action {
-            PerJobAction::Edit(patch) => bulk_edit::edit_jobs(self.call, &self.selection.selection, patch, &ids).await,
+            PerJobAction::Edit(patch) => bulk_edit::edit_jobs(self.call, &self.selection, patch, &ids).await,
             PerJobAction::RetryFrom(step) => bulk_restart::restart_jobs(self.call, step, &ids).await,
         };
         // Some of the commands may have been applied.
@@ -298,11 +325,11 @@ impl BulkCall<'_> {
                 break;
             }
             if self.cursor.takes_waiters_first && self.selection.named.is_none() {
-                changed = bulk_forecast::follow_continuations(self.call, changed).await?;
+                changed = bulk_cancel::latest_jobs(self.call, changed).await?;
             }
             let chunk = self.selection.filter_matching(self.call, changed).await?;
             changed = self.propose(chunk.chosen, None, round, outcome).await?;
-            outcome.answer.skipped_on_hold = outcome.answer.skipped_on_hold.map(|count| count + chunk.skipped_on_hold);
+            chunk.skipped.add_to_bulk(&mut outcome.answer);
             outcome.add_unchanged(chunk.unchanged);
         }
         Ok(())
@@ -348,7 +375,7 @@ impl BulkCall<'_> {
         let call = self.call;
         chosen.sort_unstable();
         let (ids, versions): (Vec<_>, Vec<_>) = chosen.into_iter().unzip();
-        let versions = if self.selection.is_unconditional() { Vec::new() } else { versions };
+        let versions = if self.selection.selection.is_unconditional() { Vec::new() } else { versions };
         let command = self.request.act.command(ids.clone())?;
         let cascade = Cascade::predict(call, &command).await?;
         let uncompensated = bulk_forecast::uncompensated_workflows(call, &command).await?;

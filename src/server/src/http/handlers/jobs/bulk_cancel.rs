@@ -3,7 +3,7 @@
 //! Canceling a job releases the jobs that wait for it, so the selected waiters must go first. Most of them are newer,
 //! which a descending cursor takes care of. The others, such as parent workflows, are added to the chunk.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftq_core::query::waiters::Waiters;
 use raftq_raft::Consistency;
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     http::{error::ApiError, request::ApiRequest},
-    views::stepwise::Stepwise,
+    views::{jobs::select::latest_job, stepwise::Stepwise},
 };
 
 enum Visit {
@@ -51,6 +51,14 @@ pub async fn waiters_first(
         versions.extend(selection.filter_matching(call, ids.to_vec()).await?.chosen);
     }
     Ok(order.into_iter().filter_map(|id| versions.remove_entry(&id)).collect())
+}
+
+/// Replaces each job that has continued since it was selected with its latest job.
+pub async fn latest_jobs(call: &ApiRequest, ids: Vec<JobId>) -> Result<Vec<JobId>, ApiError> {
+    let view = call.view().await?;
+    let latest =
+        call.run_reader(view, move |view| Ok(ids.into_iter().map(|id| latest_job(view, id)).collect::<BTreeSet<_>>()));
+    Ok(latest.await?.into_iter().collect())
 }
 
 /// Returns whether an earlier chunk may have killed the job as a waiter, so that its own chunk would cut its grace

@@ -19,14 +19,16 @@ use raftq_types::{
 
 use super::{
     bulk::ROUNDS_MAX,
-    edit::{build_edit, edit_command},
+    bulk_forecast::Forecast,
+    bulk_selection::BulkSelection,
+    edit::{build_edit, edit_command, editable_job},
 };
 use crate::{
     http::{
         error::ApiError,
         request::{ApiRequest, run_blocking},
     },
-    views::jobs::{read, select::JobSelector},
+    views::jobs::{read, select::Selection},
 };
 
 /// Bounds memory use: once the edited specs reach this size, they are proposed before more are built.
@@ -54,20 +56,15 @@ pub fn placeholder() -> Command {
 /// Edits the jobs that still match the selection, and reports the others as unchanged.
 pub async fn edit_jobs(
     call: &ApiRequest,
-    selection: &JobSelector,
+    selection: &BulkSelection,
     patch: &Arc<Patch>,
     ids: &[JobId],
 ) -> Result<JobResults, ApiError> {
     let mut outcome =
         JobResults { index: 0, results: ids.iter().map(|id| Err(Refusal::Changed { id: *id })).collect() };
-    let mut pending: VecDeque<PendingEdit> =
-        ids.iter().enumerate().map(|(position, id)| PendingEdit { position, id: *id, round: 1 }).collect();
-    let level = call.http.node.feature_level();
+    let mut pending = first_round(ids);
     while !pending.is_empty() {
-        let (view, selection, patch) = (call.view().await?, selection.clone(), Arc::clone(patch));
-        let commands;
-        (commands, pending) =
-            run_blocking(move || Ok((build_commands(&view, &selection, &patch, level, &mut pending), pending))).await?;
+        let commands = next_commands(call, selection, patch, &mut pending).await?;
         for (edit, index, result) in try_join_all(commands.into_iter().map(|built| propose(call, built))).await? {
             if matches!(result, Err(Refusal::Changed { .. })) && edit.round < ROUNDS_MAX {
                 pending.push_back(PendingEdit { round: edit.round + 1, ..edit });
@@ -78,28 +75,75 @@ pub async fn edit_jobs(
     Ok(outcome)
 }
 
+/// Like [`edit_jobs`], for a dry run.
+pub async fn predict_edits(
+    call: &ApiRequest,
+    selection: &BulkSelection,
+    patch: &Arc<Patch>,
+    ids: &[JobId],
+    forecast: &mut Forecast,
+) -> Result<(), ApiError> {
+    let mut pending = first_round(ids);
+    while !pending.is_empty() {
+        let commands = next_commands(call, selection, patch, &mut pending).await?;
+        forecast.add(call, commands.into_iter().map(|(_, command)| command).collect()).await?;
+    }
+    Ok(())
+}
+
+fn first_round(ids: &[JobId]) -> VecDeque<PendingEdit> {
+    ids.iter().enumerate().map(|(position, id)| PendingEdit { position, id: *id, round: 1 }).collect()
+}
+
 /// Takes the next jobs from `pending` and builds their commands.
-fn build_commands(
+async fn next_commands(
+    call: &ApiRequest,
+    selection: &BulkSelection,
+    patch: &Arc<Patch>,
+    pending: &mut VecDeque<PendingEdit>,
+) -> Result<Vec<(PendingEdit, Command)>, ApiError> {
+    let view = call.view().await?;
+    let selection = selection.selection.clone();
+    let patch = Arc::clone(patch);
+    let level = call.http.node.feature_level();
+    let mut remaining = std::mem::take(pending);
+
+    let build = move || {
+        let mut commands = Vec::new();
+        let mut bytes = 0;
+        while bytes < PROPOSED_BYTES_MAX
+            && let Some(next) = remaining.pop_front()
+        {
+            let (id, edit) = build_if_selected(&view, &selection, next.id, &patch, level);
+            bytes += edit.spec.iter().flatten().map(|spec| spec.bytes()).sum::<usize>();
+            commands.push((next, edit_command(id, edit, &patch, level)));
+        }
+        Ok((commands, remaining))
+    };
+
+    let commands;
+    (commands, *pending) = run_blocking(build).await?;
+    Ok(commands)
+}
+
+/// Returns the job to edit, and its edit.
+fn build_if_selected(
     view: &StateView,
-    selection: &JobSelector,
+    selection: &Selection,
+    id: JobId,
     patch: &Patch,
     level: FeatureLevel,
-    pending: &mut VecDeque<PendingEdit>,
-) -> Vec<(PendingEdit, Command)> {
-    let (mut commands, mut bytes) = (Vec::new(), 0);
-    while bytes < PROPOSED_BYTES_MAX
-        && let Some(next) = pending.pop_front()
-    {
-        let mut found = read::read_job(view, next.id, &selection.with_filter_fields(&[]));
-        let edit = match found.value.as_mut().is_some_and(|parts| selection.matches(&*found.rows, parts)) {
-            true => build_edit(&found, next.id, patch, level),
-            // If an earlier attempt of the request edited this job, the idempotency key returns that result.
-            false => JobEdit { spec: Ok(None), read_at: None },
-        };
-        bytes += edit.spec.iter().flatten().map(|spec| spec.bytes()).sum::<usize>();
-        commands.push((next, edit_command(next.id, edit, patch, level)));
+) -> (JobId, JobEdit) {
+    let selector = &selection.selector;
+    let id = if selection.is_unconditional() { editable_job(view, selector.scope.as_ref(), id) } else { id };
+
+    let mut found = read::read_job(view, id, &selector.with_filter_fields(&[]));
+    if found.value.as_mut().is_some_and(|parts| selector.matches(&*found.rows, parts)) {
+        return (id, build_edit(&found, id, patch, level));
     }
-    commands
+
+    // If an earlier attempt of the request edited this job, the idempotency key returns that result.
+    (id, JobEdit { spec: Ok(None), read_at: None })
 }
 
 async fn propose(

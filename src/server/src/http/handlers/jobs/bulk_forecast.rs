@@ -1,157 +1,107 @@
-//! Counts the jobs that a bulk call would change, for a dry run.
+//! Asks the core what a bulk action would do. No rule of any command is repeated here.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
-use raftq_api::Patch;
-use raftq_core::rows::{RowReader, TypedRows, keys, workflow::step_name_key};
+use raftq_api::full::BulkAnswer;
+use raftq_core::DryRun;
 use raftq_raft::Consistency;
-use raftq_types::{
-    command::{CancelHow, Command},
-    feature_level::Rules,
-    ids::JobId,
-    job::{Job, Status},
-    workflow::Compensation,
-};
+use raftq_types::{command::Command, ids::JobId};
 
-use super::edit::build_edit;
+use super::cascade::Cascade;
 use crate::{
-    http::{
-        error::ApiError,
-        request::{ApiRequest, run_blocking},
-    },
-    views::{jobs::read, stepwise::Stepwise},
+    http::{error::ApiError, request::ApiRequest},
+    views::{jobs::select::live_continuation, stepwise::Stepwise},
 };
 
-/// Judges by each job's state. The state machine can still reject a change, for example because of a permission.
-pub async fn count_changes(call: &ApiRequest, command: Command, ids: Vec<JobId>) -> Result<u64, ApiError> {
-    let rules = call.http.node.feature_level().rules();
-    count_visible(call, ids, move |_, job| would_change(&command, job, rules)).await
+/// The totals of a dry run so far.
+#[derive(Default)]
+pub struct Forecast {
+    /// The selected jobs that have started a chain of continuations.
+    pub chain_starts: Vec<JobId>,
+    dry_run: DryRun,
+    /// The jobs for which the action would not be rejected.
+    accepted: Vec<JobId>,
+    changed: u64,
+    refused: u64,
+    abandoned_workflows: u64,
 }
 
-/// Replaces each job that has continued with its latest continuation, as a cancel does.
-pub async fn follow_continuations(call: &ApiRequest, ids: Vec<JobId>) -> Result<Vec<JobId>, ApiError> {
-    let view = call.view().await?;
-    let scope = call.read_scope();
-    run_blocking(move || {
-        let found = read::read_jobs(&view, &ids, &[]);
-        let mut targets = BTreeSet::new();
-        for mut parts in found.value.into_iter().flatten() {
-            let is_visible = scope.as_ref().is_none_or(|scope| scope.is_visible(&*found.rows, &mut parts));
-            let chain = parts.job.chain().filter(|_| is_visible && parts.job.continued_as().is_some());
-            let latest = chain.and_then(|chain| found.rows.read(keys::LatestContinuation(chain)));
-            targets.insert(latest.map_or(parts.job.id, JobId));
+impl Forecast {
+    /// Predicts these commands as if the earlier ones had been applied.
+    pub async fn add(&mut self, call: &ApiRequest, commands: Vec<Command>) -> Result<(), ApiError> {
+        let requests: Vec<_> = commands.into_iter().map(|command| call.proposal(None, command)).collect();
+        let mut dry_run = std::mem::take(&mut self.dry_run);
+
+        // The selection has just been read from this node.
+        let view = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
+        let reader = call.run_reader(view, move |view| {
+            let results = view.select(&requests, |state, rows, request| Some(dry_run.predict(state, rows, request)));
+            Ok((dry_run, results))
+        });
+        let results;
+        (self.dry_run, results) = reader.await?;
+
+        for result in results.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten() {
+            let Ok(prediction) = result else {
+                self.refused += 1;
+                continue;
+            };
+            self.accepted.push(prediction.job);
+            self.changed += u64::from(prediction.changes_job);
+            self.abandoned_workflows += u64::from(prediction.abandons_workflow);
         }
-        Ok(Vec::from_iter(targets))
-    })
-    .await
+        Ok(())
+    }
+
+    /// Adds the totals to the response. `verb` is the action's command without any jobs, if it has one.
+    pub async fn report(
+        self,
+        call: &ApiRequest,
+        verb: Option<Command>,
+        response: &mut BulkAnswer,
+    ) -> Result<(), ApiError> {
+        let unless_zero = |count: u64| (count > 0).then_some(count);
+        response.would_change = Some(self.changed);
+        response.would_refuse = unless_zero(self.refused);
+
+        match verb {
+            Some(Command::Cancel { how, .. }) => {
+                response.uncompensated_workflows = unless_zero(self.abandoned_workflows);
+                let cancel = Command::Cancel { ids: self.accepted, how, reason: None };
+                response.dependents = Cascade::predict(call, &cancel).await?.dependents;
+            }
+            Some(Command::Delete { .. }) => {
+                response.started_workflows = unless_zero(self.abandoned_workflows);
+                response.continued_workflows = unless_zero(self.count_continued(call).await?);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Counts the workflows that would go on although their first job is deleted.
+    async fn count_continued(&self, call: &ApiRequest) -> Result<u64, ApiError> {
+        let view = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
+        let deleted = self.chain_starts.iter().copied().filter(|id| self.dry_run.changes(*id));
+
+        let latest = view.select(deleted, live_continuation);
+        Ok(latest.into_iter().filter(|id| !self.dry_run.changes(*id)).count() as u64)
+    }
 }
 
-/// Like [`count_changes`], for a retry from a step.
-pub async fn count_restarts(call: &ApiRequest, step: Arc<str>, ids: Vec<JobId>) -> Result<u64, ApiError> {
-    count_visible(call, ids, move |rows, job| {
-        let has_step = rows.get(&step_name_key(job.id, job.current() as u32, &step).into()).is_some();
-        has_step && is_retryable(job) && !job.is_compensating()
-    })
-    .await
-}
-
-/// Counts the workflows that a deletion would end halfway.
-pub async fn count_deleted_workflows(call: &ApiRequest, ids: Vec<JobId>) -> Result<u64, ApiError> {
-    count_visible(call, ids, |_, job| job.has_steps() && is_waiting(job)).await
-}
-
-/// Returns the workflows that a cancel would stop halfway. A failed workflow has already stopped.
+/// Returns the workflows that a cancel is about to stop without their compensation.
 pub async fn uncompensated_workflows(call: &ApiRequest, command: &Command) -> Result<BTreeSet<JobId>, ApiError> {
     let Command::Cancel { ids, how, .. } = command else { return Ok(BTreeSet::new()) };
 
-    // The selection has just been read from this node.
+    // The selection has just been read from this node. Most jobs have no steps, and need no prediction.
     let view = call.command_view(Consistency::Local, 0, call.context.deadline).await?;
-    let stopped = view.select(ids.clone(), |state, rows, id| {
-        let job = state.job(state.follow_continuations(rows, id))?;
-        let compensates = job.compensation() != Compensation::Off && *how != CancelHow::Force;
-        let is_stopped = job.has_steps() && !job.awaits_retry() && would_change(command, job, state.rules());
-        (is_stopped && !compensates).then_some(job.id)
+    let workflows = view.select(ids.iter().copied(), |state, rows, id| {
+        state.job(state.follow_continuations(rows, id))?.has_steps().then_some(id)
     });
-    Ok(stopped.into_iter().collect())
-}
 
-/// Like [`uncompensated_workflows`], but counts only the jobs that the token can see.
-pub async fn count_uncompensated_workflows(call: &ApiRequest, command: &Command) -> Result<Option<u64>, ApiError> {
-    let ids = uncompensated_workflows(call, command).await?;
-    if ids.is_empty() {
-        return Ok(None);
-    }
-    let count = count_visible(call, ids.into_iter().collect(), |_, _| true).await?;
-    Ok((count > 0).then_some(count))
-}
-
-async fn count_visible(
-    call: &ApiRequest,
-    ids: Vec<JobId>,
-    is_counted: impl Fn(&dyn RowReader, &Job) -> bool + Send + 'static,
-) -> Result<u64, ApiError> {
-    let view = call.view().await?;
-    let scope = call.read_scope();
-    run_blocking(move || {
-        let found = read::read_jobs(&view, &ids, &[]);
-        let mut count = 0;
-        for mut parts in found.value.into_iter().flatten() {
-            let is_visible = scope.as_ref().is_none_or(|scope| scope.is_visible(&*found.rows, &mut parts));
-            count += u64::from(is_visible && is_counted(&*found.rows, &parts.job));
-        }
-        Ok(count)
-    })
-    .await
-}
-
-/// Like [`count_changes`], for an edit.
-pub async fn count_edits(call: &ApiRequest, patch: Arc<Patch>, ids: Vec<JobId>) -> Result<u64, ApiError> {
-    let view = call.view().await?;
-    let scope = call.read_scope();
-    let level = call.http.node.feature_level();
-    run_blocking(move || {
-        let mut count = 0;
-        for id in ids {
-            let mut found = read::read_job(&view, id, &[]);
-            let Some(parts) = &mut found.value else { continue };
-            let is_visible = scope.as_ref().is_none_or(|scope| scope.is_visible(&*found.rows, parts));
-            if is_visible && is_waiting(&parts.job) {
-                count += u64::from(matches!(build_edit(&found, id, &patch, level).spec, Ok(Some(_))));
-            }
-        }
-        Ok(count)
-    })
-    .await
-}
-
-fn would_change(command: &Command, job: &Job, rules: &Rules) -> bool {
-    let status = job.status();
-    match command {
-        Command::Cancel { how, .. } if job.is_compensating() && *how != CancelHow::Force => false,
-        Command::Cancel { how: CancelHow::Waiting | CancelHow::AfterOp, .. }
-            if job.lease().is_some_and(|lease| lease.cancel_after) =>
-        {
-            false
-        }
-        Command::Cancel { how: CancelHow::Waiting, .. } => {
-            let stops_between_steps = rules.reliable_compensation && status == Status::Running && job.has_steps();
-            is_waiting(job) || status == Status::Reserved || stops_between_steps
-        }
-        Command::Cancel { .. } => !status.is_final(),
-        Command::Kick { .. } => is_retryable(job) || (is_waiting(job) && !job.excluded_workers().is_empty()),
-        Command::Bury { .. } => is_waiting(job) && !job.is_on_hold(),
-        Command::Priority { priority, .. } => !status.is_final() && job.priority() != *priority,
-        Command::Archive { .. } => status.is_final() && !job.archived,
-        // Only a deletion is left.
-        _ => job.lease().is_none(),
-    }
-}
-
-fn is_retryable(job: &Job) -> bool {
-    let is_stopped = matches!(job.status(), Status::Buried | Status::Delayed | Status::Error | Status::Canceled);
-    is_stopped && job.extras().replaced_by.is_none()
-}
-
-fn is_waiting(job: &Job) -> bool {
-    !job.status().is_final() && job.lease().is_none()
+    // The cancel itself reports a rejection.
+    let request = call.proposal(None, Command::Cancel { ids: workflows, how: *how, reason: None });
+    let results = view.step(|state, rows| DryRun::default().predict(state, rows, &request)).unwrap_or_default();
+    let abandoned = results.into_iter().flatten().filter(|prediction| prediction.abandons_workflow);
+    Ok(abandoned.map(|prediction| prediction.job).collect())
 }

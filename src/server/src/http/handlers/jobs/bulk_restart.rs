@@ -11,9 +11,13 @@ use super::bulk_edit::{JobResults, propose_for_position};
 use crate::http::{error::ApiError, request::ApiRequest};
 
 pub async fn restart_jobs(call: &ApiRequest, step: &Arc<str>, ids: &[JobId]) -> Result<JobResults, ApiError> {
-    let commands = ids.iter().map(|id| Command::RetryFrom { id: *id, step: Arc::clone(step) });
-    let proposals = commands.enumerate().map(|(position, command)| propose_for_position(call, position, command));
+    let proposals =
+        commands(step, ids).enumerate().map(|(position, command)| propose_for_position(call, position, command));
 
     let (indexes, results): (Vec<u64>, Vec<_>) = try_join_all(proposals).await?.into_iter().unzip();
     Ok(JobResults { index: indexes.into_iter().max().unwrap_or(0), results })
+}
+
+pub fn commands(step: &Arc<str>, ids: &[JobId]) -> impl Iterator<Item = Command> {
+    ids.iter().map(|id| Command::RetryFrom { id: *id, step: Arc::clone(step) })
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use raftq_api::{JobDetails, Patch, full::JobAnswer};
 use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_raft::StateView;
 use raftq_types::{
     command::{Command, JobEdit},
     feature_level::FeatureLevel,
@@ -19,21 +20,31 @@ use crate::{
         error::ApiError,
         request::{ApiRequest, params::JobPath, response::JsonResult},
     },
-    views::jobs::read::{self, WithRows},
+    views::{
+        jobs::{
+            read::{self, WithRows},
+            select::latest_job,
+        },
+        read_scope::ReadScope,
+    },
 };
 
 /// Merges the body into the job's spec. If the job changes before the edit is applied, the handler reads and merges
 /// again, so that concurrent edits do not overwrite each other. If the body has a `version`, the edit is rejected
 /// instead.
-pub async fn edit(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
+pub async fn edit(JobPath(requested): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
     let patch = Arc::new(call.decode_with(|body| Ok(Patch::read(body)?)).await?);
     call.leader_only().await?;
     let level = call.http.node.feature_level();
     loop {
-        let (view, patch_copy) = (call.view().await?, Arc::clone(&patch));
+        let view = call.view().await?;
+        let id = editable_job(&view, call.read_scope().as_ref(), requested);
+
         // A large body is merged on a blocking thread, because each nesting level is parsed again.
+        let patch_copy = Arc::clone(&patch);
         let edit = call.decode_with(move |_| Ok(build_edit(&read::read_job(&view, id, &[]), id, &patch_copy, level)));
         let edit = edit_command(id, edit.await?, &patch, level);
+
         let command = match patch.version {
             Some(version) => Command::IfVersion { id, version, command: Box::new(edit) },
             None => edit,
@@ -43,6 +54,21 @@ pub async fn edit(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswe
             outcome => return outcome,
         }
     }
+}
+
+/// Returns the job that an edit of job `id` changes. The patch is merged into a spec before it is proposed, so the state
+/// machine cannot follow a continuation itself, as it does for other commands.
+pub(super) fn editable_job(view: &StateView, scope: Option<&ReadScope>, id: JobId) -> JobId {
+    let latest = latest_job(view, id);
+    if latest == id {
+        return id;
+    }
+
+    // The rejection of a hidden job must not reveal that it has continued.
+    let mut found = read::read_job(view, latest, &[]);
+    let is_visible =
+        found.value.as_mut().is_some_and(|parts| scope.is_none_or(|scope| scope.is_visible(&*found.rows, parts)));
+    if is_visible { latest } else { id }
 }
 
 pub(super) fn edit_command(id: JobId, edit: JobEdit, patch: &Patch, level: FeatureLevel) -> Command {

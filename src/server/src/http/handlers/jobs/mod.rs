@@ -26,6 +26,7 @@ pub mod replay;
 pub mod rerun;
 mod rerun_dependencies;
 pub mod results;
+pub mod select;
 pub mod steps;
 mod submission;
 pub mod submit;

@@ -5,9 +5,9 @@ use std::{
     sync::Arc,
 };
 
-use raftq_api::{ErrorBody, Patch, RerunJobsRequest, RerunJobsResponse, RerunResult, SubmitResult};
+use raftq_api::{ErrorBody, Patch, RerunJobsResponse, RerunResult, SubmitResult, full::RerunJobsRequest};
 use raftq_core::{
-    State,
+    DryRun, State,
     rows::{Row, RowKey, RowReader},
 };
 use raftq_raft::StateView;
@@ -38,7 +38,10 @@ use crate::{
             run_blocking,
         },
     },
-    views::jobs::{downstream_members::has_blocked_dependent, read},
+    views::{
+        jobs::{downstream_members::has_blocked_dependent, read, select::first_job},
+        stepwise::Stepwise,
+    },
 };
 
 /// [`raftq_api::RerunRequest`] with a patch, which stays text so that the user's numbers keep their precision.
@@ -47,6 +50,17 @@ use crate::{
 struct RerunBody {
     depends: Vec<raftq_api::Depends>,
     set: Option<Box<RawValue>>,
+}
+
+/// The ID of a copy, which a dry run lacks.
+type CopyResult = Result<Option<JobId>, Refusal>;
+
+/// The jobs to copy for a list of requested IDs.
+#[derive(Default)]
+struct Originals {
+    ids: Vec<JobId>,
+    /// For each requested ID, the position of its original in `ids`.
+    positions: Vec<usize>,
 }
 
 /// Reruns one job, optionally with changes. The request's `depends` replace the copy's dependencies.
@@ -67,29 +81,69 @@ pub async fn rerun(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<SubmitR
 
 /// Reruns several jobs in one log entry, so that a crash cannot leave a pipeline half resubmitted.
 pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> JsonResult<RerunJobsResponse> {
-    let RerunJobsRequest { ids } = request;
-    if ids.is_empty() {
+    if request.ids.is_empty() {
         return Err(ApiError::invalid("ids", "expected at least one job ID"));
     }
     call.leader_only().await?;
-    let (view, requested) = (call.view().await?, ids.clone());
-    let (call, (positions, jobs)) = run_blocking(move || {
-        let originals: Vec<JobId> = requested.into_iter().map(|id| first_of_chain(&call, &view, id)).collect();
-        let copies = build_copies(&call, &view, &originals);
-        Ok((call, copies))
+
+    let view = call.view().await?;
+    let requested = request.ids.clone();
+    let (call, originals, (positions, jobs)) = run_blocking(move || {
+        let originals = Originals::find(&call, &view, &requested);
+        let copies = build_copies(&call, &view, &originals.ids);
+        Ok((call, originals, copies))
     })
     .await?;
-    let committed = call.propose(Command::Submit { jobs, atomic: false }).await?;
-    let CommandResponse::Submitted(submitted) = committed.answer else { return Err(ApiError::unexpected_result()) };
-    let mut results = vec![RerunResult::default(); ids.len()];
-    for (at, submitted) in positions.into_iter().zip(submitted) {
-        let of = ids[at];
-        results[at] = match submitted.and_then(require_new) {
-            Ok(copy) => RerunResult { of, ok: true, id: Some(copy.id), error: None },
-            Err(refusal) => RerunResult { of, ok: false, id: None, error: Some(error_body(&call, refusal)) },
-        };
+
+    let command = Command::Submit { jobs, atomic: false };
+    let (index, copies) =
+        if request.dry_run == Some(true) { predict(&call, command).await? } else { submit(&call, command).await? };
+    let copies: BTreeMap<usize, CopyResult> = positions.into_iter().zip(copies).collect();
+
+    let results = request.ids.iter().zip(originals.positions).map(|(&of, position)| match copies[&position].clone() {
+        Ok(id) => RerunResult { of, ok: true, id, error: None },
+        Err(refusal) => RerunResult { of, ok: false, id: None, error: Some(error_body(&call, refusal)) },
+    });
+    Ok(JsonResponse::json(&RerunJobsResponse { results: results.collect() }).at_index(index))
+}
+
+impl Originals {
+    /// Different jobs of one chain share a copy, but a job that is listed twice runs twice.
+    fn find(call: &ApiRequest, view: &StateView, requested: &[JobId]) -> Self {
+        let mut originals = Self::default();
+        let mut first_requests: BTreeMap<JobId, (JobId, usize)> = BTreeMap::new();
+
+        for &id in requested {
+            let original = first_of_chain(call, view, id);
+            let next_position = originals.ids.len();
+            let (first_id, shared_position) = *first_requests.entry(original).or_insert((id, next_position));
+
+            if first_id == id {
+                originals.ids.push(original);
+            }
+            originals.positions.push(if first_id == id { next_position } else { shared_position });
+        }
+        originals
     }
-    Ok(JsonResponse::json(&RerunJobsResponse { results }).at_index(committed.index))
+}
+
+async fn submit(call: &ApiRequest, command: Command) -> Result<(u64, Vec<CopyResult>), ApiError> {
+    let committed = call.propose(command).await?;
+    let CommandResponse::Submitted(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
+
+    let copies = results.into_iter().map(|result| result.and_then(require_new).map(|copy| Some(copy.id)));
+    Ok((committed.index, copies.collect()))
+}
+
+async fn predict(call: &ApiRequest, command: Command) -> Result<(u64, Vec<CopyResult>), ApiError> {
+    let request = call.proposal(None, command);
+    let view = call.view().await?;
+
+    let reader = call.run_reader(view, move |view| {
+        let results = view.step(|state, rows| DryRun::check_submission(state, rows, &request))?;
+        Ok((view.min_index(), results.into_iter().map(|result| result.map(|()| None)).collect()))
+    });
+    reader.await
 }
 
 fn build_copy(call: &ApiRequest, view: &StateView, id: JobId, request: RerunBody) -> Result<Spec, Refusal> {
@@ -139,9 +193,10 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usiz
     (positions, jobs)
 }
 
-/// A workflow starts over from its first job. The spec of a continuation would repeat only the rest of its work.
+/// Like [`first_job`], but the rejection of a hidden job names only the requested ID.
 fn first_of_chain(call: &ApiRequest, view: &StateView, id: JobId) -> JobId {
-    find(call, view, id, &[]).ok().and_then(|found| found.value.job.chain()).unwrap_or(id)
+    let first = first_job(view, id);
+    if first == id || find(call, view, id, &[]).is_ok() { first } else { id }
 }
 
 fn read_original(call: &ApiRequest, view: &StateView, id: JobId) -> Result<Arc<Spec>, Refusal> {
@@ -167,8 +222,7 @@ fn with_current_inputs(
         while let JobRef::Id(id) = depends.on
             && !selected.contains(&id)
             && let Ok(input) = find(call, view, id, &[])
-            && let extras = input.value.job.extras()
-            && let Some(successor) = extras.place_taken_by.or(extras.replaced_by).filter(|successor| *successor > id)
+            && let Some(successor) = input.value.job.next_in_place().filter(|successor| *successor > id)
         {
             depends.on = JobRef::Id(successor);
         }

@@ -34,8 +34,9 @@ pub async fn failures(
 fn parse_query(call: &ApiRequest, params: FailuresQuery) -> Result<FailureQuery, ApiError> {
     let times: Times<'_> = &call.time_parser();
     let within = time_range(&params, times)?;
-    let FailuresQuery { retrying, queue, group, name, tenant, index, words, filter, .. } = params;
-    let selector = SelectorParams { queue, group, name, tenant, index, words, filter, ..SelectorParams::default() };
+    let FailuresQuery { retrying, archived, queue, group, name, tenant, index, words, filter, .. } = params;
+    let selector =
+        SelectorParams { queue, group, name, tenant, index, words, filter, archived, ..SelectorParams::default() };
     let selection = JobSelector {
         states: [JobState::Failed].into_iter().chain((retrying == Some(true)).then_some(JobState::Retrying)).collect(),
         scope: call.read_scope(),

@@ -19,9 +19,10 @@ use crate::views::jobs::read;
 impl JobSelector {
     /// Returns at most `limit` jobs, beginning at `start`.
     pub fn page(&self, view: &StateView, start: IdCursor, limit: usize, fields: &[Field]) -> JobPage<JobId> {
-        if let Some(index) = self.index_range(start) {
-            return self.indexed_page(view, &index, start, limit, fields);
+        if self.has_own_index() {
+            return self.indexed_page(view, start, limit, fields);
         }
+
         let fields = self.with_filter_fields(fields);
         let (index, rows, is_indexed, (live, reached)) = view.with_state(|reading| {
             let (state, rows) = (reading.state(), Arc::clone(reading.rows()));
@@ -32,7 +33,7 @@ impl JobSelector {
             };
             (reading.index(), rows, is_indexed, live)
         });
-        let mut found = PageBuilder { start, jobs: BTreeMap::new(), reached: None };
+        let mut found = PageBuilder::new(start);
         found.add(live, reached);
         // Jobs after the last live job of this page belong to a later page.
         if self.includes_finished() && is_indexed {
@@ -48,7 +49,7 @@ impl JobSelector {
         JobPage { index, rows, jobs, next }
     }
 
-    fn includes_finished(&self) -> bool {
+    pub(super) fn includes_finished(&self) -> bool {
         let has_final_status = Status::ALL.into_iter().any(|status| status.is_final() && self.includes_status(status));
         has_final_status && self.worker.is_none() && !self.is_out_of_scope()
     }
@@ -101,11 +102,9 @@ impl JobSelector {
     /// Returns the row ranges of finished jobs, from `start` up to `last`.
     fn finished_ranges(&self, start: IdCursor, last: Option<JobId>) -> Vec<(RowKey, RowKey)> {
         let (from, to) = start.range(last);
-        let mut ranges = vec![(RowKey::Ended(from), RowKey::Ended(to))];
-        if self.archived {
-            ranges.push((RowKey::Archived(from), RowKey::Archived(to)));
-        }
-        ranges
+        let unarchived = (!self.only_archived).then_some((RowKey::Ended(from), RowKey::Ended(to)));
+        let archived = self.archived.then_some((RowKey::Archived(from), RowKey::Archived(to)));
+        unarchived.into_iter().chain(archived).collect()
     }
 
     /// At most `count_max` jobs that match by their own fields. Also returns the last job that was examined, if the range
@@ -137,7 +136,7 @@ impl JobSelector {
 }
 
 /// Jobs from several sources, merged in page order.
-struct PageBuilder {
+pub(super) struct PageBuilder {
     start: IdCursor,
     /// By their rank.
     jobs: BTreeMap<u64, JobDetails>,
@@ -146,14 +145,27 @@ struct PageBuilder {
 }
 
 impl PageBuilder {
-    fn add(&mut self, jobs: Vec<JobDetails>, reached: Option<JobId>) {
+    pub(super) fn new(start: IdCursor) -> Self {
+        Self { start, jobs: BTreeMap::new(), reached: None }
+    }
+
+    /// Returns whether this job belongs to a later page, because some source was not read that far.
+    pub(super) fn ends_before(&self, id: JobId) -> bool {
+        self.reached.is_some_and(|reached| self.start.rank(id) > self.start.rank(reached))
+    }
+
+    pub(super) fn add(&mut self, jobs: Vec<JobDetails>, reached: Option<JobId>) {
         let start = self.start;
         self.reached = self.reached.into_iter().chain(reached).min_by_key(|id| start.rank(*id));
         self.jobs.extend(jobs.into_iter().map(|parts| (start.rank(parts.job.id), parts)));
     }
 
     /// Returns at most `limit` matching jobs, and the ID after which the next page begins.
-    fn page(self, limit: usize, mut fits: impl FnMut(&mut JobDetails) -> bool) -> (Vec<JobDetails>, Option<JobId>) {
+    pub(super) fn page(
+        self,
+        limit: usize,
+        mut fits: impl FnMut(&mut JobDetails) -> bool,
+    ) -> (Vec<JobDetails>, Option<JobId>) {
         let (mut page, mut last) = (Vec::new(), None);
         let (until, reached) = (Instant::now() + EXAMINE_TIME_MAX, self.reached.map(|id| self.start.rank(id)));
         for (rank, mut parts) in self.jobs {

@@ -1,102 +1,184 @@
-//! Pages of the jobs in a group, or of the jobs that have or had a unique key. Index rows list their IDs, so the cost
-//! depends on the size of the index range rather than on the total number of jobs.
+//! Pages of the jobs in a group, or of the jobs that have or had a unique key.
+//!
+//! A nightly batch reuses its group for years, so the cost must not depend on that history. The live members come from
+//! memory, and the others from a join of the group's rows with the index of final statuses.
 //!
 //! Live jobs have rows too, so all jobs in a page are read from the same pinned rows. Only the reasons why a job is
 //! waiting are computed from the current state.
 
-use raftq_api::{JobDetails, Source, full::Field};
-use raftq_core::rows::{RowKey, RowReader, live};
-use raftq_raft::{PinnedRows, StateView};
-use raftq_types::ids::JobId;
+use std::sync::Arc;
 
-use super::{EXAMINED_MAX, IdCursor, JobPage, JobSelector, MemberScope};
+use raftq_api::{JobDetails, Source, full::Field};
+use raftq_core::{
+    State,
+    query::batches::ResultMembers,
+    rows::{RowKey, search::SearchTerm},
+};
+use raftq_raft::{PinnedRows, StateView};
+use raftq_types::{ids::JobId, job::Status};
+
+use super::{
+    EXAMINED_MAX, IdCursor, JobPage, JobSelector, MemberScope,
+    by_id::PageBuilder,
+    index_search::{self, Condition, Term},
+};
 use crate::views::{
     jobs::read::{self, WithRows},
     stepwise::Stepwise,
 };
 
-/// A half-open range of index rows.
-type RowRange = (RowKey, RowKey);
+/// Some IDs in page order.
+#[derive(Default)]
+struct Candidates {
+    ids: Vec<JobId>,
+    /// The last ID that was examined, if more may follow.
+    reached: Option<JobId>,
+}
+
+/// Collects the matching jobs of several sources of IDs.
+struct IndexedSearch<'a> {
+    selector: &'a JobSelector,
+    rows: &'a PinnedRows,
+    start: IdCursor,
+    limit: usize,
+    found: PageBuilder,
+}
 
 impl JobSelector {
-    /// Returns the index rows for the selection, beginning at `start`. Returns `None` if no index applies, or if the
-    /// filter needs fields that only the state has.
-    pub(super) fn index_range(&self, start: IdCursor) -> Option<RowRange> {
-        if self.with_filter_fields(&[]).iter().any(|field| field.source() == Source::State) {
-            return None;
-        }
-        let (from, to) = start.range(None);
-        let unique = self.unique.as_deref();
-        let unique = unique.map(|unique| (RowKey::Unique(unique.into(), from), RowKey::Unique(unique.into(), to)));
-        let group = self.group.as_deref();
-        // The jobs of earlier batches need not be examined.
-        let batch = self.members.as_ref().filter(|members| members.scope == MemberScope::Batch);
-        let from = batch.map_or(from, |members| members.batch.first.max(from).min(to));
-        unique.or_else(|| group.map(|group| (RowKey::Group(group.into(), from), RowKey::Group(group.into(), to))))
-    }
-
-    fn guest_ranges(&self, start: IdCursor) -> impl Iterator<Item = RowRange> {
-        let (from, to) = start.range(None);
-        let batches = self.members.iter().flat_map(|members| members.batch.batches());
-        batches.map(move |batch| (RowKey::Guest(*batch, from), RowKey::Guest(*batch, to)))
+    /// Returns whether the selection has a group or a unique key, and its filter needs no field that only the state has.
+    pub(super) fn has_own_index(&self) -> bool {
+        let needs_state = self.with_filter_fields(&[]).iter().any(|field| field.source() == Source::State);
+        (self.group.is_some() || self.unique.is_some()) && !needs_state
     }
 
     pub(super) fn indexed_page(
         &self,
         view: &StateView,
-        range: &RowRange,
         start: IdCursor,
         limit: usize,
         fields: &[Field],
     ) -> JobPage<JobId> {
-        let live_with_key = |unique| view.with_state(|reading| reading.state().job_with_unique_key(unique));
-        // A live job's unique key is only in memory. Look it up before pinning the rows, so that a job that finishes in
-        // between is found in the rows.
-        let live = self.unique.as_deref().and_then(live_with_key);
-        let WithRows { index, rows, .. } = read::query_and_pin(view, |_| ());
-        let (mut ids, mut reached) = indexed_ids(&rows, start, range);
-        for guests in self.guest_ranges(start) {
-            let (more, stopped_at) = indexed_ids(&rows, start, &guests);
-            ids.extend(more);
-            reached = reached.into_iter().chain(stopped_at).min_by_key(|id| start.rank(*id));
+        let pinned =
+            read::query_and_pin(view, |state| (self.live_candidates(state, start), state.is_search_index_complete()));
+        let WithRows { index, rows, value: (live, has_status_index) } = pinned;
+
+        let mut search = IndexedSearch { selector: self, rows: &rows, start, limit, found: PageBuilder::new(start) };
+        match (&self.unique, &self.group) {
+            (Some(key), _) => search.add_finished_with_key(&key.as_str().into()),
+            (None, Some(group)) => search.add_finished_members(&group.as_str().into(), has_status_index),
+            (None, None) => unreachable!("the selection has its own index"),
         }
-        let (from, to) = start.range(reached);
-        ids.extend(live);
-        ids.retain(|id| (from..to).contains(id));
-        ids.sort_unstable_by_key(|id| start.rank(*id));
-        ids.dedup();
-        let (mut jobs, mut last) = (Vec::new(), None);
-        for id in ids {
-            if jobs.len() == limit {
-                return JobPage { index, rows, jobs, next: last };
-            }
-            last = Some(id);
-            let Some(mut parts) = stored_job(&*rows, id) else { continue };
-            if (self.archived || !parts.job.archived) && self.matches(&*rows, &mut parts) {
-                jobs.push(parts);
-            }
-        }
+        search.add_candidates(live);
+
+        let (mut jobs, next) = search.found.page(limit, |_| true);
         if fields.iter().any(|field| field.source() == Source::State) {
             add_wait_reasons(view, &mut jobs, fields);
         }
-        JobPage { index, rows, jobs, next: reached }
+        JobPage { index, rows, jobs, next }
+    }
+
+    fn live_candidates(&self, state: &State, start: IdCursor) -> Candidates {
+        if !Status::ALL.into_iter().any(|status| !status.is_final() && self.includes_status(status)) {
+            return Candidates::default();
+        }
+
+        let (from, to) = start.range(None);
+        let mut ids: Vec<JobId> = match (&self.unique, &self.group) {
+            (Some(key), _) => state.job_with_unique_key(key).filter(|id| (from..to).contains(id)).into_iter().collect(),
+            (None, group) => {
+                let group = group.as_deref().unwrap_or_default().into();
+                let members = state.live_members(&group, from..to);
+                match start {
+                    IdCursor::After(_) => members.take(EXAMINED_MAX).collect(),
+                    IdCursor::Before(_) => members.rev().take(EXAMINED_MAX).collect(),
+                }
+            }
+        };
+
+        let reached = ids.last().copied().filter(|_| ids.len() >= EXAMINED_MAX);
+        ids.retain(|id| state.job(*id).is_some_and(|job| self.matches_job(job)));
+        Candidates { ids, reached }
+    }
+
+    fn read_if_matching(&self, rows: &PinnedRows, id: JobId) -> Option<JobDetails> {
+        let mut parts = read::read_stored_job(rows, id)?;
+        let is_hidden = parts.job.archived
+            && !self.archived
+            && self.archived_batch.as_ref().is_none_or(|batch| !batch.lists(rows, &parts.job));
+        (!is_hidden && self.matches(rows, &mut parts)).then_some(parts)
     }
 }
 
-/// The ids that these rows list. Also returns the last id that was read, if there may be more.
-fn indexed_ids(rows: &PinnedRows, start: IdCursor, (from, to): &RowRange) -> (Vec<JobId>, Option<JobId>) {
-    let mut ids = Vec::new();
-    start.scan(rows, from, to, &mut |key, _| {
-        let (RowKey::Group(_, id) | RowKey::Unique(_, id) | RowKey::Guest(_, id)) = key else { return false };
-        ids.push(id);
-        ids.len() < EXAMINED_MAX
-    });
-    let reached = ids.last().copied().filter(|_| ids.len() >= EXAMINED_MAX);
-    (ids, reached)
-}
+impl IndexedSearch<'_> {
+    fn add_finished_with_key(&mut self, key: &Arc<str>) {
+        self.add_candidates(self.scan(|id| RowKey::Unique(key.clone(), id)));
+    }
 
-fn stored_job(rows: &dyn RowReader, id: JobId) -> Option<JobDetails> {
-    live::read_job(rows, id).map(|job| JobDetails::new(*job)).or_else(|| read::read_finished_job(rows, id))
+    /// Also adds the live guests of the selected batches, whose own groups need not name the group.
+    fn add_finished_members(&mut self, group: &Arc<str>, has_status_index: bool) {
+        let selector = self.selector;
+        let members_from = |first: JobId| vec![Term::Group { name: group.clone(), first }];
+
+        // The jobs of earlier batches need not be examined.
+        let batch = selector.members.as_ref().filter(|members| members.scope == MemberScope::Batch);
+        let first = batch.map_or(JobId(0), |members| members.batch.first);
+        if !has_status_index {
+            self.add_matches(vec![members_from(first)]);
+        } else if selector.includes_finished() {
+            self.add_matches(vec![members_from(first), selector.status_condition()]);
+
+            if let Some(batch) = &selector.archived_batch {
+                let archived = selector.final_statuses().map(|status| SearchTerm::Archived(status).into());
+                self.add_matches(vec![members_from(batch.first), archived.collect()]);
+            }
+        }
+
+        let with_guests = selector.members.as_ref().map(|members| &members.batch).or(selector.archived_batch.as_ref());
+        for batch in with_guests.map_or(&[][..], ResultMembers::batches) {
+            self.add_candidates(self.scan(|id| RowKey::Guest(*batch, id)));
+        }
+    }
+
+    /// Reads the IDs from index rows whose keys end with an ID.
+    fn scan(&self, key_of: impl Fn(JobId) -> RowKey) -> Candidates {
+        let (from, to) = self.start.range(None);
+        let mut ids = Vec::new();
+        self.start.scan(self.rows, &key_of(from), &key_of(to), &mut |key, _| {
+            let (RowKey::Unique(_, id) | RowKey::Guest(_, id)) = key else { return false };
+            ids.push(id);
+            ids.len() < EXAMINED_MAX
+        });
+
+        let reached = ids.last().copied().filter(|_| ids.len() >= EXAMINED_MAX);
+        Candidates { ids, reached }
+    }
+
+    fn add_candidates(&mut self, candidates: Candidates) {
+        self.add_source(|visit| candidates.ids.into_iter().find(|id| !visit(*id)).or(candidates.reached));
+    }
+
+    fn add_matches(&mut self, conditions: Vec<Condition>) {
+        let Self { rows, start, .. } = *self;
+        self.add_source(|visit| index_search::for_each_match(rows, start, conditions, visit));
+    }
+
+    /// `source` passes IDs in page order to a function until that returns false, and returns where it has stopped.
+    fn add_source(&mut self, source: impl FnOnce(&mut dyn FnMut(JobId) -> bool) -> Option<JobId>) {
+        let mut jobs = Vec::new();
+        let mut examined = 0;
+
+        let reached = source(&mut |id| {
+            if self.found.ends_before(id) {
+                return false;
+            }
+            examined += 1;
+            jobs.extend(self.selector.read_if_matching(self.rows, id));
+
+            // One job beyond the limit shows that another page follows.
+            jobs.len() <= self.limit && examined < EXAMINED_MAX
+        });
+        self.found.add(jobs, reached);
+    }
 }
 
 /// Adds the reasons why the jobs are waiting, computed from the current state.

@@ -40,13 +40,14 @@ impl JobSelector {
         let start = start.advanced_past(start.id_at(start.rank(first) - 1));
         let candidates_max = self.candidates_max(limit);
         let (mut jobs, mut examined) = (Vec::new(), 0);
-        let reached = index_search::for_each_match(rows, start, vec![vec![SearchTerm::Name(name.into())]], |id| {
-            examined += 1;
-            if state.job(id).is_some_and(|job| self.matches_job(job)) {
-                jobs.extend(read::read_live_job(state, id, fields));
-            }
-            jobs.len() < candidates_max && examined < EXAMINED_MAX && !read_budget::is_spent()
-        });
+        let reached =
+            index_search::for_each_match(rows, start, vec![vec![SearchTerm::Name(name.into()).into()]], |id| {
+                examined += 1;
+                if state.job(id).is_some_and(|job| self.matches_job(job)) {
+                    jobs.extend(read::read_live_job(state, id, fields));
+                }
+                jobs.len() < candidates_max && examined < EXAMINED_MAX && !read_budget::is_spent()
+            });
         (jobs, reached.filter(|id| next_live(start.advanced_past(*id)).is_some()))
     }
 
@@ -73,14 +74,20 @@ impl JobSelector {
 
     /// Returns the conditions for finished jobs, ordered by their typical selectivity.
     fn finished_conditions(&self) -> Vec<Condition> {
-        let name = self.name.as_deref().map(|name| vec![SearchTerm::Name(name.into())]);
-        let queue = self.queue.as_deref().map(|queue| vec![SearchTerm::Queue(queue.into())]);
-        let mut statuses = Vec::new();
-        for status in Status::ALL.into_iter().filter(|status| status.is_final() && self.includes_status(*status)) {
-            statuses.push(SearchTerm::Finished(status));
-            statuses.extend(self.archived.then_some(SearchTerm::Archived(status)));
-        }
-        name.into_iter().chain(queue).chain([statuses]).collect()
+        let name = self.name.as_deref().map(|name| vec![SearchTerm::Name(name.into()).into()]);
+        let queue = self.queue.as_deref().map(|queue| vec![SearchTerm::Queue(queue.into()).into()]);
+        name.into_iter().chain(queue).chain([self.status_condition()]).collect()
+    }
+
+    /// Returns the condition that a job has finished with a selected status, and is not hidden in the archive.
+    pub(super) fn status_condition(&self) -> Condition {
+        let unarchived = self.final_statuses().filter(|_| !self.only_archived).map(SearchTerm::Finished);
+        let archived = self.final_statuses().filter(|_| self.archived).map(SearchTerm::Archived);
+        unarchived.chain(archived).map(Into::into).collect()
+    }
+
+    pub(super) fn final_statuses(&self) -> impl Iterator<Item = Status> {
+        Status::ALL.into_iter().filter(|status| status.is_final() && self.includes_status(*status))
     }
 
     /// Returns how many candidates to read for a page. If the index covers all conditions, every candidate matches.

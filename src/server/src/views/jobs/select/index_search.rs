@@ -5,7 +5,7 @@
 //!
 //! Positions are ranks ([`IdCursor::rank`]), which ascend in both page directions.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
 use raftq_core::rows::{Row, RowKey, search::SearchTerm};
 use raftq_raft::PinnedRows;
@@ -19,11 +19,49 @@ const READ_AHEAD_JOBS: usize = 64;
 const READS_MAX: usize = 1_024;
 
 /// Alternative terms, of which a job must match at least one.
-pub(super) type Condition = Vec<SearchTerm>;
+pub(super) type Condition = Vec<Term>;
+
+/// A set of jobs that the rows list in the order of their IDs.
+pub(super) enum Term {
+    Search(SearchTerm),
+    /// The jobs from ID `first` on whose own groups name this group.
+    Group {
+        name: Arc<str>,
+        first: JobId,
+    },
+}
+
+impl From<SearchTerm> for Term {
+    fn from(term: SearchTerm) -> Self {
+        Self::Search(term)
+    }
+}
+
+impl Term {
+    /// Returns the range of rows that lists job `id` and all jobs after it in page order.
+    fn rows_from(&self, start: IdCursor, id: JobId) -> (RowKey, RowKey) {
+        let bounds = |position: u64| match start {
+            IdCursor::After(_) => (position, u64::MAX),
+            IdCursor::Before(_) => (0, position + 1),
+        };
+
+        match self {
+            Self::Search(term) => {
+                let (from, to) = bounds(id_bitmap::span_and_bit(id).0);
+                (RowKey::Search(term.clone(), from), RowKey::Search(term.clone(), to))
+            }
+            Self::Group { name, first } => {
+                let (from, to) = bounds(id.0);
+                let from = from.max(first.0).min(to);
+                (RowKey::Group(name.clone(), JobId(from)), RowKey::Group(name.clone(), JobId(to)))
+            }
+        }
+    }
+}
 
 /// The position of a search within one term.
 struct TermCursor {
-    term: SearchTerm,
+    term: Term,
     /// The ranks of the jobs that were read and not yet skipped.
     ranks: VecDeque<u64>,
     has_more_rows: bool,
@@ -70,7 +108,7 @@ pub(super) fn for_each_match(
 }
 
 impl TermCursor {
-    fn new(term: SearchTerm) -> Self {
+    fn new(term: Term) -> Self {
         Self { term, ranks: VecDeque::new(), has_more_rows: true }
     }
 
@@ -82,18 +120,19 @@ impl TermCursor {
 
     /// Reads the next jobs of the term, beginning at the rank `first`.
     fn read(&mut self, rows: &PinnedRows, start: IdCursor, first: u64) {
-        let (first_span, _) = id_bitmap::span_and_bit(start.id_at(first));
-        let (from, to) = match start {
-            IdCursor::After(_) => (first_span, u64::MAX),
-            IdCursor::Before(_) => (0, first_span + 1),
-        };
-        let (from, to) = (RowKey::Search(self.term.clone(), from), RowKey::Search(self.term.clone(), to));
+        let (from, to) = self.term.rows_from(start, start.id_at(first));
         let mut ranks: Vec<u64> = Vec::new();
         start.scan(rows, &from, &to, &mut |key, row| {
-            let (RowKey::Search(_, span), Row::Count(bits)) = (key, row) else { return false };
-            ranks.extend(id_bitmap::ids(span, bits).map(|id| start.rank(id)).filter(|rank| *rank >= first));
+            match (key, row) {
+                (RowKey::Search(_, span), Row::Count(bits)) => {
+                    ranks.extend(id_bitmap::ids(span, bits).map(|id| start.rank(id)).filter(|rank| *rank >= first));
+                }
+                (RowKey::Group(_, id), _) => ranks.push(start.rank(id)),
+                _ => return false,
+            }
             ranks.len() < READ_AHEAD_JOBS
         });
+
         ranks.sort_unstable();
         self.has_more_rows = ranks.len() >= READ_AHEAD_JOBS;
         self.ranks = ranks.into();

@@ -1,4 +1,7 @@
-//! Selects the jobs for a listing or a bulk call, one page at a time.
+//! Turns an ID, a key, a group or a selector into jobs, for every route (docs/reference/selecting-jobs.md).
+//!
+//! A [`JobSelector`] finds the jobs that match some conditions. A [`Selection`] adds the rules of one command: which of
+//! those jobs it covers, and which it skips and why. `chains` says which job an ID means.
 //!
 //! Each call reads at one log index and examines a bounded number of jobs. If few of them match, it returns a short
 //! page with a cursor, so no call takes long.
@@ -7,23 +10,30 @@ mod by_id;
 mod by_index;
 mod by_priority;
 mod by_terms;
+mod chains;
 mod index_search;
 mod members;
 mod params;
+mod selection;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use raftq_api::{Filter, JobDetails, Words, full::Field};
-use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_core::{
+    query::batches::ResultMembers,
+    rows::{Row, RowKey, RowReader},
+};
 use raftq_raft::PinnedRows;
 use raftq_types::{
     ids::{JobId, Priority},
     job::{Job, JobState, Spec, Status},
 };
 
+pub use self::chains::{first_job, latest_job, live_continuation};
 pub use self::members::{MemberFilter, MemberScope, current_members};
 use self::params::IndexSet;
 pub use self::params::{SelectorParams, parse_ids};
+pub use self::selection::{Purpose, Requester, Selection, SelectionForm, Treatment};
 use super::read;
 use crate::views::{read_scope::ReadScope, redaction::Redaction};
 
@@ -52,7 +62,12 @@ pub struct JobSelector {
     pub unique: Option<String>,
     pub words: Option<Words>,
     pub filter: Option<Filter>,
+    /// Includes all archived jobs.
     pub archived: bool,
+    /// Includes the archived members of this batch of `group`.
+    pub archived_batch: Option<ResultMembers>,
+    /// Omits the jobs that are not archived. Requires `archived`.
+    pub only_archived: bool,
     /// The jobs that the request's token can access.
     pub scope: Option<ReadScope>,
     /// Redacts jobs before filtering, so that a filter cannot reveal hidden data.
@@ -212,9 +227,8 @@ impl JobSelector {
             .worker
             .as_deref()
             .is_none_or(|worker| job.lease().is_some_and(|lease| &*lease.holder.worker == worker));
-        let is_history = self.only_current
-            && job.extras().place_taken_by.or(job.extras().replaced_by).or(job.continued_as()).is_some();
-        !is_history && queue && status && state && tenant && unique && worker
+        let is_wanted = (job.is_current() || !self.only_current) && (job.archived || !self.only_archived);
+        is_wanted && queue && status && state && tenant && unique && worker
     }
 
     fn matches_spec(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {

@@ -192,7 +192,7 @@ fn describe_failure(attempt: &Attempt, reason: &str) -> String {
 
 fn next_step(rows: &dyn RowReader, parts: &JobDetails) -> Option<String> {
     let (job, id) = (&parts.job, parts.job.id);
-    Some(match job.extras().replaced_by {
+    Some(match job.replacement() {
         Some(successor) => format!("replaced by job {successor}"),
         None if job.is_on_hold() => format!("lift the hold with `raftq unhold {id}`"),
         None if job.is_unschedulable() => "the job resumes when a large enough worker registers".to_owned(),
