@@ -11,7 +11,7 @@ use crate::harness::{
 /// Job 1 emits a value and continues as job 2, which does the same. Job 3 is ready to run.
 fn continue_twice(cluster: &Cluster) -> World<'_> {
     let world = World::new(cluster, "q");
-    world.submit(&world.task_with(1, json!({"unique": "counter"})));
+    world.submit(&world.task_with(1, json!({"unique": "counter", "name": "tally"})));
     for value in ["first", "second"] {
         let held = claim_with_outcomes(&world);
         world.lease_ok(held.item("touch", json!({"log": [{"value": value}]})));
@@ -32,7 +32,7 @@ fn wait_and_watch_continued_job_report_the_last_continuation() {
     for (ids, rows) in [("1", "3\tburied\t1\n"), ("1 4", "4\tsuccess\t-\n3\tburied\t1\n")] {
         let waited = bash(&cluster, &format!("raftq wait {ids}"));
         assert_eq!((waited.code, waited.stdout.as_str()), (1, rows));
-        assert!(waited.stderr.contains("job 2 continues as job 3"), "{}", waited.stderr);
+        assert!(waited.stderr.contains("job 1 continues as job 3"), "{}", waited.stderr);
     }
     assert_eq!(bash(&cluster, "raftq wait 1-3").code, 1);
 
@@ -45,7 +45,7 @@ fn wait_and_watch_continued_job_report_the_last_continuation() {
 fn signal_and_cancel_continued_job_name_the_recipient() {
     let cluster = Cluster::of_one();
     let world = continue_twice(&cluster);
-    assert_view(&cluster, "show 1", &["Continued as", "raftq show 2\n"]);
+    assert_view(&cluster, "show 1", &["continued", "Continued as", "raftq show 3\n"]);
     assert_view(&cluster, "why 1", &["continued as job 2"]);
     assert!(piped(&cluster, "show 1").contains("continued_as\t2\n"));
     piped_with_note(&cluster, "why 1", "continued as job 2");
@@ -80,4 +80,53 @@ fn rerun_continued_workflow_by_any_name_starts_once_from_its_first_job() {
         assert_eq!(copies.lines().count(), 1, "{selection}");
         assert!(piped(&cluster, &format!("show --json {}", copies.trim())).contains("first page"), "{selection}");
     }
+}
+
+#[test]
+fn change_first_job_of_chain_changes_the_last() {
+    let cluster = Cluster::of_one();
+    let world = continue_twice(&cluster);
+    let note = "job 1 has continued as job 3";
+
+    assert_eq!(piped_with_note(&cluster, "hold 1", note), "1\tburied\n");
+    assert_eq!(piped_with_note(&cluster, "unhold 1", note), "1\tqueued\n");
+    assert!(piped(&cluster, "priority --name tally --to high").contains("\nchanged\t1\n"));
+    piped_with_note(&cluster, "edit 1 --set comment=edited", note);
+    assert_eq!(world.job(3)["comment"], "edited");
+
+    world.fail(&claim_with_outcomes(&world), "exception");
+    assert!(piped(&cluster, "retry -q q --state succeeded").contains("changed\t0\n"));
+    assert!(piped(&cluster, "retry 1 2 --dry-run").contains("would_change\t1\n"));
+    assert_eq!(piped_with_note(&cluster, "retry 1", note), "1\tqueued\n");
+}
+
+#[test]
+fn delete_first_job_of_chain_reports_that_the_workflow_goes_on() {
+    let cluster = Cluster::of_one();
+    let world = continue_twice(&cluster);
+
+    piped_with_note(&cluster, "delete -q q --state succeeded --dry-run", "leaves 1 workflow going on");
+    assert!(!piped(&cluster, "delete -q q --dry-run --json").contains("continued_workflows"));
+    piped_with_note(&cluster, "delete 1", "the workflow of job 1 goes on as job 3");
+    assert_eq!(world.status(3), "queued");
+
+    piped_with_note(&cluster, "cancel 1", "job 1 has continued as job 3");
+    assert_eq!(world.status(3), "canceled");
+}
+
+#[test]
+fn read_chain_without_its_middle_reaches_the_last_job_and_reports_the_gap() {
+    let cluster = Cluster::of_one();
+    let world = continue_twice(&cluster);
+    world.succeed(&claim_with_outcomes(&world), json!("total"));
+    piped(&cluster, "delete 2");
+
+    assert_eq!(piped(&cluster, "result 1"), "\"total\"\n");
+    assert_eq!(piped_with_note(&cluster, "wait 1", "continues as job 3"), "3\tsuccess\t-\n");
+    piped_with_note(&cluster, "watch 1", "job 2 was deleted");
+
+    let page = world.get("/v1/jobs/1/stream").ok();
+    assert_eq!(page["events"][0]["value"], "first");
+    assert_eq!(page["events"][1]["type"], "gap");
+    assert_eq!(page["successor"], 3);
 }

@@ -15,6 +15,7 @@ mod local_node;
 mod logs;
 mod retry_and_cancel;
 mod runs;
+mod selections;
 mod states;
 mod submit_options;
 mod sweeps;

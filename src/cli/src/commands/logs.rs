@@ -2,6 +2,7 @@
 
 use raftq_api::{
     ErrorBody,
+    endpoints::SelectPurpose,
     full::{Field, OpRecord},
 };
 use regex::bytes::{Regex, RegexBuilder};
@@ -10,10 +11,9 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult},
     job_output::{self, OutputFilter},
-    parse::selector::Members,
     parse::selector::SelectorArgs,
     requests::output_reader::StreamName,
-    requests::{batches, lookup, resolve_selector},
+    requests::{lookup, resolve_selector},
 };
 
 #[derive(Debug, clap::Args)]
@@ -82,12 +82,12 @@ pub async fn run(context: &CliContext, args: LogsArgs) -> CliResult {
         return follow(context, args).await;
     }
     lookup::check_selection(context, &args.select).await?;
-    let selection = batches::with_members(context, &args.select, Members::Current).await?;
+
     let filter = match args.run {
-        Some(number) => select_run(context, &selection, args.output_filter(), number).await?,
+        Some(number) => select_run(context, &args.select, args.output_filter(), number).await?,
         None => args.output_filter(),
     };
-    job_output::print_selection(context, &selection, &filter, args.head).await
+    job_output::print_selection(context, &args.select, SelectPurpose::Logs, &filter, args.head).await
 }
 
 /// Narrows the filter to one run, which its lease identifies.
@@ -97,7 +97,7 @@ async fn select_run(
     filter: OutputFilter,
     number: u32,
 ) -> Result<OutputFilter, CliError> {
-    let [id] = resolve_selector::resolve_for_printing(context, jobs).await?[..] else {
+    let [id] = resolve_selector::resolve_for_printing(context, jobs, SelectPurpose::Logs).await?[..] else {
         return Err(CliError::usage("--run needs exactly one job"));
     };
     let job = context.read_job(id, &[Field::Id, Field::Ops]).await?;
@@ -118,8 +118,8 @@ pub async fn follow(context: &CliContext, args: LogsArgs) -> CliResult {
         return Err(CliError::usage("cannot follow a run that has ended; use `raftq logs --run`"));
     }
     lookup::check_selection(context, &args.select).await?;
-    let selection = batches::with_members(context, &args.select, Members::Current).await?;
-    job_output::follow_selection(context, &selection, &args.output_filter()).await
+
+    job_output::follow_selection(context, &args.select, SelectPurpose::Logs, &args.output_filter()).await
 }
 
 #[cfg(test)]

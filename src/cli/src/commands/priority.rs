@@ -30,7 +30,8 @@ pub async fn run(context: &CliContext, args: PriorityArgs) -> CliResult {
     let operation = Operation::Priority(PriorityRequest { priority });
     let action = JobAction::new(operation, "change the priority of", "priority --to high");
     let priority = priority.0;
-    let action = action.with_message(format!("has priority {priority}"));
+    let action =
+        action.with_message(format!("has priority {priority}")).with_change(format!("set priority {priority} on"));
     let exit = job_changes::apply(context, &jobs, &action).await?;
     let all_have_it = exit == ExitKind::Ok && !action.was_already_finished();
     let ids = &jobs.selection.ids;

@@ -1,7 +1,11 @@
 //! `raftq rerun`: submits copies of jobs regardless of their outcome. Each copy takes its original's place in its
 //! batch. Several jobs are rerun in one log entry, and keep the dependencies among them.
 
-use raftq_api::{JobId, RerunJobsRequest, RerunResult, endpoints::RerunJobs, full::BulkAnswer};
+use raftq_api::{
+    JobId, RerunResult,
+    endpoints::{RerunJobs, SelectPurpose},
+    full::{BulkAnswer, RerunJobsRequest},
+};
 use raftq_types::limits::JOBS_PER_REQUEST_MAX;
 use serde_json::json;
 
@@ -10,8 +14,8 @@ use crate::{
     error::{CliError, CliResult, ExitKind, exit_for_code},
     job_changes::{RequiredSelector, sparing},
     output::{error_messages, summary::bulk_summary},
-    parse::selector::{Members, SelectorArgs},
-    requests::{batches, legacy, lookup, resolve_selector},
+    parse::selector::SelectorArgs,
+    requests::{legacy, lookup, resolve_selector},
 };
 
 #[derive(Debug, clap::Args)]
@@ -25,13 +29,19 @@ pub struct RerunArgs {
 pub async fn run(context: &CliContext, args: RerunArgs) -> CliResult {
     lookup::check_selection(context, &args.select.selection).await?;
 
-    let ids = Box::pin(select_jobs(context, &args.select.selection)).await?;
+    let selection = &args.select.selection;
+    let selection = sparing::exclude(context, selection, sparing::spared_holds(selection).as_slice()).await?;
+    let ids = resolve_selector::resolve_for_printing(context, &selection, SelectPurpose::Rerun).await?;
+    let ids: Vec<JobId> = ids.into_iter().map(JobId).collect();
+
     if args.select.dry_run {
-        return print_count(context, ids.len() as u64);
+        args.select.note_resolved_times(context);
+        return print_forecast(context, &ids).await;
     }
     if !args.select.confirm_verb(context, "rerun", ids.len() as u64)? {
         return Ok(ExitKind::Failed);
     }
+
     let results = if ids.is_empty() { Vec::new() } else { submit_copies(context, ids).await? };
     let mut stopped_by = None;
     for result in &results {
@@ -52,31 +62,36 @@ pub async fn run(context: &CliContext, args: RerunArgs) -> CliResult {
     Ok(stopped_by.map_or(exit, |error| exit_for_code(&error.code)))
 }
 
-/// Without IDs or a state, selects only jobs that have ended, because a copy of a waiting or running job would
-/// do the same work twice. So would a copy of a job that was already rerun.
-async fn select_jobs(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<JobId>, CliError> {
-    let mut selection = batches::with_members(context, selection, Members::Batch).await?;
-    let is_ungrouped_search = selection.group.is_none() && selection.is_by_property();
-    if is_ungrouped_search && legacy::cluster_rules(context).await?.dependencies_follow_repairs {
-        selection.members = Some(Members::Current);
-    }
-    if selection.ids.is_empty() && !selection.restricts_state() {
-        selection.status = Some("succeeded,failed,canceled".to_owned());
-    }
-    let selection = sparing::exclude(context, &selection, sparing::spared_holds(&selection).as_slice()).await?;
-    Ok(resolve_selector::resolve_for_printing(context, &selection).await?.into_iter().map(JobId).collect())
-}
-
-fn print_count(context: &CliContext, matched: u64) -> CliResult {
+async fn print_forecast(context: &CliContext, ids: &[JobId]) -> CliResult {
     let mut counts = BulkAnswer::default();
-    counts.matched = matched;
-    let sentence = bulk_summary("rerun", &counts, true);
-    context.output.outcome(&sentence, &json!({ "matched": matched }))?;
+    counts.matched = ids.len() as u64;
+    let mut document = json!({ "matched": counts.matched });
+
+    // An older node cannot check the jobs without rerunning them.
+    if legacy::cluster_rules(context).await?.ids_name_current_jobs {
+        let mut accepted = 0;
+        for ids in ids.chunks(JOBS_PER_REQUEST_MAX) {
+            let mut request = rerun_request(ids.to_vec());
+            request.dry_run = Some(true);
+            let results = context.request(RerunJobs).body(&request).send().await?.results;
+            accepted += results.iter().filter(|result| result.ok).count() as u64;
+        }
+
+        counts.would_change = Some(accepted);
+        counts.would_refuse = Some(counts.matched - accepted);
+        document["would_change"] = accepted.into();
+    }
+
+    context.output.outcome(&bulk_summary("rerun", &counts, true), &document)?;
     Ok(ExitKind::Ok)
 }
 
+fn rerun_request(ids: Vec<JobId>) -> RerunJobsRequest {
+    raftq_api::RerunJobsRequest { ids }.into()
+}
+
 async fn submit_copies(context: &CliContext, ids: Vec<JobId>) -> Result<Vec<RerunResult>, CliError> {
-    let request = RerunJobsRequest { ids };
+    let request = rerun_request(ids);
     if request.ids.len() <= JOBS_PER_REQUEST_MAX {
         match context.request(RerunJobs).body(&request).send().await {
             // A released node takes `rerun` for a job ID.

@@ -20,7 +20,7 @@ pub struct ResultArgs {
 pub async fn run(context: &CliContext, args: ResultArgs) -> CliResult {
     // A job that has continued has no result of its own.
     let mut job = context.read_job(args.id, &FIELDS).await?;
-    while let Some(next) = job.continued_as {
+    while let Some(next) = job.continuation() {
         job = context.read_job(next.0, &FIELDS).await?;
     }
 

@@ -2,7 +2,9 @@
 
 use raftq_api::{
     ApiFeature, JobId, JobState, JobStatus, MaybeKnown, ResultRecord, Suspension,
-    endpoints::{JobListQuery, LeasedPageQuery, ListDependencies, ListGroupResults, ListInputs, PageQuery},
+    endpoints::{
+        JobListQuery, LeasedPageQuery, ListDependencies, ListGroupResults, ListInputs, PageQuery, SelectPurpose,
+    },
     full::Field,
     json::big_numbers,
 };
@@ -17,7 +19,7 @@ use crate::{
         vocabulary::{describe_error, state_cell},
     },
     parse::selector::{Members, SelectorArgs},
-    requests::{batches, decoded::Decoded, job_json::JobJson, legacy, lookup},
+    requests::{batches, decoded::Decoded, job_json::JobJson, legacy, lookup, resolve_selector},
 };
 
 const COLUMNS: [(&str, ColumnWidth); 4] = [
@@ -85,6 +87,11 @@ pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
         Source::Selection(_) => Source::select(&batches::with_members(context, &args.select, Members::Batch).await?)?,
         source => source,
     };
+
+    // A group's results include its archived members. For any other selection, this reports what the archive hides.
+    if matches!(source, Source::Selection(_)) && args.select.group.is_none() {
+        resolve_selector::select_in_cluster(context, &args.select, SelectPurpose::Show).await?;
+    }
 
     // Scripts rely on the released fields, so only `--json` adds the state.
     let shown = if context.output.is_json() { ResultFields::All } else { ResultFields::Released };

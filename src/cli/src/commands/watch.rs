@@ -1,5 +1,7 @@
 //! `raftq watch`: streams a job's log and output until the job finishes or requires intervention.
 
+use raftq_api::endpoints::SelectPurpose;
+
 use crate::{
     context::CliContext,
     error::CliResult,
@@ -18,5 +20,5 @@ pub struct WatchArgs {
 pub async fn run(context: &CliContext, args: WatchArgs) -> CliResult {
     lookup::check_selection(context, &args.select).await?;
 
-    job_output::follow_selection(context, &args.select, &OutputFilter::default()).await
+    job_output::follow_selection(context, &args.select, SelectPurpose::Show, &OutputFilter::default()).await
 }

@@ -16,7 +16,7 @@ use std::{
 use futures::{StreamExt, TryStreamExt, stream};
 use raftq_api::{
     BulkRequest, JobId, JobStatus,
-    endpoints::ChangeJobs,
+    endpoints::{ChangeJobs, SkippedJobs},
     full::{BulkAnswer, BulkResult, JobRecord, NamedAnswer},
 };
 use serde::Deserialize;
@@ -25,13 +25,17 @@ use serde_json::{Map, Value, json};
 use super::{
     failed_workflows,
     operation::{Operation, OperationResult},
+    prompt,
     report::{self, report_result},
     sparing,
 };
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output::{confirm, error_messages},
+    output::{
+        confirm, error_messages,
+        format::{pluralize, sanitize},
+    },
     parse::selector::SelectorArgs,
     requests::{
         decoded::Decoded,
@@ -66,6 +70,8 @@ pub struct JobAction {
     pub prompt: &'static str,
     /// An example invocation with the most common selection.
     example: &'static str,
+    /// Replaces `prompt` in a confirmation, if the action has values: `set tenant=acme on` 230 jobs.
+    change: Option<String>,
 
     /// Describes a changed job, so that users notice if they specified the wrong job.
     pub message: Option<String>,
@@ -81,6 +87,7 @@ impl JobAction {
             operation,
             prompt,
             example,
+            change: None,
             message: None,
             found_finished: AtomicBool::new(false),
             dependents: Mutex::default(),
@@ -89,6 +96,14 @@ impl JobAction {
 
     pub fn with_message(self, message: String) -> Self {
         Self { message: Some(message), ..self }
+    }
+
+    pub fn with_change(self, change: String) -> Self {
+        Self { change: Some(change), ..self }
+    }
+
+    fn describe(&self) -> &str {
+        self.change.as_deref().unwrap_or(self.prompt)
     }
 
     /// Returns whether a job had already finished. The API reports no error in this case, so the command succeeds.
@@ -136,16 +151,30 @@ impl RequiredSelector {
 
     /// Prompts before changing this many jobs. Returns true without a prompt in scripts and for small selections.
     pub fn confirm(&self, context: &CliContext, action: &JobAction, jobs: u64) -> Result<bool, CliError> {
-        self.confirm_verb(context, action.prompt, jobs)
+        self.confirm_verb(context, action.describe(), jobs)
     }
 
     /// Like [`Self::confirm`], for a command that has no [`JobAction`].
     pub fn confirm_verb(&self, context: &CliContext, verb: &str, jobs: u64) -> Result<bool, CliError> {
         let unconfirmed_max = if self.selection.is_by_property() { 1 } else { confirm::UNCONFIRMED_IDS_MAX as u64 };
-        match self.may_prompt() && jobs > unconfirmed_max {
-            true => confirm::confirm_jobs(context, verb, jobs),
-            false => Ok(true),
+        if self.may_prompt() && jobs > unconfirmed_max { self.ask(context, verb, jobs) } else { Ok(true) }
+    }
+
+    /// Tells a person what the times of a dry run's selection mean.
+    pub fn note_resolved_times(&self, context: &CliContext) {
+        if context.output.is_terminal() && prompt::has_times(&self.selection) {
+            context.output.note(&format!("selected by: {}", self.conditions(context).join("; ")));
         }
+    }
+
+    fn ask(&self, context: &CliContext, verb: &str, jobs: u64) -> Result<bool, CliError> {
+        let conditions = self.conditions(context).join("; ");
+        let selection = if conditions.is_empty() { conditions } else { format!(" ({conditions})") };
+        confirm::confirm_prompt(context, &sanitize(&format!("{verb} {}{selection}", pluralize(jobs, "job"))))
+    }
+
+    fn conditions(&self, context: &CliContext) -> Vec<String> {
+        prompt::describe_conditions(&self.selection, context.output.render_context().now)
     }
 }
 
@@ -214,7 +243,7 @@ async fn confirm_action(context: &CliContext, target: &RequiredSelector, action:
     let counts = count_matching(context, target, action).await?;
     if counts.started_workflows.is_some() {
         report::note_started_workflows(context, &counts);
-        return confirm::confirm_jobs(context, action.prompt, counts.matched);
+        return target.ask(context, action.describe(), counts.matched);
     }
     if counts.matched > 1 {
         report::note_dependents_at_risk(context, &counts.dependents);
@@ -281,6 +310,7 @@ struct BatchOutcome {
     /// The other jobs that a cancel affected.
     dependents: Vec<JobId>,
     uncompensated_workflows: u64,
+    continued_workflows: u64,
     /// What the statuses in `results` leave open.
     details: HashMap<u64, JobRecord>,
 }
@@ -304,7 +334,7 @@ fn report_batch(
     context: &CliContext,
     ids: &[u64],
     action: &JobAction,
-    BatchOutcome { mut results, mut raw_jobs, dependents, uncompensated_workflows, details }: BatchOutcome,
+    BatchOutcome { mut results, mut raw_jobs, dependents, uncompensated_workflows, continued_workflows, details }: BatchOutcome,
     mut stopped_by: Option<CliError>,
 ) -> CliResult {
     let mut reported = Vec::new();
@@ -331,6 +361,7 @@ fn report_batch(
         report::finish_results(context, &reported, &dependents)?;
     }
     report::note_uncompensated(context, "stops", Some(uncompensated_workflows));
+    report::note_continued_workflows(context, Some(continued_workflows));
     stopped_by.map_or(Ok(ExitKind::ok_if(!failed)), Err)
 }
 
@@ -339,7 +370,7 @@ async fn call_in_chunks(
     context: &CliContext,
     ids: &[u64],
     action: &JobAction,
-    BatchOutcome { results, raw_jobs, dependents, uncompensated_workflows, .. }: &mut BatchOutcome,
+    BatchOutcome { results, raw_jobs, dependents, uncompensated_workflows, continued_workflows, .. }: &mut BatchOutcome,
 ) -> Result<(), CliError> {
     let is_delete = matches!(action.operation, Operation::Delete);
     let mut ids_max =
@@ -369,6 +400,7 @@ async fn call_in_chunks(
                     chunk = handled_ids(chunk, &response);
                     results.extend(response.results.into_iter().map(|result| (result.id.0, result)));
                     *uncompensated_workflows += response.counts.uncompensated_workflows.unwrap_or(0);
+                    *continued_workflows += response.counts.continued_workflows.unwrap_or(0);
                     dependents.extend(response.counts.dependents);
                 }
                 Err(failure) => break 'passes Err(failure),
@@ -429,14 +461,12 @@ async fn apply_in_bulk(context: &CliContext, target: &RequiredSelector, action: 
     }
     progress.finish_and_clear();
     action.record_dependents(&total.dependents);
+
+    if target.dry_run {
+        target.note_resolved_times(context);
+    }
     report::print_counts(context, action, target, &total)?;
     Box::pin(report::note_recalls(context, action, target, &total)).await;
-    if total.matched == 0
-        && total.skipped_archived.is_none()
-        && matches!(action.operation, Operation::Kick | Operation::Retry)
-    {
-        report::note_archived_failures(context, &target.selection).await;
-    }
     Ok(ExitKind::ok_if(total.refused == 0))
 }
 
@@ -446,18 +476,20 @@ fn bulk_request(target: &RequiredSelector, action: &JobAction) -> BulkRequest {
     BulkRequest { dry_run: target.dry_run, ..action.operation.bulk_request(select) }
 }
 
-fn add_counts(mut total: BulkAnswer, chunk: BulkAnswer) -> BulkAnswer {
+pub fn add_counts(mut total: BulkAnswer, chunk: BulkAnswer) -> BulkAnswer {
     total.matched += chunk.matched;
     total.changed += chunk.changed;
     total.unchanged += chunk.unchanged;
     total.refused += chunk.refused;
 
+    total.skipped_on_hold = total.skipped_on_hold.or(chunk.skipped_on_hold.map(|_| 0));
+    SkippedJobs::of_bulk(&chunk).add_to_bulk(&mut total);
+
     for (sum, count) in [
-        (&mut total.skipped_on_hold, chunk.skipped_on_hold),
         (&mut total.would_change, chunk.would_change),
         (&mut total.started_workflows, chunk.started_workflows),
-        (&mut total.skipped_children, chunk.skipped_children),
-        (&mut total.skipped_archived, chunk.skipped_archived),
+        (&mut total.would_refuse, chunk.would_refuse),
+        (&mut total.continued_workflows, chunk.continued_workflows),
         (&mut total.uncompensated_workflows, chunk.uncompensated_workflows),
     ] {
         if let Some(count) = count {

@@ -4,10 +4,11 @@
 mod action;
 pub mod failed_workflows;
 mod operation;
+mod prompt;
 pub mod report;
 pub mod sparing;
 
 pub use self::{
-    action::{JobAction, RequiredSelector, apply, apply_individually, count_matching},
+    action::{JobAction, RequiredSelector, add_counts, apply, apply_individually, count_matching},
     operation::Operation,
 };

@@ -43,6 +43,8 @@ pub struct OperationResult {
     pub changed: Option<bool>,
     /// The other jobs that a cancel also ended.
     pub dependents: Vec<JobId>,
+    /// The job as which a deleted job's workflow goes on.
+    pub latest_continuation: Option<JobId>,
 }
 
 impl Operation {

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use raftq_api::{
     ErrorBody, JobId, JobState, JobStatus,
-    endpoints::JobListQuery,
+    endpoints::{JobListQuery, SkippedJobs},
     full::{BulkAnswer, BulkResult, Field, JobRecord},
 };
 use raftq_types::job::{LeasePhase, Status};
@@ -20,7 +20,7 @@ use crate::{
     error::CliError,
     output::{format::pluralize, summary::bulk_summary, vocabulary::state_label},
     parse::{selector::SelectorArgs, units::IdRange},
-    requests::{job_json::JobJson, legacy, pagination::PAGE_MAX, resolve_selector, states},
+    requests::{job_json::JobJson, legacy, pagination::PAGE_MAX, resolve_selector, skipped_jobs, states},
 };
 
 /// Prints the new status of one job, and returns its result for `--json`.
@@ -36,6 +36,11 @@ pub fn report_result(
         context.output.note(&format!(
             "job {id} has already finished ({}) and was not changed",
             state_label(states::of_status(status))
+        ));
+    }
+    if let Some(latest) = response.latest_continuation {
+        context.output.note(&format!(
+            "the workflow of job {id} goes on as job {latest}; to stop it, run `raftq cancel {latest}`"
         ));
     }
     if matches!(action.operation, Operation::Kick) && response.status() == Some(&JobStatus::Success) {
@@ -58,7 +63,9 @@ pub fn report_result(
     let (status, state) = match (&action.operation, response.status()) {
         (Operation::Delete, _) => ("deleted", "deleted"),
         (_, None) => ("changed", "changed"),
-        (Operation::Cancel(_), Some(status)) if is_running_workflow(response) => (status.name(), "being canceled"),
+        (Operation::Cancel(_), Some(status)) if is_running_workflow(&action.operation, response) => {
+            (status.name(), "being canceled")
+        }
         (operation, Some(status)) => {
             (status.name(), state_after(operation, status, response.details.as_ref().and_then(states::of_job)))
         }
@@ -83,7 +90,7 @@ pub fn report_result(
 fn describe_pending_stop(id: u64, operation: &Operation, response: &OperationResult) -> Option<String> {
     let recall_outcome = state_after_recall(operation, response.status()?);
     let is_cancel = matches!(operation, Operation::Cancel(_));
-    let is_workflow = is_cancel && is_running_workflow(response);
+    let is_workflow = is_running_workflow(operation, response);
 
     if is_compensating(operation, response.status()) {
         return Some(format!(
@@ -108,10 +115,12 @@ fn describe_pending_stop(id: u64, operation: &Operation, response: &OperationRes
     })
 }
 
-fn is_running_workflow(response: &OperationResult) -> bool {
-    let Some(job) = &response.details else { return false };
+/// Returns whether a cancel has left a workflow to finish its steps. A continuation may not have recorded any yet.
+fn is_running_workflow(operation: &Operation, response: &OperationResult) -> bool {
+    let (Operation::Cancel(request), Some(job)) = (operation, &response.details) else { return false };
     let is_prefetched = job.known_lease_phase() == Some(LeasePhase::Prefetched);
-    response.status() == Some(&JobStatus::Running) && job.step_count > 0 && !is_prefetched
+    let is_workflow = job.step_count > 0 || !(request.after_op || request.kill);
+    response.status() == Some(&JobStatus::Running) && is_workflow && !is_prefetched
 }
 
 /// Returns whether a cancel has left a job waiting, or a kill has left it running. That happens only to a workflow that
@@ -225,20 +234,11 @@ pub fn print_counts(
         true => note_dependents_at_risk(context, &total.dependents),
         false => note_canceled_dependents(context, &total.dependents),
     }
-    if let Some(skipped @ 1..) = total.skipped_on_hold {
-        let jobs = pluralize(skipped, "job");
-        context.output.note(&format!("skipped {jobs} on hold; to lift a hold, use `raftq unhold`"));
+
+    for note in skipped_jobs::describe(SkippedJobs::of_bulk(total), action.prompt) {
+        context.output.note(&note);
     }
-    if let Some(skipped) = total.skipped_children {
-        let jobs = pluralize(skipped, "child job");
-        context.output.note(&format!(
-            "skipped {jobs} whose failure a parent has received; retry the parent, or retry a child by its ID"
-        ));
-    }
-    if let Some(skipped) = total.skipped_archived {
-        let jobs = pluralize(skipped, "archived job");
-        context.output.note(&format!("skipped {jobs}; to include them, add --archived"));
-    }
+    note_continued_workflows(context, total.continued_workflows);
     note_started_workflows(context, total);
     note_uncompensated(context, if target.dry_run { "would stop" } else { "stops" }, total.uncompensated_workflows);
     note_impossible_restarts(context, &action.operation, total);
@@ -266,6 +266,16 @@ pub fn note_started_workflows(context: &CliContext, forecast: &BulkAnswer) {
         context.output.note(&format!(
             "this would delete {workflows} without running any compensation; `raftq cancel` runs it, but only for a \
              workflow that compensates on cancellation and has not failed"
+        ));
+    }
+}
+
+/// A deletion removes only the jobs that it selects, and never their continuations.
+pub fn note_continued_workflows(context: &CliContext, count: Option<u64>) {
+    if let Some(count @ 1..) = count {
+        let workflows = pluralize(count, "workflow");
+        context.output.note(&format!(
+            "this leaves {workflows} going on as newer jobs; to stop one, pass the ID of its first job to `raftq cancel`"
         ));
     }
 }
@@ -367,15 +377,6 @@ async fn running_children(
     }
     let orphans = children.iter().filter(|child| child.parent.is_some_and(|parent| canceled.contains(&parent.0)));
     Ok(orphans.map(|child| child.id.0).collect())
-}
-
-/// Explains that a retry matched nothing because the group's failed jobs are archived.
-pub async fn note_archived_failures(context: &CliContext, selection: &SelectorArgs) {
-    if resolve_selector::has_archived_failure(context, selection).await {
-        context.output.note(
-            "archived jobs in this group have failed; find them with `raftq list --archived`, and retry them by ID",
-        );
-    }
 }
 
 #[cfg(test)]

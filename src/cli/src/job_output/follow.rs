@@ -50,7 +50,9 @@ pub async fn follow_filtered(context: &CliContext, mut id: u64, selection: &Outp
     loop {
         let job = follow_until_settled(context, id, selection).await?;
         // Any successor continues the job's stream, because it answers the signals that the job left unread.
-        let Some(successor) = job.successor else { return report_outcome(context, &job) };
+        let Some(successor) = waiting::next_to_print(context, &job).await? else {
+            return report_outcome(context, &job);
+        };
         waiting::note_continuation(context, id, successor);
         id = successor.0;
     }

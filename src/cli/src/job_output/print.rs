@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use futures::future::join_all;
-use raftq_api::full::Field;
+use raftq_api::{endpoints::SelectPurpose, full::Field};
 use raftq_types::job::is_command;
 
 use super::{
@@ -37,10 +37,11 @@ const READ_AHEAD_BYTES: u64 = 64 << 10;
 pub async fn print_selection(
     context: &CliContext,
     jobs: &SelectorArgs,
+    purpose: SelectPurpose,
     selection: &OutputFilter,
     head: Option<u64>,
 ) -> CliResult {
-    let ids = resolve_selector::resolve_for_printing(context, jobs).await?;
+    let ids = resolve_selector::resolve_for_printing(context, jobs, purpose).await?;
     // The JSON object stays compatible with the first release.
     if context.output.is_json() && selection.is_everything() && head.is_none() && !ids.is_empty() {
         return excerpt::print_all(context, &ids).await;
@@ -77,8 +78,13 @@ async fn read_qualifiers(context: &CliContext, ids: &[u64]) -> HashMap<u64, Stri
 }
 
 /// Streams the output of one job, or prints the output of several jobs as they finish.
-pub async fn follow_selection(context: &CliContext, jobs: &SelectorArgs, selection: &OutputFilter) -> CliResult {
-    match *resolve_selector::resolve_for_printing(context, jobs).await? {
+pub async fn follow_selection(
+    context: &CliContext,
+    jobs: &SelectorArgs,
+    purpose: SelectPurpose,
+    selection: &OutputFilter,
+) -> CliResult {
+    match *resolve_selector::resolve_for_printing(context, jobs, purpose).await? {
         [] => Ok(ExitKind::Ok),
         [id] => follow_filtered(context, id, selection).await,
         ref ids => follow_many(context, ids, selection).await,

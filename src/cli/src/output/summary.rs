@@ -12,12 +12,14 @@ pub fn bulk_summary(verb: &str, counts: &BulkAnswer, is_dry_run: bool) -> String
     let (infinitive, past) = conjugate(verb);
     // In a dry run, an older node only counts the matches.
     let would_change = counts.would_change.unwrap_or(counts.matched);
-    let unchanged = if is_dry_run { counts.matched.saturating_sub(would_change) } else { counts.unchanged };
+    let refused = if is_dry_run { counts.would_refuse.unwrap_or(0) } else { counts.refused };
+    let unchanged = if is_dry_run { counts.matched.saturating_sub(would_change + refused) } else { counts.unchanged };
+
     let action = match is_dry_run {
         true => format!("Would {infinitive} {}", pluralize(would_change, "job")),
         false => format!("{past} {}", pluralize(counts.changed, "job")),
     };
-    let others = [(unchanged, "unchanged"), (counts.refused, "rejected")];
+    let others = [(unchanged, "unchanged"), (refused, "rejected")];
     let others: Vec<String> =
         others.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect();
     if others.is_empty() { format!("{action}.") } else { format!("{action} ({}).", others.join(", ")) }

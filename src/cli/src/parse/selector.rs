@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use raftq_api::{JobState, JobStatus, endpoints::JobListQuery, statuses_meant};
 use raftq_types::job::Status;
 
-use super::units::IdRange;
+use super::units::{self, IdRange};
 
 /// The help heading. Each flag sets the heading individually, because a struct-level heading would also apply to the
 /// command's own flags that follow.
@@ -55,12 +55,31 @@ pub struct SelectorArgs {
     /// the syntax
     #[arg(help_heading = HELP_HEADING, long, value_name = "EXPRESSION")]
     pub filter: Option<String>,
+    /// Select unfinished jobs and jobs that finished since this time, including archived jobs. Accepts values such as
+    /// today, yesterday, 06:10, 2h or 2026-12-24 [default: no limit]
+    #[arg(help_heading = HELP_HEADING, long, value_name = "TIME", value_parser = units::parse_since)]
+    pub since: Option<u64>,
+    /// Select jobs submitted up to this time. Accepts the same values as --since [default: no limit]
+    #[arg(help_heading = HELP_HEADING, long, value_name = "TIME", value_parser = units::parse_until)]
+    pub until: Option<u64>,
+    /// Include archived jobs
+    #[arg(help_heading = HELP_HEADING, long)]
+    pub archived: bool,
+    #[arg(skip)]
+    pub period: Period,
     /// Only for commands that read jobs.
     #[arg(skip)]
     pub members: Option<Members>,
-    /// Set by the commands that have `--archived`.
-    #[arg(skip)]
-    pub archived: bool,
+}
+
+/// What must lie between `--since` and `--until`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Period {
+    /// Any part of the job's life.
+    #[default]
+    Lifetime,
+    /// The job's failure, as released for `retry`.
+    Failure,
 }
 
 /// The members that `--group` selects.
@@ -86,8 +105,10 @@ impl Members {
 
 impl SelectorArgs {
     /// The flags that select jobs by their properties.
-    pub const PROPERTIES: [&str; 11] =
-        ["state", "status", "queue", "group", "name", "index", "tenant", "search", "worker", "unique", "filter"];
+    pub const PROPERTIES: [&str; 13] = [
+        "state", "status", "queue", "group", "name", "index", "tenant", "search", "worker", "unique", "filter",
+        "since", "until",
+    ];
 
     /// Returns the IDs without duplicates.
     pub fn ids(&self) -> Vec<u64> {
@@ -124,11 +145,12 @@ impl SelectorArgs {
             true => vec![format!("--{name}={value}")],
             false => vec![format!("--{name}"), value],
         });
-        self.ids.iter().map(IdRange::to_string).chain(flags).collect()
+        let archived = self.archived.then(|| "--archived".to_owned());
+        self.ids.iter().map(IdRange::to_string).chain(flags).chain(archived).collect()
     }
 
     /// Returns the name and value of each property flag that is set.
-    fn flags(&self) -> impl Iterator<Item = (&'static str, String)> {
+    pub fn flags(&self) -> impl Iterator<Item = (&'static str, String)> {
         let Self {
             status,
             queue,
@@ -140,12 +162,31 @@ impl SelectorArgs {
             worker,
             unique,
             filter,
+            since,
+            until,
             state: _,
             ids: _,
             members: _,
             archived: _,
+            period: _,
         } = self.clone();
-        let values = [self.state_names(), status, queue, group, name, index, tenant, search, worker, unique, filter];
+
+        let [since, until] = [since, until].map(|time| time.map(|at| at.to_string()));
+        let values = [
+            self.state_names(),
+            status,
+            queue,
+            group,
+            name,
+            index,
+            tenant,
+            search,
+            worker,
+            unique,
+            filter,
+            since,
+            until,
+        ];
         Self::PROPERTIES.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?)))
     }
 
@@ -170,12 +211,16 @@ impl SelectorArgs {
             ids: _,
             members: _,
             archived: _,
-        } = self.clone().with_api_statuses();
+            since: _,
+            until: _,
+            period: _,
+        } = self.clone().with_api_statuses().with_period_as_filter();
+
         JobListQuery {
             state: self.state_names(),
             members: self.members.map(|members| members.name().to_owned()),
             // Older nodes omit the archived members of a batch by default.
-            archived: (self.archived || self.members == Some(Members::Batch)).then_some(true),
+            archived: (self.includes_archived() || self.members == Some(Members::Batch)).then_some(true),
             status,
             queue,
             group,
@@ -188,6 +233,11 @@ impl SelectorArgs {
             filter,
             ..JobListQuery::default()
         }
+    }
+
+    /// A period can reach further back than the jobs that are not archived.
+    pub fn includes_archived(&self) -> bool {
+        self.archived || (self.since.is_some() && self.period == Period::Lifetime)
     }
 
     /// Returns this selection with other statuses.
@@ -206,6 +256,21 @@ impl SelectorArgs {
             words.iter().map(|&word| if is_on_hold(word) { Status::Buried.name() } else { word }).collect();
         let status = Some(statuses.join(","));
         Self { status, ..self }.and_filter((!includes_failed).then(|| "not (suspended = failed)".to_owned()))
+    }
+
+    fn with_period_as_filter(self) -> Self {
+        let (since, until) = match self.period {
+            Period::Lifetime => (
+                self.since.map(|at| format!("not (ended_at < {at} or status = buried and changed_at < {at})")),
+                self.until.map(|at| format!("received_at < {at}")),
+            ),
+            Period::Failure => {
+                (self.since.map(|at| format!("ended_at >= {at}")), self.until.map(|at| format!("ended_at < {at}")))
+            }
+        };
+
+        // Without a period, the filter stays as typed, so that the positions in a syntax error match.
+        if since.is_none() && until.is_none() { self } else { self.and_filter(since.into_iter().chain(until)) }
     }
 
     /// Narrows the selection to the jobs that also match all of `conditions`.

@@ -212,7 +212,7 @@ fn parse_unix_seconds(text: &str) -> Option<u64> {
 }
 
 /// Returns the current time in the local time zone.
-fn reference_time() -> ReferenceTime {
+pub fn reference_time() -> ReferenceTime {
     ReferenceTime::in_system_zone(WallMs(Clock::system().wall_ms()))
 }
 

@@ -25,6 +25,11 @@ impl JobJson {
         states::of_job(self)
     }
 
+    /// Returns the job that does this job's work by now, if it has continued. An older node knows only the next job.
+    pub fn continuation(&self) -> Option<raftq_api::JobId> {
+        self.latest_continuation.or(self.continued_as)
+    }
+
     /// Returns an op's history with the number of each run. For older nodes, the oldest retained run is the first.
     pub fn runs<'a>(&'a self, op: &'a OpRecord) -> impl Iterator<Item = (u32, &'a AttemptRecord)> {
         op.history.iter().scan(0, |number, record| {

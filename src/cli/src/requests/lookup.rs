@@ -121,10 +121,15 @@ async fn describe_absence(context: &CliContext, kind: NameKind, name: &str) -> R
 
 /// Returns whether the token can read a job with this queue or group, or `None` if one request cannot tell.
 async fn has_jobs(context: &CliContext, kind: NameKind, name: &str) -> Result<Option<bool>, CliError> {
-    let first = JobListQuery { fields: Some(Field::join(&[Field::Id])), limit: Some(1), ..JobListQuery::default() };
+    let first = JobListQuery {
+        fields: Some(Field::join(&[Field::Id])),
+        limit: Some(1),
+        archived: Some(true),
+        ..JobListQuery::default()
+    };
     let query = match kind {
         NameKind::Queue => JobListQuery { queue: Some(name.to_owned()), ..first },
-        NameKind::Group => JobListQuery { group: Some(name.to_owned()), archived: Some(true), ..first },
+        NameKind::Group => JobListQuery { group: Some(name.to_owned()), ..first },
         NameKind::Limit | NameKind::Schedule => return Ok(None),
     };
 

@@ -17,6 +17,7 @@ pub mod node_statuses;
 pub mod output_reader;
 pub mod pagination;
 pub mod resolve_selector;
+pub mod skipped_jobs;
 pub mod states;
 pub mod token_expiry;
 pub mod token_source;

@@ -1,18 +1,16 @@
 //! Resolves a selection to job IDs, for commands that then query each job.
 
+use std::collections::BTreeSet;
+
 use futures::TryStreamExt;
 use raftq_api::{
     JobStatus,
-    endpoints::JobListQuery,
+    endpoints::{JobListQuery, SelectJobs, SelectPurpose, SelectQuery, SkippedJobs},
     full::{Field, JobRecord},
 };
 
-use super::pagination::PAGE_MAX;
-use crate::{
-    context::CliContext,
-    error::CliError,
-    parse::selector::{Members, SelectorArgs},
-};
+use super::{legacy, pagination::PAGE_MAX, skipped_jobs};
+use crate::{context::CliContext, error::CliError, parse::selector::SelectorArgs};
 
 /// Reads `fields` of the selected jobs.
 pub async fn read_jobs(
@@ -42,44 +40,90 @@ pub async fn resolve_live_ids(context: &CliContext, selection: &SelectorArgs) ->
     resolve_ids(context, &selection.with_statuses(&JobStatus::LIVE)).await
 }
 
-/// Returns the jobs that a command prints: the IDs as they were typed, or all jobs that match the properties.
-pub async fn resolve_for_printing(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<u64>, CliError> {
+/// Returns the jobs that a command covers: the IDs as they were typed, or what the cluster selects for the command.
+pub async fn resolve_for(
+    context: &CliContext,
+    selection: &SelectorArgs,
+    purpose: SelectPurpose,
+) -> Result<Vec<u64>, CliError> {
     if !selection.is_by_property() {
         return Ok(selection.ids.iter().flat_map(|ids| ids.iter()).collect());
     }
-    let mut ids = resolve_ids(context, selection).await?;
-
-    // Archiving hides earlier batches, but never a part of the current one.
-    if selection.members == Some(Members::Current) && selection.group.is_some() && selection.ids.is_empty() {
-        ids.extend(resolve_ids(context, &SelectorArgs { members: Some(Members::Batch), ..selection.clone() }).await?);
-        ids.sort_unstable();
-        ids.dedup();
+    match select_in_cluster(context, selection, purpose).await? {
+        Some(ids) => Ok(ids),
+        None => resolve_by_listing(context, selection, purpose).await,
     }
+}
 
-    if ids.is_empty() {
+/// Like [`resolve_for`], but says so if no job matches.
+pub async fn resolve_for_printing(
+    context: &CliContext,
+    selection: &SelectorArgs,
+    purpose: SelectPurpose,
+) -> Result<Vec<u64>, CliError> {
+    let ids = Box::pin(resolve_for(context, selection, purpose)).await?;
+    if ids.is_empty() && selection.is_by_property() {
         context.output.note("no job matches the selection");
     }
     Ok(ids)
 }
 
-/// Returns the number of jobs on the first page and whether that page is the last.
-pub async fn count_first_page(context: &CliContext, selection: &SelectorArgs) -> Result<(u64, bool), CliError> {
-    let query = JobListQuery { fields: Some(Field::join(&[Field::Id])), limit: Some(PAGE_MAX), ..selection.query() };
-    let page = context.read_job_page::<JobRecord>(&query).await?;
-    Ok((page.jobs.len() as u64, page.next.is_none()))
+/// Returns the sorted jobs that the cluster selects, and reports those that it skips. Returns `None` if the selection
+/// has IDs, which the cluster need not select, or if the node is too old.
+pub async fn select_in_cluster(
+    context: &CliContext,
+    selection: &SelectorArgs,
+    purpose: SelectPurpose,
+) -> Result<Option<Vec<u64>>, CliError> {
+    if !selection.ids.is_empty() {
+        return Ok(None);
+    }
+    let JobListQuery {
+        state, status, queue, group, name, tenant, index, worker, unique, words, filter, archived, ..
+    } = selection.properties();
+    let mut query = SelectQuery {
+        purpose,
+        state,
+        status,
+        queue,
+        group,
+        name,
+        tenant,
+        index,
+        worker,
+        unique,
+        words,
+        filter,
+        archived,
+        after: None,
+    };
+
+    let mut ids = BTreeSet::new();
+    let mut skipped = SkippedJobs::default();
+    loop {
+        let page = match context.request(SelectJobs).query(&query).send().await {
+            Err(failure) if legacy::is_missing_route(&failure) => return Ok(None),
+            page => page?,
+        };
+        ids.extend(page.ids.iter().map(|id| id.0));
+        skipped.add(page.skipped);
+
+        query.after = page.next;
+        if query.after.is_none() {
+            break;
+        }
+    }
+
+    let verb = if purpose == SelectPurpose::Rerun { "rerun" } else { "check" };
+    skipped_jobs::describe(skipped, verb).iter().for_each(|note| context.output.note(note));
+    Ok(Some(ids.into_iter().collect()))
 }
 
-/// Returns whether an archived job in the selected group failed. Returns false for other selections, which could
-/// require a scan of the entire archive.
-pub async fn has_archived_failure(context: &CliContext, selection: &SelectorArgs) -> bool {
-    if selection.group.is_none() {
-        return false;
-    }
-    let query = JobListQuery {
-        archived: Some(true),
-        fields: Some(Field::join(&[Field::Archived])),
-        limit: Some(1),
-        ..selection.with_statuses(&[JobStatus::Error]).query()
-    };
-    context.read_job_page::<JobRecord>(&query).await.is_ok_and(|page| page.jobs.iter().any(|job| job.archived))
+/// Resolves a selection for which [`select_in_cluster`] has no answer.
+pub async fn resolve_by_listing(
+    context: &CliContext,
+    selection: &SelectorArgs,
+    purpose: SelectPurpose,
+) -> Result<Vec<u64>, CliError> {
+    resolve_ids(context, &legacy::selection::with_defaults(context, selection, purpose).await?).await
 }

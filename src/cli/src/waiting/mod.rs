@@ -185,9 +185,12 @@ async fn until_all_settled(
                 };
                 awaited.mark_settled(*id);
 
-                if let Some(continuation) = settled.as_ref().ok().and_then(|job| job.continued_as) {
+                if let Ok(job) = &settled
+                    && let Some(mut continuation) = job.continuation()
+                {
                     if let Some(print_output) = printer.filter(|_| !context.output.is_json()) {
                         print_output(*id).await?;
+                        continuation = next_to_print(context, job).await?.unwrap_or(continuation);
                     }
                     progress.suspend(|| note_continuation(context, *id, continuation));
                     awaited.add(continuation.0);
@@ -275,10 +278,24 @@ fn report_outcome(context: &CliContext, id: u64, settled: Result<JobJson, CliErr
 pub async fn wait_until_settled(context: &CliContext, mut id: u64) -> Result<JobJson, CliError> {
     loop {
         let job = poll_until_settled(context, id).await?;
-        let Some(continuation) = job.continued_as else { return Ok(job) };
+        let Some(continuation) = job.continuation() else { return Ok(job) };
         note_continuation(context, id, continuation);
         id = continuation.0;
     }
+}
+
+/// Returns the job whose output follows that of `job`. Retention can have deleted the middle of a chain.
+pub async fn next_to_print(context: &CliContext, job: &JobJson) -> Result<Option<JobId>, CliError> {
+    let next = job.successor.or(job.continued_as);
+    let Some((next, latest)) = next.zip(job.latest_continuation).filter(|(next, latest)| next != latest) else {
+        return Ok(next);
+    };
+
+    if fetch_jobs(context, &[next.0], &[Field::Id]).await?.is_empty() {
+        context.output.note(&format!("job {next} was deleted, so the output before job {latest} is incomplete"));
+        return Ok(Some(latest));
+    }
+    Ok(Some(next))
 }
 
 /// Explains why later lines have another ID.

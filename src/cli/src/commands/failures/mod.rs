@@ -20,19 +20,22 @@ use crate::{
     },
 };
 
+const SINCE_HELP: &str =
+    "Show only jobs that failed since this time, such as today, yesterday, 06:10, 2h or 2026-12-24 [default: no limit]";
+const UNTIL_HELP: &str =
+    "Show only jobs that failed up to this time. Accepts the same values as --since [default: no limit]";
+
 #[derive(Debug, clap::Args)]
+#[command(
+    mut_arg("since", |flag| flag.help(SINCE_HELP)),
+    mut_arg("until", |flag| flag.help(UNTIL_HELP))
+)]
 pub struct FailuresArgs {
     #[command(flatten)]
     select: SelectorArgs,
     /// Include jobs that are waiting for an automatic retry. A terminal includes them by default
     #[arg(long)]
     retrying: bool,
-    /// Show only jobs that failed since this time, such as today, yesterday, 06:10, 2h or 2026-12-24 [default: no limit]
-    #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_since)]
-    since: Option<u64>,
-    /// Show only jobs that failed up to this time. Accepts the same values as --since [default: no limit]
-    #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_until)]
-    until: Option<u64>,
     /// Show each cause in full, with the command that retries its jobs. Applies only on a terminal
     #[arg(long, short)]
     verbose: bool,
@@ -43,10 +46,10 @@ pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
 
     let asks_for_retrying = args.retrying || args.select.state.contains(&JobState::Retrying);
     let query = FailuresQuery {
-        since: args.since.map(|at| at.to_string()),
-        until: args.until.map(|at| at.to_string()),
+        since: args.select.since.map(|at| at.to_string()),
+        until: args.select.until.map(|at| at.to_string()),
         retrying: asks_for_retrying.then_some(true),
-        ..query::for_selection(&args.select)
+        ..query::for_selection(&without_period(&args.select))
     };
     let response = fetch_groups(context, &query).await?;
     if context.output.is_json() {
@@ -59,6 +62,7 @@ pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
             piped_row(group).into_iter().chain(state).collect()
         };
         context.output.rows(&[], &response.groups.iter().map(row).collect::<Vec<_>>())?;
+        note_variants(context, &response.groups);
     }
     if let Some(omitted) = response.omitted_groups {
         let listed = response.groups.len() as u64;
@@ -85,6 +89,11 @@ pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
     Ok(ExitKind::Ok)
 }
 
+/// The report has its own parameters for the time of a failure.
+fn without_period(selection: &SelectorArgs) -> SelectorArgs {
+    SelectorArgs { since: None, until: None, ..selection.clone() }
+}
+
 async fn print_for_terminal(
     context: &CliContext,
     groups: &[FailureGroupView],
@@ -92,8 +101,8 @@ async fn print_for_terminal(
 ) -> Result<(), CliError> {
     let output = &context.output;
     let Some(first) = groups.first() else {
-        let is_selection = args.select.is_by_property() || !args.select.ids.is_empty();
-        return Ok(output.line(match (is_selection, args.since.or(args.until)) {
+        let is_selection = without_period(&args.select).is_by_property() || !args.select.ids.is_empty();
+        return Ok(output.line(match (is_selection, args.select.since.or(args.select.until)) {
             (true, _) => "No failed jobs match.",
             (false, Some(_)) => "No jobs failed in this period.",
             (false, None) => "No failed jobs.",
@@ -115,6 +124,14 @@ async fn print_for_terminal(
         output.line(&format!("List every index with `{}`.", failure_groups::list_command(groups, &args.select)))?;
     }
     Ok(())
+}
+
+/// A piped row has only its example's error, which must not pass for the error of all its jobs.
+fn note_variants(context: &CliContext, groups: &[FailureGroupView]) {
+    for group in groups.iter().filter(|group| !group.variants.is_empty()) {
+        let variants = failure_groups::describe_variants(group).join("; ");
+        context.output.note(&format!("the errors in the group of job {} vary: {variants}", group.example));
+    }
 }
 
 /// Returns the count, the blocked jobs, the reason, exit code and signal, an example, the last time, and the error.

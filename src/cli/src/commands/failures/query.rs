@@ -30,6 +30,7 @@ pub fn for_selection(selection: &SelectorArgs) -> FailuresQuery {
         name,
         tenant,
         words: query.words,
+        archived: query.archived,
         index: query.index,
         filter,
         ..FailuresQuery::default()

@@ -2,7 +2,7 @@
 
 use raftq_api::{
     JobId, JobState, JobStatus, WaitCause,
-    endpoints::WhyJob,
+    endpoints::{SelectPurpose, WhyJob},
     full::{Field, WhyResponse},
 };
 
@@ -33,11 +33,9 @@ pub struct WhyArgs {
 pub async fn why(context: &CliContext, args: WhyArgs) -> CliResult {
     lookup::check_selection(context, &args.select).await?;
 
-    let selection = match args.select.restricts_state() || !args.select.ids.is_empty() {
-        true => args.select,
-        false => args.select.with_statuses(&JobStatus::LIVE),
-    };
-    let ids = resolve_selector::resolve_for_printing(context, &selection).await?;
+    let selection = args.select;
+    let ids = resolve_selector::resolve_for_printing(context, &selection, SelectPurpose::Wait).await?;
+
     // The format of piped lines must not depend on how many jobs match.
     if let ([id], false) = (&ids[..], selection.is_by_property()) {
         return explain(context, *id, "").await.map(|()| ExitKind::Ok);

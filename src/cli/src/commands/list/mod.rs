@@ -23,10 +23,7 @@ use self::{
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    parse::{
-        selector::{Members, SelectorArgs},
-        units,
-    },
+    parse::selector::{Members, SelectorArgs},
     requests::{batches, lookup, pagination::PAGE_MAX},
 };
 
@@ -66,20 +63,10 @@ pub struct ListArgs {
     /// [default: aligned columns on a terminal, and tab-separated lines in a pipe]
     #[arg(help_heading = "Output", long, value_name = "FORMAT", value_enum)]
     format: Option<ExportFormat>,
-    /// Include archived jobs
-    #[arg(help_heading = "Job selection", long)]
-    archived: bool,
     /// With --group, include the jobs that a rerun or a corrected row has replaced. An export then also includes
     /// earlier batches
     #[arg(help_heading = "Job selection", long, requires = "group")]
     history: bool,
-    /// Show unfinished jobs and jobs that finished since this time, including archived jobs. Accepts values such as
-    /// today, yesterday, 06:10, 2h or 2026-12-24 [default: no limit]
-    #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_since)]
-    since: Option<u64>,
-    /// Show only jobs submitted up to this time. Accepts the same values as --since [default: no limit]
-    #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_until)]
-    until: Option<u64>,
     /// Show only jobs that are waiting, scheduled or retrying
     #[arg(
         help_heading = "Job selection",
@@ -205,7 +192,7 @@ async fn print_newest(context: &CliContext, args: &ListArgs, query: JobListQuery
 
 /// Prints a hint on a terminal if the result is empty but archived jobs match.
 async fn hint_archived_matches(context: &CliContext, args: &ListArgs) {
-    let excludes_archived = !args.archived && args.since.is_none() && args.has_default_order();
+    let excludes_archived = !args.select.includes_archived() && args.has_default_order();
     if !excludes_archived || !context.output.is_terminal() {
         return;
     }
@@ -325,15 +312,8 @@ impl ListArgs {
 
     /// Builds the query without the IDs, which may not fit in one request.
     fn query(&self) -> JobListQuery {
-        let since = self.since.map(|at| format!("not (ended_at < {at} or status = buried and changed_at < {at})"));
-        let until = self.until.map(|at| format!("received_at < {at}"));
-        let mut selection =
+        let selection =
             self.flag_statuses().map_or_else(|| self.select.clone(), |statuses| self.select.with_statuses(statuses));
-        // Without a time range, the filter stays as typed, so that the positions in a syntax error match.
-        if since.is_some() || until.is_some() {
-            selection = selection.and_filter(since.into_iter().chain(until));
-        }
-        selection.archived = self.archived || self.since.is_some();
         JobListQuery {
             unclaimed: self.unclaimed.then_some(true),
             order: self.by_priority.then(|| "priority".to_owned()),

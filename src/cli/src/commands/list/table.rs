@@ -195,7 +195,7 @@ fn standard_columns(jobs: &[JobJson], render_context: RenderContext) -> Vec<Colu
     let is_sweep = params.as_ref().is_some_and(|params| params.cells.iter().all(|cell| !cell.text.is_empty()));
     let columns = [
         Some(Column::new("ID", ColumnWidth::Content, jobs, |job| job.id().to_string().into())),
-        Some(Column::new("STATE", ColumnWidth::Content, jobs, |job| state_cell(job.state()))),
+        Some(Column::new("STATE", ColumnWidth::Content, jobs, job_state_cell)),
         Column::new("NAME", ColumnWidth::Capped, jobs, |job| text(name(job, render_context.capped_width())))
             .if_nonempty(),
         (is_wide || !is_sweep)
@@ -215,7 +215,7 @@ fn standard_columns(jobs: &[JobJson], render_context: RenderContext) -> Vec<Colu
 fn requested_column(field: &str, jobs: &[JobJson]) -> Column {
     let (_, key) = columns::split_key(field);
     let cell = |job: &JobJson| match field {
-        "state" | "status" => state_cell(job.state()),
+        "state" | "status" => job_state_cell(job),
         columns::PARAMS => job_text::params(job).unwrap_or_else(|| "-".to_owned()).into(),
         "held_by" | "wait_reasons" if !job.wait_reasons.is_empty() => job.wait_messages().join("; ").into(),
         "resources" => humanize::named_resources(&job.raw[field]).join(", ").into(),
@@ -278,6 +278,11 @@ fn memory(job: &JobRecord) -> Option<String> {
         (None, Some(maximum)) if job.status.is_executing() => Some(format!("up to {maximum}")),
         (peak, _) => peak,
     }
+}
+
+/// A workflow that has continued may still be running, or may have failed since.
+fn job_state_cell(job: &JobJson) -> Cell {
+    if job.continued_as.is_some() { Cell::new("continued", Style::Plain) } else { state_cell(job.state()) }
 }
 
 /// Returns when the job entered its state, or when a delayed job is due.

@@ -1,8 +1,10 @@
 //! `raftq edit`: changes fields of the selected jobs.
 
+use std::collections::BTreeMap;
+
 use clap::{Arg, builder::Resettable};
 use raftq_api::{
-    ApiFeature, JobStatus,
+    ApiFeature, JobId, JobStatus,
     endpoints::EditRequest,
     full::{BulkAnswer, Field},
 };
@@ -12,11 +14,17 @@ use super::row_patch::{RowPatch, set_field};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    job_changes::{JobAction, Operation, RequiredSelector, apply, apply_individually, report},
+    job_changes::{
+        JobAction, Operation, RequiredSelector, add_counts, apply, apply_individually, count_matching, report,
+    },
+    output::{format::truncate_to_width, job_text},
     parse::{field_assignment, selector::SelectorArgs, units::IdRange},
     requests::{legacy, lookup, resolve_selector},
     spec_args::JobArgs,
 };
+
+/// How much of each value a prompt shows.
+const VALUE_WIDTH_MAX: usize = 40;
 
 #[derive(Debug, clap::Args)]
 #[command(mut_args = adapt_flag)]
@@ -66,12 +74,26 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     args.job.warnings().iter().for_each(|remark| context.output.note(remark));
     let requests = args.job.row_requests();
     let assigned = args.set.iter().map(|(path, _)| path.clone()).collect();
-    let (target, patch) = args.into_parts()?;
+    let selection = &args.select.selection;
+    if selection.tenant.is_some() && selection.property_count() > 1 {
+        context
+            .output
+            .note("--tenant sets the tenant of every selected job; to select by tenant, use --filter 'tenant = NAME'");
+    }
+
+    let (mut target, mut patch) = args.into_parts()?;
     lookup::check_selection(context, &target.selection).await?;
+
+    // Only the bulk route has a dry run, and there a condition on the version is a filter.
+    if let Some(version) = target.dry_run.then(|| patch.remove("version")).flatten() {
+        target.selection = target.selection.and_filter([format!("version = {version}")]);
+    }
+
+    let change = describe_patch(&patch);
     let row_patch = RowPatch { fields: patch.clone(), requests, assigned };
     // A version belongs to one job.
     let has_version = patch.contains_key("version");
-    let action = JobAction::new(Operation::Edit(EditRequest(patch)), "edit", "edit --retries 3");
+    let action = JobAction::new(Operation::Edit(EditRequest(patch)), "edit", "edit --retries 3").with_change(change);
     target.check(&action)?;
     if row_patch.may_have_placeholders()
         && let Some(exit) = Box::pin(edit_rows(context, &target, &action, &row_patch)).await?
@@ -120,16 +142,41 @@ async fn edit_rows(
     patch.warnings(&jobs).iter().for_each(|warning| context.output.note(warning));
     let Some(patches) = patch.fill(&jobs).map_err(CliError::usage)? else { return Ok(None) };
     let ids: Vec<u64> = patches.keys().map(|id| id.0).collect();
-    let action = JobAction::new(Operation::EditEach(patches), "edit", "edit --retries 3");
     if target.dry_run || ids.is_empty() {
-        let counts = BulkAnswer::from(raftq_api::BulkAnswer { matched: ids.len() as u64, ..Default::default() });
-        report::print_counts(context, &action, &target, &counts)?;
+        report::print_counts(context, action, &target, &forecast_each(context, patches).await?)?;
         return Ok(Some(ExitKind::Ok));
     }
+
+    let change = describe_patch(&patch.fields);
+    let action = JobAction::new(Operation::EditEach(patches), "edit", "edit --retries 3").with_change(change);
     if !target.confirm(context, &action, ids.len() as u64)? {
         return Ok(Some(ExitKind::Failed));
     }
     apply_individually(context, &ids, &action).await.map(Some)
+}
+
+/// Asks the cluster about each job's own patch.
+async fn forecast_each(context: &CliContext, patches: BTreeMap<JobId, EditRequest>) -> Result<BulkAnswer, CliError> {
+    let mut total = BulkAnswer::default();
+    for (id, patch) in patches {
+        let selection = SelectorArgs { ids: vec![IdRange::single(id.0)], ..SelectorArgs::default() };
+        let target = RequiredSelector { selection, dry_run: true, yes: true };
+        let action = JobAction::new(Operation::Edit(patch), "edit", "edit --retries 3");
+        total = add_counts(total, count_matching(context, &target, &action).await?);
+    }
+    Ok(total)
+}
+
+/// Returns the start of a prompt, such as `set tenant=acme on`.
+fn describe_patch(patch: &Map<String, Value>) -> String {
+    if patch.is_empty() {
+        return "edit".to_owned();
+    }
+    let assignments: Vec<String> = patch
+        .iter()
+        .map(|(field, value)| format!("{field}={}", truncate_to_width(&job_text::plain_text(value), VALUE_WIDTH_MAX)))
+        .collect();
+    format!("set {} on", assignments.join(", "))
 }
 
 /// Adapts a flag that is shared with another command. The defaults of a new job do not apply to an edit.

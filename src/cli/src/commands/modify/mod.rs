@@ -45,9 +45,6 @@ pub struct CancelArgs {
 pub struct DeleteArgs {
     #[command(flatten)]
     select: RequiredSelector,
-    /// Include archived jobs
-    #[arg(help_heading = "Job selection", long)]
-    archived: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -75,8 +72,7 @@ pub async fn kill(context: &CliContext, args: CancelArgs) -> CliResult {
     cancel(context, CancelArgs { kill: !args.after_op, ..args }).await
 }
 
-pub async fn delete(context: &CliContext, mut args: DeleteArgs) -> CliResult {
-    args.select.selection.archived = args.archived;
+pub async fn delete(context: &CliContext, args: DeleteArgs) -> CliResult {
     lookup::check_selection(context, &args.select.selection).await?;
 
     apply(context, &args.select, &JobAction::new(Operation::Delete, "delete", "delete --state canceled")).await

@@ -2,16 +2,18 @@
 //! by selection, which it does if no other job matches.
 
 use raftq_api::{
-    JobId, JobStatus, Release, RetryRequest, WorkflowSummary, endpoints::SummarizeSteps, full::BulkAnswer,
+    JobId, Release, RetryRequest, WorkflowSummary,
+    endpoints::SummarizeSteps,
+    full::{BulkAnswer, Field},
 };
 
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     job_changes::{JobAction, Operation, RequiredSelector, apply, report},
-    output::{format::pluralize, restarts},
+    output::restarts,
     parse::{
-        selector::SelectorArgs,
+        selector::{Period, SelectorArgs},
         units::{self, IdRange},
     },
     requests::{
@@ -19,7 +21,7 @@ use crate::{
             self,
             bulk::{self, KickScope},
         },
-        lookup, resolve_selector,
+        lookup,
     },
 };
 
@@ -29,23 +31,18 @@ pub struct KickArgs {
     select: RequiredSelector,
 }
 
+const SINCE_HELP: &str =
+    "Select jobs that failed at or after this time, such as 2h, 06:10, yesterday or 2026-12-24 [default: no limit]";
+const UNTIL_HELP: &str = "Select jobs that failed before this time, in the same forms as --since [default: no limit]";
+
 #[derive(Debug, clap::Args)]
+#[command(mut_arg("since", |flag| flag.help(SINCE_HELP)), mut_arg("until", |flag| flag.help(UNTIL_HELP)))]
 pub struct RetryArgs {
     #[command(flatten)]
     select: RequiredSelector,
     /// Select failed jobs, like `--state failed`
     #[arg(help_heading = "Job selection", long, conflicts_with_all = ["state", "status"])]
     failed: bool,
-    /// Include archived jobs. With --group, those of the current batch are always included
-    #[arg(help_heading = "Job selection", long)]
-    archived: bool,
-    /// Select jobs that failed at or after this time, such as 2h, 06:10, yesterday or 2026-12-24
-    /// [default: no limit]
-    #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_since)]
-    since: Option<u64>,
-    /// Select jobs that failed before this time, in the same forms as --since [default: no limit]
-    #[arg(help_heading = "Job selection", long, value_name = "TIME", value_parser = units::parse_until)]
-    until: Option<u64>,
     /// Discard this step of each workflow and all later steps, without undoing them, and run them again. Without IDs or a
     /// state, selects only failed jobs [default: continue where the workflow failed]
     #[arg(long, value_name = "STEP", value_parser = units::parse_name)]
@@ -53,30 +50,25 @@ pub struct RetryArgs {
 }
 
 impl RetryArgs {
-    /// Adds the time range to the selection. A time range selects failed jobs unless a state is specified.
+    /// A period refers to the time of a failure, and selects failed jobs unless a state is specified.
     fn into_selector(self) -> RequiredSelector {
-        let Self { mut select, failed, archived, since, until, from: _ } = self;
-        select.selection.archived = archived;
-        if !failed && since.is_none() && until.is_none() {
-            return select;
-        }
-        let bounds =
-            [since.map(|since| format!("ended_at >= {since}")), until.map(|until| format!("ended_at < {until}"))];
-        let mut selection = select.selection.and_filter(bounds.into_iter().flatten());
-        if !selection.restricts_state() {
+        let mut select = self.select;
+        let selection = &mut select.selection;
+        selection.period = Period::Failure;
+
+        let means_failures = self.failed || selection.since.is_some() || selection.until.is_some();
+        if means_failures && !selection.restricts_state() {
             // Every release understands this status, and a retry spares the jobs on hold that it also matches.
             selection.status = Some("failed".to_owned());
         }
-        RequiredSelector { selection, ..select }
+        select
     }
 }
 
 pub async fn kick(context: &CliContext, args: KickArgs) -> CliResult {
     lookup::check_selection(context, &args.select.selection).await?;
 
-    let exit = apply(context, &args.select, &kick_action("retry")).await?;
-    note_finished_failures(context, &args.select.selection).await;
-    Ok(exit)
+    apply(context, &args.select, &kick_action("retry")).await
 }
 
 pub async fn retry(context: &CliContext, args: RetryArgs) -> CliResult {
@@ -95,9 +87,7 @@ pub async fn retry(context: &CliContext, args: RetryArgs) -> CliResult {
         return Ok(exit);
     }
     let action = JobAction::new(Operation::Retry, "retry", "retry --state failed");
-    let exit = apply_or_kick(context, &select, &action, KickScope::NotOnHold).await?;
-    note_finished_failures(context, &select.selection).await;
-    Ok(exit)
+    apply_or_kick(context, &select, &action, KickScope::NotOnHold).await
 }
 
 async fn retry_from(context: &CliContext, select: &RequiredSelector, step: &str) -> CliResult {
@@ -112,15 +102,13 @@ async fn retry_from(context: &CliContext, select: &RequiredSelector, step: &str)
 
     let operation = Operation::RetryFrom(RetryRequest { from_step: Some(step.into()) });
     let action = JobAction::new(operation, "retry", "retry --from STEP --state failed");
-    let exit = match apply(context, select, &action).await {
+    match apply(context, select, &action).await {
         Err(failure) if legacy::rejects_field(&failure, "do.from_step") || bulk::is_unknown_action(&failure) => {
             let action = "use --from with several jobs or with --dry-run";
-            return Err(CliError::usage(legacy::upgrade_message(action, Release(14))));
+            Err(CliError::usage(legacy::upgrade_message(action, Release(14))))
         }
-        outcome => outcome?,
-    };
-    note_finished_failures(context, &select.selection).await;
-    Ok(exit)
+        outcome => outcome,
+    }
 }
 
 fn single_id(selection: &SelectorArgs) -> Option<u64> {
@@ -136,6 +124,13 @@ async fn summarize_single_job(
     selection: &SelectorArgs,
 ) -> Result<Option<(u64, WorkflowSummary)>, CliError> {
     let Some(id) = single_id(selection) else { return Ok(None) };
+
+    // The retry applies to the latest job of a workflow that has continued.
+    let id = match context.read_job(id, &[Field::Id, Field::Status]).await {
+        Ok(job) => job.latest_continuation.map_or(id, |latest| latest.0),
+        Err(failure) if failure.rejection().is_some() => return Ok(None),
+        Err(failure) => return Err(failure),
+    };
     match context.request(SummarizeSteps(JobId(id))).send().await {
         Ok(workflow) => Ok(Some((id, workflow))),
         Err(failure) if failure.rejection().is_some() => Ok(None),
@@ -180,21 +175,6 @@ fn kick_action(prompt: &'static str) -> JobAction {
     JobAction::new(Operation::Kick, prompt, "retry --state failed")
 }
 
-/// Reports the retryable jobs that a selection without a state skipped because they had finished.
-async fn note_finished_failures(context: &CliContext, selection: &SelectorArgs) {
-    if !selection.is_by_property() || !selection.ids.is_empty() || selection.restricts_state() {
-        return;
-    }
-    let finished = selection.with_statuses(&[JobStatus::Error, JobStatus::Canceled]);
-    if let Ok((jobs @ 1.., is_complete)) = resolve_selector::count_first_page(context, &finished).await {
-        context.output.note(&format!(
-            "skipped {}{} that finished as failed or canceled; to retry them too, add --state failed,canceled",
-            if is_complete { "" } else { "at least " },
-            pluralize(jobs, "job")
-        ));
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -211,7 +191,7 @@ mod tests {
     fn retry_since_restricts_the_whole_filter() {
         let words = ["retry", "--since", "1795284000000", "--filter", "id = 1 or id = 2"];
         let selection = TestCli::parse_from(words).args.into_selector().selection;
-        assert_eq!(selection.filter.as_deref(), Some("(id = 1 or id = 2) and ended_at >= 1795284000000"));
+        assert_eq!(selection.properties().filter.as_deref(), Some("(id = 1 or id = 2) and ended_at >= 1795284000000"));
         assert_eq!(selection.status.as_deref(), Some("failed"));
     }
 }

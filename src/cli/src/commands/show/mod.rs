@@ -6,7 +6,7 @@ mod view;
 
 use raftq_api::{
     FieldDisplay, JobId, StateField, WithState, WorkflowSummary,
-    endpoints::{ListSteps, PageQuery, ShowJob, SummarizeSteps},
+    endpoints::{ListSteps, PageQuery, SelectPurpose, ShowJob, SummarizeSteps},
     full::{Field, OpRecord},
 };
 
@@ -48,10 +48,11 @@ pub async fn run(context: &CliContext, args: ShowArgs) -> CliResult {
     lookup::check_selection(context, &args.select).await?;
 
     if args.output {
-        return job_output::print_selection(context, &args.select, &OutputFilter::default(), None).await;
+        return job_output::print_selection(context, &args.select, SelectPurpose::Show, &OutputFilter::default(), None)
+            .await;
     }
     let mut missing = false;
-    let ids = resolve_selector::resolve_for_printing(context, &args.select).await?;
+    let ids = resolve_selector::resolve_for_printing(context, &args.select, SelectPurpose::Show).await?;
     let is_selection = args.select.ids.len() > 1 || args.select.is_by_property();
     for (index, id) in ids.into_iter().enumerate() {
         match print_job(context, id, index > 0, &args).await {

@@ -68,9 +68,10 @@ fn add_state(details: &mut Details, job: &JobJson, stored_failure: Option<&str>,
             format!("{label}: {}", attempt_outcome(attempt))
         }
         _ if job.status == JobStatus::Canceling => format!("{label} (being canceled)"),
+        _ if job.continued_as.is_some() => "continued".to_owned(),
         _ => label.to_owned(),
     };
-    details.add_styled("State", text, Style::for_state(state));
+    details.add_styled("State", text, if job.continued_as.is_some() { Style::Plain } else { Style::for_state(state) });
     if matches!(state, Some(JobState::Waiting | JobState::Scheduled | JobState::Retrying | JobState::OnHold)) {
         let messages = job.timed_wait_messages(|at| format!("at {}", humanize::timestamp(at, now))).into_iter();
         details.add("Reason", messages.filter(|message| *message != label).collect::<Vec<_>>().join("\n"));
@@ -93,7 +94,7 @@ fn add_state(details: &mut Details, job: &JobJson, stored_failure: Option<&str>,
             ),
             (None, None) => format!("raftq logs {id}, then raftq retry {id}"),
         }),
-        Some(JobState::Succeeded) => job.continued_as.map(|continuation| format!("raftq show {continuation}")),
+        Some(JobState::Succeeded) => job.continuation().map(|continuation| format!("raftq show {continuation}")),
         Some(JobState::Retrying) => Some(format!("raftq logs {id}")),
         Some(JobState::Scheduled) => Some(format!("raftq retry {id} starts it now")),
         Some(JobState::OnHold) if job_json::suspension(job) == Some(Suspension::OnHold) => {

@@ -2,11 +2,7 @@
 
 mod group;
 
-use futures::TryStreamExt;
-use raftq_api::{
-    endpoints::JobListQuery,
-    full::{Field, JobRecord},
-};
+use raftq_api::endpoints::SelectPurpose;
 
 use crate::{
     context::CliContext,
@@ -27,43 +23,31 @@ pub async fn run(context: &CliContext, args: WaitArgs) -> CliResult {
     lookup::check_selection(context, &args.select).await?;
 
     let selection = &args.select;
-    let ids = match &selection.group {
-        Some(name) if selection.ids.is_empty() && !selection.restricts_state() => {
-            return group::wait_for_group(context, name, selection).await;
-        }
-        _ if context.is_strict() && names_one_task(selection) => live_and_newest(context, selection).await?,
-        _ if selection.is_by_property() => resolve_selector::resolve_live_ids(context, selection).await?,
-        _ => selection.ids.iter().flat_map(|ids| ids.iter()).collect(),
+    if let Some(name) = selection.group.as_ref().filter(|_| has_default_states(selection)) {
+        return group::wait_for_group(context, name, selection).await;
+    }
+
+    let ids = if context.is_strict() && selection.is_by_property() {
+        select_strictly(context, selection).await?
+    } else {
+        resolve_selector::resolve_for(context, selection, SelectPurpose::Wait).await?
     };
     wait_for_selected(context, &ids).await
 }
 
-/// A key or a name stands for one piece of work, whereas a wait for a queue only drains it.
-fn names_one_task(selection: &SelectorArgs) -> bool {
-    (selection.unique.is_some() || selection.name.is_some()) && selection.ids.is_empty() && !selection.restricts_state()
+fn has_default_states(selection: &SelectorArgs) -> bool {
+    selection.ids.is_empty() && !selection.restricts_state()
 }
 
-/// Includes the newest match even if it has finished, so that the result does not depend on when the wait starts.
-async fn live_and_newest(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<u64>, CliError> {
-    let mut ids = resolve_selector::resolve_live_ids(context, selection).await?;
-
-    let query = JobListQuery {
-        archived: Some(true),
-        order: Some("newest".to_owned()),
-        fields: Some(Field::join(&[Field::Id])),
-        ..selection.properties()
+async fn select_strictly(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<u64>, CliError> {
+    let purpose = SelectPurpose::StrictWait;
+    let Some(ids) = resolve_selector::select_in_cluster(context, selection, purpose).await? else {
+        return resolve_selector::resolve_by_listing(context, selection, purpose).await;
     };
-    let mut pages = Box::pin(context.list_jobs::<JobRecord>(query));
-    while let Some(page) = pages.try_next().await? {
-        if let Some(newest) = page.first() {
-            ids.push(newest.id.0);
-            break;
-        }
-    }
 
-    ids.sort_unstable();
-    ids.dedup();
-    if ids.is_empty() {
+    // The cluster selects the newest job of a name or key even if it has finished, so there has never been one.
+    let names_one_task = selection.unique.is_some() || selection.name.is_some();
+    if ids.is_empty() && names_one_task && has_default_states(selection) {
         return Err(lookup::not_found("no job matches the selection; check the name or the key".to_owned()));
     }
     Ok(ids)

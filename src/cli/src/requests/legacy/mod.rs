@@ -8,6 +8,7 @@ pub mod evict_worker;
 pub mod fields;
 pub mod group;
 pub mod rerun;
+pub mod selection;
 pub mod sentences;
 pub mod states;
 pub mod unique_key;
@@ -46,10 +47,15 @@ pub fn upgrade_message(action: &str, release: Release) -> String {
     format!("cannot {action}: a node runs an earlier version of raftq; upgrade the cluster to {release} or newer")
 }
 
-/// Explains the response of a node that lacks the route of a feature. The error for a missing job has an `id`.
+/// Returns whether the node lacks the requested route. The error for a missing job has an `id`.
+pub fn is_missing_route(failure: &CliError) -> bool {
+    failure.rejection().is_some_and(|error| error.code == "not_found" && !error.details.contains_key("id"))
+}
+
+/// Explains the response of a node that lacks the route of a feature.
 pub fn explain_missing_route(failure: CliError, action: &str, feature: ApiFeature) -> CliError {
     match failure.rejection() {
-        Some(error) if error.code == "not_found" && !error.details.contains_key("id") => {
+        Some(error) if is_missing_route(&failure) => {
             let message = upgrade_message(action, feature.since());
             CliError::Rejected(ErrorBody { message, ..error.clone() })
         }

@@ -1,0 +1,80 @@
+//! Tests of what a command says about its selection: the prompt, the dry run and the jobs that it skips.
+
+use serde_json::json;
+
+use crate::harness::{
+    Cluster, World, bash,
+    views::{piped, piped_with_note},
+};
+
+/// Runs a command on a terminal, declines its prompt, and returns what the terminal showed.
+fn declined(cluster: &Cluster, arguments: &str) -> String {
+    bash(cluster, &format!(r#"echo n | script -qec "exec raftq {arguments}" /dev/null"#)).stdout
+}
+
+#[test]
+fn confirm_change_states_the_selection_and_the_values() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    world.submit_each(&[world.task(1), world.task(1), world.task(1)]);
+
+    let edit = declined(&cluster, "edit -q q --tenant acme");
+    assert!(edit.contains("set tenant=acme on 3 jobs (queue q)? [y/N]"), "{edit}");
+    assert!(edit.contains("--tenant sets the tenant of every selected job"), "{edit}");
+
+    let delete = declined(&cluster, "delete --filter 'received_at > 7d'");
+    assert!(delete.contains("delete 3 jobs (received_at > 7d, where 7d means "), "{delete}");
+}
+
+#[test]
+fn select_by_period_covers_the_jobs_that_a_list_shows() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    world.submit(&world.task(1));
+
+    for (period, count) in [("--until 7d", 0), ("--since 7d", 1)] {
+        assert_eq!(piped(&cluster, &format!("list {period}")).lines().count(), count);
+        for verb in ["delete", "cancel", "hold"] {
+            let forecast = piped(&cluster, &format!("{verb} {period} --dry-run"));
+            assert!(forecast.contains(&format!("would_change\t{count}\n")), "{verb} {period}: {forecast}");
+        }
+    }
+}
+
+#[test]
+fn select_queue_reports_the_skipped_jobs_and_their_flag() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    world.submit_each(&[world.task(1), world.task(1), world.task(1)]);
+    piped(&cluster, "cancel 1 2");
+    piped(&cluster, "archive 1");
+
+    let archived = "skipped 1 archived job; to include them, add --archived";
+    for command in ["delete --dry-run", "rerun --dry-run", "retry --state canceled --dry-run", "show"] {
+        piped_with_note(&cluster, &format!("{command} -q q"), archived);
+    }
+    piped_with_note(&cluster, "rerun -q q --dry-run", "skipped 1 unfinished job");
+    piped_with_note(&cluster, "retry -q q --dry-run", "skipped 1 job that finished as failed or canceled");
+
+    assert!(piped_with_note(&cluster, "rerun -q q --archived --dry-run", "unfinished").contains("would_change\t2\n"));
+    assert!(piped(&cluster, "delete -q q --archived").contains("changed\t3\n"));
+}
+
+#[test]
+fn retry_chain_of_dependents_across_chunks_matches_its_dry_run() {
+    const JOBS: usize = 1_100;
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    let mut specs = vec![world.task(1)];
+    specs.resize(JOBS, json!({"queue": "q", "kind": "task", "depends": [[-1, ["success"]]]}));
+    world.submit_all(&specs);
+    piped_with_note(&cluster, "cancel 1", "also cancels");
+
+    let without_first = piped(&cluster, "retry -q q --state canceled --filter 'id > 1' --dry-run");
+    let forecast = piped(&cluster, "retry -q q --state canceled --dry-run");
+    let outcome = piped(&cluster, "retry -q q --state canceled");
+
+    assert!(without_first.contains("would_change\t0\n"), "{without_first}");
+    assert!(forecast.contains(&format!("would_change\t{JOBS}\n")), "{forecast}");
+    assert!(outcome.contains(&format!("\nchanged\t{JOBS}\n")), "{outcome}");
+}
