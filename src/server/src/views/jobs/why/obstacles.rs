@@ -9,7 +9,7 @@ use raftq_core::{
     rows::WorkerRecord,
 };
 use raftq_types::{
-    job::{Job, Status},
+    job::{Job, Status, is_command},
     resources::Supplies,
 };
 use serde::Deserialize;
@@ -142,12 +142,23 @@ pub fn is_expected_to_claim(state: &State, worker: &str, job: &Job) -> bool {
         && info().is_some_and(|info| info.metadata.runners.is_none())
 }
 
+/// Returns whether a worker that holds some jobs has room for this one. Only slots are counted, so a job that needs more
+/// than a slot, as a command does, never has room.
+pub fn has_free_slot_for(state: &State, name: &str, job: &Job) -> bool {
+    let needs_only_slot = !is_command(&job.current_op().kind) && job.shape.resources.is_empty();
+    let Some(worker) = state.workers().get(name).filter(|_| needs_only_slot) else { return false };
+    slot_usage(state, name, worker, job).is_some_and(|(used, slots)| used < slots as usize)
+}
+
+/// Returns how many of its slots a worker cannot use for the job, and how many it has.
+fn slot_usage(state: &State, name: &str, worker: &WorkerRecord, job: &Job) -> Option<(usize, u32)> {
+    let stuck = StuckHandlers::of(worker).map_or(0, |stuck| stuck.slots as usize);
+    Some((state.jobs_leased_by(name).count() + stuck, reported_info(worker, job)?.slots))
+}
+
 fn busy_remote_slots(state: &State, job: &Job) -> Option<u32> {
     let workers = eligible_workers(state, job);
-    let usage = workers.filter_map(|(name, worker)| {
-        let stuck = StuckHandlers::of(worker).map_or(0, |stuck| stuck.slots as usize);
-        Some((state.jobs_leased_by(name).count() + stuck, reported_info(worker, job)?.slots))
-    });
+    let usage = workers.filter_map(|(name, worker)| slot_usage(state, name, worker, job));
     usage.map(|(used, slots)| (used >= slots as usize).then_some(slots)).sum()
 }
 
