@@ -368,7 +368,7 @@ rules! {
         reruns_keep_deleted_inputs,
         /// A scan neither reads nor pays for the first row beyond its range.
         bounded_scans,
-        /// An ID names the current job: commands follow continuations, and a chain keeps its first job.
+        /// A name keeps its meaning: commands follow continuations, a chain keeps its first job, and a user keeps an idle batch.
         ids_name_current_jobs,
         /// A full table of environments or limit groups evicts old entries instead of turning away new ones.
         tables_favor_new_entries,

@@ -164,8 +164,7 @@ impl State {
     pub(crate) fn batches_for(&self, rows: &dyn RowReader, group: &Arc<str>, user: Option<&str>) -> Vec<Batch> {
         let mut batches = self.current_batches(rows, group);
         let owner = self.batch_owner(user);
-        let now = self.position().clocks.wall;
-        let has_members = |batch: &&Batch| batch.last_member.is_some() && !(batch.is_outdated && batch.is_idle(now));
+        let has_members = |batch: &&Batch| batch.last_member.is_some() && !self.is_hidden_from_owner(batch);
         let own = batches.iter().filter(has_members).find(|batch| owner != SHARED_OWNER && *batch.owner == *owner);
         match own.cloned() {
             Some(own) => batches.retain(|batch| {
@@ -174,6 +173,12 @@ impl State {
             None => batches.retain(|batch| !batch.is_outdated),
         }
         batches
+    }
+
+    /// Before feature level 15, an outdated batch stopped being its owner's after some idle hours, and the group's name
+    /// then meant the batch of another user.
+    fn is_hidden_from_owner(&self, batch: &Batch) -> bool {
+        !self.rules().ids_name_current_jobs && batch.is_outdated && batch.is_idle(self.position().clocks.wall)
     }
 
     /// Returns the newest batch of each user in the group.

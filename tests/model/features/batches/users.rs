@@ -5,6 +5,7 @@ use raftq_types::{
     applied::CommandResponse,
     command::{CancelHow, Command},
     job::{Origin, Spec, Status},
+    limits::GROUP_IDLE_MS,
 };
 
 use crate::harness::{
@@ -50,6 +51,23 @@ fn submit_callback_without_members_waits_for_hidden_members_and_ends_nothing() {
     assert!(matches!(reset, CommandResponse::Refused(refusal) if refusal.code() == "not_found"));
     submit(&mut replica, &ann, member());
     assert_eq!(replica.counts().canceled, 1);
+}
+
+#[test]
+fn start_batch_as_another_user_keeps_own_batch_at_any_age() {
+    for idle_ms in [0, GROUP_IDLE_MS] {
+        let (mut replica, ann, bob) = two_users(Role::Submit, "*");
+        let failed = submit(&mut replica, &ann, member());
+        replica.run_to_failure(failed);
+        replica.advance(idle_ms);
+        let succeeded = submit(&mut replica, &bob, member());
+        replica.run_to_success(succeeded);
+
+        let view = replica.state.group_for(&replica.rows, GROUP, Some("ann"), |_| true).expect("she has members");
+        assert_eq!(view.counts.errors, 1, "after {idle_ms} ms");
+        let on_success = submit(&mut replica, &ann, callback(Status::Success));
+        assert_eq!(replica.status(on_success), Status::Canceled, "after {idle_ms} ms");
+    }
 }
 
 #[test]
