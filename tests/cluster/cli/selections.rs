@@ -50,9 +50,12 @@ fn select_queue_reports_the_skipped_jobs_and_their_flag() {
     piped(&cluster, "archive 1");
 
     let archived = "skipped 1 archived job; to include them, add --archived";
-    for command in ["delete --dry-run", "rerun --dry-run", "retry --state canceled --dry-run", "show"] {
+    for command in
+        ["delete --dry-run", "rerun --dry-run", "retry --state canceled --dry-run", "show", "list --format csv"]
+    {
         piped_with_note(&cluster, &format!("{command} -q q"), archived);
     }
+    piped_with_note(&cluster, "list --format csv", archived);
     piped_with_note(&cluster, "rerun -q q --dry-run", "skipped 1 unfinished job");
     piped_with_note(&cluster, "retry -q q --dry-run", "skipped 1 job that finished as failed or canceled");
 

@@ -113,12 +113,12 @@ fn rerun_ignores_old_dependencies_and_reports_partial_progress() {
 }
 
 #[test]
-fn kick_group_with_archived_failures_prints_hint() {
+fn kick_group_retries_archived_failures_of_its_batch() {
     let cluster = Cluster::of_one();
     bash(&cluster, "raftq submit -g night --on-failure error --wait -- false; raftq archive 1");
-    for (group, is_printed) in [("night", true), ("day", false)] {
+    for (group, is_retried) in [("day", false), ("night", true)] {
         let printed = bash(&cluster, &format!("raftq kick -g {group} --status error 2>&1")).stdout;
-        assert_eq!(printed.contains("raftq list --archived"), is_printed, "{printed}");
+        assert_eq!(printed.contains("\nchanged\t1\n"), is_retried, "{printed}");
     }
 }
 

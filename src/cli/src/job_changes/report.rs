@@ -228,6 +228,7 @@ pub fn print_counts(
             ("refused", total.refused),
         ];
         let counts = counts.into_iter().chain(total.would_change.map(|count| ("would_change", count)));
+        let counts = counts.chain(total.would_refuse.map(|count| ("would_refuse", count)));
         context.output.record(&counts.map(|(name, count)| (name, count.to_string())).collect::<Vec<_>>())?;
     }
     match target.dry_run {

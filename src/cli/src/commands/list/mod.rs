@@ -9,7 +9,7 @@ pub mod table;
 
 use raftq_api::{
     ErrorBody, JobStatus,
-    endpoints::JobListQuery,
+    endpoints::{JobListQuery, SelectPurpose},
     full::{Field, JobRecord},
 };
 use raftq_client::ClientError;
@@ -24,7 +24,7 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::selector::{Members, SelectorArgs},
-    requests::{batches, lookup, pagination::PAGE_MAX},
+    requests::{batches, lookup, pagination::PAGE_MAX, resolve_selector},
 };
 
 /// Returns the text that `--help` prints below the flags.
@@ -125,6 +125,12 @@ pub async fn run(context: &CliContext, mut args: ListArgs) -> CliResult {
     }
     lookup::check_selection(context, &args.select).await?;
     args.select = batches::with_members(context, &args.select, args.members()).await?;
+
+    // An export of a group includes its archived members. Any other complete export reports what the archive hides.
+    if args.format.is_some() && args.select.group.is_none() && !args.limit.is_explicit {
+        resolve_selector::select_in_cluster(context, &args.select, SelectPurpose::Show).await?;
+    }
+
     let defaults: &[&str] = match (args.similar, args.format) {
         (Some(_), _) => &SIMILAR_FIELDS,
         (None, Some(_)) => &export::DEFAULT_COLUMNS,

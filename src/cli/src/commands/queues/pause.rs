@@ -115,7 +115,22 @@ pub async fn resume(context: &CliContext, args: ResumeArgs) -> CliResult {
     if args.target.check_queue(context, "unhold").await? || !context.output.is_terminal() {
         set_paused(context, &args.target, false).await?;
     }
+    if args.target.all {
+        note_paused_queues(context).await;
+    }
     Ok(ExitKind::Ok)
+}
+
+/// Names the queues that have a pause of their own, which outlasts the pause of all queues.
+async fn note_paused_queues(context: &CliContext) {
+    // The queues have been resumed, so a failure to read them must not fail the command.
+    let Ok(list) = context.request(ListQueues).send().await else { return };
+    let paused: Vec<&str> = list.queues.iter().filter(|queue| queue.paused).map(|queue| &*queue.name).collect();
+    if !paused.is_empty() {
+        context
+            .output
+            .note(&format!("still paused by name: {}; resume each with `raftq resume QUEUE`", paused.join(", ")));
+    }
 }
 
 async fn set_paused(context: &CliContext, target: &PauseTarget, paused: bool) -> Result<(), CliError> {
