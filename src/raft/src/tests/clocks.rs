@@ -69,7 +69,13 @@ async fn correct_clock_is_trusted_with_skewed_and_dead_members() {
     let leader = cluster.transfer_leadership_to(others[0]).await;
     wait_until("it trusts its clock", async || !leader.is_wall_clock_untrusted()).await;
     cluster.halt(others[1]).await;
-    wait_until("the clocks are compared", async || leader.status().clocks_ahead_ms.len() == 2).await;
+
+    // Two readings could also be those from before the halt, without the wrong clock.
+    let has_both_readings = |clocks: Vec<_>| clocks.len() == 2 && clocks.contains(&wrong);
+    wait_until("the clocks are compared", async || {
+        has_both_readings(leader.status().clocks_ahead_ms.into_keys().collect())
+    })
+    .await;
     assert!(!leader.is_wall_clock_untrusted() && leader.status().clocks_ahead_ms[&wrong] > HOUR_MS - 5_000);
     cluster.shutdown().await;
 }
