@@ -64,7 +64,7 @@ def test_submit_absorbed_by_failed_job_warns(client: raftq.Client, queue: str, c
     client.submit(**spec)
     with client.worker(queue) as worker:
         next(worker).fail("broken")
-    client.submit(**spec, on_conflict="keep")
+    client.submit(queue=queue, body="x", unique=queue, on_conflict="keep")
     assert "unique key" not in caplog.text
 
     client.submit(**spec)
