@@ -126,6 +126,10 @@ def is_read(request: Request) -> bool:
     return request.method == "GET"
 
 
+def is_claim(request: Request) -> bool:
+    return request.claim is not None
+
+
 def is_offer(request: Request) -> bool:
     return request.is_long_poll and bool(request.json.get("start_rerunnable"))
 

@@ -9,7 +9,7 @@ import pytest
 from local_cluster import Cluster
 
 from runner.markers import every_worker
-from runner.messages import Response, is_offer, is_submission
+from runner.messages import Response, is_claim, is_offer, is_submission
 from runner.polling import until
 from runner.proxy import Proxy
 from runner.scenario import Scenario
@@ -154,12 +154,13 @@ def test_worker_during_outage_claims_nothing_from_former_cluster(scenario: Scena
     before_restore.remove()
     other.finished_job(other.enqueue())
 
+    # The worker repeats the request that the outage interrupts. That can be an offer, or a report that carries a claim.
     restart = new.drop_requests(bool)
     new.break_connections()
     stranded = scenario.enqueue()
-    earlier = len(old.requests(is_offer))
+    earlier = len(old.requests(is_claim))
     power_failure.remove()
-    until("a response of the old cluster", lambda: any(request.response for request in old.requests(is_offer)[earlier:]))
+    until("a response of the old cluster", lambda: any(request.response for request in old.requests(is_claim)[earlier:]))
     assert scenario.job(stranded)["attempts"] == 0
 
     restart.remove()
