@@ -207,7 +207,8 @@ fn upgrade_on_full_disk_frees_space_or_says_how_much_it_needs() {
     site.delete_down_to(site.jobs() * 3 / 4);
     site.cluster.kill_all();
 
-    let (node, disk) = (site.cluster.node(1), &site.disks[0]);
+    let node = site.cluster.node(1);
+    let disk = &site.disks[0];
     disk.set_free(150 * MB);
     disk.run(node, BINARY.as_ref());
     node.start();

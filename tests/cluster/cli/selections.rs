@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::harness::{
-    Cluster, World, bash,
+    Cluster, RELEASE_0_14, World, bash, released_program,
     views::{piped, piped_with_note},
 };
 
@@ -59,7 +59,7 @@ fn select_queue_reports_the_skipped_jobs_and_their_flag() {
     piped_with_note(&cluster, "rerun -q q --dry-run", "skipped 1 unfinished job");
     piped_with_note(&cluster, "retry -q q --dry-run", "skipped 1 job that finished as failed or canceled");
 
-    assert!(piped_with_note(&cluster, "rerun -q q --archived --dry-run", "unfinished").contains("would_change\t2\n"));
+    assert_eq!(piped_with_note(&cluster, "rerun -q q --archived --dry-run", "unfinished"), "matched\t2\n");
     assert!(piped(&cluster, "delete -q q --archived").contains("changed\t3\n"));
 }
 
@@ -73,11 +73,37 @@ fn retry_chain_of_dependents_across_chunks_matches_its_dry_run() {
     world.submit_all(&specs);
     piped_with_note(&cluster, "cancel 1", "also cancels");
 
-    let without_first = piped(&cluster, "retry -q q --state canceled --filter 'id > 1' --dry-run");
+    let without_first =
+        piped_with_note(&cluster, "retry -q q --state canceled --filter 'id > 1' --dry-run", "jobs would be rejected");
     let forecast = piped(&cluster, "retry -q q --state canceled --dry-run");
     let outcome = piped(&cluster, "retry -q q --state canceled");
 
-    assert!(without_first.contains("would_change\t0\n"), "{without_first}");
+    assert!(without_first.ends_with("would_change\t0\n"), "{without_first}");
     assert!(forecast.contains(&format!("would_change\t{JOBS}\n")), "{forecast}");
     assert!(outcome.contains(&format!("\nchanged\t{JOBS}\n")), "{outcome}");
+}
+
+#[test]
+fn resume_all_names_the_queues_that_stay_paused() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "q");
+    world.submit(&world.task(1));
+    piped(&cluster, "pause q");
+    piped(&cluster, "pause --all");
+
+    piped_with_note(&cluster, "resume --all", "still paused by name: q;");
+}
+
+#[test]
+fn strict_wait_by_key_on_0_14_says_that_it_misses_a_finished_job() {
+    let Some(released) = released_program(RELEASE_0_14) else { return };
+    let cluster = Cluster::builder().nodes(1).lay_out();
+    cluster.node(1).runs(Some(&released));
+    cluster.start_all();
+    cluster.settle();
+    piped(&cluster, "submit --unique report --wait -- true");
+
+    let output = bash(&cluster, "raftq wait --strict --unique report");
+
+    assert!(output.stderr.contains("too old to report a job that finished"), "{}", output.combined());
 }

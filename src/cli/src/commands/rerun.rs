@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind, exit_for_code},
-    job_changes::{RequiredSelector, sparing},
+    job_changes::{RequiredSelector, report::note_predicted_rejections, sparing},
     output::{error_messages, summary::bulk_summary},
     parse::selector::SelectorArgs,
     requests::{legacy, lookup, resolve_selector},
@@ -79,10 +79,16 @@ async fn print_forecast(context: &CliContext, ids: &[JobId]) -> CliResult {
 
         counts.would_change = Some(accepted);
         counts.would_refuse = Some(counts.matched - accepted);
-        document["would_change"] = accepted.into();
+        // A pipe gets only the number of matches, which scripts read as the sole row.
+        if context.output.is_json() {
+            document["would_change"] = accepted.into();
+        }
     }
 
     context.output.outcome(&bulk_summary("rerun", &counts, true), &document)?;
+    if !context.output.is_terminal() {
+        note_predicted_rejections(context, &counts);
+    }
     Ok(ExitKind::Ok)
 }
 

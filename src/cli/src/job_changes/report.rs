@@ -228,8 +228,8 @@ pub fn print_counts(
             ("refused", total.refused),
         ];
         let counts = counts.into_iter().chain(total.would_change.map(|count| ("would_change", count)));
-        let counts = counts.chain(total.would_refuse.map(|count| ("would_refuse", count)));
         context.output.record(&counts.map(|(name, count)| (name, count.to_string())).collect::<Vec<_>>())?;
+        note_predicted_rejections(context, total);
     }
     match target.dry_run {
         true => note_dependents_at_risk(context, &total.dependents),
@@ -244,6 +244,13 @@ pub fn print_counts(
     note_uncompensated(context, if target.dry_run { "would stop" } else { "stops" }, total.uncompensated_workflows);
     note_impossible_restarts(context, &action.operation, total);
     Ok(())
+}
+
+/// The rows of piped output are stable, so a dry run reports its rejections on standard error.
+pub fn note_predicted_rejections(context: &CliContext, forecast: &BulkAnswer) {
+    if let Some(count @ 1..) = forecast.would_refuse {
+        context.output.note(&format!("{} would be rejected", pluralize(count, "job")));
+    }
 }
 
 /// Explains why a dry run of `retry --from` counts fewer jobs than it matched.
