@@ -103,13 +103,42 @@ impl Members {
     }
 }
 
-impl SelectorArgs {
-    /// The flags that select jobs by their properties.
-    pub const PROPERTIES: [&str; 13] = [
-        "state", "status", "queue", "group", "name", "index", "tenant", "search", "worker", "unique", "filter",
-        "since", "until",
-    ];
+/// Lists the flags whose text becomes a query parameter, as `flag => parameter`.
+macro_rules! text_properties {
+    ($($flag:ident => $parameter:ident,)*) => {
+        impl SelectorArgs {
+            /// The flags that select jobs by their properties.
+            pub const PROPERTIES: [&str; 13] = ["state", $(stringify!($flag),)* "since", "until"];
 
+            /// Returns the values in the order of [`Self::PROPERTIES`].
+            fn property_values(&self) -> [Option<String>; 13] {
+                // Without `..`, the compiler rejects a new field that is neither in the list nor handled here.
+                let Self { $($flag,)* since, until, state: _, ids: _, archived: _, period: _, members: _ } = self;
+                let [since, until] = [*since, *until].map(|time| time.map(|at| at.to_string()));
+                [self.state_names(), $($flag.clone(),)* since, until]
+            }
+
+            fn into_text_query(self) -> JobListQuery {
+                JobListQuery { $($parameter: self.$flag,)* ..JobListQuery::default() }
+            }
+        }
+    };
+}
+
+text_properties! {
+    status => status,
+    queue => queue,
+    group => group,
+    name => name,
+    index => index,
+    tenant => tenant,
+    search => words,
+    worker => worker,
+    unique => unique,
+    filter => filter,
+}
+
+impl SelectorArgs {
     /// Returns the IDs without duplicates.
     pub fn ids(&self) -> Vec<u64> {
         let mut seen = HashSet::new();
@@ -141,9 +170,9 @@ impl SelectorArgs {
 
     /// Returns the arguments that repeat this selection in another command.
     pub fn arguments(&self) -> Vec<String> {
-        let flags = self.flags().flat_map(|(name, value)| match value.starts_with('-') {
-            true => vec![format!("--{name}={value}")],
-            false => vec![format!("--{name}"), value],
+        // As a separate word, a value with a leading hyphen would be parsed as a flag.
+        let flags = self.flags().flat_map(|(name, value)| {
+            if value.starts_with('-') { vec![format!("--{name}={value}")] } else { vec![format!("--{name}"), value] }
         });
         let archived = self.archived.then(|| "--archived".to_owned());
         self.ids.iter().map(IdRange::to_string).chain(flags).chain(archived).collect()
@@ -151,43 +180,7 @@ impl SelectorArgs {
 
     /// Returns the name and value of each property flag that is set.
     pub fn flags(&self) -> impl Iterator<Item = (&'static str, String)> {
-        let Self {
-            status,
-            queue,
-            group,
-            name,
-            index,
-            tenant,
-            search,
-            worker,
-            unique,
-            filter,
-            since,
-            until,
-            state: _,
-            ids: _,
-            members: _,
-            archived: _,
-            period: _,
-        } = self.clone();
-
-        let [since, until] = [since, until].map(|time| time.map(|at| at.to_string()));
-        let values = [
-            self.state_names(),
-            status,
-            queue,
-            group,
-            name,
-            index,
-            tenant,
-            search,
-            worker,
-            unique,
-            filter,
-            since,
-            until,
-        ];
-        Self::PROPERTIES.into_iter().zip(values).filter_map(|(name, value)| Some((name, value?)))
+        Self::PROPERTIES.into_iter().zip(self.property_values()).filter_map(|(name, value)| Some((name, value?)))
     }
 
     fn state_names(&self) -> Option<String> {
@@ -196,42 +189,12 @@ impl SelectorArgs {
 
     /// Returns the query for the selected properties, without the IDs.
     pub fn properties(&self) -> JobListQuery {
-        let Self {
-            status,
-            queue,
-            group,
-            name,
-            index,
-            tenant,
-            search,
-            worker,
-            unique,
-            filter,
-            state: _,
-            ids: _,
-            members: _,
-            archived: _,
-            since: _,
-            until: _,
-            period: _,
-        } = self.clone().with_api_statuses().with_period_as_filter();
-
         JobListQuery {
             state: self.state_names(),
             members: self.members.map(|members| members.name().to_owned()),
             // Older nodes omit the archived members of a batch by default.
             archived: (self.includes_archived() || self.members == Some(Members::Batch)).then_some(true),
-            status,
-            queue,
-            group,
-            name,
-            index,
-            tenant,
-            words: search,
-            worker,
-            unique,
-            filter,
-            ..JobListQuery::default()
+            ..self.clone().with_api_statuses().with_period_as_filter().into_text_query()
         }
     }
 
