@@ -215,41 +215,41 @@ fn start_command(packaged_config: &Path) -> &'static str {
 /// Adds a hint to the client's error message.
 fn add_hint(error: &ClientError) -> String {
     match error {
-        ClientError::Unreachable { cause, .. } if cause.contains("not signed by any CA") => {
-            format!("{error}: specify the CA of the nodes with --ca or RAFTQ_CA, or store it with `raftq login --ca`")
-        }
-        ClientError::Unreachable { cause, .. } if cause.contains("Permission denied") => {
-            format!("{error}: only the node's user can use its socket; for a packaged node, use `sudo -u raftq`")
-        }
-        ClientError::Unreachable { cause, .. } if cause.contains("certificate") || cause.contains("TLS") => {
-            error.to_string()
-        }
-        ClientError::Unreachable { .. } => {
-            let start = start_command(Path::new(PACKAGED_NODE_CONFIG));
-            format!("{error}: start a node with `{start}`, or specify a running node with --server or RAFTQ_SERVER")
-        }
+        ClientError::Unreachable { cause, .. } => add_connection_hint(error, cause),
         ClientError::NoLeader { problem: None, .. } => format!("{error}; see `raftq cluster status --local`"),
-        ClientError::Refused(refused) if refused.code == "internal" => {
-            format!("{error}; see the node's log for details")
-        }
-        ClientError::Refused(refused) if refused.code == "tls_required" => {
-            format!("{error}, and specify the CA of the nodes with --ca or RAFTQ_CA")
-        }
-        ClientError::Refused(refused) if refused.code == "drained" => {
-            let detail = |name: &str| refused.details.get(name).and_then(|value| value.as_str());
+        ClientError::Refused(rejection) => add_rejection_hint(error, rejection),
+        _ => error.to_string(),
+    }
+}
+
+fn add_connection_hint(error: &ClientError, cause: &str) -> String {
+    if cause.contains("not signed by any CA") {
+        format!("{error}: specify the CA of the nodes with --ca or RAFTQ_CA, or store it with `raftq login --ca`")
+    } else if cause.contains("Permission denied") {
+        format!("{error}: only the node's user can use its socket; for a packaged node, use `sudo -u raftq`")
+    } else if cause.contains("certificate") || cause.contains("TLS") {
+        error.to_string()
+    } else {
+        let start = start_command(Path::new(PACKAGED_NODE_CONFIG));
+        format!("{error}: start a node with `{start}`, or specify a running node with --server or RAFTQ_SERVER")
+    }
+}
+
+fn add_rejection_hint(error: &ClientError, rejection: &ErrorBody) -> String {
+    let detail = |name: &str| rejection.details.get(name).and_then(|value| value.as_str());
+    match &*rejection.code {
+        "internal" => format!("{error}; see the node's log for details"),
+        "tls_required" => format!("{error}, and specify the CA of the nodes with --ca or RAFTQ_CA"),
+        "drained" => {
             let by = detail("by").map(|user| format!(" by {user}")).unwrap_or_default();
             let reason = detail("reason").map(|reason| format!(": {reason}")).unwrap_or_default();
             format!("submissions are closed (drained{by}{reason}); reopen them with `raftq drain off`")
         }
-        ClientError::Refused(refused) if refused.code == "no_space" => {
-            format!("{error} (docs/operations/runbooks.md, `A disk is full`)")
-        }
-        ClientError::Refused(refused) if refused.code == "gone" => {
-            match refused.details.get("oldest").and_then(|oldest| oldest.as_str()) {
-                Some(oldest) => format!("{error}: `raftq events --from {oldest}`"),
-                None => error.to_string(),
-            }
-        }
+        "no_space" => format!("{error} (docs/operations/runbooks.md, `A disk is full`)"),
+        "gone" => match detail("oldest") {
+            Some(oldest) => format!("{error}: `raftq events --from {oldest}`"),
+            None => error.to_string(),
+        },
         _ => error.to_string(),
     }
 }

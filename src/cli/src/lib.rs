@@ -165,6 +165,7 @@ pub fn run() -> ExitCode {
         Ok(cli) => cli,
         Err(error) => return handle_usage_error(&help::with_groups(error)),
     };
+
     if cli.common.human && !cli.common.json {
         output::request_human();
     }
@@ -173,44 +174,51 @@ pub fn run() -> ExitCode {
     unsafe { std::env::remove_var("RAFTQ_HUMAN") };
 
     let command = nouns::resolve(cli.command);
-    let output = match command {
-        Command::Node(_) | Command::Worker(_) | Command::Beanstalkd(_) => {
-            Console::detect(cli.common.json).with_color(cli.common.color).nonblocking()
-        }
-        _ => Console::detect(cli.common.json).with_color(cli.common.color),
-    };
-    let has_credentials = cli.common.credentials.is_some();
-    let with_credentials = || {
-        let mut common = cli.common.clone();
-        credential_store::apply(&mut common).map(|()| common)
-    };
-    let outcome = match command {
-        Command::Node(noun) => node::run(noun.args),
-        Command::Worker(noun) => with_credentials().and_then(|common| worker::run(&common, noun.args)),
-        // Without a server, the gateway runs its own node, so the default credentials do not apply.
-        Command::Beanstalkd(args) if !has_credentials => beanstalkd::run(&cli.common, args),
-        Command::Beanstalkd(args) => with_credentials().and_then(|common| beanstalkd::run(&common, args)),
-        Command::Join(args) => join::run(output, cli.common.timeout, args),
-        Command::Cluster(args) if args.sets_up_machine() => cluster::set_up_machine(output, cli.common.timeout, args),
-        Command::Completions(args) => generated::completions(output, args),
-        Command::Man(args) => generated::man(args),
-        Command::Certs(args) => certs::run(output, args),
-        Command::Login => login::run(output, cli.common.clone()),
-        // These commands connect to the members directly, or pass their addresses to other machines.
-        command @ (Command::Runners(_) | Command::Bench(_) | Command::Drill(_)) => {
-            with_credentials().and_then(|common| run_client_command(&common, command))
-        }
-        command => {
-            let mut common = cli.common.clone();
-            credential_store::apply_or_use_socket(&mut common).and_then(|()| run_client_command(&common, command))
-        }
-    };
-    match outcome {
+    let mut output = Console::detect(cli.common.json).with_color(cli.common.color);
+    if matches!(command, Command::Node(_) | Command::Worker(_) | Command::Beanstalkd(_)) {
+        output = output.nonblocking();
+    }
+
+    match run_command(cli.common, output, command) {
         Ok(exit) => exit.into(),
         Err(failure) if failure.is_broken_pipe() => ExitKind::Ok.into(),
         Err(failure) => {
             output.error(failure.body());
             failure.exit().into()
+        }
+    }
+}
+
+/// Loads the stored credentials if the command uses them, and runs the command.
+fn run_command(mut common: GlobalArgs, output: Console, command: Command) -> CliResult {
+    match command {
+        Command::Node(noun) => node::run(noun.args),
+        Command::Join(args) => join::run(output, common.timeout, args),
+        Command::Cluster(args) if args.sets_up_machine() => cluster::set_up_machine(output, common.timeout, args),
+        Command::Completions(args) => generated::completions(output, args),
+        Command::Man(args) => generated::man(args),
+        Command::Certs(args) => certs::run(output, args),
+        Command::Login => login::run(output, common),
+
+        Command::Worker(noun) => {
+            credential_store::apply(&mut common)?;
+            worker::run(&common, noun.args)
+        }
+        Command::Beanstalkd(args) => {
+            // Without a server, the gateway runs its own node, so the default credentials do not apply.
+            if common.credentials.is_some() {
+                credential_store::apply(&mut common)?;
+            }
+            beanstalkd::run(&common, args)
+        }
+        // These commands connect to the members directly, or pass their addresses to other machines.
+        command @ (Command::Runners(_) | Command::Bench(_) | Command::Drill(_)) => {
+            credential_store::apply(&mut common)?;
+            run_client_command(&common, command)
+        }
+        command => {
+            credential_store::apply_or_use_socket(&mut common)?;
+            run_client_command(&common, command)
         }
     }
 }
@@ -233,8 +241,7 @@ fn handle_usage_error(error: &clap::Error) -> ExitCode {
         write!(io::stderr(), "{}", help::grouped_command().render_help()).ok();
         return ExitKind::Usage.into();
     }
-    let ours = suggestions::suggest(error, &words);
-    let json = words.iter().take_while(|word| *word != "--").any(|word| word == "--json");
+
     if !error.use_stderr() {
         return match error.print() {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
@@ -244,10 +251,13 @@ fn handle_usage_error(error: &clap::Error) -> ExitCode {
             _ => ExitKind::Ok.into(),
         };
     }
-    if !json && ours.is_none() {
+
+    let suggestion = suggestions::suggest(error, &words);
+    let json = words.iter().take_while(|word| *word != "--").any(|word| word == "--json");
+    if !json && suggestion.is_none() {
         error.exit();
     }
-    let message = ours.unwrap_or_else(|| usage_error_summary(&error.to_string()));
+    let message = suggestion.unwrap_or_else(|| usage_error_summary(&error.to_string()));
     Console::detect(json).error(ErrorBody::new(error::USAGE, message));
     ExitKind::Usage.into()
 }
@@ -264,10 +274,13 @@ fn run_client_command(common: &GlobalArgs, command: Command) -> CliResult {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(CliError::from)?;
     let context =
         CliContext::new(common, Console::detect(common.json).with_color(common.color))?.warn_if_token_exposed(common);
-    let (client, output) = (context.client.clone(), context.output);
+    let client = context.client.clone();
+    let output = context.output;
     let credentials = context.credentials.clone();
+
     let outcome =
         runtime.block_on(cluster_id_check::with_cluster_id_check(client.clone(), output, dispatch(context, command)));
+
     token_expiry::ExpiryWarning::default().print_if_due(&client, output);
     if let Some(credentials) = credentials.filter(|_| outcome.is_ok() && client.trust_store().is_some()) {
         runtime.block_on(credentials.refresh(&client));

@@ -52,13 +52,17 @@ impl CliContext {
         let token = token_source::find(common)?;
         let has_token = token.is_some();
         let client = Client::with_token_from_file(options, common.ca.as_deref(), token, common.token_file.as_deref())?;
+
         let absolute = |path: &Option<PathBuf>| path.as_deref().and_then(|path| std::path::absolute(path).ok());
-        let (ca, token_file) = (absolute(&common.ca), absolute(&common.token_file));
+        let ca = absolute(&common.ca);
+        let token_file = absolute(&common.token_file);
+
         let credentials = common.credentials.as_deref().map(CredentialsDir::new);
         let credentials = credentials.filter(|directory| directory.has_cluster_ca() && directory.has_ca(ca.as_deref()));
         if credentials.is_some() && client.trust_store().is_some() {
             client.trust_members();
         }
+
         Ok(Self {
             client,
             output,
