@@ -34,13 +34,17 @@ async fn print_output(context: &CliContext, id: u64) -> Result<(), CliError> {
     if output.attempt == 0 {
         context.output.note(&format!("job {id} has not run yet"));
     }
+
     let stdout = output.stdout.as_deref().unwrap_or_default();
     let stderr = output.stderr.as_deref().unwrap_or_default();
-    match context.output.is_terminal() {
-        true => context.output.command_stdout(without_control_lines(stdout).as_bytes())?,
-        false => context.output.command_stdout(stdout.as_bytes())?,
+    if context.output.is_terminal() {
+        context.output.command_stdout(without_control_lines(stdout).as_bytes())?;
+    } else {
+        context.output.command_stdout(stdout.as_bytes())?;
     }
     context.output.raw_stderr(stderr);
+
+    // A stream can be empty because the job redirected it to a file.
     if stdout.is_empty() || stderr.is_empty() {
         let job = context.read_job(id, &[Field::Id, Field::Ops]).await?;
         waiting::report_output_files(context, &job);

@@ -59,39 +59,42 @@ pub async fn follow_filtered(context: &CliContext, mut id: u64, selection: &Outp
 }
 
 async fn follow_until_settled(context: &CliContext, id: u64, selection: &OutputFilter) -> Result<JobJson, CliError> {
-    let mut known = LastSeen { version: None, log_serial: Some(0) };
-    let mut blockers = BlockerLookup::default();
     let mut follower = OutputFollower::new(selection);
     if let Some(lines) = selection.tail {
         follower.begin_with_last_lines(context, id, lines).await?;
     }
-    let mut poll = waiting::LONG_POLL_TIMEOUT;
+
+    let mut last_seen = LastSeen { version: None, log_serial: Some(0) };
+    let mut blockers = BlockerLookup::default();
+    let mut poll_timeout = waiting::LONG_POLL_TIMEOUT;
     loop {
-        let answer = waiting::poll_once(context, id, known, poll).await?;
-        for line in &answer.log {
-            known.log_serial = Some(line.serial);
+        let response = waiting::poll_once(context, id, last_seen, poll_timeout).await?;
+        for line in &response.log {
+            last_seen.log_serial = Some(line.serial);
             if selection.is_everything() {
                 print_log(context, line)?;
             }
         }
-        let job = answer.job;
-        if let Some(job) = &job {
+
+        if let Some(job) = &response.job {
             follower.print_finished(context, job).await?;
+            last_seen.version = Some(job.version);
+            poll_timeout = if job.status.is_executing() { LIVE_POLL } else { waiting::LONG_POLL_TIMEOUT };
         }
-        known.version = job.as_ref().map(|job| job.version).or(known.version);
-        if let Some(job) = &job {
-            poll = if job.status.is_executing() { LIVE_POLL } else { waiting::LONG_POLL_TIMEOUT };
-        }
-        match job {
-            Some(job) if job.status.is_settled() && answer.log.len() < LOG_LINES_MAX => {
+
+        let is_log_complete = response.log.len() < LOG_LINES_MAX;
+        match response.job {
+            Some(job) if job.status.is_settled() && is_log_complete => {
                 follower.report_omissions(context);
                 return Ok(job);
             }
             job => blockers.warn(context, id, job.as_ref()).await?,
         }
-        if poll != waiting::LONG_POLL_TIMEOUT {
+
+        let is_running = poll_timeout != waiting::LONG_POLL_TIMEOUT;
+        if is_running {
             let bytes = follower.print_live(context, id).await?;
-            poll = if bytes > BUSY_THRESHOLD_BYTES { BUSY_POLL } else { LIVE_POLL };
+            poll_timeout = if bytes > BUSY_THRESHOLD_BYTES { BUSY_POLL } else { LIVE_POLL };
         }
         context.output.check_stdout_open()?;
     }
@@ -142,24 +145,22 @@ struct AttemptOutput(OutputResponse);
 impl AttemptOutput {
     /// Extracts the output that a finished attempt's report retains.
     fn from_record(op: u32, report: &AttemptRecord) -> Self {
-        let (stdout, stderr) = (report.stdout.clone(), report.stderr.clone());
         // The byte count is unknown if the worker was lost.
-        let is_seen = report.exit_code.is_some();
+        let has_exited = report.exit_code.is_some();
         let total = |text: &Option<String>| match text {
             Some(text) => Written::total_of_kept(text),
-            None => is_seen.then_some(0),
+            None => has_exited.then_some(0),
         };
-        let (stdout_bytes, stderr_bytes) = (total(&stdout), total(&stderr));
-        let (attempt, lease) = (report.attempt, report.lease);
+
         Self(OutputResponse {
             op,
-            attempt,
-            lease,
+            attempt: report.attempt,
+            lease: report.lease,
             complete: true,
-            stdout,
-            stderr,
-            stdout_bytes,
-            stderr_bytes,
+            stdout: report.stdout.clone(),
+            stderr: report.stderr.clone(),
+            stdout_bytes: total(&report.stdout),
+            stderr_bytes: total(&report.stderr),
             ..OutputResponse::default()
         })
     }
@@ -256,15 +257,19 @@ impl<'a> OutputFollower<'a> {
     /// Prints the output of finished attempts that was not printed live.
     async fn print_finished(&mut self, context: &CliContext, job: &JobJson) -> Result<(), CliError> {
         self.newest = running_attempt(job);
+
         let ops = (0..).zip(&job.ops);
         let attempts = ops.flat_map(|(index, op)| op.history.iter().map(move |report| (index, report)));
         let outputs: Vec<AttemptOutput> =
             attempts.map(|(index, report)| AttemptOutput::from_record(index, report)).collect();
+
         for stored in outputs {
             let of = stored.attempt_ref();
             if context.output.is_json() || self.ended.contains(&of.lease) {
                 continue;
             }
+
+            // Without output files, only the leader can have the part that the report omits.
             let asks_leader = stored.is_truncated() && self.is_without_files;
             let more = if asks_leader { self.fetch_output(context, job.id()).await? } else { None };
             let output =
@@ -291,27 +296,31 @@ impl<'a> OutputFollower<'a> {
         if context.output.is_json() || self.ended.contains(&of.lease) || !self.is_selected(of) {
             return Ok(0);
         }
+
         let begins = self.begins.filter(|(first, _)| first.sort_key(&of).is_eq()).map_or([0; 2], |(_, begins)| begins);
         let selection = self.selection;
-        let mut printed =
+        let mut printer =
             self.running.remove(&of.lease).unwrap_or_else(|| AttemptPrinter::new(context, selection, begins));
-        let before = printed.bytes();
+        let bytes_before = printer.bytes();
+
         for name in StreamName::BOTH.into_iter().filter(|name| selection.includes(*name)) {
             let (window, total) = output.window(name);
             let is_uncounted = output.0.complete && total.is_none() && of.lease.is_some();
-            let may_lack = printed.stream(name).has_gap(window, total) || is_uncounted;
-            if !self.is_without_files && may_lack {
+            let may_have_gap = printer.stream(name).has_gap(window, total) || is_uncounted;
+            if !self.is_without_files && may_have_gap {
                 let stream = output_reader::OutputStream { job: id, of, name };
-                if print_stored_output(context, &stream, &mut printed, total, output.0.complete).await? {
+                if print_stored_output(context, &stream, &mut printer, total, output.0.complete).await? {
                     continue;
                 }
                 self.is_without_files = true;
             }
-            let news = printed.stream(name).new_part(window, total, output.0.complete);
-            printed.print(context, name, news.as_bytes())?;
+
+            let new_text = printer.stream(name).new_part(window, total, output.0.complete);
+            printer.print(context, name, new_text.as_bytes())?;
         }
-        let bytes = printed.bytes() - before;
-        self.running.insert(of.lease, printed);
+
+        let bytes = printer.bytes() - bytes_before;
+        self.running.insert(of.lease, printer);
         Ok(bytes)
     }
 
@@ -347,42 +356,45 @@ fn running_attempt(job: &JobJson) -> Option<AttemptRef> {
 async fn print_stored_output(
     context: &CliContext,
     stream: &output_reader::OutputStream,
-    printed: &mut AttemptPrinter,
+    printer: &mut AttemptPrinter,
     total: Option<u64>,
     is_complete: bool,
 ) -> Result<bool, CliError> {
     loop {
-        let at = printed.stream(stream.name).bytes;
-        let chunk = match stream.read(context, ByteRange::From(at)).await {
+        let offset = printer.stream(stream.name).bytes;
+        let chunk = match stream.read(context, ByteRange::From(offset)).await {
             // The job has been deleted.
             Err(failure) if failure.rejection().is_some_and(|error| error.code == "not_found") => return Ok(true),
             chunk => chunk?,
         };
+
         match chunk {
             StreamChunk::Unsupported => return Ok(false),
             StreamChunk::Empty { absent, .. } => {
                 // Without any output, there is no sign that the attempt wrote files.
-                if let Some(members) = absent.filter(|_| is_complete && at > 0) {
+                if let Some(members) = absent.filter(|_| is_complete && offset > 0) {
                     output_reader::warn_unreachable_members(context, stream.job, &members);
                 }
-                return Ok(true);
-            }
-            StreamChunk::Bytes { begins, .. }
-                if begins > at && !is_complete && printed.stream(stream.name).should_wait_for_gap(GAP_TIMEOUT) =>
-            {
                 return Ok(true);
             }
             StreamChunk::Bytes { begins, bytes, absent, .. } => {
-                if let Some(members) = absent.filter(|_| begins > at) {
+                // The worker of a running command may still upload the missing bytes.
+                let has_gap = begins > offset;
+                if has_gap && !is_complete && printer.stream(stream.name).should_wait_for_gap(GAP_TIMEOUT) {
+                    return Ok(true);
+                }
+                if let Some(members) = absent.filter(|_| has_gap) {
                     output_reader::warn_unreachable_members(context, stream.job, &members);
                 }
-                let mark = printed.stream(stream.name).advance(begins, bytes.len() as u64);
-                printed.print(context, stream.name, mark.as_bytes())?;
-                printed.print(context, stream.name, &bytes)?;
+
+                let gap_notice = printer.stream(stream.name).advance(begins, bytes.len() as u64);
+                printer.print(context, stream.name, gap_notice.as_bytes())?;
+                printer.print(context, stream.name, &bytes)?;
             }
         }
+
         context.output.check_stdout_open()?;
-        if total.is_some_and(|total| printed.stream(stream.name).bytes >= total) {
+        if total.is_some_and(|total| printer.stream(stream.name).bytes >= total) {
             return Ok(true);
         }
     }

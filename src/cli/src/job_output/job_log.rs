@@ -24,6 +24,7 @@ pub async fn read(context: &CliContext, job: &JobJson, selection: &OutputFilter)
         }
         None => op.history.last().filter(|_| op.worker.is_none()),
     };
+
     let is_wanted = |line: &&LogDoc| {
         (selection.op.is_none() || line.op == op.index)
             && (selection.attempt.or(selection.lease).is_none()
@@ -41,7 +42,8 @@ fn was_logged_by(line: &LogDoc, attempt: &AttemptRecord) -> bool {
 }
 
 async fn read_log(context: &CliContext, id: u64) -> Result<Vec<LogDoc>, CliError> {
-    let (context, mut lines) = (context.between_polls(), Vec::<LogDoc>::new());
+    let context = context.between_polls();
+    let mut lines = Vec::<LogDoc>::new();
     loop {
         let query = LogQuery { after: lines.last().map_or(0, |line| line.serial), limit: None };
         let page = context.request(ShowLog(JobId(id))).query(&query).send().await?;

@@ -42,16 +42,19 @@ pub async fn print_selection(
     head: Option<u64>,
 ) -> CliResult {
     let ids = resolve_selector::resolve_for_printing(context, jobs, purpose).await?;
+
     // The JSON object stays compatible with the first release.
     if context.output.is_json() && selection.is_everything() && head.is_none() && !ids.is_empty() {
         return excerpt::print_all(context, &ids).await;
     }
+
     let has_headers = context.output.is_terminal() && (ids.len() > 1 || jobs.is_by_property());
     let mut is_missing = false;
     // A sliding window would leave requests in flight while printing, and they would time out if a pager blocks stdout.
     for batch in ids.chunks(READ_AHEAD_JOBS) {
         let responses = join_all(batch.iter().map(|&id| ReadAhead::fetch(context, id, selection))).await;
         let qualifiers = if has_headers { read_qualifiers(context, batch).await } else { HashMap::new() };
+
         for (&id, ahead) in batch.iter().zip(responses) {
             if has_headers {
                 context.output.line(&format!("==> job {id}{} <==", qualifiers.get(&id).map_or("", String::as_str)))?;
@@ -108,7 +111,8 @@ struct ReadAhead {
 
 impl ReadAhead {
     async fn fetch(context: &CliContext, id: u64, selection: &OutputFilter) -> Self {
-        let (mut chunks, mut of) = (VecDeque::new(), selection.attempt());
+        let mut chunks = VecDeque::new();
+        let mut of = selection.attempt();
         for name in StreamName::BOTH.into_iter().filter(|name| selection.includes(*name)) {
             let stream = OutputStream { job: id, of, name };
             let chunk = stream.read(context, ByteRange::Between(0, READ_AHEAD_BYTES)).await;
@@ -117,6 +121,7 @@ impl ReadAhead {
             let Some(attempt) = attempt else { return Self { chunks, job: None } };
             of = attempt;
         }
+
         let is_silent = chunks.iter().any(|chunk| matches!(chunk, Ok(StreamChunk::Empty { .. })));
         let job = if is_silent { Some(read_ops(context, id).await) } else { None };
         Self { chunks, job }
@@ -135,7 +140,9 @@ async fn print(
     mut ahead: ReadAhead,
 ) -> Result<(), CliError> {
     let mut stream = OutputStream { job: id, of: selection.attempt(), name: StreamName::Stdout };
-    let (mut is_silent, mut has_output, mut absent) = (false, false, None);
+    let mut is_silent = false;
+    let mut has_output = false;
+    let mut absent = None;
     for name in StreamName::BOTH.into_iter().filter(|name| selection.includes(*name)) {
         stream.name = name;
         let first = ahead.chunks.pop_front().transpose()?;
@@ -204,6 +211,7 @@ async fn print_job_log(
     if context.output.is_json() {
         return Ok(());
     }
+
     let mut sink = LineSink::new(context, StreamName::Stderr, selection, head);
     sink.is_error = !context.output.is_terminal();
     sink.last = selection.tail.map(|lines| (VecDeque::new(), usize::try_from(lines).unwrap_or(usize::MAX)));
@@ -231,62 +239,82 @@ async fn print_stream(
 ) -> Result<Printed, CliError> {
     let mut sink = LineSink::new(context, stream.name, selection, head);
     stream.of = first.as_ref().and_then(StreamChunk::attempt).unwrap_or(stream.of);
-    let (mut at, mut attempt) = match selection.tail.filter(|_| selection.pattern.is_none()) {
-        Some(lines) => {
-            let extra = if sink.control_lines.is_some() { TAIL_EXTRA_LINES } else { 0 };
-            let lines = lines.saturating_add(extra);
-            first = first.and_then(|chunk| chunk.into_last_lines(lines));
-            match first {
-                Some(StreamChunk::Bytes { begins, .. }) => (begins, None),
-                Some(StreamChunk::Empty { .. } | StreamChunk::Unsupported) => (0, None),
-                None => output_reader::find_last_lines(context, stream, lines).await?,
-            }
+
+    // With a pattern, the last matches can be anywhere in the stream, so the sink selects them instead.
+    let mut offset = 0;
+    let mut attempt: Option<AttemptRef> = None;
+    if let Some(lines) = selection.tail.filter(|_| selection.pattern.is_none()) {
+        let extra = if sink.control_lines.is_some() { TAIL_EXTRA_LINES } else { 0 };
+        let lines = lines.saturating_add(extra);
+        first = first.and_then(|chunk| chunk.into_last_lines(lines));
+        match first {
+            Some(StreamChunk::Bytes { begins, .. }) => offset = begins,
+            Some(StreamChunk::Empty { .. } | StreamChunk::Unsupported) => {}
+            None => (offset, attempt) = output_reader::find_last_lines(context, stream, lines).await?,
         }
-        None => (0, None),
-    };
+    }
+
     loop {
         // Pin the attempt, because a new attempt can start between reads.
         stream.of = attempt.unwrap_or(stream.of);
         let chunk = match first.take() {
             Some(chunk) => chunk,
-            None => stream.read(context, ByteRange::From(at)).await?,
+            None => stream.read(context, ByteRange::From(offset)).await?,
         };
+
         match chunk {
             StreamChunk::Unsupported => {
-                let id = stream.job;
-                context
-                    .output
-                    .note(&format!("this cluster's version stores only the start and end of the output of job {id}"));
-                excerpt::print_all(context, &[id]).await?;
+                print_excerpt(context, stream.job).await?;
                 return Ok(Printed::Done);
             }
             StreamChunk::Empty { of, absent: members, .. } => {
                 *absent = members.or(absent.take());
                 sink.finish()?;
-                return Ok(attempt.or(of).map_or(Printed::Done, |of| Printed::Attempt(of, at)));
+                return Ok(attempt.or(of).map_or(Printed::Done, |of| Printed::Attempt(of, offset)));
             }
             StreamChunk::Bytes { of: None, .. } => return Ok(Printed::NoAttempt),
             StreamChunk::Bytes { begins, bytes, total, of, absent: members } => {
                 *absent = members.or(absent.take());
-                if begins > at && !(at == 0 && selection.tail.is_some()) {
-                    let line_end = if at == 0 { "" } else { "\n" };
-                    sink.put(format!("{line_end}... omitting {} bytes ...\n", begins - at).as_bytes())?;
-                    if selection.pattern.is_some() {
-                        context
-                            .output
-                            .note(&format!("{} bytes were not searched, because they are not stored", begins - at));
-                    }
-                }
+                report_gap(&mut sink, selection, offset, begins)?;
                 sink.put(&bytes)?;
-                (at, attempt) = (begins + bytes.len() as u64, of);
-                if total.is_some_and(|total| at >= total) || sink.is_done() {
+                offset = begins + bytes.len() as u64;
+                attempt = of;
+
+                if total.is_some_and(|total| offset >= total) || sink.is_done() {
                     sink.finish()?;
-                    return Ok(attempt.map_or(Printed::Done, |of| Printed::Attempt(of, at)));
+                    return Ok(attempt.map_or(Printed::Done, |of| Printed::Attempt(of, offset)));
                 }
             }
         }
         context.output.check_stdout_open()?;
     }
+}
+
+/// The fallback for a cluster that does not store full output.
+async fn print_excerpt(context: &CliContext, id: u64) -> CliResult {
+    context.output.note(&format!("this cluster's version stores only the start and end of the output of job {id}"));
+    excerpt::print_all(context, &[id]).await
+}
+
+/// Marks the bytes that are missing if a read at offset `requested` returned a chunk that starts at `received`.
+fn report_gap(
+    sink: &mut LineSink<'_>,
+    selection: &OutputFilter,
+    requested: u64,
+    received: u64,
+) -> Result<(), CliError> {
+    // `--tail` omits the start of the stream anyway.
+    if received <= requested || (requested == 0 && selection.tail.is_some()) {
+        return Ok(());
+    }
+
+    let missing = received - requested;
+    let line_end = if requested == 0 { "" } else { "\n" };
+    sink.put(format!("{line_end}... omitting {missing} bytes ...\n").as_bytes())?;
+    if selection.pattern.is_some() {
+        sink.context.output.note(&format!("{missing} bytes were not searched, because they are not stored"));
+    }
+    Ok(())
 }
 
 /// Prints the selected lines of a stream.
@@ -357,9 +385,10 @@ impl<'a> LineSink<'a> {
     }
 
     fn print(&self, bytes: &[u8]) -> Result<(), CliError> {
-        match self.is_error {
-            true => self.context.output.raw_stderr(bytes),
-            false => self.context.output.command_stdout(bytes)?,
+        if self.is_error {
+            self.context.output.raw_stderr(bytes);
+        } else {
+            self.context.output.command_stdout(bytes)?;
         }
         Ok(())
     }

@@ -23,9 +23,10 @@ impl AttemptPrinter {
     /// Starts printing at the given offsets.
     pub fn new(context: &CliContext, selection: &OutputFilter, [stdout, stderr]: [u64; 2]) -> Self {
         let matching = || LineMatcher::new(selection.pattern.clone());
-        let control_lines = match context.output.is_terminal() {
-            true => Some(ControlLineFilter::default()),
-            false => selection.is_everything().then(ControlLineFilter::log_lines_only),
+        let control_lines = if context.output.is_terminal() {
+            Some(ControlLineFilter::default())
+        } else {
+            selection.is_everything().then(ControlLineFilter::log_lines_only)
         };
         Self {
             stdout: StreamProgress { bytes: stdout, ..StreamProgress::default() },
@@ -65,9 +66,10 @@ impl AttemptPrinter {
     }
 
     fn print_stderr(&self, context: &CliContext, passed: &[u8]) -> Result<(), CliError> {
-        match self.is_error_alone {
-            true => context.output.command_stdout(passed)?,
-            false => context.output.raw_stderr(passed),
+        if self.is_error_alone {
+            context.output.command_stdout(passed)?;
+        } else {
+            context.output.raw_stderr(passed);
         }
         Ok(())
     }
@@ -78,6 +80,7 @@ impl AttemptPrinter {
         let mut last = self.matching[0].filter(&held);
         last.extend(self.matching[0].flush());
         context.output.command_stdout(&last)?;
+
         let last = self.matching[1].flush();
         self.print_stderr(context, &last)?;
         Ok([self.stdout.omitted, self.stderr.omitted])

@@ -143,6 +143,7 @@ impl OutputStream {
             ByteRange::Between(first, end) => format!("bytes={first}-{}", end - 1),
             ByteRange::Last(count) => format!("bytes=-{count}"),
         };
+
         let call = context
             .apply_consistency(Call::read(path, context.deadline_between_polls()).with_range(range).of_new_versions());
         match context.client.call(call).await.map_err(CliError::from) {
@@ -163,37 +164,47 @@ pub async fn find_last_lines(
     mut stream: OutputStream,
     lines: u64,
 ) -> Result<(u64, Option<AttemptRef>), CliError> {
-    let (mut begins, mut found, mut attempt) = (None, 0, None);
+    // The stream is read backward, so this is the lowest offset that was read.
+    let mut scanned_from: Option<u64> = None;
+    let mut lines_found = 0;
+    let mut attempt = None;
     loop {
-        let range = begins
-            .map_or(ByteRange::Last(CHUNK_BYTES), |end: u64| ByteRange::Between(end.saturating_sub(CHUNK_BYTES), end));
-        let (first, bytes, of) = match stream.read(context, range).await? {
-            StreamChunk::Bytes { begins: first, bytes, of, .. } => (first, bytes, of),
-            StreamChunk::Empty { of, .. } => return Ok((begins.unwrap_or(0), attempt.or(of))),
-            StreamChunk::Unsupported => return Ok((begins.unwrap_or(0), attempt)),
+        let range = match scanned_from {
+            Some(end) => ByteRange::Between(end.saturating_sub(CHUNK_BYTES), end),
+            None => ByteRange::Last(CHUNK_BYTES),
         };
-        let end = first + bytes.len() as u64;
+        let (start, bytes, of) = match stream.read(context, range).await? {
+            StreamChunk::Bytes { begins, bytes, of, .. } => (begins, bytes, of),
+            StreamChunk::Empty { of, .. } => return Ok((scanned_from.unwrap_or(0), attempt.or(of))),
+            StreamChunk::Unsupported => return Ok((scanned_from.unwrap_or(0), attempt)),
+        };
+
         // Lines before a gap cannot be counted.
-        if begins.is_some_and(|begins| begins != end) {
-            let (job, name) = (stream.job, stream.name.as_str());
-            context.output.note(&format!("earlier lines in the {name} of job {job} are not available"));
-            return Ok((begins.unwrap_or(0), attempt));
+        let end = start + bytes.len() as u64;
+        if let Some(gap_end) = scanned_from.filter(|offset| *offset != end) {
+            let name = stream.name.as_str();
+            context.output.note(&format!("earlier lines in the {name} of job {} are not available", stream.job));
+            return Ok((gap_end, attempt));
         }
-        attempt = attempt.or(of);
+
         // The next chunk must come from the same attempt.
+        attempt = attempt.or(of);
         stream.of = of.unwrap_or(stream.of);
-        let is_end = |at: usize| begins.is_none() && at + 1 == bytes.len();
-        let ends = (0..bytes.len()).rev().filter(|at| bytes[*at] == b'\n' && !is_end(*at));
-        for at in ends {
-            found += 1;
-            if found >= lines {
-                return Ok((if lines == 0 { end } else { first + at as u64 + 1 }, attempt));
+
+        // A newline at the end of the stream starts no line.
+        let is_last_byte = |index: usize| scanned_from.is_none() && index + 1 == bytes.len();
+        let newlines = (0..bytes.len()).rev().filter(|index| bytes[*index] == b'\n' && !is_last_byte(*index));
+        for index in newlines {
+            lines_found += 1;
+            if lines_found >= lines {
+                return Ok((if lines == 0 { end } else { start + index as u64 + 1 }, attempt));
             }
         }
-        if first == 0 {
+
+        if start == 0 {
             return Ok((if lines == 0 { end } else { 0 }, attempt));
         }
-        begins = Some(first);
+        scanned_from = Some(start);
     }
 }
 
@@ -204,12 +215,14 @@ pub async fn find_last_matches(
     lines: u64,
     pattern: &Regex,
 ) -> Result<(u64, Option<AttemptRef>), CliError> {
-    let (mut matches, mut attempt) = (MatchOffsets::default(), None);
+    let mut matches = MatchOffsets::default();
+    let mut attempt = None;
     loop {
         match stream.read(context, ByteRange::From(matches.at)).await? {
             StreamChunk::Bytes { begins, bytes, total, of: Some(of), .. } => {
                 matches.scan(begins, &bytes, lines, pattern);
-                (attempt, stream.of) = (Some(of), of);
+                attempt = Some(of);
+                stream.of = of;
                 if total.is_some_and(|total| matches.at >= total) {
                     matches.finish_line(lines, pattern);
                     return Ok((matches.start_offset(), attempt));
