@@ -17,12 +17,13 @@ use std::{
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use raftq_api::endpoints::{
-    EnrollNode, JoinNode, JoinWorker, JoiningNode, JoiningWorker, MachineKind, ShowAuth, ShowCa,
+    EnrollNode, JoinNode, JoinWorker, JoinedNode, JoiningNode, JoiningWorker, MachineKind, ShowAuth, ShowCa,
 };
 use raftq_client::{Client, ClientError, Options};
 use raftq_common::{
     net::Authority,
     tls::{CaFingerprint, PinError, fetch_pinned_ca},
+    token::Secret,
 };
 use raftq_server::keyring_file;
 use serde_json::json;
@@ -106,12 +107,14 @@ pub fn run(output: Console, timeout: Option<Duration>, args: JoinArgs) -> CliRes
         std::io::stdin().take(TOKEN_BYTES_MAX).read_to_string(&mut token)?;
     }
     let ticket: JoinTicket = token.parse()?;
+
     let kind = ticket.kind;
     if kind == MachineKind::Worker && (args.has_addresses() || args.replace.is_some()) {
         return Err(CliError::usage(
             "this token is for workers, but --host, --api, --peer and --replace are for nodes",
         ));
     }
+
     let layout = Layout::prepare(args.dir.as_deref(), kind)?;
     setup::block_on(timeout, async |deadline| {
         let cluster = connect(&layout, &args.servers, ticket).await?;
@@ -159,6 +162,7 @@ async fn connect(layout: &Layout, given: &str, ticket: JoinTicket) -> Result<Clu
 async fn find_ca(servers: &[String], pin: &CaFingerprint) -> Result<(String, String, IpAddr), CliError> {
     let ask = |server| async move { (server, timeout(CONNECT_TIMEOUT, fetch_pinned_ca(server, pin)).await) };
     let mut attempts: FuturesUnordered<_> = servers.iter().map(String::as_str).map(ask).collect();
+
     let mut cause = String::new();
     let mut foreign = None;
     while let Some((server, outcome)) = attempts.next().await {
@@ -169,6 +173,7 @@ async fn find_ca(servers: &[String], pin: &CaFingerprint) -> Result<(String, Str
             Err(_) => cause = "the connection timed out".to_owned(),
         }
     }
+
     Err(match foreign {
         Some(server) => CliError::usage(format!(
             "cannot join: {server} does not have the CA that the token names, so the token was not sent. Check the \
@@ -195,36 +200,27 @@ fn check_key_exposure(output: Console, layout: &Layout, kind: MachineKind, clust
 }
 
 async fn join_as_node(output: Console, cluster: &Cluster, service: &Service<'_>, args: &JoinArgs) -> CliResult {
-    let layout = service.layout;
-    let client = &cluster.client;
     let host = args.host.clone().unwrap_or_else(|| cluster.local_address.to_string());
     let mut addresses = NodeAddresses::new(&host, args.api.as_deref(), args.peer.as_deref())?;
     addresses.alias = addresses.alias.filter(|_| args.host.is_some());
 
-    let known = NodeFiles::read(layout)?;
-    let is_new = known.is_none();
-    let files = match known {
-        Some(known) if !CaFingerprint::all_in(&known.keyring.api_bundle()).contains(&cluster.ca) => {
-            return Err(NodeFiles::other_cluster_error(layout));
+    let existing = NodeFiles::read(service.layout)?;
+    let is_new = existing.is_none();
+    let files = match existing {
+        Some(existing) if !CaFingerprint::all_in(&existing.keyring.api_bundle()).contains(&cluster.ca) => {
+            return Err(NodeFiles::other_cluster_error(service.layout));
         }
-        Some(known) if !args.has_addresses() => known,
-        Some(known) => {
-            let moved = NodeFiles { addresses, ..known };
+        Some(existing) if !args.has_addresses() => existing,
+        Some(existing) => {
+            let moved = NodeFiles { addresses, ..existing };
             moved.update_config(service).await?;
             moved
         }
-        None => {
-            let enroll = async || client.endpoint(EnrollNode).without_key().send().await;
-            let enrollment = persist(service.deadline, enroll).await?;
-            let keyring = keyring_file::decode(&enrollment.keyring);
-            let keyring =
-                keyring.ok_or_else(|| CliError::usage("cannot read the CA keys; install the cluster's version"))?;
-            let new = NodeFiles { id: enrollment.id, addresses, is_first: false, keyring };
-            new.create(service).await?;
-            new
-        }
+        None => enroll_node(cluster, service, addresses).await?,
     };
     service.start().await?;
+
+    let client = &cluster.client;
     let request =
         JoiningNode { id: files.id, peer: files.addresses.peer.advertised.to_string(), replaces: args.replace };
     let join = async || client.endpoint(JoinNode).body(&request).without_key().waiting(CATCH_UP_WAIT).send().await;
@@ -235,20 +231,40 @@ async fn join_as_node(output: Console, cluster: &Cluster, service: &Service<'_>,
             if is_new && args.replace.is_some() && matches!(&*refusal.code, "not_found" | "conflict") =>
         {
             service.stop().await?;
-            output.note(&format!(
-                "stopped the new node; {} keeps the CA keys for another join",
-                layout.state_dir.display()
-            ));
+            let directory = service.layout.state_dir.display();
+            output.note(&format!("stopped the new node; {directory} keeps the CA keys for another join"));
             return Err(ClientError::Refused(refusal).into());
         }
         Err(error) => return Err(error),
     };
+
+    report_joined_node(output, &joined)
+}
+
+/// Reserves a node ID, fetches the CA keys, and writes the new node's files.
+async fn enroll_node(
+    cluster: &Cluster,
+    service: &Service<'_>,
+    addresses: NodeAddresses,
+) -> Result<NodeFiles, CliError> {
+    let enroll = async || cluster.client.endpoint(EnrollNode).without_key().send().await;
+    let enrollment = persist(service.deadline, enroll).await?;
+    let keyring = keyring_file::decode(&enrollment.keyring)
+        .ok_or_else(|| CliError::usage("cannot read the CA keys; install the cluster's version"))?;
+
+    let files = NodeFiles { id: enrollment.id, addresses, is_first: false, keyring };
+    files.create(service).await?;
+    Ok(files)
+}
+
+fn report_joined_node(output: Console, joined: &JoinedNode) -> CliResult {
     for id in &joined.unreachable {
         output.note(&format!("node {id} is not responding; if it is lost, run `raftq cluster remove {id}`"));
     }
     if let Some(old) = joined.replaced {
         output.note(&rotation_advice(old));
     }
+
     let replaced = joined.replaced.map(|old| format!(", replacing node {old}")).unwrap_or_default();
     output.outcome(&format!("Joined the cluster as node {}{replaced}.", joined.id), &json!(joined))?;
     Ok(ExitKind::Ok)
@@ -261,22 +277,16 @@ async fn join_as_worker(output: Console, cluster: &Cluster, service: &Service<'_
     // The token of another cluster must not be sent to this cluster.
     let token = token.filter(|_| CaFingerprint::all_in(&ca.unwrap_or_default()).contains(&cluster.ca));
     let is_clone = owner.run(|| Ok(JoinRecord::read(&credentials)))?.is_some_and(|join| join.is_from_other_machine());
-    let queues = cluster.client.endpoint(ShowAuth).send().await?.you.map(|you| you.queues).unwrap_or_default();
 
-    let mut valid = None;
-    if let Some(token) = token.filter(|_| !is_clone) {
-        match cluster.client.clone_with_token(token.clone())?.endpoint(ShowAuth).send().await {
-            // A cluster that does not require tokens admits a revoked token as anonymous.
-            Ok(auth) => {
-                valid = auth.you.filter(|you| queues.is_empty() || you.queues == queues).map(|you| (token, you.queues));
-            }
-            Err(ClientError::Refused(_)) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
+    let queues = cluster.client.endpoint(ShowAuth).send().await?.you.map(|you| you.queues).unwrap_or_default();
+    let reusable = match token.filter(|_| !is_clone) {
+        Some(token) => check_stored_token(cluster, token, &queues).await?,
+        None => None,
+    };
     warn_about_patterns(output, &queues);
-    let secret = match valid {
-        Some((secret, old_queues)) => {
+
+    let secret = match reusable {
+        Some(ReusableToken { secret, queues: old_queues }) => {
             if old_queues != queues {
                 output.note(&format!(
                     "this worker keeps its token, which is restricted to {}; to lift that, run `raftq token revoke {}` \
@@ -287,22 +297,58 @@ async fn join_as_worker(output: Console, cluster: &Cluster, service: &Service<'_
             }
             secret
         }
-        None => {
-            service.stop().await?;
-            let secret = owner.run(|| credentials.forget_token().and_then(|()| credentials.pending_token()))?;
-            let request = JoiningWorker { token: digest_of(&secret), host: raftq_worker::host_name() };
-            let join = async || cluster.client.endpoint(JoinWorker).body(&request).without_key().send().await;
-            let trust = persist(service.deadline, join).await?;
-            owner.run(|| JoinRecord::of_this_machine(queues).write(&credentials))?;
-            // The token comes last, and marks the directory as complete.
-            owner.run(|| credentials.overwrite(&trust).and_then(|()| credentials.save_token(&secret)))?;
-            secret
-        }
+        None => enroll_worker(cluster, service, &credentials, queues).await?,
     };
+
     owner.run(|| credentials.add_servers(&cluster.given_servers))?;
     service.start().await?;
     output.outcome("Joined the cluster as a worker.", &json!({ "token": secret.id() }))?;
     Ok(ExitKind::Ok)
+}
+
+/// A worker's token from an earlier join.
+struct ReusableToken {
+    secret: Secret,
+    queues: Vec<Arc<str>>,
+}
+
+/// Returns the token if the cluster still accepts it, unless the join token names other `queues`.
+async fn check_stored_token(
+    cluster: &Cluster,
+    secret: Secret,
+    queues: &[Arc<str>],
+) -> Result<Option<ReusableToken>, CliError> {
+    let client = cluster.client.clone_with_token(secret.clone())?;
+    let auth = match client.endpoint(ShowAuth).send().await {
+        Ok(auth) => auth,
+        Err(ClientError::Refused(_)) => return Ok(None),
+        Err(error) => return Err(error.into()),
+    };
+
+    // A cluster that does not require tokens admits a revoked token as anonymous.
+    let user = auth.you.filter(|you| queues.is_empty() || you.queues == queues);
+    Ok(user.map(|you| ReusableToken { secret, queues: you.queues }))
+}
+
+/// Stops the worker, and registers and stores a new token for it.
+async fn enroll_worker(
+    cluster: &Cluster,
+    service: &Service<'_>,
+    credentials: &CredentialsDir,
+    queues: Vec<Arc<str>>,
+) -> Result<Secret, CliError> {
+    let owner = service.layout.owner;
+    service.stop().await?;
+    let secret = owner.run(|| credentials.forget_token().and_then(|()| credentials.pending_token()))?;
+
+    let request = JoiningWorker { token: digest_of(&secret), host: raftq_worker::host_name() };
+    let join = async || cluster.client.endpoint(JoinWorker).body(&request).without_key().send().await;
+    let trust = persist(service.deadline, join).await?;
+
+    owner.run(|| JoinRecord::of_this_machine(queues).write(credentials))?;
+    // The token comes last, and marks the directory as complete.
+    owner.run(|| credentials.overwrite(&trust).and_then(|()| credentials.save_token(&secret)))?;
+    Ok(secret)
 }
 
 /// A worker claims from named queues, so it cannot derive them from a token that has only patterns.

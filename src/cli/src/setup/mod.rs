@@ -42,6 +42,7 @@ pub async fn persist<T>(deadline: Instant, send: impl AsyncFn() -> Result<T, Cli
             Ok(response) => return Ok(response),
             Err(error) => error,
         };
+
         let is_transient = match &error {
             ClientError::Refused(refusal) if refusal.code == "unavailable" => {
                 unavailable += 1;
@@ -55,6 +56,7 @@ pub async fn persist<T>(deadline: Instant, send: impl AsyncFn() -> Result<T, Cli
             ClientError::NoLeader { .. } | ClientError::Timeout { .. } | ClientError::OutcomeUnknown { .. } => true,
             ClientError::Protocol { .. } | ClientError::Usage(_) => false,
         };
+
         if !is_transient {
             return Err(error.into());
         }

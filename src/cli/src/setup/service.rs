@@ -105,9 +105,10 @@ impl Service<'_> {
 
     /// Where the operator finds the service's messages.
     pub fn log_location(&self) -> String {
-        match self.layout.is_packaged {
-            true => format!("`journalctl -u {}`", service_name(self.kind)),
-            false => self.path("log").display().to_string(),
+        if self.layout.is_packaged {
+            format!("`journalctl -u {}`", service_name(self.kind))
+        } else {
+            self.path("log").display().to_string()
         }
     }
 
