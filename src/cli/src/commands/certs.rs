@@ -114,10 +114,12 @@ pub fn run(output: Console, args: CertsArgs) -> CliResult {
             if !host.is_empty() && nodes.len() > 1 {
                 return Err(CliError::usage("--host applies to a single node; specify only that node's directory"));
             }
-            let scope = match () {
-                () if all => RenewalScope::All,
-                () if host.is_empty() => RenewalScope::ExpiringSoon,
-                () => RenewalScope::WithHosts(&host),
+            let scope = if all {
+                RenewalScope::All
+            } else if host.is_empty() {
+                RenewalScope::ExpiringSoon
+            } else {
+                RenewalScope::WithHosts(&host)
             };
             renew(output, &ca, &nodes, scope, now)
         }
@@ -157,11 +159,13 @@ fn show(output: Console, directory: &Path, now: u64) -> CliResult {
             FILES.join(", ")
         )));
     }
+
     // A directory of CAs has no certificate that a node could use.
     let ports = ["peer", "api"].map(|port| PortFiles::in_directory(directory, port));
     let used = ports.iter().filter(|files| files.certificate.exists());
     let problems: Vec<String> =
         used.filter_map(|files| Credentials::load(files, now).err()).map(|error| error.to_string()).collect();
+
     output.listing(&FIELDS, &json!({ "certificates": found, "problems": problems }), "certificates")?;
     problems.iter().for_each(|problem| output.note(problem));
     Ok(ExitKind::ok_if(problems.is_empty()))

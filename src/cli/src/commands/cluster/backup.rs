@@ -129,13 +129,16 @@ async fn backup_to_directory(context: &CliContext, args: &BackupArgs, path: &Pat
     let now = Timestamp::from_millisecond(now).map_err(anyhow::Error::from)?;
     let mut directory = BackupDir::open(path, keep, now).with_context(unusable)?;
     directory.delete_abandoned().with_context(unusable)?;
+
     let download = request_backup(context).await?;
     let mut deleted = directory.prune_before_backup().with_context(unusable)?;
     deleted.extend(free_space(context, &directory, path, download.length.unwrap_or(0))?);
+
     let PartialBackup { mut file, partial, destination } = directory.begin().with_context(unusable)?;
     let summary = save(context, download, &mut file, &PartialFile(partial), &destination).await?;
     deleted.extend(directory.prune().with_context(unusable)?);
     finish(context, args, &destination).await?;
+
     let mut document = summary_json(&destination, &summary);
     document["deleted"] = json!(deleted);
     context.output.document(&document)?;
@@ -144,25 +147,24 @@ async fn backup_to_directory(context: &CliContext, args: &BackupArgs, path: &Pat
 
 fn free_space(context: &CliContext, directory: &BackupDir, path: &Path, bytes: u64) -> Result<Vec<String>, CliError> {
     let unusable = || format!("cannot store backups in {}", path.display());
-    match directory.free_space(bytes).with_context(unusable)? {
-        Ok(deleted) => {
-            if !deleted.is_empty() {
-                context.output.note(&format!(
-                    "the disk of {} has too little space for all backups: {} were deleted early",
-                    path.display(),
-                    deleted.join(", ")
-                ));
-            }
-            Ok(deleted)
-        }
-        Err(shortfall) => Err(CliError::Other(anyhow::anyhow!(
+    let deleted = directory.free_space(bytes).with_context(unusable)?.map_err(|shortfall| {
+        CliError::Other(anyhow::anyhow!(
             "the disk of {} has too little space for a backup of {} MB; free {} MB, or use another disk. Backups \
              from the last seven days are never deleted",
             path.display(),
             bytes.div_ceil(1 << 20),
             shortfall.div_ceil(1 << 20)
-        ))),
+        ))
+    })?;
+
+    if !deleted.is_empty() {
+        context.output.note(&format!(
+            "the disk of {} has too little space for all backups: {} were deleted early",
+            path.display(),
+            deleted.join(", ")
+        ));
     }
+    Ok(deleted)
 }
 
 /// Runs the user's command that copies the backup elsewhere, and only then confirms the backup to the cluster.

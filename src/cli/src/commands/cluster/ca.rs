@@ -74,9 +74,11 @@ pub async fn join_command(context: &CliContext, args: &JoinCommandArgs) -> CliRe
         context.deadline(),
     )
     .await?;
-    match context.output.is_json() {
-        true => context.output.json(&json!({ "command": command }))?,
-        false => context.output.raw(format!("{command}\n").as_bytes())?,
+
+    if context.output.is_json() {
+        context.output.json(&json!({ "command": command }))?;
+    } else {
+        context.output.raw(format!("{command}\n").as_bytes())?;
     }
     Ok(ExitKind::Ok)
 }
@@ -86,40 +88,48 @@ pub async fn show(context: &CliContext) -> CliResult {
 }
 
 pub async fn rotate(context: &CliContext, args: &RotateArgs) -> CliResult {
-    let step = async |until: RotationGoal, again: &str| {
-        let request = CaRotation { until, force: args.force };
-        let send = async || {
-            let call = context.client.endpoint(RotateCa).body(&request).without_key().waiting(MEMBER_WAIT);
-            let progress = call.send().await?;
-            // The nodes switch to the new CA during this command.
-            if let Some(trust) = context.client.trust_store().filter(|_| progress.waiting_for_nodes.is_empty()) {
-                trust.replace(&progress.ca)?;
-            }
-            Ok(progress)
-        };
-        until_done(context, send, again).await
-    };
     if !args.finish {
-        let ca = step(RotationGoal::Prepared, "run the command again").await?;
+        let request = CaRotation { until: RotationGoal::Prepared, force: args.force };
+        let ca = rotate_until_done(context, &request, "run the command again").await?;
         if let Some(credentials) = &context.credentials {
             credentials.follow(&ReachedCluster::fetch(&context.client, context.client.deadline()).await?)?;
         }
+
         if args.prepare {
             context.output.note("give this file to all clients, and then run `raftq cluster rotate-ca --finish`");
             context.output.note(SAVE_KEYS_ADVICE);
             return print_ca(context, &ca);
         }
     }
-    let ca = step(RotationGoal::Finished, "run `raftq cluster rotate-ca --finish`").await?;
+
+    let request = CaRotation { until: RotationGoal::Finished, force: args.force };
+    let ca = rotate_until_done(context, &request, "run `raftq cluster rotate-ca --finish`").await?;
     context.output.note("the nodes now use and trust only the new CAs");
     context.output.note(SAVE_KEYS_ADVICE);
     print_ca(context, &ca)
+}
+
+/// Advances the rotation to the request's goal, and returns the CA certificates.
+async fn rotate_until_done(context: &CliContext, request: &CaRotation, retry_hint: &str) -> Result<String, CliError> {
+    until_done(context, async || advance_rotation(context, request).await, retry_hint).await
+}
+
+async fn advance_rotation(context: &CliContext, request: &CaRotation) -> Result<CaProgress, CliError> {
+    let call = context.client.endpoint(RotateCa).body(request).without_key().waiting(MEMBER_WAIT);
+    let progress = call.send().await?;
+
+    // The nodes switch to the new CA during this command.
+    if let Some(trust) = context.client.trust_store().filter(|_| progress.waiting_for_nodes.is_empty()) {
+        trust.replace(&progress.ca)?;
+    }
+    Ok(progress)
 }
 
 pub async fn adopt(context: &CliContext, args: &AdoptArgs) -> CliResult {
     if context.client.trust_store().is_none() && !context.servers().iter().all(|server| server.starts_with("unix:")) {
         return Err(CliError::usage("cannot send CA keys without TLS; specify the nodes' CA with --ca or RAFTQ_CA"));
     }
+
     let authorities = cert_dir::read_authorities(&args.directory)?;
     let (peer, api) = authorities.pairs();
     let request = CaAdoption {
@@ -129,6 +139,7 @@ pub async fn adopt(context: &CliContext, args: &AdoptArgs) -> CliResult {
         api_key: api.key.clone(),
         lifetime_s: args.lifetime.as_secs(),
     };
+
     let send =
         async || Ok(context.client.endpoint(AdoptCa).body(&request).without_key().waiting(MEMBER_WAIT).send().await?);
     until_done(context, send, "run the command again").await?;
@@ -146,7 +157,7 @@ pub async fn nodes_hold_keys(client: &Client) -> bool {
 async fn until_done(
     context: &CliContext,
     send: impl AsyncFn() -> Result<CaProgress, CliError>,
-    again: &str,
+    retry_hint: &str,
 ) -> Result<String, CliError> {
     let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + WAIT_DEFAULT);
     let mut has_mentioned_workers = false;
@@ -165,8 +176,9 @@ async fn until_done(
             }
             Err(failure) => return Err(failure),
         };
+
         if Instant::now() >= deadline {
-            return Err(CliError::TimedOut(format!("cannot change the CAs yet: {obstacle}. Then {again}")));
+            return Err(CliError::TimedOut(format!("cannot change the CAs yet: {obstacle}. Then {retry_hint}")));
         }
         sleep(POLL_INTERVAL).await;
     }
@@ -199,9 +211,10 @@ fn describe_obstacle(progress: &CaProgress) -> String {
 }
 
 fn print_ca(context: &CliContext, ca: &str) -> CliResult {
-    match context.output.is_json() {
-        true => context.output.json(&json!({ "ca": ca }))?,
-        false => context.output.raw(ca.as_bytes())?,
+    if context.output.is_json() {
+        context.output.json(&json!({ "ca": ca }))?;
+    } else {
+        context.output.raw(ca.as_bytes())?;
     }
     Ok(ExitKind::Ok)
 }

@@ -24,9 +24,10 @@ const ADMINISTRATOR: &str = "admin";
 /// Returns the directory that has the administrator's token. Root needs no copy, because it has the admin socket.
 pub async fn log_in(client: &Client, layout: &Layout, deadline: Instant) -> Result<PathBuf, CliError> {
     let cluster = ReachedCluster::fetch(client, deadline).await?;
-    let (account, directory) = match layout.is_packaged {
-        true => vacate_default_directory(&cluster)?,
-        false => (Account::current(), CredentialsDir::new(&layout.config_dir.join(ADMINISTRATOR))),
+    let (account, directory) = if layout.is_packaged {
+        vacate_default_directory(&cluster)?
+    } else {
+        (Account::current(), CredentialsDir::new(&layout.config_dir.join(ADMINISTRATOR)))
     };
 
     let secret = match account.run(|| Ok(directory.token()))? {

@@ -169,18 +169,18 @@ async fn create_cluster(client: &Client, deadline: Instant) -> Result<Option<Str
 }
 
 fn instructions(layout: &Layout, credentials: &str, node: &str, worker: &str) -> String {
-    let (login, before, after) = match layout.is_packaged {
-        true => ("You are logged in as its administrator.".to_owned(), "sudo ", ""),
-        false => (
-            format!("To use it as its administrator, run:\n\n  export RAFTQ_CREDENTIALS='{credentials}'"),
-            "",
-            " --dir DIR",
-        ),
+    let login = if layout.is_packaged {
+        "You are logged in as its administrator.".to_owned()
+    } else {
+        format!("To use it as its administrator, run:\n\n  export RAFTQ_CREDENTIALS='{credentials}'")
     };
+    let sudo = if layout.is_packaged { "sudo " } else { "" };
+    let dir_flag = if layout.is_packaged { "" } else { " --dir DIR" };
+
     format!(
         "The cluster is running with TLS and tokens.\n{login}\n\n\
-         To add a node, run this command on its machine:\n\n  {before}{node}{after}\n\n\
-         To add a worker:\n\n  {before}{worker}{after}\n\n\
+         To add a node, run this command on its machine:\n\n  {sudo}{node}{dir_flag}\n\n\
+         To add a worker:\n\n  {sudo}{worker}{dir_flag}\n\n\
          Both commands are secret and expire in one hour. `raftq cluster join-command` prints a new one.\n\n\
          Save a private copy of {} on another machine.\n\
          Backups omit these CA keys, and a restore without them disconnects every worker and application.\n",

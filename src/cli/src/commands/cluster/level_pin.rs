@@ -5,7 +5,8 @@ use raftq_api::ClusterStatus;
 /// Describes the pin, such as `at 3 by node 2; level 4 is possible`.
 pub fn describe_pin(status: &ClusterStatus) -> Option<String> {
     let pin = status.feature_level_hold.as_ref()?;
-    let (max, in_force) = (pin.max, status.feature_level?);
+    let max = pin.max;
+    let in_force = status.feature_level?;
     let nodes = pin.nodes.iter().map(|id| format!("node {id}")).collect::<Vec<_>>().join(", ");
     let more = match pin.possible {
         _ if max < in_force => format!("; feature_level_max = {max} came too late"),

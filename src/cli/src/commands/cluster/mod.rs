@@ -233,6 +233,8 @@ pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
         ClusterCommand::Ca => return ca::show(context).await,
         ClusterCommand::RotateCa(args) => return ca::rotate(context, &args).await,
         ClusterCommand::AdoptCa(args) => return ca::adopt(context, &args).await,
+
+        // The remaining commands share the code that prints their response.
         ClusterCommand::Init(args) => init(context, args.insecure).await?,
         ClusterCommand::Add { id, api, peer, promote } => {
             add_member(context, &AddMember { peer, id: Some(id), api: Some(api), promote, replaces: None }).await?
@@ -244,33 +246,11 @@ pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
             let member = AddMember { peer, id: Some(new), api: Some(api), promote: false, replaces: Some(old) };
             remove_after_copying(context, async || add_member(context, &member).await).await?
         }
-        ClusterCommand::Remove { id } => {
-            let remove = async || {
-                Box::pin(call_with_handover(
-                    context,
-                    context.client.endpoint(RemoveMember(id)),
-                    HANDOVER_WAIT,
-                    Some(id),
-                ))
-                .await
-            };
-            let (removed, has_keys) =
-                tokio::join!(remove_after_copying(context, remove), ca::nodes_hold_keys(&context.client));
-            if removed.is_ok() && has_keys {
-                context.output.note(&security_warnings::rotation_advice(id));
-            }
-            removed?
-        }
-        ClusterCommand::Transfer { to, now } => {
-            let wait = if now { INTERRUPT_WAIT } else { HANDOVER_WAIT };
-            let call = context.client.endpoint(endpoints::Transfer).body(&Transfer { to, now });
-            match Box::pin(call_with_handover(context, call, wait, None)).await {
-                Ok(response) => response,
-                Err(failure) => serde_json::json!(late_transfer::wait(context, failure).await?),
-            }
-        }
+        ClusterCommand::Remove { id } => remove_member(context, id).await?,
+        ClusterCommand::Transfer { to, now } => transfer_leadership(context, &Transfer { to, now }).await?,
         ClusterCommand::Snapshot => context.request(Snapshot).send_json().await?,
     };
+
     match confirmation {
         Some(sentence) => context.output.outcome(&sentence, &response)?,
         None => context.output.document(&response)?,
@@ -303,6 +283,28 @@ async fn init(context: &CliContext, insecure: bool) -> Result<Value, CliError> {
 
 async fn add_member(context: &CliContext, member: &AddMember) -> Result<Value, CliError> {
     retry_until_done(context, async || context.request(endpoints::AddMember).body(member).send_json().await).await
+}
+
+async fn remove_member(context: &CliContext, id: u64) -> Result<Value, CliError> {
+    let remove = async || {
+        let call = context.client.endpoint(RemoveMember(id));
+        Box::pin(call_with_handover(context, call, HANDOVER_WAIT, Some(id))).await
+    };
+    let (removed, has_keys) = tokio::join!(remove_after_copying(context, remove), ca::nodes_hold_keys(&context.client));
+
+    if removed.is_ok() && has_keys {
+        context.output.note(&security_warnings::rotation_advice(id));
+    }
+    removed
+}
+
+async fn transfer_leadership(context: &CliContext, transfer: &Transfer) -> Result<Value, CliError> {
+    let wait = if transfer.now { INTERRUPT_WAIT } else { HANDOVER_WAIT };
+    let call = context.client.endpoint(endpoints::Transfer).body(transfer);
+    match Box::pin(call_with_handover(context, call, wait, None)).await {
+        Ok(response) => Ok(response),
+        Err(failure) => Ok(serde_json::json!(late_transfer::wait(context, failure).await?)),
+    }
 }
 
 /// Sends a request that first lets running jobs finish: the jobs on node `leaving`, or on any leader if `leaving` is
@@ -371,11 +373,10 @@ async fn remove_after_copying(
     context: &CliContext,
     remove: impl AsyncFn() -> Result<Value, CliError>,
 ) -> Result<Value, CliError> {
-    let copies = |failure: &CliError| failure.rejection().is_some_and(|error| error.details.contains_key("output_mb"));
     let mut has_reported = false;
     loop {
         match remove().await {
-            Err(failure) if copies(&failure) => {
+            Err(failure) if is_copying_output(&failure) => {
                 if context.wait_deadline().is_some_and(|end| end <= Instant::now() + COPY_TIME_MIN) {
                     return Err(CliError::TimedOut(format!("{failure}; run the command again to continue")));
                 }
@@ -396,6 +397,10 @@ async fn remove_after_copying(
     }
 }
 
+fn is_copying_output(failure: &CliError) -> bool {
+    failure.rejection().is_some_and(|error| error.details.contains_key("output_mb"))
+}
+
 const MEMBER_FIELDS: [&str; 8] = ["id", "api", "peer", "role", "reachable", "applied", "lag", "disk_free_mb"];
 
 fn summary(status: &ClusterStatus) -> Vec<(&'static str, String)> {
@@ -411,13 +416,17 @@ fn summary(status: &ClusterStatus) -> Vec<(&'static str, String)> {
         ("feature_level", optional_cell(status.feature_level)),
         ("version", optional_cell(status.version.as_deref())),
     ];
+
     record.extend(level_pin::describe_pin(status).map(|pin| ("level_held", pin)));
     record.extend(security_warnings::insecure_warning(status).map(|warning| ("insecure", warning)));
     record.extend(tls_status::summary(status).map(|modes| ("tls", modes)));
     record.extend(security_warnings::auth_summary(status).map(|mode| ("tokens", mode)));
     record.extend(status.clock_problem.clone().map(|problem| ("clock_problem", problem)));
+
     if let Some(change) = &status.change {
-        let (from, to, waits_for) = (ids_cell(&change.from), ids_cell(&change.to), ids_cell(&change.waits_for));
+        let from = ids_cell(&change.from);
+        let to = ids_cell(&change.to);
+        let waits_for = ids_cell(&change.waits_for);
         record.push(("change", format!("voters {from} to {to}, waits for {waits_for}")));
     }
     record

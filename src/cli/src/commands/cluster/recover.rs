@@ -46,11 +46,14 @@ pub async fn recover(context: &CliContext, args: &RecoverArgs) -> CliResult {
             return Ok(ExitKind::Failed);
         }
     }
+
     let request = RecoverRequest { accept_data_loss: true, after_job: args.after_job };
     let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + RECOVERY_TIMEOUT);
     let call = survivor.endpoint(Recover).body(&request).deadline(deadline).without_key().waiting(RECOVERY_TIMEOUT);
     let answer = call.send_raw().await?;
-    let (response, recovered): (Value, RecoverResponse) = (answer.json()?, answer.json()?);
+    let response: Value = answer.json()?;
+    let recovered: RecoverResponse = answer.json()?;
+
     let RecoverResponse { node, cluster, .. } = &recovered;
     let last_write = humanize::value("last_write_at", &response["last_write_at"]);
     let sentence =
@@ -58,9 +61,10 @@ pub async fn recover(context: &CliContext, args: &RecoverArgs) -> CliResult {
     context.output.outcome(&sentence, &response)?;
 
     let mut steps = next_steps(&recovered);
-    match nodes_hold_keys(&survivor).await {
-        true => steps.push(JOIN_ADVICE.to_owned()),
-        false => steps.extend(recovered.former_members.iter().map(manual_rejoin_advice)),
+    if nodes_hold_keys(&survivor).await {
+        steps.push(JOIN_ADVICE.to_owned());
+    } else {
+        steps.extend(recovered.former_members.iter().map(manual_rejoin_advice));
     }
     steps.iter().for_each(|step| context.output.note(step));
     Ok(ExitKind::Ok)
@@ -68,7 +72,8 @@ pub async fn recover(context: &CliContext, args: &RecoverArgs) -> CliResult {
 
 /// Returns a client for the surviving node with the newest log, and that node's description of the recovery.
 async fn choose_survivor(context: &CliContext) -> Result<(Client, String), CliError> {
-    let (mut server, mut untried) = (find_survivor(context).await?, context.servers());
+    let mut server = find_survivor(context).await?;
+    let mut untried = context.servers();
     loop {
         untried.retain(|other| *other != server);
         // A client for one node: a retry on another node would create a second cluster.

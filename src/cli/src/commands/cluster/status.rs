@@ -20,6 +20,7 @@ const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn status(context: &CliContext) -> CliResult {
     let NodeStatuses { status, mut raw, remarks, queried_nodes, .. } = collect_statuses(context).await?;
     let problems = fetch_problems(context, &status).await;
+
     if context.output.is_json() {
         raw["problems"] = json!(problems.iter().map(|problem| &problem.text).collect::<Vec<_>>());
         raw["asked"] = queried_nodes.into();
@@ -29,18 +30,18 @@ pub async fn status(context: &CliContext) -> CliResult {
         let rows: Vec<Vec<String>> = status.members.iter().map(member_row).collect();
         context.output.rows(&MEMBER_FIELDS, &rows)?;
     }
+
     // The remarks and the status already have these problems.
     for problem in problems.iter().filter(|problem| !matches!(&*problem.code, "setup" | "no_leader")) {
         context.output.note(&problem.text);
     }
     remarks.iter().for_each(|remark| context.output.note(remark));
+
     let has_leader = status.leader.is_some();
-    match (status.problem.as_deref(), has_leader) {
-        (Some(problem), _) => context.output.note(problem),
-        (None, false) => {
-            context.output.note(&format!("no leader: node {} reaches no majority of the members", status.id));
-        }
-        (None, true) => {}
+    if let Some(problem) = status.problem.as_deref() {
+        context.output.note(problem);
+    } else if !has_leader {
+        context.output.note(&format!("no leader: node {} reaches no majority of the members", status.id));
     }
     runbook_hints::runbook_hints(&status, &problems).into_iter().for_each(|advice| context.output.note(advice));
     Ok(if has_leader { ExitKind::Ok } else { ExitKind::Unreachable })

@@ -32,19 +32,10 @@ pub async fn verify_members(context: &CliContext) -> CliResult {
     if members.is_empty() {
         return Err(CliError::usage("cannot compare states: this node does not belong to a cluster yet"));
     }
+
     let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + HASH_TIMEOUT);
     loop {
-        let responses = join_all(members.iter().map(|member| member_status(context, member))).await;
-        let (mut responding, mut statuses, mut missing) = (Vec::new(), Vec::new(), Vec::new());
-        for (member, status) in members.iter().zip(responses) {
-            match status {
-                Some(status) => {
-                    responding.push(member);
-                    statuses.push(status);
-                }
-                None => missing.push(member),
-            }
-        }
+        let MemberResponses { responding, statuses, missing } = query_members(context, &members).await;
         match comparable_hashes(&statuses) {
             Some(hashes) if members.len() == 1 || hashes.len() > 1 => {
                 return report(context, &responding, &hashes, &missing);
@@ -54,6 +45,30 @@ pub async fn verify_members(context: &CliContext) -> CliResult {
             None => return Err(no_response_error(&missing)),
         }
     }
+}
+
+#[derive(Default)]
+struct MemberResponses<'a> {
+    responding: Vec<&'a MemberView>,
+    /// In the order of `responding`.
+    statuses: Vec<ClusterStatus>,
+    missing: Vec<&'a MemberView>,
+}
+
+async fn query_members<'a>(context: &CliContext, members: &'a [MemberView]) -> MemberResponses<'a> {
+    let statuses = join_all(members.iter().map(|member| member_status(context, member))).await;
+
+    let mut responses = MemberResponses::default();
+    for (member, status) in members.iter().zip(statuses) {
+        match status {
+            Some(status) => {
+                responses.responding.push(member);
+                responses.statuses.push(status);
+            }
+            None => responses.missing.push(member),
+        }
+    }
+    responses
 }
 
 /// Asks the member directly, or else through the connected node.
@@ -110,15 +125,19 @@ fn report(
     let missing_ids: Vec<u64> = missing.iter().map(|member| member.id).collect();
     let response = json!({ "agree": agree, "members": rows, "missing": missing_ids });
     context.output.listing(&FIELDS, &response, "members")?;
-    let who = if missing.is_empty() { "all members" } else { "the responding members" };
-    context.output.note(&match agree {
-        true => format!("{who} have the same state"),
-        false => format!("the states of {who} differ"),
-    });
-    match missing.is_empty() || !agree {
-        true => Ok(ExitKind::ok_if(agree)),
-        false => Err(CliError::TimedOut(format!("{} did not respond and was not compared", format_members(missing)))),
+
+    // A divergence is certain even if some members did not respond, but an agreement is not.
+    let subject = if missing.is_empty() { "all members" } else { "the responding members" };
+    if !agree {
+        context.output.note(&format!("the states of {subject} differ"));
+        return Ok(ExitKind::Failed);
     }
+
+    context.output.note(&format!("{subject} have the same state"));
+    if !missing.is_empty() {
+        return Err(CliError::TimedOut(format!("{} did not respond and was not compared", format_members(missing))));
+    }
+    Ok(ExitKind::Ok)
 }
 
 fn single_member_error(missing: &[&MemberView]) -> CliError {
@@ -126,15 +145,12 @@ fn single_member_error(missing: &[&MemberView]) -> CliError {
 }
 
 fn no_response_error(missing: &[&MemberView]) -> CliError {
-    match missing.is_empty() {
-        true => CliError::TimedOut(
-            "cannot compare states: the members were never at the same index; retry when the load is lower".into(),
-        ),
-        false => CliError::TimedOut(format!(
-            "no response from {}; the other members were never at the same index",
-            format_members(missing)
-        )),
-    }
+    let message = if missing.is_empty() {
+        "cannot compare states: the members were never at the same index; retry when the load is lower".to_owned()
+    } else {
+        format!("no response from {}; the other members were never at the same index", format_members(missing))
+    };
+    CliError::TimedOut(message)
 }
 
 fn format_members(members: &[&MemberView]) -> String {
