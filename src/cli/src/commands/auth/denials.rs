@@ -32,7 +32,8 @@ pub async fn fetch_cluster_denials(context: &CliContext) -> Result<Value, CliErr
 fn merge_denials(lists: &[Value]) -> Value {
     let mut requests: BTreeMap<String, (&Value, DenialCountView)> = BTreeMap::new();
     for entry in lists.iter().filter_map(Value::as_array).flatten() {
-        let (request, times) = (&entry["request"], DenialCountView::deserialize(&entry["times"]).unwrap_or_default());
+        let request = &entry["request"];
+        let times = DenialCountView::deserialize(&entry["times"]).unwrap_or_default();
         let (_, total) = requests.entry(request.to_string()).or_insert((request, DenialCountView::default()));
         total.count += times.count;
         total.last_at = total.last_at.max(times.last_at);

@@ -41,46 +41,51 @@ async fn confirm_open_access(context: &CliContext) -> Result<bool, CliError> {
 }
 
 pub async fn auth(context: &CliContext, args: AuthArgs) -> CliResult {
-    if let Some(mode) = args.mode {
-        if mode == "off" && !args.yes && confirm::is_interactive() && !confirm_open_access(context).await? {
-            return Ok(ExitKind::Failed);
-        }
-        let request = AuthRequest { mode: mode.into(), same_user: args.same_user };
-        context.request(SetAuth).body(&request).send().await?;
-        if &*request.mode == "require" {
-            context.output.note(
-                "tokens are now required, so workers without one exit; create theirs with \
-                 `raftq token create NAME --role work`",
-            );
-        }
-        return Ok(ExitKind::Ok);
+    let Some(mode) = args.mode else { return show(context).await };
+    if mode == "off" && !args.yes && confirm::is_interactive() && !confirm_open_access(context).await? {
+        return Ok(ExitKind::Failed);
     }
-    let answer = denials::fetch_cluster_denials(context).await?;
+
+    let request = AuthRequest { mode: mode.into(), same_user: args.same_user };
+    context.request(SetAuth).body(&request).send().await?;
+    if &*request.mode == "require" {
+        context.output.note(
+            "tokens are now required, so workers without one exit; create theirs with \
+             `raftq token create NAME --role work`",
+        );
+    }
+    Ok(ExitKind::Ok)
+}
+
+async fn show(context: &CliContext) -> CliResult {
+    let response = denials::fetch_cluster_denials(context).await?;
     if context.output.is_json() {
-        context.output.json(&answer)?;
+        context.output.json(&response)?;
         return Ok(ExitKind::Ok);
     }
-    let view: AuthResponse = serde_json::from_value(answer).map_err(anyhow::Error::from)?;
-    let record =
-        [vec![("tokens", view.mode.clone())], view.you.as_ref().map(describe_identity).unwrap_or_default()].concat();
+
+    let view: AuthResponse = serde_json::from_value(response).map_err(anyhow::Error::from)?;
+    let mut record = vec![("tokens", view.mode.clone())];
+    record.extend(view.you.iter().flat_map(describe_identity));
     context.output.record(&record)?;
     if view.you.as_ref().is_some_and(is_queue_restricted) {
         context.output.note("this token cannot set limits or change other settings that apply to all queues");
     }
+
     let refused = view.refused.unwrap_or_default();
     if !refused.is_empty() {
-        let heading = if view.mode == "require" { "refused" } else { "would be refused" };
-        context.output.note(heading);
-        let row = |entry: &DenialView| {
-            let DenialView { request, times } = entry;
-            let DeniedRequestView { user, method, path, reason, .. } = request;
-            let last = units::format_time(times.last_at.0);
-            vec![user.clone(), format!("{method} {path}"), reason.clone(), times.count.to_string(), last]
-        };
-        let rows: Vec<Vec<String>> = refused.iter().map(row).collect();
+        context.output.note(if view.mode == "require" { "refused" } else { "would be refused" });
+        let rows: Vec<Vec<String>> = refused.iter().map(denial_row).collect();
         context.output.rows(&["user", "request", "reason", "times", "last"], &rows)?;
     }
     Ok(ExitKind::Ok)
+}
+
+fn denial_row(denial: &DenialView) -> Vec<String> {
+    let DenialView { request, times } = denial;
+    let DeniedRequestView { user, method, path, reason, .. } = request;
+    let last = units::format_time(times.last_at.0);
+    vec![user.clone(), format!("{method} {path}"), reason.clone(), times.count.to_string(), last]
 }
 
 /// Returns whether the token's queue scope restricts its role.

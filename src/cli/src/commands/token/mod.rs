@@ -236,6 +236,7 @@ async fn list(context: &CliContext) -> CliResult {
         context.output.json(&json!(list))?;
         return Ok(ExitKind::Ok);
     }
+
     let (tokens, tenants): (Vec<_>, Vec<_>) =
         list.tokens.into_iter().map(|record| (record.token, record.tenant)).unzip();
     let now = WallMs(Clock::system().wall_ms());
@@ -245,6 +246,7 @@ async fn list(context: &CliContext) -> CliResult {
         headers.push("tenant");
         rows.iter_mut().zip(tenants).for_each(|(row, tenant)| row.push(tenant.as_deref().unwrap_or("-").to_owned()));
     }
+
     context.output.rows(&headers, &rows)?;
     for note in restricted_tokens_note(&tokens) {
         context.output.note(&note);
@@ -254,12 +256,6 @@ async fn list(context: &CliContext) -> CliResult {
 
 /// Lists the tokens whose queue scope restricts their role. Older versions gave these tokens more permissions.
 fn restricted_tokens_note(tokens: &[TokenView]) -> Vec<String> {
-    let limited = tokens.iter().filter(|token| token.revoked_at.is_none() && !token.queues.is_empty());
-    let limited: Vec<_> = limited.filter(|token| token.queues.iter().all(|queue| &**queue != "*")).collect();
-    let with = |role: &str| {
-        let with = limited.iter().filter(|token| token.roles.iter().any(|has| **has == *role));
-        with.map(|token| &*token.id).collect::<Vec<_>>().join(", ")
-    };
     let warnings = [
         (
             "admin",
@@ -268,16 +264,26 @@ fn restricted_tokens_note(tokens: &[TokenView]) -> Vec<String> {
         ),
         (
             "operate",
-            "operate rights for some queues only, which does not allow setting limits, because limits apply \
-                     to all queues",
+            "operate rights for some queues only, which does not allow setting limits, because limits apply to all \
+             queues",
         ),
     ];
-    warnings
-        .into_iter()
-        .map(|(role, what)| (with(role), what))
-        .filter(|(ids, _)| !ids.is_empty())
-        .map(|(ids, what)| format!("{ids}: {what}"))
-        .collect()
+
+    let mut notes = Vec::new();
+    for (role, warning) in warnings {
+        let affected = tokens.iter().filter(|token| has_restricted_role(token, role));
+        let ids: Vec<&str> = affected.map(|token| &*token.id).collect();
+        if !ids.is_empty() {
+            notes.push(format!("{}: {warning}", ids.join(", ")));
+        }
+    }
+    notes
+}
+
+/// Returns whether the token is not revoked, and has `role` for only some queues.
+fn has_restricted_role(token: &TokenView, role: &str) -> bool {
+    let is_restricted = !token.queues.is_empty() && token.queues.iter().all(|queue| &**queue != "*");
+    token.revoked_at.is_none() && is_restricted && token.roles.iter().any(|granted| **granted == *role)
 }
 
 fn row(token: &TokenView, now: WallMs) -> Vec<String> {
@@ -305,6 +311,7 @@ async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
         run_as: if no_run_as { Some(None) } else { run_as },
         tenant: if no_tenant { Some(None) } else { tenant.map(|tenant| Some(tenant.into())) },
     };
+
     if request == EditTokenRequest::default() {
         return Err(CliError::usage(
             "nothing to change; specify --role, --queue, --name, --run-as or --tenant".to_owned(),
@@ -325,6 +332,7 @@ async fn renew(context: &CliContext, id: &str, overlap: Duration, expires: Token
         let hint = "joined workers renew their own tokens, and `raftq cluster join-command` creates a new join token";
         return Err(CliError::usage(format!("cannot renew token {id}: {hint}")));
     }
+
     let request = TokenRequest {
         id: "".into(),
         name: old.name,
@@ -337,6 +345,7 @@ async fn renew(context: &CliContext, id: &str, overlap: Duration, expires: Token
         expires_at: expires.expires_at(),
     };
     issue_token(context, request, tenant).await?;
+
     let end = RevokeRequest { at: Some(time_from_now(overlap)), release: false };
     context.request(RevokeToken(id.to_owned())).body(&end).send().await?;
     Ok(ExitKind::Ok)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::TryStreamExt;
 use raftq_api::{
-    CancelRequest, RevokeRequest,
+    CancelRequest, RevokeRequest, TokenView,
     endpoints::{ListSchedules, PauseSchedule, RevokeToken, ShowAuth},
 };
 use serde_json::{Map, json};
@@ -35,24 +35,20 @@ pub struct RevokeArgs {
 }
 
 pub async fn revoke(context: &CliContext, args: RevokeArgs) -> CliResult {
-    let RevokeArgs { ids, release, cancel_jobs, user } = args;
-    let (release, cancel_jobs) = (release || user.is_some(), cancel_jobs || user.is_some());
-    let known = fetch_tokens(context).await?;
-    let is_user =
-        |id: &&String| known.iter().any(|token| *token.user == ***id) && known.iter().all(|token| *token.id != ***id);
-    if let Some(name) = ids.iter().find(is_user) {
+    let release = args.release || args.user.is_some();
+    let cancel_jobs = args.cancel_jobs || args.user.is_some();
+
+    let tokens = fetch_tokens(context).await?;
+    if let Some(name) = args.ids.iter().find(|id| is_user_name(&tokens, id)) {
         context.output.note(&format!(
             "{name} is a user; pass a token's ID from `raftq token list`, or remove the user with `--user {name}`"
         ));
     }
-    let is_selected_user = |name: &str| user.as_deref().is_some_and(|user| *user == *name);
-    let (revoked, valid): (Vec<_>, Vec<_>) =
-        known.iter().filter(|token| is_selected_user(&token.user)).partition(|token| token.revoked_at.is_some());
-    // The user's workers can hold jobs even if all tokens are revoked. Revoking a token again releases those jobs.
-    let user_tokens = revoked.into_iter().take(usize::from(valid.is_empty())).chain(valid);
-    let ids: Vec<String> = user_tokens.map(|token| token.id.to_string()).chain(ids).collect();
-    let users = known.iter().filter(|token| ids.iter().any(|id| **id == *token.id)).map(|token| token.user.to_string());
-    let users: BTreeSet<String> = users.chain(user).collect();
+
+    let mut ids = args.user.as_deref().map(|user| token_ids_of_user(&tokens, user)).unwrap_or_default();
+    ids.extend(args.ids);
+    let selected = tokens.iter().filter(|token| ids.iter().any(|id| **id == *token.id));
+    let users: BTreeSet<String> = selected.map(|token| token.user.to_string()).chain(args.user).collect();
 
     // Revoke this command's own token last, because the other requests need it.
     let auth = context.request(ShowAuth).send().await?;
@@ -61,29 +57,13 @@ pub async fn revoke(context: &CliContext, args: RevokeArgs) -> CliResult {
     revoke_tokens(context, &first, release).await?;
     for user in &users {
         if cancel_jobs {
-            let paused = pause_schedules(context, user).await?;
-            let canceled = cancel_user_jobs(context, user).await?;
-            let is_known = canceled > 0 || !paused.is_empty() || known.iter().any(|token| *token.user == **user);
-            let paused = if paused.is_empty() { String::new() } else { format!(", paused: {}", paused.join(", ")) };
-            context.output.note(&match is_known {
-                true => format!("{} of {user} canceled{paused}", pluralize(canceled, "job")),
-                // The name may be misspelled, so the output must not suggest that access was revoked.
-                false => format!("{user} has no tokens, jobs or schedules; list the users with `raftq token list`"),
-            });
-        } else if known
-            .iter()
-            .all(|token| *token.user != **user || token.revoked_at.is_some() || ids.contains(&token.id.to_string()))
-        {
-            let left = user_schedules(context, user).await?;
-            if !left.is_empty() {
-                let names = left.join(", ");
-                context.output.note(&format!(
-                    "these schedules of {user} stay active: {names}; to stop them too: raftq token revoke --user {user}"
-                ));
-            }
+            stop_user_work(context, &tokens, user).await?;
+        } else if !keeps_token(&tokens, user, &ids) {
+            note_active_schedules(context, user).await?;
         }
     }
     revoke_tokens(context, &last, release).await?;
+
     if auth.mode != "require" && !ids.is_empty() {
         context.output.note(
             "warning: tokens are not required, so the holder of a revoked token can still use the cluster; require \
@@ -91,6 +71,58 @@ pub async fn revoke(context: &CliContext, args: RevokeArgs) -> CliResult {
         );
     }
     Ok(ExitKind::Ok)
+}
+
+/// Returns whether `word` is the name of a user, and not also the ID of a token.
+fn is_user_name(tokens: &[TokenView], word: &str) -> bool {
+    tokens.iter().any(|token| *token.user == *word) && tokens.iter().all(|token| *token.id != *word)
+}
+
+/// Returns the tokens that `--user` revokes.
+fn token_ids_of_user(tokens: &[TokenView], user: &str) -> Vec<String> {
+    let (revoked, valid): (Vec<&TokenView>, Vec<&TokenView>) =
+        tokens.iter().filter(|token| *token.user == *user).partition(|token| token.revoked_at.is_some());
+
+    // The user's workers can hold jobs even if all tokens are revoked. Revoking a token again releases those jobs.
+    if valid.is_empty() {
+        return revoked.iter().take(1).map(|token| token.id.to_string()).collect();
+    }
+    valid.iter().map(|token| token.id.to_string()).collect()
+}
+
+/// Returns whether the user has a token that is neither revoked nor in `revoked_ids`.
+fn keeps_token(tokens: &[TokenView], user: &str, revoked_ids: &[String]) -> bool {
+    let mut valid = tokens.iter().filter(|token| *token.user == *user && token.revoked_at.is_none());
+    valid.any(|token| !revoked_ids.contains(&token.id.to_string()))
+}
+
+/// Pauses the user's schedules first, so that they submit no jobs after the cancellation.
+async fn stop_user_work(context: &CliContext, tokens: &[TokenView], user: &str) -> Result<(), CliError> {
+    let paused = pause_schedules(context, user).await?;
+    let canceled = cancel_user_jobs(context, user).await?;
+
+    let is_known = canceled > 0 || !paused.is_empty() || tokens.iter().any(|token| *token.user == *user);
+    if is_known {
+        let paused = if paused.is_empty() { String::new() } else { format!(", paused: {}", paused.join(", ")) };
+        context.output.note(&format!("{} of {user} canceled{paused}", pluralize(canceled, "job")));
+    } else {
+        // The name may be misspelled, so the output must not suggest that access was revoked.
+        context
+            .output
+            .note(&format!("{user} has no tokens, jobs or schedules; list the users with `raftq token list`"));
+    }
+    Ok(())
+}
+
+async fn note_active_schedules(context: &CliContext, user: &str) -> Result<(), CliError> {
+    let active = user_schedules(context, user).await?;
+    if !active.is_empty() {
+        let names = active.join(", ");
+        context.output.note(&format!(
+            "these schedules of {user} stay active: {names}; to stop them too: raftq token revoke --user {user}"
+        ));
+    }
+    Ok(())
 }
 
 async fn revoke_tokens(context: &CliContext, ids: &[&String], release: bool) -> Result<(), CliError> {
