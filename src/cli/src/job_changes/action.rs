@@ -187,6 +187,7 @@ pub async fn apply(context: &CliContext, target: &RequiredSelector, action: &Job
     if !Box::pin(confirm_action(context, target, action)).await? {
         return Ok(ExitKind::Failed);
     }
+
     if target.selection.is_by_property() || target.dry_run {
         return Box::pin(apply_in_bulk(context, target, action)).await;
     }
@@ -266,18 +267,13 @@ pub async fn count_matching(
 pub async fn apply_individually(context: &CliContext, ids: &[u64], action: &JobAction) -> CliResult {
     let progress =
         context.output.progress((ids.len() > CONCURRENT_CALLS_MAX).then_some(ids.len() as u64), action.prompt);
-    let send = |id: u64| async move {
-        let mut outcome = action.operation.send(context, JobId(id)).await;
-        if let Ok(response) = &mut outcome {
-            let statuses = Vec::from_iter(response.job.as_ref().map(|job| (job.id(), job.status.clone())));
-            response.details = Box::pin(report::read_details(context, action, &statuses)).await.into_values().next();
-        }
-        (id, outcome)
-    };
-    let mut answers = stream::iter(ids.iter().copied().map(send)).buffered(CONCURRENT_CALLS_MAX);
-    let (mut results, mut dependents) = (Vec::new(), Vec::new());
+    let send = |id: u64| async move { (id, send_with_details(context, id, action).await) };
+    let mut responses = stream::iter(ids.iter().copied().map(send)).buffered(CONCURRENT_CALLS_MAX);
+
+    let mut results = Vec::new();
+    let mut dependents = Vec::new();
     let mut failed = false;
-    while let Some((id, outcome)) = answers.next().await {
+    while let Some((id, outcome)) = responses.next().await {
         progress.inc(1);
         match outcome {
             Ok(response) => {
@@ -296,9 +292,18 @@ pub async fn apply_individually(context: &CliContext, ids: &[u64], action: &JobA
         }
     }
     progress.finish_and_clear();
+
     action.record_dependents(&dependents);
     report::finish_results(context, &results, &dependents)?;
     Ok(ExitKind::ok_if(!failed))
+}
+
+/// Changes one job, and reads what its new status leaves open.
+async fn send_with_details(context: &CliContext, id: u64, action: &JobAction) -> Result<OperationResult, CliError> {
+    let mut response = action.operation.send(context, JobId(id)).await?;
+    let statuses: Vec<_> = response.job.iter().map(|job| (job.id(), job.status.clone())).collect();
+    response.details = Box::pin(report::read_details(context, action, &statuses)).await.into_values().next();
+    Ok(response)
 }
 
 /// The responses to the requests for a list of IDs.
@@ -315,6 +320,24 @@ struct BatchOutcome {
     details: HashMap<u64, JobRecord>,
 }
 
+impl BatchOutcome {
+    fn record(&mut self, Decoded { raw, typed: response }: Decoded<NamedAnswer>) {
+        let raw_results = raw["results"].as_array().into_iter().flatten();
+        self.raw_jobs.extend(raw_results.filter_map(|result| Some((result["id"].as_u64()?, result["job"].clone()))));
+        self.results.extend(response.results.into_iter().map(|result| (result.id.0, result)));
+
+        self.uncompensated_workflows += response.counts.uncompensated_workflows.unwrap_or(0);
+        self.continued_workflows += response.counts.continued_workflows.unwrap_or(0);
+        self.dependents.extend(response.counts.dependents);
+    }
+
+    /// The error for a job that is still in use identifies the dependent in `by`.
+    fn is_in_use(&self, id: u64) -> bool {
+        let error = self.results.get(&id).and_then(|result| result.error.as_ref());
+        error.is_some_and(|error| error.details.contains_key("by"))
+    }
+}
+
 /// Changes the jobs together, in as few requests as the limit on IDs allows.
 async fn apply_in_batch(context: &CliContext, ids: &[u64], action: &JobAction) -> CliResult {
     let mut outcome = BatchOutcome::default();
@@ -322,9 +345,11 @@ async fn apply_in_batch(context: &CliContext, ids: &[u64], action: &JobAction) -
     if matches!(action.operation, Operation::Unhold) {
         outcome.results.values_mut().for_each(report::reject_unhold_of_failed_job);
     }
+
     let jobs = outcome.results.values().filter_map(|result| result.job.as_ref());
     let statuses: Vec<(u64, JobStatus)> = jobs.map(|job| (job.id.0, job.status.into())).collect();
     outcome.details = Box::pin(report::read_details(context, action, &statuses)).await;
+
     action.record_dependents(&outcome.dependents);
     report_batch(context, ids, action, outcome, stopped_by)
 }
@@ -334,9 +359,12 @@ fn report_batch(
     context: &CliContext,
     ids: &[u64],
     action: &JobAction,
-    BatchOutcome { mut results, mut raw_jobs, dependents, uncompensated_workflows, continued_workflows, details }: BatchOutcome,
+    outcome: BatchOutcome,
     mut stopped_by: Option<CliError>,
 ) -> CliResult {
+    let BatchOutcome { mut results, mut raw_jobs, dependents, uncompensated_workflows, continued_workflows, details } =
+        outcome;
+
     let mut reported = Vec::new();
     let mut failed = false;
     for result in ids.iter().filter_map(|id| results.remove(id)) {
@@ -349,6 +377,7 @@ fn report_batch(
             reported.push(report_result(context, result.id.0, action, &accepted)?);
             continue;
         };
+
         failed = true;
         if !is_job_error(&error.code) {
             stopped_by.get_or_insert_with(|| CliError::Rejected(error.clone()));
@@ -357,6 +386,7 @@ fn report_batch(
         context.output.report_rejection("job", result.id.0, &error_messages::with_field_flags(error));
         reported.push(json!(result));
     }
+
     if !reported.is_empty() {
         report::finish_results(context, &reported, &dependents)?;
     }
@@ -365,65 +395,58 @@ fn report_batch(
     stopped_by.map_or(Ok(ExitKind::ok_if(!failed)), Err)
 }
 
-/// Adds each job's result to `results`, which therefore stays valid if a later call fails.
+/// Adds each job's result to `outcome`, which therefore stays valid if a later call fails.
 async fn call_in_chunks(
     context: &CliContext,
     ids: &[u64],
     action: &JobAction,
-    BatchOutcome { results, raw_jobs, dependents, uncompensated_workflows, continued_workflows, .. }: &mut BatchOutcome,
+    outcome: &mut BatchOutcome,
 ) -> Result<(), CliError> {
     let is_delete = matches!(action.operation, Operation::Delete);
     let mut ids_max =
         if matches!(action.operation, Operation::Cancel(_)) { IDS_PER_CANCEL_MAX } else { IDS_PER_CALL_MAX };
+    let progress = context.output.progress((ids.len() > IDS_PER_CALL_MAX).then_some(ids.len() as u64), action.prompt);
+
     let mut remaining = ids.to_vec();
     remaining.sort_unstable();
     remaining.dedup();
-    let progress = context.output.progress((ids.len() > IDS_PER_CALL_MAX).then_some(ids.len() as u64), action.prompt);
+
     // A job cannot be deleted before its dependents. They usually have higher IDs, so start with those, and then retry
     // the blocked jobs in alternating directions until two passes in a row delete nothing.
     let mut idle_passes = 0;
-    let outcome = 'passes: loop {
+    let result = 'passes: loop {
         if is_delete {
             remaining.reverse();
         }
+
         let mut unsent = &remaining[..];
         while !unsent.is_empty() {
-            let mut chunk = &unsent[..unsent.len().min(ids_max)];
-            match call_batch(context, chunk, action).await {
-                Ok(Decoded { raw, typed: response }) => {
-                    let raw_results = raw["results"].as_array().into_iter().flatten();
-                    raw_jobs
-                        .extend(raw_results.filter_map(|result| Some((result["id"].as_u64()?, result["job"].clone()))));
-                    if response.counts.next.is_some() {
-                        ids_max = IDS_PER_CALL_MAX;
-                    }
-                    chunk = handled_ids(chunk, &response);
-                    results.extend(response.results.into_iter().map(|result| (result.id.0, result)));
-                    *uncompensated_workflows += response.counts.uncompensated_workflows.unwrap_or(0);
-                    *continued_workflows += response.counts.continued_workflows.unwrap_or(0);
-                    dependents.extend(response.counts.dependents);
-                }
+            let chunk = &unsent[..unsent.len().min(ids_max)];
+            let response = match call_batch(context, chunk, action).await {
+                Ok(response) => response,
                 Err(failure) => break 'passes Err(failure),
+            };
+            if response.counts.next.is_some() {
+                ids_max = IDS_PER_CALL_MAX;
             }
-            progress.inc(chunk.len() as u64);
-            unsent = &unsent[chunk.len()..];
+
+            let handled = handled_ids(chunk, &response).len();
+            outcome.record(response);
+            progress.inc(handled as u64);
+            unsent = &unsent[handled..];
         }
+
         let attempted = remaining.len();
-        // The error for a job that is still in use identifies the dependent in `by`.
-        remaining.retain(|id| {
-            results
-                .get(id)
-                .and_then(|result| result.error.as_ref())
-                .is_some_and(|error| error.details.contains_key("by"))
-        });
+        remaining.retain(|id| outcome.is_in_use(*id));
         idle_passes = if remaining.len() == attempted { idle_passes + 1 } else { 0 };
         if !is_delete || attempted <= IDS_PER_CALL_MAX || idle_passes == 2 {
             break Ok(());
         }
         progress.set_position((ids.len() - remaining.len()) as u64);
     };
+
     progress.finish_and_clear();
-    outcome
+    result
 }
 
 async fn call_batch(context: &CliContext, ids: &[u64], action: &JobAction) -> Result<Decoded<NamedAnswer>, CliError> {

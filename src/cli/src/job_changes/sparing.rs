@@ -37,9 +37,8 @@ pub async fn exclude(
         return Ok(selection.clone());
     }
     let has_states = legacy::cluster_has(context, ApiFeature::JobStates).await?;
-    let condition = |state: &JobState| match has_states {
-        true => format!("state != {}", state.name()),
-        false => legacy::states::exclusion(*state).to_owned(),
+    let condition = |state: &JobState| {
+        if has_states { format!("state != {}", state.name()) } else { legacy::states::exclusion(*state).to_owned() }
     };
     Ok(selection.clone().and_filter(spared.iter().map(condition)))
 }
