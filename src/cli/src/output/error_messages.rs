@@ -63,9 +63,10 @@ fn message_for_flag(error: &ErrorBody) -> Option<String> {
     let (flag, unit) = flag_for_field(field.strip_prefix("spec.").unwrap_or(field))?;
     let problem = error.message.strip_prefix(field)?.strip_prefix(": ")?;
     // An older node reports no cause. Converting its rejection recovers the cause.
-    let details = match error.details.contains_key("cause") {
-        true => error.details.clone(),
-        false => ErrorBody::from(Refusal::invalid(field, problem)).details,
+    let details = if error.details.contains_key("cause") {
+        error.details.clone()
+    } else {
+        ErrorBody::from(Refusal::invalid(field, problem)).details
     };
     let CauseDetails { min, max, .. } = CauseDetails::deserialize(details).ok()?;
     Some(match (unit.format(min), unit.format(max)) {

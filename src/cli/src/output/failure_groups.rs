@@ -22,21 +22,6 @@ pub fn state_of(group: &FailureGroupView) -> JobState {
 /// Renders one line per group, followed by the variants of its error. `examples` provides the commands.
 pub fn render_table(groups: &[FailureGroupView], examples: &[JobJson], render_context: RenderContext) -> String {
     let states = states_of(groups);
-    let row = |group: &FailureGroupView| {
-        let count = |state: &JobState| if state_of(group) == *state { group.count } else { 0 };
-        let mut row: Vec<Cell> =
-            states.iter().map(|state| Cell::count(count(state), Style::for_state(Some(*state)))).collect();
-        let example = example_of(group, examples);
-        let name = example.and_then(|job| job_text::indexed_name(job, render_context.capped_width()));
-        row.extend([
-            Cell::count(group.blocks, Style::Held),
-            name.map_or_else(|| group.example.to_string(), |name| format!("{} {name}", group.example)).into(),
-            example.map(|job| job_text::params(job).unwrap_or_else(|| title(job))).unwrap_or_default().into(),
-            cause(group).into(),
-            Cell::new(relative_time(group.last_at, render_context.now), Style::Dim),
-        ]);
-        row
-    };
     let labels: Vec<String> = states.iter().map(|state| state.label().to_uppercase()).collect();
     let is_sweep = !examples.is_empty() && examples.iter().all(|job| job_text::params(job).is_some());
     let mut headings: Vec<_> = labels.iter().map(|label| (label.as_str(), ColumnWidth::Content)).collect();
@@ -51,13 +36,36 @@ pub fn render_table(groups: &[FailureGroupView], examples: &[JobJson], render_co
     let cause_column = headings.len() - 2;
     let mut rows = Vec::new();
     for group in groups {
-        rows.push(row(group));
+        rows.push(group_row(group, &states, examples, render_context));
         for variant in describe_variants(group) {
             let blanks = (0..cause_column).map(|_| Cell::from(String::new()));
             rows.push(blanks.chain([Cell::new(format!("  {variant}"), Style::Dim), String::new().into()]).collect());
         }
     }
     render_columns(&headings, &rows, render_context)
+}
+
+/// The row starts with a count for each of `states`.
+fn group_row(
+    group: &FailureGroupView,
+    states: &[JobState],
+    examples: &[JobJson],
+    render_context: RenderContext,
+) -> Vec<Cell> {
+    let count = |state: &JobState| if state_of(group) == *state { group.count } else { 0 };
+    let mut row: Vec<Cell> =
+        states.iter().map(|state| Cell::count(count(state), Style::for_state(Some(*state)))).collect();
+
+    let example = example_of(group, examples);
+    let name = example.and_then(|job| job_text::indexed_name(job, render_context.capped_width()));
+    row.extend([
+        Cell::count(group.blocks, Style::Held),
+        name.map_or_else(|| group.example.to_string(), |name| format!("{} {name}", group.example)).into(),
+        example.map(|job| job_text::params(job).unwrap_or_else(|| title(job))).unwrap_or_default().into(),
+        cause(group).into(),
+        Cell::new(relative_time(group.last_at, render_context.now), Style::Dim),
+    ]);
+    row
 }
 
 /// Returns a line for each main variant of the group's error, and one for the remaining jobs.
@@ -83,11 +91,13 @@ pub fn describe(groups: &[FailureGroupView], examples: &[JobJson], selection: &S
         for variant in describe_variants(group) {
             details.add("Variant", variant);
         }
+
         let jobs = format!("{} in {}", pluralize(group.count, "job"), group.queues.join(", "));
         details.add(&humanize::words(state_of(group).label()), jobs);
         details.add_optional("Blocks", (group.blocks > 0).then(|| pluralize(group.blocks, "job")));
         let example = example_of(group, examples).map(|job| format!("{}: {}", job_text::subject(job), title(job)));
         details.add("Example", example.unwrap_or_else(|| format!("job {}", group.example)));
+
         details.add("First", humanize::timestamp(group.first_at, now));
         details.add("Last", humanize::timestamp(group.last_at, now));
         details.add("Retry", retry_command(group, selection));
@@ -118,7 +128,8 @@ fn states_of(groups: &[FailureGroupView]) -> Vec<JobState> {
 }
 
 fn cause(group: &FailureGroupView) -> String {
-    let (exit_code, signal) = (group.exit_code.map(i64::from), group.signal_number.map(i64::from));
+    let exit_code = group.exit_code.map(i64::from);
+    let signal = group.signal_number.map(i64::from);
     // If the command printed nothing, the error line only repeats the signal.
     let line = group.error_line.as_deref().filter(|line| signal.is_none() || Some(*line) != group.signal.as_deref());
     with_error_line(

@@ -81,6 +81,7 @@ pub fn sanitize(text: &str) -> String {
     if !text.chars().any(is_control) {
         return text.to_owned();
     }
+
     let mut shown = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(letter) = rest.chars().next() {
@@ -88,6 +89,7 @@ pub fn sanitize(text: &str) -> String {
             rest = behind;
             continue;
         }
+
         rest = &rest[letter.len_utf8()..];
         match letter {
             // Accept Windows line endings.
@@ -222,11 +224,13 @@ pub fn render_columns(headings: &[(&str, ColumnWidth)], rows: &[Vec<Cell>], cont
     };
     let mut columns: Vec<ColumnLayout> =
         headings.iter().enumerate().map(measure).filter(|column| column.width > 0).collect();
+
     while minimum_width(&columns) > context.width
         && let Some(optional) = columns.iter().rposition(|column| column.sizing == ColumnWidth::Optional)
     {
         columns.remove(optional);
     }
+
     let head: Vec<Cell> = headings.iter().map(|(heading, _)| Cell::new(heading, Style::Dim)).collect();
     let render_block = |mut block: Vec<ColumnLayout>| {
         shrink_flexible_columns(&mut block, context.width);
@@ -245,7 +249,8 @@ fn minimum_width(columns: &[ColumnLayout]) -> usize {
 
 fn split_into_blocks(columns: &[ColumnLayout], width: usize) -> Vec<Vec<ColumnLayout>> {
     let Some((first, others)) = columns.split_first() else { return Vec::new() };
-    let (mut blocks, mut block) = (Vec::new(), vec![*first]);
+    let mut blocks = Vec::new();
+    let mut block = vec![*first];
     for column in others {
         block.push(*column);
         if block.len() > 2 && minimum_width(&block) > width {

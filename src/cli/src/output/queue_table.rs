@@ -66,11 +66,13 @@ fn render(states: &[JobState], more_headings: &[&str], rows: Vec<QueueRow>, cont
     };
     let states: Vec<(JobState, String)> =
         states.iter().copied().filter(is_shown).map(|state| (state, state.label().to_uppercase())).collect();
+
     let mut headings = vec![("QUEUE", ColumnWidth::Content)];
     headings.extend(states.iter().map(|(state, label)| {
         (label.as_str(), if UNFINISHED_STATES.contains(state) { ColumnWidth::Content } else { ColumnWidth::Optional })
     }));
     headings.extend(more_headings.iter().map(|name| (*name, ColumnWidth::Optional)).chain([("", ColumnWidth::Fill)]));
+
     let row = |(queue, more): QueueRow| {
         let counts = Counts::of_queue(queue);
         let counts = states.iter().map(|(state, _)| Cell::count(counts.get(*state), Style::for_state(Some(*state))));

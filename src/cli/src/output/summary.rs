@@ -15,9 +15,10 @@ pub fn bulk_summary(verb: &str, counts: &BulkAnswer, is_dry_run: bool) -> String
     let refused = if is_dry_run { counts.would_refuse.unwrap_or(0) } else { counts.refused };
     let unchanged = if is_dry_run { counts.matched.saturating_sub(would_change + refused) } else { counts.unchanged };
 
-    let action = match is_dry_run {
-        true => format!("Would {infinitive} {}", pluralize(would_change, "job")),
-        false => format!("{past} {}", pluralize(counts.changed, "job")),
+    let action = if is_dry_run {
+        format!("Would {infinitive} {}", pluralize(would_change, "job"))
+    } else {
+        format!("{past} {}", pluralize(counts.changed, "job"))
     };
     let others = [(unchanged, "unchanged"), (refused, "rejected")];
     let others: Vec<String> =

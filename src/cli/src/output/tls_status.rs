@@ -19,15 +19,17 @@ pub fn tls_warnings(status: &ClusterStatus, now_ms: u64) -> Vec<String> {
         return Vec::new();
     }
     let Some(tls) = &status.tls else { return Vec::new() };
+
     let node = status.id;
-    // A port that requires TLS has already rejected these connections.
-    let plain = |port: &TlsPortView| {
-        (port.mode == "optional" && !port.plain_from.is_empty()).then(|| port.plain_from.join(", "))
-    };
     let mut warnings = Vec::new();
-    warnings
-        .extend(plain(&tls.peer).map(|from| format!("other nodes connect to node {node} without TLS, from {from}")));
-    warnings.extend(plain(&tls.api).map(|from| format!("clients connect to node {node} without TLS, from {from}")));
+
+    if let Some(sources) = plaintext_sources(&tls.peer) {
+        warnings.push(format!("other nodes connect to node {node} without TLS, from {sources}"));
+    }
+    if let Some(sources) = plaintext_sources(&tls.api) {
+        warnings.push(format!("clients connect to node {node} without TLS, from {sources}"));
+    }
+
     for (certificate, &ends) in &tls.certificates_end_at {
         let days = ends.saturating_sub(now_ms) / DAY_MS;
         // Nodes of the first version with TLS leave this decision to the client.
@@ -43,6 +45,7 @@ pub fn tls_warnings(status: &ClusterStatus, now_ms: u64) -> Vec<String> {
             ));
         }
     }
+
     if let Some(host) = &tls.host_without_certificate {
         warnings.push(format!(
             "clients reject node {node} at {host}, because its certificate is for other hosts; {NEW_HOST_HINT}"
@@ -52,6 +55,11 @@ pub fn tls_warnings(status: &ClusterStatus, now_ms: u64) -> Vec<String> {
         warnings.push(format!("node {node} cannot use its new certificates; see its log"));
     }
     warnings
+}
+
+/// Lists the hosts that connect without TLS. A port that requires TLS has already rejected them.
+fn plaintext_sources(port: &TlsPortView) -> Option<String> {
+    (port.mode == "optional" && !port.plain_from.is_empty()).then(|| port.plain_from.join(", "))
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ pub async fn evict_worker(context: &CliContext, worker: &str, force: bool) -> Cl
     } else {
         legacy::evict_worker::evict(context, worker, force).await?
     };
+
     let mut document = json!({ "id": worker, "removed": removed });
     if !lost.is_empty() {
         document["lost"] = json!(lost);

@@ -48,6 +48,7 @@ pub async fn events(context: &CliContext, args: EventsArgs) -> CliResult {
             continue;
         }
         left -= 1;
+
         if context.output.is_json() {
             let data: Value =
                 serde_json::from_str(&big_numbers::escape_numbers(&event.data)).unwrap_or(Value::String(event.data));

@@ -60,6 +60,7 @@ async fn explain(context: &CliContext, id: u64, prefix: &str) -> Result<(), CliE
     if context.output.is_json() {
         return Ok(context.output.json(&response.raw)?);
     }
+
     if context.output.is_terminal() {
         print_for_terminal(context, &response).await?;
         if !response.root_causes.is_empty() {
@@ -69,6 +70,7 @@ async fn explain(context: &CliContext, id: u64, prefix: &str) -> Result<(), CliE
         print_piped(context, &response, prefix)?;
         Box::pin(note_workflow_explanation(context, &response)).await;
     }
+
     // Use a note, because piped output must stay compatible with the first release.
     for blocker in blockers::buried_causes(&response) {
         context.output.note(&blockers::buried_blocker_message(id, blocker));

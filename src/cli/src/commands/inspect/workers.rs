@@ -53,11 +53,13 @@ pub async fn workers(context: &CliContext, args: WorkersArgs) -> CliResult {
     if let Some(id) = &args.forget {
         return evict_worker::evict_worker(context, id, args.force).await;
     }
+
     let response: Decoded<WorkerListResponse<WorkerJson>> = context.request(ListWorkers).send_as().await?;
     if args.gpus && !context.output.is_json() {
         print_devices(context, &response.workers)?;
         return Ok(ExitKind::Ok);
     }
+
     let is_absent = |name: &&String| response.workers.iter().all(|worker| worker.id != **name);
     let absent: Vec<String> = response.paused_workers.iter().filter(is_absent).cloned().collect();
     if context.output.is_terminal() {
@@ -68,33 +70,45 @@ pub async fn workers(context: &CliContext, args: WorkersArgs) -> CliResult {
             context.output.note(&format!("worker {name} is paused, but not registered"));
         }
     }
+
     for worker in &response.workers {
-        if is_silent(worker) {
-            let advice = raftq_api::eviction_advice(&worker.id);
-            context.output.note(&format!("worker {} is silent, and {advice}", worker.id));
-        }
-        if let Some(problem) = describe_problem(worker) {
-            context.output.note(&format!("worker {} is unhealthy: {problem}", worker.id));
-        }
+        note_problems(context, worker);
     }
     Ok(ExitKind::Ok)
 }
 
+fn note_problems(context: &CliContext, worker: &WorkerJson) {
+    if is_silent(worker) {
+        let advice = raftq_api::eviction_advice(&worker.id);
+        context.output.note(&format!("worker {} is silent, and {advice}", worker.id));
+    }
+    if let Some(problem) = describe_problem(worker) {
+        context.output.note(&format!("worker {} is unhealthy: {problem}", worker.id));
+    }
+}
+
 fn print_devices(context: &CliContext, workers: &[WorkerJson]) -> std::io::Result<()> {
     let devices = devices::all(workers.iter().map(|worker| &worker.typed));
-    match context.output.is_terminal() {
-        true if devices.is_empty() => context.output.line("No worker reports its GPUs."),
-        true => context.output.raw(devices::render(&devices, context.output.render_context()).as_bytes()),
-        false => context.output.rows(&[], &devices.iter().map(devices::piped_row).collect::<Vec<_>>()),
+    if !context.output.is_terminal() {
+        return context.output.rows(&[], &devices.iter().map(devices::piped_row).collect::<Vec<_>>());
     }
+    if devices.is_empty() {
+        return context.output.line("No worker reports its GPUs.");
+    }
+    context.output.raw(devices::render(&devices, context.output.render_context()).as_bytes())
 }
 
 async fn print_table(context: &CliContext, workers: &[WorkerJson], absent: Vec<String>) -> Result<(), CliError> {
     if workers.is_empty() && absent.is_empty() {
         return Ok(context.output.line("No workers. Start a worker with `raftq worker --queue NAME`.")?);
     }
-    let (status, fields) = (Some(JobStatus::join(&JobStatus::LEASED)), Some(Field::join(&[Field::Id, Field::Worker])));
-    let query = JobListQuery { status, fields, limit: Some(PAGE_MAX), ..JobListQuery::default() };
+
+    let query = JobListQuery {
+        status: Some(JobStatus::join(&JobStatus::LEASED)),
+        fields: Some(Field::join(&[Field::Id, Field::Worker])),
+        limit: Some(PAGE_MAX),
+        ..JobListQuery::default()
+    };
     // The table is useful without these details, which an older node or a restricted token may not provide.
     let running = context.read_job_page(&query).await.map(|page| page.jobs).unwrap_or_default();
     let activity = WorkerActivity { pool: context.request(ShowPool).send().await.ok(), running, absent };
@@ -108,16 +122,37 @@ fn describe_problem(worker: &WorkerView) -> Option<String> {
 }
 
 fn render(workers: &[WorkerJson], activity: &WorkerActivity, render_context: RenderContext) -> String {
-    let is_wide = render_context.width >= WIDE_LAYOUT_WIDTH;
-    let mut headings = ["WORKER", "STATUS", "SLOTS", "JOBS"].map(|name| (name, ColumnWidth::Content)).to_vec();
     let devices = devices::all(workers.iter().map(|worker| &worker.typed));
-    headings.extend((!devices.is_empty()).then_some(("GPUS", ColumnWidth::Content)));
-    headings.extend([("QUEUES", ColumnWidth::Capped), ("RESOURCES", ColumnWidth::Fill)]);
-    if is_wide {
-        headings.extend([("HOST", ColumnWidth::Capped), ("VERSION", ColumnWidth::Capped)]);
-        headings.push(("LAST SEEN", ColumnWidth::Optional));
+    let layout = TableLayout { has_gpus: !devices.is_empty(), is_wide: render_context.width >= WIDE_LAYOUT_WIDTH };
+
+    let registered = workers.iter().map(|worker| layout.row(worker, activity, render_context.now));
+    let absent = activity.absent.iter().map(|name| vec![Cell::from(name), Cell::new("paused, offline", Style::Held)]);
+    let rows: Vec<Vec<Cell>> = registered.chain(absent).collect();
+    render_columns(&layout.headings(), &rows, render_context) + &devices::render_section(&devices, render_context)
+}
+
+/// Which optional columns the table has.
+#[derive(Clone, Copy)]
+struct TableLayout {
+    has_gpus: bool,
+    is_wide: bool,
+}
+
+impl TableLayout {
+    fn headings(self) -> Vec<(&'static str, ColumnWidth)> {
+        let mut headings = ["WORKER", "STATUS", "SLOTS", "JOBS"].map(|name| (name, ColumnWidth::Content)).to_vec();
+        if self.has_gpus {
+            headings.push(("GPUS", ColumnWidth::Content));
+        }
+        headings.extend([("QUEUES", ColumnWidth::Capped), ("RESOURCES", ColumnWidth::Fill)]);
+        if self.is_wide {
+            headings.extend([("HOST", ColumnWidth::Capped), ("VERSION", ColumnWidth::Capped)]);
+            headings.push(("LAST SEEN", ColumnWidth::Optional));
+        }
+        headings
     }
-    let row = |worker: &WorkerJson| {
+
+    fn row(self, worker: &WorkerJson, activity: &WorkerActivity, now: u64) -> Vec<Cell> {
         let pool = activity.pool.as_ref().filter(|_| is_pool(worker));
         // A worker that prefetches holds more jobs than it has slots.
         let slots = worker
@@ -129,20 +164,20 @@ fn render(workers: &[WorkerJson], activity: &WorkerActivity, render_context: Ren
         };
         let mut resources = humanize::named_resources(&worker.raw["named_resources"]);
         resources.extend(humanize::capacity(&worker.raw["resources"]));
+
         let mut row = vec![Cell::from(&worker.id), status(worker, pool), slots.into()];
         row.push(job_ids(&worker.id, &activity.running).into());
-        row.extend((!devices.is_empty()).then(|| devices::summarize(&worker.gpus).into()));
+        if self.has_gpus {
+            row.push(devices::summarize(&worker.gpus).into());
+        }
         row.extend([queues, resources.join(", ")].map(Cell::from));
-        if is_wide {
+        if self.is_wide {
             row.extend(["host", "version"].map(|name| Cell::from(humanize::value(name, &worker.raw[name]))));
-            let seen = worker.raw["last_seen_at"].as_u64().map(|at| relative_time(at, render_context.now));
-            row.push(Cell::new(seen.unwrap_or_default(), Style::Dim));
+            let last_seen = worker.raw["last_seen_at"].as_u64().map(|at| relative_time(at, now));
+            row.push(Cell::new(last_seen.unwrap_or_default(), Style::Dim));
         }
         row
-    };
-    let absent_row = |name: &String| vec![Cell::from(name), Cell::new("paused, offline", Style::Held)];
-    let rows: Vec<Vec<Cell>> = workers.iter().map(row).chain(activity.absent.iter().map(absent_row)).collect();
-    render_columns(&headings, &rows, render_context) + &devices::render_section(&devices, render_context)
+    }
 }
 
 fn is_silent(worker: &WorkerJson) -> bool {

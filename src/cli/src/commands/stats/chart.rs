@@ -36,36 +36,50 @@ pub fn draw(history: &HistoryResponse, range: HistoryRange, context: RenderConte
     if history.at.is_empty() {
         return "The node has just started recording. Try again in a few seconds.\n".to_owned();
     }
+
     let width = chart_width(context);
     let begin = start_time(history, range, width, context.now);
-    let columns = |values: &[u64], joined| columns(history, values, begin, width, context.now, joined);
-    let total = |values: &[u64]| format!("{} total", values.iter().sum::<u64>());
-    let last = |values: &[u64]| values.last().copied().unwrap_or_default();
-    let age = |ms| format_duration(Duration::from_millis(ms));
-    let (waiting, oldest) = (&history.waiting, &history.oldest_ms);
-    let most = |values: &[u64]| values.iter().copied().max().unwrap_or_default();
-    let counted = |name, values: &[u64], style| {
-        let figures = [format!("peak {}/min", peak_per_minute(values, history.step_ms)), total(values)];
-        chart(name, &columns(values, Aggregation::Sum), figures, style, context)
-    };
-    let states = [
-        ("waiting", waiting, [format!("peak {}", most(waiting)), format!("{} now", last(waiting))]),
-        ("oldest", oldest, [format!("peak {}", age(most(oldest))), format!("{} now", age(last(oldest)))]),
-    ];
+    let columns = |values: &[u64], aggregation| columns(history, values, begin, width, context.now, aggregation);
     let mut drawn = heading(since, range, context) + "\n";
-    drawn += &counted("submitted", &history.submitted, Style::Busy);
-    drawn += &counted("succeeded", &history.succeeded, Style::Good);
-    drawn += &counted("failed", &history.failed, Style::Bad);
-    for (name, values, figures) in states {
+
+    let counters = [
+        ("submitted", &history.submitted, Style::Busy),
+        ("succeeded", &history.succeeded, Style::Good),
+        ("failed", &history.failed, Style::Bad),
+    ];
+    for (name, counts, style) in counters {
+        let figures = counter_figures(counts, history.step_ms);
+        drawn += &chart(name, &columns(counts, Aggregation::Sum), figures, style, context);
+    }
+
+    let format_age = |ms: u64| format_duration(Duration::from_millis(ms));
+    let gauges = [
+        ("waiting", &history.waiting, gauge_figures(&history.waiting, |jobs| jobs.to_string())),
+        ("oldest", &history.oldest_ms, gauge_figures(&history.oldest_ms, format_age)),
+    ];
+    for (name, values, figures) in gauges {
         drawn += &chart(name, &columns(values, Aggregation::Max), figures, Style::Held, context);
     }
+
     drawn + &axis(begin, width, context)
+}
+
+fn counter_figures(counts: &[u64], step_ms: u64) -> [String; 2] {
+    [format!("peak {}/min", peak_per_minute(counts, step_ms)), format!("{} total", counts.iter().sum::<u64>())]
+}
+
+fn gauge_figures(values: &[u64], describe: impl Fn(u64) -> String) -> [String; 2] {
+    let peak = values.iter().copied().max().unwrap_or_default();
+    let latest = values.last().copied().unwrap_or_default();
+    [format!("peak {}", describe(peak)), format!("{} now", describe(latest))]
 }
 
 /// Draws the total of a queue's attempts.
 pub fn draw_attempts(activity: &ActivityResponse, context: RenderContext) -> String {
-    let (total, width) = (&activity.total, chart_width(context));
+    let total = &activity.total;
+    let width = chart_width(context);
     let mut drawn = String::new();
+
     for (name, counts, style) in
         [("succeeded", &total.succeeded, Style::Good), ("failed", &total.failed_attempts, Style::Bad)]
     {
@@ -74,12 +88,15 @@ pub fn draw_attempts(activity: &ActivityResponse, context: RenderContext) -> Str
         let counts: Vec<_> = counts.iter().copied().map(Some).collect();
         drawn += &chart(name, &resample(&counts, width), figures, style, context);
     }
+
     for (name, times) in [("wait p95", &total.wait_ms.p95), ("run p95", &total.run_ms.p95)] {
-        let (peak, latest) = (times.iter().flatten().max(), times.iter().flatten().next_back());
+        let peak = times.iter().flatten().max();
+        let latest = times.iter().flatten().next_back();
         let figures = [("peak", peak), ("last", latest)]
             .map(|(label, ms)| ms.map(|ms| format!("{label} {}", humanize::duration(*ms))).unwrap_or_default());
         drawn += &chart(name, &resample(times, width), figures, Style::Busy, context);
     }
+
     drawn + &axis(activity.at.first().copied().unwrap_or(context.now), width, context)
 }
 
@@ -90,7 +107,8 @@ fn chart_width(context: RenderContext) -> usize {
 /// Stretches or shrinks evenly spaced values to `width` columns. A column shows the maximum of its values.
 fn resample(values: &[Option<u64>], width: usize) -> Vec<Option<u64>> {
     let column = |column: usize| {
-        let (first, end) = (column * values.len() / width, (column + 1) * values.len() / width);
+        let first = column * values.len() / width;
+        let end = (column + 1) * values.len() / width;
         values.get(first..end.max(first + 1))?.iter().flatten().copied().max()
     };
     (0..width).map(column).collect()
@@ -166,8 +184,10 @@ fn chart(name: &str, columns: &[Option<u64>], figures: [String; 2], style: Style
 }
 
 fn axis(begin: u64, width: usize, context: RenderContext) -> String {
-    let (half, rest) = (width / 2, width - width / 2 - "now".len());
-    let (first, middle) = (relative_time(begin, context.now), relative_time(begin.midpoint(context.now), context.now));
+    let half = width / 2;
+    let rest = width - width / 2 - "now".len();
+    let first = relative_time(begin, context.now);
+    let middle = relative_time(begin.midpoint(context.now), context.now);
     Style::Dim.paint(&format!("{:NAME_WIDTH$}{first:half$}{middle:rest$}now", ""), context.color) + "\n"
 }
 

@@ -76,10 +76,12 @@ pub async fn stats(context: &CliContext, args: StatsArgs) -> CliResult {
         context.output.outcome(&format!("Deleted the learned usage of resource group {group}."), &response)?;
         return Ok(ExitKind::Ok);
     }
+
     let stats = context.request(ShowStats).send_decoded().await?;
-    match context.output.is_terminal() {
-        true => context.output.details(&describe(&stats))?,
-        false => context.output.document(&stats.raw)?,
+    if context.output.is_terminal() {
+        context.output.details(&describe(&stats))?;
+    } else {
+        context.output.document(&stats.raw)?;
     }
     Ok(ExitKind::Ok)
 }
@@ -89,6 +91,7 @@ fn describe(stats: &StatsResponse) -> Details {
     let RatesView { submitted_per_s, ended_per_s } = stats.rates;
     // A failed job that can still be retried has not finished, so the totals omit it.
     let failed = error + live_failed_count(stats);
+
     let mut details = Details::default();
     details.add("Jobs", format_states(stats));
     let finished = format!("{success} succeeded, {failed} failed, {canceled} canceled");
@@ -96,6 +99,7 @@ fn describe(stats: &StatsResponse) -> Details {
     details.add("Throughput", format!("{submitted_per_s:.1} jobs/s submitted, {ended_per_s:.1} jobs/s finished"));
     details.add_optional("Time left", stats.etc_ms.map(|ms| format!("about {}", humanize::duration(ms))));
     details.add("Workers", stats.workers.to_string());
+
     let learned = stats.learned.iter().map(|(group, usage)| {
         let mut facts = humanize::capacity(&json!(usage));
         facts.push(pluralize(usage.runs, "run"));
@@ -138,9 +142,10 @@ async fn history(context: &CliContext, range: HistoryRange) -> CliResult {
         return Ok(ExitKind::Ok);
     }
 
-    match output.is_terminal() {
-        true => output.raw(chart::draw(&history, range, output.render_context()).as_bytes())?,
-        false => output.rows(&[], &rows(&history))?,
+    if output.is_terminal() {
+        output.raw(chart::draw(&history, range, output.render_context()).as_bytes())?;
+    } else {
+        output.rows(&[], &rows(&history))?;
     }
     Ok(ExitKind::Ok)
 }

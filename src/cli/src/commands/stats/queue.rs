@@ -35,11 +35,13 @@ pub async fn show(context: &CliContext, queue: &str, name: Option<&str>, history
     if range == HistoryRange::Year {
         return Err(CliError::usage("a queue's statistics cover at most a week; use --history hour, day or week"));
     }
+
     let query = ActivityQuery { queue: Some(queue.to_owned()), range: Some(range.name().to_owned()), by: None };
     let response = context.request(ShowActivity).query(&query).send_decoded().await;
     let response = response.map_err(|failure| {
         explain_missing_route(failure, "show the statistics of a queue", ApiFeature::QueueActivity)
     })?;
+
     let output = &context.output;
     let activity = match name {
         None if output.is_json() => {
@@ -49,6 +51,7 @@ pub async fn show(context: &CliContext, queue: &str, name: Option<&str>, history
         None => response.typed,
         Some(name) => with_only_name(response.typed, name),
     };
+
     if output.is_json() {
         output.json(&serde_json::json!(activity))?;
     } else if output.is_terminal() {

@@ -81,6 +81,7 @@ pub async fn run(context: &CliContext, args: StatusArgs) -> CliResult {
         print(context, &snapshot, false)?;
         return Ok(if snapshot.has_leader() { ExitKind::Ok } else { ExitKind::Unreachable });
     }
+
     loop {
         match Box::pin(StatusSnapshot::fetch(context)).await {
             Ok(snapshot) => print(context, &snapshot, true)?,
@@ -90,6 +91,7 @@ pub async fn run(context: &CliContext, args: StatusArgs) -> CliResult {
             }
             Err(failure) => context.output.note(&failure.to_string()),
         }
+
         context.output.check_stdout_open()?;
         if !context.pause_before_next(POLL_INTERVAL).await {
             return Ok(ExitKind::Ok);
@@ -107,9 +109,10 @@ fn print(context: &CliContext, snapshot: &StatusSnapshot, again: bool) -> Result
     } else {
         piped::render(snapshot, render_context)
     };
-    match again && context.output.can_redraw() {
-        true => redraw(context, &rendered),
-        false => Ok(context.output.raw(rendered.as_bytes())?),
+    if again && context.output.can_redraw() {
+        redraw(context, &rendered)
+    } else {
+        Ok(context.output.raw(rendered.as_bytes())?)
     }
 }
 
@@ -130,6 +133,7 @@ impl StatusSnapshot {
         if !snapshot.has_leader() {
             return Ok(snapshot);
         }
+
         let (drain, pool, stats, workers, queues, schedules, (failure_report, failures)) = try_join!(
             context.request(ShowDrain).send_decoded(),
             context.request(ShowPool).send_decoded(),
@@ -183,28 +187,26 @@ async fn fetch_oldest_jobs(context: &CliContext, queues: &QueueList) -> Result<B
     let waiting =
         busy_queues(queues).into_iter().filter(|queue| count_jobs(queue, &[JobStatus::Queued]) > 0).take(QUEUES_MAX);
     let names: Vec<String> = waiting.map(|queue| queue.name.to_string()).collect();
-    let found = stream::iter(names).map(|name| async move {
-        let query = JobListQuery {
-            queue: Some(name.clone()),
-            status: Some(JobStatus::Queued.to_string()),
-            fields: Some(Field::join(&[
-                Field::Id,
-                Field::ChangedAt,
-                Field::ReceivedAt,
-                Field::HeldBy,
-                Field::WaitReasons,
-            ])),
-            limit: Some(1),
-            ..JobListQuery::default()
-        };
-        let jobs = fetch_pages(context, query, OLDEST_PAGES_MAX, 1).await?;
-        let Some(mut job) = jobs.into_iter().next() else { return Ok((name, JobJson::default())) };
-        if job.held_by.is_empty() {
-            add_busy_slots_reason(context, &mut job).await;
-        }
-        Ok::<_, CliError>((name, job))
-    });
-    found.buffered(QUEUES_MAX).try_collect().await
+    stream::iter(names).map(|name| fetch_oldest_job(context, name)).buffered(QUEUES_MAX).try_collect().await
+}
+
+/// Returns the queue's name with its oldest waiting job, or with an empty job if none is found.
+async fn fetch_oldest_job(context: &CliContext, queue: String) -> Result<(String, JobJson), CliError> {
+    let fields = [Field::Id, Field::ChangedAt, Field::ReceivedAt, Field::HeldBy, Field::WaitReasons];
+    let query = JobListQuery {
+        queue: Some(queue.clone()),
+        status: Some(JobStatus::Queued.to_string()),
+        fields: Some(Field::join(&fields)),
+        limit: Some(1),
+        ..JobListQuery::default()
+    };
+    let jobs = fetch_pages(context, query, OLDEST_PAGES_MAX, 1).await?;
+
+    let Some(mut job) = jobs.into_iter().next() else { return Ok((queue, JobJson::default())) };
+    if job.held_by.is_empty() {
+        add_busy_slots_reason(context, &mut job).await;
+    }
+    Ok((queue, job))
 }
 
 /// Records that the job is waiting for a slot, which only `why` reports. This reason reveals that all running jobs may
@@ -232,6 +234,7 @@ async fn fetch_failures(context: &CliContext) -> Result<(FailuresResponse, Vec<J
         }
         response => response?.typed,
     };
+
     let fields = if context.output.is_terminal() { failures::DISPLAYED_FIELDS } else { failures::EXAMPLE_FIELDS };
     let mut jobs = failures::fetch_examples(context, &response.groups, fields).await?;
     for job in &mut jobs {

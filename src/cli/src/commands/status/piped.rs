@@ -26,19 +26,18 @@ fn summary(snapshot: &StatusSnapshot) -> Vec<(&'static str, String)> {
     let cluster = &snapshot.cluster;
     let members = &cluster.members;
     let up = members.iter().filter(|member| member.reachable != Some(false)).count();
-    let mut summary = Vec::new();
-    match &cluster.leader {
-        Some(leader) => {
-            let (id, api) = (leader.id, &leader.api);
-            summary.push(("leader", format!("node {id} at {api}; {up} of {} members answer", members.len())));
-        }
-        None => summary.push(("leader", "none".to_owned())),
-    }
+    let leader = match &cluster.leader {
+        Some(leader) => format!("node {} at {}; {up} of {} members answer", leader.id, leader.api, members.len()),
+        None => "none".to_owned(),
+    };
+
+    let mut summary = vec![("leader", leader)];
     summary.extend(snapshot.remarks.iter().map(|remark| ("", remark.clone())));
     summary.extend(security_warnings::insecure_warning(cluster).map(|warning| ("insecure", warning)));
     if !snapshot.has_leader() {
         return summary;
     }
+
     if snapshot.drain.drained {
         let by = snapshot.drain.by.as_deref().unwrap_or("somebody");
         let since = snapshot.drain.since.map(|at| relative_time(at.0, snapshot.at)).unwrap_or_default();
@@ -64,27 +63,11 @@ fn job_summary(snapshot: &StatusSnapshot) -> String {
 
 fn queue_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<String> {
     let busy = busy_queues(&snapshot.queues);
-    let row = |queue: &&QueueView| {
-        let name = &*queue.name;
-        let oldest = snapshot.oldest.get(name);
-        let is_paused = queue.paused || snapshot.queues.paused;
-        let remark = match is_paused {
-            true => "paused".to_owned(),
-            false => oldest.and_then(|job| wait_reason(job)).unwrap_or_default(),
-        };
-        let since = oldest.and_then(|job| job.changed_at).map(|at| relative_time(at, context.now));
-        let number = |statuses: &[JobStatus], style| Cell::count(count_jobs(queue, statuses), style);
-        vec![
-            Cell::from(name),
-            number(&[JobStatus::Queued], Style::Plain),
-            since.unwrap_or_else(|| "-".to_owned()).into(),
-            number(&[JobStatus::Delayed, JobStatus::Blocked], Style::Plain),
-            number(&JobStatus::LEASED, Style::Busy),
-            number(&[JobStatus::Buried], Style::Bad),
-            Cell::new(remark, Style::Held),
-        ]
-    };
-    let rows: Vec<Vec<Cell>> = busy.iter().take(QUEUES_MAX).map(row).collect();
+    let rows: Vec<Vec<Cell>> = busy.iter().take(QUEUES_MAX).map(|queue| queue_row(snapshot, queue, context)).collect();
+    if rows.is_empty() {
+        return None;
+    }
+
     let headings = [
         ("QUEUE", ColumnWidth::Capped),
         ("WAITING", ColumnWidth::Content),
@@ -98,7 +81,29 @@ fn queue_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<Stri
         0 => String::new(),
         more => format!("and {more} more: raftq queues\n"),
     };
-    (!rows.is_empty()).then(|| render_columns(&headings, &rows, context) + &more)
+    Some(render_columns(&headings, &rows, context) + &more)
+}
+
+fn queue_row(snapshot: &StatusSnapshot, queue: &QueueView, context: RenderContext) -> Vec<Cell> {
+    let name = &*queue.name;
+    let oldest = snapshot.oldest.get(name);
+    let since = oldest.and_then(|job| job.changed_at).map(|at| relative_time(at, context.now));
+    let remark = if queue.paused || snapshot.queues.paused {
+        "paused".to_owned()
+    } else {
+        oldest.and_then(|job| wait_reason(job)).unwrap_or_default()
+    };
+
+    let count = |statuses: &[JobStatus], style| Cell::count(count_jobs(queue, statuses), style);
+    vec![
+        Cell::from(name),
+        count(&[JobStatus::Queued], Style::Plain),
+        since.unwrap_or_else(|| "-".to_owned()).into(),
+        count(&[JobStatus::Delayed, JobStatus::Blocked], Style::Plain),
+        count(&JobStatus::LEASED, Style::Busy),
+        count(&[JobStatus::Buried], Style::Bad),
+        Cell::new(remark, Style::Held),
+    ]
 }
 
 /// Why a queue's oldest job waits.
@@ -111,27 +116,8 @@ fn wait_reason(job: &JobRecord) -> Option<String> {
 }
 
 fn failure_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<String> {
-    let row = |job: &JobJson| {
-        let reason = match (job.exit_code, job.fail_reason.as_deref()) {
-            (Some(code), _) if code != 0 => format!("exit code {code}"),
-            (_, Some("signal")) => {
-                job.signal().map_or_else(|| "signal".to_owned(), |signal| format!("signal {signal}"))
-            }
-            (_, Some(reason)) => reason.to_owned(),
-            (_, None) => job.status.to_string(),
-        };
-        let last_error = job.last_attempt().and_then(|attempt| last_line(attempt.stderr.as_deref()?));
-        let command = command(&job.ops) + &last_error.map(|line| format!(": {line}")).unwrap_or_default();
-        let at = job.ended_at.or(job.changed_at);
-        vec![
-            Cell::new(job.similar.unwrap_or(1).to_string(), Style::Bad),
-            reason.into(),
-            job.id().to_string().into(),
-            command.into(),
-            Cell::new(at.map(|at| relative_time(at, context.now)).unwrap_or_default(), Style::Dim),
-        ]
-    };
-    let rows: Vec<Vec<Cell>> = snapshot.failures.iter().take(screen::ROWS_MAX).map(row).collect();
+    let rows: Vec<Vec<Cell>> =
+        snapshot.failures.iter().take(screen::ROWS_MAX).map(|job| failure_row(job, context)).collect();
     let headings = [
         ("FAILED", ColumnWidth::Content),
         ("WITH", ColumnWidth::Capped),
@@ -140,4 +126,26 @@ fn failure_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<St
         ("WHEN", ColumnWidth::Content),
     ];
     (!rows.is_empty()).then(|| render_columns(&headings, &rows, context))
+}
+
+fn failure_row(job: &JobJson, context: RenderContext) -> Vec<Cell> {
+    let last_error = job.last_attempt().and_then(|attempt| last_line(attempt.stderr.as_deref()?));
+    let command = command(&job.ops) + &last_error.map(|line| format!(": {line}")).unwrap_or_default();
+    let at = job.ended_at.or(job.changed_at);
+    vec![
+        Cell::new(job.similar.unwrap_or(1).to_string(), Style::Bad),
+        failure_reason(job).into(),
+        job.id().to_string().into(),
+        command.into(),
+        Cell::new(at.map(|at| relative_time(at, context.now)).unwrap_or_default(), Style::Dim),
+    ]
+}
+
+fn failure_reason(job: &JobJson) -> String {
+    match (job.exit_code, job.fail_reason.as_deref()) {
+        (Some(code), _) if code != 0 => format!("exit code {code}"),
+        (_, Some("signal")) => job.signal().map_or_else(|| "signal".to_owned(), |signal| format!("signal {signal}")),
+        (_, Some(reason)) => reason.to_owned(),
+        (_, None) => job.status.to_string(),
+    }
 }

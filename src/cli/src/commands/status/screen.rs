@@ -26,20 +26,24 @@ pub fn render(
         HealthLevel::Warning => Style::Held,
         HealthLevel::Critical | HealthLevel::Unknown => Style::Bad,
     };
+
     let mut rendered = health::health_paragraphs(&snapshot.health)
         .iter()
         .flat_map(|paragraph| wrap_words(&sanitize_line(paragraph), context.width))
         .map(|line| style.paint(&line, context.color) + "\n")
         .collect::<String>();
+
     rendered.push('\n');
     for (name, text) in summary {
         let text = truncate_to_width(&sanitize_line(text), context.width.saturating_sub(NAME_WIDTH));
         rendered.push_str(&format!("{}{text}\n", Style::Dim.paint(&format!("{name:NAME_WIDTH$}"), context.color)));
     }
+
     for table in tables.into_iter().chain([schedule_table(snapshot, context)]).flatten() {
         rendered.push('\n');
         rendered.push_str(&table);
     }
+
     for note in &snapshot.notes {
         rendered.push('\n');
         for line in wrap_words(&sanitize_line(&format!("Warning: {note}")), context.width) {
@@ -54,10 +58,13 @@ fn wrap_words(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
         let line = lines.last_mut().expect("the list starts with one line");
-        match line.is_empty() {
-            true => line.push_str(word),
-            false if line.chars().count() + 1 + word.chars().count() <= width => line.push_str(&format!(" {word}")),
-            false => lines.push(word.to_owned()),
+        if line.is_empty() {
+            line.push_str(word);
+        } else if line.chars().count() + 1 + word.chars().count() <= width {
+            line.push(' ');
+            line.push_str(word);
+        } else {
+            lines.push(word.to_owned());
         }
     }
     lines.iter().map(|line| truncate_to_width(line, width)).collect()

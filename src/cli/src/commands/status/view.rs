@@ -28,12 +28,14 @@ fn summary(snapshot: &StatusSnapshot) -> Vec<(&'static str, String)> {
     let leader = snapshot.cluster.leader.as_ref().map(|leader| {
         format!("node {} at {}; {reachable} of {} members reachable", leader.id, leader.api, members.len())
     });
+
     let mut summary = vec![("Leader", leader.unwrap_or_else(|| "none".to_owned()))];
     summary.extend(snapshot.remarks.iter().map(|remark| ("", remark.clone())));
     summary.extend(security_warnings::insecure_warning(&snapshot.cluster).map(|warning| ("Insecure", warning)));
     if !snapshot.has_leader() {
         return summary;
     }
+
     if snapshot.drain.drained {
         let by = snapshot.drain.by.as_deref().unwrap_or("an unknown user");
         let since = snapshot.drain.since.map(|at| relative_time(at.0, snapshot.at)).unwrap_or_default();
