@@ -51,6 +51,7 @@ pub async fn run(context: &CliContext, args: ShowArgs) -> CliResult {
         return job_output::print_selection(context, &args.select, SelectPurpose::Show, &OutputFilter::default(), None)
             .await;
     }
+
     let mut missing = false;
     let ids = resolve_selector::resolve_for_printing(context, &args.select, SelectPurpose::Show).await?;
     let is_selection = args.select.ids.len() > 1 || args.select.is_by_property();
@@ -72,6 +73,7 @@ async fn print_job(context: &CliContext, id: u64, is_later_job: bool, args: &Sho
     if args.steps {
         return print_all_steps(context, id).await;
     }
+
     let job: &JobJson = &context.request(ShowJob(JobId(id))).send_decoded().await?;
     let workflow = read_workflow(context, job).await?;
     if context.output.is_json() {
@@ -81,27 +83,49 @@ async fn print_job(context: &CliContext, id: u64, is_later_job: bool, args: &Sho
         }
         return Ok(context.output.json(&document)?);
     }
+
     if is_later_job {
         context.output.line("")?;
     }
     let mode = if args.all { DetailMode::All } else { DetailMode::Brief };
-    if !context.output.is_terminal() {
-        let mut record = piped::record(job, mode);
-        record.extend(workflow.iter().flat_map(|workflow| steps::record(workflow)));
-        context.output.record(&record)?;
-        if let Some(note) = workflow.and_then(|workflow| describe_stored_failure(id, &workflow)) {
-            context.output.note(&note);
-        }
-        return Ok(());
+    if context.output.is_terminal() {
+        print_for_terminal(context, job, workflow, mode)
+    } else {
+        print_for_pipe(context, job, workflow, mode)
     }
+}
+
+fn print_for_terminal(
+    context: &CliContext,
+    job: &JobJson,
+    workflow: Option<Decoded<WorkflowSummary>>,
+    mode: DetailMode,
+) -> Result<(), CliError> {
     let stored_failure = workflow
         .as_ref()
         .filter(|workflow| !workflow.compensating)
         .and_then(|workflow| workflow.stored_failure.as_deref());
     let render_context = context.output.render_context();
     context.output.details(&view::describe(job, stored_failure, mode, render_context.now))?;
+
     if let Some(workflow) = workflow {
         context.output.raw(steps::render(job, &workflow, render_context).as_bytes())?;
+    }
+    Ok(())
+}
+
+fn print_for_pipe(
+    context: &CliContext,
+    job: &JobJson,
+    workflow: Option<Decoded<WorkflowSummary>>,
+    mode: DetailMode,
+) -> Result<(), CliError> {
+    let mut record = piped::record(job, mode);
+    record.extend(workflow.iter().flat_map(|workflow| steps::record(workflow)));
+    context.output.record(&record)?;
+
+    if let Some(note) = workflow.and_then(|workflow| describe_stored_failure(job.id(), &workflow)) {
+        context.output.note(&note);
     }
     Ok(())
 }
@@ -132,6 +156,7 @@ async fn print_all_steps(context: &CliContext, id: u64) -> Result<(), CliError> 
             context.output.line(&line.expect("API types encode").replace(['\n', '\r'], " "))?;
         }
         context.output.check_stdout_open()?;
+
         query.after = page.next;
         if query.after.is_none() {
             return Ok(());

@@ -27,11 +27,13 @@ pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
             has_display(name, FieldDisplay::Derived) || (name == "tenant" && *value == job.raw["submitted_by"]);
         is_set && (mode == DetailMode::All || !(is_derived || is_default(name, value)))
     };
+
     let first = LEADING_FIELDS.iter().filter_map(|name| fields.get_key_value(*name));
     let rest = fields.iter().filter(|(name, _)| !LEADING_FIELDS.contains(&name.as_str()) && *name != "ops");
     let shown = first.chain(rest).filter(|(name, value)| is_shown(name, value));
     let mut record: Vec<(&str, String)> =
         shown.map(|(name, value)| (name.as_str(), output::format_cell(name, value))).collect();
+
     for (index, op) in job.ops.iter().enumerate() {
         record.push(("op", headline(index, op)));
         record.extend(op.timeout_s.as_ref().map(|seconds| ("timeout_s", seconds.to_string())));

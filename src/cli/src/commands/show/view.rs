@@ -44,6 +44,7 @@ pub fn describe(job: &JobJson, stored_failure: Option<&str>, mode: DetailMode, n
         DetailMode::All => add_fields(&mut details, &job.raw, |name, _| !is_dedicated(name)),
         DetailMode::Brief => add_settings(&mut details, &job.raw, is_dedicated),
     }
+
     let current = job.ops.iter().position(|op| !op.status.is_final());
     for (index, op) in job.ops.iter().enumerate() {
         details.start_section();
@@ -61,7 +62,7 @@ fn is_dedicated(name: &str) -> bool {
 }
 
 fn add_state(details: &mut Details, job: &JobJson, stored_failure: Option<&str>, now: u64) {
-    let (id, state) = (job.id(), job.state());
+    let state = job.state();
     let label = state_label(state);
     let text = match (state, job.last_attempt()) {
         (Some(JobState::Failed | JobState::Retrying), Some(attempt)) => {
@@ -72,6 +73,7 @@ fn add_state(details: &mut Details, job: &JobJson, stored_failure: Option<&str>,
         _ => label.to_owned(),
     };
     details.add_styled("State", text, if job.continued_as.is_some() { Style::Plain } else { Style::for_state(state) });
+
     if matches!(state, Some(JobState::Waiting | JobState::Scheduled | JobState::Retrying | JobState::OnHold)) {
         let messages = job.timed_wait_messages(|at| format!("at {}", humanize::timestamp(at, now))).into_iter();
         details.add("Reason", messages.filter(|message| *message != label).collect::<Vec<_>>().join("\n"));
@@ -84,8 +86,13 @@ fn add_state(details: &mut Details, job: &JobJson, stored_failure: Option<&str>,
     let handover = if job.continued_as.is_some() { "Continued as" } else { "Signals went to" };
     details.add_optional(handover, job.successor.map(|successor| format!("job {successor}")));
     details.add_optional("Failure went to", job.failure_owner.map(|parent| format!("job {parent}")));
+    details.add_optional("Next step", next_step(job, stored_failure));
+}
 
-    let next_step = match state {
+/// Suggests the command that a user most likely needs for a job in this state.
+fn next_step(job: &JobJson, stored_failure: Option<&str>) -> Option<String> {
+    let id = job.id();
+    match job.state() {
         Some(JobState::Failed) => Some(match (job.failure_owner, stored_failure) {
             (Some(parent), _) => format!("raftq logs {id}, then raftq show {parent}"),
             (None, Some(step)) => format!(
@@ -105,8 +112,7 @@ fn add_state(details: &mut Details, job: &JobJson, stored_failure: Option<&str>,
             Some(signal.unwrap_or_else(|| format!("raftq why {id}")))
         }
         _ => None,
-    };
-    details.add_optional("Next step", next_step);
+    }
 }
 
 /// Formats a command's progress as a bar. Other workers can report arbitrary JSON.
@@ -174,6 +180,7 @@ fn add_op(details: &mut Details, op: &OpRecord, job: &JobJson, mode: DetailMode)
     for (name, file) in output_files(&args, job.id()) {
         details.add(&humanize::label(name), file);
     }
+
     for (number, run) in job.runs(op) {
         // A record without a worker only says why the op failed.
         let label = if run.worker.is_some() { format!("Run {number}") } else { "Outcome".to_owned() };
@@ -188,6 +195,7 @@ fn add_op(details: &mut Details, op: &OpRecord, job: &JobJson, mode: DetailMode)
     let result =
         Some(op.result.to_value()).filter(|result| !(result.is_null() || is_command(&op.kind) && *result == 0));
     details.add_optional("Result", result.map(|result| job_text::indented_json(&result, lines_max)));
+
     let Some(last) = op.history.last() else { return };
     details.add_optional("Error", last.error.as_deref().map(visible_text));
     details.add_optional("Stdout", last.stdout.as_deref().map(|text| visible_text(&without_control_lines(text))));
