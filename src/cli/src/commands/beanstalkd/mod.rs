@@ -105,10 +105,7 @@ pub fn run(common: &GlobalArgs, args: BeanstalkdArgs) -> CliResult {
     if let Some(user) = &args.user {
         drop_privileges(user)?;
     }
-    match has_cluster {
-        true => serve(common, &args, bound, token),
-        false => serve_standalone(&args, bound),
-    }
+    if has_cluster { serve(common, &args, bound, token) } else { serve_standalone(&args, bound) }
 }
 
 impl BeanstalkdArgs {
@@ -117,6 +114,7 @@ impl BeanstalkdArgs {
         if has_cluster && self.data_dir.is_some() {
             output.note("-b has no effect: jobs are stored in the cluster that --server or RAFTQ_SERVER specifies");
         }
+
         for (flag, is_given) in [
             ("-f", self.sync_ms.is_some()),
             ("-F", self.never_sync),
@@ -129,6 +127,7 @@ impl BeanstalkdArgs {
                     .note(&format!("{flag} has no effect: raftq always syncs a job to disk before it acknowledges it"));
             }
         }
+
         if self.job_bytes > JOB_BYTES_MAX {
             output.note(&format!("the maximum job size is {JOB_BYTES_MAX} bytes"));
         }
@@ -234,13 +233,16 @@ fn serve(common: &GlobalArgs, args: &BeanstalkdArgs, bound: BoundSocket, token: 
     raftq_common::os::rlimit::raise_limit();
     let client = build_client(common.server.clone(), common.ca.as_deref(), token, common.token_file.as_deref())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+
     runtime.block_on(async {
         let stop = CancellationToken::new();
-        let (mut signals, stopping) = (TerminationSignals::listen()?, stop.clone());
+        let mut signals = TerminationSignals::listen()?;
+        let stopping = stop.clone();
         tokio::spawn(async move {
             signals.next().await;
             stopping.cancel();
         });
+
         systemd::notify("READY=1");
         let options = args.options(format!("beanstalkd-{}-{}", raftq_worker::host_name(), std::process::id()));
         let events = LifecycleEvents { started: Box::pin(std::future::ready(())), drain: drain_signal()?, stop };
@@ -283,18 +285,16 @@ async fn serve_as_sidecar(embedded: EmbeddedNode, bound: BoundSocket, options: B
     let EmbeddedNode { api, mut serves, mut phase } = embedded;
     let client = build_client(vec![api], None, None, None)?;
     let started = Box::pin(async move { drop(serves.wait_for(|serves| *serves).await) });
+
     let stop = CancellationToken::new();
     let stopping = stop.clone();
     tokio::spawn(async move {
         drop(phase.wait_for(|phase| *phase != ShutdownPhase::Serving).await);
         stopping.cancel();
     });
-    raftq_beanstalkd::serve(
-        bound.listen()?,
-        client,
-        options,
-        LifecycleEvents { started, drain: drain_signal()?, stop },
-    )
-    .await;
+
+    let listener = bound.listen()?;
+    let events = LifecycleEvents { started, drain: drain_signal()?, stop };
+    raftq_beanstalkd::serve(listener, client, options, events).await;
     Ok(())
 }

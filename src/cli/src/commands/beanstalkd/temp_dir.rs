@@ -42,7 +42,8 @@ impl TempDataDir {
     /// mistake the directory for an abandoned one.
     fn create_in(parent: &Path) -> io::Result<Self> {
         let name = format!("{PREFIX}{:016x}", rand::random::<u64>());
-        let (unnamed, path) = (parent.join(format!(".{name}")), parent.join(name));
+        let unnamed = parent.join(format!(".{name}"));
+        let path = parent.join(name);
         fs::create_dir(&unnamed)?;
         let lock = File::open(&unnamed)?;
         lock.try_lock()?;

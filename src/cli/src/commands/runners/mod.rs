@@ -95,22 +95,20 @@ pub async fn run(context: &CliContext, args: RunnersArgs) -> CliResult {
         context.output.note(text);
         systemd::set_status(text);
     };
+
     // Discover all members, so that workers find the cluster even if the configured nodes are replaced.
     context.client.learn_members(context.deadline()).await;
     context.client.confirm_members(tokio::time::Instant::now() + raftq_client::ATTEMPT_DEFAULT).await;
-    let autoscaler = Autoscaler::new(
-        context.client.clone(),
-        via,
-        worker_template(context, &args)?,
-        autoscaler_config(&args),
-        &report,
-    )
-    .await?;
+
+    let template = worker_template(context, &args)?;
+    let autoscaler = Autoscaler::new(context.client.clone(), via, template, autoscaler_config(&args), &report).await?;
     systemd::notify("READY=1");
     tokio::select! {
         () = autoscaler.run() => {}
         _ = signals.next() => {}
     }
+
+    // A second signal ends the graceful shutdown.
     systemd::notify("STOPPING=1");
     tokio::select! {
         () = autoscaler.shutdown() => {}

@@ -18,22 +18,25 @@ const TIME_MIN_S: u64 = 300;
 
 /// Parses comma-separated `KEY=VALUE` pairs, such as `cores=64,ram=256G,setup="a, b"`.
 pub fn parse_shape(text: &str) -> Result<WorkerShape, String> {
-    let (mut shape, mut named, mut seen) = (WorkerShape::default(), Vec::<NamedSupply>::new(), Vec::new());
+    let mut shape = WorkerShape::default();
+    let mut supplies: Vec<NamedSupply> = Vec::new();
+    let mut seen_keys = Vec::new();
     let mut rest = text;
     while !rest.is_empty() {
-        let (key, value);
-        (key, value, rest) = next_pair(rest)?;
-        if seen.contains(&key) && !REPEATABLE_KEYS.contains(&key) {
+        let (key, value, remainder) = next_pair(rest)?;
+        rest = remainder;
+        if seen_keys.contains(&key) && !REPEATABLE_KEYS.contains(&key) {
             return Err(format!("expected {key} only once"));
         }
-        seen.push(key);
+        seen_keys.push(key);
+
         match key {
             "cores" => shape.cores = parse_count(key, value, 1, CORES_MAX)?,
             "ram" => shape.ram_mb = units::parse_megabytes(value)?.max(1),
             "gpus" => shape.gpus = parse_count(key, value, 0, DEVICES_MAX as u64)?,
             "slots" => shape.slots = parse_count(key, value, 1, SLOTS_MAX.into())?,
             "time" => shape.time_s = Some(units::parse_duration(value)?.as_secs()),
-            "resource" => named.push(value.parse()?),
+            "resource" => supplies.push(value.parse()?),
             "partition" => shape.partitions.extend(value.split(',').map(str::to_owned)),
             "gpu-model" => shape.gpu_model = Some(value.to_owned()),
             "option" => shape.options.extend(option_words(value)),
@@ -41,6 +44,20 @@ pub fn parse_shape(text: &str) -> Result<WorkerShape, String> {
             _ => return Err(format!("unknown key '{key}': expected {KEYS}")),
         }
     }
+    check_shape(&shape)?;
+
+    // These defaults depend on other keys, which can come in any order.
+    if !seen_keys.contains(&"ram") {
+        shape.ram_mb = shape.cores * RAM_PER_CORE_MB;
+    }
+    if !seen_keys.contains(&"slots") {
+        shape.slots = shape.cores.max(shape.gpus).min(SLOTS_MAX.into());
+    }
+    shape.resources = ResourceConfig::new(None, &supplies)?.without_gpus().clone();
+    Ok(shape)
+}
+
+fn check_shape(shape: &WorkerShape) -> Result<(), String> {
     if shape.cores == 0 {
         return Err("expected the number of cores, as in cores=64,ram=256G".to_owned());
     }
@@ -50,12 +67,7 @@ pub fn parse_shape(text: &str) -> Result<WorkerShape, String> {
     if shape.gpu_model.is_some() && shape.gpus == 0 {
         return Err("expected gpus=N together with gpu-model".to_owned());
     }
-    Ok(WorkerShape {
-        ram_mb: if seen.contains(&"ram") { shape.ram_mb } else { shape.cores * RAM_PER_CORE_MB },
-        slots: if seen.contains(&"slots") { shape.slots } else { shape.cores.max(shape.gpus).min(SLOTS_MAX.into()) },
-        resources: ResourceConfig::new(None, &named)?.without_gpus().clone(),
-        ..shape
-    })
+    Ok(())
 }
 
 /// Returns the first key, its value and the remaining text. A value in double quotes can contain commas.

@@ -163,18 +163,7 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
     set_non_dumpable();
     let mut config = args.config();
     let resources = ResourceConfig::new(args.gpus.clone(), &args.resource).map_err(CliError::usage)?;
-    let users = RunAsPolicy { default: args.run_as.clone(), others: args.run_as_allowed.clone() };
-    users.check().map_err(|error| CliError::usage(format!("--run-as: {error}")))?;
-    let scratch = args.scratch_dir.clone().unwrap_or_else(std::env::temp_dir);
-    let mut limits = OutputLimits::default();
-    limits.stream_bytes = args.output_stream_mb.map_or(limits.stream_bytes, |mb| mb.saturating_mul(1 << 20));
-    let supervisor = SupervisorHandle::start(SupervisorOptions {
-        users,
-        pass_env: args.pass_env.clone(),
-        outputs: OutputSink::Scratch(limits),
-        ..SupervisorOptions::new(&scratch)
-    })
-    .map_err(|error| unusable_dir_error(&scratch, &error))?;
+    let supervisor = start_supervisor(&args)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let context = CliContext::new(common, Console::detect(common.json).nonblocking())?.warn_if_token_exposed(common);
 
@@ -194,6 +183,7 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
         }
         warnings.iter().for_each(|warning| context.output.note(warning));
         let resources = resources.map_err(|error| CliError::usage(error.to_string()))?;
+
         let join_marker = context.credentials.as_ref().map(|directory| JoinMarker::beside(&directory.token_path()));
         let observer = ProgressPrinter::new(context.output, join_marker);
         let worker = WorkerContext {
@@ -201,20 +191,39 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
             ca: shared_ca.as_ref().or(context.ca.as_ref()),
             observer: &observer,
         };
+
         members::confirm_initial(&context.client).await;
         let ended = tokio::select! {
             ended = Box::pin(remote::run(worker, &config, resources, supervisor)) => ended,
             never = Box::pin(members::keep_confirming(&context.client)) => match never {},
             never = Box::pin(renewal::keep_current(&context, shared_ca.as_deref())) => match never {},
         };
+
         if args.exit_when_idle && ended.is_ok() {
             idle_exit_warning::warn_waiting_jobs(&context, &config.queues).await;
         }
         ended.map(|()| ExitKind::Ok).map_err(CliError::from)
     };
+
     let ended = runtime.block_on(with_cluster_id_check(context.client.clone(), context.output, working));
     let explain = |failure: CliError| renewal::add_join_hint(token_source::add_source_hint(failure, common), &context);
     ended.map_err(|failure| explain(failure.with_flag_names()))
+}
+
+fn start_supervisor(args: &WorkerArgs) -> Result<SupervisorHandle, CliError> {
+    let users = RunAsPolicy { default: args.run_as.clone(), others: args.run_as_allowed.clone() };
+    users.check().map_err(|error| CliError::usage(format!("--run-as: {error}")))?;
+
+    let scratch = args.scratch_dir.clone().unwrap_or_else(std::env::temp_dir);
+    let mut limits = OutputLimits::default();
+    limits.stream_bytes = args.output_stream_mb.map_or(limits.stream_bytes, |mb| mb.saturating_mul(1 << 20));
+    let options = SupervisorOptions {
+        users,
+        pass_env: args.pass_env.clone(),
+        outputs: OutputSink::Scratch(limits),
+        ..SupervisorOptions::new(&scratch)
+    };
+    SupervisorHandle::start(options).map_err(|error| unusable_dir_error(&scratch, &error))
 }
 
 fn unusable_dir_error(scratch: &Path, error: &io::Error) -> CliError {

@@ -106,6 +106,7 @@ async fn check(client: &Client, credentials: &CredentialsDir, shared_ca: Option<
     if !on_disk(credentials, move |directory| directory.update(&received, &responder)).await? {
         return Ok(interval);
     }
+
     if let Some(store) = client.trust_store() {
         store.replace(&trust.ca)?;
     }
@@ -113,6 +114,7 @@ async fn check(client: &Client, credentials: &CredentialsDir, shared_ca: Option<
         let ca = trust.ca.clone();
         on_disk(credentials, move |_| write_shared_ca(&path, &ca)).await?;
     }
+
     if trust.renew_token {
         let secret = on_disk(credentials, CredentialsDir::pending_token).await?;
         let request = TokenRenewal { token: digest_of(&secret), ca_version: trust.ca_version };
