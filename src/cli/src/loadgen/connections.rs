@@ -132,9 +132,10 @@ impl ConnectionOptions {
             return Ok(connection);
         }
         let opened = self.open(target, node).await?;
-        let connection = match self.http2 {
-            true => MultiplexedConnection::Http2(Rc::new(Box::pin(Http2Connection::handshake(opened)).await?)),
-            false => MultiplexedConnection::Pipelined(PipelinedConnection::over(opened)),
+        let connection = if self.http2 {
+            MultiplexedConnection::Http2(Rc::new(Box::pin(Http2Connection::handshake(opened)).await?))
+        } else {
+            MultiplexedConnection::Pipelined(PipelinedConnection::over(opened))
         };
         Ok(shared.borrow_mut().insert(connection).clone())
     }

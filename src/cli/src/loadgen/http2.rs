@@ -43,10 +43,12 @@ impl Http2Connection {
         let headers =
             common.filter(|(name, _)| !name.eq_ignore_ascii_case("connection")).chain(specific.into_iter().flatten());
         let request = headers.fold(request, |request, (name, value)| request.header(name, value));
+
         let body = Full::new(Bytes::copy_from_slice(raw.body));
         let request = request.header("raftq-timeout-ms", raw.timeout_ms).body(body).map_err(io::Error::other)?;
         let (head, body) = self.sender.clone().send_request(request).await.map_err(io::Error::other)?.into_parts();
         let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(io::Error::other)?.to_bytes();
+
         let location =
             head.headers.get(header::LOCATION).and_then(|location| Authority::parse(location.to_str().ok()?));
         let leader = location.map(|location| location.to_string());

@@ -119,7 +119,8 @@ async fn repeat(mut connection: RawConnection, request: LongPoll) -> io::Result<
 /// The number of waiting requests, as the node counts them.
 async fn pending_count(target: &TargetCluster, node: &str) -> Result<u64, LoadError> {
     let mut connection = RawConnection::over(target.open(node).await?);
-    let (method, path) = (&Method::GET, ShowMetrics::ROUTE.path);
+    let method = &Method::GET;
+    let path = ShowMetrics::ROUTE.path;
     let request = RawRequest { method, path, key: None, local: true, timeout_ms: WAIT_MS_MAX, body: b"" };
     let metrics = String::from_utf8_lossy(connection.exchange(request).await?.body).into_owned();
     let value = |name: &str| {

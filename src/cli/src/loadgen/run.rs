@@ -114,16 +114,23 @@ impl LoadRun<'_> {
         let before = cpu_time();
         let connections = self.load.connections.unwrap_or(in_flight);
         let shared: Vec<SharedConnection> = (0..connections.min(in_flight)).map(|_| Rc::default()).collect();
-        let connections = |number: usize| match connections < in_flight || self.load.connection_options.http2 {
-            true => LoopConnections::shared(&shared[number % shared.len()], self.load.connection_options),
-            false => LoopConnections::dedicated(connections.div_ceil(in_flight), self.load.connection_options),
+        let options = self.load.connection_options;
+        let is_multiplexed = connections < in_flight || options.http2;
+        let connections_of = |number: usize| {
+            if is_multiplexed {
+                LoopConnections::shared(&shared[number % shared.len()], options)
+            } else {
+                LoopConnections::dedicated(connections.div_ceil(in_flight), options)
+            }
         };
+
         let mut loops: FuturesUnordered<_> =
-            (0..in_flight).map(|number| LoadLoop::new(self, number, connections(number)).run()).collect();
+            (0..in_flight).map(|number| LoadLoop::new(self, number, connections_of(number)).run()).collect();
         let mut samples = Samples::default();
         while let Some(ended) = loops.next().await {
             samples.merge(ended?);
         }
+
         samples.window = self.window.to.min(Instant::now()).saturating_duration_since(self.window.from);
         samples.longest_silence = self.downtime.longest();
         samples.client_cpu = cpu_time().saturating_sub(before);
@@ -251,7 +258,8 @@ impl<'a> LoadLoop<'a> {
 
     /// Submits jobs and adds `counted` to the job total. Pass 0 if jobs are counted when they finish.
     async fn submit(&mut self, counted: u64) -> Result<(), LoadError> {
-        let (sent, started_at) = (Instant::now(), self.now());
+        let sent = Instant::now();
+        let started_at = self.now();
         let body = self.client.post(SubmitJobs::ROUTE.path, &self.submission).await?;
         self.run.downtime.record_response(Instant::now(), self.run.window);
         self.samples.record_request(self.run.window, sent, counted);
@@ -276,6 +284,7 @@ impl<'a> LoadLoop<'a> {
         if items.is_empty() && !take_next {
             return Ok(Vec::new());
         }
+
         let finished = items.len() as u64;
         let mut request = json!({ "items": items });
         if take_next {
@@ -283,15 +292,14 @@ impl<'a> LoadLoop<'a> {
         }
         let started_at = self.now();
         let response = self.post::<UpdateLeases>(request.to_string().as_bytes(), finished).await?;
+
         for (held, result) in held.iter().zip(response.results) {
-            match result.error {
-                None => {
-                    self.samples.finished.push(held.job.id.0);
-                    held.lease.inspect(|lease| {
-                        self.record(held.job.id, started_at, Operation::End(*lease, FinishKind::Success));
-                    });
-                }
-                Some(error) => return Err(LoadError::Rejected(error)),
+            if let Some(error) = result.error {
+                return Err(LoadError::Rejected(error));
+            }
+            self.samples.finished.push(held.job.id.0);
+            if let Some(lease) = held.lease {
+                self.record(held.job.id, started_at, Operation::End(lease, FinishKind::Success));
             }
         }
         self.samples.granted.extend(response.jobs.iter().map(|granted| granted.job.id.0));

@@ -46,24 +46,34 @@ pub struct DrillArgs {
 pub async fn run(context: &CliContext, args: DrillArgs) -> CliResult {
     let target = TargetCluster::discover(&context.client, context.deadline()).await?;
     let requests = RequestFactory::random();
-    let (downtime, stop) = (DowntimeMeter::default(), StopSignal::default());
+    let downtime = DowntimeMeter::default();
+    let stop = StopSignal::default();
     // The number of rounds limits the run, so the window has no deadline.
     let window = MeasurementWindow::new(Instant::now(), None);
     let load = LoadConfig::single_jobs(context.is_local());
     let recorder = HistoryRecorder::for_duration(args.pause * (2 * args.rounds + 1));
-    let (target, requests) = (&target, &requests);
-    let run = LoadRun { target, requests, downtime: &downtime, stop: &stop, window, load, recorder: Some(&recorder) };
+    let run = LoadRun {
+        target: &target,
+        requests: &requests,
+        downtime: &downtime,
+        stop: &stop,
+        window,
+        load,
+        recorder: Some(&recorder),
+    };
+
     let disruption = async {
         let disruption_result = disrupt_leader(context, &args, &downtime).await;
         stop.set();
         disruption_result
     };
-    let reading = recorder.read(target, &stop, load.response_timeout);
+    let reading = recorder.read(&target, &stop, load.response_timeout);
     let (samples, disruption_result, ()) = futures::join!(run.execute(args.in_flight), disruption, reading);
     let samples = samples?;
     disruption_result?;
+
     let missing = fixtures::count_missing(context, &samples).await?;
-    fixtures::delete(context, requests).await;
+    fixtures::delete(context, &requests).await;
     let history_check = recorder.check_history();
     history_check.as_ref().err().inspect(|broken| context.output.note(broken));
     print(context, &downtime.rounds(), &samples, [missing, u64::from(history_check.is_err())])
@@ -101,7 +111,8 @@ async fn run_shell(line: &str) -> Result<(), CliError> {
 fn print(context: &CliContext, gaps: &[Duration], samples: &Samples, [missing, broken]: [u64; 2]) -> CliResult {
     let duplicate_grants = count_duplicate_grants(samples);
     let milliseconds: Vec<u64> = gaps.iter().map(|gap| gap.as_millis() as u64).collect();
-    let (median, longest) = (median(&milliseconds), milliseconds.iter().max().copied().unwrap_or(0));
+    let median = median(&milliseconds);
+    let longest = milliseconds.iter().max().copied().unwrap_or(0);
     let counts = [
         ("submitted", samples.submitted.len() as u64),
         ("finished", samples.finished.len() as u64),
@@ -112,6 +123,7 @@ fn print(context: &CliContext, gaps: &[Duration], samples: &Samples, [missing, b
         ("median gap ms", median),
         ("longest gap ms", longest),
     ];
+
     if context.output.is_json() {
         let mut report: Value = json!({ "gaps_ms": milliseconds });
         counts.iter().for_each(|(name, count)| report[name.replace(' ', "_")] = (*count).into());

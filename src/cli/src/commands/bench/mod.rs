@@ -39,12 +39,14 @@ pub async fn run(context: &CliContext, args: BenchArgs) -> CliResult {
     if args.http2 && context.client.known_servers().starts_with("https:") {
         return Err(CliError::usage("cannot use --http2 with TLS; omit --http2"));
     }
+
     let target = TargetCluster::discover(&context.client, context.deadline()).await?;
     let conditions = RunConditions::new(mode, &args, &target);
     let mut reports = Vec::new();
     for in_flight in &args.in_flight {
         reports.push(measure(context, &target, mode, &args, *in_flight).await?);
     }
+
     report::print(context, &conditions, &reports)?;
     Ok(ExitKind::ok_if(reports.iter().all(|report| report.missing == 0)))
 }
@@ -60,7 +62,8 @@ async fn measure(
     let mut waiting = start_long_polls(context, target, args, &requests).await?;
     let length = args.total.is_none().then_some(args.duration);
     let window = MeasurementWindow::new(Instant::now() + args.warm_up, length);
-    let (downtime, stop) = (DowntimeMeter::default(), StopSignal::after_submissions(args.total));
+    let downtime = DowntimeMeter::default();
+    let stop = StopSignal::after_submissions(args.total);
     let load = args.load(mode, context.is_local());
     let run = LoadRun { target, requests: &requests, downtime: &downtime, stop: &stop, window, load, recorder: None };
     let samples = run.execute(in_flight).await?;

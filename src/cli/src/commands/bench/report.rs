@@ -27,7 +27,8 @@ pub struct RunConditions {
     pub waiting_jobs: u64,
     pub idempotency_keys: bool,
     /// The flags that make the load resemble other HTTP clients.
-    pub manners: Vec<&'static str>,
+    #[serde(rename = "manners")]
+    pub client_flags: Vec<&'static str>,
     /// The duration of each run, or `None` if a run stops after `total_jobs`.
     pub seconds: Option<f64>,
     pub total_jobs: Option<u64>,
@@ -36,12 +37,13 @@ pub struct RunConditions {
 
 impl RunConditions {
     pub fn new(mode: Workload, args: &LoadArgs, target: &TargetCluster) -> Self {
-        let manners = [
+        let client_flags = [
             ("--random-keys", args.random_keys),
             ("--usual-headers", args.usual_headers),
             ("--http2", args.http2),
             ("--reconnect", args.reconnect),
         ];
+
         Self {
             mode: mode.name(),
             version: target.version.clone(),
@@ -55,7 +57,7 @@ impl RunConditions {
             waiting_claims: args.waiting.waiting_claims,
             waiting_jobs: args.waiting.waiting_jobs,
             idempotency_keys: !args.without_keys,
-            manners: manners.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect(),
+            client_flags: client_flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect(),
             seconds: args.total.is_none().then_some(args.duration.as_secs_f64()),
             total_jobs: args.total,
             warm_up_seconds: args.warm_up.as_secs_f64(),
@@ -80,7 +82,7 @@ impl RunConditions {
             self.waiting_jobs,
             self.live_jobs,
             if self.idempotency_keys { "on" } else { "off" },
-            self.manners.iter().map(|flag| format!(", {flag}")).collect::<String>(),
+            self.client_flags.iter().map(|flag| format!(", {flag}")).collect::<String>(),
             self.nodes.len(),
             self.cores,
             self.durability,
