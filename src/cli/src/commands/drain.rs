@@ -76,20 +76,25 @@ fn print(context: &CliContext, view: &DrainView) -> Result<(), CliError> {
 
 /// Polls the job counts instead of each job, as `raftq wait` does. Each poll is one read for any number of jobs.
 async fn wait_until_drained(context: &CliContext) -> CliResult {
-    let (mut reported, mut report_at, mut blockers) = (None, Instant::now(), BlockerReporter::default());
+    let mut reported = None;
+    let mut report_at = Instant::now();
+    let mut blockers = BlockerReporter::default();
     loop {
         let stats = context.request(ShowStats).send().await?;
         let left = count_remaining(&stats);
         if left == 0 {
             return Ok(ExitKind::Ok);
         }
+
         if Instant::now() >= report_at {
             if reported != Some(left) {
                 context.output.note(&describe_remaining(&stats));
             }
             blockers.report(context).await?;
-            (reported, report_at) = (Some(left), Instant::now() + REPORT_INTERVAL);
+            reported = Some(left);
+            report_at = Instant::now() + REPORT_INTERVAL;
         }
+
         if !context.pause_before_next(POLL_INTERVAL).await {
             return Err(CliError::TimedOut(format!(
                 "timed out with {left} unfinished jobs; the cluster keeps rejecting submissions"

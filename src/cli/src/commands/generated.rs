@@ -63,6 +63,7 @@ fn render_man_page(man: &Man, command: &Command) -> Vec<u8> {
     let mut page = Vec::new();
     let written = man.render_title(&mut page).and_then(|()| man.render_name_section(&mut page));
     written.expect("memory can be written to");
+
     let mut text = Roff::new();
     text.control("SH", ["SYNOPSIS"]);
     let usage = command.clone().render_usage().to_string();
@@ -70,6 +71,7 @@ fn render_man_page(man: &Man, command: &Command) -> Vec<u8> {
     text.control("SH", ["DESCRIPTION"]);
     text.text([roman(command.get_about().map(ToString::to_string).unwrap_or_default())]);
     text.to_writer(&mut page).expect("memory can be written to");
+
     man.render_options_section(&mut page).expect("memory can be written to");
     if command.get_subcommands().any(|below| !below.is_hide_set()) {
         man.render_subcommands_section(&mut page).expect("memory can be written to");

@@ -94,6 +94,7 @@ pub async fn run(context: &CliContext, args: PoolArgs) -> CliResult {
         PoolCommand::Activate => PoolRequest { active: Some(true), ..PoolRequest::default() },
         PoolCommand::Deactivate => PoolRequest { active: Some(false), ..PoolRequest::default() },
     };
+
     let pool = context.request(SetPool).body(&request).send().await?;
     if request.size.is_some_and(|size| size > 0) && !pool.active {
         context.output.note("the pool is still off; run `raftq pool activate` to start it");

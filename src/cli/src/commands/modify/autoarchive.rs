@@ -33,6 +33,7 @@ pub async fn autoarchive(context: &CliContext, args: AutoarchiveArgs) -> CliResu
             return Ok(ExitKind::Failed);
         }
     }
+
     let progress = context.output.progress(None, "archived");
     let mut archived = 0;
     let mut after = None;
@@ -47,12 +48,13 @@ pub async fn autoarchive(context: &CliContext, args: AutoarchiveArgs) -> CliResu
         after = chunk.next;
     };
     progress.finish_and_clear();
-    match context.output.is_json() {
-        true => context.output.json(&json!({ "archived": archived, "left": left }))?,
-        false if context.output.is_terminal() && left == 0 => {
-            context.output.line(&format!("Archived {}.", pluralize(archived, "job")))?;
-        }
-        false => context.output.record(&[("archived", archived.to_string()), ("left", left.to_string())])?,
+
+    if context.output.is_json() {
+        context.output.json(&json!({ "archived": archived, "left": left }))?;
+    } else if context.output.is_terminal() && left == 0 {
+        context.output.line(&format!("Archived {}.", pluralize(archived, "job")))?;
+    } else {
+        context.output.record(&[("archived", archived.to_string()), ("left", left.to_string())])?;
     }
     Ok(ExitKind::Ok)
 }

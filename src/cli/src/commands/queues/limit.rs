@@ -149,15 +149,14 @@ pub async fn limit(context: &CliContext, args: LimitArgs) -> CliResult {
     if args.remove && change.rate.is_none() && context.request(ShowLimit(name.clone())).send().await?.rate.is_some() {
         change.rate = Some(None);
     }
-    let mut group = match change == EditLimitRequest::default() {
-        true => context.request(ShowLimit(name.clone())).send_decoded().await?,
-        false => context
-            .request(SetLimit(name.clone()))
-            .body(&change)
-            .send_decoded()
-            .await
-            .map_err(CliError::with_flag_names)?,
+
+    let mut group = if change == EditLimitRequest::default() {
+        context.request(ShowLimit(name.clone())).send_decoded().await?
+    } else {
+        let request = context.request(SetLimit(name.clone())).body(&change);
+        request.send_decoded().await.map_err(CliError::with_flag_names)?
     };
+
     if context.output.is_terminal() {
         context.output.raw(render(&[group.typed], context.output.render_context()).as_bytes())?;
         return Ok(ExitKind::Ok);
@@ -182,22 +181,25 @@ async fn list(context: &CliContext) -> CliResult {
 }
 
 fn render(groups: &[LimitGroupView], context: RenderContext) -> String {
-    let row = |group: &LimitGroupView| {
-        let note = match group.blocked_until {
-            Some(until) => format!("next start {}", relative_time(until.0, context.now)),
-            None if group.max.is_some_and(|max| group.running >= max) => "full".to_owned(),
-            None => String::new(),
-        };
-        let owner = group.application.as_ref().map(|name| format!("deployed by {name}"));
-        let notes: Vec<String> = Some(note).filter(|note| !note.is_empty()).into_iter().chain(owner).collect();
-        vec![
-            Cell::from(&*group.name),
-            Cell::count(group.running.into(), Style::Busy),
-            group.max.map_or_else(|| "unlimited".to_owned(), |max| max.to_string()).into(),
-            group.rate.as_deref().unwrap_or("unlimited").into(),
-            Cell::new(notes.join(", "), Style::Held),
-        ]
-    };
     let headings = ["LIMIT GROUP", "RUNNING", "MAX", "RATE", ""].map(|name| (name, ColumnWidth::Content));
-    render_columns(&headings, &groups.iter().map(row).collect::<Vec<_>>(), context)
+    let rows: Vec<Vec<Cell>> = groups.iter().map(|group| group_row(group, context.now)).collect();
+    render_columns(&headings, &rows, context)
+}
+
+fn group_row(group: &LimitGroupView, now: u64) -> Vec<Cell> {
+    let availability = match group.blocked_until {
+        Some(until) => Some(format!("next start {}", relative_time(until.0, now))),
+        None if group.max.is_some_and(|max| group.running >= max) => Some("full".to_owned()),
+        None => None,
+    };
+    let owner = group.application.as_ref().map(|name| format!("deployed by {name}"));
+    let notes: Vec<String> = availability.into_iter().chain(owner).collect();
+
+    vec![
+        Cell::from(&*group.name),
+        Cell::count(group.running.into(), Style::Busy),
+        group.max.map_or_else(|| "unlimited".to_owned(), |max| max.to_string()).into(),
+        group.rate.as_deref().unwrap_or("unlimited").into(),
+        Cell::new(notes.join(", "), Style::Held),
+    ]
 }

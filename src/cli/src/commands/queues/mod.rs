@@ -40,11 +40,13 @@ pub async fn queues(context: &CliContext, args: QueuesArgs) -> CliResult {
         context.output.outcome(&format!("Reset the totals of queue {queue}."), &response)?;
         return Ok(ExitKind::Ok);
     }
+
     let list = context.request(ListQueues).send().await?;
     if context.output.is_json() {
         context.output.json(&json!(list))?;
         return Ok(ExitKind::Ok);
     }
+
     if !context.output.is_terminal() {
         print_piped(context, &list)?;
     } else if list.queues.is_empty() {

@@ -86,6 +86,7 @@ async fn resolve(context: &CliContext, name: &str, gpus: &[String]) -> Result<Ve
     if !gpus.is_empty() && !legacy::cluster_rules(context).await?.devices {
         return Err(CliError::usage(legacy::upgrade_message("use --gpus", ApiFeature::GpuPauses.since())));
     }
+
     let list: WorkerListResponse<Decoded<WorkerView>> = context.request(ListWorkers).send_as().await?;
     let is_worker =
         list.workers.iter().any(|worker| worker.id == name) || list.paused_workers.iter().any(|id| id == name);
@@ -93,6 +94,7 @@ async fn resolve(context: &CliContext, name: &str, gpus: &[String]) -> Result<Ve
     if is_worker || on_host.is_empty() {
         return Ok(vec![Target { worker: name.to_owned(), gpus: gpus.to_vec() }]);
     }
+
     let has_gpu = |worker: &WorkerView, gpu: &String| worker.gpus.iter().any(|device| device.id == *gpu);
     if let Some(gpu) = gpus.iter().find(|gpu| !on_host.iter().any(|worker| has_gpu(worker, gpu))) {
         return Err(CliError::usage(format!("no worker on host {name} has GPU {gpu}; see `raftq worker list --gpus`")));
@@ -105,7 +107,8 @@ async fn resolve(context: &CliContext, name: &str, gpus: &[String]) -> Result<Ve
 }
 
 async fn wait_until_idle(context: &CliContext, target: &Target) -> Result<(), CliError> {
-    let (mut reported, name) = (0, target.describe());
+    let mut reported = 0;
+    let name = target.describe();
     loop {
         let running = target.count_jobs(context).await?;
         if running == 0 {

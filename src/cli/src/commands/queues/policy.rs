@@ -40,6 +40,21 @@ pub struct PolicyArgs {
     limit_delay_max: Option<Duration>,
 }
 
+impl PolicyArgs {
+    fn into_request(self) -> PolicyRequest {
+        let milliseconds = |limit: OptionalDuration| limit.0.map(|time| time.as_millis() as u64);
+        PolicyRequest {
+            live_jobs_max: self.live_jobs_max,
+            archive_after_ms: self.archive_after.map(milliseconds),
+            delete_after_ms: self.delete_after.map(milliseconds),
+            pool_timeout_ms: None,
+            bury_impossible: self.bury_impossible,
+            on_failure_run: self.on_failure.map(|command| (!command.trim().is_empty()).then(|| command.into())),
+            limit_delay_max_ms: self.limit_delay_max.map(|time| time.as_millis() as u64),
+        }
+    }
+}
+
 /// A duration, or `never`.
 #[derive(Clone, Copy, Debug)]
 struct OptionalDuration(Option<Duration>);
@@ -60,22 +75,14 @@ pub async fn policy(context: &CliContext, args: PolicyArgs) -> CliResult {
         )))?;
     }
 
-    let milliseconds = |limit: OptionalDuration| limit.0.map(|time| time.as_millis() as u64);
-    let change = PolicyRequest {
-        live_jobs_max: args.live_jobs_max,
-        archive_after_ms: args.archive_after.map(milliseconds),
-        delete_after_ms: args.delete_after.map(milliseconds),
-        pool_timeout_ms: None,
-        bury_impossible: args.bury_impossible,
-        on_failure_run: args.on_failure.map(|command| (!command.trim().is_empty()).then(|| command.into())),
-        limit_delay_max_ms: args.limit_delay_max.map(|time| time.as_millis() as u64),
-    };
+    let change = args.into_request();
     let Decoded { mut raw, typed: FullPolicy { common: PolicyResponse { policy, notice }, limit_delay_max_ms } } =
         if change == PolicyRequest::default() {
             context.request(ShowPolicy).send_as().await?
         } else {
             context.request(SetPolicy).body(&change).send_decoded().await.map_err(CliError::with_flag_names)?
         };
+
     // The notice goes to standard error, so that standard output contains only the policy.
     if let Some(notice) = notice {
         let age = policy.archive_after_ms.map(Duration::from_millis);
@@ -85,9 +92,11 @@ pub async fn policy(context: &CliContext, args: PolicyArgs) -> CliResult {
     if let Some(fields) = raw.as_object_mut() {
         fields.remove("notice");
     }
-    match context.output.is_terminal() {
-        true => context.output.details(&describe(&policy, limit_delay_max_ms))?,
-        false => context.output.document(&raw)?,
+
+    if context.output.is_terminal() {
+        context.output.details(&describe(&policy, limit_delay_max_ms))?;
+    } else {
+        context.output.document(&raw)?;
     }
     Ok(ExitKind::Ok)
 }

@@ -52,9 +52,12 @@ pub async fn set(context: &CliContext, args: QueueSetArgs) -> CliResult {
     };
     let response = context.request(SetQueue(args.queue.clone())).body(&request).send_decoded().await;
     let Decoded { raw, typed: PauseResponse { retention, .. } } = response.map_err(CliError::with_flag_names)?;
-    let fairness = request.fair.map(|is_fair| match is_fair {
-        true => "is fair: its tenants take turns within each priority".to_owned(),
-        false => "is not fair: its jobs start in submission order within each priority".to_owned(),
+    let fairness = request.fair.map(|is_fair| {
+        if is_fair {
+            "is fair: its tenants take turns within each priority".to_owned()
+        } else {
+            "is not fair: its jobs start in submission order within each priority".to_owned()
+        }
     });
     let retention = retention.map(|retention| match describe_retention(&retention) {
         rules if rules.is_empty() => "follows the cluster's retention policy".to_owned(),
