@@ -57,12 +57,14 @@ fn with_completers(command: clap::Command) -> clap::Command {
         "worker" => arg.add(ArgValueCandidates::new(worker_candidates)),
         _ => arg,
     });
-    command.mut_subcommands(|command| match of_schedules {
-        true => command.mut_args(|arg| match arg.get_id().as_str() {
+    command.mut_subcommands(|command| {
+        if !of_schedules {
+            return with_completers(command);
+        }
+        command.mut_args(|arg| match arg.get_id().as_str() {
             "name" => arg.add(ArgValueCandidates::new(schedule_candidates)),
             _ => arg,
-        }),
-        false => with_completers(command),
+        })
     })
 }
 

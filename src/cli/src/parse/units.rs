@@ -155,10 +155,7 @@ impl IdRange {
 /// Prints the ids in the form in which they were typed.
 impl fmt::Display for IdRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.first == self.last {
-            true => write!(f, "{}", self.first),
-            false => write!(f, "{}-{}", self.first, self.last),
-        }
+        if self.first == self.last { write!(f, "{}", self.first) } else { write!(f, "{}-{}", self.first, self.last) }
     }
 }
 
@@ -171,7 +168,8 @@ impl FromStr for IdRange {
     fn from_str(text: &str) -> Result<Self, String> {
         let bad = || format!("invalid job ID '{text}': expected an ID such as 17, or a range such as 17-30");
         let (first, last) = text.split_once('-').unwrap_or((text, text));
-        let (first, last): (u64, u64) = (first.parse().map_err(|_| bad())?, last.parse().map_err(|_| bad())?);
+        let first: u64 = first.parse().map_err(|_| bad())?;
+        let last: u64 = last.parse().map_err(|_| bad())?;
         match last.checked_sub(first) {
             _ if first == 0 => Err(format!("invalid job ID '{text}': IDs start at 1")),
             None => Err(format!("invalid range '{text}': expected the lower ID first, as in {last}-{first}")),

@@ -100,10 +100,7 @@ impl SpecArgs {
         self.job.check_deadline()?;
 
         let (work, directory) = self.build_work()?;
-        let unique = match self.unique_command {
-            true => Some(command_key(&work, directory.as_deref())),
-            false => self.unique,
-        };
+        let unique = if self.unique_command { Some(command_key(&work, directory.as_deref())) } else { self.unique };
         Ok(self.job.with_extras(Spec {
             unique: unique.map(Into::into),
             unique_until: self.until_start.then_some(UniqueUntil::Start),
@@ -172,7 +169,8 @@ impl SpecArgs {
             // The arguments of a built-in kind already describe the whole op.
             let is_built_in = job.kind.as_deref().is_some_and(|kind| is_command(kind) || kind == KIND_SLEEP);
             let timeout_s = fixed(job.time_limit.as_ref()).filter(|_| !is_built_in).map(seconds);
-            let (kind, args) = (job.kind.as_deref().map(Into::into), job.args.clone());
+            let kind = job.kind.as_deref().map(Into::into);
+            let args = job.args.clone();
             return Ok((Spec { kind, args, body, timeout_s, ..Spec::default() }, None));
         }
         if job.command.is_empty() && job.shell.is_none() {
@@ -203,6 +201,7 @@ impl JobArgs {
             ("--disk", fixed(self.disk.as_ref())),
             ("--ram-limit", fixed(self.ram_limit.as_ref())),
         ];
+
         let mut hints: Vec<String> = hints.into_iter().flatten().collect();
         hints.extend(sizes.into_iter().filter_map(|(flag, size)| size?.warning(flag)));
         hints.extend(self.script().iter().flat_map(Script::warnings));

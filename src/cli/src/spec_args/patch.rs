@@ -23,9 +23,11 @@ impl JobArgs {
         if let Some(delay_ms) = spec.delay_ms.take_if(|delay_ms| *delay_ms > 0) {
             spec.run_at_ms = Some(Clock::system().wall_ms().saturating_add(delay_ms));
         }
+
         let text = serde_json::to_string(&self.with_extras(spec)).expect("specs encode");
         let mut fields: Map<String, Value> = serde_json::from_str(&big_numbers::escape_numbers(&text))
             .map_err(|error| CliError::usage(format!("invalid JSON in --args or --meta: {error}")))?;
+
         // An op has either arguments or a body.
         for (field, replaced) in [("args", "body"), ("body", "args")] {
             if fields.get(field).is_some_and(|value| !value.is_null()) {

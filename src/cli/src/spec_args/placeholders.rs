@@ -65,6 +65,7 @@ pub fn shell_warnings(text: &str, columns: &[String]) -> Vec<String> {
     let known: Vec<String> = columns.iter().map(|column| variable_name(column)).collect();
     let used: Vec<&str> =
         text.split(|char| !is_name_char(char)).filter(|word| word.starts_with(VARIABLE_PREFIX)).collect();
+
     let mut warnings = Vec::new();
     for (column, variable) in columns.iter().zip(&known) {
         if text.contains(&format!("{{{column}}}")) && !used.contains(&variable.as_str()) {
@@ -75,6 +76,7 @@ pub fn shell_warnings(text: &str, columns: &[String]) -> Vec<String> {
             ));
         }
     }
+
     for variable in used.into_iter().filter(|variable| known.iter().all(|known| known != variable)) {
         warnings.push(format!("no column sets the variable `{variable}`{}", suggestion(variable, &known)));
     }
@@ -125,7 +127,8 @@ pub fn shell_text_position(argv: &[String]) -> Option<usize> {
 
 /// Returns the position of a shell's first operand, if the options include `-c`.
 fn command_operand(arguments: &[String]) -> Option<usize> {
-    let (mut words, mut has_command) = (arguments.iter().enumerate(), false);
+    let mut words = arguments.iter().enumerate();
+    let mut has_command = false;
     while let Some((at, word)) = words.next() {
         if !word.starts_with(['-', '+']) {
             return has_command.then_some(at);

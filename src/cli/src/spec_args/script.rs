@@ -58,7 +58,8 @@ impl Script {
 
     /// Returns the warnings about the script's content.
     pub fn warnings(&self) -> Vec<String> {
-        let (name, options) = (&self.argument, sbatch_options(&self.head));
+        let name = &self.argument;
+        let options = sbatch_options(&self.head);
         let mut warnings = Vec::new();
         if !options.is_empty() {
             let options = options.join(", ");
@@ -78,13 +79,9 @@ impl Script {
     pub async fn warn_if_changed(&self, context: &CliContext, id: u64) {
         let argument = json!(self.argument);
         let filter = format!("id < {id} and received_at <= {} and ops.args.argv = {argument}", self.modified_at);
+        let statuses = [JobStatus::Queued, JobStatus::Delayed, JobStatus::Blocked, JobStatus::Buried];
         let query = JobListQuery {
-            status: Some(JobStatus::join(&[
-                JobStatus::Queued,
-                JobStatus::Delayed,
-                JobStatus::Blocked,
-                JobStatus::Buried,
-            ])),
+            status: Some(JobStatus::join(&statuses)),
             filter: Some(filter),
             order: Some("newest".to_owned()),
             fields: Some(Field::join(&[Field::Id, Field::Status, Field::StartedAt, Field::Ops])),
@@ -92,6 +89,7 @@ impl Script {
             ..JobListQuery::default()
         };
         let Ok(page) = context.read_job_page(&query).await else { return };
+
         // Fixing the script of a job that has failed is intentional.
         let is_affected =
             |job: &&JobRecord| job.last_attempt().is_none() && job.ops.iter().any(|op| self.is_run_by(op));

@@ -131,7 +131,8 @@ const SHELL_VARIABLES: [&str; 4] = ["PWD", "OLDPWD", "SHLVL", "_"];
 /// because they are not UTF-8.
 #[allow(clippy::unnecessary_debug_formatting, reason = "it shows the bytes that are no UTF-8")]
 pub fn inherited_environment() -> (BTreeMap<String, String>, Vec<String>) {
-    let (mut exported, mut left_out) = (BTreeMap::new(), Vec::new());
+    let mut exported = BTreeMap::new();
+    let mut left_out = Vec::new();
     for (name, value) in std::env::vars_os() {
         match (name.into_string(), value.into_string()) {
             (Ok(name), _) if name.starts_with("RAFTQ_") || SHELL_VARIABLES.contains(&&*name) => {}

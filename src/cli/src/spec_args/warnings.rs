@@ -41,6 +41,8 @@ pub fn program_hint(command: &[String], cwd: Option<&str>) -> Option<String> {
             "`{program}` receives `{operator}` as an argument; to run a shell command line, use --shell {line}"
         ));
     }
+
+    // The remaining hints are wrong if a file with this name exists.
     if Path::new(cwd.unwrap_or(".")).join(program).exists() {
         return None;
     }
@@ -55,6 +57,7 @@ pub fn program_hint(command: &[String], cwd: Option<&str>) -> Option<String> {
             "`{program}` is treated as the name of one program; to run a shell command line, use --shell {line}"
         ));
     }
+
     let (name, _) = program.split_once('=')?;
     Some(format!("`{program}` is treated as the name of a program; to set a variable, use -e {name}=... before `--`"))
 }
@@ -68,9 +71,8 @@ pub fn percent_hint<'a>(words: impl Iterator<Item = &'a String>) -> Option<Strin
 
 /// Reconstructs the intended line by restoring the quotes that the shell removed.
 fn shell_command(command: &[String]) -> String {
-    let written = |(at, word): (usize, &String)| match at > 0 && word.contains(char::is_whitespace) {
-        true => format_command_line([word.as_str()]),
-        false => word.clone(),
+    let written = |(at, word): (usize, &String)| {
+        if at > 0 && word.contains(char::is_whitespace) { format_command_line([word.as_str()]) } else { word.clone() }
     };
     // The first word is not quoted because it can be an entire shell command.
     command.iter().enumerate().map(written).collect::<Vec<_>>().join(" ")
@@ -116,6 +118,7 @@ impl References {
         {
             remarks.extend(group_warnings(&job, &groups));
         }
+
         let awaited: BTreeMap<u64, FinalStatuses> = self.depends.iter().filter_map(dependency_job).collect();
         if !awaited.is_empty() {
             let query = JobListQuery {
@@ -126,6 +129,7 @@ impl References {
             let jobs = context.read_job_page::<JobJson>(&query).await.map(|page| page.jobs).unwrap_or_default();
             remarks.extend(jobs.iter().filter_map(|job| dependency_warning(job, *awaited.get(&job.id())?)));
         }
+
         remarks.extend(self.missing_limit_warnings(context).await.unwrap_or_default());
         remarks.iter().for_each(|remark| context.output.note(remark));
         if let Some(script) = &self.script {
@@ -141,6 +145,7 @@ impl References {
         if names.is_empty() {
             return Ok(Vec::new());
         }
+
         let query = LimitListQuery { names: Some(names.join(",")), ..LimitListQuery::default() };
         let mut known = match context.request(ListLimits).query(&query).send().await {
             Err(failure) if failure.rejection().is_some() => {
@@ -149,6 +154,7 @@ impl References {
             }
             response => response?,
         };
+
         if context.output.is_terminal() && !limit_warnings(&names, &known).is_empty() {
             let query = LimitListQuery { limit: Some(LIMITS_CHECKED_MAX), ..LimitListQuery::default() };
             known.limits.extend(context.request(ListLimits).query(&query).send().await?.limits);
