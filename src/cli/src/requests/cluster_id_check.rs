@@ -13,7 +13,8 @@ const TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Runs a command, and prints a warning if its nodes belong to different clusters.
 pub async fn with_cluster_id_check<T>(client: Client, output: Console, command: impl Future<Output = T>) -> T {
-    let (mut command, mut lookup) = (pin!(command), pin!(client.clusters()));
+    let mut command = pin!(command);
+    let mut lookup = pin!(client.clusters());
     tokio::select! {
         outcome = command.as_mut() => {
             if let Ok(clusters) = timeout(TIMEOUT, lookup).await {

@@ -89,18 +89,18 @@ impl JobJson {
 
     /// Describes why the job is not running, for people. Requires the field `wait_reasons`.
     pub fn wait_messages(&self) -> Vec<&str> {
-        match self.wait_reasons.is_empty() {
-            true => self.wait_reason(),
-            false => self.wait_reasons.iter().map(|reason| reason.message.as_str()).collect(),
+        if self.wait_reasons.is_empty() {
+            return self.wait_reason();
         }
+        self.wait_reasons.iter().map(|reason| reason.message.as_str()).collect()
     }
 
     /// Like [`Self::wait_messages`], with the deadlines of steps.
     pub fn timed_wait_messages(&self, format_time: impl Fn(u64) -> String) -> Vec<String> {
-        match self.wait_reasons.is_empty() {
-            true => self.held_by.clone(),
-            false => self.wait_reasons.iter().map(|reason| waits::describe(reason, &format_time)).collect(),
+        if self.wait_reasons.is_empty() {
+            return self.held_by.clone();
         }
+        self.wait_reasons.iter().map(|reason| waits::describe(reason, &format_time)).collect()
     }
 
     /// Returns the groups that the job waits for. Requires the field `wait_reasons`.

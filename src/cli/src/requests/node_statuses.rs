@@ -42,23 +42,27 @@ pub async fn collect_statuses(context: &CliContext) -> Result<NodeStatuses, CliE
         let response = fetch_status(context).await?;
         nodes = vec![NodeResponse { server: context.client.current(), response: Ok(response) }];
     }
+
     if queries_others {
         query_unlisted_leader(context, &mut nodes).await;
     }
     if !context.is_local() {
         query_leader_through_follower(context, &mut nodes).await;
     }
+
     let Some(Decoded { typed: status, raw }) = most_authoritative(&nodes).cloned() else {
         return Err(CliError::usage("no node was queried"));
     };
     if queries_others {
         query_unlisted_members(context, &status, &mut nodes).await;
     }
+
     let mut remarks: Vec<String> = nodes.iter().filter_map(|node| node_warning(node, &status)).collect();
     let setup: BTreeSet<String> = received(&nodes).flat_map(|node| node.remarks.iter().cloned()).collect();
     remarks.extend(setup);
     let now = Clock::system().wall_ms();
     remarks.extend(received(&nodes).flat_map(|node| tls_status::tls_warnings(&node.typed, now)));
+
     let notes = received(&nodes).flat_map(|node| &node.notes).map(|note| note.message.clone()).collect();
     Ok(NodeStatuses { status, raw, remarks, notes, queried_nodes: nodes.iter().map(queried_node_json).collect() })
 }
@@ -167,18 +171,9 @@ fn node_warning(node: &NodeResponse, status: &ClusterStatus) -> Option<String> {
     let server = &node.server;
     let response = match &node.response {
         Ok(response) => &response.typed,
-        Err(cause) => {
-            let member = members.iter().find(|member| member.api == *server);
-            if member.is_none() && !members.is_empty() && SERVERS.contains(&server.as_str()) {
-                return None;
-            }
-            let name = member.map_or_else(|| "the node".to_owned(), |member| format!("node {}", member.id));
-            if member.is_some_and(|member| member.reachable == Some(true)) {
-                return Some(format!("{name} at {server} is up, but this machine cannot connect to it: {cause}"));
-            }
-            return Some(format!("{name} at {server} is not responding: {cause}"));
-        }
+        Err(cause) => return unreachable_warning(server, cause, members),
     };
+
     let name = format!("node {} at {server}", response.id);
     let why = response.problem.as_ref().map_or_else(String::new, |problem| format!(": {problem}"));
     if response.is_pristine() && !status.is_pristine() {
@@ -192,6 +187,19 @@ fn node_warning(node: &NodeResponse, status: &ClusterStatus) -> Option<String> {
     }
     let is_unreachable = |member: &&MemberView| member.id == response.id && member.reachable == Some(false);
     members.iter().find(is_unreachable).map(|_| format!("{name} responds to this command, but not to the leader"))
+}
+
+fn unreachable_warning(server: &str, cause: &str, members: &[MemberView]) -> Option<String> {
+    let member = members.iter().find(|member| member.api == server);
+    if member.is_none() && !members.is_empty() && SERVERS.contains(&server) {
+        return None;
+    }
+
+    let name = member.map_or_else(|| "the node".to_owned(), |member| format!("node {}", member.id));
+    if member.is_some_and(|member| member.reachable == Some(true)) {
+        return Some(format!("{name} at {server} is up, but this machine cannot connect to it: {cause}"));
+    }
+    Some(format!("{name} at {server} is not responding: {cause}"))
 }
 
 fn queried_node_json(node: &NodeResponse) -> Value {

@@ -89,21 +89,30 @@ impl BlockerReporter {
 
 /// Maps each failed dependency to the first job that waits for it.
 async fn failed_blockers(context: &CliContext, jobs: &[JobJson]) -> BTreeMap<u64, u64> {
-    let (mut failed, mut groups, mut chains) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     let given: BTreeSet<u64> = jobs.iter().map(JobJson::id).collect();
+    let mut failed = BTreeMap::new();
+    let mut groups = BTreeMap::new();
+    let mut chains = BTreeMap::new();
     for job in jobs.iter().filter(|job| job.status == JobStatus::Blocked) {
-        let buried = job.blocked_by.iter().filter(|blocker| blocker.status == Some(JobStatus::Buried));
-        buried.for_each(|blocker| _ = failed.entry(blocker.id.0).or_insert(job.id()));
-        job.awaited_groups().into_iter().for_each(|group| _ = groups.entry(group).or_insert(job.id()));
-        let blocked = job.blocked_by.iter().filter(|blocker| blocker.status == Some(JobStatus::Blocked));
-        let others = blocked.filter(|blocker| !given.contains(&blocker.id.0));
-        others.for_each(|blocker| _ = chains.entry(blocker.id.0).or_insert(job.id()));
+        for blocker in &job.blocked_by {
+            if blocker.status == Some(JobStatus::Buried) {
+                failed.entry(blocker.id.0).or_insert(job.id());
+            } else if blocker.status == Some(JobStatus::Blocked) && !given.contains(&blocker.id.0) {
+                chains.entry(blocker.id.0).or_insert(job.id());
+            }
+        }
+        for group in job.awaited_groups() {
+            groups.entry(group).or_insert(job.id());
+        }
     }
+
+    // List results omit indirect blockers and those within a group.
     for id in groups.into_values().chain(chains.into_values().take(CHAINS_CHECKED_MAX)) {
-        // List results omit indirect blockers and those within a group.
         // Ignore errors, because the job may have been deleted.
         let why = context.between_polls().request(WhyJob(JobId(id))).send().await.unwrap_or_default();
-        buried_causes(&why).into_iter().for_each(|blocker| _ = failed.entry(blocker).or_insert(id));
+        for blocker in buried_causes(&why) {
+            failed.entry(blocker).or_insert(id);
+        }
     }
     failed
 }

@@ -14,6 +14,7 @@ pub fn describe_child_jobs(job: &JobJson) -> Option<String> {
     let refused: Vec<&Value> = results.iter().filter(|job| job[0] == false).map(|job| &job[1]).collect();
     let (deferred, refused): (Vec<&Value>, Vec<&Value>) =
         refused.into_iter().partition(|error| error["code"] == DEFERRED_CODE);
+
     let mut parts = Vec::new();
     if !submitted.is_empty() {
         parts.push(format!("submitted {}", format_job_list(&submitted)));

@@ -158,6 +158,7 @@ async fn until_all_settled(
         Some(_) => ProgressBar::hidden(),
         None => context.output.job_progress(ids.len() as u64, "finished"),
     };
+
     let mut open = ids.to_vec();
     let mut failed = 0;
     let mut reporter = BlockerReporter::default();
@@ -168,11 +169,12 @@ async fn until_all_settled(
         let mut found = fetch_jobs(context, &open, LIVE_FIELDS).await?;
         let live: Vec<JobJson> =
             open.iter().filter_map(|id| found.remove(id)).filter(|job| !job.status.is_settled()).collect();
+
         let is_live: HashSet<u64> = live.iter().map(JobJson::id).collect();
-        let (mut live_ids, over): (Vec<u64>, Vec<u64>) = open.iter().partition(|id| is_live.contains(*id));
-        for some in over.chunks(FINISHED_JOBS_PER_REQUEST) {
-            let mut jobs = fetch_jobs(context, some, &[&SUBJECT_FIELDS[..], FINISHED_FIELDS].concat()).await?;
-            for id in some {
+        let (mut live_ids, settled_ids): (Vec<u64>, Vec<u64>) = open.iter().partition(|id| is_live.contains(*id));
+        for chunk in settled_ids.chunks(FINISHED_JOBS_PER_REQUEST) {
+            let mut jobs = fetch_jobs(context, chunk, &[&SUBJECT_FIELDS[..], FINISHED_FIELDS].concat()).await?;
+            for id in chunk {
                 let settled = match jobs.remove(id) {
                     Some(job) if job.status.is_settled() => Ok(job),
                     // The job was just retried.
@@ -206,10 +208,12 @@ async fn until_all_settled(
                 progress.inc(1);
             }
         }
+
         if Instant::now() >= report_at {
             reporter.report_for_jobs(context, &live).await;
             report_at = Instant::now() + REPORT_INTERVAL;
         }
+
         if let Some(job) = live.first() {
             let known = LastSeen { version: Some(job.version), log_serial: None };
             let pause = if rest.is_empty() { BATCH_POLL_INTERVAL } else { Duration::ZERO };
@@ -221,6 +225,7 @@ async fn until_all_settled(
             // Limit the load on the node to a thousand jobs per second.
             tokio::time::sleep_until(read_at + Duration::from_millis(live.len().max(READ_MS_MIN) as u64)).await;
         }
+
         open = [rest, live_ids].concat();
     }
     progress.finish_and_clear();

@@ -21,7 +21,8 @@ pub fn describe_outcome(job: &JobJson) -> String {
 
 /// Says that a delayed job starts at `at`, and why it is retrying.
 pub fn describe_delay(job: &JobJson, at: u64) -> String {
-    let (id, at) = (job.id(), units::format_time(at));
+    let id = job.id();
+    let at = units::format_time(at);
     match job.state().filter(|_| is_for_people()) {
         Some(JobState::Scheduled) => format!("job {id} is scheduled for {at}"),
         Some(JobState::Retrying) => {
@@ -42,7 +43,8 @@ pub fn is_for_people() -> bool {
 }
 
 fn describe_with_status(job: &JobJson, status: &str) -> String {
-    let (id, subject) = (job.id(), subject(job));
+    let id = job.id();
+    let subject = subject(job);
     let reason =
         failure_reason(job).filter(|_| !job.succeeded()).map(|reason| format!(" ({reason})")).unwrap_or_default();
     let error = job.error().map(|error| format::truncate_to_width(&format::sanitize_line(error), ERROR_MAX));
@@ -81,7 +83,8 @@ pub fn describe_failure(job: &JobJson) -> String {
         return describe_outcome(job);
     };
     let reason = failure_reason(job).map(|reason| format!(" ({reason})")).unwrap_or_default();
-    let (id, last) = (job.id(), format::truncate_to_width(&format::sanitize_line(last), LAST_LINE_MAX));
+    let id = job.id();
+    let last = format::truncate_to_width(&format::sanitize_line(last), LAST_LINE_MAX);
     let ended = if job.status == JobStatus::Canceled { "was canceled" } else { "has failed" };
     format!("{} {ended}{reason}: {last}; see `raftq show {id} --output`{}", subject(job), next_step_hint(job))
 }

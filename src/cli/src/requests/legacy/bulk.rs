@@ -53,6 +53,7 @@ pub fn results_from_rejections(ids: &[u64], counts: &BulkAnswer) -> Vec<BulkResu
         );
         ErrorBody::new("outcome_unknown", message)
     });
+
     let result = |id: &u64| {
         let error = refused.get(id).or(unknown.as_ref()).cloned();
         BulkResult::from(raftq_api::BulkResult {
@@ -67,7 +68,8 @@ pub fn results_from_rejections(ids: &[u64], counts: &BulkAnswer) -> Vec<BulkResu
 }
 
 pub fn rejection_to_error(rejection: &BulkRefusal) -> ErrorBody {
-    let (code, message) = (rejection.code.clone().into(), rejection.message.clone());
+    let code = rejection.code.clone().into();
+    let message = rejection.message.clone();
     error_messages::with_field_flags(&ErrorBody { code, message, details: Map::new() })
 }
 

@@ -66,8 +66,12 @@ fn remaining_liveness_ms(entry: Option<&WorkerView>, heard_at: Option<u64>, now:
 async fn fetch_worker_leases(context: &CliContext, worker: &str) -> Result<WorkerLeases, CliError> {
     let mut held = WorkerLeases::default();
     // Ops can contain output, so use small pages.
-    let (fields, limit) = (Some(Field::join(&[Field::Id, Field::Ops])), Some(100));
-    let query = JobListQuery { worker: Some(worker.to_owned()), fields, limit, ..JobListQuery::default() };
+    let query = JobListQuery {
+        worker: Some(worker.to_owned()),
+        fields: Some(Field::join(&[Field::Id, Field::Ops])),
+        limit: Some(100),
+        ..JobListQuery::default()
+    };
     let mut pages = pin!(context.list_jobs::<JobRecord>(query));
     while let Some(jobs) = pages.try_next().await? {
         held.items.extend(jobs.iter().filter_map(|job| lost_lease_item(worker, job)));
@@ -80,7 +84,8 @@ async fn fetch_worker_leases(context: &CliContext, worker: &str) -> Result<Worke
 /// Builds the call that revokes one lease. A reserved job has not run, so its release is not a lost attempt.
 fn lost_lease_item(worker: &str, job: &JobRecord) -> Option<LeaseItem> {
     let op = job.ops.iter().find(|op| op.worker.as_deref() == Some(worker))?;
-    let (job, lease) = (job.id, op.lease?);
+    let job = job.id;
+    let lease = op.lease?;
     let error = format!("an operator removed worker {worker}");
     Some(match op.status {
         JobStatus::Reserved => {
