@@ -8,7 +8,7 @@ use std::{
 };
 
 use raftq_api::{
-    DemandAnswer, WorkerRef,
+    DemandAnswer, DemandView, WorkerRef,
     endpoints::{DemandQuery, ListWorkers, ShowDemand},
 };
 use raftq_client::{Client, ClientError};
@@ -22,7 +22,7 @@ use super::{
     leader_lock::{self, LeaderLock},
     packing::Packer,
     partition::{Allocation, largest},
-    plan::{WorkerCounts, WorkerLimits, plan},
+    plan::{SizeDemand, WorkerCounts, WorkerLimits, plan},
     size::{WorkerSize, describe},
     state::ControllerState,
     status::{format_status, missing_gpus, workers_by_size},
@@ -86,12 +86,14 @@ impl<'a> Autoscaler<'a> {
         let host = crate::host_name();
         launch.queues.sort();
         launch.queues.dedup();
+
         // With local workers, each machine manages its workers independently.
         let host_scope = if via == BackendKind::Local { host.as_str() } else { "" };
         let scope = [&leader_lock::cluster_id(&client).await?, &via.to_string(), host_scope, &launch.queues.join(",")]
             .join(" ");
         let scope = format!("{:08x}", xxhash_rust::xxh3::xxh3_64(scope.as_bytes()) as u32);
         launch.prefix = format!("raftq-{scope}-");
+
         let name = format!("runners-{via}-{scope}");
         let worker_ref = WorkerRef {
             instance: None,
@@ -99,6 +101,7 @@ impl<'a> Autoscaler<'a> {
             host: host.as_str().into(),
             pid: std::process::id(),
         };
+
         Ok(Self {
             lock: LeaderLock::new(client.clone(), name.clone(), worker_ref),
             heartbeat: StatusHeartbeat::new(client.clone(), name, via, host, &launch),
@@ -119,6 +122,7 @@ impl<'a> Autoscaler<'a> {
                  with --gpus",
             );
         }
+
         loop {
             match self.lock.acquire().await {
                 Ok(true) => {
@@ -162,7 +166,8 @@ impl<'a> Autoscaler<'a> {
     }
 
     async fn reconcile_loop(&self) {
-        let (mut state, mut backoff) = (ControllerState::default(), Backoff::default());
+        let mut state = ControllerState::default();
+        let mut backoff = Backoff::default();
         loop {
             let round_started_at = Instant::now();
             match self.reconcile(&mut state).await {
@@ -207,46 +212,74 @@ impl<'a> Autoscaler<'a> {
         self.withdraw_stuck(&mut entries, state).await?;
         let response =
             self.demand(Duration::ZERO).await.map_err(|error| BackendError::OutcomeUnknown(error.to_string()))?;
+
         let mut existing = workers_by_size(&self.system.launch, &entries, &response.busy_workers.unwrap_or_default());
         state.record_existing(&existing);
         self.check_gpu_counts(&existing, state).await;
-        let allocation_for = |size| self.allocation_for(state, size);
-        let preferred_size =
-            |size| state.preferred_size(size, &self.system.allocation_request(size, self.config.unknown));
-        let packer = Packer {
-            launch: &self.system.launch,
-            existing: &existing,
-            allocation_for: &allocation_for,
-            preferred_size: &preferred_size,
-        };
-        let mut wanted = packer.pack(&response.demand);
+
+        let mut wanted = self.pack_demand(state, &existing, &response.demand);
         let is_idle = wanted.is_empty() && state.surplus.is_empty();
-        wanted.iter_mut().for_each(|demand| demand.is_refused = state.is_backing_off(demand.size));
+        // A size that no partition has room for is not planned, but is still reported as a problem.
         let sizes: Vec<WorkerSize> = wanted.iter().map(|demand| demand.size).collect();
         wanted.retain(|demand| self.allocation_for(state, demand.size).is_some());
-        let limits = WorkerLimits {
-            max: self.config.max.into(),
-            max_waiting: self.config.max_waiting.into(),
-            work_per_worker_s: self.config.work_per_worker.as_secs(),
-        };
-        let plan = plan(&wanted, &existing, &state.surplus, limits);
+
+        let plan = plan(&wanted, &existing, &state.surplus, self.worker_limits());
         let withdrawn = self.withdraw(&entries, &plan.withdraw).await;
         for (size, count) in &plan.submit {
             let current = existing.entry(*size).or_default();
             current.waiting += self.submit(state, *size, *count, current.waiting + current.running).await;
         }
         state.surplus = plan.surplus;
-        let mut problems: Vec<String> = Vec::new();
-        for problem in sizes.iter().flat_map(|size| self.problems(state, *size)) {
-            if !problems.contains(&problem) {
-                problems.push(problem);
-            }
-        }
+
+        let mut problems = self.distinct_problems(state, &sizes);
         problems.extend(withdrawn.err().map(|error| error.to_string()));
         if !problems.is_empty() {
             self.report(&problems.join("; "));
         }
         Ok(RoundOutcome { text: format_status(&existing, &entries, self.config.max.into(), &problems), is_idle })
+    }
+
+    /// Converts the waiting jobs into the demand for each worker size, in priority order.
+    fn pack_demand(
+        &self,
+        state: &ControllerState,
+        existing: &BTreeMap<WorkerSize, WorkerCounts>,
+        jobs: &[DemandView],
+    ) -> Vec<SizeDemand> {
+        let allocation_for = |size| self.allocation_for(state, size);
+        let preferred_size =
+            |size| state.preferred_size(size, &self.system.allocation_request(size, self.config.unknown));
+        let packer = Packer {
+            launch: &self.system.launch,
+            existing,
+            allocation_for: &allocation_for,
+            preferred_size: &preferred_size,
+        };
+
+        let mut wanted = packer.pack(jobs);
+        for demand in &mut wanted {
+            demand.is_refused = state.is_backing_off(demand.size);
+        }
+        wanted
+    }
+
+    fn worker_limits(&self) -> WorkerLimits {
+        WorkerLimits {
+            max: self.config.max.into(),
+            max_waiting: self.config.max_waiting.into(),
+            work_per_worker_s: self.config.work_per_worker.as_secs(),
+        }
+    }
+
+    /// Returns each problem once, in the order of `sizes`.
+    fn distinct_problems(&self, state: &ControllerState, sizes: &[WorkerSize]) -> Vec<String> {
+        let mut problems = Vec::new();
+        for problem in sizes.iter().flat_map(|size| self.problems(state, *size)) {
+            if !problems.contains(&problem) {
+                problems.push(problem);
+            }
+        }
+        problems
     }
 
     fn allocation_for(&self, state: &ControllerState, size: WorkerSize) -> Option<Allocation> {
@@ -298,6 +331,7 @@ impl<'a> Autoscaler<'a> {
             };
             let submitted = self.system.submit(size, count, &allocation).await;
             self.submitted_at.set(Some(Instant::now()));
+
             let Err(BackendError::Rejected(text)) = &submitted else { break submitted };
             match self.system.obstacle_in(text) {
                 Some(obstacle) => {
@@ -315,6 +349,7 @@ impl<'a> Autoscaler<'a> {
                 None => break submitted,
             }
         };
+
         let waiting = *submitted.as_ref().unwrap_or(&0);
         state.record_submission(size, before, submitted);
         waiting
@@ -332,8 +367,10 @@ impl<'a> Autoscaler<'a> {
         if stuck.is_empty() {
             return Ok(());
         }
-        let mut latest = BTreeMap::new();
-        latest.extend(stuck.iter().map(|entry| (entry.size, self.allocation_for(state, entry.size))));
+
+        // The loop changes the restrictions, so look up the allocations first.
+        let allocations: BTreeMap<WorkerSize, Option<Allocation>> =
+            stuck.iter().map(|entry| (entry.size, self.allocation_for(state, entry.size))).collect();
         for entry in &stuck {
             let reason = entry.reason.as_deref().unwrap_or("no reason");
             let BatchJobState::Blocked(obstacle) = entry.state else {
@@ -344,13 +381,15 @@ impl<'a> Autoscaler<'a> {
                 );
                 continue;
             };
-            let latest = latest[&entry.size].as_ref();
+
+            let latest = allocations[&entry.size].as_ref();
             let partitions = entry.partitions.as_deref().or(latest.map(|allocation| allocation.partition.as_str()));
             let time_s = entry.time_s.or(latest.map(|allocation| allocation.time_s)).unwrap_or(0);
             for partition in partitions.into_iter().flat_map(|names| names.split(',')) {
                 state.restrict(entry.size, (partition, time_s), obstacle, reason);
             }
         }
+
         self.system.withdraw_held(&stuck.into_iter().map(|entry| entry.id).collect::<Vec<_>>()).await
     }
 

@@ -44,7 +44,8 @@ struct PublishedStatus {
 
 impl StatusHeartbeat {
     pub fn new(client: Client, name: String, via: BackendKind, host: String, launch: &WorkerTemplate) -> Self {
-        let (queues, resources) = (launch.queues.clone(), launch.largest_resources());
+        let queues = launch.queues.clone();
+        let resources = launch.largest_resources();
         Self { client, name, via, host, queues, resources, last: RefCell::new(None) }
     }
 
@@ -79,6 +80,7 @@ impl StatusHeartbeat {
             ("queues".to_owned(), self.queues.clone().into()),
             ("runners".to_owned(), format!("{}: {text}", self.via).into()),
         ]);
+
         WorkerRequest {
             kind: Some("runners".to_owned()),
             host: Some(self.host.clone()),

@@ -132,6 +132,7 @@ impl WorkerTemplate {
         for (flag, file) in [("--ca", &self.ca), ("--token-file", &self.token_file)] {
             words.extend(file.iter().flat_map(|file| [flag.to_owned(), file.display().to_string()]));
         }
+
         for (flag, amount) in [("--slots", size.slots), ("--cores", size.cores), ("--ram", size.ram_mb)] {
             words.extend([flag.to_owned(), amount.to_string()]);
         }
@@ -144,7 +145,9 @@ impl WorkerTemplate {
                 if let Supply::Amount(milli) = supply { format!("={}", format_milli(*milli)) } else { String::new() };
             words.push(format!("--resource={name}{amount}"));
         }
+
         words.extend(self.pass_env.iter().map(|name| format!("--pass-env={name}")));
+
         if let Some(time_s) = time_s {
             words.extend(["--max-time".to_owned(), format!("{}s", worker_lifetime_s(time_s))]);
             words.push("--extend-with-allocation".to_owned());

@@ -51,6 +51,7 @@ impl LeaderLock {
     /// acquired.
     pub async fn acquire(&self) -> Result<bool, ClientError> {
         let refusal = self.submit().await?;
+
         let sent = Boottime::now();
         let request = ClaimRequest {
             worker: self.worker.clone(),
@@ -63,6 +64,7 @@ impl LeaderLock {
         };
         let call = self.client.endpoint(Claim).body(&request).waiting(CLAIM_WAIT);
         let response = call.deadline(Instant::now() + CLAIM_WAIT + TIMEOUT).send().await?;
+
         let granted = response.jobs.first().and_then(|claimed| Some((claimed.job.id, claimed.lease?)));
         self.held_lease.set(granted.map(|(job, lease)| HeldLease { job, lease, until: lease_deadline(sent) }));
         match refusal {
@@ -111,10 +113,11 @@ impl LeaderLock {
     /// is released instead, because a new lock job could not be submitted and the existing jobs still need workers.
     pub async fn release(&self) {
         let Some(held_lease) = self.held_lease.take() else { return };
-        match self.is_drained().await {
-            true => self.call(held_lease, "release", None).await,
-            false => self.call(held_lease, "finish", Some(LeaseItem::SUCCESS)).await,
-        };
+        if self.is_drained().await {
+            self.call(held_lease, "release", None).await;
+        } else {
+            self.call(held_lease, "finish", Some(LeaseItem::SUCCESS)).await;
+        }
     }
 
     async fn is_drained(&self) -> bool {

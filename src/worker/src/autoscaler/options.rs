@@ -46,8 +46,10 @@ impl BatchOptions {
     pub fn add_lsf(&mut self, words: &[String]) {
         let mut words = words.to_vec();
         self.set_partition_argument(take_option(&mut words, &["-q"]));
+
         if let Some(request) = take_option(&mut words, &["-gpu"]) {
-            let (mut model, mut count) = (None, 1);
+            let mut model = None;
+            let mut count = 1;
             self.related_settings.clear();
             for setting in request.split(':').filter(|setting| !matches!(*setting, "" | "-")) {
                 match setting.split_once('=') {
@@ -58,6 +60,7 @@ impl BatchOptions {
             }
             self.set_gpus(model, count);
         }
+
         self.time_s = take_option(&mut words.clone(), &["-W"]).and_then(|time| parse_lsf_time(&time)).or(self.time_s);
         self.others.extend(words);
     }
@@ -65,7 +68,8 @@ impl BatchOptions {
     /// Replaces the allowed partitions and the GPU model with those that are given.
     pub fn select(&mut self, partitions: &[String], gpu_model: Option<&str>) {
         if !partitions.is_empty() {
-            (self.partitions, self.partition_argument) = (partitions.to_vec(), None);
+            self.partitions = partitions.to_vec();
+            self.partition_argument = None;
         }
         if let Some(model) = gpu_model {
             self.gpu_model = Some(model.to_owned());

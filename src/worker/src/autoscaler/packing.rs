@@ -74,39 +74,35 @@ impl Packer<'_> {
             let amounts = (resources.get(GPU).copied(), needs.cores.milli, needs.ram_mb);
             (needs.time_s > 0, Reverse(needs.time_s), Reverse(amounts))
         });
+
         let mut workers: Vec<PackedWorkers> = Vec::new();
         for group in &groups {
             let mut left = group.jobs;
             for position in 0..workers.len() {
                 left -= fill(&mut workers, position, group, left);
             }
-            if left > 0
-                && let Some(size) = self.shape_size(group).or_else(|| self.own_size(group, left))
-            {
-                let (last, free) = (workers.len(), self.capacity(size));
-                workers.push(PackedWorkers { size, count: left, free, rank: usize::MAX, length_s: 0 });
-                fill(&mut workers, last, group, left);
-                workers.remove(last);
-                // Other jobs must not wait for the gaps of workers that cannot be submitted.
-                if (self.allocation_for)(size).is_none() {
-                    workers[last..].iter_mut().for_each(|worker| worker.free.slots = 0);
-                }
+            if left > 0 {
+                self.add_workers(&mut workers, group, left);
             }
             workers.retain(|worker| worker.count > 0);
         }
-        workers.sort_by_key(|worker| worker.rank);
-        let mut wanted: Vec<SizeDemand> = Vec::new();
-        for PackedWorkers { size, count, length_s, .. } in workers {
-            let work_s = count.saturating_mul(length_s);
-            match wanted.iter_mut().find(|demand| demand.size == size) {
-                Some(demand) => {
-                    demand.loads += count;
-                    demand.work_s = demand.work_s.saturating_add(work_s);
-                }
-                None => wanted.push(SizeDemand { size, loads: count, work_s, is_refused: false }),
-            }
+        demand_by_size(workers)
+    }
+
+    /// Adds workers for `jobs` jobs of the group, unless no worker would have the resources that they request.
+    fn add_workers(&self, workers: &mut Vec<PackedWorkers>, group: &JobGroup, jobs: u64) {
+        let Some(size) = self.shape_size(group).or_else(|| self.own_size(group, jobs)) else { return };
+
+        // Start with an empty worker for each job, and remove those that stay empty.
+        let first_new = workers.len();
+        workers.push(PackedWorkers { size, count: jobs, free: self.capacity(size), rank: usize::MAX, length_s: 0 });
+        fill(workers, first_new, group, jobs);
+        workers.remove(first_new);
+
+        // Other jobs must not wait for the gaps of workers that cannot be submitted.
+        if (self.allocation_for)(size).is_none() {
+            workers[first_new..].iter_mut().for_each(|worker| worker.free.slots = 0);
         }
-        wanted
     }
 
     /// A shape without a partition is chosen only if no other shape fits, so that the problem is reported. Falling back
@@ -188,12 +184,32 @@ fn fill(workers: &mut Vec<PackedWorkers>, position: usize, group: &JobGroup, job
         let mut filled = workers[position].clone();
         let jobs_per_worker = filled.free.take(group, left).max(1);
         filled.count = filled.count.min(left / jobs_per_worker);
-        (filled.rank, filled.length_s) = (filled.rank.min(group.rank), filled.length_s.max(group.length_s));
+        filled.rank = filled.rank.min(group.rank);
+        filled.length_s = filled.length_s.max(group.length_s);
+
         left -= filled.count * jobs_per_worker;
         workers[position].count -= filled.count;
         workers.push(filled);
     }
     jobs - left
+}
+
+/// Adds up the workers of each size. The sizes are ordered by the best rank among their jobs.
+fn demand_by_size(mut workers: Vec<PackedWorkers>) -> Vec<SizeDemand> {
+    workers.sort_by_key(|worker| worker.rank);
+
+    let mut wanted: Vec<SizeDemand> = Vec::new();
+    for PackedWorkers { size, count, length_s, .. } in workers {
+        let work_s = count.saturating_mul(length_s);
+        match wanted.iter_mut().find(|demand| demand.size == size) {
+            Some(demand) => {
+                demand.loads += count;
+                demand.work_s = demand.work_s.saturating_add(work_s);
+            }
+            None => wanted.push(SizeDemand { size, loads: count, work_s, is_refused: false }),
+        }
+    }
+    wanted
 }
 
 #[cfg(test)]

@@ -55,7 +55,8 @@ impl ControllerState {
     }
 
     pub fn set_partitions(&mut self, partitions: Vec<Partition>) {
-        (self.partitions, self.partitions_fetched_at) = (partitions, Some(Instant::now()));
+        self.partitions = partitions;
+        self.partitions_fetched_at = Some(Instant::now());
         self.restrictions.retain(|_, by_partition| {
             by_partition.retain(|_, restriction| restriction.expires_at > Instant::now());
             !by_partition.is_empty()
@@ -139,23 +140,20 @@ impl ControllerState {
     /// Records a submission, and notes a problem if it failed or if workers appear to exit immediately after starting.
     /// `before` is the number of workers of this size before the submission.
     pub fn record_submission(&mut self, size: WorkerSize, before: u64, submitted: Result<u64, BackendError>) {
-        match submitted {
-            Err(error) => self.back_off(size, &error.to_string()),
+        let count = match submitted {
+            Err(error) => return self.back_off(size, &error.to_string()),
             // The local machine had no free capacity.
-            Ok(0) => {}
-            Ok(count) => {
-                let submitted = self.submitted.entry(size).or_default();
-                *submitted = SubmissionCount { times: submitted.times + 1, workers: before + count };
-                if submitted.times < FAILED_SUBMISSIONS_MAX {
-                    self.refused.remove(&size);
-                } else {
-                    let size_text = describe(size);
-                    self.back_off(
-                        size,
-                        &format!("workers for {size_text} appear to exit immediately; use --log to see why"),
-                    );
-                }
-            }
+            Ok(0) => return,
+            Ok(count) => count,
+        };
+
+        let submissions = self.submitted.entry(size).or_default();
+        *submissions = SubmissionCount { times: submissions.times + 1, workers: before + count };
+        if submissions.times < FAILED_SUBMISSIONS_MAX {
+            self.refused.remove(&size);
+        } else {
+            let problem = format!("workers for {} appear to exit immediately; use --log to see why", describe(size));
+            self.back_off(size, &problem);
         }
     }
 

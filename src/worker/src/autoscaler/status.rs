@@ -45,7 +45,8 @@ pub fn missing_gpus(launch: &WorkerTemplate, worker: &WorkerView) -> Option<(Wor
         _ => 0,
     };
     let problem = || {
-        let (name, wanted) = (&worker.id, describe(size));
+        let name = &worker.id;
+        let wanted = describe(size);
         format!("worker {name} was requested with {wanted}, but its GPU count is {found}; use --log to see why")
     };
     (found < size.gpus).then(|| (size, problem()))
@@ -59,7 +60,8 @@ pub fn format_status(
     problems: &[String],
 ) -> String {
     let sum = |count: fn(&WorkerCounts) -> u64| existing.values().map(count).sum::<u64>();
-    let (running, waiting) = (sum(|current| current.running), sum(|current| current.waiting));
+    let running = sum(|current| current.running);
+    let waiting = sum(|current| current.waiting);
     let mut parts = vec![format!("{running} running")];
     if waiting > 0 {
         let pending = entries.iter().filter(|entry| entry.state == BatchJobState::Pending);

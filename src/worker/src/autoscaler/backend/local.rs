@@ -28,7 +28,8 @@ use crate::{
 
 pub async fn partitions() -> Vec<Partition> {
     let machine = Capacity::detect(&std::env::temp_dir());
-    let (cores, ram_mb) = (Some(machine.cores_milli / 1000), Some(machine.ram_mb));
+    let cores = Some(machine.cores_milli / 1000);
+    let ram_mb = Some(machine.ram_mb);
     let gpus = Some(Gpus::visible_ids().await.len() as u64);
     vec![Partition { name: "this machine".to_owned(), is_default: true, cores, ram_mb, gpus, ..Partition::default() }]
 }
@@ -54,7 +55,8 @@ fn size(launch: &WorkerTemplate, line: &[u8]) -> Option<WorkerSize> {
 /// Starts up to `count` workers, as the remaining capacity allows, and returns the number started.
 pub async fn submit(launch: &WorkerTemplate, size: WorkerSize, count: u64) -> Result<u64, BackendError> {
     let machine = Capacity::detect(&std::env::temp_dir());
-    let (mut cores, mut ram_mb) = (machine.cores_milli / 1000, machine.ram_mb);
+    let mut cores = machine.cores_milli / 1000;
+    let mut ram_mb = machine.ram_mb;
     for entry in list_workers(launch) {
         cores = cores.saturating_sub(entry.size.cores);
         ram_mb = ram_mb.saturating_sub(entry.size.ram_mb);
@@ -85,6 +87,7 @@ fn start(launch: &WorkerTemplate, size: WorkerSize, gpus: &[String]) -> Result<(
     let spawn_error = |error: std::io::Error| {
         BackendError::OutcomeUnknown(format!("cannot start {}: {error}", launch.program.display()))
     };
+
     let words = launch.command_line(size, None);
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]);
@@ -92,6 +95,7 @@ fn start(launch: &WorkerTemplate, size: WorkerSize, gpus: &[String]) -> Result<(
         command.args(["--gpus", &gpus.join(",")]);
     }
     command.args(["--name", &format!("{}-{:08x}", launch.name(size), rand::random::<u32>())]);
+
     // Use a separate process group so that Ctrl-C reaches only this process, which then stops the workers.
     command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).env_remove("NOTIFY_SOCKET");
     if let Some(log) = &launch.log {
@@ -100,6 +104,7 @@ fn start(launch: &WorkerTemplate, size: WorkerSize, gpus: &[String]) -> Result<(
             log.map_err(|error| BackendError::OutcomeUnknown(format!("cannot open the workers' log file: {error}")))?,
         );
     }
+
     // The runtime reaps the process after it exits.
     command.spawn().map(drop).map_err(spawn_error)
 }

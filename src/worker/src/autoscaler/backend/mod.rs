@@ -82,6 +82,7 @@ impl Backend {
             BackendKind::Lsf => lsf::partitions().await?,
             BackendKind::Local => local::partitions().await,
         };
+
         // The batch system decides whether its own option is valid, even if it does not list that partition.
         for name in
             options.iter().filter(|option| option.partition_argument.is_some()).flat_map(|option| &option.partitions)
@@ -90,6 +91,7 @@ impl Backend {
                 partitions.push(Partition { name: name.clone(), ..Partition::default() });
             }
         }
+
         partitions.retain(|partition| {
             named.contains(&partition.name.as_str()) || options.iter().any(|any| any.partitions.is_empty())
         });

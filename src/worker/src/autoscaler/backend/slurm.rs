@@ -113,6 +113,7 @@ pub async fn list_workers(launch: &WorkerTemplate) -> Result<Vec<BatchJob>, Back
 fn parse_batch_job(launch: &WorkerTemplate, line: &str) -> Option<BatchJob> {
     let fields: Vec<&str> = line.trim().split('|').collect();
     let [id, state, name, reason, ref requested @ ..] = fields[..] else { return None };
+
     let state = match state {
         // In a completing entry, the worker has already exited.
         "CG" => return None,
@@ -123,6 +124,7 @@ fn parse_batch_job(launch: &WorkerTemplate, line: &str) -> Option<BatchJob> {
         "S" | "ST" => BatchJobState::Suspended,
         _ => BatchJobState::Running,
     };
+
     Some(BatchJob {
         id: id.to_owned(),
         size: launch.parse_size(name)?,
@@ -184,10 +186,12 @@ fn arguments(
         "--open-mode=append".to_owned(),
         format!("--output={log}"),
     ];
+
     // The time limit can shrink after the worker has read it. Unlike SIGTERM, this signal tells the worker of an expiry.
     words.extend(has_room_for_warning(*time_s).then(|| "--signal=B:USR2@60".to_owned()));
     // Slurm rejects any memory request if the machines' memory is not configured.
     words.extend(is_ram_known.then(|| format!("--mem={ram_mb}M")));
+
     let gpus = match (options.gpus_to_request(size.gpus), &options.gpu_model) {
         (0, _) => None,
         (count, Some(model)) => Some(format!("gpu:{model}:{count}")),
@@ -195,6 +199,7 @@ fn arguments(
     };
     let generic: Vec<String> = gpus.into_iter().chain(options.related_settings.iter().cloned()).collect();
     words.extend((!generic.is_empty()).then(|| format!("--gres={}", generic.join(","))));
+
     words.extend(options.others.iter().cloned());
     words.extend(["--parsable".to_owned(), format!("--array=1-{count}"), format!("--job-name={}", launch.name(size))]);
     words

@@ -45,12 +45,11 @@ pub struct ScalingPlan {
     pub surplus: BTreeMap<WorkerSize, u64>,
 }
 
-/// Computes the plan. `wanted` must be in priority order and contain each size once. `before` is the previous round's
-/// surplus.
+/// Computes the plan. `wanted` must be in priority order and contain each size once.
 pub fn plan(
     wanted: &[SizeDemand],
     existing: &BTreeMap<WorkerSize, WorkerCounts>,
-    before: &BTreeMap<WorkerSize, u64>,
+    previous_surplus: &BTreeMap<WorkerSize, u64>,
     limits: WorkerLimits,
 ) -> ScalingPlan {
     let sum = |count: fn(&WorkerCounts) -> u64| existing.values().map(count).sum::<u64>();
@@ -58,6 +57,7 @@ pub fn plan(
     let mut pending_left = limits.max_waiting.saturating_sub(sum(|counts| counts.waiting));
     // Busy workers are always needed. The rest of `max` goes to the highest-priority jobs.
     let mut useful = limits.max.saturating_sub(sum(|counts| counts.busy));
+
     let mut plan = ScalingPlan::default();
     let mut needed = BTreeMap::new();
     for demand in wanted {
@@ -66,6 +66,7 @@ pub fn plan(
         let workers = additional_workers(demand, current.busy, limits.work_per_worker_s).min(needed_max);
         useful -= workers;
         needed.insert(demand.size, workers);
+
         let missing = workers.saturating_sub(current.free()).min(workers_left).min(pending_left);
         if missing > 0 {
             plan.submit.push((demand.size, missing));
@@ -73,13 +74,16 @@ pub fn plan(
             pending_left -= missing;
         }
     }
+
     for (size, current) in existing {
         let needed = needed.get(size).copied().unwrap_or(0);
         let surplus = current.free().saturating_sub(needed).min(current.waiting);
         if surplus > 0 {
             plan.surplus.insert(*size, surplus);
         }
-        let withdrawn = surplus.min(before.get(size).copied().unwrap_or(0));
+
+        // Only workers that were surplus in two consecutive rounds are withdrawn.
+        let withdrawn = surplus.min(previous_surplus.get(size).copied().unwrap_or(0));
         if withdrawn > 0 {
             plan.withdraw.push((*size, withdrawn));
         }

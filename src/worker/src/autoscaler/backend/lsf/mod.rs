@@ -25,7 +25,9 @@ fn parse_partition(site: &SiteConfig, text: &str) -> Option<Partition> {
     found.is_default = text.contains("This is the default queue");
     // `bqueues` reports no GPUs, but nearly all sites follow this convention.
     found.is_for_gpus = found.name.to_lowercase().contains("gpu");
-    let (mut is_open, mut is_maximum, mut heading) = (false, true, "");
+    let mut is_open = false;
+    let mut is_maximum = true;
+    let mut heading = "";
     for line in lines {
         match heading.split_whitespace().next() {
             Some("PRIO") => is_open = line.contains("Open:"),
@@ -130,6 +132,7 @@ pub async fn submit(
     // Use a unique name, because LSF runs arrays with the same name sequentially.
     let name = format!("{}-{:08x}", launch.name(size), rand::random::<u32>());
     let log = launch.log.as_ref().map_or("/dev/null".to_owned(), |log| log.display().to_string());
+
     let mut arguments = [
         ("-J", format!("{name}[1-{count}]")),
         ("-n", size.cores.to_string()),
@@ -147,6 +150,7 @@ pub async fn submit(
         arguments.extend(["-gpu".to_owned(), request]);
     }
     arguments.extend(options.others.iter().cloned());
+
     run("bsub", &arguments, &launch.script(size, *time_s, "${LSB_JOBID}_${LSB_JOBINDEX}")).await.map(|_| count)
 }
 

@@ -84,7 +84,8 @@ impl SiteConfig {
 impl CpuFactors {
     /// Reads the output of `lshosts -w`. `None` if all hosts are equal.
     fn parse(hosts: &str) -> Option<Self> {
-        let (mut factors, mut fastest) = (BTreeMap::new(), (String::new(), 0.0));
+        let mut factors = BTreeMap::new();
+        let mut fastest = (String::new(), 0.0);
         for line in hosts.lines().skip(1) {
             let words: Vec<&str> = line.split_whitespace().collect();
             let [name, _, model, factor, _, _, _, "Yes", ..] = words[..] else { continue };
