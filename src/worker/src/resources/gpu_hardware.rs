@@ -38,24 +38,23 @@ pub fn is_amd() -> bool {
 pub async fn query_nvidia() -> Hardware {
     let mut command = tokio::process::Command::new("nvidia-smi");
     command.arg("-L").stdin(Stdio::null()).kill_on_drop(true);
-    match tokio::time::timeout(QUERY_TIMEOUT, command.output()).await {
-        Err(_) => Hardware::Broken(format!("nvidia-smi did not respond within {} s", QUERY_TIMEOUT.as_secs())),
-        Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => Hardware::Unlisted(nvidia_device_files()),
-        Ok(Err(error)) => Hardware::Broken(format!("cannot run nvidia-smi: {error}")),
-        Ok(Ok(output)) if output.status.success() => {
-            match parse_nvidia_list(&String::from_utf8_lossy(&output.stdout)) {
-                cards if cards.is_empty() => Hardware::Unlisted(cards),
-                cards => Hardware::Listed(cards),
-            }
-        }
-        Ok(Ok(output)) => {
-            // The tool prints most errors to standard output, between the devices that work.
-            let text = String::from_utf8_lossy(&[output.stdout, b"\n".to_vec(), output.stderr].concat()).into_owned();
-            let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && parse_uuid(line).is_none());
-            let error: String = lines.collect::<Vec<_>>().join(" ").chars().take(ERROR_CHARS_MAX).collect();
-            Hardware::Broken(format!("nvidia-smi failed with {}: {error}", output.status))
-        }
+    let output = match tokio::time::timeout(QUERY_TIMEOUT, command.output()).await {
+        Ok(Ok(output)) => output,
+        Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => return Hardware::Unlisted(nvidia_device_files()),
+        Ok(Err(error)) => return Hardware::Broken(format!("cannot run nvidia-smi: {error}")),
+        Err(_) => return Hardware::Broken(format!("nvidia-smi did not respond within {} s", QUERY_TIMEOUT.as_secs())),
+    };
+
+    if !output.status.success() {
+        // The tool prints most errors to standard output, between the devices that work.
+        let text = String::from_utf8_lossy(&[output.stdout, b"\n".to_vec(), output.stderr].concat()).into_owned();
+        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && parse_uuid(line).is_none());
+        let error: String = lines.collect::<Vec<_>>().join(" ").chars().take(ERROR_CHARS_MAX).collect();
+        return Hardware::Broken(format!("nvidia-smi failed with {}: {error}", output.status));
     }
+
+    let cards = parse_nvidia_list(&String::from_utf8_lossy(&output.stdout));
+    if cards.is_empty() { Hardware::Unlisted(cards) } else { Hardware::Listed(cards) }
 }
 
 pub fn query_amd() -> Hardware {
@@ -94,18 +93,9 @@ fn nvidia_device_files() -> Vec<Card> {
 
 /// ROCm skips CPUs, and the GPUs whose properties or render device a container or a cgroup hides.
 fn read_amd_topology(topology: &Path, render_devices: &Path) -> Vec<Card> {
-    let card = |node: u32| {
-        let properties = fs::read_to_string(topology.join(format!("{node}/properties"))).ok()?;
-        let positive = |name: &str| {
-            let value = properties.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
-            value.trim().parse::<u64>().ok().filter(|value| *value > 0)
-        };
-        positive("simd_count")?;
-        let file = format!("renderD{}", positive("drm_render_minor")?);
-        let uuid = positive("unique_id").map(|id| format!("GPU-{id:016x}"));
-        render_devices.join(&file).exists().then(|| Card { uuid, file: Some(file), ..Card::default() })
-    };
-    let mut cards: Vec<Card> = numbered_files(topology, "").into_iter().filter_map(card).collect();
+    let nodes = numbered_files(topology, "").into_iter();
+    let mut cards: Vec<Card> = nodes.filter_map(|node| read_amd_card(topology, node, render_devices)).collect();
+
     // The partitions of one card can report the same ID, which then identifies none of them.
     let uuids: Vec<Option<String>> = cards.iter().map(|card| card.uuid.clone()).collect();
     for (index, card) in cards.iter_mut().enumerate() {
@@ -115,6 +105,20 @@ fn read_amd_topology(topology: &Path, render_devices: &Path) -> Vec<Card> {
         }
     }
     cards
+}
+
+fn read_amd_card(topology: &Path, node: u32, render_devices: &Path) -> Option<Card> {
+    let properties = fs::read_to_string(topology.join(format!("{node}/properties"))).ok()?;
+    let positive = |name: &str| {
+        let value = properties.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
+        value.trim().parse::<u64>().ok().filter(|value| *value > 0)
+    };
+
+    // A node without SIMD units is a CPU.
+    positive("simd_count")?;
+    let file = format!("renderD{}", positive("drm_render_minor")?);
+    let uuid = positive("unique_id").map(|id| format!("GPU-{id:016x}"));
+    render_devices.join(&file).exists().then(|| Card { uuid, file: Some(file), ..Card::default() })
 }
 
 /// Returns the numbers of the files named `PREFIXn`, in ascending order.

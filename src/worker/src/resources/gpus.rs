@@ -84,6 +84,7 @@ impl FromStr for GpuSelection {
         if text == "auto" {
             return Ok(Self::Auto);
         }
+
         let mut ids: Vec<String> = Vec::new();
         for entry in text.split(',') {
             let listed = parse_id(entry).map(|id| vec![id]).or_else(|| parse_range(entry));
@@ -159,6 +160,7 @@ impl Machine<'_> {
         // An inherited list was written for the order that this process has.
         let order =
             (self.variable)(DEVICE_ORDER).or_else(|| (own.is_none() && !self.is_amd).then(|| "PCI_BUS_ID".into()));
+
         let table = self.device_table(outer_list.as_deref());
         if let Hardware::Broken(error) = &self.hardware {
             warnings.push(format!("cannot query the GPUs: {error}"));
@@ -169,11 +171,13 @@ impl Machine<'_> {
             GpuSelection::Ids(ids) => table.selected(ids, own, warnings)?,
         };
         devices.truncate(DEVICES_MAX);
+
         let (ids, identities): (Vec<String>, _) = devices.into_iter().unzip();
         if ids.iter().filter(|id| id.starts_with("MIG-")).count() > 1 {
             warnings
                 .push("each MIG instance counts as one GPU, but a CUDA process can use only one instance".to_owned());
         }
+
         let context = [(ROCR_LIST, outer_list), (DEVICE_ORDER, order)];
         let context = context.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
         Ok(Gpus { ids, identities, list, context })
@@ -224,15 +228,14 @@ impl DeviceTable {
                 warnings.push(format!("the driver does not list GPU {id}, so jobs that receive it will probably fail"));
                 vec![self.unverified(id)]
             });
-            let overlaps =
-                |others: &[Device]| devices.iter().any(|device| others.iter().any(|other| other.1 == device.1));
+
             if let Some((list, value)) = &own
                 && !value.split(',').map_while(parse_id).any(|listed| listed == *id)
                 && !devices.iter().all(|device| self.inherited(value).iter().any(|allowed| allowed.1 == device.1))
             {
                 return Err(GpuError::NotInherited { id: id.clone(), list, value: value.clone() });
             }
-            if overlaps(&selected) {
+            if devices.iter().any(|device| selected.iter().any(|other| other.1 == device.1)) {
                 return Err(GpuError::Repeated(id.clone()));
             }
             selected.extend(devices);
@@ -287,7 +290,8 @@ fn parse_id(text: &str) -> Option<String> {
 /// Parses `0-3`. Returns at most one index more than a worker can have.
 fn parse_range(text: &str) -> Option<Vec<String>> {
     let (first, last) = text.split_once('-')?;
-    let (first, last): (u32, u32) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
+    let first: u32 = first.trim().parse().ok()?;
+    let last: u32 = last.trim().parse().ok()?;
     (first <= last).then(|| (first..=last).take(DEVICES_MAX + 1).map(|index| index.to_string()).collect())
 }
 

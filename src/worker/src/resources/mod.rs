@@ -53,6 +53,7 @@ impl FromStr for NamedSupply {
         if name == GPU {
             return Err("expected a name other than gpu; list the devices with --gpus or pool.gpus".into());
         }
+
         let supply = match amount.map(str::parse::<Amount>) {
             None => Supply::Label,
             Some(Ok(Amount { milli })) if milli > 0 => Supply::Amount(milli),

@@ -22,22 +22,24 @@ impl CgroupLimits {
     }
 
     fn read(mounts: &str, memberships: &str) -> Self {
-        let second = cgroups(mounts, memberships, None);
-        let (memory, cpu) = (cgroups(mounts, memberships, Some("memory")), cgroups(mounts, memberships, Some("cpu")));
+        let v2_groups = cgroups(mounts, memberships, None);
+        let v1_memory_groups = cgroups(mounts, memberships, Some("memory"));
+        let v1_cpu_groups = cgroups(mounts, memberships, Some("cpu"));
+
         // Above `memory.high`, the kernel kills nothing, but throttles the cgroup's processes until they stall.
-        let second_ram = second.iter().flat_map(|cgroup| [number(cgroup, "memory.max"), number(cgroup, "memory.high")]);
-        let first_ram = memory.iter().map(|cgroup| number(cgroup, "memory.limit_in_bytes"));
-        let second_cpu = second.iter().map(|cgroup| parse_cpu_quota(&text(cgroup, "cpu.max")?));
-        let first_cpu = cpu.iter().map(|cgroup| {
-            parse_cpu_quota(&format!(
-                "{} {}",
-                text(cgroup, "cpu.cfs_quota_us")?.trim(),
-                text(cgroup, "cpu.cfs_period_us")?
-            ))
+        let v2_ram = v2_groups.iter().flat_map(|cgroup| [number(cgroup, "memory.max"), number(cgroup, "memory.high")]);
+        let v1_ram = v1_memory_groups.iter().map(|cgroup| number(cgroup, "memory.limit_in_bytes"));
+
+        let v2_cpu = v2_groups.iter().map(|cgroup| parse_cpu_quota(&text(cgroup, "cpu.max")?));
+        let v1_cpu = v1_cpu_groups.iter().map(|cgroup| {
+            let quota = text(cgroup, "cpu.cfs_quota_us")?;
+            let period = text(cgroup, "cpu.cfs_period_us")?;
+            parse_cpu_quota(&format!("{} {period}", quota.trim()))
         });
+
         Self {
-            ram_mb: second_ram.chain(first_ram).flatten().min().map(|bytes| bytes >> 20),
-            cores_milli: second_cpu.chain(first_cpu).flatten().min(),
+            ram_mb: v2_ram.chain(v1_ram).flatten().min().map(|bytes| bytes >> 20),
+            cores_milli: v2_cpu.chain(v1_cpu).flatten().min(),
         }
     }
 }
@@ -120,7 +122,8 @@ fn number(cgroup: &Path, file: &str) -> Option<u64> {
 /// or a negative number means no limit.
 fn parse_cpu_quota(text: &str) -> Option<u64> {
     let (quota, period) = text.trim().split_once(' ')?;
-    let (quota, period): (u64, u64) = (quota.parse().ok()?, period.trim().parse().ok()?);
+    let quota: u64 = quota.parse().ok()?;
+    let period: u64 = period.trim().parse().ok()?;
     quota.saturating_mul(1000).checked_div(period)
 }
 
@@ -154,7 +157,8 @@ fn parse_mount<'a>(mount: &'a str, controller: Option<&str>) -> Option<(&'a str,
 fn parse_cgroup_path<'a>(memberships: &'a str, controller: Option<&str>) -> Option<&'a str> {
     memberships.lines().find_map(|line| {
         let mut parts = line.splitn(3, ':').skip(1);
-        let (controllers, path) = (parts.next()?, parts.next()?);
+        let controllers = parts.next()?;
+        let path = parts.next()?;
         let has_controller =
             controller.map_or(controllers.is_empty(), |controller| list_contains(controllers, controller));
         has_controller.then_some(path)

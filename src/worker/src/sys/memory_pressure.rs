@@ -60,7 +60,8 @@ impl PressureMonitor {
         if now < self.next_sample_at {
             return false;
         }
-        let (mut has_run_short, mut least) = (false, u64::MAX);
+        let mut has_run_short = false;
+        let mut least = u64::MAX;
         for group in &mut self.groups {
             let was_short = group.is_short;
             least = least.min(group.sample(now));

@@ -50,7 +50,8 @@ pub fn descendants(root: i32) -> Vec<Process> {
     if !Path::new(&format!("/proc/{root}/task/{root}/children")).exists() {
         return all_processes();
     }
-    let (mut pending, mut found) = (vec![root], HashSet::new());
+    let mut pending = vec![root];
+    let mut found = HashSet::new();
     while let Some(parent) = pending.pop() {
         // The kernel lists children separately for each thread.
         for thread in fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten() {

@@ -41,6 +41,7 @@ impl OsUser {
                 "user {name} can read everything that this process can, including its keys and tokens"
             ));
         }
+
         let c_name = CString::new(name).map_err(|error| unknown(&error))?;
         let groups = getgrouplist(&c_name, user.gid).map_err(|error| unknown(&error))?;
         Ok(Self {
@@ -84,6 +85,7 @@ impl OsUser {
             }
             Err(error) => return Err(error),
         };
+
         let found = file.metadata()?;
         if !found.is_file() {
             return Err(io::Error::other("not a regular file"));
@@ -91,6 +93,7 @@ impl OsUser {
         if found.uid() != self.uid {
             return Err(io::Error::other(format!("the file does not belong to {}", self.name)));
         }
+
         let mut bytes = Vec::new();
         file.take(limit + 1).read_to_end(&mut bytes)?;
         Ok(Some(bytes))
@@ -119,13 +122,14 @@ impl RunAsPolicy {
         if allowed.any(|user| user == named) {
             return Ok(Some(named));
         }
+
         let allowed: Vec<&str> = self.default.iter().chain(&self.others).map(String::as_str).collect();
-        Err(match allowed.is_empty() {
-            true => format!(
+        if allowed.is_empty() {
+            return Err(format!(
                 "cannot run the command as {named}: this machine runs commands only as the user of its node or worker"
-            ),
-            false => format!("cannot run the command as {named}: this machine allows only {}", allowed.join(", ")),
-        })
+            ));
+        }
+        Err(format!("cannot run the command as {named}: this machine allows only {}", allowed.join(", ")))
     }
 
     /// Looks up every user, so that a mistake is found before anything runs.
