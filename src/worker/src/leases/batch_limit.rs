@@ -30,6 +30,7 @@ fn estimated_bytes(call: &LeaseCall) -> usize {
     let lines = |log: &[(Box<str>, Box<str>)]| log.iter().map(|(kind, text)| kind.len() + text.len()).sum::<usize>();
     let report =
         |report: &FinishReport| text(&report.error) + text(&report.stdout) + text(&report.stderr) + lines(&report.log);
+
     let texts = match &call.action {
         LeaseAction::Start { .. } => 0,
         LeaseAction::Touch { log, progress, checkpoint, .. } => lines(log) + json(progress) + json(checkpoint),

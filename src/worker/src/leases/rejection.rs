@@ -127,9 +127,10 @@ impl LeaseCall {
             // Commands have no steps.
             LeaseAction::Record(_) | LeaseAction::Suspend(_) => return None,
             LeaseAction::Failure { fail_reason, retryable, delay_ms, mut report } => {
-                match truncate_report(&mut report, rejection) {
-                    true => LeaseAction::Failure { fail_reason, retryable, delay_ms, report },
-                    false => bury(rejection),
+                if truncate_report(&mut report, rejection) {
+                    LeaseAction::Failure { fail_reason, retryable, delay_ms, report }
+                } else {
+                    bury(rejection)
                 }
             }
         };
@@ -157,28 +158,20 @@ fn strip_success(mut success: LeaseAction, children: &mut Vec<String>, rejection
     else {
         return success;
     };
+
     let names_jobs = rejection.field.is_some() && rejection.may_refer_to("jobs");
-    if !names_jobs && rejection.may_refer_to("result") && result.take().is_some() {
-        children.clear();
-        return rejected_outcome_failure("the result was rejected", rejection, std::mem::take(&mut **report));
-    }
-    if !children.is_empty() && rejection.may_refer_to("jobs") {
-        children.clear();
-        return rejected_outcome_failure(
-            "the command's child jobs were rejected",
-            rejection,
-            std::mem::take(&mut **report),
-        );
-    }
-    if truncate_report(report, rejection) {
+    let problem = if !names_jobs && rejection.may_refer_to("result") && result.take().is_some() {
+        "the result was rejected"
+    } else if !children.is_empty() && rejection.may_refer_to("jobs") {
+        "the command's child jobs were rejected"
+    } else if truncate_report(report, rejection) {
         return success;
-    }
+    } else {
+        "the command succeeded, but its outcome was rejected"
+    };
+
     children.clear();
-    rejected_outcome_failure(
-        "the command succeeded, but its outcome was rejected",
-        rejection,
-        std::mem::take(&mut **report),
-    )
+    rejected_outcome_failure(problem, rejection, std::mem::take(&mut **report))
 }
 
 /// Replaces a rejected outcome with a non-retryable failure that explains the rejection. The attempt has already run,
@@ -206,6 +199,7 @@ fn truncate_report(report: &mut FinishReport, rejection: &LeaseRejection) -> boo
     if names_fact && std::mem::take(&mut report.facts) != AttemptFacts::default() {
         return true;
     }
+
     let texts = [
         ("stdout", &mut report.stdout, limits::OUTPUT_BYTES_MAX),
         ("stderr", &mut report.stderr, limits::OUTPUT_BYTES_MAX),
@@ -218,6 +212,7 @@ fn truncate_report(report: &mut FinishReport, rejection: &LeaseRejection) -> boo
             return true;
         }
     }
+
     let numbers =
         [("wall_ms", &mut report.wall_ms), ("cpu_ms", &mut report.cpu_ms), ("peak_ram_mb", &mut report.peak_ram_mb)];
     for (name, number) in numbers {
@@ -225,6 +220,7 @@ fn truncate_report(report: &mut FinishReport, rejection: &LeaseRejection) -> boo
             return true;
         }
     }
+
     truncate_log(&mut report.log, rejection)
 }
 

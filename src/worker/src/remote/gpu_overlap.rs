@@ -36,7 +36,8 @@ impl GpuHardware {
             let shared: Vec<&str> =
                 self.uuids.iter().filter(|uuid| other.uuids.contains(uuid)).map(String::as_str).collect();
             if !shared.is_empty() && other.network_namespace != self.network_namespace {
-                let (name, shared) = (worker["id"].as_str().unwrap_or_default(), shared.join(", "));
+                let name = worker["id"].as_str().unwrap_or_default();
+                let shared = shared.join(", ");
                 context.observer.note(&format!(
                     "worker {name} in another container also offers {shared}, so two jobs can receive the same GPU; \
                      give each container its own devices"

@@ -13,7 +13,7 @@ use raftq_api::{
 use raftq_client::ClientError;
 use raftq_output::OutputStore;
 use raftq_types::resources::Supplies;
-use serde_json::Map;
+use serde_json::{Map, Value};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::{Capacity, registration::put_entry};
@@ -50,7 +50,8 @@ impl ReportedDiskSpace {
     }
 
     fn value_to_report(&self) -> u64 {
-        let (now_mb, reported_mb) = (self.now_mb.get(), self.reported_mb.get());
+        let now_mb = self.now_mb.get();
+        let reported_mb = self.reported_mb.get();
         if now_mb.abs_diff(reported_mb) > reported_mb / 10 {
             self.reported_mb.set(now_mb);
         }
@@ -115,6 +116,7 @@ impl Registration<'_> {
         let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
         let mut members = tokio::time::interval(MEMBER_REFRESH_INTERVAL);
         members.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         let mut refreshed_from = client.current();
         let mut is_refresh_due = false;
         let mut unchecked_gpus = self.gpu_hardware.as_ref();
@@ -134,6 +136,7 @@ impl Registration<'_> {
                     if !std::mem::take(&mut is_refresh_due) && is_idle && client.current() == refreshed_from {
                         continue;
                     }
+
                     refreshed_from = client.current();
                     let deadline = Instant::now() + MEMBER_REFRESH_TIMEOUT;
                     client.learn_members(deadline).await;
@@ -148,17 +151,6 @@ impl Registration<'_> {
 
     async fn renew(&self) -> Result<(), ClientError> {
         let capacity = Capacity { disk_mb: self.disk.value_to_report(), ..self.capacity };
-        let mut metadata = Map::from_iter([
-            ("queues".to_owned(), self.queues.clone().into()),
-            ("kinds".to_owned(), self.kinds.clone().into()),
-            ("heartbeat_ms".to_owned(), (HEARTBEAT_INTERVAL.as_millis() as u64).into()),
-        ]);
-        if self.loss.is_recent() {
-            metadata.insert(LOSES_OUTPUT.to_owned(), true.into());
-        }
-        if let Some(gpus) = &self.gpu_hardware {
-            metadata.insert(gpu_overlap::METADATA_KEY.to_owned(), serde_json::json!(gpus));
-        }
         let entry = WorkerRequest {
             kind: Some("runner".to_owned()),
             host: Some(self.host.clone()),
@@ -169,15 +161,31 @@ impl Registration<'_> {
             resources: Some(FreeSpec::from(capacity.to_claim_resources(self.time_s))),
             named_resources: NamedResources::from(self.named_resources.clone()),
             gpu_ids: self.gpu_ids.clone(),
-            metadata: Some(metadata),
+            metadata: Some(self.metadata()),
             ttl_ms: Some(TTL_MS),
             queues: Some(self.queues.iter().map(|queue| queue.as_str().into()).collect()),
             kinds: Some(crate::claimable_kinds(&self.kinds).into_iter().map(Into::into).collect()),
         };
+
         put_entry(self.context.client, &self.name, entry, HEARTBEAT_TIMEOUT).await?;
         self.was_confirmed.set(true);
         self.context.observer.worker_registered();
         Ok(())
+    }
+
+    fn metadata(&self) -> Map<String, Value> {
+        let mut metadata: Map<String, Value> = Map::from_iter([
+            ("queues".to_owned(), self.queues.clone().into()),
+            ("kinds".to_owned(), self.kinds.clone().into()),
+            ("heartbeat_ms".to_owned(), (HEARTBEAT_INTERVAL.as_millis() as u64).into()),
+        ]);
+        if self.loss.is_recent() {
+            metadata.insert(LOSES_OUTPUT.to_owned(), true.into());
+        }
+        if let Some(gpus) = &self.gpu_hardware {
+            metadata.insert(gpu_overlap::METADATA_KEY.to_owned(), serde_json::json!(gpus));
+        }
+        metadata
     }
 
     /// Removes the entry. An expired entry is treated as removed. An entry of another process with the same name is

@@ -186,6 +186,7 @@ pub async fn run(
         time_s,
         was_confirmed: Cell::new(false),
     };
+
     let worker_ref =
         WorkerRef { id: name.as_str().into(), host: host.into(), pid: std::process::id(), instance: Some(instance) };
     let remote_worker = RemoteWorker::new(&registration, config, worker_ref, resources, runner.clone());

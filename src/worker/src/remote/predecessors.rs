@@ -40,7 +40,8 @@ struct Predecessor {
 /// Records this worker in `root` for its successor, and reports the jobs of earlier workers. Never returns.
 pub async fn run(context: WorkerContext<'_>, root: Arc<Path>, worker: String, instance: u64) {
     let origin = Origin::of_this_process(cluster_id(context.client).await);
-    let (record, directory) = (InstanceRecord { origin: origin.clone(), worker, instance }, Arc::clone(&root));
+    let record = InstanceRecord { origin: origin.clone(), worker, instance };
+    let directory = Arc::clone(&root);
     if let Err(error) = run_blocking(move || record.write(&directory)).await.and_then(|written| written) {
         tracing::debug!(%error, "cannot record the worker's instance");
     }
@@ -61,7 +62,8 @@ pub async fn cluster_id(client: &Client) -> String {
 }
 
 async fn report_all(context: WorkerContext<'_>, own_root: &Path, origin: &Origin) {
-    let (own_root, origin) = (own_root.to_owned(), origin.clone());
+    let own_root = own_root.to_owned();
+    let origin = origin.clone();
     let found = run_blocking(move || find_predecessors(&own_root, &origin)).await.unwrap_or_default();
     futures::future::join_all(found.into_iter().map(|predecessor| predecessor.report(context))).await;
 }
