@@ -73,7 +73,8 @@ impl StreamCapture {
         if self.total <= retained_bytes {
             return self.last(2 * EXCERPT_BYTES);
         }
-        let (omitted, end) = (self.total - retained_bytes, self.last(EXCERPT_BYTES));
+        let omitted = self.total - retained_bytes;
+        let end = self.last(EXCERPT_BYTES);
         CapturedOutput {
             text: format!("{}\n... omitting {omitted} bytes ...\n{}", to_text(&self.head), end.text),
             ..end

@@ -71,6 +71,7 @@ fn set_submit_dir(op: &mut OrderedObject, directory: &str) -> Option<()> {
         }
         return Some(());
     }
+
     let is_command = op.value("argv").or(op.value("shell")).is_some();
     if is_command && op.value("cwd").is_none() {
         let mut env =

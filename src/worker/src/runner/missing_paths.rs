@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use raftq_api::spec::exec_args::{expand_file_name, is_shell_builtin};
@@ -38,37 +38,50 @@ const WORDS_MAX: usize = 32;
 fn missing_program_paths(task: &Task, exec: &ExecOp) -> Vec<PathBuf> {
     let inherited: BTreeMap<String, String> =
         task.environment.as_deref().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-    let (own, cwd) = (search_path(), exec.cwd.path());
-    let path = exec.env.get("PATH").or_else(|| inherited.get("PATH")).unwrap_or(&own);
-    let places = |name: &str| match name.contains('/') {
-        true => vec![cwd.join(name)],
-        false => path.split(':').map(|directory| cwd.join(directory).join(name)).collect(),
-    };
-    let (programs, words): (Vec<&str>, Vec<&str>) = match &exec.command_line {
-        CommandLine::Argv(argv) => {
-            (argv.iter().take(1).map(|word| &**word).collect(), argv.iter().skip(1).map(|word| &**word).collect())
-        }
-        CommandLine::Shell(line) => {
-            let commands = first_commands(line);
-            (
-                commands.iter().filter_map(|command| program(command)).collect(),
-                commands.iter().flat_map(|command| command.split_whitespace()).collect(),
-            )
-        }
-    };
+    let default_path = search_path();
+    let path = exec.env.get("PATH").or_else(|| inherited.get("PATH")).unwrap_or(&default_path);
+
+    let (programs, words) = programs_and_words(&exec.command_line);
     // Programs such as `bash` and `timeout` run one of their arguments, and `PATH=/share/bin:...` contains a directory.
-    let paths = words
+    let path_arguments = words
         .into_iter()
         .flat_map(|word| word.split(['=', ':']))
         .filter_map(literal_word)
         .filter(|word| word.contains('/'));
-    let candidates = programs.into_iter().chain(paths).take(WORDS_MAX).map(places);
+    let names = programs.into_iter().chain(path_arguments).take(WORDS_MAX);
+
     let mut seen = BTreeSet::new();
-    candidates
-        .filter(|places| !places.iter().any(|place| place.exists()))
+    names
+        .map(|name| candidate_paths(name, exec.cwd.path(), path))
+        .filter(|candidates| !candidates.iter().any(|candidate| candidate.exists()))
         .flatten()
-        .filter(|place| seen.insert(place.clone()))
+        .filter(|candidate| seen.insert(candidate.clone()))
         .collect()
+}
+
+/// Returns the programs that the command line starts, and the words that could be paths.
+fn programs_and_words(command_line: &CommandLine) -> (Vec<&str>, Vec<&str>) {
+    match command_line {
+        CommandLine::Argv(argv) => {
+            let programs = argv.iter().take(1).map(|word| &**word).collect();
+            let words = argv.iter().skip(1).map(|word| &**word).collect();
+            (programs, words)
+        }
+        CommandLine::Shell(line) => {
+            let commands = first_commands(line);
+            let programs = commands.iter().filter_map(|command| program(command)).collect();
+            let words = commands.iter().flat_map(|command| command.split_whitespace()).collect();
+            (programs, words)
+        }
+    }
+}
+
+/// Returns where `name` could be. As in a shell, a name with a slash is not looked up in `PATH`.
+fn candidate_paths(name: &str, cwd: &Path, path_variable: &str) -> Vec<PathBuf> {
+    if name.contains('/') {
+        return vec![cwd.join(name)];
+    }
+    path_variable.split(':').map(|directory| cwd.join(directory).join(name)).collect()
 }
 
 /// Returns the commands of a shell line up to the first that runs a program. If a later program is missing, the line

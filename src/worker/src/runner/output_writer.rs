@@ -41,19 +41,22 @@ fn store_frames(
     outputs: &OutputStore,
     open: &mut BTreeSet<AttemptId>,
 ) -> io::Result<()> {
-    let (mut head, mut bytes) = ([0; HEADER_BYTES], Vec::new());
+    let mut header = [0; HEADER_BYTES];
+    let mut bytes = Vec::new();
     loop {
-        match socket.read_exact(&mut head) {
+        match socket.read_exact(&mut header) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
             read => read?,
         }
-        let Some(FrameHeader { run, kind }) = FrameHeader::decode(&head) else {
+        let Some(FrameHeader { run, kind }) = FrameHeader::decode(&header) else {
             return Err(io::ErrorKind::InvalidData.into());
         };
+
         match kind {
             FrameKind::Chunk { stream, offset, bytes: length } if length <= CHUNK_BYTES_MAX => {
                 bytes.resize(length as usize, 0);
                 socket.read_exact(&mut bytes)?;
+
                 open.insert(run);
                 let stored = outputs.put(run, stream, offset, &bytes);
                 outputs.mark_local(run);

@@ -216,10 +216,10 @@ impl ScratchDir {
             Some(owner) => owner.read_file(path, limit)?,
             None => read(path, limit)?,
         };
-        match read.as_ref().is_some_and(|bytes| bytes.len() as u64 > limit) {
-            true => Err(io::Error::other(format!("over {limit} bytes"))),
-            false => Ok(read),
+        if read.as_ref().is_some_and(|bytes| bytes.len() as u64 > limit) {
+            return Err(io::Error::other(format!("over {limit} bytes")));
         }
+        Ok(read)
     }
 }
 

@@ -36,8 +36,10 @@ pub fn describe_share(variables: &mut BTreeMap<String, String>, assignment: &Res
     let Some(cores) = assignment.requested_cores().or(is_in_allocation.then(|| assignment.slot_cores())) else {
         return;
     };
+
     variables.entry("OMP_NUM_THREADS".to_owned()).or_insert_with(|| cores.to_string());
     variables.remove(TASK_RESOURCES);
+
     let amounts = [
         (&CORE_COUNTS[..], Some(cores)),
         (&TASK_COUNTS[..], Some(1)),

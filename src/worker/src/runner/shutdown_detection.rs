@@ -93,6 +93,7 @@ pub(super) async fn watch_stop_signals(shared: Arc<RunnerInner>) {
             "cannot listen for stop signals; commands that a shutdown terminates will be recorded as failed"
         );
     };
+
     loop {
         tokio::select! {
             _ = terminate.recv() => {}

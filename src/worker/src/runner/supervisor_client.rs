@@ -352,11 +352,12 @@ async fn write_all(mut socket: &UnixStream, mut bytes: &[u8]) -> io::Result<()> 
 
 /// Waits until the supervisor and all its processes are gone, and then finishes their runs.
 async fn handle_supervisor_loss(shared: &Arc<RunnerInner>, process: Child) {
-    let (time_limit, reason) = match shared.shutdown.is_cancelled() {
-        true => (STOP_TIMEOUT + Duration::from_millis(shared.options.loss_grace_ms), FailureReason::Interrupted),
+    let (time_limit, reason) = if shared.shutdown.is_cancelled() {
+        (STOP_TIMEOUT + Duration::from_millis(shared.options.loss_grace_ms), FailureReason::Interrupted)
+    } else {
         // `interrupted` would be a release, which is not counted. A command that kills its supervisor every time must
         // eventually fail.
-        false => (CRASH_TIMEOUT, FailureReason::LostContact),
+        (CRASH_TIMEOUT, FailureReason::LostContact)
     };
 
     let groups: HashSet<i32> = shared.tasks().iter().filter_map(|(_, state)| state.pid()).collect();

@@ -25,6 +25,7 @@ pub async fn wait_until_unresponsive(shared: &RunnerInner, pid: u32) {
     shared.unanswered_pings.store(0, Ordering::Relaxed);
     let mut pings = tokio::time::interval(PING_INTERVAL);
     pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     let mut probe = ActivityProbe { pid: pid as i32, cpu_time: Duration::ZERO };
     let mut silence = Silence::default();
     loop {
@@ -38,6 +39,7 @@ pub async fn wait_until_unresponsive(shared: &RunnerInner, pid: u32) {
         if silence.is_hang(shared.options.unanswered_max) {
             return;
         }
+
         shared.outbox.send(&ToSupervisor::Ping);
         pings.tick().await;
     }

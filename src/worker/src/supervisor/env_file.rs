@@ -15,21 +15,25 @@ pub fn read(start: &mut StartRequest) -> Result<(), ExitKind> {
         reason: FailureReason::EnvInvalid,
         error: format!("env_file {}: {error}", path.display()),
     };
+
     // A FIFO without a writer would occupy the job's slot forever.
     if !path.metadata().map_err(|error| refuse(error.to_string()))?.is_file() {
         return Err(refuse("not a regular file".into()));
     }
+
     let mut text = String::new();
     let read = File::open(&path).and_then(|file| file.take(BYTES_MAX + 1).read_to_string(&mut text));
     if read.map_err(|error| refuse(error.to_string()))? as u64 > BYTES_MAX {
         return Err(refuse(format!("over {BYTES_MAX} bytes")));
     }
-    let read = parse_variables(&text).map_err(refuse)?;
+
+    let variables = parse_variables(&text).map_err(refuse)?;
     let new: Vec<(&str, &str)> =
-        read.into_iter().filter(|(name, _)| !file.above.iter().any(|above| above == name)).collect();
+        variables.into_iter().filter(|(name, _)| !file.above.iter().any(|above| above == name)).collect();
     if let Some((_, path)) = new.iter().rfind(|(name, _)| *name == "PATH") {
         start.path = (*path).to_owned();
     }
+
     let mut env = CStringArray::default();
     let is_replaced = |variable: &&str| {
         let name = variable.split('=').next().unwrap_or_default();

@@ -165,7 +165,8 @@ impl OutputSocket {
     /// Discards the unsent frames after the socket has failed.
     fn close(&mut self) {
         self.is_open = false;
-        (self.unsent, self.written) = (0, 0);
+        self.unsent = 0;
+        self.written = 0;
         for frame in std::mem::take(&mut self.outbox).into_iter().filter(|frame| frame.bytes.len() > HEADER_BYTES) {
             *self.dropped.entry(frame.run).or_default() += (frame.bytes.len() - HEADER_BYTES) as u64;
         }

@@ -127,9 +127,10 @@ pub fn find_program(start: &StartRequest) -> Result<PathBuf, ExitKind> {
 
 /// A hint for names that only a shell understands.
 fn shell_syntax_hint(name: &str) -> &'static str {
-    match is_shell_builtin(name) || name.contains(char::is_whitespace) {
-        true => "this looks like a shell command (use submit --shell, or `shell` in a spec); ",
-        false => "",
+    if is_shell_builtin(name) || name.contains(char::is_whitespace) {
+        "this looks like a shell command (use submit --shell, or `shell` in a spec); "
+    } else {
+        ""
     }
 }
 
@@ -154,10 +155,13 @@ pub fn explain_exec_error(start: &StartRequest, program: &Path, error: &io::Erro
 /// Describes the longest argument or variable of a command that exceeds the kernel's size limit.
 fn describe_oversized_string(start: &StartRequest) -> String {
     let longest = |texts: &CStringArray| texts.iter().max_by_key(|text| text.len()).unwrap_or_default().to_owned();
-    let (argument, variable) = (longest(&start.argv), longest(&start.env));
-    let (subject, bytes) = match argument.len() > variable.len() {
-        true => ("an argument".to_owned(), argument.len()),
-        false => (format!("variable {}", variable.split('=').next().unwrap_or_default()), variable.len()),
+    let argument = longest(&start.argv);
+    let variable = longest(&start.env);
+
+    let (subject, bytes) = if argument.len() > variable.len() {
+        ("an argument".to_owned(), argument.len())
+    } else {
+        (format!("variable {}", variable.split('=').next().unwrap_or_default()), variable.len())
     };
     format!(
         "the arguments and variables are too long for Linux, which allows less than 128 KiB for each and a few MiB for all; the longest is {subject}, {bytes} bytes"

@@ -18,7 +18,8 @@ const CAPABILITY_VERSION: u32 = 0x2008_0522;
 /// removes. An error identifies the step that failed.
 pub fn switch_to(account: &OsUser) -> Result<(), (&'static str, nix::Error)> {
     let groups: Vec<Gid> = account.groups.iter().copied().map(Gid::from_raw).collect();
-    let (uid, gid) = (Uid::from_raw(account.uid), Gid::from_raw(account.gid));
+    let uid = Uid::from_raw(account.uid);
+    let gid = Gid::from_raw(account.gid);
     setgroups(&groups).map_err(|error| ("setgroups", error))?;
     nix::unistd::setresgid(gid, gid, gid).map_err(|error| ("setresgid", error))?;
     nix::unistd::setresuid(uid, uid, uid).map_err(|error| ("setresuid", error))?;

@@ -77,10 +77,17 @@ fn elf_interpreter(header: &[u8]) -> Option<String> {
         number[..bytes].copy_from_slice(header.get(at..at.checked_add(bytes)?)?);
         usize::try_from(u64::from_le_bytes(number)).ok()
     };
-    let (headers, size, count) = (number(32, 8)?, number(54, 2)?, number(56, 2)?);
-    let mut offsets = (0..count).map_while(|index| headers.checked_add(index * size));
+
+    // These are `e_phoff`, `e_phentsize` and `e_phnum` in elf(5).
+    let table_offset = number(32, 8)?;
+    let entry_size = number(54, 2)?;
+    let entry_count = number(56, 2)?;
+    let mut offsets = (0..entry_count).map_while(|index| table_offset.checked_add(index * entry_size));
     let entry = offsets.find(|at| number(*at, 4) == Some(PT_INTERP as usize))?;
-    let (start, length) = (number(entry.checked_add(8)?, 8)?, number(entry.checked_add(32)?, 8)?);
+
+    // These are the entry's `p_offset` and `p_filesz`.
+    let start = number(entry.checked_add(8)?, 8)?;
+    let length = number(entry.checked_add(32)?, 8)?;
     let name = header.get(start..start.checked_add(length)?)?;
     Some(String::from_utf8_lossy(name).trim_end_matches('\0').to_owned())
 }
