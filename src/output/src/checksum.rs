@@ -50,7 +50,8 @@ impl SegmentVerifier {
         let Some(seal) = segment.name.seal else { return read_at(&segment.path, start, length).map(Some) };
         let Some(chunks) = self.chunks(segment, seal)? else { return Ok(None) };
         let first = start / CHUNK_BYTES;
-        let (from, to) = (first * CHUNK_BYTES, (start + length).next_multiple_of(CHUNK_BYTES).min(seal.bytes));
+        let from = first * CHUNK_BYTES;
+        let to = (start + length).next_multiple_of(CHUNK_BYTES).min(seal.bytes);
         let bytes = read_at(&segment.path, from, to - from).inspect_err(|_| self.invalidate(segment))?;
         let mut pairs = bytes.chunks(CHUNK_BYTES as usize).zip(&chunks[first as usize..]);
         if !pairs.all(|(chunk, crc)| crc32c::crc32c(chunk) == *crc) {
@@ -106,7 +107,8 @@ impl SegmentVerifier {
 pub fn checksums(path: &Path, length: u64) -> io::Result<(u32, Vec<u32>)> {
     let file = File::open(path)?;
     let mut buffer = vec![0; CHUNK_BYTES.min(length) as usize];
-    let (mut crc, mut chunks) = (0, Vec::new());
+    let mut crc = 0;
+    let mut chunks = Vec::new();
     for start in (0..length).step_by(CHUNK_BYTES as usize) {
         let chunk = &mut buffer[..CHUNK_BYTES.min(length - start) as usize];
         file.read_exact_at(chunk, start)?;

@@ -50,17 +50,20 @@ impl OutputStore {
         let grace = if self.limits.all_bytes.is_some() { Duration::ZERO } else { DEFAULT_LIMIT_GRACE };
         let short_disk = self.measure_disk().filter(|disk| disk.free < floor_bytes(*disk));
         let mut deficit = short_disk.map_or(0, |disk| reserve_bytes(disk) - disk.free);
+
         let mut cursor = EvictionCursor::default();
         loop {
             // Locked per run, so that writes continue during a long eviction.
             let writers = self.write_lock();
             let Some((run, usage)) = self.next_victim(&cursor) else { break };
+
             let age = Duration::from_millis(now_ms.saturating_sub(usage.written_ms));
             let is_short = deficit > 0 && self.measure_disk().is_some_and(|disk| disk.free < reserve_bytes(disk));
             let is_over_limit = self.disk_bytes() > limit && age >= grace;
             if !is_short && !is_over_limit && age <= self.limits.age {
                 break;
             }
+
             deficit = deficit.saturating_sub(self.evict(run, usage, &mut cursor));
             drop(writers);
             std::thread::yield_now();
@@ -78,7 +81,8 @@ impl OutputStore {
     /// Returns the freed bytes.
     pub fn evict_bytes(&self, path: &Path, bytes: u64) -> u64 {
         let wanted = bytes.min(self.evictable_bytes(path));
-        let (mut cursor, mut freed) = (EvictionCursor::default(), 0);
+        let mut cursor = EvictionCursor::default();
+        let mut freed = 0;
         while freed < wanted {
             let _writers = self.write_lock();
             let Some((run, usage)) = self.next_victim(&cursor) else { break };
@@ -98,6 +102,7 @@ impl OutputStore {
         // The write may create a directory and start a block.
         let needed = bytes + 2 * BLOCK_BYTES;
         let mut cursor = EvictionCursor::default();
+
         while let Some(limit) = self.limits.all_bytes.filter(|limit| self.disk_bytes() + needed > *limit) {
             let Some((run, usage)) = self.next_victim(&cursor) else {
                 let error = format!("running commands use all {} MB that output.node_mb allows", limit >> 20);
@@ -105,6 +110,7 @@ impl OutputStore {
             };
             self.evict(run, usage, &mut cursor);
         }
+
         while let Some(disk) = self.measure_disk() {
             if let Some(credit) = admit(disk, needed, self.credit.load(Ordering::Relaxed)) {
                 self.credit.store(credit, Ordering::Relaxed);

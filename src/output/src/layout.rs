@@ -127,6 +127,7 @@ pub fn list(directory: &Path, is_wanted: impl Fn(&SegmentName) -> bool) -> io::R
             if is_marker(file_name) {
                 listing.markers.push(entry.path());
             }
+
             let Some(name) = SegmentName::parse(file_name).filter(&is_wanted) else { continue };
             match entry.metadata() {
                 Ok(metadata) if metadata.is_file() => {
@@ -138,6 +139,7 @@ pub fn list(directory: &Path, is_wanted: impl Fn(&SegmentName) -> bool) -> io::R
                 Err(error) => return Err(error),
             }
         }
+
         listing.segments.sort_by_key(|segment| segment.name.offset);
         return Ok(listing);
     }

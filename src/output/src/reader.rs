@@ -52,25 +52,37 @@ impl OutputStore {
         segment.usage.length > 0 && !self.verifier.is_corrupt(segment)
     }
 
-    fn read_listed(&self, run: AttemptId, stream: Stream, from: u64, most: u64) -> io::Result<Option<OutputChunk>> {
+    fn read_listed(
+        &self,
+        run: AttemptId,
+        stream: Stream,
+        from: u64,
+        bytes_max: u64,
+    ) -> io::Result<Option<OutputChunk>> {
         let mut segments = self.segments(run)?;
         segments.retain(|segment| segment.name.stream == stream);
-        if most == 0 {
+        if bytes_max == 0 {
             self.verify_ahead(&segments, from)?;
         }
+
         if segments.iter().any(|segment| self.verifier.is_corrupt(segment)) {
             self.index().mark_corrupt(run);
         }
         segments.retain(|segment| self.is_usable(segment));
+
         loop {
             let Some(chunk) = locate(&segments, from) else { return Ok(None) };
             let next = segments.iter().position(|segment| segment.end() > from);
-            let Some(next) = next.filter(|_| most > 0) else { return Ok(Some(chunk)) };
+            let Some(next) = next.filter(|_| bytes_max > 0) else { return Ok(Some(chunk)) };
+
             let segment = &segments[next];
-            let (start, length) = (chunk.begins - segment.name.offset, most.min(segment.end() - chunk.begins));
+            let start = chunk.begins - segment.name.offset;
+            let length = bytes_max.min(segment.end() - chunk.begins);
             if let Some(bytes) = self.verifier.read(segment, start, length)? {
                 return Ok(Some(OutputChunk { bytes, ..chunk }));
             }
+
+            // The segment is corrupt, so the read continues without it.
             self.index().mark_corrupt(run);
             segments.remove(next);
         }

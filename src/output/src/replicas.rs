@@ -200,12 +200,14 @@ impl OutputStore {
     fn attempt_inventory(&self, run: AttemptId) -> io::Result<AttemptInventory> {
         let mut segments = self.synchronize(run.job)?.segments;
         segments.retain(|segment| segment.name.lease == run.lease);
+
         // Unchanged files are read once per process. Reading all output at every check would saturate the disk.
         let fingerprint = fingerprint(&segments);
         let verified = self.index().fingerprint(run);
         if verified != Some(fingerprint) {
             segments.iter().try_for_each(|segment| self.verifier.verify(segment))?;
         }
+
         let has_corrupt_segments = segments.iter().any(|segment| self.verifier.is_corrupt(segment));
         if !has_corrupt_segments {
             self.index().set_fingerprint(run, fingerprint);
@@ -214,6 +216,7 @@ impl OutputStore {
             // triggering each other's checks.
             self.index().mark_corrupt(run);
         }
+
         segments.retain(|segment| self.is_usable(segment));
         let (stdout, stderr): (Vec<_>, Vec<_>) =
             segments.into_iter().partition(|segment| segment.name.stream == Stream::Stdout);

@@ -144,6 +144,7 @@ impl OutputStore {
         // Opened first, so that the write cannot evict earlier parts of its own run.
         self.index().open(run);
         let state = writers.entry(run).or_default();
+
         if self.limits.stream_bytes == 0 || state.is_deleted {
             self.index().touch(run);
             return Ok(());
@@ -151,6 +152,7 @@ impl OutputStore {
         if let Some(failure) = state.failure.as_ref().filter(|failure| Instant::now() < failure.retry_at) {
             return Err(StoreError { error: failure.error.clone(), is_news: false });
         }
+
         let writer = &mut state.streams[stream as usize];
         let written = match self.write(writer, run, stream, offset, bytes) {
             // An operator deleted the files. A new writer continues after the gap.
@@ -163,7 +165,9 @@ impl OutputStore {
             *lock(&self.problem) = None;
             return Ok(());
         };
-        let (kind, error) = (error.kind(), self.add_path_to_error(&error));
+
+        let kind = error.kind();
+        let error = self.add_path_to_error(&error);
         let failure = WriteFailure { error: error.clone(), kind, retry_at: Instant::now() + RETRY_AFTER };
         let is_news = state.failure.replace(failure).is_none();
         self.report_problem(error.clone());
@@ -341,8 +345,10 @@ impl OutputStore {
         if new_bytes == 0 {
             return Ok(());
         }
+
         // A check per segment is not enough: many streams can each fill a segment between two checks.
         self.evict_for_write(new_bytes)?;
+
         let before = writer.disk_bytes();
         if let Err(error) = writer.write(offset, bytes) {
             *slot = None;

@@ -18,6 +18,7 @@ impl OutputStore {
     pub fn scan(&self, now_ms: u64) -> io::Result<()> {
         let is_first = !self.is_scanned.swap(true, Ordering::Relaxed);
         let cutoff_ms = if is_first { u64::MAX } else { now_ms.saturating_sub(EMPTY_DIRECTORY_AGE_MS) };
+
         let mut jobs = self.jobs();
         let mut scanned = Ok(());
         let groups = layout::list_group_dirs(self.root())?;
@@ -28,6 +29,7 @@ impl OutputStore {
                 Err(error) => scanned = scanned.and(Err(error)),
             }
         }
+
         // In ascending order, so that an eviction during the first scan already finds old output.
         for job in jobs {
             match self.synchronize(job) {

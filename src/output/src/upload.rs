@@ -25,7 +25,7 @@ pub struct UploadChunk {
     pub from: u64,
     /// The sender does not have the bytes before `from`, so the receiver must accept a gap.
     pub skip: bool,
-    /// This is the final parcel of the run, for both streams.
+    /// This is the final piece of the run, for both streams.
     pub last: bool,
     pub bytes: Bytes,
 }
@@ -42,10 +42,10 @@ pub enum ChunkOrigin {
 
 impl OutputStore {
     /// Stores a piece from a worker or another member. Returns the offset at which the sender should continue.
-    pub async fn receive(self: &Arc<Self>, parcel: UploadChunk, origin: ChunkOrigin) -> Result<u64, StoreError> {
-        let taking = self.run_blocking(IoClass::Write, move |outputs| Ok(outputs.store_upload(&parcel, origin)));
-        let error = match timeout(RECEIVE_TIMEOUT, taking).await {
-            Ok(Ok(taken)) => return taken,
+    pub async fn receive(self: &Arc<Self>, chunk: UploadChunk, origin: ChunkOrigin) -> Result<u64, StoreError> {
+        let write = self.run_blocking(IoClass::Write, move |outputs| Ok(outputs.store_upload(&chunk, origin)));
+        let error = match timeout(RECEIVE_TIMEOUT, write).await {
+            Ok(Ok(result)) => return result,
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("{}: the disk does not respond", self.root().display()),
         };
@@ -53,34 +53,39 @@ impl OutputStore {
         Err(StoreError { error, is_news: true })
     }
 
-    fn store_upload(&self, parcel: &UploadChunk, origin: ChunkOrigin) -> Result<u64, StoreError> {
-        let UploadChunk { run, stream, from, skip, last, bytes } = parcel;
-        let read = self.read(*run, *stream, u64::MAX, 0);
-        let end = read.map_err(|error| StoreError { error: error.to_string(), is_news: true })?;
-        let (mut end, next) = (end.map_or(0, |chunk| chunk.end), from + bytes.len() as u64);
+    fn store_upload(&self, chunk: &UploadChunk, origin: ChunkOrigin) -> Result<u64, StoreError> {
+        let UploadChunk { run, stream, from, skip, last, ref bytes } = *chunk;
+        let chunk_end = from + bytes.len() as u64;
+
+        let stored = self.read(run, stream, u64::MAX, 0);
+        let stored = stored.map_err(|error| StoreError { error: error.to_string(), is_news: true })?;
+        let mut stored_end = stored.map_or(0, |stored| stored.end);
         if origin == ChunkOrigin::Worker {
-            end = end.max(self.dropped_end_offset(*run, *stream));
+            stored_end = stored_end.max(self.dropped_end_offset(run, stream));
         }
-        let was_open = self.index().is_open(*run);
+
+        let was_open = self.index().is_open(run);
         // A store that discards everything must not request the same bytes forever.
-        let is_next = *from <= end || *skip || self.limits.stream_bytes == 0;
+        let is_next = from <= stored_end || skip || self.limits.stream_bytes == 0;
         if is_next
-            && next > end
-            && let Err(rejection) = self.put(*run, *stream, *from, bytes)
+            && chunk_end > stored_end
+            && let Err(rejection) = self.put(run, stream, from, bytes)
         {
-            let is_dropped = origin == ChunkOrigin::Worker && self.drop_if_full(*run, *stream, end.max(*from)..next);
+            let unstored = stored_end.max(from)..chunk_end;
+            let is_dropped = origin == ChunkOrigin::Worker && self.drop_if_full(run, stream, unstored);
             if !is_dropped {
                 if !was_open {
                     // An open run is neither evicted nor replicated, and this sender may never return.
-                    self.close_attempt(*run);
+                    self.close_attempt(run);
                 }
                 return Err(rejection);
             }
         }
-        if *last {
-            self.close_attempt(*run);
+
+        if last {
+            self.close_attempt(run);
         }
-        Ok(if is_next { next.max(end) } else { end })
+        Ok(if is_next { chunk_end.max(stored_end) } else { stored_end })
     }
 
     /// Sends the new bytes of a run, and returns whether the receiver has the complete run. `next` holds the receiver's
@@ -105,8 +110,15 @@ impl OutputStore {
             is_sent = is_sent && self.next_chunk(run, stream, *next).await.is_none();
         }
         if is_sent {
-            let (stream, from, bytes) = (Stream::Stdout, next[0], Bytes::new());
-            send(UploadChunk { run, stream, from, skip: false, last: true, bytes }).await?;
+            let end = UploadChunk {
+                run,
+                stream: Stream::Stdout,
+                from: next[0],
+                skip: false,
+                last: true,
+                bytes: Bytes::new(),
+            };
+            send(end).await?;
         }
         Ok(is_sent)
     }

@@ -56,7 +56,8 @@ impl StreamWriter {
 
     /// Writes the new part of a piece that starts at `offset`.
     pub fn write(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let (mut offset, mut rest) = (offset.max(self.end()), self.unwritten(offset, bytes));
+        let mut rest = self.unwritten(offset, bytes);
+        let mut offset = offset.max(self.end());
         while !rest.is_empty() {
             let crc = self.prepare(offset)?;
             let (name, length) = self.segments.last_mut().expect("a segment was just prepared");
