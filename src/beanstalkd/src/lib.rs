@@ -52,6 +52,7 @@ pub async fn serve(listener: Listener, client: Client, options: BridgeOptions, e
     let LifecycleEvents { started, drain, stop } = events;
     let bridge = BridgeState::new(client, options);
     let sessions = TaskTracker::new();
+
     let accepting = async {
         loop {
             match listener.accept().await {
@@ -69,6 +70,7 @@ pub async fn serve(listener: Listener, client: Client, options: BridgeOptions, e
         () = drain_on_event(&bridge, drain) => {}
         () = stop.cancelled() => {}
     }
+
     drop(listener);
     sessions.close();
     drop(tokio::time::timeout(STOP_TIMEOUT, sessions.wait()).await);

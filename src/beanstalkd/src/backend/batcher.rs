@@ -80,11 +80,13 @@ where
                 pending.push_back(more);
             }
         }
+
         let (operations, responders): (Vec<Q>, Vec<_>) = take_batch(&mut pending).into_iter().unzip();
         match send(operations).await {
-            Ok(answers) => {
-                let answered = responders.into_iter().zip(answers);
-                answered.for_each(|(responder, answer)| drop(responder.send(Ok(answer))));
+            Ok(responses) => {
+                for (responder, response) in responders.into_iter().zip(responses) {
+                    drop(responder.send(Ok(response)));
+                }
             }
             Err(error) => responders.into_iter().for_each(|responder| drop(responder.send(Err(error.clone())))),
         }
@@ -95,7 +97,8 @@ type OperationResponder<A> = oneshot::Sender<Result<A, BackendError>>;
 
 /// Removes the oldest operations that fit in one request, always including at least one.
 fn take_batch<Q, A>(pending: &mut VecDeque<PendingOperation<Q, A>>) -> Vec<(Q, OperationResponder<A>)> {
-    let (mut count, mut bytes) = (0, 0);
+    let mut count = 0;
+    let mut bytes = 0;
     for next in pending.iter().take(OPERATIONS_MAX) {
         bytes += next.bytes;
         if count > 0 && bytes > BYTES_MAX {

@@ -26,7 +26,8 @@ pub fn finish(reservation: &Reservation, keep: bool) -> LeaseItem {
 }
 
 pub fn release(reservation: &Reservation, priority: u32, delay: Duration) -> LeaseItem {
-    let (priority, delay_ms) = (Some(Priority(priority.into())), Some(delay.min(DELAY_MAX).as_millis() as u64));
+    let priority = Some(Priority(priority.into()));
+    let delay_ms = Some(delay.min(DELAY_MAX).as_millis() as u64);
     LeaseItem { delay_ms, priority, ..lease_item(reservation, "release") }
 }
 

@@ -153,11 +153,13 @@ impl Backend {
             filter: Some(kind_filter()),
             ..JobListQuery::default()
         };
+
         let mut first = Vec::new();
         loop {
             let page = self.list(&query).await?;
             first.extend(page.jobs.iter().filter(|job| is_visible(job)).map(sort_key));
             query.after = page.next;
+
             if query.after.is_none() || first.len() >= count.saturating_mul(2) {
                 first.sort_unstable();
                 first.truncate(count);
@@ -167,6 +169,7 @@ impl Backend {
                     query.filter = Some(format!("{} and {} < {last}", kind_filter(), field.name()));
                 }
             }
+
             if query.after.is_none() {
                 return Ok(first.into_iter().map(|(_, id)| id).collect());
             }

@@ -40,11 +40,12 @@ pub struct Backend {
 impl Backend {
     /// Must be called within a runtime.
     pub fn new(client: Client, worker: WorkerRef) -> Self {
-        let (putting, leasing) = (client.clone(), client.clone());
+        let put_client = client.clone();
+        let lease_client = client.clone();
         Self {
             client,
-            puts: RequestBatcher::start(move |jobs| submit(putting.clone(), jobs)),
-            leases: RequestBatcher::start(move |items| call_leases(leasing.clone(), items)),
+            puts: RequestBatcher::start(move |jobs| submit(put_client.clone(), jobs)),
+            leases: RequestBatcher::start(move |items| call_leases(lease_client.clone(), items)),
             worker,
             is_open: watch::Sender::new(false),
         }

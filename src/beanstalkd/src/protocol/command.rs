@@ -178,7 +178,10 @@ impl<'a> ArgParser<'a> {
     }
 
     fn put(&mut self) -> Option<PutArgs> {
-        let (priority, delay_s, ttr_s, size) = (self.u32()?, self.u32()?, self.u32()?, self.u32()?);
+        let priority = self.u32()?;
+        let delay_s = self.u32()?;
+        let ttr_s = self.u32()?;
+        let size = self.u32()?;
         Some(PutArgs { priority, delay_s, ttr_s, size, has_rubbish: !self.0.is_empty() })
     }
 

@@ -57,6 +57,7 @@ async fn watch(cluster: Arc<Backend>, held: Arc<Mutex<Reservations>>, poll_cance
         let held = held.lock().expect("nothing panics under this lock");
         held.find(job).is_some_and(|held| held.lease == lease)
     };
+
     loop {
         if timeout(INTERVAL, poll_canceled.notified()).await.is_ok() {
             sleep(FIRST_SCAN_DELAY).await;
@@ -65,6 +66,7 @@ async fn watch(cluster: Arc<Backend>, held: Arc<Mutex<Reservations>>, poll_cance
         if first.is_empty() {
             continue;
         }
+
         sleep(CONFIRM_SCAN_DELAY).await;
         let second = unstarted_grants(&cluster).await.into_iter().filter(|grant| first.contains(grant));
         for (job, lease) in second.filter(|(job, lease)| !is_held(*job, *lease)) {

@@ -87,6 +87,7 @@ impl WaitQueue {
                 Some(done) = self.calls.join_next() => self.handle_completed(done.ok()),
                 () = sleep_until_optional(next_end) => self.expire_waits(Instant::now()),
             }
+
             for _ in 0..YIELDS_BEFORE_CLAIM {
                 yield_now().await;
                 while let Ok(message) = receiver.try_recv() {
@@ -178,6 +179,7 @@ impl WaitQueue {
             Ok(jobs) => jobs,
             Err(error) => return self.fail(numbers, &error),
         };
+
         let mut displaced = 0;
         for job in jobs {
             let grant = JobGrant::new(&self.cluster, job, since, true);
@@ -186,6 +188,7 @@ impl WaitQueue {
                 self.complete_wait(number, WaitResult::Job(grant));
             }
         }
+
         for number in numbers {
             let Some(waiter) = self.waiters.get(number) else { continue };
             if displaced > 0 {
@@ -226,18 +229,22 @@ impl WaitQueue {
 
     /// Sends the claims and long polls that are due.
     fn send_due_claims(&mut self) {
-        let (cluster, waiters, strays) = (&self.cluster, &self.waiters, &self.strays);
+        let cluster = &self.cluster;
+        let waiters = &self.waiters;
+        let strays = &self.strays;
         self.groups.retain(|tubes, group| {
             if group.members.is_empty() {
                 group.poll.take().inspect(|poll| strays.cancel_poll(poll));
                 return group.has_claim_in_flight;
             }
+
             if !group.fresh.is_empty() && !group.has_claim_in_flight {
                 group.has_claim_in_flight = true;
                 let numbers: Vec<u64> = std::iter::from_fn(|| group.fresh.pop_first()).take(CLAIM_MAX).collect();
                 // Request enough jobs to also serve the sessions that are already waiting.
                 self.calls.spawn(claim_now(Arc::clone(cluster), Arc::clone(tubes), numbers, group.members.len()));
             }
+
             let waiting = group.members.len() - group.fresh.len();
             if waiting > 0 && group.poll.is_none() && !group.has_claim_in_flight {
                 let ends = group.members.iter().filter_map(|number| waiters[number].deadline()).min();

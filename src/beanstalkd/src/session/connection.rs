@@ -55,6 +55,7 @@ async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
             }
             Err(refusal) => Err(refusal),
         };
+
         match reply {
             Ok(answer) => wire.send(&answer).await?,
             Err(ErrorResponse::Status(word)) => wire.send(&line(word.to_owned())).await?,

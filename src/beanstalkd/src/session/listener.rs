@@ -155,7 +155,8 @@ impl Listener {
 impl ClientStream {
     /// Spawns a task that serves the client.
     pub fn serve(self, bridge: &Arc<BridgeState>, sessions: &TaskTracker, stop: &CancellationToken) {
-        let (bridge, stop) = (Arc::clone(bridge), stop.clone());
+        let bridge = Arc::clone(bridge);
+        let stop = stop.clone();
         match self {
             ClientStream::Tcp(stream) => drop(sessions.spawn(async move {
                 if stop.run_until_cancelled(Box::pin(bridge.admits(&stream))).await == Some(true) {

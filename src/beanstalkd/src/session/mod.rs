@@ -66,7 +66,8 @@ impl Session {
             Arc::clone(&tube.name)
         };
         let connection = bridge.increment_gauge(|counters| &counters.connections);
-        let (used, watched) = (Arc::clone(&name), vec![name]);
+        let used = Arc::clone(&name);
+        let watched = vec![name];
         Self { bridge, number, used, watched, producer: None, worker: None, _connection: connection }
     }
 
@@ -113,31 +114,38 @@ impl Session {
         if self.bridge.is_draining.load(Ordering::Relaxed) {
             return Err(ErrorResponse::Status("DRAINING"));
         }
+
+        let job = self.job_spec(put, &body, waited_ms);
+        // A binary body is sent as Base64.
+        let encoded_bytes = body.len() * 4 / 3;
+        let id = self.bridge.cluster.put(job, encoded_bytes).await?;
+        Ok(line(format!("INSERTED {id}")))
+    }
+
+    /// Builds the job for a `put`, of whose delay `waited_ms` have already passed.
+    fn job_spec(&self, put: PutArgs, body: &[u8], waited_ms: u64) -> Spec {
         let ttr = Duration::from_secs(put.ttr_s.max(1).into());
         let delay = Duration::from_secs(put.delay_s.into());
+        let delay_ms = delay.min(calls::DELAY_MAX).as_millis() as u64;
         let meta = JobMeta {
             ttr: Some(put.ttr_s).filter(|_| ttr > LEASE_MAX),
             delay: Some(put.delay_s).filter(|delay| *delay > 0),
         };
-        let delay_ms = delay.min(calls::DELAY_MAX).as_millis() as u64;
-        let delay_ms = Some(delay_ms.saturating_sub(waited_ms)).filter(|left_ms| *left_ms > 0);
-        let bytes = body.len() * 4 / 3;
-        let job = Spec {
+
+        Spec {
             queue: Some(Arc::clone(&self.used)),
             kind: Some(KIND.into()),
             priority: Some(Priority(put.priority.into())),
-            delay_ms,
+            delay_ms: Some(delay_ms.saturating_sub(waited_ms)).filter(|left_ms| *left_ms > 0),
             lease_ms: Some(ttr.min(LEASE_MAX).as_millis() as u64),
             lost_limit: Some(LOST_LIMIT),
             meta: (meta != JobMeta::default()).then(|| serde_json::value::to_raw_value(&meta).ok()).flatten(),
-            body: Some(match std::str::from_utf8(&body) {
+            body: Some(match std::str::from_utf8(body) {
                 Ok(text) => Body::Text(text.into()),
                 Err(_) => Body::Binary(body.to_vec()),
             }),
             ..Spec::default()
-        };
-        let id = self.bridge.cluster.put(job, bytes).await?;
-        Ok(line(format!("INSERTED {id}")))
+        }
     }
 
     /// Starts waiting for a job from the watched tubes.
@@ -240,12 +248,15 @@ impl Session {
                 Ok(()) => return Ok(self.record_deletion(&reservation.tube, false)),
             }
         }
+
         for _ in 0..LEASE_EXPIRY_RETRIES {
             let job = self.bridge.cluster.job(id, &[Field::Queue, Field::Ops]).await?.ok_or(NOT_FOUND)?;
             let is_held = BeanstalkState::of(&job) == Some(BeanstalkState::Reserved);
             if !is_held && self.bridge.cluster.delete(JobId(id)).await? {
                 return Ok(self.record_deletion(&job.queue, true));
             }
+
+            // A reserved job is worth waiting for only if its lease is left over from one of this gateway's reservations.
             let worker = job.ops.first().and_then(|op| op.worker.as_deref());
             let is_ending = worker == Some(self.bridge.cluster.worker_name())
                 && self.bridge.reservations().find(JobId(id)).is_none();
@@ -282,13 +293,15 @@ impl Session {
     }
 
     async fn touch(&mut self, id: u64) -> CommandResult {
-        let (reservation, since) = (self.own_reservation(id)?, Instant::now());
+        let reservation = self.own_reservation(id)?;
+        let since = Instant::now();
         match self.bridge.cluster.call_lease(calls::lease_item(&reservation, "touch")).await {
             Ok(()) => {}
             lost => self.remove_reservation(&reservation, lost)?,
         }
         if let Some(reservation) = self.bridge.reservations().get(self.number, reservation.id) {
-            (reservation.since, reservation.renewed) = (since, since);
+            reservation.since = since;
+            reservation.renewed = since;
         }
         Ok(Bytes::from_static(b"TOUCHED\r\n"))
     }

@@ -105,6 +105,15 @@ impl TubeJobCounts {
         counts
     }
 
+    fn plus(self, other: Self) -> Self {
+        Self {
+            ready: self.ready + other.ready,
+            reserved: self.reserved + other.reserved,
+            delayed: self.delayed + other.delayed,
+            buried: self.buried + other.buried,
+        }
+    }
+
     fn sum(self) -> u64 {
         self.ready + self.reserved + self.delayed + self.buried
     }
@@ -219,17 +228,14 @@ pub async fn server_stats(bridge: &BridgeState) -> CommandResult {
     let queues = queues(bridge).await?;
     let stats = bridge.cluster.request(ShowStats).send().await.map_err(BackendError::from)?;
     let counts =
-        queues.queues.iter().map(TubeJobCounts::from_queue).fold(TubeJobCounts::default(), |sum, of| TubeJobCounts {
-            ready: sum.ready + of.ready,
-            reserved: sum.reserved + of.reserved,
-            delayed: sum.delayed + of.delayed,
-            buried: sum.buried + of.buried,
-        });
+        queues.queues.iter().map(TubeJobCounts::from_queue).fold(TubeJobCounts::default(), TubeJobCounts::plus);
+
     let mut yaml = YamlWriter::new();
     yaml.add_job_counts(count_urgent(bridge, counts, None).await?, counts);
-    COUNTED_COMMANDS
-        .iter()
-        .for_each(|(name, verb)| yaml.add(format_args!("cmd-{name}"), bridge.counters.command_count(*verb)));
+    for (name, verb) in COUNTED_COMMANDS {
+        yaml.add(format_args!("cmd-{name}"), bridge.counters.command_count(verb));
+    }
+
     let timeouts = {
         let mut held = bridge.reservations();
         held.expire_all();
@@ -263,6 +269,7 @@ fn add_process_stats(yaml: &mut YamlWriter, bridge: &BridgeState) {
         yaml.add("rusage-stime", seconds(usage.system_time()));
     }
     yaml.add("uptime", bridge.started.elapsed().as_secs());
+
     for (name, value) in [
         ("oldest-index", 0),
         ("current-index", 0),
@@ -272,6 +279,7 @@ fn add_process_stats(yaml: &mut YamlWriter, bridge: &BridgeState) {
     ] {
         yaml.add(format_args!("binlog-{name}"), value);
     }
+
     yaml.add("draining", bridge.is_draining.load(Ordering::Relaxed));
     yaml.add("id", format_args!("{:016x}", bridge.id));
     yaml.add_text("hostname", &uname_field("hostname"));
@@ -289,10 +297,11 @@ pub async fn job_stats(bridge: &BridgeState, id: u64) -> CommandResult {
     let state = BeanstalkState::of(&job).ok_or(NOT_FOUND)?;
     let ttr = ttr(job.lease_ms, JobMeta::of(&job));
     let now_ms = Clock::system().wall_ms();
-    let (held, note) = {
-        let held = bridge.reservations();
-        (held.find(job.id).cloned(), held.notes.get(job.id))
+    let (reservation, note) = {
+        let reservations = bridge.reservations();
+        (reservations.find(job.id).cloned(), reservations.notes.get(job.id))
     };
+
     let mut yaml = YamlWriter::new();
     yaml.add("id", id);
     yaml.add_text("tube", &job.queue);
@@ -301,18 +310,21 @@ pub async fn job_stats(bridge: &BridgeState, id: u64) -> CommandResult {
     yaml.add("age", now_ms.saturating_sub(job.received_at.unwrap_or(0)) / 1_000);
     yaml.add("delay", delay_s(&job, note, state));
     yaml.add("ttr", ttr.as_secs());
+
     let left_s = match state {
         BeanstalkState::Reserved => {
-            let of_others = (job.changed_at.unwrap_or(0) + ttr.as_millis() as u64).saturating_sub(now_ms) / 1_000;
-            held.as_ref().map_or(of_others, |held| (held.expires_at() - Instant::now()).as_secs())
+            // This gateway knows the exact deadline only for its own reservations.
+            let estimate_s = (job.changed_at.unwrap_or(0) + ttr.as_millis() as u64).saturating_sub(now_ms) / 1_000;
+            reservation.as_ref().map_or(estimate_s, |own| (own.expires_at() - Instant::now()).as_secs())
         }
         BeanstalkState::Delayed => job.ready_at.unwrap_or(0).saturating_sub(now_ms) / 1_000,
         BeanstalkState::Ready | BeanstalkState::Buried => 0,
     };
     yaml.add("time-left", left_s);
+
     yaml.add("file", 0);
     // The cluster may not have received the job's `start` request yet.
-    yaml.add("reserves", held.map_or(0, |held| held.reserves).max(job.attempts.into()));
+    yaml.add("reserves", reservation.map_or(0, |own| own.reserves).max(job.attempts.into()));
     yaml.add("timeouts", job.lost);
     yaml.add("releases", u64::from(job.releases).saturating_sub(note.abandoned));
     yaml.add("buries", job.buries);
