@@ -138,6 +138,7 @@ impl NodeCertificates {
             }
             None => config.settings.clone(),
         };
+
         let (ports, reloader) = CertReloader::open(settings, config.id, now)?;
         if let Some(keyring) = keyring {
             ports.keyring.offer(keyring.clone());
@@ -161,6 +162,7 @@ impl NodeCertificates {
             self.config.settings = settings;
             self.config.names = names;
         }
+
         if let Some(keyring) = self.ports.keyring.offered().filter(|keyring| is_reread || self.is_due(keyring, now)) {
             match self.install(keyring, now) {
                 Ok(()) => return,
@@ -171,6 +173,7 @@ impl NodeCertificates {
                 }
             }
         }
+
         match self.ports.keyring.active() {
             None if is_reread => self.reloader.apply_settings(self.config.settings.clone(), now),
             _ => self.reloader.reload_if_changed(now),

@@ -1,6 +1,6 @@
 //! The parts of a running node, and how they stop.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 use raftq_common::{
@@ -97,17 +97,19 @@ impl NodeComponents {
         if resources.found_no_gpu() {
             tracing::warn!("pool.gpus is auto, but no GPU was found; the pool runs only jobs that request no GPU");
         }
+
         // Listen before the data is opened, so that a signal during that time also ends the wait for the pause.
         let pause_signals =
             config.start_paused.then(TerminationSignals::listen).transpose().map_err(ServerError::Runtime)?;
+
         let clock = Clock::system();
-        let shares = DescriptorBudget::from_limit(rlimit::limit());
+        let descriptors = DescriptorBudget::from_limit(rlimit::limit());
         let api_address = listeners.api[0].local_addr().map_err(ServerError::Runtime)?;
-        let peer = listeners::into_async(listeners.peer, shares.members).map_err(ServerError::Runtime)?;
-        let api = listeners::into_async(listeners.api, shares.clients).map_err(ServerError::Runtime)?;
+        let peer = listeners::into_async(listeners.peer, descriptors.members).map_err(ServerError::Runtime)?;
+        let api = listeners::into_async(listeners.api, descriptors.clients).map_err(ServerError::Runtime)?;
+
         let node = open_node(node_options(config, &clock, &reloadable, &runner)).await?;
-        let checked = node.check_exposure().map_err(ServerError::from);
-        let local_users = match checked.and_then(|()| local_users::resolve(config, &node, api_address)) {
+        let local_users = match check_access(config, &node, api_address) {
             Ok(users) => users,
             Err(error) => {
                 node.halt().await;
@@ -115,12 +117,9 @@ impl NodeComponents {
             }
         };
         if node.status().cluster.is_none() {
-            if config.members.iter().any(|member| member.id == config.id) {
-                bootstrap_token::check().map_err(ServerError::BootstrapToken)?;
-            }
-            output_gc::quarantine(&node).await;
-            http::forget_history(&config.data_dir);
+            prepare_for_new_cluster(config, &node).await?;
         }
+
         let tls = reloadable.tls;
         if config.commands.user.is_some() {
             scratch_access::allow_traversal(&config.data_dir, &config.scratch_dir);
@@ -128,13 +127,16 @@ impl NodeComponents {
         let notes = startup_notes(config, &node, local_users.as_ref(), &tls);
         node.serve_peers(peer.with_local_users(local_users.clone()));
         node.start_cluster_discovery(config.init_if_new);
+
         if let Some(signals) = pause_signals {
             start_paused::pause_all_queues(&node, signals).await;
         }
+
         let key_sharing = certificates::share_keyring(node.clone(), tls.clone());
-        let key_sharing = task::spawn(node.supervise("the task that shares the CA keys", key_sharing));
+        let key_sharing = spawn_supervised(&node, "the task that shares the CA keys", key_sharing);
         let partition_watch = http::member_probe::watch_for_partition(node.clone(), Arc::clone(&tls.api));
-        let partition_watch = task::spawn(node.supervise("the task that detects a partition", partition_watch));
+        let partition_watch = spawn_supervised(&node, "the task that detects a partition", partition_watch);
+
         let duties = LeaderTasks::start(node.clone(), leader_config(config, clock, runner.clone(), resources, &tls));
         let pool = Box::new(LocalPoolHandle {
             handover: duties.drain_handle(),
@@ -142,10 +144,11 @@ impl NodeComponents {
             runner: runner.clone(),
             exposes_the_node: config.commands.exposes_node_files(),
         });
+
         let names = config.names.iter().cloned().collect();
         let administrators = admin_socket::open(&config.data_dir);
         let clients_stop = CancellationToken::new();
-        let deps = http::HttpConfig {
+        let http_config = http::HttpConfig {
             node: node.clone(),
             pool,
             names,
@@ -155,22 +158,17 @@ impl NodeComponents {
             waiters: duties.waiters(),
             test_clock: config.test_clock.then(|| duties.test_clock()),
         };
-        let clients = http::run(api.with_local_users(local_users), deps, clients_stop.clone());
-        let clients = task::spawn(node.supervise("the client listener", clients));
-        if let Some(address) = node.status().open_address {
-            tracing::warn!(%address, "this node is unsecured: anyone who can reach this address can run commands");
-        }
-        if !config.greets {
-            notes.iter().for_each(|note| tracing::warn!("{note}"));
-        }
-        tracing::info!(node = config.id, api = %config.advertise.api, peer = %config.advertise.peer, "node serves");
+        let clients = http::run(api.with_local_users(local_users), http_config, clients_stop.clone());
+        let clients = spawn_supervised(&node, "the client listener", clients);
+
+        log_startup(config, &node, &notes);
         // Do not wait for a leader, because the first of three nodes would never become ready.
         systemd::notify("READY=1");
-        let data_dir = config.data_dir.clone();
+
         Ok(Self {
             node,
             notes,
-            data_dir,
+            data_dir: config.data_dir.clone(),
             duties,
             runner,
             _link_thread: link_thread,
@@ -183,17 +181,19 @@ impl NodeComponents {
 
     /// Runs until the node receives a stop signal or must stop. Then stops all components in order.
     pub async fn run_until_shutdown(self, mut phase: watch::Receiver<ShutdownPhase>) -> Result<(), ServerError> {
-        let mut stopped = self.node.watch_fatal_error();
+        let node = &self.node;
+        let mut stopped = node.watch_fatal_error();
+
         let shutdown_coordinator =
-            shutdown_order::let_needed_members_stop(self.node.clone(), self.duties.drain_handle(), phase.clone());
-        let shutdown_coordinator =
-            task::spawn(self.node.supervise("the shutdown coordination task", shutdown_coordinator));
-        let output_cleanup = output_gc::clean_up(self.node.clone());
-        let output_cleanup = task::spawn(self.node.supervise("the task that deletes old output", output_cleanup));
-        let output_replication =
-            task::spawn(self.node.supervise("the task that copies output", output_gc::replicate(self.node.clone())));
-        let status_reporter = service_status::report_status(self.node.clone());
-        let status_reporter = task::spawn(self.node.supervise("the task that reports to systemd", status_reporter));
+            shutdown_order::let_needed_members_stop(node.clone(), self.duties.drain_handle(), phase.clone());
+        let shutdown_coordinator = spawn_supervised(node, "the shutdown coordination task", shutdown_coordinator);
+        let output_cleanup = output_gc::clean_up(node.clone());
+        let output_cleanup = spawn_supervised(node, "the task that deletes old output", output_cleanup);
+        let output_replication = output_gc::replicate(node.clone());
+        let output_replication = spawn_supervised(node, "the task that copies output", output_replication);
+        let status_reporter = service_status::report_status(node.clone());
+        let status_reporter = spawn_supervised(node, "the task that reports to systemd", status_reporter);
+
         let reason = tokio::select! {
             reason = stopped.wait_for(Option::is_some) => reason.ok().and_then(|reason| reason.clone()),
             _ = phase.wait_for(|phase| *phase >= ShutdownPhase::Graceful) => None,
@@ -201,11 +201,13 @@ impl NodeComponents {
         if matches!(reason, Some(FatalError::Removed)) {
             keyring_file::delete(&self.data_dir);
         }
+
         status_reporter.abort();
         systemd::notify("STOPPING=1\nSTATUS=stopping: waiting for running jobs and transferring leadership");
         if reason.is_none() {
             self.drain_and_transfer(phase.clone()).await;
         }
+
         output_replication.abort();
         if reason.is_none() {
             tokio::select! {
@@ -213,6 +215,7 @@ impl NodeComponents {
                 _ = phase.wait_for(|phase| *phase >= ShutdownPhase::Immediate) => {}
             }
         }
+
         output_cleanup.abort();
         shutdown_coordinator.abort();
         match reason {
@@ -220,6 +223,7 @@ impl NodeComponents {
             Some(FatalError::TaskPanicked { .. }) => drop(timeout(PANIC_SHUTDOWN_TIMEOUT, self.stop()).await),
             _ => self.stop().await,
         }
+
         match reason {
             None => Ok(()),
             Some(FatalError::Removed) => {
@@ -234,7 +238,7 @@ impl NodeComponents {
     /// leadership.
     async fn drain_and_transfer(&self, mut phase: watch::Receiver<ShutdownPhase>) {
         let handover = self.duties.drain_handle();
-        let in_order = async {
+        let drain_in_order = async {
             handover.drain(JOBS_TIMEOUT).await;
             shutdown_order::wait_for_permission(&self.node).await;
             // While this node waited, it may have become leader, and its pool may have claimed the jobs that the last
@@ -242,9 +246,10 @@ impl NodeComponents {
             handover.drain(JOBS_TIMEOUT).await;
         };
         tokio::select! {
-            () = in_order => {}
+            () = drain_in_order => {}
             _ = phase.wait_for(|phase| *phase >= ShutdownPhase::Immediate) => drop(handover.interrupt().await),
         }
+
         let leads_others = self.node.leader_term().is_some() && self.node.status().members.len() > 1;
         if !leads_others {
             return;
@@ -253,6 +258,7 @@ impl NodeComponents {
             tracing::info!("skipping the leadership transfer: no other member is available");
             return;
         }
+
         tokio::select! {
             transferred = self.node.transfer_leadership(None, Instant::now() + TRANSFER_TIMEOUT) => match transferred {
                 Ok(to) => tracing::info!(to, "leadership transferred"),
@@ -333,10 +339,51 @@ async fn open_node(options: NodeOptions) -> Result<Node, OpenError> {
     opened
 }
 
+/// Checks that the node is safe to serve at its addresses, and returns the local users that it admits.
+fn check_access(config: &Config, node: &Node, api_address: SocketAddr) -> Result<Option<LocalUsers>, ServerError> {
+    node.check_exposure()?;
+    local_users::resolve(config, node, api_address)
+}
+
+/// Prepares a node that belongs to no cluster yet. Its data directory can still have the files of a previous cluster.
+async fn prepare_for_new_cluster(config: &Config, node: &Node) -> Result<(), ServerError> {
+    let is_founder = config.members.iter().any(|member| member.id == config.id);
+    if is_founder {
+        bootstrap_token::check().map_err(ServerError::BootstrapToken)?;
+    }
+
+    output_gc::quarantine(node).await;
+    http::forget_history(&config.data_dir);
+    Ok(())
+}
+
+/// Spawns a task whose panic stops the node.
+fn spawn_supervised(
+    node: &Node,
+    name: &'static str,
+    future: impl Future<Output = ()> + Send + 'static,
+) -> JoinHandle<()> {
+    task::spawn(node.supervise(name, future))
+}
+
+fn log_startup(config: &Config, node: &Node, notes: &[String]) {
+    if let Some(address) = node.status().open_address {
+        tracing::warn!(%address, "this node is unsecured: anyone who can reach this address can run commands");
+    }
+    // Otherwise, the startup message shows the notes.
+    if !config.greets {
+        for note in notes {
+            tracing::warn!("{note}");
+        }
+    }
+    tracing::info!(node = config.id, api = %config.advertise.api, peer = %config.advertise.peer, "node serves");
+}
+
 fn startup_notes(config: &Config, node: &Node, local_users: Option<&LocalUsers>, tls: &TlsPorts) -> Vec<String> {
-    let auth = match node.cluster().is_none() && bootstrap_config(config, tls).requires_tokens {
-        true => AuthMode::Require,
-        false => node.with_state(|reading| reading.state().access().mode),
+    let auth = if node.cluster().is_none() && bootstrap_config(config, tls).requires_tokens {
+        AuthMode::Require
+    } else {
+        node.with_state(|reading| reading.state().access().mode)
     };
     security_notes(auth, local_users, tls).into_iter().map(|note| note.message).collect()
 }
@@ -393,13 +440,14 @@ fn leader_config(
             Arc::new(move || runner.free_disk_mb())
         },
     };
-    let seed = PoolChange {
+
+    let pool_settings = PoolChange {
         active: Some(config.pool.active),
         size: Some(config.pool.size),
         queues: Some(config.pool.queues.iter().map(|queue| Arc::from(queue.as_str())).collect()),
     };
     let requires_tokens = bootstrap_config(config, tls).requires_tokens;
-    let seed = InitialSettings { pool: seed, pool_timeout_ms: config.pool.timeout_ms, requires_tokens };
+    let seed = InitialSettings { pool: pool_settings, pool_timeout_ms: config.pool.timeout_ms, requires_tokens };
     LeaderConfig { clock, runner, pool, seed, first_token: bootstrap_token() }
 }
 

@@ -62,6 +62,7 @@ pub(crate) async fn run(
         abort_on_panic("a service of the embedded node failed; exiting without data loss", companion).await;
         stop_node.send_replace(ShutdownPhase::Graceful);
     });
+
     let outcome = match NodeComponents::start(config, listeners, supervisor, changeable).await {
         Ok(running) => {
             let node = running.node.clone();
@@ -77,6 +78,7 @@ pub(crate) async fn run(
         }
         Err(error) => Err(error),
     };
+
     companion.abort();
     outcome
 }

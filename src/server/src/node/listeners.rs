@@ -38,22 +38,26 @@ pub fn into_async(sockets: Vec<TcpListener>, places: usize) -> io::Result<Listen
 }
 
 fn bind(listener_name: &'static str, address: &Address) -> Result<Vec<TcpListener>, ServerError> {
-    let refused = |source| ServerError::Bind { listener: listener_name, address: address.clone(), source };
-    let found = resolve_addresses(address).map_err(refused)?;
-    let (mut sockets, mut failed) = (Vec::new(), None);
+    let bind_error = |source| ServerError::Bind { listener: listener_name, address: address.clone(), source };
+    let found = resolve_addresses(address).map_err(bind_error)?;
+
+    let mut sockets = Vec::new();
+    let mut last_error = None;
     for candidate in &found {
         match TcpListener::bind(candidate).and_then(|socket| prepare(&socket).map(|()| socket)) {
             Ok(socket) => sockets.push(socket),
             // A name can resolve to an IPv6 address even on a machine without IPv6.
-            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => failed = Some(error),
-            Err(error) => return Err(refused(error)),
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => last_error = Some(error),
+            Err(error) => return Err(bind_error(error)),
         }
     }
+
     if sockets.is_empty() {
-        return Err(refused(failed.unwrap_or_else(|| {
+        return Err(bind_error(last_error.unwrap_or_else(|| {
             io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to an address")
         })));
     }
+
     if !address.is_loopback() && found.iter().all(|candidate| candidate.ip().is_loopback()) {
         tracing::warn!(
             "the {listener_name} address {address} resolves to {} on this machine, so no other machine can reach \

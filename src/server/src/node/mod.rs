@@ -107,8 +107,10 @@ fn start(
     let _lock =
         StartupRetry::new(RESOURCE_RELEASE_TIMEOUT).retry_while_in_use(|| DataDirLock::acquire(&config.data_dir))?;
     let supervisor = start_supervisor(&config)?;
+
     // Set the umask after starting the supervisor, so that commands create their files with the original umask.
     umask(Mode::S_IRWXG | Mode::S_IRWXO);
+
     // Raise the limit after starting the supervisor, so that commands keep the original limit.
     let limit = rlimit::raise_limit();
     let clients = rlimit::DescriptorBudget::from_limit(limit).clients;
@@ -118,6 +120,7 @@ fn start(
              the limit (`ulimit -Hn`, or LimitNOFILE in systemd) to allow more"
         );
     }
+
     disable_huge_pages();
     let runtime = request_runtime().map_err(ServerError::Runtime)?;
     let outcome = runtime.block_on(run(config, listeners, supervisor, reread, sidecar));

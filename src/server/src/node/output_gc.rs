@@ -72,15 +72,21 @@ pub async fn clean_up(node: Node) {
 
 /// Verifies and creates second copies. Never returns.
 pub async fn replicate(node: Node) {
-    let (outputs, cluster) = (store(&node), node.outputs());
-    let (mut members, mut retried_at) = (BTreeSet::new(), Instant::now());
+    let outputs = store(&node);
+    let cluster = node.outputs();
+    let mut members = BTreeSet::new();
+    let mut retried_at = Instant::now();
+
     loop {
-        let (current, unreplicated) = (cluster.other_members(), outputs.unreplicated_count());
+        let current_members = cluster.other_members();
+        let unreplicated = outputs.unreplicated_count();
         let is_retry_due = unreplicated > 0 && retried_at.elapsed() >= interval(unreplicated, RETRY_INTERVAL_MIN);
-        if current != members || is_retry_due {
-            outputs.recheck_unreplicated(&current);
-            (members, retried_at) = (current, Instant::now());
+        if current_members != members || is_retry_due {
+            outputs.recheck_unreplicated(&current_members);
+            members = current_members;
+            retried_at = Instant::now();
         }
+
         let has_more = cluster.replicate().await;
         sleep(if has_more { BATCH_PAUSE } else { POLL_INTERVAL }).await;
     }
@@ -88,7 +94,8 @@ pub async fn replicate(node: Node) {
 
 /// Copies outstanding output to other members before a graceful stop. Does not wait for members that are down.
 pub async fn flush(node: &Node) {
-    let (outputs, cluster) = (store(node), node.outputs());
+    let outputs = store(node);
+    let cluster = node.outputs();
     let copy_due_runs = || async { while cluster.replicate().await {} };
     let flush = async {
         _ = timeout(FLUSH_STEP_TIMEOUT, close_finished_runs(node)).await;
@@ -105,7 +112,8 @@ pub async fn flush(node: &Node) {
 }
 
 async fn evict(node: &Node) {
-    let (outputs, mut warnings) = (store(node), ThrottledWarning::default());
+    let outputs = store(node);
+    let mut warnings = ThrottledWarning::default();
     loop {
         sleep(if outputs.has_deleted_jobs() { CLEANUP_PAUSE } else { EVICT_INTERVAL }).await;
         if outputs.attempt_count() > 0 || outputs.has_deleted_jobs() {
@@ -120,7 +128,8 @@ async fn evict(node: &Node) {
 }
 
 async fn sweep(node: &Node) {
-    let (outputs, mut warnings) = (store(node), ThrottledWarning::default());
+    let outputs = store(node);
+    let mut warnings = ThrottledWarning::default();
     let mut swept_at: Option<Instant> = None;
     loop {
         let is_due = swept_at.is_none_or(|at| at.elapsed() >= interval(outputs.attempt_count(), SWEEP_INTERVAL_MIN));
@@ -143,7 +152,9 @@ async fn remove_obsolete(node: &Node, jobs: BTreeSet<JobId>) -> io::Result<()> {
     if jobs.is_empty() {
         return Ok(());
     }
-    let (outputs, rows) = (store(node), node.with_state(|reading| Arc::clone(reading.rows())));
+
+    let outputs = store(node);
+    let rows = node.with_state(|reading| Arc::clone(reading.rows()));
     let removal = outputs.run_blocking(IoClass::Background, move |files| {
         let Some(counters) = rows.read(keys::Counters) else { return Ok(()) };
         let mut removed = Ok(());

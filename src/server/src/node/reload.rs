@@ -87,6 +87,7 @@ impl ConfigWatcher {
                     self.reload()
                 }
             };
+
             let Some(mut certificates) = self.certificates.take() else { continue };
             // The files might be on a slow disk.
             let reloaded = spawn_blocking(move || {
@@ -107,9 +108,11 @@ impl ConfigWatcher {
                 return None;
             }
         };
+
         tracing::info!("configuration reloaded");
         logging::warn_ignored_settings(&config);
         self.level_max.set(config.feature_level_max);
+
         if config.local_users != self.local_users {
             tracing::error!("local_users was changed; restart the node to apply this change");
         }

@@ -12,29 +12,36 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const LEADERLESS_WARNING_AFTER: Duration = Duration::from_secs(30);
 
 pub async fn report_status(node: Node) {
-    let (mut leadership, mut reported) = (node.leadership(), String::new());
+    let mut leadership = node.leadership();
+    let mut reported = String::new();
     let mut leader_seen_at = Instant::now();
     let mut has_warned = false;
+
     loop {
-        let now = leadership.borrow_and_update().clone();
+        let current = leadership.borrow_and_update().clone();
         let no_leader_reason = node.no_leader_reason();
         let has_leader = no_leader_reason.is_none();
-        let sentence = no_leader_reason.unwrap_or_else(|| match &now.leader {
+        let sentence = no_leader_reason.unwrap_or_else(|| match &current.leader {
             Some(leader) if leader.id == node.id() => "leading".to_owned(),
             Some(leader) => format!("following node {} at {}", leader.id, leader.api),
             None => "following a new leader".to_owned(),
         });
+
         // A node without a cluster is only waiting to be added.
-        if now.role == RaftRole::Pristine || has_leader {
-            (leader_seen_at, has_warned) = (Instant::now(), false);
-        } else if leader_seen_at.elapsed() > LEADERLESS_WARNING_AFTER && !std::mem::replace(&mut has_warned, true) {
+        if current.role == RaftRole::Pristine || has_leader {
+            leader_seen_at = Instant::now();
+            has_warned = false;
+        } else if !has_warned && leader_seen_at.elapsed() > LEADERLESS_WARNING_AFTER {
+            has_warned = true;
             let section = if node.status().is_cut_off { "One machine is down" } else { "Two of three are down" };
             tracing::warn!("{sentence}; see `{section}` in docs/operations/runbooks.md");
         }
+
         if sentence != reported {
             systemd::set_status(&sentence);
             reported = sentence;
         }
+
         if let Ok(Err(_)) = timeout(POLL_INTERVAL, leadership.changed()).await {
             return;
         }

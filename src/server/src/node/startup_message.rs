@@ -36,13 +36,18 @@ enum NodeState {
 /// Reports each lasting state until the node is ready or stops.
 pub async fn run(node: Node, config: Config, notes: Vec<String>) {
     let notes: String = notes.iter().map(|note| format!("Warning: {note}\n\n")).collect();
-    let (mut state, mut since, mut reported) = (NodeState::Starting, Instant::now(), NodeState::Starting);
+    let mut state = NodeState::Starting;
+    let mut since = Instant::now();
+    let mut reported = NodeState::Starting;
     let stopped = node.watch_fatal_error();
+
     while stopped.borrow().is_none() {
         let current = node_state(&node, &config);
         if current != state {
-            (state, since) = (current, Instant::now());
+            state = current;
+            since = Instant::now();
         }
+
         let is_ready = matches!(state, NodeState::Ready { .. });
         if state != reported
             && (is_ready || since.elapsed() >= SETTLE_TIME)
@@ -54,6 +59,7 @@ pub async fn run(node: Node, config: Config, notes: Vec<String>) {
             let _dropped = stderr::write_or_drop(text.as_bytes());
             reported = state.clone();
         }
+
         if is_ready {
             return;
         }
@@ -75,6 +81,7 @@ fn node_state(node: &Node, config: &Config) -> NodeState {
     let Some(leader) = status.leader else {
         return if members > 1 { NodeState::NoLeader { members } } else { NodeState::Starting };
     };
+
     let (has_settings, is_paused) =
         node.with_state(|reading| (has_initial_settings(&**reading.rows()), reading.state().is_paused_all()));
     let is_current = if leader.id == node.id() { node.has_taken_over() } else { status.applied >= status.committed };
@@ -86,8 +93,11 @@ fn node_state(node: &Node, config: &Config) -> NodeState {
 }
 
 fn describe(state: &NodeState, config: &Config) -> Option<String> {
-    let (id, api, peer) = (config.id, config.advertise.api.as_str(), config.advertise.peer.as_str());
+    let id = config.id;
+    let api = config.advertise.api.as_str();
+    let peer = config.advertise.peer.as_str();
     let raftq = if api == DEFAULT_SERVER { "raftq".to_owned() } else { format!("raftq --server {api}") };
+
     let text = match state {
         NodeState::Starting => return None,
         NodeState::WaitingToBeAdded => format!(
@@ -104,9 +114,10 @@ fn describe(state: &NodeState, config: &Config) -> Option<String> {
                 1 => String::new(),
                 _ => format!("Node {id} is one of {members} members, and node {leader} is the leader. "),
             };
-            let (queue, command) = match is_paused {
-                true => ("All queues are paused.", "resume --all"),
-                false => ("The queue is ready.", "submit --follow echo hello"),
+            let (queue, command) = if *is_paused {
+                ("All queues are paused.", "resume --all")
+            } else {
+                ("The queue is ready.", "submit --follow echo hello")
             };
             let scheme = if config.tls.is_some() { "https" } else { "http" };
             format!(
