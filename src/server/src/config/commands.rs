@@ -46,7 +46,8 @@ impl RawCommands {
         if let Some(kind) = kinds.iter().find(|kind| !known.contains(&kind.as_str())) {
             return Err(ConfigError::CommandKind { kind: kind.clone() });
         }
-        let (users, same_user) = (self.users.unwrap_or_default(), self.same_user.unwrap_or(false));
+        let users = self.users.unwrap_or_default();
+        let same_user = self.same_user.unwrap_or(false);
         match self.user {
             Some(_) if same_user => Err(ConfigError::SameUser),
             None if !users.is_empty() => Err(ConfigError::NoDefaultUser),

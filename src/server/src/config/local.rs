@@ -19,13 +19,8 @@ impl Config {
     /// Combines the given overrides with defaults that suit this machine.
     pub fn local(typed: Overrides) -> Result<Self, ConfigError> {
         let id = typed.id.unwrap_or(1);
-        let address = |typed: &Option<String>, ports: u64, key: &'static str| match typed {
-            Some(address) => Ok(address.clone()),
-            None if id <= IDS_MAX => Ok(format!("{HOST}:{}", ports + id)),
-            None => Err(ConfigError::Missing { key }),
-        };
-        let (api, peer) = (address(&typed.api, API_PORTS, "api")?, address(&typed.peer, PEER_PORTS, "peer")?);
-        let is_first = id == 1;
+        let api = address_or_default(typed.api.as_deref(), "api", API_PORTS, id)?;
+        let peer = address_or_default(typed.peer.as_deref(), "peer", PEER_PORTS, id)?;
         let member = RawMember {
             id,
             api: typed.advertise_api.clone().unwrap_or_else(|| api.clone()),
@@ -33,6 +28,8 @@ impl Config {
         };
         let data_dir = typed.data_dir.clone().map_or_else(|| data_dir(id), Ok)?;
         let slots = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32);
+
+        let is_first = id == 1;
         let local_defaults = Overrides {
             id: Some(id),
             data_dir: Some(data_dir),
@@ -46,6 +43,20 @@ impl Config {
             ..Overrides::default()
         };
         Ok(Self { greets: true, starts_private: true, ..Self::from_overrides(typed.or(local_defaults))? })
+    }
+}
+
+/// Returns the configured address, or else the default address of node `id`. `key` names the setting in an error.
+fn address_or_default(
+    configured: Option<&str>,
+    key: &'static str,
+    base_port: u64,
+    id: u64,
+) -> Result<String, ConfigError> {
+    match configured {
+        Some(address) => Ok(address.to_owned()),
+        None if id <= IDS_MAX => Ok(format!("{HOST}:{}", base_port + id)),
+        None => Err(ConfigError::Missing { key }),
     }
 }
 

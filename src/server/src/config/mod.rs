@@ -175,6 +175,7 @@ impl Config {
         let id = required(typed.id, "id")?;
         check_id(id)?;
         let own = own_member(id, &members)?;
+
         let listen = Addresses {
             api: listen_address("api", typed.api, own.map(|own| &own.addresses.api))?,
             peer: listen_address("peer", typed.peer, own.map(|own| &own.addresses.peer))?,
@@ -184,16 +185,19 @@ impl Config {
             api: advertised_address("api", typed.advertise_api, &listen.api, id, own)?,
             peer: advertised_address("peer", typed.advertise_peer, &listen.peer, id, own)?,
         };
+
         let test_clock = typed.test_clock.unwrap_or(false);
         if test_clock && members.len() != 1 {
             return Err(ConfigError::TestClockInCluster);
         }
+
         let raft = typed.raft;
         let (timing, pool_timeout_ms) = resolve_timing(&raft)?;
         let names = allowed_hosts(typed.names.unwrap_or_default(), &members, &advertise);
         let tls = typed.tls.settings(advertise.api.host())?;
         let data_dir = home::expand(&required(typed.data_dir, "data_dir")?)?;
         let scratch_dir = typed.scratch_dir.map(|path| home::expand(&path)).transpose()?;
+
         Ok(Self {
             id,
             listen,
@@ -452,6 +456,7 @@ fn initial_pool_settings(
     if timeout_ms < least_ms {
         return Err(ConfigError::PoolTimeout { timeout_ms, least_ms });
     }
+
     let size = typed.size.unwrap_or(0);
     let active = typed.active.unwrap_or(size > 0);
     let queues = typed.queues.unwrap_or_else(|| vec![raftq_types::job::QUEUE_DEFAULT.to_owned()]);
@@ -463,6 +468,7 @@ fn initial_pool_settings(
     {
         return Err(ConfigError::BadQueue { queue: queue.clone(), why: refusal.to_string() });
     }
+
     if size > POOL_SIZE_MAX {
         return Err(ConfigError::PoolSize { size, most: POOL_SIZE_MAX });
     }

@@ -1,6 +1,6 @@
 //! The `[tls]` section and its validation.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use raftq_common::home;
 use raftq_common::tls::{PeerNamePattern, PortFiles, PortSettings, PortTlsMode, TlsSettings};
@@ -54,25 +54,17 @@ impl RawTls {
             return Ok(None);
         }
         let dir = self.dir.as_deref().map(home::expand).transpose()?;
-        let pattern = self.peer.as_ref().and_then(|files| files.name.clone());
+
         if self.api.as_ref().is_some_and(|files| files.name.is_some()) {
             return Err(ConfigError::TlsName { text: "tls.api.name".to_owned() });
         }
-        let names = match pattern {
+        let names = match self.peer.as_ref().and_then(|files| files.name.clone()) {
             Some(text) => Some(PeerNamePattern::parse(&text).ok_or(ConfigError::TlsName { text })?),
             None => None,
         };
-        let port = |name: &'static str, files: Option<RawTlsFiles>, mode: Option<String>| {
-            let mode =
-                mode.map_or(Ok(PortTlsMode::Require), |text| text.parse().map_err(|()| ConfigError::TlsMode { text }))?;
-            let files = match mode {
-                // A port without TLS does not read any files.
-                PortTlsMode::Off => PortFiles::default(),
-                PortTlsMode::Optional | PortTlsMode::Require => port_files(name, dir.as_deref(), files)?,
-            };
-            Ok::<_, ConfigError>(PortSettings { files, mode })
-        };
-        let (api, peer) = (port("api", self.api, self.api_mode)?, port("peer", self.peer, self.peer_mode)?);
+
+        let api = port_settings("api", dir.as_deref(), self.api, self.api_mode)?;
+        let peer = port_settings("peer", dir.as_deref(), self.peer, self.peer_mode)?;
         // Without an explicit CA, anyone with a certificate from a public CA could act as a node.
         if peer.files.ca.is_none() && peer.mode != PortTlsMode::Off {
             return Err(ConfigError::TlsFile { port: "peer", file: "ca" });
@@ -81,28 +73,49 @@ impl RawTls {
     }
 }
 
-fn port_files(
+fn port_settings(
     port: &'static str,
-    dir: Option<&std::path::Path>,
+    dir: Option<&Path>,
     files: Option<RawTlsFiles>,
-) -> Result<PortFiles, ConfigError> {
+    mode: Option<String>,
+) -> Result<PortSettings, ConfigError> {
+    let mode = match mode {
+        Some(text) => text.parse::<PortTlsMode>().map_err(|()| ConfigError::TlsMode { text })?,
+        None => PortTlsMode::Require,
+    };
+    let files = match mode {
+        // A port without TLS does not read any files.
+        PortTlsMode::Off => PortFiles::default(),
+        PortTlsMode::Optional | PortTlsMode::Require => port_files(port, dir, files)?,
+    };
+    Ok(PortSettings { files, mode })
+}
+
+fn port_files(port: &'static str, dir: Option<&Path>, files: Option<RawTlsFiles>) -> Result<PortFiles, ConfigError> {
     let default_files = dir.map(|dir| PortFiles::in_directory(dir, port));
     let Some(files) = files else { return default_files.ok_or(ConfigError::TlsFile { port, file: "certificate" }) };
-    let chosen = |file: &'static str, own: Option<PathBuf>, default_file: Option<PathBuf>| match own {
-        Some(path) => Ok(home::expand(&path)?),
-        None => default_file.ok_or(ConfigError::TlsFile { port, file }),
-    };
-    let default_files = default_files.as_ref();
+    let defaults = default_files.as_ref();
+
     let ca = files.ca.as_deref().map(home::expand).transpose()?;
     // A certificate of another PKI is not signed by the CA in `dir`.
-    let is_own = files.certificate.is_none();
-    Ok(PortFiles {
-        certificate: chosen(
-            "certificate",
-            files.certificate,
-            default_files.map(|defaults| defaults.certificate.clone()),
-        )?,
-        key: chosen("key", files.key, default_files.map(|defaults| defaults.key.clone()))?,
-        ca: ca.or_else(|| default_files.filter(|_| is_own)?.ca.clone()),
-    })
+    let uses_default_certificate = files.certificate.is_none();
+    let ca = ca.or_else(|| defaults.filter(|_| uses_default_certificate)?.ca.clone());
+
+    let certificate =
+        path_or_default(port, "certificate", files.certificate, defaults.map(|files| &*files.certificate))?;
+    let key = path_or_default(port, "key", files.key, defaults.map(|files| &*files.key))?;
+    Ok(PortFiles { certificate, key, ca })
+}
+
+/// `port` and `file` name the setting in an error.
+fn path_or_default(
+    port: &'static str,
+    file: &'static str,
+    configured: Option<PathBuf>,
+    default: Option<&Path>,
+) -> Result<PathBuf, ConfigError> {
+    match configured {
+        Some(path) => Ok(home::expand(&path)?),
+        None => default.map(Path::to_path_buf).ok_or(ConfigError::TlsFile { port, file }),
+    }
 }
