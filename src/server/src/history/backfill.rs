@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use raftq_api::HistoryResponse;
 
 use super::{History, HistoryPoint, HistoryRange, Series};
-use crate::collect_map::CollectMap;
 
 impl History {
     /// Returns whether there is a gap that has not been requested from other nodes yet.
@@ -54,7 +53,7 @@ impl Series {
         let step_ms = self.step_ms;
         let with_step = |point: HistoryPoint| (point.at.next_multiple_of(step_ms), point);
         let older = others.map(with_step).filter(|(end, _)| *end < newest.next_multiple_of(step_ms));
-        let mut by_step: BTreeMap<u64, HistoryPoint> = older.collect_map();
+        let mut by_step: BTreeMap<u64, HistoryPoint> = older.collect();
         by_step.extend(self.points.iter().copied().map(with_step));
         let surplus = by_step.len().saturating_sub(self.max);
         self.points = by_step.into_values().skip(surplus).collect();

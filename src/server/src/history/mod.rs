@@ -32,7 +32,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::views::jobs::read::query_state;
-use crate::{collect_map::CollectMap, waiters::Waiters};
+use crate::waiters::Waiters;
 
 pub use persist::delete_history;
 
@@ -119,14 +119,18 @@ impl History {
         let persist::HistoryFile { since, hour, day, week, year, schedules } =
             persist::HistoryFile::read(data_dir, now);
         let series = |step_ms, max, points| Series { step_ms, max, points, filled_until: 0 };
-        let (hour, day) = (series(STEP_MS, HOUR_POINTS, hour), series(DAY_STEP_MS, DAY_POINTS, day));
-        let (mut week, mut year) = (series(WEEK_STEP_MS, WEEK_POINTS, week), series(YEAR_STEP_MS, YEAR_POINTS, year));
+        let hour = series(STEP_MS, HOUR_POINTS, hour);
+        let day = series(DAY_STEP_MS, DAY_POINTS, day);
+        let mut week = series(WEEK_STEP_MS, WEEK_POINTS, week);
+        let mut year = series(YEAR_STEP_MS, YEAR_POINTS, year);
+
         // Older versions stored only one day.
         for longer in [&mut week, &mut year] {
             if longer.points.is_empty() {
                 day.points.iter().for_each(|point| longer.add(*point));
             }
         }
+
         let inner = HistoryState {
             since,
             hour,
@@ -230,6 +234,7 @@ impl History {
             if is_quiet && !is_end && last.at < inner.written.at + IDLE_PERSIST_INTERVAL_MS {
                 return;
             }
+
             inner.written = last;
             persist::HistoryFile {
                 since: inner.since,
@@ -240,6 +245,7 @@ impl History {
                 schedules: inner.schedules.clone(),
             }
         };
+
         let data_dir = self.data_dir.clone();
         // `write` logs its own failures.
         drop(tokio::task::spawn_blocking(move || file.write(&data_dir)).await);
@@ -331,37 +337,48 @@ async fn record_sample(
     let failed = waiters.events.failed_job_count();
     let cluster = node.cluster().map(|cluster| cluster.0);
     let is_minute_over = history.is_minute_over(at);
-    let (now, point, ended, schedules) = query_state(&view, |state| {
+
+    let (now, backlog, finished, schedules) = query_state(&view, |state| {
         let counters = state.counters();
         let now = CounterSample { cluster, submitted: counters.last_job.0, succeeded: counters.ends.success, failed };
-        let waiting = state.status_counts()[Status::Queued as usize] as u64;
-        let oldest_ms = oldest_wait_start(state).map_or(0, |since| at.saturating_sub(since.0));
-        let ended = is_minute_over.then(|| {
-            let ends = state.totals().queues();
-            ends.map(|(queue, ends)| (Arc::clone(queue), ends.success + ends.error)).collect_map()
-        });
+        let backlog = sample_backlog(state, at);
+        let finished = is_minute_over.then(|| finished_per_queue(state));
         let schedules = state.schedules().all().iter();
         let schedules: Vec<_> = schedules.map(|(name, schedule)| (Arc::clone(name), schedule.last_job)).collect();
-        (
-            now,
-            HistoryPoint { at, waiting, oldest_ms, last_job: counters.last_job.0, ..HistoryPoint::default() },
-            ended,
-            schedules,
-        )
+        (now, backlog, finished, schedules)
     })
     .value;
-    ended.into_iter().for_each(|ended| history.record_finished(at, ended));
+
+    if let Some(finished) = finished {
+        history.record_finished(at, finished);
+    }
     history.sync_schedules(&schedules);
+
     match before.filter(|before| before.cluster == cluster) {
         None => history.begin(at),
         Some(before) => history.add(HistoryPoint {
             submitted: now.submitted.saturating_sub(before.submitted),
             succeeded: now.succeeded.saturating_sub(before.succeeded),
             failed: now.failed.saturating_sub(before.failed),
-            ..point
+            ..backlog
         }),
     }
     Some(now)
+}
+
+/// Returns a point that has the backlog, but no activity yet.
+fn sample_backlog(state: &State, at: u64) -> HistoryPoint {
+    HistoryPoint {
+        at,
+        waiting: state.status_counts()[Status::Queued as usize] as u64,
+        oldest_ms: oldest_wait_start(state).map_or(0, |since| at.saturating_sub(since.0)),
+        last_job: state.counters().last_job.0,
+        ..HistoryPoint::default()
+    }
+}
+
+fn finished_per_queue(state: &State) -> BTreeMap<Arc<str>, u64> {
+    state.totals().queues().map(|(queue, ends)| (Arc::clone(queue), ends.success + ends.error)).collect()
 }
 
 /// Returns when the longest-waiting job began to wait.

@@ -91,7 +91,8 @@ impl Histogram {
 
     fn halve_resolution(&mut self) {
         self.shift += 1;
-        let (buckets, counts) = (std::mem::take(&mut self.buckets), std::mem::take(&mut self.counts));
+        let buckets = std::mem::take(&mut self.buckets);
+        let counts = std::mem::take(&mut self.counts);
         buckets.into_iter().zip(counts).for_each(|(bucket, count)| self.add(bucket >> 1, count));
     }
 }

@@ -164,13 +164,15 @@ impl Intervals {
     }
 
     fn finish_minute(&mut self) {
-        let (mut minute, earlier) = (std::mem::take(&mut self.current), self.last_hours());
+        let mut minute = std::mem::take(&mut self.current);
+        let earlier = self.last_hours();
         if minute.series.is_empty() {
             return;
         }
         minute.limit_size(&earlier);
         for range in ActivityRange::ALL {
-            let (intervals, end) = (&mut self.ranges[range as usize], range.interval_end(minute.end));
+            let intervals = &mut self.ranges[range as usize];
+            let end = range.interval_end(minute.end);
             let unfinished = intervals.iter().position(|interval| interval.end == end);
             let unfinished = unfinished.and_then(|position| intervals.remove(position));
             let mut interval = unfinished.map_or(Interval { end, ..Interval::default() }, Arc::unwrap_or_clone);
@@ -202,17 +204,20 @@ impl Interval {
         if self.series.len() <= QUEUES_MAX.min(NAMES_MAX) {
             return;
         }
+
         let mut queues: BTreeMap<Arc<str>, Vec<(u64, SeriesKey)>> = BTreeMap::new();
         for (key, stats) in &self.series {
             let Some(queue) = &key.queue else { continue };
             let weight = stats.sample_count() + earlier.iter().map(|interval| interval.sample_count(key)).sum::<u64>();
             queues.entry(Arc::clone(queue)).or_default().push((weight, key.clone()));
         }
+
         let mut queues: Vec<_> = queues.into_values().collect();
         queues.sort_by_cached_key(|series| Reverse(series.iter().map(|(weight, _)| weight).sum::<u64>()));
         for (_, key) in queues.split_off(QUEUES_MAX.min(queues.len())).into_iter().flatten() {
             self.move_series(&key, SeriesKey::default());
         }
+
         // Queues take turns, so that one queue cannot use up the names.
         let mut names = Vec::new();
         for mut series in queues {

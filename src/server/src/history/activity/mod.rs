@@ -139,7 +139,9 @@ impl ActivityRecorder {
         }
         // A local view fails only if the node is stopping.
         let Ok(view) = node.view(Consistency::Local, 0, Instant::now()).await else { return };
-        let (recorder, cluster, now) = (Arc::clone(self), node.cluster().map(|id| id.0), node.clock().wall_ms());
+        let recorder = Arc::clone(self);
+        let cluster = node.cluster().map(|id| id.0);
+        let now = node.clock().wall_ms();
         // Every node counts the same entries, so a panic here must not stop the node.
         if let Err(error) = spawn_blocking(move || recorder.count_blocking(&view, cluster, now)).await {
             tracing::error!(%error, "cannot update the queue statistics");
@@ -151,10 +153,14 @@ impl ActivityRecorder {
         let items = std::mem::take(&mut *self.inbox());
         let (rows, last_job) =
             view.with_state(|reading| (Arc::clone(reading.rows()), reading.state().counters().last_job));
+
         if cluster.is_some() && record.stored.cluster != cluster {
-            (record.stored.cluster, record.stored.index) = (cluster, 0);
+            record.stored.cluster = cluster;
+            record.stored.index = 0;
         }
-        let (mut stored_names, mut has_gap) = (StoredNames::new(&*rows), false);
+
+        let mut stored_names = StoredNames::new(&*rows);
+        let mut has_gap = false;
         for item in items {
             match item {
                 InboxItem::Batch(batch) => {
@@ -162,9 +168,13 @@ impl ActivityRecorder {
                 }
                 // The previous process has already reported those attempts to Prometheus.
                 InboxItem::EndOfReplay => record.counters = AttemptCounters::default(),
-                InboxItem::Gap => (record.names, has_gap) = (JobNames::default(), true),
+                InboxItem::Gap => {
+                    record.names = JobNames::default();
+                    has_gap = true;
+                }
             }
         }
+
         if has_gap {
             record.names = JobNames::starting_at(JobId(last_job.0.saturating_add(1)));
             record.complete_since = now;

@@ -54,11 +54,13 @@ impl JobNames {
         if !self.covers(job) {
             return;
         }
+
         let number = job.0 / PAGE_JOBS;
         if self.positions_page != number {
             self.positions.clear();
             self.positions_page = number;
         }
+
         let bytes_before = self.pages.get(&number).map_or(0, |page| page.bytes);
         let page = self.pages.entry(number).or_insert_with(Page::new);
         let Some(position) = self.positions.get(name).copied().or_else(|| page.add(name)) else {
@@ -68,6 +70,7 @@ impl JobNames {
         page.slots[(job.0 % PAGE_JOBS) as usize] = position;
         self.bytes += page.bytes - bytes_before;
         self.positions.entry(Arc::clone(name)).or_insert(position);
+
         while self.bytes > BYTES_MAX
             && let Some(oldest) = self.pages.keys().next().copied()
         {

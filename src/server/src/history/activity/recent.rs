@@ -13,8 +13,6 @@ use raftq_api::function_name;
 use raftq_types::ids::JobId;
 use serde::{Deserialize, Serialize};
 
-use crate::collect_map::CollectMap;
-
 /// How many attempts are kept for each queue. A queue with at least this many attempts in the window is busy.
 pub const ATTEMPTS_MAX: usize = 20;
 const WINDOW_SECONDS: u64 = 15;
@@ -79,7 +77,7 @@ impl AttemptSource {
 
 impl From<RecentAttemptsV1> for RecentAttempts {
     fn from(old: RecentAttemptsV1) -> Self {
-        Self(old.0.into_iter().map(|(queue, attempts)| (AttemptSource { queue, kind: None }, attempts)).collect_map())
+        Self(old.0.into_iter().map(|(queue, attempts)| (AttemptSource { queue, kind: None }, attempts)).collect())
     }
 }
 
@@ -112,7 +110,7 @@ impl RecentAttempts {
             let last_failure = latest.iter().rfind(|attempt| attempt.has_failed);
             Reverse([last_failure, latest.back()].map(|attempt| attempt.map(|attempt| attempt.at)))
         });
-        self.0 = queues.into_iter().take(SOURCES_MAX / 2).collect_map();
+        self.0 = queues.into_iter().take(SOURCES_MAX / 2).collect();
     }
 }
 
@@ -122,7 +120,8 @@ impl QueueAttempts {
             self.latest.pop_front();
         }
         self.latest.push_back(attempt);
-        let (second, failed) = (attempt.at / 1000, u64::from(attempt.has_failed));
+        let second = attempt.at / 1000;
+        let failed = u64::from(attempt.has_failed);
         if let Some(counts) = self.seconds.back_mut().filter(|counts| counts.second == second) {
             counts.attempts += 1;
             counts.failed += failed;
@@ -137,15 +136,20 @@ impl QueueAttempts {
         let is_relevant = |attempt: &&EndedAttempt| attempt.has_failed || attempt.at + SUCCESS_LIFETIME_MS > newest;
         let relevant = self.latest.iter().rev().take_while(is_relevant);
         let failures = relevant.clone().filter(|attempt| attempt.has_failed);
+
         let window = self.seconds.iter().filter(|counts| counts.second + WINDOW_SECONDS > now / 1000);
-        let (failed, attempts) = match window.clone().map(|counts| counts.attempts).sum::<u64>() {
-            attempts if attempts >= ATTEMPTS_MAX as u64 => (window.map(|counts| counts.failed).sum(), attempts),
-            _ => (failures.clone().count() as u64, relevant.count() as u64),
+        let attempts_in_window: u64 = window.clone().map(|counts| counts.attempts).sum();
+        let (failed, attempts) = if attempts_in_window >= ATTEMPTS_MAX as u64 {
+            (window.map(|counts| counts.failed).sum::<u64>(), attempts_in_window)
+        } else {
+            (failures.clone().count() as u64, relevant.count() as u64)
         };
+
         // A full list of successes ends an outage without waiting for the window to pass.
         if 2 * failed < attempts || failures.clone().next().is_none() {
             return None;
         }
+
         let mut examples: Vec<EndedAttempt> = Vec::new();
         for failure in failures {
             if examples.iter().all(|example| example.job != failure.job) {

@@ -44,11 +44,13 @@ impl ActivityRecord {
                 self.names.set(*job, name);
             }
         }
+
         if entry.activity.is_empty() || entry.index <= self.stored.index {
             return;
         }
         self.stored.index = entry.index;
         self.has_unsaved_changes = true;
+
         let at = self.stored.intervals.advance(entry.clocks.wall.0, now);
         for (job, queue, sample) in entry.activity.iter().filter_map(to_sample) {
             let name = if self.names.covers(job) { self.names.get(job).cloned() } else { stored_names.get(job) };
@@ -56,6 +58,7 @@ impl ActivityRecord {
             self.stored.intervals.record(&key, sample);
             self.counters.record(&key, sample, at, || self.stored.intervals.recent_sample_count(&key));
         }
+
         for activity in &entry.activity {
             if let Activity::Ended { job, queue, kind, outcome, .. } = activity
                 && *outcome != AttemptOutcome::Other
