@@ -45,6 +45,7 @@ impl StaticAsset {
         let tag = etag(body);
         let known = request_headers.get(header::IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
         let is_current = known.is_some_and(|tags| tags.contains(&tag));
+
         let headers = [
             (header::CONTENT_TYPE, self.media),
             (header::CONTENT_SECURITY_POLICY, CSP_VALUE),
@@ -54,10 +55,12 @@ impl StaticAsset {
             (header::ETAG, &tag),
             (header::VARY, "accept-encoding"),
         ];
-        match is_current {
-            true => (StatusCode::NOT_MODIFIED, headers).into_response(),
-            false if is_compressed => (headers, [(header::CONTENT_ENCODING, "gzip")], body).into_response(),
-            false => (headers, body).into_response(),
+        if is_current {
+            (StatusCode::NOT_MODIFIED, headers).into_response()
+        } else if is_compressed {
+            (headers, [(header::CONTENT_ENCODING, "gzip")], body).into_response()
+        } else {
+            (headers, body).into_response()
         }
     }
 }

@@ -31,15 +31,18 @@ pub async fn deploy(
     limits::check_count("queues", queues.len(), limits::DEPLOYED_ITEMS_MAX)?;
     limits::check_count("schedules", schedules.len(), limits::DEPLOYED_ITEMS_MAX)?;
     limits::check_count("limits", limit_specs.len(), limits::DEPLOYED_ITEMS_MAX)?;
+
     let mut deploy = Deploy { application: name.into(), prune, dry_run, ..Deploy::default() };
     for (name, spec) in limit_specs {
         deploy.limits.insert(name.clone(), spec.parse(&name)?);
     }
+
     let checked: Vec<(Arc<str>, ScheduleDefinition)> =
         run_blocking(move || Ok(schedules.into_iter().map(check_schedule).collect::<Result<_, _>>()?)).await?;
     let (names, definitions): (Vec<_>, Vec<_>) = checked.into_iter().unzip();
     let definitions = try_join_all(definitions.into_iter().map(|checked| with_environment(&call, checked))).await?;
     deploy.schedules = names.into_iter().zip(definitions).collect();
+
     let deploy = Box::new(deploy);
     let command = if queues.is_empty() { Command::Deploy(deploy) } else { Command::DeployWithQueues(deploy, queues) };
     call.check_level(&command)?;

@@ -81,15 +81,17 @@ pub async fn restore(
     let (mut parts, body) = request.into_parts();
     let mut context = RequestOptions::read(&parts.method, &parts.uri, &parts.headers)?;
     let caller = parts.extensions.remove().unwrap_or_default();
-    let author: Option<Arc<Actor>> = parts.extensions.remove();
+    let actor: Option<Arc<Actor>> = parts.extensions.remove();
     let principal = http.admit(&mut context, &caller, Restore::ROUTE.permission).await?;
-    if let Some(author) = author {
-        author.set(&principal, &context, &caller);
+    if let Some(actor) = actor {
+        actor.set(&principal, &context, &caller);
     }
+
     check_encoding(&parts.headers)?;
     check_media_type(&parts.headers)?;
     let chunks = body.into_data_stream().map_err(std::io::Error::other);
     let incoming = http.node.receive_backup(chunks).await.map_err(restore_error)?;
+
     let options = RestoreOptions {
         after_job: params.after_job.map(JobId),
         paused: params.paused.unwrap_or(true),
@@ -101,11 +103,10 @@ pub async fn restore(
 }
 
 fn check_media_type(headers: &HeaderMap) -> Result<(), ApiError> {
-    match headers.get(header::CONTENT_TYPE).is_some_and(|media_type| media_type.as_bytes() == MEDIA_TYPE.as_bytes()) {
-        true => Ok(()),
-        false => {
-            Err(ApiError::new("unsupported_media_type", "unsupported content type: expected application/octet-stream"))
-        }
+    if headers.get(header::CONTENT_TYPE).is_some_and(|media_type| media_type.as_bytes() == MEDIA_TYPE.as_bytes()) {
+        Ok(())
+    } else {
+        Err(ApiError::new("unsupported_media_type", "unsupported content type: expected application/octet-stream"))
     }
 }
 

@@ -39,17 +39,13 @@ pub async fn adopt(WithBody(call, request): WithBody<CaAdoption>) -> JsonResult<
     require_administrator(&call)?;
     require_tls(&call)?;
     call.leader_only().await?;
+
     // Older members could neither store the keys nor add a machine.
     let any_join = JoinChange::ReserveNodeId { by: "".into(), node: 0 };
     call.check_level(&Command::Token(TokenChange::Join(Box::new(any_join))))?;
-    let signer = CaPair {
-        peer: CertKeyPair { certificate: request.peer_certificate, key: request.peer_key },
-        api: CertKeyPair { certificate: request.api_certificate, key: request.api_key },
-    };
-    let now_ms = call.http.node.clock().wall_ms();
-    let unusable = |error: TlsError| ApiError::invalid("ca", &error.to_string());
-    let mut keyring = Keyring::new(signer, request.lifetime_s, now_ms).map_err(unusable)?;
-    keyring.check_signed(&call.http.tls, now_ms / 1_000).map_err(unusable)?;
+
+    let mut keyring = keyring_to_adopt(&call, request)?;
+
     let slot = &call.http.tls.keyring;
     match slot.offered() {
         Some(known) if known.rotation != Rotation::Finished => {
@@ -69,10 +65,7 @@ pub async fn adopt(WithBody(call, request): WithBody<CaAdoption>) -> JsonResult<
         }
         None => {
             // A member that already has the keys passes them on, and may be ahead in a rotation.
-            let members: Vec<u64> = call.http.node.status().members.iter().map(|member| member.id).collect();
-            let reports = call.http.node.certificate_reports(&members).await;
-            let is_new = |id: &u64| reports.get(id).is_some_and(|report| report.keyring_version.is_none());
-            let waiting_for_nodes: Vec<u64> = members.into_iter().filter(|id| !is_new(id)).collect();
+            let waiting_for_nodes = members_that_may_have_keys(&call).await;
             if !waiting_for_nodes.is_empty() {
                 return Ok(progress(&keyring, waiting_for_nodes));
             }
@@ -135,18 +128,42 @@ pub(super) fn servers(call: &ApiRequest) -> Vec<String> {
 /// Keys travel only if both ports require TLS, because then no hop can be plaintext. Call this before forwarding.
 pub(super) fn require_tls(call: &ApiRequest) -> Result<(), ApiError> {
     let is_private = call.caller.scheme() == "https" || matches!(call.principal, Principal::AdminSocket);
-    match is_private && call.http.tls.requires_tls() {
-        true => Ok(()),
-        false => Err(ApiError::new("conflict", "cannot transfer CA keys: both ports of every node must require TLS")),
+    if is_private && call.http.tls.requires_tls() {
+        Ok(())
+    } else {
+        Err(ApiError::new("conflict", "cannot transfer CA keys: both ports of every node must require TLS"))
     }
 }
 
 /// This also applies while tokens are optional.
 fn require_administrator(call: &ApiRequest) -> Result<(), ApiError> {
-    match call.principal.is_administrator() {
-        true => Ok(()),
-        false => Err(ApiError::new("forbidden", "changing the CAs requires an administrator's token or admin.sock")),
+    if call.principal.is_administrator() {
+        Ok(())
+    } else {
+        Err(ApiError::new("forbidden", "changing the CAs requires an administrator's token or admin.sock"))
     }
+}
+
+/// Builds a keyring from the request's CAs, and checks that they have signed this node's certificates.
+fn keyring_to_adopt(call: &ApiRequest, request: CaAdoption) -> Result<Keyring, ApiError> {
+    let signer = CaPair {
+        peer: CertKeyPair { certificate: request.peer_certificate, key: request.peer_key },
+        api: CertKeyPair { certificate: request.api_certificate, key: request.api_key },
+    };
+    let now_ms = call.http.node.clock().wall_ms();
+
+    let invalid_ca = |error: TlsError| ApiError::invalid("ca", &error.to_string());
+    let keyring = Keyring::new(signer, request.lifetime_s, now_ms).map_err(invalid_ca)?;
+    keyring.check_signed(&call.http.tls, now_ms / 1_000).map_err(invalid_ca)?;
+    Ok(keyring)
+}
+
+/// Returns the members that have a keyring or do not respond.
+async fn members_that_may_have_keys(call: &ApiRequest) -> Vec<u64> {
+    let mut members: Vec<u64> = call.http.node.status().members.iter().map(|member| member.id).collect();
+    let reports = call.http.node.certificate_reports(&members).await;
+    members.retain(|id| reports.get(id).is_none_or(|report| report.keyring_version.is_some()));
+    members
 }
 
 /// Returns the members that do not confirm that they use exactly this keyring.

@@ -75,7 +75,8 @@ pub async fn init(WithBody(call, request): WithBody<InitCluster>) -> JsonResult<
 pub async fn add(WithBody(call, request): WithBody<AddMember>) -> JsonResult<AddMemberResponse> {
     request.check()?;
     test_clock::check_can_add_member(&call)?;
-    let (node, deadline) = (&call.http.node, call.context.deadline);
+    let node = &call.http.node;
+    let deadline = call.context.deadline;
     let (id, output_left) = match request.replaces {
         Some(old) => {
             check_membership_result(&call, node.replace_member(old, request.id, &request.peer, deadline).await).await?

@@ -68,10 +68,12 @@ pub async fn enroll_node(call: ApiRequest) -> JsonResult<NodeEnrollment> {
     ca::require_tls(&call)?;
     call.leader_only().await?;
     active_keyring(&call)?;
+
     loop {
         let view = call.view_at(Consistency::Linearizable, 0, call.context.deadline).await?;
         let reserved = view.with_state(|reading| reading.state().access().last_reserved_node());
         drop(view);
+
         let id = reserved.max(call.http.node.last_node_id()) + 1;
         match propose(&call, JoinChange::ReserveNodeId { by: Arc::clone(&by), node: id }).await? {
             Ok(()) => {

@@ -45,6 +45,7 @@ pub async fn policy(call: ApiRequest) -> JsonResult<FullPolicy<PolicyView>> {
 
 pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) -> JsonResult<FullPolicy> {
     call.wait_for_initial_settings().await?;
+
     // A partitioned leader runs its jobs for this long, so a shorter timeout is raised. The response shows the result.
     let minimum_ms = call.http.node.pool_timeout_min_ms();
     if request.pool_timeout_ms.is_some_and(|timeout_ms| (POOL_TIMEOUT_MS_MIN..minimum_ms).contains(&timeout_ms)) {
@@ -52,22 +53,26 @@ pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) ->
     }
     let lowered = lower_archive_age(&call, &mut request).await?;
     let sets_archive_age = request.archive_after_ms.is_some();
+
     let command = Command::from(request);
     if matches!(command, Command::PolicyAndFailureCommand(..)) {
         call.require_level(check_failure_commands)?;
     }
     call.check_level(&command)?;
     let committed = call.propose(command).await?;
+
     let view = call.command_view(Consistency::Local, committed.index, call.context.deadline).await?;
     let result = query_state(&view, read_policy);
     let FullPolicy { common: policy, limit_delay_max_ms } = result.value;
+
     // Raising only the archive age is allowed. Capping it would delete jobs that the operator wants to keep longer.
     let is_delayed =
         policy.delete_after_ms.is_some_and(|delete_ms| delays_deletion(policy.archive_after_ms, delete_ms));
     let notice = if is_delayed { sets_archive_age.then_some(DELETION_DELAYED) } else { lowered };
     let notice = notice.map(|Notice { code, message }| NoticeView { code: code.into(), message: message.into() });
-    Ok(JsonResponse::json(&FullPolicy { common: PolicyResponse { policy, notice }, limit_delay_max_ms })
-        .at_index(result.index))
+
+    let response = FullPolicy { common: PolicyResponse { policy, notice }, limit_delay_max_ms };
+    Ok(JsonResponse::json(&response).at_index(result.index))
 }
 
 fn read_policy(state: &State) -> FullPolicy<PolicyView> {

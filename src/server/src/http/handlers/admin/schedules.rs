@@ -87,9 +87,11 @@ pub async fn put(
     let unless_deployed = request.unless_deployed && call.http.node.feature_level().rules().applications;
     let definition = Box::new(with_environment(&call, check_definition(request)?).await?);
     call.require_level(|level| definition.spec.check_level(level))?;
-    let change = match unless_deployed {
-        true => ScheduleChange::PutUnlessDeployed { name: name.as_str().into(), definition, if_absent },
-        false => ScheduleChange::Put { name: name.as_str().into(), definition, if_absent },
+
+    let change = if unless_deployed {
+        ScheduleChange::PutUnlessDeployed { name: name.as_str().into(), definition, if_absent }
+    } else {
+        ScheduleChange::Put { name: name.as_str().into(), definition, if_absent }
     };
     propose_change(&call, change, &name).await
 }

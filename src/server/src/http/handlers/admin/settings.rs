@@ -65,7 +65,8 @@ pub async fn set_pool(WithBody(call, request): WithBody<PoolRequest>) -> JsonRes
 
 pub async fn queues(call: ApiRequest) -> JsonResult<QueueList> {
     let view = call.view().await?;
-    let (now, scope) = (call.http.node.clock().wall_ms(), call.read_scope());
+    let now = call.http.node.clock().wall_ms();
+    let scope = call.read_scope();
     let result = query_state(&view, |state| queue_list(state, &call.http.history, now, scope.as_ref()));
     Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
@@ -93,6 +94,7 @@ pub async fn set_queue(
             }
         };
     }
+
     let paused = request.paused.or(request.for_ms.map(|_| true));
     let mut response =
         PauseResponse { name, paused: paused.unwrap_or_default(), fair: request.fair, ..PauseResponse::default() };

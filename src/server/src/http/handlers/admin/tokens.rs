@@ -90,7 +90,8 @@ async fn check_can_require_tokens(call: &ApiRequest, same_user: bool) -> Result<
 
 pub async fn list_tokens(call: ApiRequest) -> JsonResult<TokenList> {
     let view = call.view().await?;
-    let (authenticator, elsewhere) = (&call.http.authenticator, token_usage::last_used_on_peers(&call).await);
+    let authenticator = &call.http.authenticator;
+    let elsewhere = token_usage::last_used_on_peers(&call).await;
     let last_used = |id: &TokenId| authenticator.last_used(id).max(elsewhere.get(id).copied());
     let result = query_state(&view, |state| {
         let tokens = state.access().tokens.iter();
@@ -202,7 +203,8 @@ pub async fn log_out(call: ApiRequest) -> Result<WithCookie<LogoutResponse>, Api
 
 fn with_cookie<T>(call: &ApiRequest, value: &str, response: JsonResponse<T>) -> WithCookie<T> {
     let is_secure = call.caller.scheme() == "https";
-    let (name, secure) = (cookie_name(call.http.cluster_id(), is_secure), if is_secure { "; Secure" } else { "" });
+    let name = cookie_name(call.http.cluster_id(), is_secure);
+    let secure = if is_secure { "; Secure" } else { "" };
     let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite=Strict{secure}");
     let mut cookie = HeaderValue::try_from(cookie).expect("a token is plain text");
     cookie.set_sensitive(true);

@@ -22,26 +22,38 @@ pub async fn activity(
     QueryParams(params): QueryParams<ActivityQuery>,
     call: ApiRequest,
 ) -> JsonResult<ActivityResponse> {
-    let range = match params.range.as_deref() {
-        None | Some("hour") => ActivityRange::Hour,
-        Some("day") => ActivityRange::Day,
-        Some("week") => ActivityRange::Week,
-        Some(_) => return Err(ApiError::invalid("range", "expected hour, day or week")),
-    };
-    let breakdown = match params.by.as_deref() {
-        None | Some("name") => Breakdown::Name,
-        Some("queue") => Breakdown::Queue,
-        Some(_) => return Err(ApiError::invalid("by", "expected name or queue")),
-    };
+    let range = parse_range(params.range.as_deref())?;
+    let breakdown = parse_breakdown(params.by.as_deref())?;
     params.queue.as_deref().map(|queue| check_queue("queue", queue)).transpose()?;
     let selector = ActivitySelector { range, queue: params.queue, breakdown, scope: call.read_scope() };
-    let (http, index) = (&call.http, call.view().await?.min_index());
+
+    let http = &call.http;
+    let index = call.view().await?.min_index();
     let (intervals, complete_since) =
         http.activity.read(&http.node, |record| (record.stored.intervals.clone(), record.complete_since)).await;
     let now = http.node.clock().wall_ms();
     let mut response = run_blocking(move || Ok(view::activity(&intervals, &selector, now))).await?;
+
+    // This node may have missed the attempts before `complete_since`.
     if response.at.first().is_some_and(|start| *start < complete_since) {
         response = query_other_members(&call).await.into_iter().fold(response, view::fill_gaps);
     }
     Ok(JsonResponse::json(&response).at_index(index.max(http.applied_index())))
+}
+
+fn parse_range(text: Option<&str>) -> Result<ActivityRange, ApiError> {
+    match text {
+        None | Some("hour") => Ok(ActivityRange::Hour),
+        Some("day") => Ok(ActivityRange::Day),
+        Some("week") => Ok(ActivityRange::Week),
+        Some(_) => Err(ApiError::invalid("range", "expected hour, day or week")),
+    }
+}
+
+fn parse_breakdown(text: Option<&str>) -> Result<Breakdown, ApiError> {
+    match text {
+        None | Some("name") => Ok(Breakdown::Name),
+        Some("queue") => Ok(Breakdown::Queue),
+        Some(_) => Err(ApiError::invalid("by", "expected name or queue")),
+    }
 }

@@ -60,9 +60,11 @@ pub async fn events(QueryParams(params): QueryParams<EventsQuery>, call: ApiRequ
         // This node has no cluster, so no events will come. Another node in the client's list may have one.
         return Err(call.http.no_leader_error());
     }
+
     let newest = call.http.waiters.events.subscribe();
     let position = from.unwrap_or_else(|| *newest.borrow());
     call.http.waiters.events.read_after(position, 1).map_err(too_old_error)?;
+
     let first = match from {
         Some(_) => Bytes::from_static(b": goes on\n\n"),
         None => encode_position(position),
@@ -78,15 +80,20 @@ pub async fn events(QueryParams(params): QueryParams<EventsQuery>, call: ApiRequ
         newest,
         first: Some(first),
     };
-    let body = Body::from_stream(stream::unfold(stream, |mut stream| async {
-        let chunk = stream.next().await?;
-        Some((Ok::<_, std::convert::Infallible>(chunk), stream))
+    Ok(event_response(stream))
+}
+
+fn event_response(events: EventStream) -> Response {
+    let body = Body::from_stream(stream::unfold(events, |mut events| async {
+        let chunk = events.next().await?;
+        Some((Ok::<_, std::convert::Infallible>(chunk), events))
     }));
+
     let mut response = body.into_response();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    Ok(response)
+    response
 }
 
 fn too_old_error(PositionTooOld { oldest: (index, number) }: PositionTooOld) -> ApiError {
@@ -119,6 +126,7 @@ impl EventStream {
             if let Some(first) = self.first.take() {
                 return Some(first);
             }
+
             // Read before the events, so that no event up to this position can be missing from them.
             let newest = *self.newest.borrow_and_update();
             let mut events = self.http.waiters.events.read_after(self.position, CHUNK).ok()?;
@@ -128,17 +136,19 @@ impl EventStream {
                     events.retain(|event| scope.includes_queue(&event.queue));
                 }
                 let Some(last) = events.last() else { continue };
-                (self.sent, self.sent_at) = (last.at, Instant::now());
+                self.mark_sent(last.at);
                 return Some(encode_events(&events));
             }
+
             self.position = self.position.max(newest);
             self.has_ended = self.http.waiters.is_shut_down();
             let has_advanced = self.position.0 > self.sent.0;
             let due = self.sent_at + if has_advanced { POSITION_INTERVAL } else { KEEP_ALIVE_INTERVAL };
             if self.has_ended || Instant::now() >= due {
-                (self.sent, self.sent_at) = (self.position, Instant::now());
+                self.mark_sent(self.position);
                 return Some(encode_position(self.position));
             }
+
             tokio::select! {
                 () = self.caller.read_closed() => return None,
                 () = self.http.authenticator.until_invalidated(&self.principal) => return None,
@@ -146,6 +156,11 @@ impl EventStream {
                 () = tokio::time::sleep_until(due) => {}
             }
         }
+    }
+
+    fn mark_sent(&mut self, position: EventPosition) {
+        self.sent = position;
+        self.sent_at = Instant::now();
     }
 }
 

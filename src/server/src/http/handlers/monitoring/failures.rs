@@ -23,7 +23,8 @@ pub async fn failures(
     QueryParams(params): QueryParams<FailuresQuery>,
     call: ApiRequest,
 ) -> JsonResult<FailuresResponse> {
-    let (query, view) = (parse_query(&call, params)?, call.view().await?);
+    let query = parse_query(&call, params)?;
+    let view = call.view().await?;
     call.run_reader(view, move |view| {
         let result = group_failures(view, &query);
         Ok(JsonResponse::json(&result.value).at_index(result.index))

@@ -57,7 +57,8 @@ pub async fn check_on_this_node(
 ) -> Result<AtIndex<HealthResponse>, ApiError> {
     let mut certificates = certificate_problems(call).await;
     let view = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
-    let (node, scope) = (&call.http.node, call.read_scope());
+    let node = &call.http.node;
+    let scope = call.read_scope();
     let no_outputs = node.outputs().local_store().recent_problem();
     let notes = security_notes(call.http.authenticator.access().mode, call.http.local_users.as_ref(), &call.http.tls);
     let is_shedding = call.http.overload.is_shedding();
@@ -99,7 +100,9 @@ async fn certificate_problems(call: &ApiRequest) -> Vec<HealthProblemView> {
 
 /// Returns the failing queues that the client can access, according to this node.
 pub async fn failing_queues(call: &ApiRequest) -> Result<Vec<FailingQueue>, ApiError> {
-    let (http, scope, now) = (&call.http, call.read_scope(), call.http.node.clock().wall_ms());
+    let http = &call.http;
+    let scope = call.read_scope();
+    let now = http.node.clock().wall_ms();
     let ratios = http.activity.read(&http.node, |record| record.stored.recent.high_failure_ratios(now)).await;
     if ratios.is_empty() {
         return Ok(Vec::new());

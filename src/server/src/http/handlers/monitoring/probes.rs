@@ -81,23 +81,29 @@ async fn read_problem(http: &HttpState) -> Option<String> {
 }
 
 pub async fn metrics(call: ApiRequest) -> Response {
-    let (scope, http) = (call.read_scope(), &call.http);
+    let http = &call.http;
+    let scope = call.read_scope();
     let failing = &failing_queues(&call).await.unwrap_or_default();
     let health = if http.is_leader() { check_on_this_node(&call, None, failing.clone()).await.ok() } else { None };
     let problems = &health.map(|health| health.value.problems).unwrap_or_default();
     let attempts = &http.activity.read(&http.node, |record| record.counters.series().clone()).await;
     // A local view: metrics don't need the newest state, and must work without a majority.
     let view = call.view_at(Consistency::Local, 0, Instant::now()).await.ok();
-    let (node, waiters, tls) = (&http.node, &http.waiters, &http.tls);
+
+    let sources = MetricSources {
+        node: &http.node,
+        waiters: &http.waiters,
+        tls: &http.tls,
+        auth: http.authenticator.access().mode,
+        attempts,
+        failing,
+        problems,
+    };
     let mut text = PrometheusWriter::default();
-    metrics::write(
-        &MetricSources { node, waiters, tls, auth: http.authenticator.access().mode, attempts, failing, problems },
-        view.as_ref(),
-        scope.as_ref(),
-        &mut text,
-    );
+    metrics::write(&sources, view.as_ref(), scope.as_ref(), &mut text);
     http.metrics.write(&mut text);
     http.overload.write(&mut text);
+
     let mut response = text.into_string().into_response();
     let media = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     response.headers_mut().insert(header::CONTENT_TYPE, media);

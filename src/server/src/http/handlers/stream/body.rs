@@ -88,6 +88,7 @@ impl BodyReader {
                 waited?;
                 continue;
             };
+
             if let Some(update) = self.pending.take() {
                 if let Some(content) = update.content.skip(offset - update.offset) {
                     self.cursor.advance(content.length());
@@ -95,6 +96,7 @@ impl BodyReader {
                 }
                 continue;
             }
+
             let received = while_connected(&self.call, subscription.next()).await?;
             match received {
                 Some(Some(update)) => {

@@ -66,6 +66,7 @@ impl OutputCursor {
         if limit == 0 {
             return Some(StreamContent::End);
         }
+
         let content = loop {
             let started = Instant::now();
             let gap_end = match self.reading.next(self.offset, limit).await {
@@ -73,12 +74,14 @@ impl OutputCursor {
                 Some((offset, _)) => offset,
                 None => self.end?,
             };
+
             if self.reading.unasked.is_empty() || self.member_timeout.is_zero() {
                 break StreamContent::Gap(gap_end - self.offset);
             }
             tokio::time::sleep(POLL_INTERVAL_MIN).await;
             self.member_timeout = self.member_timeout.saturating_sub(started.elapsed());
         };
+
         self.advance(content.length());
         self.poll_interval = POLL_INTERVAL_MIN;
         Some(content)

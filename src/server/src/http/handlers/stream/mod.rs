@@ -89,6 +89,7 @@ async fn respond(id: JobId, stream: Stream, params: StreamQuery, call: ApiReques
             Body::empty().into_response()
         }
     };
+
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     // Browsers must not render a command's output as a page of this node.
@@ -184,10 +185,12 @@ async fn attempt_response(
         // A running command's first bytes are in no file yet. Only the leader has them.
         call.leader_only().await?;
     }
+
     let is_complete = extent.begins == params.from.min(extent.end) && extent.whole_to == extent.end;
     let is_final = is_complete && extent.end > 0 && reading.is_confirmed(extent);
     let unasked = if is_final { BTreeSet::new() } else { reading.unasked.clone() };
     let is_incomplete = !is_complete || reading.is_inexact(extent);
+
     // The output of a running attempt still changes, so it has no validator.
     let mut etag = chosen.record.is_some().then(|| format!("\"{}\"", chosen.run.lease));
     let range = ByteRange::requested(call.context.method(), &call.headers, etag.as_deref());
@@ -208,6 +211,7 @@ async fn attempt_response(
             response
         }
     };
+
     let headers = response.headers_mut();
     headers.insert(&ATTEMPT, header_value(format!("{}.{}", chosen.op, chosen.number))?);
     headers.insert(&LEASE, HeaderValue::from(chosen.run.lease.0));
@@ -245,24 +249,24 @@ async fn partial_response(
     };
     let extent = if first == 0 { extent } else { reading.extent(first).await };
     let end = last.map_or(extent.whole_to, |last| extent.whole_to.min(last.saturating_add(1)));
+
     // The total length is unknown while the command runs.
     let total = chosen.record.is_some().then_some(extent.end);
     if extent.begins >= end {
-        let error = ErrorBody::new("invalid", "the requested range is empty").with("field", "range");
-        let next = (extent.begins < extent.end).then_some(extent.begins);
-        let error = error.with("op", chosen.op).with("attempt", chosen.number).with("lease", chosen.run.lease.0);
-        let mut error = error.with("total", total).with("next", next);
         // A running command may simply not have written these bytes yet.
         let is_missing =
             chosen.record.is_some() && (extent.begins > first || extent.end == 0 || !reading.is_confirmed(extent));
+        let mut error = empty_range_error(chosen, extent, total);
         if is_missing && !reading.unasked.is_empty() {
             error = error.with("unasked", member_list(&reading.unasked));
         }
+
         let mut response =
             JsonResponse::json(&ErrorEnvelope { error }).with_status(StatusCode::RANGE_NOT_SATISFIABLE).into_response();
         response.headers_mut().insert(header::CONTENT_RANGE, header_value(format!("bytes */{}", extent.end))?);
         return Err(ApiError::Forwarded(Box::new(response)));
     }
+
     let total = total.map_or("*".to_owned(), |total| total.to_string());
     let cursor = OutputCursor::bounded(&call.http, reading, extent.begins, end);
     let body = BodyReader::new(call, cursor, OnGap::Abort).into_body();
@@ -271,6 +275,18 @@ async fn partial_response(
     headers.insert(header::CONTENT_LENGTH, HeaderValue::from(end - extent.begins));
     headers.insert(header::CONTENT_RANGE, header_value(format!("bytes {}-{}/{total}", extent.begins, end - 1))?);
     Ok(response)
+}
+
+/// The error's `next` is the offset of the next available byte, if there is one.
+fn empty_range_error(chosen: &SelectedAttempt, extent: Extent, total: Option<u64>) -> ErrorBody {
+    let next = (extent.begins < extent.end).then_some(extent.begins);
+    ErrorBody::new("invalid", "the requested range is empty")
+        .with("field", "range")
+        .with("op", chosen.op)
+        .with("attempt", chosen.number)
+        .with("lease", chosen.run.lease.0)
+        .with("total", total)
+        .with("next", next)
 }
 
 fn member_list(members: &BTreeSet<u64>) -> String {

@@ -30,7 +30,8 @@ impl ByteRange {
             ("", last) => Some(Self::Last(last.parse().ok()?)),
             (first, "") => Some(Self::From(first.parse().ok()?, None)),
             (first, last) => {
-                let (first, last) = (first.parse().ok()?, last.parse().ok()?);
+                let first = first.parse().ok()?;
+                let last = last.parse().ok()?;
                 (first <= last).then_some(Self::From(first, Some(last)))
             }
         }

@@ -146,10 +146,10 @@ pub(super) fn record_response(call: &ApiRequest, claim: &Claim, grants: &Grants)
 /// Returns the offers that compete with a claim. `ending` are the jobs whose leases end in the same request.
 pub(super) fn rivals_of(call: &ApiRequest, claim: &Claim, ending: &[JobId]) -> Vec<Claim> {
     let claims = &call.http.waiters.claims;
-    match claims.may_have_rivals() {
-        true => call.http.node.with_state(|reading| claims.rivals_of(reading.state(), claim, ending)),
-        false => Vec::new(),
+    if !claims.may_have_rivals() {
+        return Vec::new();
     }
+    call.http.node.with_state(|reading| claims.rivals_of(reading.state(), claim, ending))
 }
 
 /// Waits until jobs may be ready. Returns false if the wait times out, the claim is withdrawn or the client stops
@@ -176,9 +176,10 @@ async fn end_wait(call: &ApiRequest, offer: &Offer, queued: &QueuedClaim<'_>) ->
 
     // An earlier try with the same key may have taken jobs. Proposing the claim then returns its stored response.
     let view = open_view(call, Consistency::Linearizable).await?;
-    match view.with_state(|reading| reading.state().may_have_response(reading, &offer.request)) {
-        true => propose(call, offer).await,
-        false => Ok(Attempt::empty(view.min_index())),
+    if view.with_state(|reading| reading.state().may_have_response(reading, &offer.request)) {
+        propose(call, offer).await
+    } else {
+        Ok(Attempt::empty(view.min_index()))
     }
 }
 

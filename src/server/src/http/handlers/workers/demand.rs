@@ -31,26 +31,30 @@ pub async fn demand(QueryParams(params): QueryParams<DemandQuery>, call: ApiRequ
         return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));
     }
     let until = Instant::now() + Duration::from_millis(wait_ms);
-    let (queues, kinds) = (parse_names(params.queues.as_deref()), parse_names(params.kinds.as_deref()));
+
+    let queues = parse_names(params.queues.as_deref());
+    let kinds = parse_names(params.kinds.as_deref());
     let skipped = params.after.map_or(Ok(0), |after| after.parse());
     let skipped = skipped.map_err(|_| ApiError::invalid("after", "expected the `next` value of the previous page"))?;
     if params.limit == Some(0) {
         return Err(ApiError::invalid("limit", "expected at least 1"));
     }
     let precision = if params.exact { DemandPrecision::Exact } else { DemandPrecision::Rounded };
-    let wanted = DemandFilter { queues, kinds, workers: params.workers, precision, skipped, limit: params.limit };
+    let filter = DemandFilter { queues, kinds, workers: params.workers, precision, skipped, limit: params.limit };
+
     let scope = call.read_scope();
     let mut newest = call.http.waiters.events.subscribe();
     let mut view = call.view().await?;
     loop {
         newest.mark_unchanged();
-        let result = query_state(&view, |state| demand::demand(state, &wanted, scope.as_ref()));
-        let pause = Instant::now() + REREAD_INTERVAL;
-        let is_last = !result.value.demand.is_empty() || pause > until || call.http.waiters.is_shut_down();
+        let result = query_state(&view, |state| demand::demand(state, &filter, scope.as_ref()));
+        let next_read = Instant::now() + REREAD_INTERVAL;
+        let is_last = !result.value.demand.is_empty() || next_read > until || call.http.waiters.is_shut_down();
         if is_last || !matches!(call.wait(until, newest.changed()).await, Some(Ok(()))) {
             return Ok(JsonResponse::json(&result.value).at_index(result.index));
         }
-        tokio::time::sleep_until(pause).await;
+
+        tokio::time::sleep_until(next_read).await;
         view = call.view_at(Consistency::Local, 0, until.max(call.context.deadline)).await?;
     }
 }

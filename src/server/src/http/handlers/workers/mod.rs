@@ -48,7 +48,8 @@ const EXPIRY_MARGIN_MS: u64 = 5_000;
 pub async fn workers(call: ApiRequest) -> JsonResult<WorkerListResponse<WorkerView>> {
     let view = call.view().await?;
     let leader_pool = call.http.leadership().borrow().leader.as_ref().map(|leader| format!("pool-{}", leader.id));
-    let (now, scope) = (call.http.node.clock().wall_ms(), call.read_scope());
+    let now = call.http.node.clock().wall_ms();
+    let scope = call.read_scope();
     let viewer = ViewerContext { leader_pool: leader_pool.as_deref(), now, scope: scope.as_ref() };
     let result = query_state(&view, |state| WorkerListResponse {
         workers: list_workers(state, &viewer),
@@ -150,7 +151,8 @@ async fn set_paused(
     request: WorkerPauseRequest,
     target: WorkerPauseResponse,
 ) -> JsonResult<WorkerPauseResponse> {
-    let (worker, paused) = (target.id.as_str().into(), target.paused);
+    let worker = target.id.as_str().into();
+    let paused = target.paused;
     let command = match request.gpus {
         Some(gpus) => Command::PauseDevices { worker, gpus, paused },
         None => Command::PauseWorker { id: worker, paused },

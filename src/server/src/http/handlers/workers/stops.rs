@@ -31,10 +31,12 @@ pub async fn watch(
     if wait_ms > WAIT_MS_MAX {
         return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));
     }
+
     call.release_read_buffer();
     call.context.wait = Duration::from_millis(wait_ms);
     let until = Instant::now() + call.context.wait;
     Box::pin(call.leader_only()).await?;
+
     // Subscribe before reading, so that no change is missed.
     let mut changes = call.http.waiters.stops.subscribe();
     let mut view = Box::pin(call.view()).await?;
@@ -43,6 +45,7 @@ pub async fn watch(
         if list.version != params.since.unwrap_or(0) || call.wait(until, changes.changed()).await.is_none() {
             return Ok(JsonResponse::json(&list).at_index(index));
         }
+
         if !call.http.is_leader() || call.http.waiters.is_shut_down() {
             Box::pin(call.leader_only()).await?;
             return Err(ApiError::no_leader());
