@@ -89,12 +89,13 @@ impl IntoResponse for ApiError {
 }
 
 fn error_response(body: ErrorBody) -> Response {
-    let (status, passes) = (status_of(&body.code), matches!(&*body.code, "no_leader" | "unavailable"));
+    let status = status_of(&body.code);
+    let is_transient = matches!(&*body.code, "no_leader" | "unavailable");
     let mut response = JsonResponse::json(&ErrorEnvelope { error: body }).with_status_code(status).into_response();
     if status == StatusCode::UNAUTHORIZED.as_u16() {
         response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(CHALLENGE));
     }
-    if passes {
+    if is_transient {
         response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER_S));
     }
     response

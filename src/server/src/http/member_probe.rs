@@ -26,10 +26,8 @@ pub async fn watch_for_partition(node: Node, port: Arc<TlsPort>) {
     loop {
         // A node that has just started, or takes part in an election, is about to hear from a leader.
         let is_leaderless = node.no_leader_reason().is_some();
-        let members = match was_leaderless && is_leaderless {
-            true => members_with_leader(&node, &port).await,
-            false => BTreeSet::new(),
-        };
+        let members =
+            if was_leaderless && is_leaderless { members_with_leader(&node, &port).await } else { BTreeSet::new() };
         node.set_members_with_leader(members);
 
         was_leaderless = is_leaderless;

@@ -69,10 +69,11 @@ impl HttpMetrics {
         let mut snapshots: BTreeMap<(&str, u16), RouteSnapshot> = BTreeMap::new();
         for (route, statuses) in routes.iter() {
             let route = if route == LIST_ROUTE_LABEL { SUBMIT_ROUTE } else { route };
-            statuses
-                .iter()
-                .for_each(|(status, responses)| snapshots.entry((route, *status)).or_default().add(responses));
+            for (status, responses) in statuses {
+                snapshots.entry((route, *status)).or_default().add(responses);
+            }
         }
+
         text.family("raftq_http_requests_total", "counter", "requests answered, by route and status");
         for ((route, status), counted) in &snapshots {
             let labels = format!("route=\"{route}\",status=\"{status}\"");
@@ -80,10 +81,12 @@ impl HttpMetrics {
         }
         // Released metrics stay, so that existing queries keep returning a series.
         text.single("raftq_http_plain_requests_total", "counter", "deprecated, always 0", 0.0);
+
         text.family("raftq_http_request_seconds", "histogram", "time to answer, by route and status");
         for ((route, status), counted) in &snapshots {
             counted.write(text, "raftq_http_request_seconds", &format!("route=\"{route}\",status=\"{status}\""));
         }
+
         text.family("raftq_submission_seconds", "histogram", "time to answer a submission, by status");
         for (status, responses) in routes.get(SUBMIT_ROUTE).into_iter().flatten() {
             let mut counted = RouteSnapshot::default();

@@ -78,9 +78,10 @@ impl Middleware {
         let started_at = Instant::now();
         let http = Arc::clone(&self.http);
         let body_bytes = request.body().size_hint().lower();
-        let request = match should_drain(&request) {
-            true => request.map(|body| Body::new(DrainOnDrop::new(body))),
-            false => request.map(Body::new),
+        let request = if should_drain(&request) {
+            request.map(|body| Body::new(DrainOnDrop::new(body)))
+        } else {
+            request.map(Body::new)
         };
 
         let connection = caller.connection().cloned();

@@ -188,10 +188,7 @@ impl HttpState {
     pub fn new_connection(&self, stream: &TcpStream, address: SocketAddr) -> ClientConnection {
         let requires_tokens = self.authenticator.access().mode == AuthMode::Require;
         let connection = ClientConnection::remote(address, requires_tokens.then_some(&self.strangers));
-        match self.founding.is_complete() {
-            true => connection,
-            false => connection.with_local_address(stream.local_addr().ok()),
-        }
+        if self.founding.is_complete() { connection } else { connection.with_local_address(stream.local_addr().ok()) }
     }
 
     /// Authenticates and authorizes a request. The token's user becomes the request's principal.

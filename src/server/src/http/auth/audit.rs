@@ -92,10 +92,12 @@ impl Drop for AuditEntry {
 
 /// Middleware that audits a route. Reads are not audited, except for backups, which expose all data.
 pub async fn record(mut request: Request, next: Next) -> Response {
-    let (method, path) = (request.method().clone(), request.uri().path());
+    let method = request.method().clone();
+    let path = request.uri().path();
     if matches!(method, Method::GET | Method::HEAD) && !path.ends_with("/backup") {
         return next.run(request).await;
     }
+
     let route = request.extensions().get::<MatchedPath>().map_or(path, MatchedPath::as_str);
     let mut entry = AuditEntry {
         actor: Arc::default(),
@@ -107,6 +109,7 @@ pub async fn record(mut request: Request, next: Next) -> Response {
         is_covered: false,
     };
     request.extensions_mut().insert(Arc::clone(&entry.actor));
+
     let (response, json) = read_json_body(next.run(request).await).await;
     let error = &json["error"];
     let reason = error["details"]["reason"].as_str();
@@ -177,9 +180,10 @@ impl DenialRateLimiter {
         let mut second = self.0.lock().expect("nothing panics under this lock");
         second.started_at.get_or_insert(now);
         let is_allowed = second.logged < DENIALS_PER_SECOND_MAX;
-        match is_allowed {
-            true => second.logged += 1,
-            false => second.suppressed += 1,
+        if is_allowed {
+            second.logged += 1;
+        } else {
+            second.suppressed += 1;
         }
         is_allowed
     }

@@ -86,6 +86,7 @@ impl HttpState {
             }
             has_settings
         });
+
         let requires_tokens = self.founding.config.requires_tokens;
         match permission {
             _ if has_settings => self.founding.is_over.store(true, Ordering::Relaxed),

@@ -59,9 +59,11 @@ impl Authenticator {
         if self.is_authorized_in(state.access(), principal) {
             return Ok(());
         }
-        match self.admit_as_known(state.access(), credentials, request)?.allows_as_much_as(principal) {
-            true => Ok(()),
-            false => Err(ApiError::new("busy", "the token's permissions changed during the request; retry")),
+
+        if self.admit_as_known(state.access(), credentials, request)?.allows_as_much_as(principal) {
+            Ok(())
+        } else {
+            Err(ApiError::new("busy", "the token's permissions changed during the request; retry"))
         }
     }
 

@@ -29,6 +29,7 @@ fn response_text() -> String {
     let error = ErrorBody::new(CODE, "this port requires TLS; use https://");
     let body = serde_json::to_string(&ErrorEnvelope { error }).expect("texts are JSON");
     let head = "upgrade: TLS/1.3\r\nconnection: upgrade, close\r\ncontent-type: application/json";
-    let (status, length) = (status_of(CODE), body.len());
+    let status = status_of(CODE);
+    let length = body.len();
     format!("HTTP/1.1 {status} Upgrade Required\r\n{head}\r\ncontent-length: {length}\r\n\r\n{body}")
 }

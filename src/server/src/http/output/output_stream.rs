@@ -50,7 +50,8 @@ impl SelectedAttempt {
     fn running(parts: &JobParts) -> Option<Self> {
         let job = &parts.job;
         let lease = job.lease().filter(|_| matches!(job.status(), Status::Running | Status::Canceling))?;
-        let (op, number) = (job.current() as u32, job.current_op().runs().attempts);
+        let op = job.current() as u32;
+        let number = job.current_op().runs().attempts;
         Some(Self { run: AttemptId { job: job.id, lease: lease.id }, op, number, record: None })
     }
 
@@ -105,7 +106,8 @@ impl OutputReader {
     pub fn new(http: &Arc<HttpState>, chosen: &SelectedAttempt, stream: Stream) -> Self {
         let texts = chosen.record.as_ref().map(|record| InlineOutput::from_record(record, stream)).unwrap_or_default();
         let ended_ms = chosen.record.as_ref().and_then(|record| record.ended_at).map_or(0, |at| at.0);
-        let (http, is_running) = (Arc::clone(http), chosen.record.is_none());
+        let http = Arc::clone(http);
+        let is_running = chosen.record.is_none();
         Self { http, run: chosen.run, stream, is_running, ended_ms, texts, holder: None, unasked: BTreeSet::new() }
     }
 
@@ -144,7 +146,8 @@ impl OutputReader {
     /// Locates the bytes starting at `from`. A finished command's output may still be in transit to a file, so this
     /// method waits briefly for the first bytes, and then for as long as the transfer makes progress.
     pub async fn extent(&mut self, from: u64) -> Extent {
-        let (mut extent, mut moved_at) = (self.current_extent(from).await, Instant::now());
+        let mut extent = self.current_extent(from).await;
+        let mut moved_at = Instant::now();
         while !self.is_running
             && self.needs_more_file_data(extent, from)
             && moved_at.elapsed() < LAST_BYTES_TIMEOUT
@@ -174,8 +177,10 @@ impl OutputReader {
             let end = self.texts.total.unwrap_or(0);
             return Extent { begins: from.min(end), whole_to: end, end, file_end: 0, is_open: false };
         }
+
         let location = self.locate_files(from).await;
-        (self.holder, self.unasked) = (location.node, location.unasked);
+        self.holder = location.node;
+        self.unasked = location.unasked;
         if self.is_running && self.holder.is_none() {
             self.texts = InlineOutput::from_live_output(&self.http, self.run, self.stream).await;
         }
@@ -184,21 +189,17 @@ impl OutputReader {
             let placeholder = (0, Bytes::from_static(OUTPUT_OMITTED.as_bytes()));
             self.texts.parts = self.holder.is_none().then_some(placeholder).into_iter().collect();
         }
+
         let stored = location.best_chunk.unwrap_or_default();
         let texts = self.texts.parts.iter().map(|(begins, text)| ((*begins).max(from), begins + text.len() as u64));
         let ranges: Vec<_> = texts
             .chain([(stored.begins, stored.whole_to)])
             .filter(|(begins, end)| begins < end && *end > from)
             .collect();
-        let end = ranges.iter().map(|(_, end)| *end).chain([stored.end, self.texts.total.unwrap_or(0)]).max();
-        let end = end.unwrap_or(0);
+
+        let end = ranges.iter().map(|(_, end)| *end).fold(stored.end.max(self.texts.total.unwrap_or(0)), u64::max);
         let begins = ranges.iter().map(|(begins, _)| *begins).min().unwrap_or(end);
-        let mut whole_to = begins;
-        while let Some(range_end) =
-            ranges.iter().filter(|(begins, end)| *begins <= whole_to && *end > whole_to).map(|(_, end)| *end).max()
-        {
-            whole_to = range_end;
-        }
+        let whole_to = contiguous_end(&ranges, begins);
         Extent { begins, whole_to, end, file_end: stored.end, is_open: stored.is_open }
     }
 
@@ -220,24 +221,17 @@ impl OutputReader {
     async fn wait_for_output(&self, from: u64) -> OutputLocation {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let (has_new_output, location) = match self.holder {
-                Some(holder) => {
-                    let stored = self.http.node.outputs().read(holder, self.run, self.stream, from, 0).await;
-                    let has_new_output =
-                        stored.as_ref().is_some_and(|stored| stored.begins <= from && stored.whole_to > from);
-                    (
-                        has_new_output,
-                        OutputLocation { node: Some(holder), best_chunk: stored, unasked: self.unasked.clone() },
-                    )
+            if let Some(holder) = self.holder {
+                let stored = self.http.node.outputs().read(holder, self.run, self.stream, from, 0).await;
+                if stored.as_ref().is_some_and(|stored| stored.begins <= from && stored.whole_to > from) {
+                    return OutputLocation { node: Some(holder), best_chunk: stored, unasked: self.unasked.clone() };
                 }
+            } else {
                 // Short output is not in a file yet.
-                None => {
-                    let texts = InlineOutput::from_live_output(&self.http, self.run, self.stream).await;
-                    (texts.read(from, 1).is_some(), OutputLocation::default())
+                let texts = InlineOutput::from_live_output(&self.http, self.run, self.stream).await;
+                if texts.read(from, 1).is_some() {
+                    return OutputLocation::default();
                 }
-            };
-            if has_new_output {
-                return location;
             }
         }
     }
@@ -303,10 +297,13 @@ impl InlineOutput {
             let source = if is_lost { RecordedText::Lost } else { RecordedText::Retained };
             return Self { total: is_whole.then_some(0), is_whole, source, ..Self::default() };
         };
+
         if **text == *OUTPUT_OMITTED {
             return Self { source: RecordedText::Omitted, ..Self::default() };
         }
-        let (written, total) = (Written::kept(text), Written::total_of_kept(text));
+
+        let written = Written::kept(text);
+        let total = Written::total_of_kept(text);
         let is_lossy = text.contains(REPLACEMENT_CHARACTER);
         let is_whole = written.is_whole() && total.is_some() && !is_lossy;
         let parts = written.parts().map(|(begins, part)| (begins, to_original_bytes(part))).into();
@@ -336,11 +333,23 @@ impl InlineOutput {
     }
 }
 
+/// Returns the end of the bytes that `ranges` cover without a gap, starting at `from`. The ranges can overlap.
+fn contiguous_end(ranges: &[(u64, u64)], from: u64) -> u64 {
+    let mut offset = from;
+    while let Some(end) =
+        ranges.iter().filter(|(begins, end)| *begins <= offset && *end > offset).map(|(_, end)| *end).max()
+    {
+        offset = end;
+    }
+    offset
+}
+
 /// Converts text to bytes, with a question mark for each non-text byte that the record replaced.
 fn to_original_bytes(text: &str) -> Bytes {
-    match text.contains(REPLACEMENT_CHARACTER) {
-        true => text.replace(REPLACEMENT_CHARACTER, "?").into(),
-        false => Bytes::copy_from_slice(text.as_bytes()),
+    if text.contains(REPLACEMENT_CHARACTER) {
+        text.replace(REPLACEMENT_CHARACTER, "?").into()
+    } else {
+        Bytes::copy_from_slice(text.as_bytes())
     }
 }
 

@@ -98,7 +98,8 @@ impl OutputWatchers {
             return Subscription { start, updates, _watcher: watcher };
         }
         let (sender, updates) = broadcast::channel(BACKLOG);
-        let (weak_sender, next_offset) = (sender.downgrade(), Arc::new(AtomicU64::new(offset)));
+        let weak_sender = sender.downgrade();
+        let next_offset = Arc::new(AtomicU64::new(offset));
         let task = AbortOnDropHandle::new(task::spawn(publish(contents, Arc::clone(&next_offset), sender)));
         let watcher = Arc::new(OutputWatcher { updates: weak_sender, offset: next_offset, _task: task });
         watchers.retain(|_, watcher| watcher.strong_count() > 0);

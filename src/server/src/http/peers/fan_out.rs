@@ -19,7 +19,8 @@ pub async fn query_other_members<T: DeserializeOwned>(call: &ApiRequest) -> Vec<
     if call.context.if_not_leader == FollowerPolicy::Reject || call.context.consistency == Consistency::Local {
         return Vec::new();
     }
-    let (own, members) = (call.http.node.id(), call.http.node.status().members);
+    let own = call.http.node.id();
+    let members = call.http.node.status().members;
     let others = members.into_iter().filter(|member| member.id != own);
     let requests = others.map(|member| query_member(call, LeaderInfo { id: member.id, api: member.api }));
     join_all(requests).await.into_iter().flatten().collect()

@@ -76,9 +76,10 @@ impl Forwarder {
             ));
         };
 
-        let ticket = match call.is_relayed_as_administrator() {
-            true => Some(Box::pin(admin_ticket(call, leader.id)).await?),
-            false => None,
+        let ticket = if call.is_relayed_as_administrator() {
+            Some(Box::pin(admin_ticket(call, leader.id)).await?)
+        } else {
+            None
         };
         let time_left = call.context.time_left();
         let mut request = self.request(call, leader, time_left)?;

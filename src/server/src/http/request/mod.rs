@@ -311,9 +311,10 @@ impl ApiRequest {
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ApiError>> {
         // Forwarding is rare, so its future is boxed instead of enlarging that of every request.
-        let outcome = match self.should_use_peer_port() {
-            true => Either::Left(self.http.node.propose_or_forward(proposal, deadline).boxed()),
-            false => Either::Right(self.http.node.propose_with(proposal, companions, deadline)),
+        let outcome = if self.should_use_peer_port() {
+            Either::Left(self.http.node.propose_or_forward(proposal, deadline).boxed())
+        } else {
+            Either::Right(self.http.node.propose_with(proposal, companions, deadline))
         };
         outcome
             .or_else(|error| self.proposal_error(error).map(Err))

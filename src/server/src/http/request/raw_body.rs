@@ -114,15 +114,15 @@ fn is_json(media_type: &str) -> bool {
 
 /// Rejects encoded bodies, because a compressed body would be parsed as if it were uncompressed.
 pub fn check_encoding(headers: &HeaderMap) -> Result<(), ApiError> {
-    match has_only_encoding(headers, &header::CONTENT_ENCODING, "identity")
+    if has_only_encoding(headers, &header::CONTENT_ENCODING, "identity")
         && has_only_encoding(headers, &header::TRANSFER_ENCODING, "chunked")
     {
-        true => Ok(()),
-        false => Err(ApiError::new(
-            "unsupported_media_type",
-            "unsupported content encoding; send the body without an encoding such as gzip",
-        )),
+        return Ok(());
     }
+    Err(ApiError::new(
+        "unsupported_media_type",
+        "unsupported content encoding; send the body without an encoding such as gzip",
+    ))
 }
 
 /// Whether every coding that this header lists is `coding`.
