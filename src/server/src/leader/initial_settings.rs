@@ -55,9 +55,11 @@ async fn apply<Q: QueueHandle>(queue: &Q, seed: &InitialSettings) {
         archive_after_ms: Some(Some(ARCHIVE_AFTER_MS)),
         ..PolicyChange::default()
     };
+
     // An earlier attempt may still be in the log. The first command changes nothing, but once it is applied, the state
     // shows the outcome of that attempt. The policy comes last, because its row marks the initialization as complete.
     let commands = [Command::Pool(PoolChange::default()), Command::Pool(seed.pool.clone()), Command::Policy(policy)];
+
     loop {
         for command in &commands {
             if are_applied(queue) {

@@ -41,9 +41,10 @@ pub async fn run<Q: QueueHandle>(queue: Q, pool: PoolOptions, leader_term: watch
 async fn keep_registered<Q: QueueHandle>(queue: &Q, pool: &PoolOptions) {
     let mut polls = interval(POLL_INTERVAL);
     polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut known = BTreeSet::new();
+    let mut known_members = BTreeSet::new();
     // Do not keep retrying a pool that the registry rejected because it is full.
     let mut is_rejected = false;
+
     loop {
         polls.tick().await;
         let registration = registration(pool);
@@ -54,10 +55,11 @@ async fn keep_registered<Q: QueueHandle>(queue: &Q, pool: &PoolOptions) {
             tracing::warn!(%refusal, "cannot register this node's pool as a worker");
             is_rejected = true;
         }
+
         let members = queue.members();
-        if members != known {
+        if members != known_members {
             remove_pools_of_removed_nodes(queue).await;
-            known = members;
+            known_members = members;
         }
     }
 }

@@ -51,12 +51,14 @@ async fn run_scheduler<Q: QueueHandle>(queue: &Q, clock: &Clock) {
     let mut polls = interval(POLL_INTERVAL);
     polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut review = ScheduleReview::default();
+
     loop {
         polls.tick().await;
         if queue.is_wall_clock_skewed() {
             continue;
         }
         review.detect_clock_jump(clock);
+
         let now = WallMs(clock.wall_ms());
         let (level, due_schedules) = queue.with_state(|state, _| {
             let mut due_schedules = state.schedules().due_for_advance(now, CHUNK);
@@ -64,6 +66,7 @@ async fn run_scheduler<Q: QueueHandle>(queue: &Q, clock: &Clock) {
             due_schedules.retain(|(name, _)| !state.faults().is_suspended(&BackgroundTask::Schedule(name.clone())));
             (state.level(), due_schedules)
         });
+
         let steps = due_schedules.iter().map(|(name, schedule)| next_step(name, schedule, now, level));
         let steps = steps.filter(|step| step.slot.is_some() || step.to != step.from);
         join_all(steps.map(|step| propose(queue, step))).await;
@@ -132,12 +135,14 @@ fn next_step(name: &Arc<str>, schedule: &Schedule, now: WallMs, level: FeatureLe
             return unchanged;
         }
     };
+
     let to = next_slot(schedule, &calendar, now, level).map_or(NextSlot::Never, NextSlot::Slot);
     let due = match schedule.next {
         NextSlot::Slot(first) => latest_due_slot(schedule, &calendar, first, now),
         NextSlot::Unplanned | NextSlot::Never => None,
     };
     let Some(at) = due else { return ScheduleAdvance { to, ..unchanged } };
+
     let late = now.0.saturating_sub(at.0) > LATE_MS_MAX;
     let missed = late && schedule.missed == Missed::Skip;
     ScheduleAdvance { to, slot: Some(DueSlot { at, text: calendar.format_slot(at).into(), missed }), ..unchanged }

@@ -84,7 +84,8 @@ fn submitter(rows: &dyn RowReader, id: JobId) -> Option<Box<str>> {
 
 /// Returns the expired or revoked tokens to remove, oldest first.
 fn removable_tokens(state: &State, busy: &BTreeSet<Box<str>>) -> Vec<TokenId> {
-    let (tokens, now) = (&state.access().tokens, state.position().clocks.wall);
+    let tokens = &state.access().tokens;
+    let now = state.position().clocks.wall;
     let end = |token: &Token| token.revoked_at.or(token.expires_at).unwrap_or(WallMs(u64::MAX));
     // Find the token that expires last for each user and scope. Revoked tokens have no scope.
     let mut last = BTreeMap::new();

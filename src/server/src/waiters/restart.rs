@@ -57,6 +57,7 @@ impl ShutdownRecorder {
                 Err(TryRecvError::Lagged(_)) => return,
             }
         }
+
         if quiet.after == quiet.through {
             return;
         }

@@ -214,9 +214,10 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
 
         // Calls that the cluster has just rejected would take the claim down with them.
         let level = self.queue.with_state(|state, _| state.level());
-        let items = match slots > 0 && self.holder.table().has_only_rejected_calls() {
-            true => Vec::new(),
-            false => calls::take_lease_items(self.holder, self.options.read_spec, level),
+        let items = if slots > 0 && self.holder.table().has_only_rejected_calls() {
+            Vec::new()
+        } else {
+            calls::take_lease_items(self.holder, self.options.read_spec, level)
         };
 
         // The calls are taken first, because the pool prefetches only if none are left behind.
