@@ -28,16 +28,19 @@ pub fn write_attempts(
             labeled.entry(format!("{queue},{name}")).or_default().merge(counters);
         }
     }
+
     text.family("raftq_attempts_total", "counter", "attempts that succeeded or failed since this node started");
     for (labels, counters) in &labeled {
         for (outcome, count) in [("succeeded", counters.succeeded), ("failed", counters.failed)] {
             text.sample("raftq_attempts_total", &format!("{labels},outcome=\"{outcome}\""), count as f64);
         }
     }
+
     text.family("raftq_attempt_wait_seconds", "histogram", "how long a job was ready before an attempt started");
     for (labels, counters) in &labeled {
         write_histogram("raftq_attempt_wait_seconds", labels, &counters.wait, text);
     }
+
     text.family("raftq_attempt_run_seconds", "histogram", "duration of attempts that succeeded or failed");
     for (labels, counters) in &labeled {
         write_histogram("raftq_attempt_run_seconds", labels, &counters.run, text);
@@ -63,7 +66,8 @@ pub fn write_suspected_gpus(state: &State, scope: Option<&ReadScope>, text: &mut
     text.family("raftq_gpu_suspected", "gauge", "1 for each GPU whose failed jobs succeed on other devices");
     let gpus = if scope.is_none() { suspected_gpus(state) } else { Vec::new() };
     for gpu in gpus.into_iter().take(SUSPECTED_GPUS_MAX) {
-        let (worker, id) = (PrometheusWriter::label("worker", gpu.worker), PrometheusWriter::label("gpu", gpu.id));
+        let worker = PrometheusWriter::label("worker", gpu.worker);
+        let id = PrometheusWriter::label("gpu", gpu.id);
         text.sample("raftq_gpu_suspected", &format!("{worker},{id}"), 1.0);
     }
 }

@@ -49,14 +49,15 @@ pub struct MetricSources<'a> {
 
 /// Writes the metrics. `view` is `None` if the state can't be read right now.
 pub fn write(
-    watched: &MetricSources<'_>,
+    sources: &MetricSources<'_>,
     view: Option<&StateView>,
     scope: Option<&ReadScope>,
     text: &mut PrometheusWriter,
 ) {
-    let MetricSources { node, waiters, tls, auth, attempts, failing, problems } = *watched;
+    let MetricSources { node, waiters, tls, auth, attempts, failing, problems } = *sources;
     health::write_problems(problems, text);
     write_replication(node, auth, text);
+
     if let Some(view) = view {
         write_jobs(view, text);
         let now = WallMs(node.clock().wall_ms());
@@ -66,13 +67,16 @@ pub fn write(
         queues::write_states(view.query(|reading| reading.state().state_counts()), scope, text);
         view.query(|reading| attempts::write_suspected_gpus(reading.state(), scope, text));
     }
+
     attempts::write_attempts(attempts, scope, text);
     attempts::write_failing_queues(failing, text);
     write_failure_counters(&waiters.events, text);
+
     if let Some(at) = node.last_backup() {
         let help = "time of the last complete backup confirmed to this node, in seconds since 1970";
         text.single("raftq_last_backup_seconds", "gauge", help, at as f64 / 1e3);
     }
+
     write_waiters(waiters, text);
     write_store(node, text);
     write_certificates(tls, text);
@@ -84,50 +88,54 @@ pub fn write(
 
 fn write_replication(node: &Node, auth: AuthMode, text: &mut PrometheusWriter) {
     let status = node.status();
+    write_role(&status, auth, text);
+    write_log_indexes(&status, text);
+    write_log_writes(&status, text);
+    write_disk_space(&status, text);
+    write_members(&status, text);
+    write_clock_skew(&status, text);
+}
+
+fn write_role(status: &RaftStatus, auth: AuthMode, text: &mut PrometheusWriter) {
     // A leader that has lost its majority reports no leader, not even itself.
     let is_leader = f64::from(u8::from(status.role == RaftRole::Leader && status.leader.is_some()));
+    let has_leader = f64::from(u8::from(status.leader.is_some()));
+    let is_open = f64::from(u8::from(is_insecure(status, auth)));
+
     text.single("raftq_is_leader", "gauge", "1 on the leader", is_leader);
-    text.single(
-        "raftq_has_leader",
-        "gauge",
-        "1 if this node knows a leader",
-        f64::from(u8::from(status.leader.is_some())),
-    );
-    let open = f64::from(u8::from(is_insecure(&status, auth)));
-    text.single("raftq_insecure", "gauge", "1 if other machines can connect without TLS or without a token", open);
+    text.single("raftq_has_leader", "gauge", "1 if this node knows a leader", has_leader);
+    text.single("raftq_insecure", "gauge", "1 if other machines can connect without TLS or without a token", is_open);
     text.single("raftq_term", "gauge", "election term; increases with each leader change", status.term as f64);
+}
+
+fn write_log_indexes(status: &RaftStatus, text: &mut PrometheusWriter) {
+    let purged = status.purged.unwrap_or(0);
+    let snapshot = status.snapshot.unwrap_or(0);
+
     text.single("raftq_applied_index", "gauge", "last entry applied here", status.applied as f64);
     text.single("raftq_committed_index", "gauge", "last entry known to be committed", status.committed as f64);
     text.single("raftq_last_log_index", "gauge", "last entry in the log here", status.last_log as f64);
-    text.single(
-        "raftq_log_purged_index",
-        "gauge",
-        "last entry no longer in the log",
-        status.purged.unwrap_or(0) as f64,
-    );
-    text.single(
-        "raftq_snapshot_index",
-        "gauge",
-        "last entry in the newest snapshot",
-        status.snapshot.unwrap_or(0) as f64,
-    );
+    text.single("raftq_log_purged_index", "gauge", "last entry no longer in the log", purged as f64);
+    text.single("raftq_snapshot_index", "gauge", "last entry in the newest snapshot", snapshot as f64);
+}
+
+fn write_log_writes(status: &RaftStatus, text: &mut PrometheusWriter) {
     text.family("raftq_log_sync_seconds", "summary", "time to make a batch of log entries durable");
     text.sample("raftq_log_sync_seconds_sum", "", status.sync.total_micros as f64 / 1e6);
     text.sample("raftq_log_sync_seconds_count", "", status.sync.count as f64);
-    text.single(
-        "raftq_log_sync_max_seconds",
-        "gauge",
-        "duration of the slowest log sync",
-        status.sync.max_micros as f64 / 1e6,
-    );
+
+    let slowest_s = status.sync.max_micros as f64 / 1e6;
+    text.single("raftq_log_sync_max_seconds", "gauge", "duration of the slowest log sync", slowest_s);
+
     text.family("raftq_entry_requests", "summary", "requests per log entry proposed by this node");
     text.sample("raftq_entry_requests_sum", "", status.proposed_requests as f64);
     text.sample("raftq_entry_requests_count", "", status.proposed_entries as f64);
-    let low = "new jobs are rejected if a majority of the nodes has less free space";
+}
+
+fn write_disk_space(status: &RaftStatus, text: &mut PrometheusWriter) {
     text.single("raftq_disk_free_bytes", "gauge", "free space on the disk of data_dir", status.disk.free as f64);
-    text.single("raftq_disk_low_bytes", "gauge", low, status.disk.low as f64);
-    write_members(&status, text);
-    write_clock_skew(&status, text);
+    let help = "new jobs are rejected if a majority of the nodes has less free space";
+    text.single("raftq_disk_low_bytes", "gauge", help, status.disk.low as f64);
 }
 
 fn write_members(status: &RaftStatus, text: &mut PrometheusWriter) {
@@ -218,10 +226,12 @@ fn write_schedules(view: &StateView, scope: Option<&ReadScope>, text: &mut Prome
             .map(|(name, schedule)| (PrometheusWriter::label("schedule", name), ScheduleSample::new(schedule)))
             .collect::<Vec<_>>()
     });
+
     let paused = known.iter().filter(|(_, sample)| sample.paused).count();
     text.family("raftq_schedules", "gauge", "schedules by whether they are paused");
     text.sample("raftq_schedules", "state=\"active\"", (known.len() - paused) as f64);
     text.sample("raftq_schedules", "state=\"paused\"", paused as f64);
+
     text.family("raftq_schedule_slots_total", "counter", "schedule occurrences by whether they submitted a job");
     for (label, sample) in &known {
         for (outcome, count) in [("submitted", sample.submitted), ("skipped", sample.skipped)] {
@@ -229,6 +239,7 @@ fn write_schedules(view: &StateView, scope: Option<&ReadScope>, text: &mut Prome
             text.sample("raftq_schedule_slots_total", &labels, count as f64);
         }
     }
+
     text.family("raftq_schedule_next_slot_seconds", "gauge", "when the next slot is due, in seconds since 1970");
     for (label, sample) in &known {
         if let Some(WallMs(next)) = sample.next {

@@ -40,18 +40,28 @@ pub fn sample_queues(state: &State, now_ms: u64) -> Vec<QueueSample> {
         named.select_nth_unstable_by_key(QUEUES_MAX, |(_, counts)| Reverse(counts.iter().sum::<usize>()));
         others.extend(named.drain(QUEUES_MAX..));
     }
-    let waited =
+
+    let oldest_wait_ms =
         |name: &str, jobs| oldest_wait_start_in(state, name, jobs).map_or(0, |since| now_ms.saturating_sub(since.0));
     let mut samples: Vec<_> = named
         .into_iter()
-        .map(|(name, counts)| QueueSample { name: name.to_string(), counts, oldest_ms: waited(name, JOBS_SCANNED_MAX) })
+        .map(|(name, counts)| QueueSample {
+            name: name.to_string(),
+            counts,
+            oldest_ms: oldest_wait_ms(name, JOBS_SCANNED_MAX),
+        })
         .collect();
     samples.sort_unstable_by(|sample, other| sample.name.cmp(&other.name));
+
     if !others.is_empty() {
         let mut counts = [0; Status::ALL.len()];
-        others.iter().for_each(|(_, more)| counts.iter_mut().zip(more).for_each(|(count, more)| *count += more));
+        for (_, queue_counts) in &others {
+            for (total, count) in counts.iter_mut().zip(queue_counts) {
+                *total += count;
+            }
+        }
         let oldest_ms =
-            others.iter().take(OTHER_QUEUES_SCANNED_MAX).map(|(name, _)| waited(name, 1)).max().unwrap_or(0);
+            others.iter().take(OTHER_QUEUES_SCANNED_MAX).map(|(name, _)| oldest_wait_ms(name, 1)).max().unwrap_or(0);
         samples.push(QueueSample { name: OTHER.to_owned(), counts, oldest_ms });
     }
     samples

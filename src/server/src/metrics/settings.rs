@@ -56,16 +56,19 @@ impl SettingsSample {
         text.single("raftq_all_paused", "gauge", "1 while all queues are paused", flag(self.is_paused));
         text.single("raftq_paused_queues", "gauge", "queues paused by name", self.paused_queues as f64);
         text.single("raftq_paused_workers", "gauge", "workers paused by name", self.paused_workers as f64);
+
         let failed = "failed jobs that wait for a retry, excluding jobs on hold";
         text.single("raftq_failed_jobs", "gauge", failed, self.failed_jobs as f64);
         let max = "number of live jobs at which new jobs are rejected";
         text.single("raftq_live_jobs_max", "gauge", max, self.live_jobs_max as f64);
+
         let level = "the feature level that all members share";
         text.single("raftq_feature_level", "gauge", level, f64::from(self.feature_level));
         let left_out = "last log entry that was partly skipped after an internal error";
         text.single("raftq_left_out_index", "gauge", left_out, self.left_out.0 as f64);
         let help = "tasks postponed after an internal error";
         text.single("raftq_put_off", "gauge", help, self.suspended_tasks as f64);
+
         let ends = "expiry time of a long-lived token that has not been renewed, in seconds since 1970";
         text.family("raftq_token_expires_seconds", "gauge", ends);
         for (id, end) in &self.tokens {
