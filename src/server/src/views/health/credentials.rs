@@ -55,11 +55,13 @@ fn node_problems(node: u64, report: &CertificateReport, should_renew: bool, now_
         let verb = if *ends <= now_s { "expired" } else { "expires" };
         let hint = renewal_hint(purpose, report.keyring_version);
         let text = format!("The certificate {purpose} of node {node} {verb} on {}; {hint}.", format_date(*ends));
-        problems.push(match ends.saturating_sub(now_s) < CRITICAL_WITHIN_S {
-            true => HealthProblemView::critical("certificate", text),
-            false => HealthProblemView::warning("certificate", text),
+        problems.push(if ends.saturating_sub(now_s) < CRITICAL_WITHIN_S {
+            HealthProblemView::critical("certificate", text)
+        } else {
+            HealthProblemView::warning("certificate", text)
         });
     }
+
     let mut warn = |code: &str, text: String| problems.push(HealthProblemView::warning(code, text));
     if let Some(host) = &report.host_without_certificate {
         let why = "because its certificate is for other hosts";
@@ -72,6 +74,7 @@ fn node_problems(node: u64, report: &CertificateReport, should_renew: bool, now_
     if should_renew && report.keyring_version.is_none() {
         warn("certificate", format!("Node {node} does not have the CA keys, so it cannot renew its certificates."));
     }
+
     for (who, sources) in [("other nodes", &report.plaintext_peers), ("clients", &report.plaintext_clients)] {
         if !sources.is_empty() {
             warn("plaintext", format!("Some {who} connect to node {node} without TLS, from {}.", sources.join(", ")));

@@ -27,7 +27,8 @@ pub fn pool_warning(state: &State) -> Option<&'static str> {
 
 /// Returns whether commands in the active pool could read the node's files, and no operator has accepted this risk.
 fn is_node_exposed(state: &State) -> bool {
-    let (pool, access) = (state.pool(), state.access());
+    let pool = state.pool();
+    let access = state.access();
     if access.mode != AuthMode::Require || access.same_user == Some(true) || !pool.active || pool.size == 0 {
         return false;
     }

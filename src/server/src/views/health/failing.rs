@@ -71,18 +71,9 @@ pub fn failing_queues(
     if ratios.is_empty() {
         return Vec::new();
     }
-    let mut candidates: Vec<(u64, FailureRatio)> = view.with_state(|reading| {
-        let state = reading.state();
-        for ratio in &mut ratios {
-            ratio.examples.retain(|failure| failure.at + FINAL_FAILURE_MS > now || state.job(failure.job).is_some());
-        }
-        let retrying = count_retrying(state, ratios.iter().map(|ratio| &ratio.source.queue).collect());
-        ratios.into_iter().map(|ratio| (retrying.get(&ratio.source).copied().unwrap_or(0), ratio)).collect()
-    });
-    candidates.retain(|(retrying, ratio)| (*retrying).max(ratio.examples.len() as u64) >= JOBS_MIN);
-    candidates.sort_by_key(|(retrying, ratio)| Reverse((*retrying, ratio.examples.first().map(|failure| failure.at))));
+
     let mut found = Vec::new();
-    for (retrying, ratio) in candidates.into_iter().take(SOURCES_MAX) {
+    for (retrying, ratio) in rank_candidates(view, ratios, now).into_iter().take(SOURCES_MAX) {
         let ids: Vec<_> = ratio.examples.iter().map(|failure| failure.job).collect();
         let jobs = read::read_jobs(view, &ids, &[]);
         let examples = current_failures(&ratio, jobs.value, now);
@@ -90,8 +81,10 @@ pub fn failing_queues(
             found.push((retrying, ratio, examples, jobs.rows));
         }
     }
+
     let sources: BTreeSet<AttemptSource> = found.iter().map(|(_, ratio, ..)| ratio.source.clone()).collect();
     found.retain(|(_, ratio, examples, _)| !is_explained_by_functions(&ratio.source, examples, &sources));
+
     let failing = found.into_iter().enumerate().map(|(rank, (retrying, ratio, examples, rows))| {
         let examples = if rank <= LISTED_MAX { examples } else { Vec::new() };
         let errors = examples.into_iter().filter_map(|job| error_of(&*rows, job)).collect();
@@ -110,12 +103,29 @@ pub fn failing_queue_problems(failing: &[FailingQueue]) -> Vec<HealthProblemView
     largest_problems(found.collect(), "queues or functions have mostly failing attempts")
 }
 
+/// Returns the ratios that involve enough jobs, each with its number of retrying jobs. The highest number comes first.
+fn rank_candidates(view: &StateView, mut ratios: Vec<FailureRatio>, now: u64) -> Vec<(u64, FailureRatio)> {
+    let mut candidates: Vec<(u64, FailureRatio)> = view.with_state(|reading| {
+        let state = reading.state();
+        for ratio in &mut ratios {
+            ratio.examples.retain(|failure| failure.at + FINAL_FAILURE_MS > now || state.job(failure.job).is_some());
+        }
+        let retrying = count_retrying(state, ratios.iter().map(|ratio| &ratio.source.queue).collect());
+        ratios.into_iter().map(|ratio| (retrying.get(&ratio.source).copied().unwrap_or(0), ratio)).collect()
+    });
+
+    candidates.retain(|(retrying, ratio)| (*retrying).max(ratio.examples.len() as u64) >= JOBS_MIN);
+    candidates.sort_by_key(|(retrying, ratio)| Reverse((*retrying, ratio.examples.first().map(|failure| failure.at))));
+    candidates
+}
+
 /// Counts the retrying jobs of these queues and of their functions. The count of a function can be too low if a queue
 /// has very many delayed jobs.
 fn count_retrying(state: &State, queues: BTreeSet<&Arc<str>>) -> BTreeMap<AttemptSource, u64> {
     let totals = state.state_counts();
     let examined_max = DELAYED_EXAMINED_MAX / queues.len().max(1);
     let mut counts = BTreeMap::new();
+
     for queue in queues {
         let total = totals.get(queue).map_or(0, |counts| counts[JobState::Retrying]);
         let delayed = LiveJobFilter { queue: Some(queue), status: Some(Status::Delayed) };
@@ -124,6 +134,7 @@ fn count_retrying(state: &State, queues: BTreeSet<&Arc<str>>) -> BTreeMap<Attemp
         for job in ids.into_iter().filter_map(|id| state.job(id)).filter(|job| job.state() == JobState::Retrying) {
             *kinds.entry(&job.current_op().kind).or_default() += 1;
         }
+
         let source = |kind: Option<&Arc<str>>| AttemptSource { queue: Arc::clone(queue), kind: kind.cloned() };
         let has_one_kind = kinds.len() == 1;
         counts.extend(
@@ -156,9 +167,10 @@ impl FailingQueue {
         let Self { queue, retrying, failed, attempts, .. } = self;
         let function =
             self.kind.as_deref().and_then(function_name).map(|name| format!(" of {name}")).unwrap_or_default();
-        let description = match *retrying >= JOBS_MIN {
-            true => format!("In queue {queue}, {retrying} jobs{function} are retrying"),
-            false => format!("In queue {queue}, {failed} of the last {attempts} attempts{function} failed"),
+        let description = if *retrying >= JOBS_MIN {
+            format!("In queue {queue}, {retrying} jobs{function} are retrying")
+        } else {
+            format!("In queue {queue}, {failed} of the last {attempts} attempts{function} failed")
         };
         let Some((count, errors)) = self.most_common_cause() else { return format!("{description}.") };
 

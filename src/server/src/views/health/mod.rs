@@ -77,6 +77,7 @@ pub fn check_health(state: &State, status: &RaftStatus, inputs: HealthInputs<'_>
     problems.extend(unclaimed::unclaimed_job_problems(state, &inputs.workers_without_claims, now, scope));
     problems.extend(inputs.blocked_schedules);
     problems.extend(queue_problems(state, now, scope));
+
     problems.sort_by_key(|problem| problem.level);
     let level = problems.first().map_or(HealthLevel::Ok, |worst| worst.level);
     let healthy = || {
@@ -120,25 +121,17 @@ fn healthy_summary(status: &RaftStatus, pool: &PoolView) -> String {
 /// Returns a reminder that the feature level is pinned. An operator chose this, so it is not reported as a problem.
 fn pinned_level_problem(status: &RaftStatus) -> Option<String> {
     let hold = status.level_hold.as_ref()?;
-    let (level, nodes) = (hold.unpinned_level(status.feature_level)?, &hold.nodes);
-    let nodes = nodes.iter().map(|id| format!("node {id}")).collect::<Vec<_>>().join(" and ");
+    let level = hold.unpinned_level(status.feature_level)?;
+    let nodes = hold.nodes.iter().map(|id| format!("node {id}")).collect::<Vec<_>>().join(" and ");
     Some(format!(" Feature level {level} is available, but the level is pinned by {nodes}."))
 }
 
 fn cluster_problems(status: &RaftStatus) -> Vec<HealthProblemView> {
     let explained = cluster::leadership_problem(status);
     if status.leader.is_none() {
-        let why = explained.unwrap_or_else(|| "more than half of the members must be up".to_owned());
-        if status.is_cut_off {
-            let problem = HealthProblemView::critical("no_leader", to_sentence(&why));
-            return vec![HealthProblemView { node: Some(status.id), ..problem }];
-        }
-        let text = format!(
-            "The cluster has no leader that node {} can reach, so this node cannot accept or start jobs: {why}.",
-            status.id
-        );
-        return vec![HealthProblemView::critical("no_leader", text)];
+        return vec![no_leader_problem(status, explained)];
     }
+
     let mut problems: Vec<HealthProblemView> = disk_problem(status).into_iter().collect();
     problems.extend(member_problems(&status.members));
     match (explained, &status.voter_change) {
@@ -149,11 +142,24 @@ fn cluster_problems(status: &RaftStatus) -> Vec<HealthProblemView> {
         (None, None) => {}
     }
     problems.extend(status.remarks.iter().map(|remark| HealthProblemView::warning("setup", to_sentence(remark))));
-    let clocks = clock_skew::skew_warning(status);
-    problems.extend(
-        clocks.map(|description| HealthProblemView::critical("clocks", format!("Clocks differ: {description}."))),
-    );
+    if let Some(description) = clock_skew::skew_warning(status) {
+        problems.push(HealthProblemView::critical("clocks", format!("Clocks differ: {description}.")));
+    }
     problems
+}
+
+fn no_leader_problem(status: &RaftStatus, cause: Option<String>) -> HealthProblemView {
+    let cause = cause.unwrap_or_else(|| "more than half of the members must be up".to_owned());
+    if status.is_cut_off {
+        let problem = HealthProblemView::critical("no_leader", to_sentence(&cause));
+        return HealthProblemView { node: Some(status.id), ..problem };
+    }
+
+    let text = format!(
+        "The cluster has no leader that node {} can reach, so this node cannot accept or start jobs: {cause}.",
+        status.id
+    );
+    HealthProblemView::critical("no_leader", text)
 }
 
 fn overload_problem() -> HealthProblemView {
@@ -178,69 +184,84 @@ fn disk_problem(status: &RaftStatus) -> Option<HealthProblemView> {
 
 fn member_problems(members: &[MemberStatus]) -> Vec<HealthProblemView> {
     let voters = members.iter().filter(|member| member.voter);
-    let up = voters.clone().filter(|member| member.reachable != Some(false)).count();
-    let is_last = up <= voters.count() / 2 + 1;
-    let problem = |member: &MemberStatus| {
-        let name = format!("Node {} at {}", member.id, member.api);
-        let problem = if member.reachable == Some(false) {
-            match is_last && member.voter {
-                true => HealthProblemView::critical(
-                    "member_silent",
-                    format!("{name} is not responding. If another member fails, the cluster stops."),
-                ),
-                false => HealthProblemView::warning("member_silent", format!("{name} is not responding.")),
-            }
-        } else {
-            let lag = member.lag.filter(|lag| *lag > LAG_MAX)?;
-            HealthProblemView::warning("member_behind", format!("{name} is {lag} entries behind."))
-        };
-        Some(HealthProblemView { node: Some(member.id), ..problem })
+    let voters_up = voters.clone().filter(|member| member.reachable != Some(false)).count();
+    let majority = voters.count() / 2 + 1;
+    members.iter().filter_map(|member| member_problem(member, voters_up.saturating_sub(majority))).collect()
+}
+
+/// `spare_voters` is the number of further failures that the cluster would survive.
+fn member_problem(member: &MemberStatus, spare_voters: usize) -> Option<HealthProblemView> {
+    let name = format!("Node {} at {}", member.id, member.api);
+    let is_silent = member.reachable == Some(false);
+
+    let problem = if is_silent && member.voter && spare_voters == 0 {
+        let text = format!("{name} is not responding. If another member fails, the cluster stops.");
+        HealthProblemView::critical("member_silent", text)
+    } else if is_silent {
+        HealthProblemView::warning("member_silent", format!("{name} is not responding."))
+    } else {
+        let lag = member.lag.filter(|lag| *lag > LAG_MAX)?;
+        HealthProblemView::warning("member_behind", format!("{name} is {lag} entries behind."))
     };
-    members.iter().filter_map(problem).collect()
+    Some(HealthProblemView { node: Some(member.id), ..problem })
 }
 
 /// Returns problems with the queues, without revealing queues that the token cannot access.
 fn queue_problems(state: &State, now: WallMs, scope: Option<&ReadScope>) -> Vec<HealthProblemView> {
-    let is_seen = |queue: &str| scope.is_none_or(|scope| scope.includes_queue(queue));
+    let is_visible = |queue: &str| scope.is_none_or(|scope| scope.includes_queue(queue));
     let full = job_limit_problem(state.live_count() as u64, state.settings().live_jobs_max);
     let mut problems: Vec<HealthProblemView> = drain_problem(state.drain()).into_iter().chain(full).collect();
+
     if state.is_paused_all() {
         problems.push(HealthProblemView::critical("all_paused", "All queues are paused, so no jobs start.".to_owned()));
     } else {
-        problems.extend(unserved_queue_problems(state, now, is_seen));
-        problems.extend(paused_queue_problems(state, is_seen));
-        problems.extend(paused_gpu_problem(state, is_seen));
+        problems.extend(unserved_queue_problems(state, now, is_visible));
+        problems.extend(paused_queue_problems(state, is_visible));
+        problems.extend(paused_gpu_problem(state, is_visible));
     }
-    let pool = state.pool();
-    // A cluster that has only remote workers has a pool of size 0.
-    if !pool.active && pool.size > 0 {
-        problems.push(HealthProblemView::warning("pool_off", "The built-in pool is disabled.".to_owned()));
-    }
-    let tokens = state.access().tokens.len();
-    let replaceable = if state.rules().replaceable_workers { state.departed_worker_tokens(now).count() } else { 0 };
-    if (tokens - replaceable) * 100 >= TOKENS_MAX * NEARLY_FULL_PERCENT as usize {
-        let text = format!(
-            "The cluster has {tokens} of at most {TOKENS_MAX} tokens. Delete unused tokens with `raftq token delete`."
-        );
-        problems.push(HealthProblemView::warning("tokens", text));
-    }
-    problems.extend(silent_worker_problems(state, is_seen));
+
+    problems.extend(disabled_pool_problem(state));
+    problems.extend(token_limit_problem(state, now));
+    problems.extend(silent_worker_problems(state, is_visible));
     problems.extend(panic_problem(state.faults(), scope));
     if scope.is_none() {
         problems.extend(unhealthy_worker_problem(state));
         problems.extend(suspected_gpu_problems(state));
     }
-    problems
-        .extend(exec_disabled::pool_warning(state).map(|text| HealthProblemView::warning("commands", text.to_owned())));
-    let failed = state.failed_count();
-    if failed > 0 {
-        let text = match failed {
-            1 => "1 job failed. Retry or cancel it.".to_owned(),
-            _ => format!("{failed} jobs failed. Retry or cancel them."),
-        };
-        problems.push(HealthProblemView::warning("buried", text));
+    if let Some(text) = exec_disabled::pool_warning(state) {
+        problems.push(HealthProblemView::warning("commands", text.to_owned()));
     }
+    problems.extend(failed_jobs_problem(state));
     problems
+}
+
+fn disabled_pool_problem(state: &State) -> Option<HealthProblemView> {
+    let pool = state.pool();
+    // A cluster that has only remote workers has a pool of size 0.
+    let is_disabled = !pool.active && pool.size > 0;
+    is_disabled.then(|| HealthProblemView::warning("pool_off", "The built-in pool is disabled.".to_owned()))
+}
+
+fn token_limit_problem(state: &State, now: WallMs) -> Option<HealthProblemView> {
+    let tokens = state.access().tokens.len();
+    let replaceable = if state.rules().replaceable_workers { state.departed_worker_tokens(now).count() } else { 0 };
+    if (tokens - replaceable) * 100 < TOKENS_MAX * NEARLY_FULL_PERCENT as usize {
+        return None;
+    }
+
+    let text = format!(
+        "The cluster has {tokens} of at most {TOKENS_MAX} tokens. Delete unused tokens with `raftq token delete`."
+    );
+    Some(HealthProblemView::warning("tokens", text))
+}
+
+fn failed_jobs_problem(state: &State) -> Option<HealthProblemView> {
+    let text = match state.failed_count() {
+        0 => return None,
+        1 => "1 job failed. Retry or cancel it.".to_owned(),
+        failed => format!("{failed} jobs failed. Retry or cancel them."),
+    };
+    Some(HealthProblemView::warning("buried", text))
 }
 
 /// Reports work that raftq panicked on and postponed. The details are hidden from tokens with limited access.

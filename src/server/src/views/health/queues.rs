@@ -9,7 +9,7 @@ use raftq_core::{
 };
 use raftq_types::{
     ids::{JobId, WallMs},
-    job::Status as JobStatus,
+    job::{Job, Status as JobStatus},
 };
 
 use super::{
@@ -25,49 +25,68 @@ const OTHER_JOBS_SCANNED_MAX: usize = 20;
 const QUEUES_CHECKED_MAX: usize = 500;
 
 /// Reports queues whose jobs are waiting for a worker that does not exist.
-pub fn unserved_queue_problems(state: &State, now: WallMs, is_seen: impl Fn(&str) -> bool) -> Vec<HealthProblemView> {
-    let open = state.queues().filter(|(name, _)| !state.is_paused(name) && is_seen(name));
-    let waiting = open.filter_map(|(name, counts)| {
-        let id =
-            *state.ids(LiveJobFilter { queue: Some(name), status: Some(JobStatus::Queued) }, JobId(0), 1).first()?;
-        Some((state.job(id)?, name, counts[JobStatus::Queued as usize]))
-    });
-    let mut waiting: Vec<_> = waiting.filter(|(job, ..)| job.changed_at.0 + UNSERVED_MS < now.0).collect();
-    waiting.sort_unstable_by_key(|(job, ..)| (job.changed_at, job.id));
+pub fn unserved_queue_problems(
+    state: &State,
+    now: WallMs,
+    is_visible: impl Fn(&str) -> bool,
+) -> Vec<HealthProblemView> {
+    let waiting = long_waiting_queues(state, now, &is_visible);
+
     // `stalled` holds entire queues. `outliers` holds single jobs with a misspelled queue or excessive resource requests.
-    let (mut stalled, outliers): (Vec<_>, Vec<_>) = unserved_jobs(state, now, &is_seen)
+    let (mut stalled, outliers): (Vec<_>, Vec<_>) = unserved_jobs(state, now, &is_visible)
         .into_iter()
         .partition(|(_, problem)| problem.level == HealthLevel::Critical);
     let mut outliers: Vec<HealthProblemView> = outliers.into_iter().map(|(_, problem)| problem).collect();
-    for (job, name, jobs) in waiting.into_iter().take(QUEUES_CHECKED_MAX) {
-        let id = job.id;
-        let stalled_queue = |why: String| {
-            let text = format!("{} in queue {name}, but {why}", format_waiting_count(jobs));
-            (jobs, in_queue(name, HealthProblemView::critical("no_worker", text)))
-        };
-        match state.wait_reasons(id).into_iter().find(is_unserved) {
-            Some(WaitReason::PoolInactive) => {
-                stalled.push(stalled_queue("the built-in pool is disabled, and no other worker serves it.".to_owned()));
-            }
+
+    for WaitingQueue { name, first_job, jobs } in waiting.into_iter().take(QUEUES_CHECKED_MAX) {
+        let cause = match state.wait_reasons(first_job.id).into_iter().find(is_unserved) {
+            Some(WaitReason::PoolInactive) => "the built-in pool is disabled, and no other worker serves it.",
             Some(WaitReason::WorkerPaused) => {
-                let cause = "the workers that serve it are paused. Resume one with `raftq resume --worker NAME`.";
-                stalled.push(stalled_queue(cause.to_owned()));
+                "the workers that serve it are paused. Resume one with `raftq resume --worker NAME`."
             }
             Some(WaitReason::NoFittingWorker) if jobs > 1 && are_too_large(state, name) => {
-                stalled.push(stalled_queue("each needs more than any worker has.".to_owned()));
+                "each needs more than any worker has."
             }
-            Some(WaitReason::NoFittingWorker) => outliers.push(oversized_job_problem(state, id, name)),
-            _ => {}
-        }
+            Some(WaitReason::NoFittingWorker) => {
+                outliers.push(oversized_job_problem(state, first_job.id, name));
+                continue;
+            }
+            _ => continue,
+        };
+        let text = format!("{} in queue {name}, but {cause}", format_waiting_count(jobs));
+        stalled.push((jobs, in_queue(name, HealthProblemView::critical("no_worker", text))));
     }
+
     // The policy buried these jobs immediately, so there is no grace period.
     let buried = state.unschedulable_examples().filter_map(|id| Some((id, &*state.job(id)?.shape.queue)));
-    let buried = buried.filter(|(_, name)| is_seen(name)).take(LISTED_MAX);
+    let buried = buried.filter(|(_, name)| is_visible(name)).take(LISTED_MAX);
     outliers.extend(buried.map(|(id, name)| oversized_job_problem(state, id, name)));
     outliers.truncate(LISTED_MAX);
+
     let mut problems = largest_problems(stalled, "queues have jobs that no worker serves");
     problems.extend(outliers);
     problems
+}
+
+struct WaitingQueue<'a> {
+    name: &'a str,
+    first_job: &'a Job,
+    /// The number of queued jobs.
+    jobs: usize,
+}
+
+/// Returns the unpaused queues whose first job has waited for more than [`UNSERVED_MS`], longest wait first.
+fn long_waiting_queues<'a>(state: &'a State, now: WallMs, is_visible: &impl Fn(&str) -> bool) -> Vec<WaitingQueue<'a>> {
+    let unpaused = state.queues().filter(|(name, _)| !state.is_paused(name) && is_visible(name));
+    let waiting = unpaused.filter_map(|(name, counts)| {
+        let queued = LiveJobFilter { queue: Some(name), status: Some(JobStatus::Queued) };
+        let first_job = state.job(*state.ids(queued, JobId(0), 1).first()?)?;
+        Some(WaitingQueue { name, first_job, jobs: counts[JobStatus::Queued as usize] })
+    });
+
+    let mut waiting: Vec<_> = waiting.filter(|queue| queue.first_job.changed_at.0 + UNSERVED_MS < now.0).collect();
+    waiting.sort_unstable_by_key(|queue| (queue.first_job.changed_at, queue.first_job.id));
+    waiting
 }
 
 fn is_unserved(reason: &WaitReason) -> bool {
@@ -94,8 +113,8 @@ fn oversized_job_problem(state: &State, id: JobId, queue: &str) -> HealthProblem
     HealthProblemView { job: Some(id), ..in_queue(queue, HealthProblemView::warning("job_too_large", text)) }
 }
 
-pub fn paused_queue_problems(state: &State, is_seen: impl Fn(&str) -> bool) -> Vec<HealthProblemView> {
-    let found = state.paused_queues().filter(|name| is_seen(name)).map(|name| {
+pub fn paused_queue_problems(state: &State, is_visible: impl Fn(&str) -> bool) -> Vec<HealthProblemView> {
+    let found = state.paused_queues().filter(|name| is_visible(name)).map(|name| {
         let jobs = state.ready_count(name);
         let text = match jobs {
             0 => format!("Queue {name} is paused."),

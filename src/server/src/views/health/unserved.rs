@@ -10,8 +10,6 @@ use raftq_types::{
     job::{Job, KIND_SLEEP, is_command},
 };
 
-use crate::collect_map::CollectMap;
-
 /// How long a job can wait without a known worker before that is a problem. By then, restarted workers are back, and
 /// workers that never register have claimed the job.
 pub const UNSERVED_MS: u64 = 60_000;
@@ -61,14 +59,17 @@ fn describe(state: &State, examples: &[&Job], is_seen: &impl Fn(&str) -> bool) -
     let oldest = examples[0];
     let queue = &*oldest.shape.queue;
     let jobs: usize = examples.iter().map(|job| state.ready_count_of_kind(queue, kind_of(job))).sum();
+
     let functions: BTreeMap<&str, &str> =
-        examples.iter().filter_map(|job| Some((kind_of(job), function_name(kind_of(job))?))).collect_map();
-    let cause = match functions.is_empty() {
-        true => "no worker serves it".to_owned(),
-        false => format!("no worker runs {}", list_functions(&functions.values().copied().collect::<Vec<_>>())),
+        examples.iter().filter_map(|job| Some((kind_of(job), function_name(kind_of(job))?))).collect();
+    let cause = if functions.is_empty() {
+        "no worker serves it".to_owned()
+    } else {
+        format!("no worker runs {}", list_functions(&functions.values().copied().collect::<Vec<_>>()))
     };
     let text =
         format!("{} in queue {queue}, but {cause}. {}", format_waiting_count(jobs), hint(state, oldest, is_seen));
+
     // A single job in a working cluster is probably a typo, and not an outage.
     let is_outlier = jobs == 1 && (state.is_pool_on() || state.workers().values().any(|worker| !worker.is_pool()));
     let level = if is_outlier { HealthLevel::Warning } else { HealthLevel::Critical };
