@@ -87,9 +87,10 @@ impl GroupReader<'_> {
 
         view.repeat(|state, rows| {
             if names.is_empty() {
-                names.extend(match query.only_active {
-                    true => state.active_group_names(&last, NAMES_PER_READ),
-                    false => state.group_names(rows, &last, NAMES_PER_READ),
+                names.extend(if query.only_active {
+                    state.active_group_names(&last, NAMES_PER_READ)
+                } else {
+                    state.group_names(rows, &last, NAMES_PER_READ)
                 });
             }
             last = names.pop_front().filter(|name| name.starts_with(&query.prefix))?;

@@ -67,10 +67,7 @@ impl ReadScope {
 
     /// Returns the error for a missing or hidden job. The two cases are indistinguishable.
     pub fn not_found_error(&self, id: JobId) -> ErrorBody {
-        let hidden = match self.only_own {
-            true => "it belongs to another user",
-            false => "this token has no access to its queue",
-        };
+        let hidden = if self.only_own { "it belongs to another user" } else { "this token has no access to its queue" };
         ErrorBody::new("not_found", format!("there is no job {id}, or {hidden}")).with("id", id.0)
     }
 }

@@ -34,7 +34,8 @@ impl Redaction {
         if self.user.is_none() || !fields.contains(&Field::Ops) {
             return;
         }
-        let (id, is_held) = (parts.job.id, parts.job.lease().is_some());
+        let id = parts.job.id;
+        let is_held = parts.job.lease().is_some();
         if let Some(spec) = &mut parts.spec
             && self.applies_to(spec.submitted_by.as_deref())
             && !(is_held && self.is_lease_holder(rows, id))

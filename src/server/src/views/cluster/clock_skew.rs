@@ -10,15 +10,21 @@ pub fn skew_warning(status: &RaftStatus) -> Option<String> {
     if skewed.is_empty() {
         return None;
     }
+
     let descriptions = skewed.iter().map(|(id, ahead)| {
         let side = if **ahead > 0 { "ahead" } else { "behind" };
         format!("the wall clock of node {id} is {} s {side}", ahead.unsigned_abs() / 1000)
     });
     let skews = descriptions.collect::<Vec<_>>().join(", ");
-    let waits = "so schedules and jobs with a start time wait until";
-    Some(match skewed.iter().any(|(id, _)| **id == status.id) {
-        _ if status.role != RaftRole::Leader || !status.is_wall_clock_off => skews,
-        true => format!("{skews}; node {} is the leader, {waits} its clock is correct", status.id),
-        false => format!("{skews}, and no majority of the members agrees, {waits} a majority does"),
+    if status.role != RaftRole::Leader || !status.is_wall_clock_off {
+        return Some(skews);
+    }
+
+    let consequence = "so schedules and jobs with a start time wait until";
+    let is_own_clock_skewed = skewed.iter().any(|(id, _)| **id == status.id);
+    Some(if is_own_clock_skewed {
+        format!("{skews}; node {} is the leader, {consequence} its clock is correct", status.id)
+    } else {
+        format!("{skews}, and no majority of the members agrees, {consequence} a majority does")
     })
 }

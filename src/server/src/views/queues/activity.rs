@@ -55,16 +55,20 @@ impl ActivitySelector {
 
 /// The cost grows with the number of names, so call this on a blocking thread.
 pub fn activity(intervals: &Intervals, selector: &ActivitySelector, now: u64) -> ActivityResponse {
-    let (range, step_ms, steps) = (selector.range, selector.range.step_ms(), selector.range.steps());
+    let range = selector.range;
+    let step_ms = range.step_ms();
+    let steps = range.steps();
     // The leader's clock, which defines the intervals, can be slightly ahead.
     let end = range.interval_end(intervals.in_range(range).map(|interval| interval.end).fold(now, u64::max));
     let start = end.saturating_sub(steps as u64 * step_ms);
+
     let mut points = Vec::new();
     for interval in intervals.in_range(range).filter(|interval| interval.end > start) {
         let step = ((interval.end - start - 1) / step_ms) as usize;
         let selected = interval.series.iter().filter(|(key, _)| selector.includes(key));
         points.extend(selected.map(|(key, stats)| Point { step, name: selector.name(key), stats }));
     }
+
     let listed = listed_names(&points);
     let mut total = vec![AttemptStats::default(); steps];
     let mut by_name: BTreeMap<Option<&str>, Vec<AttemptStats>> = BTreeMap::new();
@@ -73,6 +77,7 @@ pub fn activity(intervals: &Intervals, selector: &ActivitySelector, now: u64) ->
         let name = name.filter(|name| listed.contains(name));
         by_name.entry(name).or_insert_with(|| vec![AttemptStats::default(); steps])[step].merge(stats);
     }
+
     let mut names: Vec<_> = by_name.into_iter().map(|(name, values)| series(name, &values)).collect();
     sort_names(&mut names);
     let at = (0..steps as u64).map(|step| start + step * step_ms).collect();
@@ -85,12 +90,15 @@ pub fn activity(intervals: &Intervals, selector: &ActivitySelector, now: u64) ->
 pub fn fill_gaps(own: ActivityResponse, other: ActivityResponse) -> ActivityResponse {
     let is_more_complete = attempt_count(&other.total) > attempt_count(&own.total);
     let (mut filled, other) = if is_more_complete { (other, own) } else { (own, other) };
-    let (steps, none) = (filled.at.len(), ActivitySeries::default());
+    let steps = filled.at.len();
+    let no_attempts = ActivitySeries::default();
+
     for (from, at) in other.at.iter().enumerate() {
         let Ok(to) = filled.at.binary_search(at) else { continue };
         if attempts_at(&other.total, from) <= attempts_at(&filled.total, to) {
             continue;
         }
+
         copy_step(&other.total, from, &mut filled.total, to);
         for missing in other.names.iter().filter(|series| attempts_at(series, from) > 0) {
             if filled.names.iter().all(|series| series.name != missing.name) {
@@ -99,9 +107,11 @@ pub fn fill_gaps(own: ActivityResponse, other: ActivityResponse) -> ActivityResp
             }
         }
         for target in &mut filled.names {
-            copy_step(other.names.iter().find(|series| series.name == target.name).unwrap_or(&none), from, target, to);
+            let source = other.names.iter().find(|series| series.name == target.name).unwrap_or(&no_attempts);
+            copy_step(source, from, target, to);
         }
     }
+
     sort_names(&mut filled.names);
     filled
 }

@@ -20,10 +20,7 @@ use raftq_types::{
 };
 
 use super::read_scope::ReadScope;
-use crate::{
-    collect_map::CollectMap,
-    history::{History, oldest_wait_start_in},
-};
+use crate::history::{History, oldest_wait_start_in};
 
 /// How many jobs per queue are examined to find the longest-waiting job, which is almost always the first.
 const JOBS_SCANNED_MAX: usize = 3;
@@ -44,13 +41,14 @@ pub fn queue_list(state: &State, history: &History, now: u64, scope: Option<&Rea
         queue.aside = state.on_hold_count(name) as u64;
         queue.waiting_since = oldest_wait_start_in(state, name, JOBS_SCANNED_MAX);
     }
-    let states = state.state_counts();
     for (name, ends) in state.totals().queues() {
         entry(&mut queues, name).totals = ends;
     }
+
     for name in state.paused_queues() {
         let queue = entry(&mut queues, name);
-        (queue.paused, queue.until) = (true, state.pause_end(name));
+        queue.paused = true;
+        queue.until = state.pause_end(name);
     }
     for name in state.fair_queues() {
         entry(&mut queues, name).fair = true;
@@ -60,12 +58,15 @@ pub fn queue_list(state: &State, history: &History, now: u64, scope: Option<&Rea
             entry(&mut queues, name).retention = Some(record.settings.into());
         }
     }
+
     queues.retain(|name, _| scope.is_none_or(|scope| scope.includes_queue(name)));
+    let states = state.state_counts();
     for queue in queues.values_mut() {
         queue.states = count_by_state(&states.get(&queue.name).copied().unwrap_or_default());
         let ended = queue.totals.success + queue.totals.error;
         queue.ended_per_hour = history.finished_per_hour(&queue.name, ended, now);
     }
+
     QueueList {
         paused: state.is_paused_all(),
         until: state.pause_end(""),
@@ -80,13 +81,13 @@ fn entry<'q, 's>(queues: &'q mut BTreeMap<&'s Arc<str>, QueueView>, name: &'s Ar
 }
 
 pub fn count_by_state(counts: &StateCounts) -> BTreeMap<String, u64> {
-    counts.iter().map(|(state, count)| (state.name().to_owned(), count)).collect_map()
+    counts.iter().map(|(state, count)| (state.name().to_owned(), count)).collect()
 }
 
 /// Live jobs by status.
 fn count_by_status(counts: [usize; Status::ALL.len()]) -> BTreeMap<Box<str>, u64> {
     let live = Status::ALL.into_iter().zip(counts).filter(|(status, _)| !status.is_final());
-    live.map(|(status, count)| (status.name().into(), count as u64)).collect_map()
+    live.map(|(status, count)| (status.name().into(), count as u64)).collect()
 }
 
 #[cfg(test)]

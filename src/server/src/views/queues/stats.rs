@@ -6,7 +6,7 @@ use raftq_api::{LearnedNeedsView, RatesView, TotalsView, full::StatsResponse};
 use raftq_core::State;
 use raftq_types::job::{StateCounts, Status};
 
-use crate::{collect_map::CollectMap, views::read_scope::ReadScope, waiters::EventLog};
+use crate::{views::read_scope::ReadScope, waiters::EventLog};
 
 /// No estimate is reported before this time, because early rates are unreliable.
 const MEASUREMENT_TIME_MIN: Duration = Duration::from_secs(120);
@@ -19,6 +19,7 @@ pub fn stats(state: &State, events: &EventLog, scope: Option<&ReadScope>) -> Sta
             states.add(&counts);
         }
     }
+
     let rates = events.rates();
     let is_measured = events.measured_duration() >= MEASUREMENT_TIME_MIN;
     StatsResponse::from(raftq_api::StatsResponse {
@@ -42,7 +43,7 @@ fn live_counts(state: &State) -> BTreeMap<String, u64> {
     counts
         .filter(|(status, _)| !status.is_final())
         .map(|(status, count)| (status.name().to_owned(), count as u64))
-        .collect_map()
+        .collect()
 }
 
 /// Totals since the cluster was initialized.
@@ -72,7 +73,7 @@ fn learned_needs(state: &State) -> BTreeMap<String, LearnedNeedsView> {
             let needs = LearnedNeedsView { ram_mb: learned.ram_mb(), time_s: learned.time_s(), runs: learned.runs() };
             (group.to_string(), needs)
         })
-        .collect_map()
+        .collect()
 }
 
 fn round(rate: f64) -> f64 {

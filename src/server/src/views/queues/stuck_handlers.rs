@@ -50,14 +50,10 @@ impl StuckHandlers {
 
     /// Names no job, so any token can see the text.
     pub fn describe(self) -> String {
-        match self.fills_worker() {
-            true => "it can run no jobs, because handlers that were told to stop have not returned".to_owned(),
-            false => {
-                format!(
-                    "handlers that were told to stop still occupy {} of its {} slots",
-                    self.slots, self.worker_slots
-                )
-            }
+        if self.fills_worker() {
+            "it can run no jobs, because handlers that were told to stop have not returned".to_owned()
+        } else {
+            format!("handlers that were told to stop still occupy {} of its {} slots", self.slots, self.worker_slots)
         }
     }
 

@@ -32,44 +32,68 @@ pub struct ViewerContext<'a> {
 
 /// Every worker with what it reports about itself, and what the queue knows about it.
 pub fn list_workers(state: &State, viewer: &ViewerContext<'_>) -> Vec<Value> {
-    let now = state.position().clocks.cluster;
-    let describe = |(id, worker): (&Arc<str>, &WorkerRecord)| {
-        let mut fields = describe_worker(state, id, worker, now);
-        if let Some(claims) = &worker.more.claims {
-            let is_visible = |queue: &&Arc<str>| viewer.scope.is_none_or(|scope| scope.includes_queue(queue));
-            let queues: Vec<_> = claims.queues.iter().filter(is_visible).collect();
-            // The names of functions belong to the queues that they run in.
-            let kinds = claims.kinds.as_ref().filter(|_| !queues.is_empty() || viewer.scope.is_none());
-            fields.extend(kinds.map(|kinds| ("kinds".to_owned(), json!(kinds))));
-            fields.insert("queues".to_owned(), json!(queues));
-        }
-        if let Some(scope) = viewer.scope {
-            hide_queues(&mut fields, scope);
-        }
-        fields.insert("gpus".to_owned(), json!(describe_gpus(state, id, worker, viewer.scope)));
-        let streak = unhealthy_reason(state, id, worker).filter(|_| viewer.scope.is_none());
-        fields.insert("unhealthy".to_owned(), json!(streak.map(unhealthy_view)));
-        fields.extend(streak.map(|streak| ("trouble".into(), format_unhealthy_reason(streak).into())));
-        if let Some(stuck) = StuckHandlers::of(worker) {
-            let cause = if viewer.scope.is_none() { stuck.describe_with_job() } else { stuck.describe() };
-            fields.insert("trouble".to_owned(), cause.into());
-        }
-        let mut abandoned = predecessors::abandoned_jobs(state, id);
-        abandoned.retain(|job| viewer.scope.is_none_or(|scope| scope.includes_queue(&job.shape.queue)));
-        if !abandoned.is_empty() {
-            fields.insert("abandoned_jobs".to_owned(), abandoned.iter().map(|job| job.id.0).collect());
-            fields.insert("trouble".to_owned(), predecessors::describe(id).into());
-        }
-        if worker.is_pool() {
-            let seen_at = if viewer.leader_pool == Some(id) { viewer.now } else { pool_stopped_at(state, worker).0 };
-            fields.insert("last_seen_at".to_owned(), seen_at.into());
-            fields.insert("on_leader".to_owned(), (viewer.leader_pool == Some(id)).into());
-        }
-        Value::from(fields)
-    };
-
     let holders = state.unregistered_holders().into_iter().filter_map(|id| describe_holder(state, id, viewer.scope));
-    state.workers().iter().map(describe).chain(holders).collect()
+    let workers = state.workers().iter().map(|(id, worker)| describe_for_viewer(state, id, worker, viewer));
+    workers.chain(holders).collect()
+}
+
+/// Describes a registered worker, without what the viewer's token must not see.
+fn describe_for_viewer(state: &State, id: &Arc<str>, worker: &WorkerRecord, viewer: &ViewerContext<'_>) -> Value {
+    let mut fields = describe_worker(state, id, worker, state.position().clocks.cluster);
+    add_claims(&mut fields, worker, viewer.scope);
+    if let Some(scope) = viewer.scope {
+        hide_queues(&mut fields, scope);
+    }
+
+    fields.insert("gpus".to_owned(), json!(describe_gpus(state, id, worker, viewer.scope)));
+    add_problems(&mut fields, state, id, worker, viewer.scope);
+
+    if worker.is_pool() {
+        let is_on_leader = viewer.leader_pool == Some(&**id);
+        let seen_at = if is_on_leader { viewer.now } else { pool_stopped_at(state, worker).0 };
+        fields.insert("last_seen_at".to_owned(), seen_at.into());
+        fields.insert("on_leader".to_owned(), is_on_leader.into());
+    }
+    Value::from(fields)
+}
+
+/// Adds the queues and kinds that the worker claims.
+fn add_claims(fields: &mut Map<String, Value>, worker: &WorkerRecord, scope: Option<&ReadScope>) {
+    let Some(claims) = &worker.more.claims else { return };
+    let is_visible = |queue: &&Arc<str>| scope.is_none_or(|scope| scope.includes_queue(queue));
+    let queues: Vec<_> = claims.queues.iter().filter(is_visible).collect();
+
+    // The names of functions belong to the queues that they run in.
+    let kinds = claims.kinds.as_ref().filter(|_| !queues.is_empty() || scope.is_none());
+    fields.extend(kinds.map(|kinds| ("kinds".to_owned(), json!(kinds))));
+    fields.insert("queues".to_owned(), json!(queues));
+}
+
+/// Adds what is wrong with the worker. `trouble` describes only one problem, so a later check overrides an earlier one.
+fn add_problems(
+    fields: &mut Map<String, Value>,
+    state: &State,
+    id: &Arc<str>,
+    worker: &WorkerRecord,
+    scope: Option<&ReadScope>,
+) {
+    let streak = unhealthy_reason(state, id, worker).filter(|_| scope.is_none());
+    fields.insert("unhealthy".to_owned(), json!(streak.map(unhealthy_view)));
+    if let Some(streak) = streak {
+        fields.insert("trouble".to_owned(), format_unhealthy_reason(streak).into());
+    }
+
+    if let Some(stuck) = StuckHandlers::of(worker) {
+        let cause = if scope.is_none() { stuck.describe_with_job() } else { stuck.describe() };
+        fields.insert("trouble".to_owned(), cause.into());
+    }
+
+    let mut abandoned = predecessors::abandoned_jobs(state, id);
+    abandoned.retain(|job| scope.is_none_or(|scope| scope.includes_queue(&job.shape.queue)));
+    if !abandoned.is_empty() {
+        fields.insert("abandoned_jobs".to_owned(), abandoned.iter().map(|job| job.id.0).collect());
+        fields.insert("trouble".to_owned(), predecessors::describe(id).into());
+    }
 }
 
 /// Describes a worker that only its leases reveal. Returns `None` if the token can see none of its jobs.
@@ -129,6 +153,7 @@ fn describe_worker(state: &State, id: &str, worker: &WorkerRecord, now: ClusterM
         let cores = free.cores_milli.map(|milli| Cores { milli });
         WorkerResourcesView { cores, ram_mb: free.ram_mb, disk_mb: free.disk_mb, time_s: free.time_s }
     });
+
     // The health and `why` responses report the consequences of this flag.
     fields.remove(EXPOSES_THE_NODE);
     fields.insert("id".to_owned(), id.into());
@@ -137,6 +162,7 @@ fn describe_worker(state: &State, id: &str, worker: &WorkerRecord, now: ClusterM
     fields.insert("resources".to_owned(), json!(resources));
     fields.insert("named_resources".to_owned(), json!(NamedResources(worker.capabilities.named_resources.clone())));
     fields.insert("last_seen_at".to_owned(), worker.seen_at.0.into());
+
     let expires_in_ms = (!worker.is_pool()).then(|| worker.expires.0.saturating_sub(now.0));
     fields.insert("expires_in_ms".to_owned(), expires_in_ms.into());
     if worker.is_pool() {
