@@ -37,22 +37,24 @@ impl NodeCore {
         if !self.is_responsive(leaving).await {
             return Ok(Some(unreplicated_output_warning(leaving, "is not responding")));
         }
+
         let within = deadline.saturating_duration_since(Instant::now()) / 2;
-        let departure = RemovalNotice { leaving, within_ms: within.as_millis() as u64 };
+        let notice = RemovalNotice { leaving, within_ms: within.as_millis() as u64 };
         let membership = self.membership();
         let calls = membership.membership().nodes().map(|(&id, member)| async move {
             // Skip a frozen member, which would only delay the removal.
             if !self.is_responsive(id).await {
                 return (id, None);
             }
-            let copied = match id == self.options.id {
-                true => Ok(self.evacuate_local_outputs(departure).await),
-                false => {
-                    self.call_member((id, member), RpcKind::Departure, &departure, within + RESPONSE_TIMEOUT).await
-                }
+            let copied = if id == self.options.id {
+                Ok(self.evacuate_local_outputs(notice).await)
+            } else {
+                self.call_member((id, member), RpcKind::Departure, &notice, within + RESPONSE_TIMEOUT).await
             };
             (id, Some(copied))
         });
+
+        // Only the departing member's response counts. The others can continue after the removal.
         let mut responses: FuturesUnordered<_> = calls.collect();
         let copied = loop {
             match responses.next().await {
@@ -60,6 +62,7 @@ impl NodeCore {
                 result => break result.and_then(|(_, copied)| copied),
             }
         };
+
         let reason = match copied {
             Some(Ok(UnreplicatedOutputs { bytes: 0, .. })) => return Ok(None),
             Some(Ok(UnreplicatedOutputs { bytes, is_refused: false })) => {
@@ -86,11 +89,13 @@ impl NodeCore {
         if self.copy_targets(Some(leaving)).is_empty() {
             return UnreplicatedOutputs::default();
         }
+
         // Zero bytes would tell the leader that everything was copied.
         let unfinished = || UnreplicatedOutputs { bytes: outputs.due_bytes().max(1), is_refused: false };
         let Ok(_replicating) = timeout_at(deadline, outputs.replication_lock().lock()).await else {
             return unfinished();
         };
+
         let now_ms = self.options.clock.wall_ms();
         let Ok(scanned) = timeout_at(deadline, outputs.begin_audit(leaving, now_ms)).await else {
             return unfinished();
@@ -98,6 +103,7 @@ impl NodeCore {
         if let Err(error) = scanned {
             tracing::warn!(%error, "cannot list all output; unreadable files are not copied");
         }
+
         let Some(bytes) = self.copy_until_deadline(leaving, deadline).await else { return unfinished() };
         outputs.end_audit();
         if leaving == self.options.id {

@@ -76,7 +76,8 @@ impl OutputLocation {
             Ok(Some(chunk))
                 if self.best_chunk.as_ref().is_none_or(|best_chunk| rank(&chunk, from) > rank(best_chunk, from)) =>
             {
-                (self.node, self.best_chunk) = (Some(id), Some(chunk));
+                self.node = Some(id);
+                self.best_chunk = Some(chunk);
             }
             Ok(_) => {}
             Err(NoResponse) => {
@@ -105,6 +106,7 @@ impl NodeCore {
     async fn find_output(&self, run: AttemptId, stream: Stream, from: u64, total: Option<u64>) -> OutputLocation {
         let outputs = &self.options.outputs;
         let request = OutputRequest { run, stream, from, most: 0 };
+
         let mut location = OutputLocation::default();
         let (own_id, own_response) = self.query_output(self.options.id, request).await;
         location.consider(own_id, own_response, from);
@@ -112,6 +114,7 @@ impl NodeCore {
         if location.is_sufficient(from, total) || outputs.is_local(run) || is_upload_current {
             return location;
         }
+
         let mut lookups = FuturesUnordered::new();
         for id in self.copy_targets(None) {
             lookups.push(self.query_output(id, request));
@@ -122,6 +125,7 @@ impl NodeCore {
                 return location;
             }
         }
+
         if location.node == Some(own_id) {
             outputs.mark_compared(run);
         }

@@ -4,7 +4,7 @@
 //!   batch of due runs ──► inventory of every member ──► repair local corruption ──► copy what nobody else has
 //! ```
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, fmt::Display, time::Duration};
 
 use futures::future::join_all;
 use raftq_output::{
@@ -78,12 +78,14 @@ impl NodeCore {
         if batch.is_empty() {
             return BatchOutcome::default();
         }
+
         let mut runs: Vec<AttemptId> = batch.iter().map(|due| due.run).collect();
         let Ok(local) = self.local_inventory(runs.clone()).await else {
             return BatchOutcome { has_more: false, rejected_bytes: outputs.due_bytes() };
         };
         runs.truncate(local.holdings.len());
         let mut targets = self.query_targets(&members, &runs).await;
+        // An inventory can cover fewer runs than were requested, so the batch ends with the shortest one.
         let count = targets.iter().map(|target| target.inventory.holdings.len()).fold(runs.len(), usize::min);
 
         let mut outcome =
@@ -99,24 +101,28 @@ impl NodeCore {
                 outcome.has_more = true;
                 continue;
             }
-            let mut holder = None;
-            if !local.is_empty() {
-                let verified = targets.iter().find(|target| target.inventory.holdings[position].covers(&local));
-                if leaving.is_some() && verified.is_some_and(|target| target.has_evicted) {
-                    // A removal has no later sweep to correct a stale result, so the next batch checks this run again.
-                    outcome.has_more = true;
-                    continue;
-                }
-                holder = verified.map(|target| target.id);
-                if holder.is_none() && leaving.is_none() {
-                    holder = due.holder.filter(|id| members.contains(id) && self.is_briefly_down(*id));
-                }
-                if holder.is_none() {
-                    holder = self.place_copy(&due, &local, position, &mut targets).await;
-                }
-                if holder.is_none() {
-                    outcome.rejected_bytes += due.usage.length;
-                }
+            if local.is_empty() {
+                outcome.has_more |= !outputs.record_holder(&due, None);
+                continue;
+            }
+
+            let verified = targets.iter().find(|target| target.inventory.holdings[position].covers(&local));
+            if leaving.is_some() && verified.is_some_and(|target| target.has_evicted) {
+                // A removal has no later sweep to correct a stale result, so the next batch checks this run again.
+                outcome.has_more = true;
+                continue;
+            }
+
+            let mut holder = verified.map(|target| target.id);
+            if holder.is_none() && leaving.is_none() {
+                holder = due.holder.filter(|id| members.contains(id) && self.is_briefly_down(*id));
+            }
+            if holder.is_none() {
+                holder = self.place_copy(&due, &local, position, &mut targets).await;
+            }
+
+            if holder.is_none() {
+                outcome.rejected_bytes += due.usage.length;
             }
             outcome.has_more |= !outputs.record_holder(&due, holder);
         }
@@ -128,6 +134,7 @@ impl NodeCore {
         let mut runs = self.options.outputs.attempts();
         runs.retain(|(_, is_open)| *is_open);
         let Some(&(first, _)) = runs.first() else { return };
+
         let members = self.copy_targets(None);
         let targets = self.query_targets(&members, &[first]).await;
         for (run, _) in runs {
@@ -141,34 +148,29 @@ impl NodeCore {
 
     pub(crate) async fn local_inventory(&self, runs: Vec<AttemptId>) -> Result<Inventory, PeerRejection> {
         let now_ms = self.options.clock.wall_ms();
-        let listing =
-            self.options.outputs.run_blocking(IoClass::Background, move |outputs| Ok(outputs.inventory(&runs, now_ms)));
-        listing.await.map_err(|error| PeerRejection::Failed(error.to_string()))
+        let outputs = &self.options.outputs;
+        let inventory = outputs.run_blocking(IoClass::Background, move |store| Ok(store.inventory(&runs, now_ms)));
+        inventory.await.map_err(to_rejection)
     }
 
     pub(crate) async fn has_space_for_copy(&self, request: CopySpaceRequest) -> Result<bool, PeerRejection> {
-        let (CopySpaceRequest { run, usage }, now_ms) = (request, self.options.clock.wall_ms());
-        let checking = self
-            .options
-            .outputs
-            .run_blocking(IoClass::Read, move |outputs| Ok(outputs.has_space_for(run, usage, now_ms)));
-        checking.await.map_err(|error| PeerRejection::Failed(error.to_string()))
+        let CopySpaceRequest { run, usage } = request;
+        let now_ms = self.options.clock.wall_ms();
+        let outputs = &self.options.outputs;
+        let has_space = outputs.run_blocking(IoClass::Read, move |store| Ok(store.has_space_for(run, usage, now_ms)));
+        has_space.await.map_err(to_rejection)
     }
 
     /// Stores a piece of a second copy.
-    pub(crate) async fn store_output_chunk(&self, parcel: UploadChunk) -> Result<u64, PeerRejection> {
-        self.options
-            .outputs
-            .receive(parcel, ChunkOrigin::Member)
-            .await
-            .map_err(|error| PeerRejection::Failed(error.to_string()))
+    pub(crate) async fn store_output_chunk(&self, chunk: UploadChunk) -> Result<u64, PeerRejection> {
+        self.options.outputs.receive(chunk, ChunkOrigin::Member).await.map_err(to_rejection)
     }
 
-    pub(crate) async fn set_output_timestamp(&self, date: OutputTimestamp) -> Result<(), PeerRejection> {
-        let OutputTimestamp { run, written_ms } = date;
-        let dating =
-            self.options.outputs.run_blocking(IoClass::Write, move |outputs| outputs.set_written_time(run, written_ms));
-        dating.await.map_err(|error| PeerRejection::Failed(error.to_string()))
+    pub(crate) async fn set_output_timestamp(&self, timestamp: OutputTimestamp) -> Result<(), PeerRejection> {
+        let OutputTimestamp { run, written_ms } = timestamp;
+        let outputs = &self.options.outputs;
+        let write = outputs.run_blocking(IoClass::Write, move |store| store.set_written_time(run, written_ms));
+        write.await.map_err(to_rejection)
     }
 
     fn is_briefly_down(&self, id: u64) -> bool {
@@ -180,22 +182,25 @@ impl NodeCore {
         let mut queries = Vec::new();
         for &id in members {
             let is_avoided = members.len() > 1 && self.options.outputs.has_target_failed(id);
-            let within = if is_avoided { FAILED_TARGET_TIMEOUT } else { REQUEST_TIMEOUT };
-            queries.push(self.query_target(id, runs, within));
+            let timeout = if is_avoided { FAILED_TARGET_TIMEOUT } else { REQUEST_TIMEOUT };
+            queries.push(self.query_target(id, runs, timeout));
         }
+
         let mut targets: Vec<CopyTarget> = join_all(queries).await.into_iter().flatten().collect();
         targets.sort_by_key(|target| (target.id < self.options.id, target.id));
         targets
     }
 
-    async fn query_target(&self, id: u64, runs: &[AttemptId], within: Duration) -> Option<CopyTarget> {
+    async fn query_target(&self, id: u64, runs: &[AttemptId], timeout: Duration) -> Option<CopyTarget> {
         let member = self.membership().membership().get_node(&id)?.clone();
+
         // A status request detects a frozen member sooner than the inventory, which may take seconds.
         let status_timeout = self.reachability.timeout(id, STATUS_TIMEOUT)?;
         self.call_member::<_, StatusReply>((id, &member), RpcKind::Status, &StatusRequest, status_timeout)
             .await
             .ok()?;
-        let Ok(inventory) = self.fetch_inventory((id, &member), runs, within).await else {
+
+        let Ok(inventory) = self.fetch_inventory((id, &member), runs, timeout).await else {
             self.options.outputs.record_failed_target(id);
             return None;
         };
@@ -212,10 +217,10 @@ impl NodeCore {
         &self,
         peer: (u64, &Member),
         runs: &[AttemptId],
-        within: Duration,
+        timeout: Duration,
     ) -> Result<Inventory, CallError> {
         let request = InventoryRequest { runs: runs.to_vec() };
-        match self.call_member::<_, Inventory>(peer, RpcKind::OutputInventory, &request, within).await {
+        match self.call_member::<_, Inventory>(peer, RpcKind::OutputInventory, &request, timeout).await {
             // An older version rejects the topic.
             Err(CallError::Rejected { refusal: PeerRejection::Failed(_), .. }) => {
                 self.probe_inventory(peer, runs).await
@@ -245,15 +250,17 @@ impl NodeCore {
         run: AttemptId,
         stream: Stream,
     ) -> Result<StreamInventory, CallError> {
-        let mut holding = StreamInventory::default();
+        let mut inventory = StreamInventory::default();
         let mut from = 0;
         loop {
+            // Only the bounds of the next range matter, so the request asks for no bytes.
             let request = OutputRequest { run, stream, from, most: 0 };
             let chunk: Option<OutputChunk> = self.call_member(peer, RpcKind::Output, &request, REQUEST_TIMEOUT).await?;
-            let Some(chunk) = chunk.filter(|chunk| chunk.whole_to > from) else { return Ok(holding) };
-            holding.ranges.push((chunk.begins, chunk.whole_to));
+            let Some(chunk) = chunk.filter(|chunk| chunk.whole_to > from) else { return Ok(inventory) };
+
+            inventory.ranges.push((chunk.begins, chunk.whole_to));
             if chunk.whole_to >= chunk.end {
-                return Ok(holding);
+                return Ok(inventory);
             }
             from = chunk.whole_to;
         }
@@ -275,6 +282,7 @@ impl NodeCore {
             let target = &targets[*index];
             (outputs.has_target_failed(target.id), target.inventory.holdings[position].is_empty())
         });
+
         for index in order {
             let target = &mut targets[index];
             if target.rejections >= REJECTIONS_MAX {
@@ -295,6 +303,7 @@ impl NodeCore {
         None
     }
 
+    /// Returns whether the target has a complete copy afterward.
     async fn copy_and_verify(
         &self,
         due: &DueAttempt,
@@ -312,33 +321,38 @@ impl NodeCore {
             }
             target.has_evicted = true;
         }
+
         self.send_copy(due.run, peer).await?;
-        let date = OutputTimestamp { run: due.run, written_ms: due.usage.written_ms };
-        if let Err(error) = self.call_member::<_, ()>(peer, RpcKind::DateOutput, &date, REQUEST_TIMEOUT).await {
+        let timestamp = OutputTimestamp { run: due.run, written_ms: due.usage.written_ms };
+        if let Err(error) = self.call_member::<_, ()>(peer, RpcKind::DateOutput, &timestamp, REQUEST_TIMEOUT).await {
             tracing::debug!(member = peer.0, %error, "cannot set the age of an output copy");
         }
+
         let inventory = self.fetch_inventory(peer, &[due.run], REQUEST_TIMEOUT).await?;
         target.inventory.capacity = inventory.capacity;
         Ok(inventory.holdings.first().is_some_and(|copy| copy.covers(local)))
     }
 
     async fn send_copy(&self, run: AttemptId, peer: (u64, &Member)) -> Result<(), CallError> {
-        let mut next = [0; 2];
-        let send = |parcel: UploadChunk| async move {
-            let stored = self.call_member::<_, u64>(peer, RpcKind::KeepOutput, &parcel, REQUEST_TIMEOUT).await;
-            sleep(throttle_delay(parcel.bytes.len())).await;
+        let send_chunk = |chunk: UploadChunk| async move {
+            let stored = self.call_member::<_, u64>(peer, RpcKind::KeepOutput, &chunk, REQUEST_TIMEOUT).await;
+            sleep(throttle_delay(chunk.bytes.len())).await;
             stored
         };
-        while !self.options.outputs.send((run, false), &mut next, send).await? {}
+
+        // `send` never reports an open run as complete, so even an open run is sent as if it had ended.
+        let is_open = false;
+        let mut offsets = [0; 2];
+        while !self.options.outputs.send((run, is_open), &mut offsets, send_chunk).await? {}
         Ok(())
     }
 
     /// Repairs the corrupt segments of a run from other copies. Returns whether any segment was repaired.
     async fn repair_output(&self, run: AttemptId, targets: &[CopyTarget]) -> bool {
-        let listing =
+        let segments =
             self.options.outputs.run_blocking(IoClass::Background, move |outputs| outputs.corrupt_segments(run));
         let mut is_repaired = false;
-        for corrupt in listing.await.unwrap_or_default() {
+        for corrupt in segments.await.unwrap_or_default() {
             for target in targets {
                 if self.repair_segment(run, &corrupt, (target.id, &target.member)).await == Some(true) {
                     tracing::info!(job = run.job.0, member = target.id, "repaired a corrupt output file from a member");
@@ -356,25 +370,31 @@ impl NodeCore {
         let range = corrupt.range();
         let mut from = range.start;
         while from < range.end {
-            let most = REPAIR_CHUNK_BYTES.min(range.end - from) as u32;
-            let request = OutputRequest { run, stream: corrupt.stream(), from, most };
+            let bytes_max = REPAIR_CHUNK_BYTES.min(range.end - from) as u32;
+            let request = OutputRequest { run, stream: corrupt.stream(), from, most: bytes_max };
             let chunk: Option<OutputChunk> =
                 self.call_member(peer, RpcKind::Output, &request, REQUEST_TIMEOUT).await.ok()?;
             let chunk = chunk.filter(|chunk| chunk.begins == from && chunk.whole_to >= range.end)?;
-            let segment = corrupt.clone();
             let length = chunk.bytes.len();
             if length == 0 {
                 return None;
             }
-            let writing =
+
+            let segment = corrupt.clone();
+            let write =
                 outputs.run_blocking(IoClass::Write, move |store| store.overwrite(&segment, from, &chunk.bytes));
-            writing.await.ok()?;
+            write.await.ok()?;
             sleep(throttle_delay(length)).await;
             from += length as u64;
         }
+
         let segment = corrupt.clone();
         outputs.run_blocking(IoClass::Background, move |store| store.finish_repair(&segment)).await.ok()
     }
+}
+
+fn to_rejection(error: impl Display) -> PeerRejection {
+    PeerRejection::Failed(error.to_string())
 }
 
 fn throttle_delay(bytes: usize) -> Duration {

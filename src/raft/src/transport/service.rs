@@ -36,12 +36,11 @@ pub async fn handle(core: Arc<NodeCore>, RpcHeader { envelope, topic }: RpcHeade
         }
         RpcKind::HasFile => respond(request, has_file).await,
         RpcKind::Output => respond(request, |range| core.read_local_output(range)).await,
-        RpcKind::KeepOutput => respond(request, |parcel| core.store_output_chunk(parcel)).await,
+        RpcKind::KeepOutput => respond(request, |chunk| core.store_output_chunk(chunk)).await,
         RpcKind::Departure => {
-            respond(request, |departure: RemovalNotice| async move { Ok(core.evacuate_local_outputs(departure).await) })
-                .await
+            respond(request, |notice: RemovalNotice| async move { Ok(core.evacuate_local_outputs(notice).await) }).await
         }
-        RpcKind::DateOutput => respond(request, |date| core.set_output_timestamp(date)).await,
+        RpcKind::DateOutput => respond(request, |timestamp| core.set_output_timestamp(timestamp)).await,
         RpcKind::OutputInventory => respond(request, |InventoryRequest { runs }| core.local_inventory(runs)).await,
         RpcKind::OutputSpace => respond(request, |copy| core.has_space_for_copy(copy)).await,
         RpcKind::LastLogId => respond(request, |()| async { Ok(core.log.last_id()) }).await,
