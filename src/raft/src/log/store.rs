@@ -179,10 +179,10 @@ impl LogStore {
     /// `start`.
     fn ensure_not_purged(&self, start: u64) -> Result<(), io::Error> {
         let first = self.cache().first_index();
-        match start < first {
-            true => Err(io::Error::other(format!("entry {start} was purged from the log, which begins at {first}"))),
-            false => Ok(()),
+        if start < first {
+            return Err(io::Error::other(format!("entry {start} was purged from the log, which begins at {first}")));
         }
+        Ok(())
     }
 
     /// Reads the first entries in `start..end`: at least one, and otherwise a few megabytes at most.

@@ -18,11 +18,13 @@ const RANGE_JOBS_MIN: usize = 128;
 pub(super) fn delete_job_rows(jobs: &[JobId], store: &Store, batch: &mut Batch) -> Result<(), StorageError> {
     let mut remaining = Vec::new();
     for run in jobs.chunk_by(|job, next| next.0 - job.0 == 1) {
-        match run.len() >= RANGE_JOBS_MIN {
-            true => delete_range(run[0], JobId(run[0].0 + run.len() as u64), store, batch)?,
-            false => remaining.extend_from_slice(run),
+        if run.len() >= RANGE_JOBS_MIN {
+            delete_range(run[0], JobId(run[0].0 + run.len() as u64), store, batch)?;
+        } else {
+            remaining.extend_from_slice(run);
         }
     }
+
     let mut neighbors = remaining.chunk_by(|job, next| next.0 - job.0 <= SCAN_ID_GAP_MAX);
     neighbors.try_for_each(|jobs| delete_individually(jobs, store, batch))
 }

@@ -41,6 +41,7 @@ pub fn hash_range(pinned: &StoreSnapshot, from: &RangeStart) -> Result<(u128, Ra
     let mut rows = 0;
     let mut bytes = 0;
     let mut start = from.key.as_slice();
+
     for (number, family) in FAMILY_ORDER.iter().enumerate().skip(from.family as usize) {
         let mut next = None;
         pinned.scan_from(*family, start, &mut |key, value| {
@@ -48,10 +49,12 @@ pub fn hash_range(pinned: &StoreSnapshot, from: &RangeStart) -> Result<(u128, Ra
                 next = Some(RangeStart { family: number as u32, key: key.to_vec() });
                 return false;
             }
-            (rows, bytes) = (rows + 1, bytes + key.len() + value.len());
+            rows += 1;
+            bytes += key.len() + value.len();
             hash_row(&mut hasher, number, key, value);
             true
         })?;
+
         if let Some(next) = next {
             return Ok((hasher.digest128(), next));
         }

@@ -76,16 +76,16 @@ impl<'a> BulkLoader<'a> {
         #[cfg(test)]
         super::fault::count_write();
         file.writer.finish().map_err(|e| self.store.error(&e))?;
+
         let mut options = IngestExternalFileOptions::default();
         let has_links = *self.has_links.get_or_insert_with(|| supports_hard_links(&file.path));
         options.set_move_files(has_links);
         let family = self.store.handle(file.family);
         let ingested = self.store.db().ingest_external_file_cf_opts(family, &options, vec![&file.path]);
         ingested.map_err(|e| self.store.error(&e))?;
-        match has_links {
-            true => Ok(()),
-            false => fs::remove_file(&file.path).map_err(|e| StorageError::from_io(&file.path, &e)),
-        }
+
+        // Without hard links, RocksDB has copied the file instead of moving it.
+        if has_links { Ok(()) } else { fs::remove_file(&file.path).map_err(|e| StorageError::from_io(&file.path, &e)) }
     }
 }
 

@@ -73,9 +73,11 @@ impl DataDir {
         self.make_private();
         self.prepare_creation()?;
         let current = self.current_state()?;
+
         // The caller keeps other nodes out of the directory, so this log has no other writer.
         let log = Journal::open(&self.log())?;
         let identity = self.resolve_identity(&log, current, node, read_applied_index)?;
+
         self.create_dir(&self.states_dir())?;
         let generation = current.unwrap_or(StoreGeneration(1));
         let state = Store::open(&self.state(generation), families)?;
@@ -84,6 +86,7 @@ impl DataDir {
         {
             self.write_identity(&log, &state, &identity)?;
         }
+
         self.create_dir(&self.snapshots())?;
         self.finish_creation(generation)?;
         self.remove_superseded(generation);
@@ -217,6 +220,7 @@ impl DataDir {
                 log_identity.or(state_identity).unwrap_or_else(|| DiskIdentity::fresh(node))
             }
         };
+
         // A directory that never belonged to a cluster has no Raft commitments, so its IDs can be replaced. This lets a
         // wiped node restart under a new node ID, and keeps nodes cloned from one machine image from sharing a disk ID.
         if identity.is_unused() {

@@ -58,6 +58,7 @@ impl StorageError {
         // RocksDB's message contains the file's path, which may contain any words.
         let message = reason.replace(&*path.to_string_lossy(), "");
         let path = path.to_path_buf();
+
         if is_locked(&message) {
             return Self::Locked { path };
         }
@@ -70,6 +71,7 @@ impl StorageError {
         if message.contains("No such file or directory") {
             return Self::Corrupt { path, reason };
         }
+
         match error.kind() {
             rocksdb::ErrorKind::Corruption | rocksdb::ErrorKind::InvalidArgument | rocksdb::ErrorKind::NotSupported => {
                 Self::Corrupt { path, reason }

@@ -93,8 +93,5 @@ pub(super) fn crashes_on_close(store: &Path) -> bool {
 }
 
 pub(super) fn apply_fault_options(store: &Path, options: Options) -> Options {
-    match crashes_on_close(store) {
-        true => with_raw_option(&options, "avoid_flush_during_shutdown=true"),
-        false => options,
-    }
+    if crashes_on_close(store) { with_raw_option(&options, "avoid_flush_during_shutdown=true") } else { options }
 }

@@ -44,6 +44,7 @@ pub(super) fn family_options(options: &Options, family: ColumnFamilySpec) -> Opt
     } else {
         options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_MAX, 0.0);
     }
+
     if let Some(run_bytes) = family.run_bytes {
         options = with_raw_option(
             &options,
@@ -78,26 +79,19 @@ pub(super) fn options(reserve: DiskReserve) -> Options {
     options.set_max_background_jobs(2);
     // Each store has a single writer, so its memtables do not need to support concurrent writes.
     options.set_allow_concurrent_memtable_write(false);
+
     options.set_keep_log_file_num(INFO_LOG_FILES);
     options.set_max_log_file_size(INFO_LOG_BYTES);
     options.set_log_level(LogLevel::Warn);
     options.set_max_open_files(max_open_files());
-    let mut table = BlockBasedOptions::default();
-    table.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
-    table.set_bloom_filter(10.0, false);
-    // Keep indexes and filters in the block cache, or their memory would grow with every archived job. They are
-    // partitioned because they take hundreds of kilobytes per file. Without partitions, every read among ten million
-    // archived jobs would load some into the cache and evict others.
-    table.set_cache_index_and_filter_blocks(true);
-    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-    table.set_partition_filters(true);
-    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    options.set_block_based_table_factory(&table);
+    options.set_block_based_table_factory(&table_options());
+
     // Without incremental syncs, a flush would finish by writing tens of megabytes, which would delay the log's next
     // sync.
     options.set_bytes_per_sync(CHUNK_BYTES);
     let mut options = with_raw_option(&options, "strict_bytes_per_sync=true");
     options.set_atomic_flush(true);
+
     // Memory blocks that are returned to the kernel after each use were rejected: they save 50 to 90 MB under load, but
     // cost 800 kernel instructions per job.
     options.set_write_buffer_size(reserve.memtable_bytes() as usize);
@@ -105,10 +99,26 @@ pub(super) fn options(reserve: DiskReserve) -> Options {
     options.set_max_bytes_for_level_base(reserve.level_bytes());
     options.set_max_compaction_bytes(reserve.level_bytes());
     options.set_target_file_size_base(reserve.file_bytes());
+
     // Every read pins a snapshot. When a snapshot is released, RocksDB rewrites each older file in the bottommost level
     // to drop the data that the snapshot retained. The leader reads for every entry, so without a delay these
     // compactions would run constantly.
     with_raw_option(&options, &format!("bottommost_file_compaction_delay={STALE_DATA_LIFETIME_S}"))
+}
+
+fn table_options() -> BlockBasedOptions {
+    let mut table = BlockBasedOptions::default();
+    table.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
+    table.set_bloom_filter(10.0, false);
+
+    // Keep indexes and filters in the block cache, or their memory would grow with every archived job. They are
+    // partitioned because they take hundreds of kilobytes per file. Without partitions, every read among ten million
+    // archived jobs would load some into the cache and evict others.
+    table.set_cache_index_and_filter_blocks(true);
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
+    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    table
 }
 
 #[cfg(test)]

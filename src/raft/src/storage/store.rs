@@ -165,6 +165,7 @@ impl Store {
         let mut options = options(reserve);
         // Otherwise RocksDB would open all files, here and once more when the store is opened for use.
         options.set_max_open_files(READ_ONLY_FILES_MAX);
+
         let names = families.iter().map(|family| family.name).chain(["default"]);
         let descriptors = names.map(|name| rocksdb::ColumnFamilyDescriptor::new(name, options.clone()));
         let db = DB::open_cf_descriptors_read_only(&options, path, descriptors, false).map_err(|e| match e.kind() {
@@ -174,6 +175,7 @@ impl Store {
             }
             _ => StorageError::from_rocksdb(path, &e),
         })?;
+
         let superseded = RemoveOnDrop { path: path.to_path_buf(), set: AtomicBool::new(false) };
         let directory = FileId::from_path(path).map_err(|error| StorageError::from_io(path, &error))?;
         Ok(Self {
