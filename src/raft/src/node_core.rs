@@ -179,9 +179,12 @@ impl NodeCore {
     pub fn leader(&self) -> Option<KnownLeader> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let id = metrics.current_leader.filter(|&id| match id == self.options.id {
-            true => !self.is_deposed(metrics.vote.leader_id.term),
-            false => self.has_recent_leader_contact(),
+        let id = metrics.current_leader.filter(|&id| {
+            if id == self.options.id {
+                !self.is_deposed(metrics.vote.leader_id.term)
+            } else {
+                self.has_recent_leader_contact()
+            }
         })?;
         let member = metrics.membership_config.membership().get_node(&id)?.clone();
         Some(KnownLeader { id, member })

@@ -132,14 +132,14 @@ impl NodeCore {
     /// Logs the effect of this node's pin whenever it changes.
     pub(crate) fn log_local_pin(&self, logged: &mut Option<LocalPinEffect>) {
         let in_force = self.replica.summary().feature_level;
-        let now = self.options.level_max.get().map(|max| match max < in_force {
-            true => LocalPinEffect::TooLate(max),
-            false => LocalPinEffect::Active(max),
-        });
-        if *logged == now {
+        let pin = self.options.level_max.get();
+        let effect =
+            pin.map(|max| if max < in_force { LocalPinEffect::TooLate(max) } else { LocalPinEffect::Active(max) });
+        if *logged == effect {
             return;
         }
-        match now {
+
+        match effect {
             Some(LocalPinEffect::Active(max)) => {
                 tracing::info!(%max, "this node pins the cluster's feature level (docs/operations/upgrades.md, `Pin the feature level`)");
             }
@@ -150,6 +150,6 @@ impl NodeCore {
             ),
             None => tracing::info!("this node no longer pins the feature level"),
         }
-        *logged = now;
+        *logged = effect;
     }
 }

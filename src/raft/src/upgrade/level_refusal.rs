@@ -24,6 +24,7 @@ impl NodeCore {
             // Only the leader knows the pins of other members.
             None => format!("{ALL_MEMBERS_UPGRADED} and none of them has pinned the level with feature_level_max"),
         };
+
         // The rejection can reach the log or a peer, so it must use a variant that older members can decode.
         Refusal::Busy { message: needs_upgrade_message(feature, &condition).into() }
     }

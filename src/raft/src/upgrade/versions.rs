@@ -30,6 +30,7 @@ impl NodeCore {
         if !self.replica.summary().feature_level.rules().panic_isolation {
             return None;
         }
+
         let membership = self.membership();
         let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
         let calls = others.map(|(&id, member)| async move {
@@ -45,6 +46,7 @@ impl NodeCore {
             }
         });
         let versions = join_all(calls).await;
+
         let own_version = &self.options.raft.program.version;
         let logged_version = self.replica.common_version();
         let common =

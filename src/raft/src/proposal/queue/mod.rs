@@ -209,9 +209,9 @@ impl Lanes {
 
         // Small requests would wait for an oversized submission in their entry, so they pass it, but only once.
         let must_take_oversized = self.has_passed_oversized;
-        let fits = |next: &Proposal| match is_oversized(next) {
-            true => must_take_oversized && control.bytes + share.bytes + next.bytes() <= ENTRY_BYTES_LIMIT,
-            false => true,
+        let fits = |next: &Proposal| {
+            !is_oversized(next)
+                || (must_take_oversized && control.bytes + share.bytes + next.bytes() <= ENTRY_BYTES_LIMIT)
         };
         let added = fill_entry(entry, share, |entry| self.submissions.pop_if(|next| entry.is_empty() || fits(next)));
         let is_oversized_next = self.submissions.first().is_some_and(is_oversized);
@@ -262,10 +262,8 @@ fn fill_entry(entry: &mut Vec<Proposal>, share: Size, mut next: impl FnMut(&[Pro
         && let Some(proposal) = next(entry)
     {
         // An abandoned lease request still proves that its worker was alive.
-        let proposal = match proposal.try_mark_proposed() {
-            true => Some(proposal),
-            false => Proposal::renewal_for(&proposal.request),
-        };
+        let proposal =
+            if proposal.try_mark_proposed() { Some(proposal) } else { Proposal::renewal_for(&proposal.request) };
         if let Some(proposal) = proposal {
             added = Size { requests: added.requests + 1, bytes: added.bytes + proposal.bytes() };
             entry.push(proposal);
