@@ -69,7 +69,6 @@
 //! leader's identity.
 
 mod backup;
-mod collect_map;
 mod fatal;
 mod hints;
 mod leadership;

@@ -110,12 +110,14 @@ pub fn verify_backup_stream(input: impl Read, progress: &mut dyn FnMut(u64)) -> 
         let what = format!("feature level {level}; this version supports up to {}", FeatureLevel::NEWEST);
         return Err(SnapshotError::NewerFormat(what));
     }
+
     let mut state_rows = StateRows::default();
     let mut counts = RowCounts::default();
     let trailer = input.rows(&mut |family, key, value| {
         progress((key.len() + value.len()) as u64);
         collect_row(&mut state_rows, &mut counts, family, key, value)
     })?;
+
     if AppliedPosition::decode(&state_rows.applied).ok().as_ref() != Some(&header.applied) {
         return Err(SnapshotError::Corrupt("its rows do not match the index in its header".to_owned()));
     }

@@ -27,7 +27,6 @@ use crate::{
         counters::{HighWaterMarks, InitialCounters},
         restore::{RestoreError, RestoreOptions, StateOrigin, restore_failed, run_blocking},
     },
-    collect_map::CollectMap,
     fatal::FatalErrorSlot,
     membership::{joint_config::NodeList, quorum::is_majority},
     node_core::NodeCore,
@@ -109,22 +108,26 @@ impl NodeCore {
         if !options.accept_data_loss {
             return Err(RecoverError::Unconfirmed { survivor: self.options.id, silent });
         }
+
         let store = self.copy_state().await?;
         let marks = self.apply_remaining_log(&store).await?;
         let options = RestoreOptions { after_job: options.after_job, paused: true, tokens: true };
         let counters = InitialCounters::choose(marks, options, WallMs(self.options.clock.wall_ms()))?;
         let restoration = counters.restoration;
         let founding = self.replacement_plan(restoration, options);
+
         let snapshot = {
             let snapshots = Arc::clone(&self.snapshots);
             let founding = founding.clone();
             run_blocking(move || snapshots.write_bootstrap_snapshot(store, StateOrigin::Survivor, &founding)).await?
         };
+
         // Copying a large state takes minutes, during which the other members may have returned.
         self.ensure_quorum_lost().await?;
         if self.replica.summary().index > marks.index {
             return Err(RestoreError::Interrupted.into());
         }
+
         let cluster = founding.cluster;
         let leases_ended = snapshot.leases_ended;
         let former_members = self.other_members();
@@ -134,6 +137,7 @@ impl NodeCore {
             last_old_index = marks.index,
             "recovered as the only member of a new cluster; acknowledged writes can be missing"
         );
+
         let led = self.start_new_cluster(&counters).await;
         Ok(RecoveryOutcome { cluster, restoration, leases_ended, last_write_at: marks.wall, former_members, led })
     }
@@ -147,7 +151,7 @@ impl NodeCore {
         let others = self.other_members();
         let requests =
             others.iter().map(|(&id, member)| async move { Some((id, self.has_newer_log(id, member).await?)) });
-        let is_newer: BTreeMap<u64, bool> = join_all(requests).await.into_iter().flatten().collect_map();
+        let is_newer: BTreeMap<u64, bool> = join_all(requests).await.into_iter().flatten().collect();
         let running: BTreeSet<u64> = is_newer.keys().copied().chain([self.options.id]).collect();
         let membership = self.membership();
         if membership.membership().get_joint_config().iter().all(|voters| is_majority(voters, &running)) {
@@ -179,7 +183,7 @@ impl NodeCore {
     fn other_members(&self) -> BTreeMap<u64, Member> {
         let membership = self.membership();
         let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
-        others.map(|(&id, member)| (id, member.clone())).collect_map()
+        others.map(|(&id, member)| (id, member.clone())).collect()
     }
 
     /// Copies the applied state into a temporary store.
@@ -201,12 +205,14 @@ impl NodeCore {
             run_blocking(move || Replica::load(store, supported_level, FatalErrorSlot::new()).map_err(restore_failed))
                 .await?,
         );
+
         let recovery = self.options.raft.program.clone();
         let (applier, thread) =
             Applier::start(Arc::clone(&replica), None, self.options.id, recovery, FatalErrorSlot::new())
                 .map_err(restore_failed)?;
         let next_index = replica.current().applied.log_id.next_index();
         let replayed = self.replay_log(&applier, next_index).await;
+
         run_blocking(move || {
             thread.join();
             replayed?;

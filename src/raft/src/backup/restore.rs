@@ -216,9 +216,10 @@ impl NodeCore {
         let counters = InitialCounters::choose(marks, options, WallMs(self.options.clock.wall_ms()))?;
         let restoration = counters.restoration;
 
-        let (cluster, leases_ended) = match self.is_bootstrapped() {
-            true => self.restore_over_unused(backup, restoration, options).await?,
-            false => self.restore_on_pristine(backup, restoration, options).await?,
+        let (cluster, leases_ended) = if self.is_bootstrapped() {
+            self.restore_over_unused(backup, restoration, options).await?
+        } else {
+            self.restore_on_pristine(backup, restoration, options).await?
         };
         tracing::info!(%cluster, from = %summary.cluster, index = restoration.index.0, "cluster restored from a backup");
         let led = self.start_new_cluster(&counters).await;
@@ -242,16 +243,19 @@ impl NodeCore {
             self.pristine_initial_members(Replacements::Accept).await?
         };
         let refusing = self.reject_invitations()?;
+
         let cluster = pending_cluster.unwrap_or_else(|| ClusterId(rand::random()));
         let founding = BootstrapPlan { cluster, restoration, members, term: 0, keeps_tokens: options.tokens };
         let snapshot = self.bootstrap_snapshot_from_backup(backup, &founding).await?;
         let leases_ended = snapshot.leases_ended;
+
         for (&id, member) in founding.members.iter().filter(|(id, _)| **id != self.options.id) {
             // The envelope carries the new cluster ID, because an interrupted restore may have invited this member
             // already.
             let envelope = Envelope { cluster: Some(cluster), ..self.envelope(id, Some(member.disk)) };
             self.invite_as(&envelope, member, Invitation { cluster }).await?;
         }
+
         self.install_bootstrap_snapshot(&founding, snapshot).await?;
         refusing.keep_rejecting();
         self.record_cluster(cluster).await?;
@@ -345,6 +349,7 @@ impl NodeCore {
         if self.metrics().current_term >= founding.term {
             return Err(RestoreError::Interrupted);
         }
+
         // Every peer message names its cluster, so the new ID cuts off the old members before the installation begins.
         // It reaches the disk only with the new state store.
         let old_cluster = self.swap_cluster_in_memory(Some(founding.cluster));
@@ -352,6 +357,7 @@ impl NodeCore {
             self.swap_cluster_in_memory(old_cluster);
             return Err(error);
         }
+
         let core = Arc::clone(self);
         run_blocking(move || {
             core.last_backup.clear();
@@ -479,6 +485,7 @@ impl SnapshotManager {
             current.state.drop_tokens();
         }
         invariants::check(&current.state);
+
         let mut batch = Batch::new();
         put_changes(&current.state.take_changes(), &store, &mut batch).map_err(restore_failed)?;
         let applied = AppliedPosition {
@@ -496,6 +503,7 @@ impl SnapshotManager {
         };
         applied.write_to(&mut batch);
         store.write(batch).map_err(restore_failed)?;
+
         let incoming = self.new_temp_file();
         // The write is not throttled, because this node is not serving requests yet.
         let mut file = std::fs::File::create(incoming.path()).map_err(SnapshotError::Io)?;

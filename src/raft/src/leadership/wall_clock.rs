@@ -20,8 +20,6 @@ use std::{
 
 use raftq_common::clock::{Clock, SKEW_MS_MAX};
 
-use crate::collect_map::CollectMap;
-
 /// A machine without a clock battery boots with a time in the past until NTP sets its clock. For this long after
 /// startup, a node therefore trusts the log if all clocks are behind it.
 const SETTLING_TIME: Duration = Duration::from_secs(300);
@@ -87,7 +85,7 @@ impl ClockConsensus {
     /// How far each responding member's clock is ahead of the agreed time, in milliseconds.
     pub fn member_skews_ms(&self) -> BTreeMap<u64, i64> {
         let readings = self.members.iter().filter(|(id, _)| self.responders.contains(id));
-        readings.map(|(&id, clock)| (id, clock.saturating_sub(self.time))).collect_map()
+        readings.map(|(&id, clock)| (id, clock.saturating_sub(self.time))).collect()
     }
 
     /// Returns the timestamp for an entry created at `now`. `uptime` is this node's uptime.

@@ -69,12 +69,14 @@ impl CompactionTask {
             self.garbage = Garbage::default();
             self.deleted_at = WritePosition::default();
         }
+
         if !deleted.is_empty() {
             self.deleted_at = store.write_position();
         } else if self.garbage.bytes() == 0 && !is_new_store {
             self.is_requested = false;
             return Ok(Duration::ZERO);
         }
+
         let is_pinned = !self.wait_for_pins(&store).await;
         let is_requested = !is_pinned && std::mem::take(&mut self.is_requested);
         let core = Arc::clone(&self.core);
@@ -93,6 +95,7 @@ impl CompactionTask {
             }
             Ok::<_, StorageError>((garbage, started_at.elapsed()))
         });
+
         // The task fails to return a result only if the node is stopping.
         let (garbage, work) = working.await.unwrap_or_else(|_| Ok(Default::default()))?;
         self.garbage = garbage;

@@ -7,7 +7,6 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures::future::join_all;
 
 use crate::{
-    collect_map::CollectMap,
     fatal::FatalError,
     node_core::NodeCore,
     rpc::message::{PeerRejection, RowHashReply, RowHashRequest, RpcKind},
@@ -65,13 +64,14 @@ impl NodeCore {
     async fn collect_row_hashes(&self, request: &RowHashRequest) -> BTreeMap<u64, RowHashReply> {
         let membership = self.membership();
         let calls = membership.membership().nodes().map(|(&id, member)| async move {
-            let reply = match id == self.options.id {
-                true => self.hash_rows(request.clone()).await.ok(),
+            let reply = if id == self.options.id {
+                self.hash_rows(request.clone()).await.ok()
+            } else {
                 // Members that lag or run another version are skipped.
-                false => self.call_member((id, member), RpcKind::Rows, request, TIMEOUT).await.ok(),
+                self.call_member((id, member), RpcKind::Rows, request, TIMEOUT).await.ok()
             };
             Some((id, reply?))
         });
-        join_all(calls).await.into_iter().flatten().collect_map()
+        join_all(calls).await.into_iter().flatten().collect()
     }
 }

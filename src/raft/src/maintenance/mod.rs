@@ -19,7 +19,6 @@ use openraft::{Instant as _, LogIdOptionExt};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::{
-    collect_map::CollectMap,
     fatal::FatalError,
     leadership::wall_clock::ClockConsensus,
     maintenance::stall_check::StallCheck,
@@ -137,36 +136,42 @@ impl MaintenanceTask {
     }
 
     async fn check_snapshot(&mut self) {
-        let core = &self.core;
         // Flushing a store that is about to be replaced would take the space that the new store needs.
-        if core.snapshot_receiver.is_receiving() {
+        if self.core.snapshot_receiver.is_receiving() || !self.is_snapshot_due() {
             return;
         }
-        let bytes = core.replica.bytes_since_snapshot.load(Ordering::Relaxed);
+
+        self.last_snapshot = Instant::now();
+        self.core.replica.deleted_since_snapshot.store(0, Ordering::Relaxed);
+        self.core.request_snapshot().await;
+    }
+
+    fn is_snapshot_due(&self) -> bool {
+        let core = &self.core;
         let options = &core.options.raft;
+
+        let bytes = core.replica.bytes_since_snapshot.load(Ordering::Relaxed);
         let apply_time = Duration::from_micros(core.replica.apply_micros_since_snapshot.load(Ordering::Relaxed));
         let is_old = self.last_snapshot.elapsed() >= options.snapshot_interval;
         let deleted = core.replica.deleted_since_snapshot.load(Ordering::Relaxed);
         let many_deleted = deleted >= DELETED_ROWS_MAX && self.last_snapshot.elapsed() >= DELETED_ROWS_INTERVAL;
+
         let disk = core.free_space();
         let is_low_on_space = || {
             self.last_snapshot.elapsed() >= LOW_SPACE_INTERVAL
                 && disk.state() != DiskState::Sufficient
                 && core.replica.store().unflushed_bytes() < disk.free / 2
         };
+
         // A later version must not replay an entry of which a part was skipped. A snapshot allows purging that entry.
         let last_skipped_index = core.replica.last_skipped_index.load(Ordering::Relaxed);
         let covers_skipped = core.snapshots.last_flushed().is_some_and(|flushed| flushed.index >= last_skipped_index);
-        if bytes >= scale_to_disk(options.snapshot_bytes, disk)
+
+        bytes >= scale_to_disk(options.snapshot_bytes, disk)
             || apply_time >= options.snapshot_apply_time
             || last_skipped_index > 0 && !covers_skipped
             || many_deleted
             || bytes > 0 && (is_old || is_low_on_space())
-        {
-            self.last_snapshot = Instant::now();
-            core.replica.deleted_since_snapshot.store(0, Ordering::Relaxed);
-            core.request_snapshot().await;
-        }
     }
 
     /// Purges the log up to the last snapshot, except for entries that a follower may still need.
@@ -185,7 +190,8 @@ impl MaintenanceTask {
     fn sync_idle_commit(&mut self) {
         let applied = self.core.replica.summary().index;
         if applied != self.applied {
-            (self.applied, self.applied_at) = (applied, Some(Instant::now()));
+            self.applied = applied;
+            self.applied_at = Some(Instant::now());
         } else if self.applied_at.take_if(|at| at.elapsed() >= IDLE_COMMIT_SYNC_DELAY).is_some() {
             self.core.log.request_commit_sync();
         }
@@ -205,7 +211,9 @@ impl MaintenanceTask {
     async fn run_leader_checks(&mut self) {
         let term = self.core.own_leadership().map(|leader| leader.term);
         if self.last_status.elapsed() >= STATUS_INTERVAL || self.status_term != term || self.is_disk_filling() {
-            (self.last_status, self.status_term) = (Instant::now(), term);
+            self.last_status = Instant::now();
+            self.status_term = term;
+
             let replies = self.core.member_statuses(STATUS_TIMEOUT).await;
             self.stall.compare_applied(&self.core, &replies);
             self.core.check_disk_space(&replies);
@@ -213,6 +221,7 @@ impl MaintenanceTask {
             self.compare_hashes(&replies).await;
             self.compare_rows().await;
             self.core.finish_interrupted_change().await;
+
             if let Some(level) = self.core.level_to_raise(&replies) {
                 self.append_entry(EntryBody::FeatureLevel(level)).await;
             }
@@ -221,6 +230,7 @@ impl MaintenanceTask {
                 self.append_entry(EntryBody::Version(version)).await;
             }
         }
+
         let applied = *self.core.replica.watch_index().borrow();
         if self.last_mark.elapsed() >= self.core.options.raft.hash_interval && applied > self.marked_at {
             self.last_mark = Instant::now();
@@ -290,7 +300,7 @@ impl NodeCore {
             let reply = self.call_member((id, member), RpcKind::Status, &StatusRequest, timeout).await;
             reply.ok().map(|reply: StatusReply| (id, reply))
         });
-        let mut replies = join_all(requests).await.into_iter().flatten().collect_map();
+        let mut replies: BTreeMap<u64, StatusReply> = join_all(requests).await.into_iter().flatten().collect();
         replies.insert(self.options.id, self.local_status());
         replies
     }
@@ -346,21 +356,24 @@ impl NodeCore {
                 &self.options.raft,
             )
         };
-        let disks: BTreeMap<u64, FreeSpace> = replies.iter().map(|(&id, reply)| (id, free_space(reply))).collect_map();
+        let disks: BTreeMap<u64, FreeSpace> = replies.iter().map(|(&id, reply)| (id, free_space(reply))).collect();
+
         let voters = self.voters();
         let mut spaces: Vec<DiskState> =
             voters.iter().map(|id| disks.get(id).map_or(DiskState::Full, |disk| disk.state())).collect();
         spaces.sort_unstable();
         self.disks.send_replace(disks);
+
         let Some(&space) = spaces.get(voters.len() / 2) else { return };
         let responsive = voters.iter().filter(|id| replies.contains_key(id)).count();
         if responsive <= voters.len() / 2 {
             return;
         }
+
         let changed = self.disk_state.send_if_modified(|known| std::mem::replace(known, space) != space);
         if changed {
             let free: BTreeMap<u64, u64> =
-                self.disks.borrow().iter().map(|(&id, disk)| (id, disk.free >> 20)).collect_map();
+                self.disks.borrow().iter().map(|(&id, disk)| (id, disk.free >> 20)).collect();
             tracing::warn!(?space, free_mb_by_node = ?free, "the disk space status of the majority changed (docs/operations/runbooks.md, `A disk is full`)");
         }
     }
@@ -371,18 +384,20 @@ impl NodeCore {
         let clock = &self.options.clock;
         let ahead_ms =
             |wall_ms: u64| i64::try_from(i128::from(wall_ms) - i128::from(clock.monotonic_ms())).unwrap_or(i64::MAX);
-        let readings = replies.iter().map(|(&id, reply)| (id, ahead_ms(reply.wall_ms))).collect_map();
+        let readings = replies.iter().map(|(&id, reply)| (id, ahead_ms(reply.wall_ms))).collect();
         let logged = ahead_ms(self.replica.summary().clocks.wall.0);
+
         let before = self.wall_clock.borrow().clone();
         let now = before.compare(readings, self.voters(), clock.local_offset_ms(), logged);
         clock.set_agreed_offset(now.agreed_offset());
+
         let is_wrong = |known: &ClockConsensus| known.is_known() && known.is_skewed(clock);
         let was_skewed = is_wrong(&before);
         let is_skewed_now = is_wrong(&now);
         self.wall_clock.send_replace(now);
         match (was_skewed, is_skewed_now) {
             (false, true) => tracing::error!(
-                members = ?replies.iter().map(|(id, reply)| (id, reply.wall_ms)).collect_map(),
+                members = ?replies.iter().map(|(id, reply)| (id, reply.wall_ms)).collect::<BTreeMap<_, _>>(),
                 "this node's wall clock differs from the other members' by more than 10 s; while this node is the \
                  leader, schedules and start times are delayed (docs/operations/runbooks.md, `A clock is wrong`)"
             ),

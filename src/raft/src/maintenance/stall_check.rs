@@ -46,15 +46,18 @@ impl StallCheck {
             *self = Self::default();
             return;
         };
+
         // If a committed entry is not yet on this disk, the other voters can form a majority without this node.
         self.log.record(core.metrics().cluster_committed.index().is_some_and(|index| !core.log.is_durable(index)));
         let Some(stalled_ms) = self.stuck_for_ms(core) else { return };
+
         tracing::error!(stalled_ms, "this leader is making no progress; transferring leadership");
         let transfer =
             timeout(TRANSFER_TIMEOUT, core.transfer_leadership(None, Instant::now() + TRANSFER_TIMEOUT)).await;
         if matches!(transfer, Ok(Ok(_))) {
             return;
         }
+
         if let Some(successor) = find_successor(core).await {
             tracing::warn!(successor, "another node has taken over; this node rejoins when its disk responds");
             core.deposed_term.store(leadership.term, Ordering::Relaxed);

@@ -59,9 +59,9 @@ impl NodeCore {
         // A leader that cannot reach a majority may already have a successor, so it is not reported.
         let leader = leader.filter(|_| !self.has_lost_quorum());
         let summary = self.replica.summary();
-        let hash = (summary.index, summary.hash);
         let is_cut_off = leader.is_none() && self.cut_off_reason().is_some();
         let problem = self.problem().filter(|_| leader.is_none());
+
         // Release the borrow before building the status. Borrowing a watch channel twice deadlocks if a writer arrives
         // in between.
         let (clocks_ahead_ms, is_wall_clock_off) = {
@@ -69,6 +69,7 @@ impl NodeCore {
             (wall_clock.member_skews_ms(), wall_clock.is_skewed(&self.options.clock))
         };
         let rows = *self.range_hash.borrow();
+
         RaftStatus {
             id: self.options.id,
             cluster: self.identity().cluster,
@@ -80,14 +81,14 @@ impl NodeCore {
             remarks: [self.disk_warnings(), self.snapshot_warnings(), self.config_warnings()].concat(),
             open_address: self.insecure_address().map(str::to_owned),
             reachable_address: self.options.exposure.address.clone(),
-            applied: hash.0,
-            committed: metrics.cluster_committed.index().unwrap_or(0).max(hash.0),
+            applied: summary.index,
+            committed: metrics.cluster_committed.index().unwrap_or(0).max(summary.index),
             quorum_acked_age_ms: metrics.last_quorum_acked.map(|at| millis(at.elapsed())),
             members: self.members(),
             clocks_ahead_ms,
             is_wall_clock_off,
             voter_change: self.voter_change(),
-            hash,
+            hash: (summary.index, summary.hash),
             mark: summary.mark,
             rows,
             feature_level: summary.feature_level,
@@ -127,6 +128,7 @@ impl NodeCore {
         let responsive = self.recently_responsive();
         let disks = self.disks.borrow().clone();
         let clocks = self.own_leadership().map(|_| self.wall_clock.borrow().member_skews_ms());
+
         let member_status = |(&id, member): (&u64, &crate::types::Member)| {
             let is_self = id == self.options.id;
             // A new leader does not know yet which entries the other members have.

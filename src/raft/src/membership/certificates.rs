@@ -9,7 +9,6 @@ use futures::future::join_all;
 use raftq_common::tls::{CertificateReport, Keyring, PortTlsMode};
 
 use crate::{
-    collect_map::CollectMap,
     node_core::NodeCore,
     rpc::{
         message::{PeerRejection, RpcKind},
@@ -31,7 +30,7 @@ impl NodeCore {
             let report: CertificateReport = self.call_briefly(id, RpcKind::Certificates, &()).await?;
             Some((id, report))
         });
-        let mut reports = join_all(calls).await.into_iter().flatten().collect_map();
+        let mut reports: BTreeMap<u64, CertificateReport> = join_all(calls).await.into_iter().flatten().collect();
         reports.insert(self.options.id, self.local_certificates());
         reports
     }

@@ -62,12 +62,14 @@ impl NodeCore {
         if self.restore_was_interrupted() {
             return Err(MembershipError::RestoreInProgress);
         }
+
         let (members, pending_cluster) = self.pristine_initial_members(Replacements::Reject).await?;
         if pending_cluster.is_none() && if_open == InsecurePolicy::Reject {
             self.ensure_secure()?;
         }
         // An interrupted bootstrap resumes with the cluster ID that it chose.
         let cluster = pending_cluster.unwrap_or_else(|| ClusterId(rand::random()));
+
         // Every node invites the member with the lowest ID first. If two nodes bootstrap concurrently, one is therefore
         // rejected before it has changed anything.
         for (&id, member) in &members {
@@ -78,6 +80,7 @@ impl NodeCore {
                 self.invite(id, member, Invitation { cluster }).await?;
             }
         }
+
         self.raft.initialize(members).await.map_err(|e| MembershipError::Failed(e.to_string()))?;
         tracing::info!(%cluster, "cluster initialized");
         Ok(cluster)
@@ -134,10 +137,7 @@ impl NodeCore {
         if voters == BTreeSet::from([id]) {
             return Err(MembershipError::LastVoter { id });
         }
-        match voters.remove(&id) {
-            true => self.ensure_quorum(voters, Some(id)).await,
-            false => Ok(()),
-        }
+        if voters.remove(&id) { self.ensure_quorum(voters, Some(id)).await } else { Ok(()) }
     }
 
     /// Removes a member and notifies it. To remove itself, the leader transfers leadership and leaves the removal to
@@ -178,6 +178,7 @@ impl NodeCore {
         if id.is_some_and(|id| self.is_id_retired(old) && self.voters().contains(&id)) {
             return Ok((self.add_learner(id, peer).await?, None));
         }
+
         let member = self.require_member(old)?;
         let new = self.add_learner(id, peer).await?;
         // If the new node is already a voter or is the old member, the change would remove a member without adding any.
@@ -185,6 +186,7 @@ impl NodeCore {
         if new == old || voters.contains(&new) {
             return Err(MembershipError::NotPristine { id: new, peer: peer.to_owned() });
         }
+
         self.wait_for_catch_up(new, deadline).await?;
         let left_behind = self.evacuate_outputs(old, deadline).await?;
         let change = if voters.remove(&old) {
@@ -194,6 +196,7 @@ impl NodeCore {
         } else {
             ChangeMembers::RemoveNodes(BTreeSet::from([old]))
         };
+
         self.change_membership(change, deadline).await?;
         self.notify_removed(old, &member).await;
         Ok((new, left_behind))
@@ -242,27 +245,32 @@ impl NodeCore {
         let identity = self.identity();
         let mut members = BTreeMap::new();
         let mut pending_cluster = identity.cluster;
+
         for founder in &self.options.founders {
-            let reply = match self.is_sole_founder() {
-                true => self.handle_probe(&self.envelope(founder.id, None)),
-                false => self.probe_peer(&founder.peer).await?,
+            let reply = if self.is_sole_founder() {
+                self.handle_probe(&self.envelope(founder.id, None))
+            } else {
+                self.probe_peer(&founder.peer).await?
             };
-            let peer = founder.peer.clone();
+
             let is_replacement = replacements == Replacements::Accept
                 && !members.contains_key(&reply.node)
                 && self.options.founders.iter().all(|listed| listed.id != reply.node);
             if reply.node != founder.id && !is_replacement {
                 return Err(MembershipError::NodeIdMismatch { peer, found: reply.node, wanted: founder.id });
             }
-            if reply.formed
-                || pending_cluster.is_some_and(|pending| reply.cluster.is_some_and(|cluster| cluster != pending))
-            {
+
+            let is_in_other_cluster =
+                pending_cluster.zip(reply.cluster).is_some_and(|(pending, cluster)| cluster != pending);
+            if reply.formed || is_in_other_cluster {
                 return Err(MembershipError::NotPristine { id: reply.node, peer });
             }
+
             pending_cluster = pending_cluster.or(reply.cluster);
             let api = if is_replacement { reply.api } else { founder.api.clone() };
             members.insert(reply.node, Member { api, peer, disk: reply.disk });
         }
+
         self.ensure_no_member_expected().await?;
         match members.get(&self.options.id) {
             Some(member) if member.disk == identity.disk => Ok((members, pending_cluster)),
@@ -322,6 +330,7 @@ impl NodeCore {
         if let Some(wanted) = wanted.filter(|wanted| *wanted != reply.node) {
             return Err(MembershipError::NodeIdMismatch { peer: peer.to_owned(), found: reply.node, wanted });
         }
+
         let id = reply.node;
         let identity = self.identity();
         let member = Member { api: reply.api, peer: reply.peer, disk: reply.disk };
@@ -332,6 +341,7 @@ impl NodeCore {
             Some(_) => return Err(MembershipError::IdRetired { id }),
             None => {}
         }
+
         if self.is_id_retired(id) {
             return Err(MembershipError::IdRetired { id });
         }
@@ -340,9 +350,11 @@ impl NodeCore {
         }
         self.ensure_reachable_from(peer).await?;
         self.ensure_secure_with_member(&member)?;
+
         let cluster =
             identity.cluster.ok_or_else(|| MembershipError::Failed("cannot initialize the cluster".to_owned()))?;
         self.invite(id, &member, Invitation { cluster }).await?;
+
         let space = self.ensure_snapshot_fits(id, &member).await;
         // A learner that needs a snapshot can wait for space. One that receives the whole log would fill its disk.
         if self.metrics().purged.is_none() {

@@ -185,29 +185,28 @@ impl NodeCore {
     }
 
     async fn run_hello_round(self: &Arc<Self>) {
-        let leads = self.own_leadership().is_some();
-        let met = match self.probe_own_addresses().await {
-            Ok(()) if leads => self.send_hello_to_members().await,
+        let is_leader = self.own_leadership().is_some();
+        let result = match self.probe_own_addresses().await {
+            Ok(()) if is_leader => self.send_hello_to_members().await,
             Ok(()) if self.leader().is_none() => {
                 tokio::join!(self.send_hello_to_members(), self.send_hello_to_configured_members()).0
             }
             probed => probed.map(|()| Vec::new()),
         };
-        let mut remarks = match met {
+        let mut remarks = match result {
             Ok(remarks) => remarks,
-            Err(copy) => return self.stop_for_clone(copy).await,
+            Err(clone_address) => return self.stop_for_clone(clone_address).await,
         };
-        if leads {
+
+        if is_leader {
             self.update_moved_addresses().await;
-            remarks.extend(
-                self.timer_mismatch_warning()
-                    .into_iter()
-                    .chain(self.loopback_warnings())
-                    .chain(self.low_inode_warnings()),
-            );
+            remarks.extend(self.timer_mismatch_warning());
+            remarks.extend(self.loopback_warnings());
+            remarks.extend(self.low_inode_warnings());
         }
+
         let known = std::mem::replace(&mut self.peer_identities.lock().remarks, remarks.clone());
-        for remark in remarks.iter().filter(|remark| leads && !known.contains(remark)) {
+        for remark in remarks.iter().filter(|remark| is_leader && !known.contains(remark)) {
             tracing::warn!("{remark}");
         }
     }
@@ -225,8 +224,10 @@ impl NodeCore {
             Some((id, reply))
         });
         let replies: Vec<(u64, HelloReply)> = join_all(calls).await.into_iter().flatten().collect();
+
         let mut leaders = replies.iter().filter_map(|(_, reply)| reply.leader.as_ref());
         self.record_cloned_leader(leaders.find(|(id, _)| *id == self.options.id).map(|(_, at)| at.clone()));
+
         let mut remarks = Vec::new();
         for (id, reply) in replies {
             self.record_peer_identity(&reply.receiver).await;

@@ -26,7 +26,6 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
-    collect_map::CollectMap,
     fatal::FatalError,
     membership::error::{MembershipError, MembershipResult},
     node_core::NodeCore,
@@ -88,16 +87,17 @@ impl NodeCore {
         let id = self.options.id;
         let peer = &self.options.peer;
         let api = &self.options.api;
-        let (then, new) = match id == node {
-            true => (
+        let (advice, new_id) = if id == node {
+            (
                 "If that disk is lost, give this node an unused ID, remove the [[member]] entries from its \
                  configuration, start it (docs/reference/manual-membership.md, `Replace a node manually`), and run",
                 "NEW_ID".to_owned(),
-            ),
-            false => ("To replace that node with this node, run", id.to_string()),
+            )
+        } else {
+            ("To replace that node with this node, run", id.to_string())
         };
         Some(MembershipError::ExpectedMember(format!(
-            "{problem}. {then}: raftq cluster replace {node} {new} --peer {peer} --api {api}"
+            "{problem}. {advice}: raftq cluster replace {node} {new_id} --peer {peer} --api {api}"
         )))
     }
 
@@ -120,7 +120,8 @@ impl NodeCore {
         while !self.fatal_error.is_set() {
             sleep(Duration::from_millis(self.options.raft.timers.election_max_ms)).await;
             if self.leader().is_some() && !self.has_lost_quorum() {
-                (had_leader, elections_without_leader) = (true, 0);
+                had_leader = true;
+                elections_without_leader = 0;
                 self.publish_problem(None);
                 continue;
             }
@@ -150,29 +151,27 @@ impl NodeCore {
         let founders = self.initial_member_peers();
         let members = self.member_peers();
         let peer_clusters = self.probe_clusters(founders.union(&members)).await;
-        let foreign: PeerClusters = peer_clusters.into_iter().filter(|(_, cluster)| *cluster != own).collect_map();
+        let foreign: PeerClusters = peer_clusters.into_iter().filter(|(_, cluster)| *cluster != own).collect();
+
         let other = majority_cluster(&founders, &foreign).or_else(|| majority_cluster(&members, &foreign));
-        match other.filter(|_| !had_leader) {
-            Some(other) => self.fatal_error.set(FatalError::ClusterMismatch {
-                path: self.options.data_dir.clone(),
-                own,
-                other,
-                at: addresses(&foreign, other),
-            }),
-            None => {
-                let stranger = foreign.values().next().map(|&other| {
-                    format!(
-                        "no leader is known, and {} belongs to cluster {other} while the data of this node belongs \
-                         to {own}; check data_dir and the [[member]] entries on both nodes",
-                        addresses(&foreign, other)
-                    )
-                });
-                self.publish_problem(match stranger.or_else(|| self.cloned_leader_problem()) {
-                    Some(found) => Some(found),
-                    None => self.probe_voter_change().await.map(|change| change.to_string()),
-                });
-            }
+        if let Some(other) = other.filter(|_| !had_leader) {
+            let path = self.options.data_dir.clone();
+            self.fatal_error.set(FatalError::ClusterMismatch { path, own, other, at: addresses(&foreign, other) });
+            return;
         }
+
+        let mismatch = foreign.values().next().map(|&other| {
+            format!(
+                "no leader is known, and {} belongs to cluster {other} while the data of this node belongs \
+                 to {own}; check data_dir and the [[member]] entries on both nodes",
+                addresses(&foreign, other)
+            )
+        });
+        let problem = match mismatch.or_else(|| self.cloned_leader_problem()) {
+            Some(problem) => Some(problem),
+            None => self.probe_voter_change().await.map(|change| change.to_string()),
+        };
+        self.publish_problem(problem);
     }
 
     async fn probe_clusters(&self, peers: impl Iterator<Item = &String>) -> PeerClusters {
@@ -180,7 +179,7 @@ impl NodeCore {
             let reply = self.probe(peer, PROBE_TIMEOUT).await.ok()?;
             reply.cluster.filter(|_| reply.formed).map(|cluster| (peer.clone(), cluster))
         });
-        join_all(probes).await.into_iter().flatten().collect_map()
+        join_all(probes).await.into_iter().flatten().collect()
     }
 
     fn initial_member_peers(&self) -> BTreeSet<String> {

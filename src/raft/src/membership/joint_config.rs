@@ -40,10 +40,7 @@ impl fmt::Display for NodeList<'_> {
         let mut ids = self.0.iter();
         let Some(last) = ids.next_back() else { return f.write_str("no node") };
         let others: Vec<String> = ids.map(ToString::to_string).collect();
-        match others.is_empty() {
-            true => write!(f, "node {last}"),
-            false => write!(f, "nodes {} and {last}", others.join(", ")),
-        }
+        if others.is_empty() { write!(f, "node {last}") } else { write!(f, "nodes {} and {last}", others.join(", ")) }
     }
 }
 

@@ -18,7 +18,6 @@ use std::{
 use openraft::Instant as _;
 
 use crate::{
-    collect_map::CollectMap,
     membership::quorum::is_majority,
     node_core::NodeCore,
     rpc::{
@@ -61,7 +60,7 @@ impl NodeCore {
     pub(crate) fn time_since_contact(&self) -> Option<BTreeMap<u64, Duration>> {
         let metrics = self.metrics();
         let others = metrics.heartbeat.as_ref()?.iter().filter_map(|(&id, at)| Some((id, at.as_ref()?.elapsed())));
-        Some(others.chain([(self.options.id, Duration::ZERO)]).collect_map())
+        Some(others.chain([(self.options.id, Duration::ZERO)]).collect())
     }
 
     /// The members that have responded to this leader recently.

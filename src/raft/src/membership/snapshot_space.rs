@@ -14,7 +14,6 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    collect_map::CollectMap,
     membership::error::{MembershipError, MembershipResult},
     node_core::NodeCore,
     rpc::{
@@ -185,15 +184,17 @@ impl NodeCore {
         if self.own_leadership().is_none() || members().count() == 1 {
             return BTreeMap::new();
         }
+
         let checks = members().map(|(&id, member)| async move {
             let cause = self.snapshot_obstacle(id, member).await?.to_string();
-            let warning = match self.snapshot_transfers.is_blocked(id) {
-                true => blocked_warning(id, &cause),
-                false => format!("node {id} would be unable to catch up after a long outage: {cause}"),
+            let warning = if self.snapshot_transfers.is_blocked(id) {
+                blocked_warning(id, &cause)
+            } else {
+                format!("node {id} would be unable to catch up after a long outage: {cause}")
             };
             Some((id, warning))
         });
-        join_all(checks).await.into_iter().flatten().collect_map()
+        join_all(checks).await.into_iter().flatten().collect()
     }
 
     async fn snapshot_obstacle(&self, id: u64, member: &Member) -> Option<SnapshotObstacle> {
