@@ -193,6 +193,7 @@ impl<B: BatchRoute> Sender<B> {
         if batch.is_empty() {
             return batch;
         }
+
         let items = batch.iter().map(|entry| entry.item.clone()).collect();
         let attachments = batch.iter_mut().filter_map(|entry| entry.attachment.take()).collect();
         let results = match self.route.send(BatchRequest { items, attachments, key: key.text(), deadline }).await {
@@ -207,6 +208,7 @@ impl<B: BatchRoute> Sender<B> {
             }
             Err(error) => batch.iter().map(|_| Err(error.clone())).collect(),
         };
+
         for (entry, result) in batch.into_iter().zip(results) {
             // The caller might have stopped waiting.
             let _ = entry.reply.send(result);

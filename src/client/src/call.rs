@@ -7,6 +7,7 @@ use http_body_util::{BodyExt, Full};
 use hyper::{
     Method, Request,
     header::{self, HeaderValue},
+    http::request::Builder as RequestBuilder,
 };
 use raftq_api::endpoints::{Endpoint, ShowCluster};
 use raftq_common::{net::Authority, token::Secret};
@@ -238,6 +239,7 @@ impl Call {
         if self.consistency == Consistency::Local {
             request = request.header("raftq-consistency", "local");
         }
+
         if let Some(secret) = &headers.token {
             let mut value =
                 HeaderValue::try_from(format!("Bearer {}", secret.reveal())).expect("a token is plain text");
@@ -250,6 +252,22 @@ impl Call {
         if headers.forwards || headers.token.is_some() {
             request = request.header("raftq-forward", if headers.forwards { "1" } else { "0" });
         }
+
+        request = self.add_optional_headers(request);
+        if let Some(key) = headers.key {
+            request = request.header("idempotency-key", key);
+        }
+        if self.method != Method::GET {
+            request = request.header(header::CONTENT_TYPE, self.media_type);
+        }
+
+        request
+            .body(Full::new(self.body.clone()).map_err(|never| match never {}).boxed_unsync())
+            .map_err(|error| ClientError::Usage(format!("`{}` cannot be asked for: {error}", self.path)))
+    }
+
+    /// Adds the headers for the options that the caller has set.
+    fn add_optional_headers(&self, mut request: RequestBuilder) -> RequestBuilder {
         if let Some(totals) = &self.output_bytes {
             request = request.header("raftq-output-bytes", totals);
         }
@@ -268,14 +286,6 @@ impl Call {
         if let Some(name) = &self.time_zone {
             request = request.header("raftq-time-zone", name);
         }
-        if let Some(key) = headers.key {
-            request = request.header("idempotency-key", key);
-        }
-        if self.method != Method::GET {
-            request = request.header(header::CONTENT_TYPE, self.media_type);
-        }
         request
-            .body(Full::new(self.body.clone()).map_err(|never| match never {}).boxed_unsync())
-            .map_err(|error| ClientError::Usage(format!("`{}` cannot be asked for: {error}", self.path)))
     }
 }

@@ -104,11 +104,10 @@ impl ClusterGuard {
         // Any rejection counts, because a node checks the token first. Otherwise, the route is a probe that ignores the
         // header, or the ID changed while the node was acting on the request.
         state.confirmed.remove(node);
-        let cause = match is_former {
-            true => format!(
-                "the node at {node} belongs to a cluster that this client has left; restart the client to return"
-            ),
-            false => format!("the node at {node} does not belong to this client's cluster"),
+        let cause = if is_former {
+            format!("the node at {node} belongs to a cluster that this client has left; restart the client to return")
+        } else {
+            format!("the node at {node} does not belong to this client's cluster")
         };
         Err(if status.is_client_error() { TransportError::NotSent(cause) } else { TransportError::Lost(cause) })
     }

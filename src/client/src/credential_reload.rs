@@ -55,16 +55,19 @@ impl CredentialFiles {
         if self.token.is_none() && self.ca.is_none() {
             return;
         }
+
         let mut loaded = self.loaded.lock().expect("nothing panics under this lock");
         if loaded.at.elapsed() < interval {
             return;
         }
         loaded.at = Instant::now();
+
         let token = self.token.as_deref().and_then(version);
         if token != loaded.token {
             loaded.token = token;
             self.read_token(security);
         }
+
         let ca = self.ca.as_deref().and_then(version);
         if let Some(path) = self.ca.as_deref().filter(|_| ca != loaded.ca) {
             loaded.ca = ca;

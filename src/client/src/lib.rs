@@ -413,12 +413,15 @@ impl Client {
         let pooled = (call.is_write() && call.key().is_none()).then(|| self.shared.keys.acquire());
         let key = call.key().or_else(|| pooled.as_ref().map(PooledKey::text));
         let mut retry_state = RetryState::new(&self.shared, &call, key);
+
         loop {
             self.shared.files.reload_if_changed(&self.shared.security);
             let node = self.shared.nodes.current();
             let headers = retry_state.headers();
-            let (mut request, sent_token) = (call.request(&node, &headers)?, headers.token);
+            let mut request = call.request(&node, &headers)?;
+            let sent_token = headers.token;
             let connection = capture_connection(&mut request);
+
             let decision = tokio::select! {
                 outcome = self.shared.send(&node, request, retry_state.attempt_deadline()) => {
                     if let Some(answer) = outcome.as_ref().ok().filter(|answer| !answer.status.is_server_error()) {
@@ -428,6 +431,7 @@ impl Client {
                 }
                 leader = self.find_new_leader(&node, &call), if !retry_state.forwards => retry_state.abandon_attempt(leader),
             };
+
             match decision {
                 RetryDecision::Done(answer) => {
                     self.shared.nodes.mark_served(&node);
@@ -480,6 +484,7 @@ impl Client {
         while Instant::now() < wait_end && shared.nodes.current() == *node {
             tokio::time::sleep_until(wait_end.min(Instant::now() + LONG_POLL_CHECK_INTERVAL)).await;
         }
+
         let silent_since = Instant::now();
         loop {
             // The polling interval grows with the outage, so the delay in noticing a recovery is small relative to its

@@ -51,6 +51,7 @@ impl NodeSelector {
         if known.is_empty() {
             return Err(ClientError::Usage("no server is named; give --server host:port or set RAFTQ_SERVER".into()));
         }
+
         let inner = Inner {
             named: known.len(),
             known,

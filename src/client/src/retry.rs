@@ -73,10 +73,8 @@ pub(super) fn decide(call: &Call, outcome: Result<Answer, TransportError>) -> Re
         Err(TransportError::NotSent(cause)) => RetryDecision::Retry(RetryReason::NotSent(cause)),
         Err(TransportError::Lost(cause)) => RetryDecision::Retry(RetryReason::Lost(cause)),
         Err(TransportError::Silent) => RetryDecision::Retry(RetryReason::Silent),
-        Ok(answer) if answer.status.is_success() => match is_foreign_page(&answer.headers) {
-            true => decide_foreign(answer.status),
-            false => RetryDecision::Done(answer),
-        },
+        Ok(answer) if answer.status.is_success() && is_foreign_page(&answer.headers) => decide_foreign(answer.status),
+        Ok(answer) if answer.status.is_success() => RetryDecision::Done(answer),
         Ok(answer) if answer.status == StatusCode::TEMPORARY_REDIRECT => decide_redirect(&answer),
         Ok(answer) => decide_rejection(call, &answer),
     }

@@ -156,17 +156,8 @@ impl<'a> RetryState<'a> {
         connection: &CaptureConnection,
         reason: retry::RetryReason,
     ) -> Result<(), ClientError> {
-        self.shared.nodes.avoid(node, reason.has_response());
-        self.shared.nodes.explain_outage(format!("{node}: {reason}"));
-        self.track_slow_node(node, connection, &reason);
-        if matches!(reason, retry::RetryReason::NotSent(_)) {
-            // The node might have a certificate from a CA that was just added to the file.
-            self.shared.files.reload_now(&self.shared.security);
-        }
-        // New connections would only add to a busy node's load.
-        if !matches!(reason, retry::RetryReason::Busy(_)) {
-            self.shared.transport.avoid_address(node, connection);
-        }
+        self.avoid_node(node, connection, &reason);
+
         self.maybe_done |= self.call.is_write() && reason.may_have_happened();
         self.failed.insert(node.clone());
         if matches!(reason, retry::RetryReason::Foreign(_)) {
@@ -179,6 +170,7 @@ impl<'a> RetryState<'a> {
             self.leaderless = true;
             self.problem = problem.clone().or(self.problem.take());
         }
+
         self.unconnected = if matches!(reason, retry::RetryReason::NotSent(_)) { self.unconnected + 1 } else { 0 };
         // The failed node has stopped and no other node runs, so its error is the best explanation.
         if self.unconnected >= self.shared.nodes.count()
@@ -186,6 +178,7 @@ impl<'a> RetryState<'a> {
         {
             return Err(ClientError::Refused(error));
         }
+
         self.failures += 1;
         self.follows = 0;
         // A response from one node explains the failure better than a refused connection to the next node.
@@ -193,10 +186,27 @@ impl<'a> RetryState<'a> {
         if !(is_explained && self.unconnected > 0) {
             self.last = Some(reason);
         }
+
         if self.should_fail_fast() {
             return Err(self.give_up());
         }
         self.back_off().await
+    }
+
+    /// Keeps later attempts, including those of other calls, from failing in the same way.
+    fn avoid_node(&mut self, node: &Authority, connection: &CaptureConnection, reason: &retry::RetryReason) {
+        self.shared.nodes.avoid(node, reason.has_response());
+        self.shared.nodes.explain_outage(format!("{node}: {reason}"));
+        self.track_slow_node(node, connection, reason);
+
+        if matches!(reason, retry::RetryReason::NotSent(_)) {
+            // The node might have a certificate from a CA that was just added to the file.
+            self.shared.files.reload_now(&self.shared.security);
+        }
+        // New connections would only add to a busy node's load.
+        if !matches!(reason, retry::RetryReason::Busy(_)) {
+            self.shared.transport.avoid_address(node, connection);
+        }
     }
 
     fn track_slow_node(&mut self, node: &Authority, connection: &CaptureConnection, reason: &retry::RetryReason) {
@@ -248,11 +258,13 @@ impl<'a> RetryState<'a> {
         if let Some(node) = self.slow_node.as_ref().filter(|_| !self.leaderless) {
             return self.slow_node_error(node);
         }
+
         let is_awaiting_response = self.call.is_persistent()
             && matches!(self.last, Some(retry::RetryReason::Lost(_) | retry::RetryReason::Silent));
         let servers = self.shared.nodes.configured_list();
-        let unsaid = if self.follows > 0 { "redirected without end" } else { "no time was left for it" };
-        let cause = self.last.as_ref().map_or_else(|| unsaid.into(), ToString::to_string);
+        let default_cause = if self.follows > 0 { "redirected without end" } else { "no time was left for it" };
+        let cause = self.last.as_ref().map_or_else(|| default_cause.into(), ToString::to_string);
+
         match &self.key {
             Some(key) if self.maybe_done => ClientError::OutcomeUnknown { key: key.to_string(), cause },
             _ if !self.shared.nodes.ever_reached() && !is_awaiting_response => {

@@ -6,17 +6,18 @@ use bytes::Bytes;
 use futures::{Stream, TryStreamExt};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::{
-    Method, Response,
+    Method, Request, Response,
     body::{Frame, Incoming},
     header,
 };
 use hyper_util::client::legacy::connect::capture_connection;
+use raftq_common::net::Authority;
 use tokio::time::Instant;
 
 use super::{
     Call, Client, ClientError, RetryState,
     retry::{self, RetryDecision},
-    transport::{Answer, TransportError, root_cause},
+    transport::{Answer, Body, TransportError, root_cause},
 };
 
 /// The connection is considered broken if a node stalls for this long in the middle of a response.
@@ -69,32 +70,23 @@ impl Client {
     pub(super) async fn open(&self, call: Call) -> Result<Response<Incoming>, ClientError> {
         let shared = &self.shared;
         let mut retry_state = RetryState::new(shared, &call, None);
+
         loop {
             shared.files.reload_if_changed(&shared.security);
             let node = shared.nodes.current();
             let mut request = call.request(&node, &retry_state.headers())?;
             let connection = capture_connection(&mut request);
-            let expected = shared.guard.restrict(&node, request.headers_mut());
-            let head = tokio::time::timeout_at(retry_state.attempt_deadline(), shared.transport.open(request)).await;
-            let head = head.unwrap_or(Err(TransportError::Silent)).and_then(|response| {
-                shared.guard.check(
-                    &node,
-                    shared.purpose(),
-                    expected.as_deref(),
-                    response.status(),
-                    response.headers(),
-                )?;
-                Ok(response)
-            });
-            let outcome = match head {
+
+            let outcome = match self.open_at(&node, request, retry_state.attempt_deadline()).await {
                 Ok(response) if response.status().is_success() && !retry::is_foreign_page(response.headers()) => {
                     shared.nodes.mark_served(&node);
                     self.follow_members(&node, &call, response.headers());
                     return Ok(response);
                 }
                 Ok(response) => Answer::collect(response, retry_state.attempt_deadline()).await,
-                Err(no_answer) => Err(no_answer),
+                Err(error) => Err(error),
             };
+
             match retry::decide(&call, outcome) {
                 RetryDecision::Redirect(leader) => {
                     shared.nodes.prefer(leader);
@@ -114,6 +106,23 @@ impl Client {
         }
     }
 
+    /// Makes one attempt at `node`, and checks that the response comes from this client's cluster.
+    async fn open_at(
+        &self,
+        node: &Authority,
+        mut request: Request<Body>,
+        deadline: Instant,
+    ) -> Result<Response<Incoming>, TransportError> {
+        let shared = &self.shared;
+        let expected = shared.guard.restrict(node, request.headers_mut());
+
+        let response = tokio::time::timeout_at(deadline, shared.transport.open(request)).await;
+        let response = response.unwrap_or(Err(TransportError::Silent))?;
+
+        shared.guard.check(node, shared.purpose(), expected.as_deref(), response.status(), response.headers())?;
+        Ok(response)
+    }
+
     /// Sends a file of `length` bytes to the preferred node. The upload is never retried, so its outcome is unknown if
     /// the response is lost.
     pub async fn upload(
@@ -129,6 +138,7 @@ impl Client {
         let body = StreamBody::new(chunks.map_ok(Frame::data)).boxed_unsync();
         let mut request = call.request(&node, &RetryState::new(&self.shared, &call, None).headers())?.map(|_| body);
         request.headers_mut().insert(header::CONTENT_LENGTH, length.into());
+
         let outcome = self.shared.send(&node, request, deadline).await;
         let unknown = |cause| ClientError::OutcomeUnknown { key: "none".to_owned(), cause };
         match outcome {

@@ -173,6 +173,7 @@ impl Poller {
             wait_ms: Some(millis(duration)),
             ..JobListQuery::default()
         };
+
         let started = Instant::now();
         let call = self.client.endpoint(ListJobs).query(&query).waiting(duration);
         match call.deadline(self.client.deadline() + duration).fetch::<JobListResponse<JobRecord>>().await {

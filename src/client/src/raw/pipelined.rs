@@ -135,6 +135,7 @@ impl Future for Exchange {
             }
             ExchangeStep::Wait => {}
         }
+
         if self.pending.borrow().answer.is_none() {
             self.pending.borrow_mut().waker = Some(task.waker().clone());
             if let Err(error) = shared.write_and_read(task) {
@@ -143,6 +144,7 @@ impl Future for Exchange {
                 return Poll::Ready(Err(error));
             }
         }
+
         let Some(answer) = self.pending.borrow_mut().answer.take() else { return Poll::Pending };
         self.is_done = true;
         // Another loop must take over reading the socket.
@@ -165,6 +167,7 @@ impl PipelineState {
         if self.is_broken {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
+
         while !self.is_gathering
             && !self.unsent.is_empty()
             && let Poll::Ready(sent) = Pin::new(&mut self.wire).poll_write(task, &self.unsent)
@@ -175,6 +178,7 @@ impl PipelineState {
         if let Poll::Ready(flushed) = Pin::new(&mut self.wire).poll_flush(task) {
             flushed?;
         }
+
         while let Poll::Ready(count) = self.read(task) {
             if count? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
@@ -201,7 +205,8 @@ impl PipelineState {
     fn deliver(&mut self) -> io::Result<()> {
         let mut delivered = 0;
         while let Some(head) = parse_head(&self.received[delivered..])? {
-            let (from, to) = (delivered + head.length, delivered + head.length + head.body_length);
+            let from = delivered + head.length;
+            let to = from + head.body_length;
             let Some(body) = self.received.get(from..to) else { break };
             let pending = self.pending.pop_front().ok_or_else(|| io::Error::other("an answer to nothing"))?;
             let mut pending = pending.borrow_mut();
