@@ -28,6 +28,7 @@ fn read(path: &Path) -> Result<TokenChange, String> {
     let fault = |error: &dyn std::fmt::Display| format!("cannot read {VARIABLE} file {}: {error}", path.display());
     let text = raftq_common::small_file::read_to_string(path).map_err(|error| fault(&error))?;
     let secret = Secret::parse(&text).map_err(|error| fault(&error))?;
+
     let request = TokenRequest {
         id: secret.id().into(),
         name: NAME.into(),

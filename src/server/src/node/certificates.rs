@@ -196,6 +196,7 @@ impl NodeCertificates {
         if active.as_ref() != Some(&keyring) {
             keyring_file::write(&self.config.data_dir, &keyring)?;
         }
+
         self.config.issue(&keyring, now)?;
         self.reloader.apply_settings(self.config.issued_settings(), now);
         self.config.check_peer_settings()?;

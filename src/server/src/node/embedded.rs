@@ -51,7 +51,7 @@ pub(crate) async fn run(
     config: &Config,
     listeners: Listeners,
     supervisor: SupervisorHandle,
-    changeable: ReloadableSettings,
+    reloadable: ReloadableSettings,
     sidecar: Sidecar,
     phase: watch::Receiver<ShutdownPhase>,
 ) -> Result<(), ServerError> {
@@ -63,7 +63,7 @@ pub(crate) async fn run(
         stop_node.send_replace(ShutdownPhase::Graceful);
     });
 
-    let outcome = match NodeComponents::start(config, listeners, supervisor, changeable).await {
+    let outcome = match NodeComponents::start(config, listeners, supervisor, reloadable).await {
         Ok(running) => {
             let node = running.node.clone();
             let announce_readiness = async {

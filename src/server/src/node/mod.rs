@@ -157,21 +157,31 @@ async fn run(
     sidecar: Option<Sidecar>,
 ) -> Result<(), ServerError> {
     let signals = ShutdownSignals::listen().map_err(ServerError::Runtime)?;
-    let (changeable, watching) = reload::open(&config, reread)?;
+    let (reloadable, reload_task) = reload::open(&config, reread)?;
+
     let outcome = match sidecar {
-        Some(sidecar) => embedded::run(&config, listeners, supervisor, changeable, sidecar, signals.phase()).await,
-        None => match NodeComponents::start(&config, listeners, supervisor, changeable).await {
-            Ok(running) => {
-                let greet = || startup_message::run(running.node.clone(), config.clone(), running.notes.clone());
-                let greeting = config.greets.then(|| task::spawn(greet()));
-                let outcome = running.run_until_shutdown(signals.phase()).await;
-                greeting.inspect(tokio::task::JoinHandle::abort);
-                outcome
-            }
-            Err(error) => Err(error),
-        },
+        Some(sidecar) => embedded::run(&config, listeners, supervisor, reloadable, sidecar, signals.phase()).await,
+        None => run_standalone(&config, listeners, supervisor, reloadable, &signals).await,
     };
-    watching.inspect(tokio::task::JoinHandle::abort);
+
+    reload_task.inspect(tokio::task::JoinHandle::abort);
+    outcome
+}
+
+/// Runs a node without a companion program until it stops.
+async fn run_standalone(
+    config: &Config,
+    listeners: Listeners,
+    supervisor: SupervisorHandle,
+    reloadable: reload::ReloadableSettings,
+    signals: &ShutdownSignals,
+) -> Result<(), ServerError> {
+    let running = NodeComponents::start(config, listeners, supervisor, reloadable).await?;
+    let greet = || startup_message::run(running.node.clone(), config.clone(), running.notes.clone());
+    let greeting = config.greets.then(|| task::spawn(greet()));
+
+    let outcome = running.run_until_shutdown(signals.phase()).await;
+    greeting.inspect(tokio::task::JoinHandle::abort);
     outcome
 }
 
@@ -180,11 +190,13 @@ fn start_supervisor(config: &Config) -> Result<SupervisorHandle, ServerError> {
         Shell::Auto => raftq_worker::Shell::detect(),
         Shell::Path(path) => raftq_worker::Shell::from_path(path),
     };
+
     // Commands run in `/`, so the paths that they are given must be absolute.
     let scratch = std::path::absolute(&config.scratch_dir).unwrap_or_else(|_| config.scratch_dir.clone());
     let users =
         raftq_worker::RunAsPolicy { default: config.commands.user.clone(), others: config.commands.users.clone() };
     users.check().map_err(ServerError::CommandUser)?;
+
     let outputs = Arc::new(OutputStore::new(config.data_dir.join("output"), config.output));
     let options = raftq_worker::SupervisorOptions {
         shell,

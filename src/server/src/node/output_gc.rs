@@ -105,6 +105,7 @@ pub async fn flush(node: &Node) {
         _ = timeout(FLUSH_STEP_TIMEOUT, copy_due_runs()).await;
     };
     _ = timeout(FLUSH_TIMEOUT, flush).await;
+
     let count = outputs.unreplicated_count();
     if count > 0 && !cluster.other_members().is_empty() {
         tracing::info!(count, "stopping with outputs that have no verified second copy; keep this data directory");
@@ -131,6 +132,7 @@ async fn sweep(node: &Node) {
     let outputs = store(node);
     let mut warnings = ThrottledWarning::default();
     let mut swept_at: Option<Instant> = None;
+
     loop {
         let is_due = swept_at.is_none_or(|at| at.elapsed() >= interval(outputs.attempt_count(), SWEEP_INTERVAL_MIN));
         if outputs.take_sweep_request() || is_due {
@@ -141,6 +143,7 @@ async fn sweep(node: &Node) {
             outputs.recheck_all();
             swept_at = Some(Instant::now());
         }
+
         warnings.report(close_idle_runs(node, ABANDONED_AFTER).await);
         warnings.report(remove_obsolete(node, outputs.take_changed_jobs()).await);
         sleep(POLL_INTERVAL).await;

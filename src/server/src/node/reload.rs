@@ -45,18 +45,19 @@ pub fn open(config: &Config, reread: ConfigLoader) -> Result<(ReloadableSettings
     if config.is_alone {
         return Ok((ReloadableSettings { tls: TlsPorts::default(), level_max }, None));
     }
+
     level_max.set(config.feature_level_max);
     let terminal = Terminal::at_start();
     let hangup = signal(SignalKind::hangup()).map_err(ServerError::Runtime)?;
     let opened = CertificateConfig::of(config).map(|config| NodeCertificates::open(config, now())).transpose()?;
     let (tls, certificates) = opened.unzip();
     let tls = tls.unwrap_or_default();
+
     let local_users = config.local_users.clone();
     let watcher = ConfigWatcher { certificates, level_max: level_max.clone(), local_users, terminal, reread };
-    Ok((
-        ReloadableSettings { tls: tls.clone(), level_max },
-        Some(task::spawn(abort_on_panic(FAILURE, watcher.run(hangup, tls)))),
-    ))
+    let settings = ReloadableSettings { tls: tls.clone(), level_max };
+    let reload_task = task::spawn(abort_on_panic(FAILURE, watcher.run(hangup, tls)));
+    Ok((settings, Some(reload_task)))
 }
 
 struct ConfigWatcher {

@@ -38,6 +38,7 @@ pub async fn wait_for_permission(node: &Node) {
             until += PERMISSION_TIMEOUT;
             systemd::notify(&format!("EXTEND_TIMEOUT_USEC={}", SERVICE_STOP_EXTENSION.as_micros()));
         }
+
         if !std::mem::replace(&mut is_logged, true) {
             tracing::info!("waiting for the leader's running jobs: the leader needs this node for its majority");
         }

@@ -16,6 +16,7 @@ pub async fn pause_all_queues(node: &Node, mut signals: TerminationSignals) {
     if node.cluster().is_none() {
         return tracing::warn!("--paused has no effect, because this node belongs to no cluster yet");
     }
+
     tracing::info!("waiting for a majority, in order to pause all queues before serving clients");
     let pause_task = async {
         let command = Command::Pause { queue: None, paused: true };
@@ -25,6 +26,7 @@ pub async fn pause_all_queues(node: &Node, mut signals: TerminationSignals) {
         }
         tracing::warn!("all queues are paused; continue with `raftq resume --all`");
     };
+
     let mut stopped = node.watch_fatal_error();
     tokio::select! {
         () = systemd::with_extended_timeout(pause_task) => {}
