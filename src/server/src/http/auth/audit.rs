@@ -209,6 +209,7 @@ pub fn log_denial(http: &HttpState, context: &RequestOptions, address: Option<St
     // Attribute the request to the token's user only if the client presented the correct secret.
     let owner = token.as_deref().filter(|_| reason != "unknown").and_then(|id| http.authenticator.user(id));
     let path = context.path.split('?').next().unwrap_or_default();
+
     tracing::info!(
         target: "audit",
         user = owner.as_deref(),

@@ -30,19 +30,16 @@ impl Authenticator {
     pub async fn until_invalidated(&self, principal: &Principal) {
         let mut changes = self.subscribe();
         while self.is_authorized_in(&self.access(), principal) {
-            let end = async {
-                match principal
-                    .verified_token()
-                    .filter(|known| known.is_required)
-                    .and_then(|known| self.time_left(known))
-                {
+            let recheck = async {
+                let required_token = principal.verified_token().filter(|token| token.is_required);
+                match required_token.and_then(|token| self.time_left(token)) {
                     Some(left) => tokio::time::sleep(left.min(RECHECK_INTERVAL)).await,
                     None => std::future::pending().await,
                 }
             };
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
-                () = end => {}
+                () = recheck => {}
             }
         }
     }

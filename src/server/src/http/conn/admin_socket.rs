@@ -38,6 +38,7 @@ pub async fn serve(listener: UnixListener, middleware: Middleware, shutdown: Can
             }
         }
     }
+
     connections.close();
     // Requests that outlast the grace period are dropped when the process exits.
     _ = tokio::time::timeout(SHUTDOWN_GRACE, connections.wait()).await;

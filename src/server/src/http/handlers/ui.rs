@@ -118,9 +118,10 @@ mod tests {
             assert_eq!(response.headers().contains_key(header::CONTENT_ENCODING), is_compressed, "{accepted}");
             assert_eq!(response.headers()[header::CONTENT_TYPE], INDEX.media);
             let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
-            let text = match is_compressed {
-                true => io::read_to_string(flate2::read::GzDecoder::new(&*body)),
-                false => io::read_to_string(&*body),
+            let text = if is_compressed {
+                io::read_to_string(flate2::read::GzDecoder::new(&*body))
+            } else {
+                io::read_to_string(&*body)
             };
             assert_eq!(text.unwrap(), INDEX.text);
         }

@@ -97,11 +97,13 @@ impl OutputWatchers {
             let start = watcher.offset.load(Ordering::SeqCst);
             return Subscription { start, updates, _watcher: watcher };
         }
+
         let (sender, updates) = broadcast::channel(BACKLOG);
         let weak_sender = sender.downgrade();
         let next_offset = Arc::new(AtomicU64::new(offset));
         let task = AbortOnDropHandle::new(task::spawn(publish(contents, Arc::clone(&next_offset), sender)));
         let watcher = Arc::new(OutputWatcher { updates: weak_sender, offset: next_offset, _task: task });
+
         watchers.retain(|_, watcher| watcher.strong_count() > 0);
         watchers.insert(key, Arc::downgrade(&watcher));
         Subscription { start: offset, updates, _watcher: watcher }

@@ -84,6 +84,7 @@ pub async fn rotate(WithBody(call, request): WithBody<CaRotation>) -> JsonResult
     if !waiting_for_nodes.is_empty() || is_finished == (request.until == RotationGoal::Finished) {
         return Ok(progress(&keyring, waiting_for_nodes));
     }
+
     let now_ms = call.http.node.clock().wall_ms();
     let mut outdated = OutdatedWorkers::default();
     if matches!(keyring.rotation, Rotation::Prepared { .. }) && !request.force {

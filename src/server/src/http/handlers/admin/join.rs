@@ -46,6 +46,7 @@ pub async fn create_token(WithBody(call, request): WithBody<NewJoinToken>) -> Js
     check_range("lifetime_ms", request.lifetime_ms, 1, JOIN_TOKEN_LIFETIME_MAX_MS)?;
     call.leader_only().await?;
     let keyring = active_keyring(&call)?;
+
     let token = request.token.into_seed(request.lifetime_ms)?;
     let change = match (request.kind, request.queues.is_empty()) {
         (MachineKind::Node, true) => {
@@ -55,6 +56,7 @@ pub async fn create_token(WithBody(call, request): WithBody<NewJoinToken>) -> Js
         (MachineKind::Worker, true) => JoinChange::CreateJoinToken { token, purpose: TokenPurpose::JoinWorker },
         (MachineKind::Worker, false) => JoinChange::CreateRestrictedJoinToken { token, queues: request.queues },
     };
+
     let committed = tokens::propose_change(&call, TokenChange::Join(Box::new(change))).await?;
     let ca_sha256 = CaFingerprint::all_in(&keyring.signer.api.certificate).first().map(ToString::to_string);
     let target = JoinTarget { ca_sha256: ca_sha256.unwrap_or_default(), servers: ca::servers(&call) };
@@ -93,6 +95,7 @@ pub async fn join_node(WithBody(call, request): WithBody<JoiningNode>) -> JsonRe
     call.leader_only().await?;
     // The token may have been revoked in an entry that this node has not applied yet.
     call.view_at(Consistency::Linearizable, 0, call.context.deadline).await?;
+
     let node = &call.http.node;
     let deadline = call.context.deadline;
     let id = Some(request.id);
@@ -103,6 +106,7 @@ pub async fn join_node(WithBody(call, request): WithBody<JoiningNode>) -> JsonRe
     };
     check_membership_result(&call, added).await?;
     check_membership_result(&call, node.promote_learner(request.id, deadline).await).await?;
+
     let silent = node.status().members.into_iter().filter(|member| member.reachable == Some(false));
     let unreachable = silent.map(|member| member.id).filter(|id| *id != request.id).collect();
     Ok(JsonResponse::json(&JoinedNode { id: request.id, replaced, unreachable }))

@@ -93,6 +93,7 @@ async fn lower_archive_age(call: &ApiRequest, request: &mut PolicyRequest) -> Re
             query_state(&view, |state| state.settings().archive_after_ms).value
         }
     };
+
     // Leave invalid ages unchanged, so that the error names the right field.
     let is_valid = delete_ms <= DELAY_MS_MAX && archive_ms.is_none_or(|archive_ms| archive_ms <= DELAY_MS_MAX);
     if !is_valid || !delays_deletion(archive_ms, delete_ms) {

@@ -107,18 +107,19 @@ pub async fn list_tokens(call: ApiRequest) -> JsonResult<TokenList> {
 
 pub async fn create(WithBody(call, request): WithBody<TokenRequest>) -> JsonResult<TokenIdResponse> {
     let id = Arc::clone(&request.id);
-    let (tokens, is_made) = call.http.node.with_state(|reading| {
+    let (tokens, exists) = call.http.node.with_state(|reading| {
         let tokens = &reading.state().access().tokens;
         (tokens.len(), tokens.contains_key(&id))
     });
     // A retry must succeed even if the first attempt, whose response was lost, reached the limit.
-    if tokens >= TOKENS_MAX && !is_made {
+    if tokens >= TOKENS_MAX && !exists {
         let message = format!(
             "there are {tokens} tokens, which is the maximum; remove some with `raftq token revoke ID` and `raftq \
              token delete ID`"
         );
         return Err(ApiError::invalid("tokens", &message));
     }
+
     let committed = propose_change(&call, request.try_into()?).await?;
     Ok(JsonResponse::json(&TokenIdResponse { id: id.to_string() }).at_index(committed.index))
 }
@@ -146,12 +147,13 @@ pub async fn revoke(
             "this option applies only to tokens that are revoked immediately; omit `at`",
         ));
     }
+
     let id: Arc<str> = id.into();
-    let wanted = match at {
+    let change = match at {
         Some(at) => TokenChange::Expire { id: Arc::clone(&id), at },
         None => TokenChange::Revoke { id: Arc::clone(&id) },
     };
-    let committed = propose_change(&call, wanted).await?;
+    let committed = propose_change(&call, change).await?;
     if release {
         token_usage::release_jobs(&call, &id, committed.index).await?;
     }

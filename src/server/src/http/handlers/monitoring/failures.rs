@@ -38,12 +38,14 @@ fn parse_query(call: &ApiRequest, params: FailuresQuery) -> Result<FailureQuery,
     let FailuresQuery { retrying, archived, queue, group, name, tenant, index, words, filter, .. } = params;
     let selector =
         SelectorParams { queue, group, name, tenant, index, words, filter, archived, ..SelectorParams::default() };
+
     let selection = JobSelector {
         states: [JobState::Failed].into_iter().chain((retrying == Some(true)).then_some(JobState::Retrying)).collect(),
         scope: call.read_scope(),
         redaction: call.redaction(),
         ..selector.clone().parse(times)?
     };
+
     let SelectorParams { queue, group, name, tenant, index, words, filter, .. } = selector;
     let filter = filter.unwrap_or_default();
     let conditions = FailureSelector { queue, group, name, tenant, index, words, filter, ..FailureSelector::default() };

@@ -41,18 +41,20 @@ pub async fn liveness() -> JsonResponse<LivenessResponse> {
 pub async fn readiness(State(http): State<Arc<HttpState>>, request: Request) -> JsonResponse<ReadinessResponse> {
     let is_anonymous = is_unauthenticated(&http, &request);
     drop(request);
+
     let leader = http.leadership().borrow().leader.as_ref().map(|leader| leader.id);
-    let missing = match http.node.no_leader_reason() {
+    let obstacle = match http.node.no_leader_reason() {
         None if !http.has_settings() => Some(NO_SETTINGS.to_owned()),
         None => read_problem(&http).await,
         reason => reason,
     };
-    let status = if missing.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let ready = missing.is_none();
+
+    let ready = obstacle.is_none();
+    let status = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     if is_anonymous {
         return JsonResponse::json(&ReadinessResponse { leader: None, problem: None, ready }).with_status(status);
     }
-    let problem = missing.map(|fallback| http.node.problem().unwrap_or(fallback));
+    let problem = obstacle.map(|fallback| http.node.problem().unwrap_or(fallback));
     JsonResponse::json(&ReadinessResponse { leader, problem, ready }).with_status(status)
 }
 

@@ -117,6 +117,7 @@ impl OutputCursor {
                     None => cursor.wait().await.ok()?,
                 }
             };
+
             // Batch the lines of a verbose command, because every update wakes every reader.
             let pause = (content.length() < UPDATE_BYTES_MAX).then_some(POLL_INTERVAL_MIN);
             let state = (content != StreamContent::End).then_some((cursor, pause));

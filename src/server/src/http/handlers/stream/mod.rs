@@ -160,6 +160,7 @@ async fn wait_for_attempt(
         if call.http.waiters.is_shut_down() {
             return Err(io::Error::other("this node is stopping"));
         }
+
         let view = call.http.unguarded_view(Consistency::Local, 0, Instant::now() + VIEW_TIMEOUT).await;
         let view = view.map_err(|_| io::Error::other("this node cannot serve reads"))?;
         match find_output(call, &view, id, params) {
@@ -167,6 +168,7 @@ async fn wait_for_attempt(
             Ok((_, AttemptLookup::Pending)) => {}
             Ok((_, AttemptLookup::JobFinished)) | Err(_) => return Ok(None),
         }
+
         if while_connected(call, changed).await?.is_none() {
             return Ok(None);
         }

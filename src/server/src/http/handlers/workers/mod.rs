@@ -102,12 +102,14 @@ async fn wait_for_other_heartbeats(
     if seen_at.is_none() || !call.http.is_leader() {
         return Ok(None);
     }
+
     let now = Instant::now();
     let at = call.http.idle_pacing.heartbeat_time(now);
     // Half of the timeout is left for the entry.
     if at == now || at + call.context.timeout / 2 > call.context.deadline {
         return Ok(None);
     }
+
     // A worker that stops closes this connection before it removes its registration.
     call.wait(at, std::future::pending::<()>()).await;
     Ok(view.with_state(|reading| (last_seen(reading.state()) != seen_at).then(|| reading.index())))
