@@ -21,6 +21,7 @@ const IGNORED_SUFFIXES: [&str; 9] = ["~", ".bak", ".old", ".orig", ".save", ".sw
 pub(super) fn read(path: &Path) -> Result<(Overrides, Vec<String>), ConfigError> {
     let mut directory = path.as_os_str().to_owned();
     directory.push(".d");
+
     let mut overrides = Overrides::default();
     let (files, others) = files(Path::new(&directory))?;
     for path in files {
@@ -31,6 +32,7 @@ pub(super) fn read(path: &Path) -> Result<(Overrides, Vec<String>), ConfigError>
         }
         overrides = file.or(overrides);
     }
+
     let ignored = |path: PathBuf| {
         format!("{} has no effect: only files whose names end with .toml or .conf are read", path.display())
     };

@@ -42,6 +42,7 @@ impl HistoryFile {
             tracing::warn!(path = %path.display(), %error, "cannot read the chart history; starting with empty charts");
             Self::default()
         });
+
         for points in [&mut stored.hour, &mut stored.day, &mut stored.week, &mut stored.year] {
             points.retain(|point| point.at <= now);
         }

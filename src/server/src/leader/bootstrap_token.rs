@@ -47,6 +47,7 @@ async fn create<Q: QueueHandle>(queue: &Q, first: &BootstrapToken) {
         tracing::info!("the file with the first token is ignored, because the cluster exists");
         return;
     }
+
     let creation = async {
         let change = first()?;
         while queue.with_state(|state, _| check_tokens(state.level()).is_err()) {

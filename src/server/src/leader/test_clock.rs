@@ -153,6 +153,7 @@ fn heartbeat(state: &State, id: Arc<str>) -> Option<WorkerRegistration> {
     let expires_in_ms = i128::from(worker.expires.0) - i128::from(state.position().clocks.cluster.0);
     let age_ms = i128::from(state.position().clocks.wall.0) - i128::from(worker.seen_at.0);
     let ttl_ms = u64::try_from(age_ms + expires_in_ms).unwrap_or(0);
+
     Some(WorkerRegistration {
         id,
         info: worker.info.clone(),

@@ -145,6 +145,7 @@ fn write_members(status: &RaftStatus, text: &mut PrometheusWriter) {
             text.sample("raftq_member_lag", &format!("member=\"{}\"", member.id), lag as f64);
         }
     }
+
     text.family("raftq_member_reachable", "gauge", "1 if a member responds to the leader; reported by the leader");
     // A leader without a majority may already have been replaced. It reports no leader, and its reachability data is
     // skipped.
@@ -186,15 +187,18 @@ fn write_jobs(view: &StateView, text: &mut PrometheusWriter) {
     let (counts, totals, pool) = view.with_state(|reading| {
         (reading.state().status_counts(), *reading.state().counters(), reading.state().pool_running())
     });
+
     text.family("raftq_jobs", "gauge", "live jobs by status");
     for (status, count) in JobStatus::ALL.into_iter().zip(counts).filter(|(status, _)| !status.is_final()) {
         text.sample("raftq_jobs", &format!("status=\"{}\"", status.name()), count as f64);
     }
+
     text.family("raftq_jobs_ended_total", "counter", "finished jobs by status");
     let ended = [("success", totals.ends.success), ("error", totals.ends.error), ("canceled", totals.ends.canceled)];
     for (status, count) in ended {
         text.sample("raftq_jobs_ended_total", &format!("status=\"{status}\""), count as f64);
     }
+
     text.single("raftq_jobs_submitted_total", "counter", "job IDs assigned", totals.last_job.0 as f64);
     text.single("raftq_leases_granted_total", "counter", "leases granted", totals.last_lease.0 as f64);
     text.single("raftq_pool_running", "gauge", "jobs that the built-in pool holds", pool as f64);

@@ -90,10 +90,12 @@ pub fn write_states(counts: BTreeMap<Arc<str>, StateCounts>, scope: Option<&Read
         let total: u64 = counts.iter().map(|(_, count)| count).sum();
         Reverse((total - counts[JobState::Succeeded] - counts[JobState::Canceled], total))
     });
+
     let mut samples: BTreeMap<&str, StateCounts> = BTreeMap::new();
     for (rank, (queue, counts)) in queues.iter().enumerate() {
         samples.entry(if rank < QUEUES_MAX { queue } else { OTHER }).or_default().add(counts);
     }
+
     text.family("raftq_queue_jobs_by_state", "gauge", "jobs of a queue that are not archived, by state");
     for (queue, counts) in samples {
         let label = PrometheusWriter::label("queue", queue);

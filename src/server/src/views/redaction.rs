@@ -30,6 +30,7 @@ impl Redaction {
         read::load_fields(rows, parts, fields);
         parts.latest_continuation = successors::latest_continuation(rows, &parts.job);
         self.redact_blockers(rows, parts);
+
         // No other field shows the input of a command.
         if self.user.is_none() || !fields.contains(&Field::Ops) {
             return;

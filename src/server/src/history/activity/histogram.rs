@@ -62,6 +62,7 @@ impl Histogram {
             rank if rank == total => return Some(self.max_ms),
             _ => {}
         }
+
         let mut below = 0;
         for (bucket, count) in self.buckets.iter().zip(&self.counts) {
             if below + count >= rank {

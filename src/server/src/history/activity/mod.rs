@@ -191,6 +191,7 @@ impl ActivityRecorder {
             }
             record.stored.clone()
         };
+
         let data_dir = node.data_dir().to_owned();
         match spawn_blocking(move || file.write(&data_dir)).await.unwrap_or_else(|error| Err(error.into())) {
             Ok(bytes) => bytes,

@@ -13,6 +13,7 @@ pub fn tls_status(ports: &TlsPorts) -> Option<TlsView> {
     if ports.api.mode() == PortTlsMode::Off && ports.peer.mode() == PortTlsMode::Off {
         return None;
     }
+
     let certificates = ports.certificates();
     let now = Clock::system().wall_ms() / 1_000;
     let expiring = certificates.iter().filter(|certificate| certificate.expires_soon(now));

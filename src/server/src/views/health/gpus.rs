@@ -48,11 +48,11 @@ pub fn suspected_gpu_problems(state: &State) -> Vec<HealthProblemView> {
 }
 
 /// Reports the first job that cannot start until a GPU is resumed.
-pub fn paused_gpu_problem(state: &State, is_seen: impl Fn(&str) -> bool) -> Option<HealthProblemView> {
+pub fn paused_gpu_problem(state: &State, is_visible: impl Fn(&str) -> bool) -> Option<HealthProblemView> {
     if !state.has_paused_devices() {
         return None;
     }
-    let waiting = state.ready_gpu_examples().filter_map(|id| state.job(id)).filter(|job| is_seen(&job.shape.queue));
+    let waiting = state.ready_gpu_examples().filter_map(|id| state.job(id)).filter(|job| is_visible(&job.shape.queue));
     let job = waiting.take(SHAPES_CHECKED_MAX).find(|job| is_blocked_by_paused_gpus(state, job))?;
     let text = format!(
         "Job {} in queue {} cannot start, because GPUs that it needs are paused. `raftq workers` lists them, and \

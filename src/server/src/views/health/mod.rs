@@ -267,16 +267,17 @@ fn failed_jobs_problem(state: &State) -> Option<HealthProblemView> {
 /// Reports work that raftq panicked on and postponed. The details are hidden from tokens with limited access.
 fn panic_problem(faults: &PanicRecord, scope: Option<&ReadScope>) -> Option<HealthProblemView> {
     let suspended_tasks = faults.suspended();
-    let named: Vec<String> = match scope {
-        None => suspended_tasks.iter().take(LISTED_MAX).map(|(chore, _)| chore.to_string()).collect(),
+    let listed: Vec<String> = match scope {
+        None => suspended_tasks.iter().take(LISTED_MAX).map(|(task, _)| task.to_string()).collect(),
         Some(_) => Vec::new(),
     };
-    let description = match (named.len(), suspended_tasks.len()) {
+    let description = match (listed.len(), suspended_tasks.len()) {
         (_, 0) => return None,
         (0, _) => "some internal work".to_owned(),
-        (all, count) if all == count => named.join(", "),
-        (some, count) => format!("{}, and {} more", named.join(", "), count - some),
+        (count, total) if count == total => listed.join(", "),
+        (count, total) => format!("{}, and {} more", listed.join(", "), total - count),
     };
+
     let text = format!(
         "Postponed after an internal error: {description}. raftq will retry later. Please report this bug with the node logs."
     );
@@ -284,9 +285,9 @@ fn panic_problem(faults: &PanicRecord, scope: Option<&ReadScope>) -> Option<Heal
 }
 
 /// Reports the workers that hold leases without a sign of life, each with one of its jobs.
-fn silent_worker_problems(state: &State, is_seen: impl Fn(&str) -> bool) -> Vec<HealthProblemView> {
+fn silent_worker_problems(state: &State, is_visible: impl Fn(&str) -> bool) -> Vec<HealthProblemView> {
     let problem = |mut jobs: Vec<&Job>, text: String| {
-        jobs.retain(|job| is_seen(&job.shape.queue));
+        jobs.retain(|job| is_visible(&job.shape.queue));
         let job = Some(jobs.first()?.id);
         Some((jobs.len(), HealthProblemView { job, ..HealthProblemView::warning("worker_silent", text) }))
     };

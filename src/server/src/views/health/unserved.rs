@@ -21,7 +21,11 @@ const KINDS_CHECKED_MAX: usize = 1_000;
 const FUNCTIONS_NAMED_MAX: usize = 3;
 
 /// Returns the number of waiting jobs and the problem, for each queue's functions and for its other jobs.
-pub fn unserved_jobs(state: &State, now: WallMs, is_seen: &impl Fn(&str) -> bool) -> Vec<(usize, HealthProblemView)> {
+pub fn unserved_jobs(
+    state: &State,
+    now: WallMs,
+    is_visible: &impl Fn(&str) -> bool,
+) -> Vec<(usize, HealthProblemView)> {
     // A worker does not have to register, so its leases also show what it serves.
     let mut served = BTreeSet::new();
     for worker in state.unregistered_holders().into_iter().filter(|worker| !state.is_silent_holder(worker)) {
@@ -29,18 +33,18 @@ pub fn unserved_jobs(state: &State, now: WallMs, is_seen: &impl Fn(&str) -> bool
     }
 
     let mut groups: BTreeMap<(&str, bool), Vec<&Job>> = BTreeMap::new();
-    for job in overdue_jobs(state, now, is_seen) {
+    for job in overdue_jobs(state, now, is_visible) {
         let is_served = served.contains(&(&*job.shape.queue, kind_of(job)));
         if !is_served && state.wait_reasons(job.id).contains(&WaitReason::NoWorker) {
             groups.entry((&job.shape.queue, function_name(kind_of(job)).is_some())).or_default().push(job);
         }
     }
-    groups.values().map(|examples| describe(state, examples, is_seen)).collect()
+    groups.values().map(|examples| describe(state, examples, is_visible)).collect()
 }
 
 /// Returns a job of each queue and kind that has been ready for [`UNSERVED_MS`], longest wait first.
-pub fn overdue_jobs<'a>(state: &'a State, now: WallMs, is_seen: &impl Fn(&str) -> bool) -> Vec<&'a Job> {
-    let open = state.queues().map(|(name, _)| name).filter(|name| !state.is_paused(name) && is_seen(name));
+pub fn overdue_jobs<'a>(state: &'a State, now: WallMs, is_visible: &impl Fn(&str) -> bool) -> Vec<&'a Job> {
+    let open = state.queues().map(|(name, _)| name).filter(|name| !state.is_paused(name) && is_visible(name));
     let ready = open.flat_map(|name| state.ready_job_per_kind(name).take(KINDS_PER_QUEUE_MAX));
 
     let mut waiting: Vec<&Job> = ready.filter(|job| job.changed_at.0 + UNSERVED_MS < now.0).collect();
@@ -55,7 +59,7 @@ pub fn format_waiting_count(jobs: usize) -> String {
 }
 
 /// `examples` has one job of each kind, oldest first.
-fn describe(state: &State, examples: &[&Job], is_seen: &impl Fn(&str) -> bool) -> (usize, HealthProblemView) {
+fn describe(state: &State, examples: &[&Job], is_visible: &impl Fn(&str) -> bool) -> (usize, HealthProblemView) {
     let oldest = examples[0];
     let queue = &*oldest.shape.queue;
     let jobs: usize = examples.iter().map(|job| state.ready_count_of_kind(queue, kind_of(job))).sum();
@@ -68,7 +72,7 @@ fn describe(state: &State, examples: &[&Job], is_seen: &impl Fn(&str) -> bool) -
         format!("no worker runs {}", list_functions(&functions.values().copied().collect::<Vec<_>>()))
     };
     let text =
-        format!("{} in queue {queue}, but {cause}. {}", format_waiting_count(jobs), hint(state, oldest, is_seen));
+        format!("{} in queue {queue}, but {cause}. {}", format_waiting_count(jobs), hint(state, oldest, is_visible));
 
     // A single job in a working cluster is probably a typo, and not an outage.
     let is_outlier = jobs == 1 && (state.is_pool_on() || state.workers().values().any(|worker| !worker.is_pool()));
@@ -99,7 +103,7 @@ fn list_functions(names: &[&str]) -> String {
 }
 
 /// Says which worker to start, and suggests a similar queue that runs this kind, in case the name is misspelled.
-fn hint(state: &State, job: &Job, is_seen: &impl Fn(&str) -> bool) -> String {
+fn hint(state: &State, job: &Job, is_visible: &impl Fn(&str) -> bool) -> String {
     let queue = &*job.shape.queue;
     let kind = kind_of(job);
     let declared = state.workers().values().filter_map(|worker| worker.more.claims.as_deref());
@@ -108,6 +112,7 @@ fn hint(state: &State, job: &Job, is_seen: &impl Fn(&str) -> bool) -> String {
         .flat_map(|claims| &claims.queues)
         .map(|name| &**name)
         .collect();
+
     let advice = if is_command(kind) || kind == KIND_SLEEP {
         served.extend(state.pool().queues.iter().map(|name| &**name));
         format!("Start a worker: `raftq worker --queue {queue}`.")
@@ -116,7 +121,8 @@ fn hint(state: &State, job: &Job, is_seen: &impl Fn(&str) -> bool) -> String {
     } else {
         "Start the application's worker for this queue, or cancel the jobs.".to_owned()
     };
-    let served: Vec<&str> = served.into_iter().filter(|name| *name != queue && is_seen(name)).collect();
+
+    let served: Vec<&str> = served.into_iter().filter(|name| *name != queue && is_visible(name)).collect();
     advice + &near(queue, &served).map(|name| format!(" Did you mean queue {name}?")).unwrap_or_default()
 }
 
