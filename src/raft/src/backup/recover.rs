@@ -148,11 +148,13 @@ impl NodeCore {
         if !self.is_bootstrapped() {
             return Err(RecoverError::NotMember);
         }
+
         let others = self.other_members();
         let requests =
             others.iter().map(|(&id, member)| async move { Some((id, self.has_newer_log(id, member).await?)) });
         let is_newer: BTreeMap<u64, bool> = join_all(requests).await.into_iter().flatten().collect();
         let running: BTreeSet<u64> = is_newer.keys().copied().chain([self.options.id]).collect();
+
         let membership = self.membership();
         if membership.membership().get_joint_config().iter().all(|voters| is_majority(voters, &running)) {
             return Err(RecoverError::HasMajority { running });

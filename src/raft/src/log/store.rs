@@ -89,6 +89,7 @@ impl LogStore {
             durable_index.clone(),
             fatal_error,
         );
+
         let thread = std::thread::Builder::new()
             .name("raft-log".to_owned())
             .spawn(move || writer.run(receiver))

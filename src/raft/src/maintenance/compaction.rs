@@ -108,16 +108,17 @@ impl CompactionTask {
         // The rows at the last hash mark stay pinned until the next mark, which never comes in an idle cluster. Releasing
         // them can skip this node in one comparison of rows.
         let next_mark_wait = self.core.options.raft.hash_interval + 2 * CHECK_INTERVAL;
-        let marked = async {
+        let next_mark = async {
             if !self.is_requested {
                 drop(timeout(next_mark_wait, self.pins_released(store)).await);
             }
         };
         tokio::select! {
-            () = marked => {}
+            () = next_mark => {}
             // The next check handles the request.
             () = self.core.compaction.requested.notified() => self.core.compaction.requested.notify_one(),
         }
+
         if store.has_pin_before(self.deleted_at) {
             self.core.replica.set_rows_at_mark(None);
         }

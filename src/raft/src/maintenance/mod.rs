@@ -103,6 +103,7 @@ impl MaintenanceTask {
     pub async fn run(mut self) {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         while !self.core.fatal_error.is_set() {
             ticks.tick().await;
             self.core.publish_leadership();
@@ -112,6 +113,7 @@ impl MaintenanceTask {
             self.check_snapshot().await;
             self.check_log().await;
             self.sync_idle_commit();
+
             match self.core.own_leadership() {
                 Some(_) => self.run_leader_checks().await,
                 None => self.run_follower_checks().await,

@@ -89,14 +89,15 @@ impl NodeCore {
     /// Runs until this node belongs to a cluster, and checks whether its disk was wiped. With `form_if_new`, the
     /// initial member with the lowest ID bootstraps the cluster.
     pub async fn wait_for_cluster(self: Arc<Self>, form_if_new: bool) {
-        let lowest = self.options.founders.iter().map(|founder| founder.id).min();
-        let forms = form_if_new && lowest == Some(self.options.id);
+        let lowest_id = self.options.founders.iter().map(|founder| founder.id).min();
+        let should_bootstrap = form_if_new && lowest_id == Some(self.options.id);
+
         while !self.is_bootstrapped() && !self.fatal_error.is_set() {
             self.check_for_wiped_disk().await;
             self.stop_if_wiped();
             let problem = match self.expected_member_error() {
                 Some(error) => Some(error.to_string()),
-                None if forms => {
+                None if should_bootstrap => {
                     let formed = self.bootstrap(InsecurePolicy::Reject).await;
                     formed.err().map(|error| format!("cannot initialize the cluster yet: {error}"))
                 }
@@ -151,12 +152,14 @@ impl NodeCore {
             self.transfer_leadership(None, deadline).await?;
             return Err(MembershipError::NotLeader { leader: self.leader() });
         }
+
         let left_behind = self.evacuate_outputs(id, deadline).await?;
         // Another voter may have failed while the output was copied.
         self.check_removable(id).await?;
+
         let ids = BTreeSet::from([id]);
-        let votes = self.voters().contains(&id);
-        let change = if votes { ChangeMembers::RemoveVoters(ids) } else { ChangeMembers::RemoveNodes(ids) };
+        let is_voter = self.voters().contains(&id);
+        let change = if is_voter { ChangeMembers::RemoveVoters(ids) } else { ChangeMembers::RemoveNodes(ids) };
         self.change_membership(change, deadline).await?;
         self.notify_removed(id, &member).await;
         Ok(left_behind)

@@ -60,11 +60,13 @@ impl NodeCore {
         if self.options.raft.is_alone {
             return;
         }
+
         let mut leadership = self.leadership.subscribe();
         while !self.fatal_error.is_set() {
             if self.is_bootstrapped() {
                 self.run_hello_round().await;
             }
+
             let pause = match self.leader() {
                 None => LEADERLESS_INTERVAL,
                 Some(leader) if leader.id == self.options.id => LEADER_INTERVAL,
@@ -116,6 +118,7 @@ impl NodeCore {
                     .await
             }
         };
+
         let leader_address =
             self.leader_address.lock().expect("no holder of this lock panics").map(|at| at.to_string());
         let leader = self.leader().map(|leader| leader.id).filter(|id| *id != self.options.id).zip(leader_address);
@@ -262,8 +265,9 @@ impl NodeCore {
     async fn probe_own_addresses(&self) -> Result<(), String> {
         let listed = self.membership().membership().get_node(&self.options.id).map(|member| member.peer.clone());
         let addresses: BTreeSet<String> = listed.into_iter().chain([self.options.peer.clone()]).collect();
+
         for address in addresses {
-            let is_double = match timeout(PROBE_TIMEOUT, self.send_hello(&address, ProbeTarget::Nowhere)).await {
+            let is_clone = match timeout(PROBE_TIMEOUT, self.send_hello(&address, ProbeTarget::Nowhere)).await {
                 Ok(Ok(reply)) => self.is_clone(&reply.receiver),
                 // This process supports the request, so a rejection comes from another process with an older version.
                 Ok(Err(CallError::Rejected { .. })) => {
@@ -273,7 +277,7 @@ impl NodeCore {
                 // A node cannot always reach its own external address.
                 Ok(Err(_)) | Err(_) => false,
             };
-            if is_double {
+            if is_clone {
                 return Err(address);
             }
         }
@@ -332,6 +336,7 @@ impl NodeCore {
             let own = self.process_identity();
             let identity = if id == self.options.id { Some(&own) } else { known.get(&id) };
             let Some(identity) = identity.filter(|identity| identity.disk == member.disk) else { continue };
+
             let is_recorded = (&identity.api, &identity.peer) == (&member.api, &member.peer);
             if is_recorded
                 || !self.has_moved(member, identity).await

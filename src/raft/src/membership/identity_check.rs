@@ -117,6 +117,7 @@ impl NodeCore {
     pub async fn watch_identity(self: Arc<Self>) {
         let mut had_leader = false;
         let mut elections_without_leader = 0;
+
         while !self.fatal_error.is_set() {
             sleep(Duration::from_millis(self.options.raft.timers.election_max_ms)).await;
             if self.leader().is_some() && !self.has_lost_quorum() {
@@ -125,6 +126,7 @@ impl NodeCore {
                 self.publish_problem(None);
                 continue;
             }
+
             elections_without_leader += 1;
             if elections_without_leader >= ELECTIONS_MAX && self.is_bootstrapped() {
                 self.check_identity(had_leader).await;

@@ -22,6 +22,7 @@ impl fmt::Display for JointConfig {
         if self.waits_for.is_empty() {
             return Ok(());
         }
+
         let missing = NodeList(&self.waits_for);
         let verb = if self.waits_for.len() == 1 { "does" } else { "do" };
         write!(

@@ -128,6 +128,7 @@ impl NodeCore {
         if metrics.committed_membership_config != metrics.membership_config {
             return;
         }
+
         let removed_voters: Vec<(u64, Member)> = self.removed_voters(to);
         // An empty change makes Raft leave the joint configuration for the new voter set.
         let change = self.write_membership(ChangeMembers::AddVoterIds(BTreeSet::new()));
@@ -136,6 +137,7 @@ impl NodeCore {
             Ok(Err(error)) => return tracing::debug!(%error, "a membership change is still incomplete"),
             Err(_) => return,
         }
+
         for (id, member) in removed_voters {
             self.notify_removed(id, &member).await;
         }

@@ -18,12 +18,14 @@ impl NodeCore {
         if paths.is_empty() || !self.replica.summary().feature_level.rules().start_failures_try_other_workers {
             return false;
         }
+
         let membership = self.membership();
         let request = FileExistsRequest { paths };
         let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
         let calls = others.map(|(id, member)| {
             self.call_member::<_, bool>((*id, member), RpcKind::HasFile, &request, REQUEST_TIMEOUT)
         });
+
         let mut responses: FuturesUnordered<_> = calls.collect();
         while let Some(response) = responses.next().await {
             if let Ok(true) = response {

@@ -237,17 +237,18 @@ impl DataDir {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(StorageError::from_io(&pointer, &error)),
         };
-        let name = text.trim().parse().map(StoreGeneration).map_err(|_| StorageError::Corrupt {
+
+        let generation = text.trim().parse().map(StoreGeneration).map_err(|_| StorageError::Corrupt {
             path: pointer,
             reason: format!("it refers to the state store {:?}", text.trim()),
         })?;
-        if !self.state(name).exists() {
+        if !self.state(generation).exists() {
             return Err(StorageError::StoreMissing {
                 path: self.0.clone(),
                 missing: "the state store that state/CURRENT refers to",
             });
         }
-        Ok(Some(name))
+        Ok(Some(generation))
     }
 
     /// Removes state stores that a later snapshot replaced or that were never completed.
