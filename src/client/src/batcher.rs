@@ -99,6 +99,7 @@ pub(crate) async fn send<B: BatchRoute>(
     let (reply, mut result) = oneshot::channel();
     let stage = Arc::new(Mutex::new(Stage::Queued));
     enqueue(route, Entry { item, attachment, deadline, is_isolated: false, stage: Arc::clone(&stage), reply });
+
     match tokio::time::timeout_at(deadline, &mut result).await {
         Ok(Ok(result)) => result,
         Ok(Err(_)) => Err(abandon(route, &stage, "the runtime that sent the batch has shut down")),

@@ -24,6 +24,7 @@ impl Client {
         if nodes.len() < 2 {
             return BTreeMap::new();
         }
+
         let end = Instant::now() + TIMEOUT;
         let mut requests: FuturesUnordered<_> = nodes.iter().map(|node| self.fetch_cluster_id(node, end)).collect();
         let mut clusters = BTreeMap::<String, Vec<String>>::new();

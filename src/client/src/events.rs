@@ -60,6 +60,7 @@ impl Events {
                 }
                 return Ok(event);
             }
+
             if self.body.is_none() {
                 self.body = Some(self.open().await?);
                 self.parser = EventParser::default();
@@ -90,16 +91,16 @@ impl Events {
         let query = EventsQuery { from: self.from.clone() };
         let nodes = &self.client.shared.nodes;
         let mut gone: Option<ErrorBody> = None;
+
         for node in nodes.known() {
             nodes.prefer(node);
             let call = self.client.endpoint(FollowEvents).query(&query).deadline(Instant::now() + CONNECT_TIMEOUT);
             match self.client.open(call.into_call()?).await {
                 Err(ClientError::Refused(error)) if error.code == "gone" => {
-                    gone = Some(
-                        gone.into_iter().chain([error]).min_by_key(oldest_position).expect("the list has this error"),
-                    );
+                    let rejections = gone.into_iter().chain([error]);
+                    gone = Some(rejections.min_by_key(oldest_position).expect("the list has this error"));
                 }
-                answered => return Ok(answered?.into_body()),
+                result => return Ok(result?.into_body()),
             }
         }
         Err(ClientError::Refused(gone.expect("a client knows at least one node")))

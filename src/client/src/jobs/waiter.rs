@@ -154,6 +154,7 @@ impl Poller {
             self.is_counted = false;
             return None;
         }
+
         let expects_arrivals = mem::take(&mut queue.has_arrivals) && queue.pollers == POLLERS_MAX;
         if queue.waits.is_empty() {
             return Some((waits, if expects_arrivals { ARRIVAL_POLL } else { LONG_POLL }));

@@ -42,6 +42,7 @@ impl RawRequest<'_> {
         let parts = [method.as_str(), " ", path, " HTTP/1.1\r\nhost: ", node, "\r\n", headers, "raftq-timeout-ms: "];
         parts.iter().for_each(|part| out.extend_from_slice(part.as_bytes()));
         out.extend_from_slice(timeout_ms.to_string().as_bytes());
+
         if let Some(key) = key {
             out.extend_from_slice(b"\r\nidempotency-key: ");
             out.extend_from_slice(key.as_bytes());
@@ -53,6 +54,7 @@ impl RawRequest<'_> {
             out.extend_from_slice(b"\r\ncontent-type: application/json\r\ncontent-length: ");
             out.extend_from_slice(body.len().to_string().as_bytes());
         }
+
         out.extend_from_slice(b"\r\n\r\n");
         out.extend_from_slice(body);
     }
@@ -83,6 +85,7 @@ impl RawConnection {
         request.write(&self.opened.node, &self.opened.headers, &mut self.sent);
         self.opened.wire.write_all(&self.sent).await?;
         self.opened.wire.flush().await?;
+
         self.received.clear();
         let head = loop {
             self.read_more().await?;
@@ -124,6 +127,7 @@ pub(crate) fn parse_head(bytes: &[u8]) -> io::Result<Option<ResponseHead>> {
     let httparse::Status::Complete(length) = response.parse(bytes).map_err(io::Error::other)? else {
         return Ok(None);
     };
+
     let header = |name: &str| {
         let found = response.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name));
         found.and_then(|header| std::str::from_utf8(header.value).ok())

@@ -207,9 +207,10 @@ impl MemoryNode {
         let mut submissions = self.submissions.lock().expect("nothing panics under this lock");
         let (original, response) =
             submissions.entry(key.as_bytes().to_vec()).or_insert_with(|| (body.clone(), apply()));
-        match *original == body {
-            true => response.clone(),
-            false => Err(ErrorBody::new("conflict", "the idempotency key was used for a different request")),
+        if *original == body {
+            response.clone()
+        } else {
+            Err(ErrorBody::new("conflict", "the idempotency key was used for a different request"))
         }
     }
 
