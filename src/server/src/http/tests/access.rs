@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 
 use hyper::Method;
-use raftq_api::{TokenRequest, endpoints::ROUTES};
+use raftq_api::endpoints::ROUTES;
 use raftq_common::token::Secret;
 use raftq_types::{
-    access::{AuthMode, Role},
+    AuthMode, Role,
     command::{Free, PoolChange, WorkerChange},
-    feature_level::FeatureLevel,
     job::Json,
 };
 use serde_json::{Value, json};
@@ -137,57 +136,12 @@ const OPEN: &[(&str, &str)] = &[
     ("DELETE", "/v1/session"),
 ];
 
-/// Builds the request body that creates a token with this secret.
-pub fn request_for(secret: &Secret, name: &str, roles: &[&str], queues: &[&str]) -> String {
-    let sha256: String = secret.digest().iter().map(|byte| format!("{byte:02x}")).collect();
-    json!({ "id": secret.id(), "name": name, "roles": roles, "queues": queues, "sha256": sha256 }).to_string()
-}
-
-pub struct SecuredCluster {
-    pub stage: TestCluster,
-    pub admin: Secret,
-}
-
-impl SecuredCluster {
-    /// A cluster that requires tokens.
-    pub async fn start(size: u64) -> Self {
-        let stage = TestCluster::formed(size).await;
-        let admin = Secret::draw();
-        let made: TokenRequest = serde_json::from_str(&request_for(&admin, "root", &["admin"], &[])).expect("JSON");
-        let has_tokens = async || stage.get(0, "/v1/cluster").await.ok()["feature_level"] == FeatureLevel::NEWEST.0;
-        stage.until("the newest level", has_tokens).await;
-        stage.propose(Command::Token(made.try_into().expect("valid"))).await;
-        let guarded = Self { stage, admin };
-        guarded.request(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"require"}"#).await.ok();
-        for at in 0..guarded.stage.nodes.len() {
-            let refuses = async || guarded.stage.get(at, "/v1/jobs").await.status == 401;
-            guarded.stage.until("every node requires tokens", refuses).await;
-        }
-        guarded
-    }
-
-    pub async fn token(&self, name: &str, roles: &[&str], queues: &[&str]) -> Secret {
-        let secret = Secret::draw();
-        self.request(&self.admin, Method::POST, "/v1/tokens", &request_for(&secret, name, roles, queues)).await.ok();
-        secret
-    }
-
-    pub async fn request(&self, secret: &Secret, method: Method, path: &str, body: &str) -> TestResponse {
-        self.request_at(self.stage.leader().expect("there is a leader"), secret, method, path, body).await
-    }
-
-    pub async fn request_at(&self, at: usize, secret: &Secret, method: Method, path: &str, body: &str) -> TestResponse {
-        let value = format!("Bearer {}", secret.reveal());
-        self.stage.send(at, method, path, &[("authorization", &value)], body).await
-    }
-}
-
 #[tokio::test]
 async fn each_route_requires_its_role() {
-    let guarded = SecuredCluster::start(1).await;
+    let cluster = SecuredCluster::start(1).await;
     let mut tokens = Vec::new();
     for role in Role::ALL {
-        tokens.push((role.name(), guarded.token(role.name(), &[role.name()], &[]).await));
+        tokens.push((role.name(), cluster.token(role.name(), &[role.name()], &[]).await));
     }
     let includes = |role: &str, needs: &str| {
         role == needs
@@ -200,7 +154,7 @@ async fn each_route_requires_its_role() {
         let sees_jobs = *method == "GET" && *needs == "submit";
         let path = route.replace("{id}", "4711").replace("{name}", "x").replace("{queue}", "x");
         let method: Method = method.parse().expect("a method");
-        let refused = guarded.stage.send(0, method.clone(), &path, &[], "").await;
+        let refused = cluster.send(0, method.clone(), &path, &[], "").await;
         assert_eq!((refused.status.as_u16(), refused.code().as_str()), (401, "unauthorized"), "{method} {route}");
         for (role, secret) in &tokens {
             let allowed = includes(role, needs) || (sees_jobs && includes(role, "see"));
@@ -209,18 +163,18 @@ async fn each_route_requires_its_role() {
             if allowed && matches!(*route, "/v1/events" | "/v1/cluster/backup") {
                 continue;
             }
-            let answer = guarded.request(secret, method.clone(), &path, broken).await;
+            let answer = cluster.request(secret, method.clone(), &path, broken).await;
             let is_refused = matches!(answer.status.as_u16(), 401 | 403);
             assert_eq!(is_refused, !allowed, "{method} {route} as {role}: {}", answer.text);
         }
     }
     for (method, route) in ANY_TOKEN {
-        assert_eq!(guarded.stage.send(0, method.parse().unwrap(), route, &[], "").await.status, 401, "{route}");
+        assert_eq!(cluster.send(0, method.parse().unwrap(), route, &[], "").await.status, 401, "{route}");
         for (_, secret) in &tokens {
-            guarded.request(secret, method.parse().unwrap(), route, "").await.ok();
+            cluster.request(secret, method.parse().unwrap(), route, "").await.ok();
         }
     }
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 /// All routes in the lists above.
@@ -241,85 +195,85 @@ fn every_endpoint_is_listed_here() {
 
 #[tokio::test]
 async fn token_reads_and_modifies_only_within_scope() {
-    let guarded = SecuredCluster::start(3).await;
-    let follower = guarded.stage.follower();
-    let build = guarded.token("build", &["submit", "read"], &["build"]).await;
-    let own = guarded.token("own", &["submit"], &[]).await;
+    let cluster = SecuredCluster::start(3).await;
+    let follower = cluster.follower();
+    let build = cluster.token("build", &["submit", "read"], &["build"]).await;
+    let own = cluster.token("own", &["submit"], &[]).await;
     let submit = async |secret: &Secret, queue: &str| {
         // A follower forwards requests with a token, because HTTP clients would drop the token after a redirect.
         let spec = json!({ "queue": queue, "kind": "x", "args": {} }).to_string();
-        guarded.request_at(follower, secret, Method::POST, "/v1/jobs", &spec).await.json()["results"][0].clone()
+        cluster.request_at(follower, secret, Method::POST, "/v1/jobs", &spec).await.json()["results"][0].clone()
     };
     let mine = submit(&build, "build").await["id"].as_u64().expect("in reach");
     assert_eq!(submit(&build, "prod").await["error"]["code"], "forbidden");
     let other = submit(&own, "prod").await["id"].as_u64().expect("everywhere");
     for (secret, id, status) in [(&build, mine, 200), (&build, other, 404), (&own, other, 200), (&own, mine, 404)] {
         for path in ["", "/log", "/why", "/wait?timeout_ms=1", "/output"] {
-            let answer = guarded.request_at(follower, secret, Method::GET, &format!("/v1/jobs/{id}{path}"), "").await;
+            let answer = cluster.request_at(follower, secret, Method::GET, &format!("/v1/jobs/{id}{path}"), "").await;
             let expected = if path == "/output" && status == 200 { answer.status.as_u16() } else { status };
             assert_eq!(answer.status.as_u16(), expected, "{id}{path}: {}", answer.text);
         }
     }
     // Every spelling of a job ID gets the same response.
-    let missing = guarded.request_at(follower, &build, Method::GET, "/v1/jobs/4711", "").await.text;
+    let missing = cluster.request_at(follower, &build, Method::GET, "/v1/jobs/4711", "").await.text;
     for id in [format!("%3{other}"), format!("+{other}"), format!("0{other}"), format!("%2b%30{other}")] {
         for path in ["", "?fields=id", "/log", "/why", "/wait?timeout_ms=1", "/output"] {
-            let answer = guarded.request_at(follower, &build, Method::GET, &format!("/v1/jobs/{id}{path}"), "").await;
+            let answer = cluster.request_at(follower, &build, Method::GET, &format!("/v1/jobs/{id}{path}"), "").await;
             assert_eq!((answer.status.as_u16(), answer.code().as_str()), (404, "not_found"), "{id}{path}");
             assert_eq!(answer.text.replace(&other.to_string(), "4711"), missing, "{id}{path}");
         }
-        let head = guarded.request_at(follower, &build, Method::HEAD, &format!("/v1/jobs/{id}"), "").await;
+        let head = cluster.request_at(follower, &build, Method::HEAD, &format!("/v1/jobs/{id}"), "").await;
         assert_eq!(head.status, 404, "{id}");
     }
     for (secret, id) in [(&build, mine), (&own, other)] {
-        let listed = guarded.request_at(follower, secret, Method::GET, "/v1/jobs?fields=id", "").await.ok();
+        let listed = cluster.request_at(follower, secret, Method::GET, "/v1/jobs?fields=id", "").await.ok();
         assert_eq!(listed["jobs"], json!([{ "id": id }]));
     }
-    let job = guarded.request(&build, Method::GET, &format!("/v1/jobs/{mine}"), "").await.ok();
+    let job = cluster.request(&build, Method::GET, &format!("/v1/jobs/{mine}"), "").await.ok();
     assert_eq!(job["submitted_by"], "build");
-    let queues = guarded.request(&build, Method::GET, "/v1/queues", "").await.ok();
+    let queues = cluster.request(&build, Method::GET, "/v1/queues", "").await.ok();
     assert_eq!(queues["queues"].as_array().map(Vec::len), Some(1), "{queues}");
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn revocation_ends_waits_and_invalid_tokens_are_identified() {
-    let guarded = SecuredCluster::start(1).await;
-    let worker = guarded.token("w", &["work", "read"], &[]).await;
-    let waiting = guarded.request(&worker, Method::GET, "/v1/jobs?wait_ms=60000", "");
+    let cluster = SecuredCluster::start(1).await;
+    let worker = cluster.token("w", &["work", "read"], &[]).await;
+    let waiting = cluster.request(&worker, Method::GET, "/v1/jobs?wait_ms=60000", "");
     let revoking = async {
         let path = format!("/v1/tokens/{}/revoke", worker.id());
-        guarded.request(&guarded.admin, Method::POST, &path, "").await.ok();
+        cluster.request(&cluster.admin, Method::POST, &path, "").await.ok();
     };
     let (ended, ()) = tokio::join!(waiting, revoking);
     assert!(ended.status.is_success() || ended.status == 401, "{}", ended.text);
     let reason = async |value: &str| {
-        let answer = guarded.stage.send(0, Method::GET, "/v1/stats", &[("authorization", value)], "").await;
+        let answer = cluster.send(0, Method::GET, "/v1/stats", &[("authorization", value)], "").await;
         assert_eq!(answer.status, 401, "{}", answer.text);
         assert_eq!(answer.header("www-authenticate"), r#"Bearer realm="raftq""#);
         answer.json()["error"]["details"]["reason"].as_str().expect("a reason").to_owned()
     };
     assert_eq!(reason(&format!("Bearer {}", worker.reveal())).await, "revoked");
     // The error identifies the token.
-    let refused = guarded.request(&worker, Method::GET, "/v1/jobs/1", "").await;
+    let refused = cluster.request(&worker, Method::GET, "/v1/jobs/1", "").await;
     assert!(refused.text.contains(&format!("the token {} (w) was revoked on ", worker.id())), "{}", refused.text);
     assert_eq!(refused.header("www-authenticate"), r#"Bearer realm="raftq""#);
     assert_eq!(reason(&format!("Bearer {}", Secret::draw().reveal())).await, "unknown");
     assert_eq!(reason("Bearer raftq_abc").await, "malformed");
     assert_eq!(reason("Basic YTpi").await, "no_token");
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn revoked_worker_loses_streams_and_waits_but_job_continues() {
-    let guarded = SecuredCluster::start(1).await;
-    let hands = guarded.token("hands", &["work", "read"], &[]).await;
-    let submitted = guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","args":{}}"#).await.ok();
+    let cluster = SecuredCluster::start(1).await;
+    let hands = cluster.token("hands", &["work", "read"], &[]).await;
+    let submitted = cluster.request(&cluster.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","args":{}}"#).await.ok();
     let id = submitted["results"][0]["id"].as_u64().expect("accepted");
     let claim = r#"{"worker":{"id":"w"},"queues":["default"],"start":true,"wait_ms":60000}"#;
-    let lease = guarded.request(&hands, Method::POST, "/v1/claim", claim).await.ok()["jobs"][0]["lease"].clone();
+    let lease = cluster.request(&hands, Method::POST, "/v1/claim", claim).await.ok()["jobs"][0]["lease"].clone();
 
-    let node = &guarded.stage.nodes[0].api;
+    let node = &cluster.nodes[0].api;
     let open = async |request: &str, body: &str| {
         let mut connection = TcpStream::connect(node).await.expect("connected");
         let (token, length) = (hands.reveal(), body.len());
@@ -331,14 +285,14 @@ async fn revoked_worker_loses_streams_and_waits_but_job_continues() {
     };
     let mut waiting = open("POST /v1/claim", claim).await;
     let waits = async || {
-        let metrics = guarded.request(&guarded.admin, Method::GET, "/metrics", "").await;
+        let metrics = cluster.request(&cluster.admin, Method::GET, "/metrics", "").await;
         metrics.text.contains("raftq_waiting_claims 1\n")
     };
-    guarded.stage.until("the claim waits", waits).await;
+    cluster.until("the claim waits", waits).await;
     let mut events = open("GET /v1/events", "").await;
     assert!(read_response(&mut events, "").await.starts_with("HTTP/1.1 200"), "it is open");
     let revoke = format!("/v1/tokens/{}/revoke", hands.id());
-    guarded.request(&guarded.admin, Method::POST, &revoke, "").await.ok();
+    cluster.request(&cluster.admin, Method::POST, &revoke, "").await.ok();
     let response = read_response(&mut waiting, "").await;
     assert!(response.starts_with("HTTP/1.1") && !response.contains("lease_ms"), "{response}");
     let mut rest = Vec::new();
@@ -348,73 +302,75 @@ async fn revoked_worker_loses_streams_and_waits_but_job_continues() {
         .expect("readable");
 
     let finish = json!({ "items": [{ "job": id, "lease": lease, "do": "finish", "outcome": "success" }] });
-    assert_eq!(guarded.request(&hands, Method::POST, "/v1/leases", &finish.to_string()).await.status, 401);
-    let job = guarded.request(&guarded.admin, Method::GET, &format!("/v1/jobs/{id}"), "").await.ok();
+    assert_eq!(cluster.request(&hands, Method::POST, "/v1/leases", &finish.to_string()).await.status, 401);
+    let job = cluster.request(&cluster.admin, Method::GET, &format!("/v1/jobs/{id}"), "").await.ok();
     assert_eq!(job["status"], "running", "its lease runs out by itself");
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn observe_mode_allows_all_and_records_denials() {
-    let stage = TestCluster::formed(1).await;
-    stage
-        .until("the newest level", async || stage.put(0, "/v1/auth", r#"{"mode":"observe"}"#).await.status == 200)
+    let cluster = TestCluster::formed(1).await;
+    cluster
+        .until("the newest level", async || cluster.put(0, "/v1/auth", r#"{"mode":"observe"}"#).await.status == 200)
         .await;
-    stage.until("it observes", async || stage.get(0, "/v1/auth").await.ok()["mode"] == AuthMode::Observe.name()).await;
-    stage.send(0, Method::GET, "/v1/jobs/7/why", &[("raftq-user", "ann")], "").await;
-    let report = stage.get(0, "/v1/auth").await.ok();
+    cluster
+        .until("it observes", async || cluster.get(0, "/v1/auth").await.ok()["mode"] == AuthMode::Observe.name())
+        .await;
+    cluster.send(0, Method::GET, "/v1/jobs/7/why", &[("raftq-user", "ann")], "").await;
+    let report = cluster.get(0, "/v1/auth").await.ok();
     let noted = report["refused"].as_array().expect("a list").iter().map(|entry| &entry["request"]);
     let ann = json!({ "user": "ann", "method": "GET", "path": "/v1/jobs/*/why", "reason": "no_token" });
     assert!(noted.into_iter().any(|request| *request == ann), "{report}");
-    let locked_out = stage.put(0, "/v1/auth", r#"{"mode":"require"}"#).await;
+    let locked_out = cluster.put(0, "/v1/auth", r#"{"mode":"require"}"#).await;
     assert_eq!(locked_out.code(), "forbidden");
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn browser_authenticates_with_cookie() {
-    let guarded = SecuredCluster::start(1).await;
-    let reader = guarded.token("r", &["read"], &[]).await;
+    let cluster = SecuredCluster::start(1).await;
+    let reader = cluster.token("r", &["read"], &[]).await;
     let login = json!({ "token": reader.reveal() }).to_string();
-    let answer = guarded.stage.post(0, "/v1/session", &login).await;
+    let answer = cluster.post(0, "/v1/session", &login).await;
     assert_eq!(answer.ok()["you"]["user"], "r");
     let cookie = answer.header("set-cookie").to_owned();
     assert!(cookie.ends_with("; Path=/; HttpOnly; SameSite=Strict"), "no script may read it: {cookie}");
     let cookie = cookie.split(';').next().expect("a value");
-    let stats = guarded.stage.send(0, Method::GET, "/v1/stats", &[("cookie", cookie)], "").await;
+    let stats = cluster.send(0, Method::GET, "/v1/stats", &[("cookie", cookie)], "").await;
     stats.ok();
     let wrong = json!({ "token": Secret::draw().reveal() }).to_string();
-    assert_eq!(guarded.stage.post(0, "/v1/session", &wrong).await.status, 401);
-    guarded.stage.end().await;
+    assert_eq!(cluster.post(0, "/v1/session", &wrong).await.status, 401);
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn login_identity_comes_from_token() {
-    let guarded = SecuredCluster::start(1).await;
-    let reader = guarded.token("r", &["read"], &[]).await;
+    let cluster = SecuredCluster::start(1).await;
+    let reader = cluster.token("r", &["read"], &[]).await;
     let login = json!({ "token": reader.reveal() }).to_string();
     // Early client versions send the local user name here.
-    let answer = guarded.stage.send(0, Method::POST, "/v1/session", &[("raftq-user", "ann")], &login).await;
+    let answer = cluster.send(0, Method::POST, "/v1/session", &[("raftq-user", "ann")], &login).await;
     assert_eq!(answer.ok()["you"]["user"], "r");
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 /// A read-only user can see the names of variables, but no route reveals their values.
 #[tokio::test]
 async fn variable_values_are_visible_to_owner_and_operators() {
-    let guarded = SecuredCluster::start(1).await;
-    let ci = guarded.token("ci", &["submit"], &[]).await;
-    let reader = guarded.token("reader", &["read", "submit"], &[]).await;
-    let worker = guarded.token("worker", &["read", "work"], &[]).await;
-    let operator = guarded.token("operator", &["operate"], &[]).await;
+    let cluster = SecuredCluster::start(1).await;
+    let ci = cluster.token("ci", &["submit"], &[]).await;
+    let reader = cluster.token("reader", &["read", "submit"], &[]).await;
+    let worker = cluster.token("worker", &["read", "work"], &[]).await;
+    let operator = cluster.token("operator", &["operate"], &[]).await;
     let command = r#"{"shell":"true","env":{"KEY":"canary"},"environment":{"INHERITED":"canary"},"queue":"q"}"#;
-    guarded.request(&ci, Method::POST, "/v1/jobs", command).await.ok();
+    cluster.request(&ci, Method::POST, "/v1/jobs", command).await.ok();
     let definition = format!(r#"{{"every_ms":3600000,"spec":{command}}}"#);
-    guarded.request(&operator, Method::PUT, "/v1/schedules/s1", &definition).await.ok();
+    cluster.request(&operator, Method::PUT, "/v1/schedules/s1", &definition).await.ok();
 
     let whole = ["/v1/jobs/1", "/v1/jobs/1/wait", "/v1/jobs?fields=ops", "/v1/jobs?fields=ops&ids=1"];
     for path in whole.into_iter().chain(["/v1/schedules/s1", "/v1/schedules/s1?whole=true"]) {
-        let sees = async |secret: &Secret| guarded.request(secret, Method::GET, path, "").await.ok().to_string();
+        let sees = async |secret: &Secret| cluster.request(secret, Method::GET, path, "").await.ok().to_string();
         let covered = sees(&reader).await;
         assert!(covered.contains("KEY") && !covered.contains("canary"), "{path}: {covered}");
         assert!(sees(&operator).await.contains("canary"), "{path}");
@@ -423,11 +379,11 @@ async fn variable_values_are_visible_to_owner_and_operators() {
     for (method, route, _) in NEEDS.iter().filter(|(method, ..)| *method == "GET") {
         if !matches!(*route, "/v1/events" | "/v1/cluster/backup") {
             let path = route.replace("{id}", "1").replace("{name}", "s1");
-            let answer = guarded.request(&reader, method.parse().expect("a method"), &path, "").await;
+            let answer = cluster.request(&reader, method.parse().expect("a method"), &path, "").await;
             assert!(!answer.text.contains("canary"), "{route}: {}", answer.text);
         }
     }
-    let mut stream = TcpStream::connect(&guarded.stage.nodes[0].api).await.expect("connected");
+    let mut stream = TcpStream::connect(&cluster.nodes[0].api).await.expect("connected");
     let token = reader.reveal();
     let head = format!("GET /v1/events?from=0.0 HTTP/1.1\r\nhost: 127.0.0.1\r\nauthorization: Bearer {token}\r\n\r\n");
     let mut received = read_response(&mut stream, &head).await;
@@ -435,159 +391,152 @@ async fn variable_values_are_visible_to_owner_and_operators() {
         received += &read_response(&mut stream, "").await;
     }
     let wrong = r#"{"shell":"true","env":{"A=B":"canary"}}"#;
-    received += &guarded.request(&ci, Method::POST, "/v1/jobs", wrong).await.text;
+    received += &cluster.request(&ci, Method::POST, "/v1/jobs", wrong).await.text;
     assert!(received.contains("invalid") && !received.contains("canary"), "{received}");
     // The reader cannot guess the values with a filter either.
     let filter = r#"{"do":"cancel","dry_run":true,"select":{"filter":"ops.args.env.KEY = canary"}}"#;
-    assert_eq!(guarded.request(&reader, Method::POST, "/v1/jobs/bulk", filter).await.ok()["matched"], 0);
+    assert_eq!(cluster.request(&reader, Method::POST, "/v1/jobs/bulk", filter).await.ok()["matched"], 0);
     assert_eq!(
-        guarded.request(&reader, Method::GET, "/v1/jobs?filter=ops.args.env.KEY+%3D+canary", "").await.ok()["jobs"],
+        cluster.request(&reader, Method::GET, "/v1/jobs?filter=ops.args.env.KEY+%3D+canary", "").await.ok()["jobs"],
         json!([])
     );
-    assert_eq!(guarded.request(&operator, Method::POST, "/v1/jobs/bulk", filter).await.ok()["matched"], 1);
+    assert_eq!(cluster.request(&operator, Method::POST, "/v1/jobs/bulk", filter).await.ok()["matched"], 1);
 
     // The worker that holds the job has already received the values with the claim.
     let claim = r#"{"worker":{"id":"w"},"queues":["q"]}"#;
-    assert!(guarded.request(&worker, Method::POST, "/v1/claim", claim).await.ok().to_string().contains("canary"));
-    assert!(guarded.request(&worker, Method::GET, "/v1/jobs/1", "").await.ok().to_string().contains("canary"));
-    guarded.stage.end().await;
+    assert!(cluster.request(&worker, Method::POST, "/v1/claim", claim).await.ok().to_string().contains("canary"));
+    assert!(cluster.request(&worker, Method::GET, "/v1/jobs/1", "").await.ok().to_string().contains("canary"));
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn cluster_details_are_limited_by_token() {
-    let guarded = SecuredCluster::start(1).await;
-    let stage = &guarded.stage;
+    let cluster = SecuredCluster::start(1).await;
     for queue in ["build", "hushed"] {
-        guarded
-            .request(&guarded.admin, Method::POST, "/v1/jobs", &format!(r#"{{"kind":"x","queue":"{queue}"}}"#))
+        cluster
+            .request(&cluster.admin, Method::POST, "/v1/jobs", &format!(r#"{{"kind":"x","queue":"{queue}"}}"#))
             .await
             .ok();
-        guarded.request(&guarded.admin, Method::PUT, &format!("/v1/queues/{queue}"), r#"{"paused":true}"#).await.ok();
+        cluster.request(&cluster.admin, Method::PUT, &format!("/v1/queues/{queue}"), r#"{"paused":true}"#).await.ok();
     }
     let worker = r#"{"ttl_ms":60000,"metadata":{"queues":["hushed","build"]}}"#;
-    guarded.request(&guarded.admin, Method::PUT, "/v1/workers/w", worker).await.ok();
-    let builder = guarded.token("builder", &["read"], &["build"]).await;
+    cluster.request(&cluster.admin, Method::PUT, "/v1/workers/w", worker).await.ok();
+    let builder = cluster.token("builder", &["read"], &["build"]).await;
     for path in ["/v1/health", "/metrics", "/v1/demand", "/v1/queues", "/v1/workers"] {
-        let seen = guarded.request(&builder, Method::GET, path, "").await.text;
+        let seen = cluster.request(&builder, Method::GET, path, "").await.text;
         assert!(!seen.contains("hushed") && (path == "/v1/demand" || seen.contains("build")), "{path}: {seen}");
         assert!(
             path == "/v1/demand"
-                || guarded.request(&guarded.admin, Method::GET, path, "").await.text.contains("hushed")
+                || cluster.request(&cluster.admin, Method::GET, path, "").await.text.contains("hushed")
         );
     }
 
     // Readers can see the failure command, so its secrets belong in a file.
-    guarded.request(&guarded.admin, Method::PUT, "/v1/policy", r#"{"on_failure_run":"notify"}"#).await.ok();
-    assert_eq!(guarded.request(&builder, Method::GET, "/v1/policy", "").await.ok()["on_failure_run"], "notify");
+    cluster.request(&cluster.admin, Method::PUT, "/v1/policy", r#"{"on_failure_run":"notify"}"#).await.ok();
+    assert_eq!(cluster.request(&builder, Method::GET, "/v1/policy", "").await.ok()["on_failure_run"], "notify");
 
     // Clients need the member list regardless of their role.
-    let submitter = guarded.token("submitter", &["submit"], &[]).await;
+    let submitter = cluster.token("submitter", &["submit"], &[]).await;
     let (short, whole) = (
-        guarded.request(&submitter, Method::GET, "/v1/cluster", "").await.ok(),
-        guarded.request(&builder, Method::GET, "/v1/cluster", "").await.ok(),
+        cluster.request(&submitter, Method::GET, "/v1/cluster", "").await.ok(),
+        cluster.request(&builder, Method::GET, "/v1/cluster", "").await.ok(),
     );
     for field in ["cluster", "id", "role", "term", "leader"] {
         assert_eq!(short[field], whole[field], "{field}");
     }
-    assert_eq!(short["members"][0]["api"], stage.nodes[0].api.as_str());
+    assert_eq!(short["members"][0]["api"], cluster.nodes[0].api.as_str());
     assert!(whole["hash"]["index"].is_u64() && !short["hash"]["index"].is_u64() && short["space"].is_null());
     let fields = |answer: &Value| answer.as_object().expect("fields").keys().cloned().collect::<BTreeSet<_>>();
     assert_eq!(fields(&whole), fields(&short));
 
     // Unless tokens are required, any client that can reach a node can run commands there.
-    let mut status = stage.nodes[0].node.as_ref().expect("it runs").status();
+    let mut status = cluster.nodes[0].node.as_ref().expect("it runs").status();
     assert!(!is_insecure(&status, AuthMode::Off));
     status.reachable_address = Some("n1.example.org:7401".to_owned());
     assert!(is_insecure(&status, AuthMode::Off) && !is_insecure(&status, AuthMode::Require));
 
-    let probed = stage.get(0, "/readyz").await.ok();
+    let probed = cluster.get(0, "/readyz").await.ok();
     assert_eq!(probed, json!({ "ready": true, "leader": null, "problem": null }));
-    assert_eq!(guarded.request(&submitter, Method::GET, "/readyz", "").await.ok()["leader"], 1);
-    guarded.stage.end().await;
-}
-
-pub async fn read_response(connection: &mut TcpStream, head: &str) -> String {
-    connection.write_all(head.as_bytes()).await.expect("written");
-    let mut bytes = vec![0; 4096];
-    let read =
-        tokio::time::timeout(TEST_TIMEOUT, connection.read(&mut bytes)).await.expect("in time").expect("readable");
-    String::from_utf8_lossy(&bytes[..read]).into_owned()
+    assert_eq!(cluster.request(&submitter, Method::GET, "/readyz", "").await.ok()["leader"], 1);
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn responses_warn_of_token_expiry() {
-    let guarded = SecuredCluster::start(1).await;
-    let (soon, late) = (guarded.token("soon", &["admin"], &[]).await, guarded.token("late", &["admin"], &[]).await);
+    let cluster = SecuredCluster::start(1).await;
+    let (soon, late) = (cluster.token("soon", &["admin"], &[]).await, cluster.token("late", &["admin"], &[]).await);
     let day = 86_400_000;
     let now = raftq_common::clock::Clock::system().wall_ms();
     for (token, days) in [(&soon, 13), (&late, 15)] {
         let end = json!({ "at": now + days * day }).to_string();
-        guarded.request(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", token.id()), &end).await.ok();
+        cluster.request(&cluster.admin, Method::POST, &format!("/v1/tokens/{}/revoke", token.id()), &end).await.ok();
     }
     for (token, expected) in [(&soon, (now + 13 * day).to_string()), (&late, String::new())] {
         for (method, path, body) in
             [(Method::GET, "/v1/stats", ""), (Method::POST, "/v1/jobs", r#"{"kind":"x","args":{}}"#)]
         {
-            let answer = guarded.request(token, method, path, body).await;
+            let answer = cluster.request(token, method, path, body).await;
             let value = answer.headers.get("raftq-token-expires").map_or("", |value| value.to_str().expect("text"));
             assert_eq!(value, expected, "{path}: {}", answer.text);
         }
     }
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn observe_mode_records_state_machine_denials_with_token() {
-    let guarded = SecuredCluster::start(3).await;
-    let ci = guarded.token("ci", &["submit"], &["build"]).await;
-    guarded.request(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
-    let lacks_role = async || guarded.request(&ci, Method::GET, "/v1/stats", "").await.status == 200;
-    guarded.stage.until("it observes", lacks_role).await;
-    let submitted = guarded.request(&ci, Method::POST, "/v1/jobs", r#"{"queue":"prod","kind":"x"}"#).await.ok();
+    let cluster = SecuredCluster::start(3).await;
+    let ci = cluster.token("ci", &["submit"], &["build"]).await;
+    cluster.request(&cluster.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
+    let lacks_role = async || cluster.request(&ci, Method::GET, "/v1/stats", "").await.status == 200;
+    cluster.until("it observes", lacks_role).await;
+    let submitted = cluster.request(&ci, Method::POST, "/v1/jobs", r#"{"queue":"prod","kind":"x"}"#).await.ok();
     assert_eq!(submitted["results"][0]["ok"], true);
     for (method, path, reason) in [("GET", "/v1/stats", "role"), ("POST", "/v1/jobs", "queue")] {
         let wanted = json!({ "user": "ci", "token": ci.id(), "method": method, "path": path, "reason": reason });
         let has_expiry_header = async || {
-            let report = guarded.request(&guarded.admin, Method::GET, "/v1/auth", "").await.ok();
+            let report = cluster.request(&cluster.admin, Method::GET, "/v1/auth", "").await.ok();
             report["refused"].as_array().is_some_and(|all| all.iter().any(|entry| entry["request"] == wanted))
         };
-        guarded.stage.until(reason, has_expiry_header).await;
+        cluster.until(reason, has_expiry_header).await;
     }
     // No other node has counted the same denial.
     let mut denial_count = 0;
     for at in 0..3 {
-        let report = guarded.request_at(at, &guarded.admin, Method::GET, "/v1/auth", "").await.ok();
+        let report = cluster.request_at(at, &cluster.admin, Method::GET, "/v1/auth", "").await.ok();
         let refused = report["refused"].as_array().expect("an administrator asks").clone();
         denial_count += refused.iter().filter(|entry| entry["request"]["reason"] == "queue").count();
     }
     assert_eq!(denial_count, 1);
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn health_and_why_report_pool_commands_disabled() {
-    let guarded = SecuredCluster::start(1).await;
-    let (stage, admin) = (&guarded.stage, &guarded.admin);
+    let cluster = SecuredCluster::start(1).await;
+    let admin = &cluster.admin;
     let pool = PoolChange { active: Some(true), size: Some(2), queues: Some(vec!["default".into()]) };
-    stage.propose(Command::Pool(pool)).await;
-    let builder = guarded.token("builder", &["read"], &["build"]).await;
+    cluster.propose(Command::Pool(pool)).await;
+    let builder = cluster.token("builder", &["read"], &["build"]).await;
     assert_eq!(
-        guarded.request(&builder, Method::GET, "/v1/pool", "").await.ok()["queues"],
+        cluster.request(&builder, Method::GET, "/v1/pool", "").await.ok()["queues"],
         json!([]),
         "out of its reach"
     );
     let info = Json(r#"{"kind":"pool","exposes_the_node":true}"#.into());
-    stage.propose(Command::Worker(WorkerChange::Pool { id: "pool-1".into(), info, resources: Free::default() })).await;
-    let job = guarded.request(admin, Method::POST, "/v1/jobs", r#"{"shell":"true"}"#).await.ok();
+    cluster
+        .propose(Command::Worker(WorkerChange::Pool { id: "pool-1".into(), info, resources: Free::default() }))
+        .await;
+    let job = cluster.request(admin, Method::POST, "/v1/jobs", r#"{"shell":"true"}"#).await.ok();
     let why = format!("/v1/jobs/{}/why", job["results"][0]["id"]);
-    let refused = guarded.request(admin, Method::PUT, "/v1/auth", r#"{"mode":"require"}"#).await;
+    let refused = cluster.request(admin, Method::PUT, "/v1/auth", r#"{"mode":"require"}"#).await;
     assert!(refused.code() == "forbidden" && refused.text.contains("--same-user"), "{}", refused.text);
     for says_so in [true, false] {
         for path in ["/v1/health", &why] {
-            let response = guarded.request(admin, Method::GET, path, "").await;
+            let response = cluster.request(admin, Method::GET, path, "").await;
             assert_eq!(response.text.contains("doesn't run commands"), says_so, "{path}: {}", response.text);
         }
-        guarded.request(admin, Method::PUT, "/v1/auth", r#"{"mode":"require","same_user":true}"#).await.ok();
+        cluster.request(admin, Method::PUT, "/v1/auth", r#"{"mode":"require","same_user":true}"#).await.ok();
     }
-    guarded.stage.end().await;
+    cluster.end().await;
 }

@@ -9,10 +9,7 @@ use tokio::{
     net::{TcpSocket, TcpStream},
 };
 
-use super::{
-    access::{SecuredCluster, read_response, request_for},
-    *,
-};
+use super::*;
 use crate::http::conn::client_connection::{CONNECTIONS_MAX, HEAD_BYTES_MAX, TEST_REMOTE_ADDRESS};
 
 /// A connection from an address that is not exempt.
@@ -25,10 +22,10 @@ async fn stranger(node: SocketAddr) -> TcpStream {
 #[tokio::test]
 async fn anonymous_clients_cannot_block_others() {
     rlimit::raise_limit();
-    let guarded = SecuredCluster::start(1).await;
-    let node: SocketAddr = guarded.stage.nodes[0].api.parse().expect("an address");
+    let cluster = SecuredCluster::start(1).await;
+    let node: SocketAddr = cluster.nodes[0].api.parse().expect("an address");
     let mut known = stranger(node).await;
-    let token = guarded.admin.reveal();
+    let token = cluster.admin.reveal();
     let head = format!("GET /v1/stats HTTP/1.1\r\nhost: 127.0.0.1\r\nauthorization: Bearer {token}\r\n\r\n");
     assert!(read_response(&mut known, &head).await.starts_with("HTTP/1.1 200"));
     let mut silent = Vec::new();
@@ -40,13 +37,13 @@ async fn anonymous_clients_cannot_block_others() {
     assert!(read_response(&mut known, &head).await.starts_with("HTTP/1.1 200"), "it has shown a token");
     let long = format!("GET /?{} HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n", "a".repeat(HEAD_BYTES_MAX));
     assert!(read_response(&mut stranger(node).await, &long).await.starts_with("HTTP/1.1 431"));
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn head_limit_applies_to_each_request_until_authentication() {
-    let guarded = SecuredCluster::start(1).await;
-    let node: SocketAddr = guarded.stage.nodes[0].api.parse().expect("an address");
+    let cluster = SecuredCluster::start(1).await;
+    let node: SocketAddr = cluster.nodes[0].api.parse().expect("an address");
     let stats = |padding: usize, token: &str| {
         let padding = "a".repeat(padding);
         format!(
@@ -58,7 +55,7 @@ async fn head_limit_applies_to_each_request_until_authentication() {
 
     let mut known = stranger(node).await;
     for padding in [0, 4 * HEAD_BYTES_MAX] {
-        assert_eq!(status(&mut known, &stats(padding, guarded.admin.reveal())).await, "200");
+        assert_eq!(status(&mut known, &stats(padding, cluster.admin.reveal())).await, "200");
     }
 
     let mut anonymous = stranger(node).await;
@@ -68,14 +65,14 @@ async fn head_limit_applies_to_each_request_until_authentication() {
         assert_eq!(status(&mut anonymous, &request).await, "401");
     }
     assert_eq!(status(&mut anonymous, &stats(HEAD_BYTES_MAX, "")).await, "431");
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 /// HAProxy and Nagios send health checks like this. Browsers always send a host.
 #[tokio::test]
 async fn health_check_without_host_header_is_allowed() {
-    let stage = TestCluster::formed(1).await;
-    let node: SocketAddr = stage.nodes[0].api.parse().expect("an address");
+    let cluster = TestCluster::formed(1).await;
+    let node: SocketAddr = cluster.nodes[0].api.parse().expect("an address");
     for (request, status) in [
         ("GET /healthz HTTP/1.0\r\n\r\n", 200),
         ("GET /readyz HTTP/1.0\r\n\r\n", 200),
@@ -86,38 +83,38 @@ async fn health_check_without_host_header_is_allowed() {
         let answer = read_response(&mut connection, request).await;
         assert_eq!(answer.split(' ').nth(1), Some(status.to_string().as_str()), "{request:?}: {answer}");
     }
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn anonymous_login_rejects_large_body() {
-    let guarded = SecuredCluster::start(1).await;
-    let node: SocketAddr = guarded.stage.nodes[0].api.parse().expect("an address");
+    let cluster = SecuredCluster::start(1).await;
+    let node: SocketAddr = cluster.nodes[0].api.parse().expect("an address");
     let mut connection = TcpStream::connect(node).await.expect("connected");
     // The response arrives although most of the body has not been sent.
     let head = "POST /v1/session HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-type: application/json\r\n";
     let text = format!("{head}content-length: 15000000\r\n\r\n{}", " ".repeat(2_000));
     assert!(read_response(&mut connection, &text).await.starts_with("HTTP/1.1 413"));
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn anonymous_client_cannot_create_token_with_auth_off() {
-    let stage = TestCluster::formed(1).await;
-    let made = request_for(&Secret::draw(), "mallory", &["admin"], &[]);
-    let refused = stage.post(0, "/v1/tokens", &made).await;
+    let cluster = TestCluster::formed(1).await;
+    let made = token_request(&Secret::draw(), "mallory", &["admin"], &[]).to_string();
+    let refused = cluster.post(0, "/v1/tokens", &made).await;
     assert_eq!(refused.code(), "forbidden");
     assert!(refused.text.contains("admin.sock token create"), "{}", refused.text);
-    stage.end().await;
+    cluster.end().await;
 }
 
 /// Bytes that are not HTTP, TLS or a peer frame are harmless.
 #[tokio::test]
 async fn arbitrary_first_bytes_do_not_disrupt_either_port() {
-    let guarded = SecuredCluster::start(1).await;
-    let status = guarded.request(&guarded.admin, Method::GET, "/v1/cluster", "").await.json();
+    let cluster = SecuredCluster::start(1).await;
+    let status = cluster.request(&cluster.admin, Method::GET, "/v1/cluster", "").await.json();
     let peer = status["members"][0]["peer"].as_str().expect("an address").to_owned();
-    for port in [guarded.stage.nodes[0].api.clone(), peer] {
+    for port in [cluster.nodes[0].api.clone(), peer] {
         for seed in 0..200 {
             let mut bytes = vec![0; 1 + seed as usize % 64];
             StdRng::seed_from_u64(seed).fill_bytes(&mut bytes);
@@ -131,6 +128,6 @@ async fn arbitrary_first_bytes_do_not_disrupt_either_port() {
                 .unwrap_or_else(|_| panic!("{port}: {bytes:?} never ends"));
         }
     }
-    guarded.request(&guarded.admin, Method::GET, "/v1/stats", "").await.ok();
-    guarded.stage.end().await;
+    cluster.request(&cluster.admin, Method::GET, "/v1/stats", "").await.ok();
+    cluster.end().await;
 }

@@ -16,24 +16,24 @@ use crate::{http::request::read::abort_error, views::stepwise::Stepwise};
 const SMALL: u64 = 300;
 const ANY_OUTCOME: [&str; 3] = ["success", "error", "canceled"];
 
-async fn local_view(stage: &TestCluster) -> StateView {
-    let node = stage.nodes[0].node.as_ref().expect("it runs");
+async fn local_view(cluster: &TestCluster) -> StateView {
+    let node = cluster.nodes[0].node.as_ref().expect("it runs");
     node.view(Consistency::Local, 0, Instant::now() + TEST_TIMEOUT).await.expect("is readable")
 }
 
-async fn post_json(stage: &TestCluster, path: &str, body: Value) -> Value {
-    stage.post(0, path, &body.to_string()).await.ok()
+async fn post_json(cluster: &TestCluster, path: &str, body: Value) -> Value {
+    cluster.post(0, path, &body.to_string()).await.ok()
 }
 
-async fn submit_all(stage: &TestCluster, jobs: impl Iterator<Item = Value>) -> Vec<u64> {
-    let response = post_json(stage, "/v1/jobs", json!({ "jobs": jobs.collect::<Vec<_>>() })).await;
+async fn submit_all(cluster: &TestCluster, jobs: impl Iterator<Item = Value>) -> Vec<u64> {
+    let response = post_json(cluster, "/v1/jobs", json!({ "jobs": jobs.collect::<Vec<_>>() })).await;
     let results = response["results"].as_array().expect("a list");
     results.iter().map(|job| job["id"].as_u64().unwrap_or_else(|| panic!("{job}"))).collect()
 }
 
-async fn claim(stage: &TestCluster, queue: &str, max: u64) -> Vec<Value> {
+async fn claim(cluster: &TestCluster, queue: &str, max: u64) -> Vec<Value> {
     let request = json!({ "worker": { "id": "w" }, "queues": [queue], "start": true, "steps": true, "max": max });
-    post_json(stage, "/v1/claim", request).await["jobs"].as_array().expect("a list").clone()
+    post_json(cluster, "/v1/claim", request).await["jobs"].as_array().expect("a list").clone()
 }
 
 /// Returns the paths and bodies with which a route is measured.
@@ -59,33 +59,33 @@ fn requests_for(route: &Route, size: u64) -> Vec<(String, String)> {
 
 /// Measures the routes on a graph whose first job has failed. `spec` receives a job's ID and the graph's size.
 async fn measure_routes(size: u64, spec: fn(u64, u64) -> Value) -> BTreeMap<String, ReadWork> {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     for part in 0..size / SMALL {
-        submit_all(&stage, (1..=SMALL).map(|position| spec(part * SMALL + position, size))).await;
+        submit_all(&cluster, (1..=SMALL).map(|position| spec(part * SMALL + position, size))).await;
     }
 
-    let lease = claim(&stage, "default", 1).await[0]["lease"].clone();
+    let lease = claim(&cluster, "default", 1).await[0]["lease"].clone();
     let failure = json!({ "job": 1, "lease": lease, "do": "finish", "outcome": "failure", "fail_reason": "error", "retryable": false });
-    assert_eq!(post_json(&stage, "/v1/leases", json!({ "items": [failure] })).await["results"][0]["ok"], true);
+    assert_eq!(post_json(&cluster, "/v1/leases", json!({ "items": [failure] })).await["results"][0]["ok"], true);
 
     // Reads come first, while the graph is intact.
     let mut routes = ROUTES.to_vec();
     routes.sort_by_key(|route| route.method != endpoints::Method::Get);
 
-    let view = local_view(&stage).await;
+    let view = local_view(&cluster).await;
     let mut work = BTreeMap::new();
     view.counters().take();
     for route in routes {
         let method: Method = route.method.as_str().parse().expect("a method");
         for (number, (path, body)) in requests_for(&route, size).into_iter().enumerate() {
-            let response = stage.send(0, method.clone(), &path, &[], &body).await;
+            let response = cluster.send(0, method.clone(), &path, &[], &body).await;
             let is_aborted = response.status.is_server_error() || response.status == StatusCode::PAYLOAD_TOO_LARGE;
             assert!(!is_aborted, "{path}: {}", response.text);
             work.insert(format!("{method} {} #{number}", route.path), view.counters().take());
         }
     }
     drop(view);
-    stage.end().await;
+    cluster.end().await;
     work
 }
 
@@ -131,31 +131,31 @@ async fn every_route_on_keyed_jobs_does_linear_work() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn endless_reader_lets_writes_pass_and_stops_with_its_client_or_its_access() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let read_forever = |view: StateView| tokio::task::spawn_blocking(move || view.repeat(|_, _| Some(())));
-    let mut view = local_view(&stage).await;
+    let mut view = local_view(&cluster).await;
     let client = view.abort_on_drop();
     let abandoned = read_forever(view);
     let unauthorized = read_forever(
-        local_view(&stage).await.guarded(|state| (state.live_count() == 0).then_some(()).ok_or("revoked")),
+        local_view(&cluster).await.guarded(|state| (state.live_count() == 0).then_some(()).ok_or("revoked")),
     );
 
-    stage.submit(r#"{"kind": "x"}"#).await;
+    cluster.submit(r#"{"kind": "x"}"#).await;
     drop(client);
     assert!(abandoned.await.expect_err("is aborted").into_panic().is::<ReadAbandoned>());
     assert_eq!(unauthorized.await.expect_err("is aborted").into_panic().downcast_ref::<&str>(), Some(&"revoked"));
 
     // A reader that never releases the lock fails instead.
-    let view = local_view(&stage).await.guarded(|_| Ok::<(), ()>(()));
+    let view = local_view(&cluster).await.guarded(|_| Ok::<(), ()>(()));
     let keep_lock = || view.step(|state, _| while state.job(JobId(1)).is_some() {});
     assert!(abort_error(catch_unwind(AssertUnwindSafe(keep_lock)).expect_err("is aborted")).is_ok());
     drop(view);
-    stage.submit(r#"{"kind": "x"}"#).await;
-    stage.end().await;
+    cluster.submit(r#"{"kind": "x"}"#).await;
+    cluster.end().await;
 }
 
 /// Submits jobs that wait for older and for newer jobs. Only the waiting jobs are in the queue `served`.
-async fn submit_follow_ups(stage: &TestCluster, size: usize) -> Vec<u64> {
+async fn submit_follow_ups(cluster: &TestCluster, size: usize) -> Vec<u64> {
     let middle = size / 2;
     let spec = |position: usize| {
         let label = format!("j{position}");
@@ -165,14 +165,14 @@ async fn submit_follow_ups(stage: &TestCluster, size: usize) -> Vec<u64> {
         let awaited = if position < middle { (position + 2).min(middle) } else { position - 1 };
         json!({ "kind": "x", "as": label, "queue": "served", "depends": [[format!("@j{awaited}"), ANY_OUTCOME]] })
     };
-    submit_all(stage, (0..size).map(spec)).await
+    submit_all(cluster, (0..size).map(spec)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_cancel_with_any_chunk_size_starts_no_selected_job() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     for limit in 1..=12 {
-        submit_follow_ups(&stage, 12).await;
+        submit_follow_ups(&cluster, 12).await;
         let mut after = json!(format!("0..{}", u64::MAX));
         let mut requests = 0;
         let mut changed = 0;
@@ -182,73 +182,74 @@ async fn bulk_cancel_with_any_chunk_size_starts_no_selected_job() {
             let key = format!("cancel-{limit}-{requests}");
             let headers = [("idempotency-key", key.as_str())];
             let body = json!({ "do": "cancel", "select": {}, "limit": limit, "after": after }).to_string();
-            let response = stage.send(0, Method::POST, "/v1/jobs/bulk", &headers, &body).await.ok();
-            assert!(claim(&stage, "served", 1).await.is_empty(), "chunks of {limit}");
+            let response = cluster.send(0, Method::POST, "/v1/jobs/bulk", &headers, &body).await.ok();
+            assert!(claim(&cluster, "served", 1).await.is_empty(), "chunks of {limit}");
             changed += response["changed"].as_u64().expect("a count");
             after = response["next"].clone();
 
             // A job that appears meanwhile, as a workflow's continuation does, must not escape.
             if requests == 1 && !after.is_null() {
-                stage.submit(r#"{"kind": "x"}"#).await;
+                cluster.submit(r#"{"kind": "x"}"#).await;
             }
         }
         assert_eq!(changed, 12 + u64::from(requests > 1), "chunks of {limit}");
     }
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_cancel_of_many_ids_reports_each_job_once_even_if_retried() {
-    let stage = TestCluster::formed(1).await;
-    let ids = submit_follow_ups(&stage, 2_200).await;
+    let cluster = TestCluster::formed(1).await;
+    let ids = submit_follow_ups(&cluster, 2_200).await;
     let body = json!({ "do": "cancel", "select": { "ids": ids } }).to_string();
 
     for _ in 0..2 {
-        let response = stage.send(0, Method::POST, "/v1/jobs/bulk", &[("idempotency-key", "cancel")], &body).await.ok();
+        let response =
+            cluster.send(0, Method::POST, "/v1/jobs/bulk", &[("idempotency-key", "cancel")], &body).await.ok();
         assert_eq!(json!([response["matched"], response["changed"], response["next"]]), json!([2_200, 2_200, null]));
     }
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cancel_of_workflows_predicts_their_shared_child_and_resumes_none() {
-    let stage = TestCluster::formed(1).await;
-    let parents = submit_all(&stage, (0..5).map(|_| json!({ "kind": "x", "queue": "served" }))).await;
+    let cluster = TestCluster::formed(1).await;
+    let parents = submit_all(&cluster, (0..5).map(|_| json!({ "kind": "x", "queue": "served" }))).await;
     let steps = json!([{ "name": "load", "type": "children", "jobs": [{ "kind": "x", "unique": "shared" }] }]);
-    for (position, grant) in claim(&stage, "served", 5).await.iter().enumerate() {
+    for (position, grant) in claim(&cluster, "served", 5).await.iter().enumerate() {
         // The first workflow keeps running while it waits.
         let action = if position == 0 { "record" } else { "suspend" };
         let item = json!({ "job": grant["job"]["id"], "lease": grant["lease"], "do": action, "steps": steps });
-        assert_eq!(post_json(&stage, "/v1/leases", json!({ "items": [item] })).await["results"][0]["ok"], true);
+        assert_eq!(post_json(&cluster, "/v1/leases", json!({ "items": [item] })).await["results"][0]["ok"], true);
     }
 
     for (ids, dependents) in [(&parents[1..], Value::Null), (&parents[..], json!([parents[4] + 1]))] {
         let request = json!({ "do": "cancel", "select": { "ids": ids }, "dry_run": true });
-        assert_eq!(post_json(&stage, "/v1/jobs/bulk", request).await["dependents"], dependents);
+        assert_eq!(post_json(&cluster, "/v1/jobs/bulk", request).await["dependents"], dependents);
     }
 
     // This chunk has only the child, and must take all of its parents along.
     let request = json!({ "do": "cancel", "select": {}, "limit": 1, "after": format!("0..{}", u64::MAX) });
-    assert_eq!(post_json(&stage, "/v1/jobs/bulk", request).await["changed"], 6);
-    assert!(claim(&stage, "served", 1).await.is_empty());
-    stage.end().await;
+    assert_eq!(post_json(&cluster, "/v1/jobs/bulk", request).await["changed"], 6);
+    assert!(claim(&cluster, "served", 1).await.is_empty());
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kill_in_chunks_signals_a_running_parent_once() {
-    let stage = TestCluster::formed(1).await;
-    let parent = stage.submit(r#"{"kind": "x", "queue": "served"}"#).await;
-    let grants = claim(&stage, "served", 1).await;
+    let cluster = TestCluster::formed(1).await;
+    let parent = cluster.submit(r#"{"kind": "x", "queue": "served"}"#).await;
+    let grants = claim(&cluster, "served", 1).await;
     let steps = json!([{ "name": "load", "type": "children", "jobs": [{ "kind": "x" }] }]);
     let item = json!({ "job": parent, "lease": grants[0]["lease"], "do": "record", "steps": steps });
-    assert_eq!(post_json(&stage, "/v1/leases", json!({ "items": [item] })).await["results"][0]["ok"], true);
+    assert_eq!(post_json(&cluster, "/v1/leases", json!({ "items": [item] })).await["results"][0]["ok"], true);
 
     let mut after = json!(format!("0..{}", u64::MAX));
     for changed in [2, 0] {
         let request = json!({ "do": "cancel", "kill": true, "select": {}, "limit": 1, "after": after });
-        let mut response = post_json(&stage, "/v1/jobs/bulk", request).await;
+        let mut response = post_json(&cluster, "/v1/jobs/bulk", request).await;
         assert_eq!(response["changed"], changed, "{response}");
         after = response["next"].take();
     }
-    stage.end().await;
+    cluster.end().await;
 }

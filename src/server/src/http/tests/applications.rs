@@ -3,78 +3,81 @@
 
 use serde_json::json;
 
-use super::{access::SecuredCluster, *};
+use super::*;
 
 fn schedule(every_ms: u64) -> Value {
     json!({ "every_ms": every_ms, "spec": { "kind": "x", "reason": "periodic", "environment": { "A": "b" } } })
 }
 
 /// Returns each change as `NAME ACTION`.
-async fn deploy(stage: &TestCluster, body: &Value) -> Vec<String> {
-    let response = stage.put(0, "/v1/applications/shop", &body.to_string()).await.ok();
+async fn deploy(cluster: &TestCluster, body: &Value) -> Vec<String> {
+    let response = cluster.put(0, "/v1/applications/shop", &body.to_string()).await.ok();
     let describe =
         |change: &Value| format!("{} {}", change["name"].as_str().unwrap(), change["action"].as_str().unwrap());
     response["changes"].as_array().expect("a list").iter().map(describe).collect()
 }
 
 /// Runs one job of this kind with this report.
-async fn finish(stage: &TestCluster, kind: &str, mut report: Value) -> u64 {
-    let id = stage.submit(&json!({ "kind": kind, "retries": 0 }).to_string()).await;
+async fn finish(cluster: &TestCluster, kind: &str, mut report: Value) -> u64 {
+    let id = cluster.submit(&json!({ "kind": kind, "retries": 0 }).to_string()).await;
     let claim = json!({ "worker": { "id": "w" }, "ids": [id], "start": true });
-    report["lease"] = stage.post(0, "/v1/claim", &claim.to_string()).await.ok()["jobs"][0]["lease"].clone();
+    report["lease"] = cluster.post(0, "/v1/claim", &claim.to_string()).await.ok()["jobs"][0]["lease"].clone();
     report["job"] = id.into();
     report["do"] = "finish".into();
-    let response = stage.post(0, "/v1/leases", &json!({ "items": [report] }).to_string()).await.ok();
+    let response = cluster.post(0, "/v1/leases", &json!({ "items": [report] }).to_string()).await.ok();
     assert_eq!(response["results"][0]["ok"], true, "{response}");
     id
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deploy_replaces_the_declared_set_and_old_workers_cannot_undo_it() {
-    let stage = TestCluster::formed(1).await;
-    stage.put(0, "/v1/schedules/digest", &schedule(60_000).to_string()).await.ok();
-    stage.put(0, "/v1/limits/smtp", r#"{"max": 3}"#).await.ok();
+    let cluster = TestCluster::formed(1).await;
+    cluster.put(0, "/v1/schedules/digest", &schedule(60_000).to_string()).await.ok();
+    cluster.put(0, "/v1/limits/smtp", r#"{"max": 3}"#).await.ok();
     let first = json!({
         "schedules": { "digest": schedule(60_000), "sweep": schedule(60_000) },
         "limits": { "smtp": "50/s", "db": [4, "9/m"] },
     });
-    assert_eq!(deploy(&stage, &first).await, ["digest unchanged", "sweep create", "db create", "smtp update"]);
-    assert_eq!(stage.get(0, "/v1/schedules").await.ok()["schedules"][0]["application"], "shop");
+    assert_eq!(deploy(&cluster, &first).await, ["digest unchanged", "sweep create", "db create", "smtp update"]);
+    assert_eq!(cluster.get(0, "/v1/schedules").await.ok()["schedules"][0]["application"], "shop");
 
     let mut second = json!({ "schedules": { "digest": schedule(5_000) }, "limits": { "db": "4" } });
-    assert_eq!(deploy(&stage, &second).await, ["digest update", "sweep obsolete", "db update", "smtp obsolete"]);
+    assert_eq!(deploy(&cluster, &second).await, ["digest update", "sweep obsolete", "db update", "smtp obsolete"]);
     second["prune"] = true.into();
     for dry_run in [true, false] {
         second["dry_run"] = dry_run.into();
-        assert_eq!(deploy(&stage, &second).await, ["digest unchanged", "sweep remove", "db unchanged", "smtp remove"]);
+        assert_eq!(
+            deploy(&cluster, &second).await,
+            ["digest unchanged", "sweep remove", "db unchanged", "smtp remove"]
+        );
     }
     let expected = json!([
         { "name": "db", "max": 4, "running": 0, "application": "shop" },
         { "name": "smtp", "max": 3, "running": 0 },
     ]);
-    assert_eq!(stage.get(0, "/v1/limits").await.ok()["limits"], expected, "the operator's limit remains");
+    assert_eq!(cluster.get(0, "/v1/limits").await.ok()["limits"], expected, "the operator's limit remains");
 
     let mut at_startup = schedule(60_000);
     at_startup["unless_deployed"] = true.into();
     for name in ["digest", "sweep"] {
-        let rejected = stage.put(0, &format!("/v1/schedules/{name}"), &at_startup.to_string()).await;
+        let rejected = cluster.put(0, &format!("/v1/schedules/{name}"), &at_startup.to_string()).await;
         assert_eq!(rejected.json()["error"]["details"]["cause"], "deployed", "{}", rejected.text);
     }
-    let digest = stage.get(0, "/v1/schedules/digest").await.ok();
+    let digest = cluster.get(0, "/v1/schedules/digest").await.ok();
     assert_eq!((&digest["every_ms"], &digest["application"]), (&5_000.into(), &"shop".into()));
 
     let foreign = json!({ "schedules": { "backup": schedule(60_000) }, "limits": { "db": 1 } });
-    let rejected = stage.put(0, "/v1/applications/blog", &foreign.to_string()).await;
+    let rejected = cluster.put(0, "/v1/applications/blog", &foreign.to_string()).await;
     assert_eq!(rejected.json()["error"]["details"]["cause"], "owned_by_application", "{}", rejected.text);
-    assert_eq!(stage.get(0, "/v1/schedules/backup").await.code(), "not_found");
-    stage.send(0, Method::DELETE, "/v1/schedules/digest", &[], "").await.ok();
-    assert_eq!(stage.put(0, "/v1/schedules/digest", &at_startup.to_string()).await.ok()["application"], Value::Null);
-    stage.end().await;
+    assert_eq!(cluster.get(0, "/v1/schedules/backup").await.code(), "not_found");
+    cluster.send(0, Method::DELETE, "/v1/schedules/digest", &[], "").await.ok();
+    assert_eq!(cluster.put(0, "/v1/schedules/digest", &at_startup.to_string()).await.ok()["application"], Value::Null);
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_declarations_and_settings_are_rejected_by_field() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let bad_cron = json!({ "cron": "61 * * * *", "spec": { "kind": "x" } });
     for (path, body, field) in [
         ("applications/a", json!({ "schedules": { "s": bad_cron } }), "schedules.s.cron"),
@@ -88,20 +91,21 @@ async fn invalid_declarations_and_settings_are_rejected_by_field() {
         ("queues/q", json!({ "paused": true, "failed_jobs_max": 1_u64 << 40 }), "failed_jobs_max"),
         ("queues/*", json!({ "failed_jobs_max": 1 }), "queue"),
     ] {
-        let rejected = stage.put(0, &format!("/v1/{path}"), &body.to_string()).await;
+        let rejected = cluster.put(0, &format!("/v1/{path}"), &body.to_string()).await;
         assert_eq!(rejected.json()["error"]["details"]["field"], field, "{body}: {}", rejected.text);
     }
-    stage.put(0, "/v1/queues/q", r#"{"delete_after_ms": "never", "finish_failed_after_ms": 5}"#).await.ok();
-    let changed = stage.put(0, "/v1/queues/q", r#"{"failed_jobs_max": 9, "finish_failed_after_ms": null}"#).await.ok();
+    cluster.put(0, "/v1/queues/q", r#"{"delete_after_ms": "never", "finish_failed_after_ms": 5}"#).await.ok();
+    let changed =
+        cluster.put(0, "/v1/queues/q", r#"{"failed_jobs_max": 9, "finish_failed_after_ms": null}"#).await.ok();
     let expected = json!({ "delete_after_ms": "never", "finish_failed_after_ms": null, "failed_jobs_max": 9 });
     assert_eq!((&changed["retention"], &changed["paused"]), (&expected, &false.into()));
-    assert_eq!(stage.get(0, "/v1/queues").await.ok()["queues"][0]["retention"], expected);
-    stage.end().await;
+    assert_eq!(cluster.get(0, "/v1/queues").await.ok()["queues"][0]["retention"], expected);
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn summary_names_the_failure_in_lists_searches_and_the_warning_of_its_function() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let failure = |table: &str| {
         let summary = format!("\u{1b}[31mOperationalError:\n  no such table {table}");
         json!({ "outcome": "failure", "fail_reason": "exception", "error": "Traceback\nSee the manual", "summary": summary })
@@ -109,17 +113,17 @@ async fn summary_names_the_failure_in_lists_searches_and_the_warning_of_its_func
     let mut last = 0;
     // The most common error is not the most common among the newest ones.
     for table in ["users"; 6].into_iter().chain(["carts"; 4]) {
-        last = finish(&stage, "python:shop:digest", failure(table)).await;
+        last = finish(&cluster, "python:shop:digest", failure(table)).await;
         for _ in 0..2 {
-            finish(&stage, "python:shop:send", json!({ "outcome": "success" })).await;
+            finish(&cluster, "python:shop:send", json!({ "outcome": "success" })).await;
         }
     }
     let line = "OperationalError: no such table carts";
-    let job = stage.get(0, &format!("/v1/jobs/{last}")).await.ok();
+    let job = cluster.get(0, &format!("/v1/jobs/{last}")).await.ok();
     assert_eq!(job["ops"][0]["history"][0]["summary"], line);
-    let found = stage.get(0, "/v1/jobs?words=table+carts&fields=id,error_line").await.ok();
+    let found = cluster.get(0, "/v1/jobs?words=table+carts&fields=id,error_line").await.ok();
     assert_eq!((found["jobs"].as_array().unwrap().len(), &found["jobs"][0]["error_line"]), (4, &line.into()));
-    let groups = stage.get(0, "/v1/failures").await.ok()["groups"].clone();
+    let groups = cluster.get(0, "/v1/failures").await.ok()["groups"].clone();
     assert_eq!((&groups[0]["count"], &groups[1]["error_line"]), (&6.into(), &line.into()));
 
     let text = "In queue default, 10 of the last 10 attempts of shop:digest failed. The most common error is: \
@@ -128,41 +132,41 @@ async fn summary_names_the_failure_in_lists_searches_and_the_warning_of_its_func
         "level": "warning", "code": "attempts_failing", "text": text, "queue": "default", "kinds": ["python:shop:digest"],
     }]);
     let has_warning = async || {
-        let health = stage.get(0, "/v1/health").await.ok();
+        let health = cluster.get(0, "/v1/health").await.ok();
         let problems = health["problems"].as_array().expect("a list").iter();
         problems.filter(|problem| problem["code"] == "attempts_failing").cloned().collect::<Value>() == expected
     };
-    stage.until("the function is reported", has_warning).await;
-    stage.end().await;
+    cluster.until("the function is reported", has_warning).await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_header_follows_the_membership() {
-    let stage = TestCluster::formed(3).await;
-    let leader = stage.leader().expect("there is a leader");
-    let mut addresses: Vec<&str> = stage.nodes.iter().map(|node| node.api.as_str()).collect();
-    assert_eq!(stage.get(leader, "/v1/jobs/7").await.header("raftq-members"), addresses.join(","));
-    let follower = stage.follower();
+    let cluster = TestCluster::formed(3).await;
+    let leader = cluster.leader();
+    let mut addresses: Vec<&str> = cluster.nodes.iter().map(|node| node.api.as_str()).collect();
+    assert_eq!(cluster.get(leader, "/v1/jobs/7").await.header("raftq-members"), addresses.join(","));
+    let follower = cluster.follower();
     let path = format!("/v1/cluster/members/{}", follower + 1);
     addresses.remove(follower);
     let is_removed = async || {
-        stage.send(leader, Method::DELETE, &path, &[], "").await;
-        stage.get(leader, "/healthz").await.header("raftq-members") == addresses.join(",")
+        cluster.send(leader, Method::DELETE, &path, &[], "").await;
+        cluster.get(leader, "/healthz").await.header("raftq-members") == addresses.join(",")
     };
-    stage.until("the header omits the removed member", is_removed).await;
-    stage.end().await;
+    cluster.until("the header omits the removed member", is_removed).await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_header_requires_a_token_on_each_request() {
-    let guarded = SecuredCluster::start(1).await;
-    let worker = guarded.token("worker", &["work"], &[]).await;
-    let permitted = guarded.request(&worker, Method::GET, "/v1/auth", "").await;
-    assert_eq!(permitted.header("raftq-members"), guarded.stage.nodes[0].api);
-    let denied = guarded.request(&worker, Method::GET, "/v1/tokens", "").await;
+    let cluster = SecuredCluster::start(1).await;
+    let worker = cluster.token("worker", &["work"], &[]).await;
+    let permitted = cluster.request(&worker, Method::GET, "/v1/auth", "").await;
+    assert_eq!(permitted.header("raftq-members"), cluster.nodes[0].api);
+    let denied = cluster.request(&worker, Method::GET, "/v1/tokens", "").await;
     assert!(!denied.headers.contains_key("raftq-members"));
     for path in ["/v1/jobs", "/healthz", "/unknown"] {
-        assert!(!guarded.stage.get(0, path).await.headers.contains_key("raftq-members"), "{path}");
+        assert!(!cluster.get(0, path).await.headers.contains_key("raftq-members"), "{path}");
     }
-    guarded.stage.end().await;
+    cluster.end().await;
 }

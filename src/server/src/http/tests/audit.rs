@@ -10,7 +10,7 @@ use serde_json::Value;
 use tokio::{io::AsyncWriteExt, net::TcpStream};
 use tracing::subscriber::DefaultGuard;
 
-use super::access::SecuredCluster;
+use super::SecuredCluster;
 
 /// The captured log output of a test's nodes.
 #[derive(Clone, Default)]
@@ -45,29 +45,29 @@ impl CapturedLog {
 #[tokio::test]
 async fn forwarded_action_logs_twice_and_out_of_scope_read_never() {
     let (log, _guard) = CapturedLog::listens();
-    let guarded = SecuredCluster::start(3).await;
-    let reader = guarded.token("reader", &["read"], &["build"]).await;
-    let job = guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"queue":"prod","kind":"x"}"#).await.ok();
+    let cluster = SecuredCluster::start(3).await;
+    let reader = cluster.token("reader", &["read"], &["build"]).await;
+    let job = cluster.request(&cluster.admin, Method::POST, "/v1/jobs", r#"{"queue":"prod","kind":"x"}"#).await.ok();
     let path = format!("/v1/jobs/{}", job["results"][0]["id"]);
-    assert_eq!(guarded.request(&reader, Method::GET, &path, "").await.status, 404);
-    let follower = guarded.stage.follower();
-    guarded.request_at(follower, &guarded.admin, Method::PUT, "/v1/drain", r#"{"drained":true}"#).await.ok();
+    assert_eq!(cluster.request(&reader, Method::GET, &path, "").await.status, 404);
+    let follower = cluster.follower();
+    cluster.request_at(follower, &cluster.admin, Method::PUT, "/v1/drain", r#"{"drained":true}"#).await.ok();
     let text = log.text();
     assert_eq!(text.matches("PUT /v1/drain").count(), 2, "{text}");
     assert!(!text.contains(&path), "{text}");
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn disconnect_before_response_logs_unknown_outcome() {
     let (log, _guard) = CapturedLog::listens();
-    let mut guarded = SecuredCluster::start(3).await;
-    let leader = guarded.stage.leader().expect("there is a leader");
+    let mut cluster = SecuredCluster::start(3).await;
+    let leader = cluster.leader();
     // Without a majority nothing commits, so the response is delayed.
     for at in (0..3).filter(|at| *at != leader) {
-        guarded.stage.halt(at).await;
+        cluster.halt(at).await;
     }
-    let (api, token) = (&guarded.stage.nodes[leader].api, guarded.admin.reveal());
+    let (api, token) = (&cluster.nodes[leader].api, cluster.admin.reveal());
     let head = format!("PUT /v1/queues/build HTTP/1.1\r\nhost: {api}\r\nauthorization: Bearer {token}");
     let mut client = TcpStream::connect(api).await.expect("connected");
     let body = r#"{"paused":true}"#;
@@ -75,27 +75,27 @@ async fn disconnect_before_response_logs_unknown_outcome() {
     client.write_all(request.as_bytes()).await.expect("written");
     drop(client);
     let line = || log.text().lines().find(|line| line.contains("PUT /v1/queues/{queue}")).map(str::to_owned);
-    guarded.stage.until("the act has a line", async || line().is_some()).await;
+    cluster.until("the act has a line", async || line().is_some()).await;
     let line: Value = serde_json::from_str(&line().expect("it is there")).expect("JSON");
     assert_eq!((&line["fields"]["target"], &line["fields"]["outcome"]), (&"build".into(), &"unknown".into()), "{line}");
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn audit_log_records_user_and_action_without_secrets() {
     let (log, _guard) = CapturedLog::listens();
-    let guarded = SecuredCluster::start(1).await;
-    let ci = guarded.token("ci", &["submit"], &["build"]).await;
+    let cluster = SecuredCluster::start(1).await;
+    let ci = cluster.token("ci", &["submit"], &["build"]).await;
     let job = r#"{"queue":"prod","shell":"echo hush","env":{"KEY":"hush"}}"#;
-    assert_eq!(guarded.request(&ci, Method::POST, "/v1/jobs", job).await.status, 403);
-    guarded.request(&ci, Method::PUT, "/v1/queues/build", r#"{"hush":1}"#).await;
-    guarded.request(&guarded.admin, Method::POST, "/v1/jobs/bulk", r#"{"do":"cancel","select":{}}"#).await.ok();
-    let reader = guarded.token("reader", &["submit", "read"], &[]).await;
-    let job = guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x"}"#).await.ok();
+    assert_eq!(cluster.request(&ci, Method::POST, "/v1/jobs", job).await.status, 403);
+    cluster.request(&ci, Method::PUT, "/v1/queues/build", r#"{"hush":1}"#).await;
+    cluster.request(&cluster.admin, Method::POST, "/v1/jobs/bulk", r#"{"do":"cancel","select":{}}"#).await.ok();
+    let reader = cluster.token("reader", &["submit", "read"], &[]).await;
+    let job = cluster.request(&cluster.admin, Method::POST, "/v1/jobs", r#"{"kind":"x"}"#).await.ok();
     let cancel = format!("/v1/jobs/{}/cancel", job["results"][0]["id"]);
-    assert_eq!(guarded.request(&reader, Method::POST, &cancel, "").await.status, 403);
-    guarded.request(&guarded.admin, Method::PUT, "/v1/drain", r#"{"drained":true,"reason":"hush"}"#).await.ok();
-    guarded.request(&guarded.admin, Method::PUT, "/v1/queues/build", "{").await;
+    assert_eq!(cluster.request(&reader, Method::POST, &cancel, "").await.status, 403);
+    cluster.request(&cluster.admin, Method::PUT, "/v1/drain", r#"{"drained":true,"reason":"hush"}"#).await.ok();
+    cluster.request(&cluster.admin, Method::PUT, "/v1/queues/build", "{").await;
     let text = log.text();
     let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     for (user, verb, target, outcome, rest) in [
@@ -117,5 +117,5 @@ async fn audit_log_records_user_and_action_without_secrets() {
         assert!(found.to_string().contains(rest) && found["fields"]["address"] == "127.0.0.1", "{rest}: {found}");
     }
     assert!(!text.contains("hush") && !text.contains(&ci.reveal()[15..40]), "{text}");
-    guarded.stage.end().await;
+    cluster.end().await;
 }

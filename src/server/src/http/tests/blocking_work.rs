@@ -7,11 +7,11 @@ use super::*;
 
 /// Sends a request to the only node, which runs on this thread. The check compares CPU time, so machine load does not
 /// affect the result.
-async fn mostly_elsewhere(stage: &TestCluster, path: &str, body: &Value) -> TestResponse {
+async fn mostly_elsewhere(cluster: &TestCluster, path: &str, body: &Value) -> TestResponse {
     let used = |clock| Duration::from(clock_gettime(clock).expect("Linux has this clock"));
     let clocks = || [ClockId::CLOCK_THREAD_CPUTIME_ID, ClockId::CLOCK_PROCESS_CPUTIME_ID].map(used);
     let (body, before) = (body.to_string(), clocks());
-    let answer = stage.post(0, path, &body).await;
+    let answer = cluster.post(0, path, &body).await;
     let [here, all] = [0, 1].map(|at| clocks()[at].saturating_sub(before[at]));
     assert!(here < all / 2, "{path}: {here:?} of {all:?} on the runtime's thread");
     answer
@@ -19,21 +19,21 @@ async fn mostly_elsewhere(stage: &TestCluster, path: &str, body: &Value) -> Test
 
 #[tokio::test]
 async fn large_finish_batch_is_decoded_on_blocking_thread() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let finish = json!({ "job": 1, "lease": 1, "do": "finish", "outcome": "success", "jobs": vec![json!({}); 10_000] });
-    let answer = mostly_elsewhere(&stage, "/v1/leases", &json!({ "items": vec![finish; 10] })).await.ok();
+    let answer = mostly_elsewhere(&cluster, "/v1/leases", &json!({ "items": vec![finish; 10] })).await.ok();
     assert_eq!(answer["results"][9]["error"]["code"], "not_found");
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn large_grant_is_rendered_on_blocking_thread() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let environment = Value::Object((0..4_000).map(|number| (format!("V{number}"), "".into())).collect());
     let jobs = json!({ "jobs": vec![json!({ "kind": "x" }); 100], "environment": environment });
-    stage.post(0, "/v1/jobs", &jobs.to_string()).await.ok();
+    cluster.post(0, "/v1/jobs", &jobs.to_string()).await.ok();
     let claim = json!({ "worker": { "id": "w" }, "queues": ["default"], "max": 100 });
-    let answer = mostly_elsewhere(&stage, "/v1/claim", &claim).await.ok();
+    let answer = mostly_elsewhere(&cluster, "/v1/claim", &claim).await.ok();
     assert_eq!(answer["jobs"][99]["job"]["environment"], environment);
-    stage.end().await;
+    cluster.end().await;
 }

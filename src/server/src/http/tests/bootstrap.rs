@@ -25,56 +25,50 @@ impl TestCluster {
         stream.read_to_string(&mut answer).await.expect("text");
         answer
     }
-
-    pub(super) async fn propose(&self, command: Command) {
-        let node = self.nodes[self.leader().expect("there is a leader")].node.as_ref().expect("it runs");
-        let request = raftq_types::command::CommandRequest { principal: "test".into(), key: None, command };
-        node.propose(request, Instant::now() + TEST_TIMEOUT).await.expect("it leads");
-    }
 }
 
 #[tokio::test]
 async fn new_cluster_serves_no_requests_until_tokens_are_required() {
-    let stage = TestCluster::beginning(1, BEGINNING).await;
-    let submit = async || stage.post(0, "/v1/jobs", r#"{"sleep": 1}"#).await;
+    let cluster = TestCluster::pristine_with(1, BEGINNING).await;
+    let submit = async || cluster.post(0, "/v1/jobs", r#"{"sleep": 1}"#).await;
     assert_eq!(submit().await.code(), "no_leader");
-    let forming = stage.post(0, "/v1/cluster/init", "");
+    let forming = cluster.post(0, "/v1/cluster/init", "");
     let leading = async {
-        stage.until("a leader", async || stage.leader().is_some()).await;
+        cluster.until("a leader", async || cluster.find_leader().is_some()).await;
         assert_eq!(submit().await.code(), "no_leader", "a client who is faster than the leader waits");
-        assert_eq!(stage.get(0, "/v1/stats").await.code(), "no_leader");
-        let has_tokens = async || stage.get(0, "/v1/cluster").await.ok()["feature_level"].as_u64() >= Some(4);
-        stage.until("a level with tokens", has_tokens).await;
-        stage.propose(Command::AuthMode(AuthMode::Require)).await;
-        stage.propose(Command::Policy(PolicyChange::default())).await;
+        assert_eq!(cluster.get(0, "/v1/stats").await.code(), "no_leader");
+        let has_tokens = async || cluster.get(0, "/v1/cluster").await.ok()["feature_level"].as_u64() >= Some(4);
+        cluster.until("a level with tokens", has_tokens).await;
+        cluster.propose(Command::AuthMode(AuthMode::Require)).await;
+        cluster.propose(Command::Policy(PolicyChange::default())).await;
     };
     let (formed, ()) = tokio::join!(forming, leading);
     formed.ok();
     assert_eq!(
-        (submit().await.code(), stage.get(0, "/v1/stats").await.code()),
+        (submit().await.code(), cluster.get(0, "/v1/stats").await.code()),
         ("unauthorized".into(), "unauthorized".into())
     );
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn bootstrap_and_restore_require_local_client() {
-    let stage = TestCluster::beginning(1, BEGINNING).await;
+    let cluster = TestCluster::pristine_with(1, BEGINNING).await;
     for path in ["/v1/cluster/init", "/v1/cluster/restore?paused=true"] {
-        let refused = stage.request_from_outside(path).await;
+        let refused = cluster.request_from_outside(path).await;
         assert!(refused.starts_with("HTTP/1.1 403") && refused.contains("on the machine"), "{path}: {refused}");
     }
-    assert_eq!(stage.get(0, "/v1/cluster").await.ok()["role"], "pristine");
+    assert_eq!(cluster.get(0, "/v1/cluster").await.ok()["role"], "pristine");
     let soon = [("raftq-timeout-ms", "500")];
-    stage.send(0, Method::POST, "/v1/cluster/init", &soon, "").await.ok();
-    stage.end().await;
+    cluster.send(0, Method::POST, "/v1/cluster/init", &soon, "").await.ok();
+    cluster.end().await;
 
     let founders = vec!["127.0.0.1:1".to_owned(), format!("{TEST_REMOTE_ADDRESS}:1")];
-    let other = TestCluster::beginning(1, BootstrapConfig { founders, ..BEGINNING }).await;
+    let other = TestCluster::pristine_with(1, BootstrapConfig { founders, ..BEGINNING }).await;
     assert!(other.request_from_outside("/v1/cluster/init").await.starts_with("HTTP/1.1 200"), "he is on another node");
     other.end().await;
 
-    let open = TestCluster::of(1).await;
+    let open = TestCluster::pristine(1).await;
     assert!(open.request_from_outside("/v1/cluster/init").await.starts_with("HTTP/1.1 200"));
     open.end().await;
 }

@@ -3,7 +3,7 @@
 use raftq_types::feature_level::FeatureLevel;
 use serde_json::json;
 
-use super::{access::SecuredCluster, *};
+use super::*;
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -14,11 +14,6 @@ impl TestCluster {
         let node = cluster.nodes[0].node.as_ref().expect("the node runs");
         cluster.until("the newest level", async || node.feature_level() == FeatureLevel::NEWEST).await;
         cluster
-    }
-
-    /// Sends a submission and returns its results.
-    pub(super) async fn submit_json(&self, body: &Value) -> Value {
-        self.post(0, "/v1/jobs", &body.to_string()).await.ok()["results"].take()
     }
 
     pub(super) async fn job_json(&self, id: &Value) -> Value {
@@ -105,16 +100,16 @@ async fn debounce_replaces_waiting_job_but_not_started_job() {
 
 #[tokio::test]
 async fn debounce_job_of_other_user_leaves_it_unchanged() {
-    let secured = SecuredCluster::start(1).await;
-    let (ann, bob) = (secured.token("ann", &["submit"], &[]).await, secured.token("bob", &["submit"], &[]).await);
+    let cluster = SecuredCluster::start(1).await;
+    let (ann, bob) = (cluster.token("ann", &["submit"], &[]).await, cluster.token("bob", &["submit"], &[]).await);
     let spec = |body| json!({ "body": body, "unique": "page", "on_conflict": "replace" }).to_string();
-    let first = secured.request(&ann, Method::POST, "/v1/jobs", &spec("ann")).await.ok();
+    let first = cluster.request(&ann, Method::POST, "/v1/jobs", &spec("ann")).await.ok();
 
-    let second = secured.request(&bob, Method::POST, "/v1/jobs", &spec("bob")).await.json();
+    let second = cluster.request(&bob, Method::POST, "/v1/jobs", &spec("bob")).await.json();
     assert_ne!(second["results"][0]["outcome"], "replaced");
     let path = format!("/v1/jobs/{}", first["results"][0]["id"]);
-    assert_eq!(secured.request(&ann, Method::GET, &path, "").await.ok()["ops"][0]["body"], "ann");
-    secured.stage.end().await;
+    assert_eq!(cluster.request(&ann, Method::GET, &path, "").await.ok()["ops"][0]["body"], "ann");
+    cluster.end().await;
 }
 
 fn until_start() -> Value {

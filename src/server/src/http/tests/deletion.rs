@@ -8,7 +8,7 @@ use super::*;
 const CHAIN_LENGTH: u64 = 2_100;
 
 /// Submits a chain in which each job depends on the job `step` positions away, and returns the IDs.
-async fn submit_chain(stage: &TestCluster, step: i64) -> Vec<u64> {
+async fn submit_chain(cluster: &TestCluster, step: i64) -> Vec<u64> {
     let spec = |index: i64| {
         let mut spec = json!({ "kind": "x", "queue": "q", "groups": ["g"], "as": format!("j{index}") });
         if (0..CHAIN_LENGTH as i64).contains(&(index + step)) {
@@ -17,19 +17,19 @@ async fn submit_chain(stage: &TestCluster, step: i64) -> Vec<u64> {
         spec
     };
     let jobs: Vec<Value> = (0..CHAIN_LENGTH as i64).map(spec).collect();
-    let response = stage.post(0, "/v1/jobs", &json!({ "jobs": jobs }).to_string()).await.ok();
+    let response = cluster.post(0, "/v1/jobs", &json!({ "jobs": jobs }).to_string()).await.ok();
     let results = response["results"].as_array().expect("results");
     results.iter().map(|result| result["id"].as_u64().expect("accepted")).collect()
 }
 
 /// Follows the cursor to the end, sends each call twice under its key, and returns the number of deleted jobs.
-async fn delete_all(stage: &TestCluster, mut request: Value) -> u64 {
+async fn delete_all(cluster: &TestCluster, mut request: Value) -> u64 {
     let mut deleted = 0;
     loop {
         let (key, body) = (rand::random::<u64>().to_string(), request.to_string());
         let headers = [("idempotency-key", key.as_str())];
-        let response = stage.send(0, Method::POST, "/v1/jobs/bulk", &headers, &body).await.ok();
-        assert_eq!(stage.send(0, Method::POST, "/v1/jobs/bulk", &headers, &body).await.ok(), response);
+        let response = cluster.send(0, Method::POST, "/v1/jobs/bulk", &headers, &body).await.ok();
+        assert_eq!(cluster.send(0, Method::POST, "/v1/jobs/bulk", &headers, &body).await.ok(), response);
         assert_eq!(response["refused"], 0, "{}", response["refusals"][0]);
         deleted += response["changed"].as_u64().expect("a count");
         if response["next"].is_null() {
@@ -41,34 +41,34 @@ async fn delete_all(stage: &TestCluster, mut request: Value) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_delete_of_a_long_chain_deletes_every_job() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     for (step, field) in [(-1, "queue"), (-1, "group"), (-1, "ids"), (1, "queue"), (1, "ids")] {
-        let ids = submit_chain(&stage, step).await;
+        let ids = submit_chain(&cluster, step).await;
         let select = match field {
             "queue" => json!({ "queue": "q" }),
             "group" => json!({ "group": "g" }),
             _ => json!({ "ids": ids }),
         };
-        let deleted = delete_all(&stage, json!({ "do": "delete", "select": select })).await;
+        let deleted = delete_all(&cluster, json!({ "do": "delete", "select": select })).await;
         assert_eq!(deleted, CHAIN_LENGTH, "step {step}, by {field}");
     }
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_delete_after_id_keeps_earlier_jobs() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     for _ in 0..7 {
-        stage.submit(r#"{"kind": "x"}"#).await;
+        cluster.submit(r#"{"kind": "x"}"#).await;
     }
-    assert_eq!(delete_all(&stage, json!({ "do": "delete", "select": {}, "after": "2", "limit": 2 })).await, 5);
-    assert_eq!(stage.get(0, "/v1/jobs?fields=id").await.ok()["jobs"], json!([{ "id": 1 }, { "id": 2 }]));
-    stage.end().await;
+    assert_eq!(delete_all(&cluster, json!({ "do": "delete", "select": {}, "after": "2", "limit": 2 })).await, 5);
+    assert_eq!(cluster.get(0, "/v1/jobs?fields=id").await.ok()["jobs"], json!([{ "id": 1 }, { "id": 2 }]));
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn set_delete_age_below_the_archive_age_lowers_it_and_reports_that() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let (lowered, delayed) = (Some("archive_age_lowered"), Some("deletion_delayed"));
     for (change, archive_ms, notice) in [
         (json!({ "delete_after_ms": 5000 }), Some(5000), lowered),
@@ -80,27 +80,27 @@ async fn set_delete_age_below_the_archive_age_lowers_it_and_reports_that() {
         (json!({ "delete_after_ms": null }), None, None),
         (json!({ "delete_after_ms": 8000 }), Some(8000), lowered),
     ] {
-        let response = stage.put(0, "/v1/policy", &change.to_string()).await.ok();
+        let response = cluster.put(0, "/v1/policy", &change.to_string()).await.ok();
         assert_eq!(response["notice"]["code"].as_str(), notice, "{change}");
-        assert_eq!(stage.get(0, "/v1/policy").await.ok()["archive_after_ms"].as_u64(), archive_ms, "{change}");
+        assert_eq!(cluster.get(0, "/v1/policy").await.ok()["archive_after_ms"].as_u64(), archive_ms, "{change}");
     }
     let change = json!({ "archive_after_ms": null, "delete_after_ms": 999_999_999_999_u64 });
-    let invalid = stage.put(0, "/v1/policy", &change.to_string()).await;
+    let invalid = cluster.put(0, "/v1/policy", &change.to_string()).await;
     assert_eq!(invalid.json()["error"]["details"]["field"], "delete_after_ms");
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_delete_with_limit_deletes_oldest_jobs() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     for _ in 0..7 {
-        stage.submit(r#"{"kind": "x"}"#).await;
+        cluster.submit(r#"{"kind": "x"}"#).await;
     }
     let oldest = json!({ "do": "delete", "select": {}, "limit": 2 });
-    assert_eq!(stage.post(0, "/v1/jobs/bulk", &oldest.to_string()).await.ok()["next"], "2");
+    assert_eq!(cluster.post(0, "/v1/jobs/bulk", &oldest.to_string()).await.ok()["next"], "2");
     // A cursor from a call without a limit keeps its direction.
     let continued = json!({ "do": "delete", "select": {}, "limit": 2, "after": "0..7" });
-    assert_eq!(stage.post(0, "/v1/jobs/bulk", &continued.to_string()).await.ok()["next"], "0..5");
-    assert_eq!(stage.get(0, "/v1/jobs?fields=id").await.ok()["jobs"], json!([{ "id": 3 }, { "id": 4 }, { "id": 7 }]));
-    stage.end().await;
+    assert_eq!(cluster.post(0, "/v1/jobs/bulk", &continued.to_string()).await.ok()["next"], "0..5");
+    assert_eq!(cluster.get(0, "/v1/jobs?fields=id").await.ok()["jobs"], json!([{ "id": 3 }, { "id": 4 }, { "id": 7 }]));
+    cluster.end().await;
 }

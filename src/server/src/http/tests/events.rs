@@ -9,30 +9,30 @@ fn last_index(text: &str) -> Option<u64> {
 }
 
 /// Appends an entry that has no event, and returns its index.
-async fn append_quiet_entry(stage: &TestCluster) -> u64 {
-    let response = stage.put(0, "/v1/limits/etl", r#"{"max": 1}"#).await;
+async fn append_quiet_entry(cluster: &TestCluster) -> u64 {
+    let response = cluster.put(0, "/v1/limits/etl", r#"{"max": 1}"#).await;
     let (_, index) = response.header("raftq-index").rsplit_once('.').expect("CLUSTER.N");
     index.parse().expect("a number")
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn quiet_stream_sends_its_position_as_the_log_advances() {
-    let stage = TestCluster::formed(1).await;
-    let index = append_quiet_entry(&stage).await;
-    let text = events(&stage, 0, "/v1/events?from=0.0", |text| last_index(text) >= Some(index)).await;
+    let cluster = TestCluster::formed(1).await;
+    let index = append_quiet_entry(&cluster).await;
+    let text = events(&cluster, 0, "/v1/events?from=0.0", |text| last_index(text) >= Some(index)).await;
     assert!(!text.contains("data:"), "{text}");
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stop_ends_a_stream_cleanly_with_its_position() {
-    let stage = TestCluster::formed(1).await;
-    let uri = format!("http://{}/v1/events?from=0.0", stage.nodes[0].api);
+    let cluster = TestCluster::formed(1).await;
+    let uri = format!("http://{}/v1/events?from=0.0", cluster.nodes[0].api);
     let request = Request::get(uri).body(Full::default()).expect("a request");
-    let body = stage.client.request(request).await.expect("responds").into_body();
-    let index = append_quiet_entry(&stage).await;
-    events(&stage, 0, "/v1/events", |text| last_index(text) >= Some(index)).await;
-    let (body, ()) = tokio::join!(body.collect(), stage.end());
+    let body = cluster.client.request(request).await.expect("responds").into_body();
+    let index = append_quiet_entry(&cluster).await;
+    events(&cluster, 0, "/v1/events", |text| last_index(text) >= Some(index)).await;
+    let (body, ()) = tokio::join!(body.collect(), cluster.end());
     let body = body.expect("the body is complete").to_bytes();
     let text = String::from_utf8_lossy(&body);
     assert!(last_index(&text) >= Some(index), "{text}");

@@ -3,7 +3,6 @@
 use serde_json::json;
 
 use super::{
-    access::SecuredCluster,
     pipelines::{newest_cluster, run_job},
     *,
 };
@@ -40,5 +39,5 @@ async fn group_with_limited_token_reveals_no_other_jobs() {
     assert_eq!(cluster.request(&reader, Method::GET, "/v1/groups/night", "").await.ok()["total"], 1);
     let submitter = cluster.token("submitter", &["submit"], &[]).await;
     assert_eq!(cluster.request(&submitter, Method::GET, "/v1/groups/night", "").await.code(), "forbidden");
-    cluster.stage.end().await;
+    cluster.end().await;
 }

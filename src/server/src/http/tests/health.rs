@@ -4,8 +4,8 @@ use serde_json::json;
 
 use super::*;
 
-async fn health(stage: &TestCluster, at: usize) -> Value {
-    stage.get(at, "/v1/health").await.ok()
+async fn health(cluster: &TestCluster, at: usize) -> Value {
+    cluster.get(at, "/v1/health").await.ok()
 }
 
 fn codes(health: &Value) -> Vec<&str> {
@@ -16,18 +16,18 @@ fn codes(health: &Value) -> Vec<&str> {
 /// Only the leader knows which members are reachable, so followers forward the request.
 #[tokio::test(flavor = "multi_thread")]
 async fn health_matches_across_nodes_and_is_unknown_without_leader() {
-    let mut stage = TestCluster::formed(3).await;
-    let (leader, follower) = (stage.leader().expect("leads"), stage.follower());
-    stage.until("all is well", async || health(&stage, follower).await["level"] == "ok").await;
-    assert_eq!(health(&stage, leader).await["level"], "ok");
-    let unasked = stage.send(follower, Method::GET, "/v1/health", &[("raftq-consistency", "local")], "").await.ok();
+    let mut cluster = TestCluster::formed(3).await;
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    cluster.until("all is well", async || health(&cluster, follower).await["level"] == "ok").await;
+    assert_eq!(health(&cluster, leader).await["level"], "ok");
+    let unasked = cluster.send(follower, Method::GET, "/v1/health", &[("raftq-consistency", "local")], "").await.ok();
     assert_eq!((codes(&unasked), &unasked["level"]), (vec!["unknown"], &"warning".into()));
     let other = (0..3).find(|at| *at != leader && *at != follower).expect("three nodes");
-    stage.halt(other).await;
-    stage.until("it is missed", async || codes(&health(&stage, follower).await) == ["member_silent"]).await;
-    let ill = health(&stage, follower).await;
+    cluster.halt(other).await;
+    cluster.until("it is missed", async || codes(&health(&cluster, follower).await) == ["member_silent"]).await;
+    let ill = health(&cluster, follower).await;
     assert_eq!((&ill["level"], &ill["problems"][0]["node"]), (&"critical".into(), &json!(other + 1)));
-    stage.halt(leader).await;
-    stage.until("nobody leads", async || codes(&health(&stage, follower).await) == ["no_leader"]).await;
-    stage.end().await;
+    cluster.halt(leader).await;
+    cluster.until("nobody leads", async || codes(&health(&cluster, follower).await) == ["no_leader"]).await;
+    cluster.end().await;
 }

@@ -4,51 +4,51 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn submit_without_ops_is_invalid_and_uses_no_id() {
-    let stage = TestCluster::formed(1).await;
-    let refused = stage.post(0, "/v1/jobs", "{}").await;
+    let cluster = TestCluster::formed(1).await;
+    let refused = cluster.post(0, "/v1/jobs", "{}").await;
     assert_eq!((refused.status.as_u16(), refused.code().as_str()), (400, "invalid"));
     assert_eq!(refused.json()["results"][0]["ok"], false);
-    assert_eq!(stage.submit(r#"{"sleep": 1}"#).await, 1);
-    stage.end().await;
+    assert_eq!(cluster.submit(r#"{"sleep": 1}"#).await, 1);
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn submit_batch_returns_result_per_job() {
-    let stage = TestCluster::formed(1).await;
-    assert_eq!(stage.post(0, "/v1/jobs", r#"{"jobs": []}"#).await.ok()["results"].as_array().map(Vec::len), Some(0));
+    let cluster = TestCluster::formed(1).await;
+    assert_eq!(cluster.post(0, "/v1/jobs", r#"{"jobs": []}"#).await.ok()["results"].as_array().map(Vec::len), Some(0));
     let jobs = r#"[{"sleep": 1}, {"sleep": 1, "priority": "urgent"}, {"sleep": 1}]"#;
-    let mixed = stage.post(0, "/v1/jobs", &format!(r#"{{"jobs": {jobs}}}"#)).await.ok();
+    let mixed = cluster.post(0, "/v1/jobs", &format!(r#"{{"jobs": {jobs}}}"#)).await.ok();
     let results = &mixed["results"];
     assert_eq!((&results[0]["id"], &results[2]["id"]), (&1.into(), &2.into()));
     assert_eq!(
         (&results[1]["error"]["code"], &results[1]["error"]["details"]["field"]),
         (&"invalid".into(), &"priority".into())
     );
-    let atomic = stage.post(0, "/v1/jobs", &format!(r#"{{"atomic": true, "jobs": {jobs}}}"#)).await.ok();
+    let atomic = cluster.post(0, "/v1/jobs", &format!(r#"{{"atomic": true, "jobs": {jobs}}}"#)).await.ok();
     let codes: Vec<_> = (0..3).map(|at| atomic["results"][at]["error"]["code"].clone()).collect();
     assert_eq!(codes, ["aborted", "invalid", "aborted"]);
-    assert_eq!(stage.submit(r#"{"sleep": 1}"#).await, 3);
-    stage.end().await;
+    assert_eq!(cluster.submit(r#"{"sleep": 1}"#).await, 3);
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn byte_order_mark_before_a_body_is_skipped() {
-    let stage = TestCluster::formed(1).await;
-    assert_eq!(stage.submit("\u{feff}{\"sleep\": 1}").await, 1);
+    let cluster = TestCluster::formed(1).await;
+    assert_eq!(cluster.submit("\u{feff}{\"sleep\": 1}").await, 1);
     let batch = "\u{feff}{\"jobs\": [{\"sleep\": 1}]}";
-    assert_eq!(stage.post(0, "/v1/jobs", batch).await.ok()["results"][0]["id"], 2);
-    assert_eq!(stage.post(0, "/v1/jobs/2/cancel", "\u{feff}{}").await.ok()["job"]["status"], "canceled");
-    stage.end().await;
+    assert_eq!(cluster.post(0, "/v1/jobs", batch).await.ok()["results"][0]["id"], 2);
+    assert_eq!(cluster.post(0, "/v1/jobs/2/cancel", "\u{feff}{}").await.ok()["job"]["status"], "canceled");
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn job_is_shown_as_it_was_submitted() {
-    let stage = TestCluster::formed(1).await;
-    let id = stage
+    let cluster = TestCluster::formed(1).await;
+    let id = cluster
         .submit(r#"{"queue": "etl", "name": "n", "groups": ["g"], "priority": "low", "meta": {"a":  1}, "needs": {"cores": 1.5},
                    "reason": "why", "ops": [{"argv": ["true"]}, {"kind": "mail", "body": {"base64": "AP8="}}]}"#)
         .await;
-    let job = stage.get(0, &format!("/v1/jobs/{id}")).await.ok();
+    let job = cluster.get(0, &format!("/v1/jobs/{id}")).await.ok();
     for (field, value) in [
         ("queue", serde_json::json!("etl")),
         ("name", serde_json::json!("n")),
@@ -66,23 +66,23 @@ async fn job_is_shown_as_it_was_submitted() {
     assert_eq!(job["ops"][0]["args"]["argv"][0], "true");
     assert_eq!(job["ops"][1]["body"]["base64"], "AP8=");
     assert_eq!((&job["reasons"][0]["text"], &job["reasons"][0]["at_ms"]), (&"why".into(), &job["received_at"]));
-    let some = stage.get(0, &format!("/v1/jobs/{id}?fields=status,id,status")).await;
+    let some = cluster.get(0, &format!("/v1/jobs/{id}?fields=status,id,status")).await;
     assert_eq!(some.text, format!(r#"{{"status":"queued","id":{id}}}"#));
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn list_pages_are_stable_and_filtered() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let specs: Vec<_> = (0..25).map(|n| format!(r#"{{"sleep": 1, "queue": "q{}", "name": "n{n}"}}"#, n % 2)).collect();
-    stage.post(0, "/v1/jobs", &format!(r#"{{"jobs": [{}]}}"#, specs.join(","))).await.ok();
-    stage.post(0, "/v1/jobs/3/cancel", "").await.ok();
-    stage.post(0, "/v1/jobs/4/cancel", "").await.ok();
-    stage.post(0, "/v1/jobs/4/archive", "").await.ok();
+    cluster.post(0, "/v1/jobs", &format!(r#"{{"jobs": [{}]}}"#, specs.join(","))).await.ok();
+    cluster.post(0, "/v1/jobs/3/cancel", "").await.ok();
+    cluster.post(0, "/v1/jobs/4/cancel", "").await.ok();
+    cluster.post(0, "/v1/jobs/4/archive", "").await.ok();
     let ids = async |query: &str| {
         let (mut ids, mut after) = (Vec::new(), String::new());
         loop {
-            let page = stage.get(0, &format!("/v1/jobs?fields=id&limit=7{query}{after}")).await.ok();
+            let page = cluster.get(0, &format!("/v1/jobs?fields=id&limit=7{query}{after}")).await.ok();
             ids.extend(page["jobs"].as_array().expect("jobs").iter().filter_map(|job| job["id"].as_u64()));
             match page["next"].as_str() {
                 Some(next) => after = format!("&after={next}"),
@@ -98,23 +98,23 @@ async fn list_pages_are_stable_and_filtered() {
         (1..=12).map(|n| n * 2).filter(|id| *id != 4).collect::<Vec<_>>()
     );
     assert_eq!(ids("&name=n7").await, [8]);
-    let named = stage.get(0, "/v1/jobs?ids=2,99&fields=id,status").await;
+    let named = cluster.get(0, "/v1/jobs?ids=2,99&fields=id,status").await;
     assert_eq!(named.text, r#"{"jobs":[{"id":2,"status":"queued"},{"id":99,"missing":true}],"next":null}"#);
-    stage.end().await;
+    cluster.end().await;
 }
 
 /// The field types for filters are defined separately from the job fields, and the two must match.
 #[tokio::test(flavor = "multi_thread")]
 async fn filters_support_every_field_and_type() {
-    let stage = TestCluster::formed(1).await;
-    let id = stage.submit(r#"{"shell": "false"}"#).await;
+    let cluster = TestCluster::formed(1).await;
+    let id = cluster.submit(r#"{"shell": "false"}"#).await;
     let claim = format!(r#"{{"worker": {{"id": "w"}}, "ids": [{id}], "start": true}}"#);
-    let lease = stage.post(0, "/v1/claim", &claim).await.ok()["jobs"][0]["lease"].clone();
+    let lease = cluster.post(0, "/v1/claim", &claim).await.ok()["jobs"][0]["lease"].clone();
     let bury = format!(r#"{{"items": [{{"job": {id}, "lease": {lease}, "do": "bury", "reason": "why"}}]}}"#);
-    stage.post(0, "/v1/leases", &bury).await.ok();
-    stage.submit(&format!(r#"{{"shell": "true", "depends": [[{id}]]}}"#)).await;
+    cluster.post(0, "/v1/leases", &bury).await.ok();
+    cluster.submit(&format!(r#"{{"shell": "true", "depends": [[{id}]]}}"#)).await;
     for id in [id, id + 1] {
-        let job = stage.get(0, &format!("/v1/jobs/{id}")).await.ok();
+        let job = cluster.get(0, &format!("/v1/jobs/{id}")).await.ok();
         for (name, value) in leaves("", &job) {
             // For a failed job, filters on `ended_at` use the time of the failure.
             let value = if name == "ended_at" { job["failed_at"].clone() } else { value };
@@ -123,14 +123,14 @@ async fn filters_support_every_field_and_type() {
                 other => other.to_string(),
             };
             let filter = encoded(&format!("{name} = {typed}"));
-            let found = stage.get(0, &format!("/v1/jobs?fields=id&filter={filter}")).await.ok();
+            let found = cluster.get(0, &format!("/v1/jobs?fields=id&filter={filter}")).await.ok();
             let ids: Vec<_> = found["jobs"].as_array().expect("jobs").iter().map(|job| job["id"].as_u64()).collect();
             assert!(ids.contains(&Some(id)), "{name} = {typed}: {found}");
         }
     }
-    let refused = stage.get(0, "/v1/jobs?filter=attempts%20%3D%20many").await;
+    let refused = cluster.get(0, "/v1/jobs?filter=attempts%20%3D%20many").await;
     assert_eq!((refused.status.as_u16(), &refused.json()["error"]["details"]["field"]), (400, &"filter".into()));
-    stage.end().await;
+    cluster.end().await;
 }
 
 /// Every value that is not an object, with the name that a filter uses for it.
@@ -151,71 +151,71 @@ fn encoded(text: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn job_action_in_wrong_state_returns_error_code() {
-    let stage = TestCluster::formed(1).await;
-    let (canceled, queued) = (stage.submit(r#"{"sleep": 1}"#).await, stage.submit(r#"{"sleep": 1}"#).await);
-    let done = stage.post(0, &format!("/v1/jobs/{canceled}/cancel"), "").await.ok();
+    let cluster = TestCluster::formed(1).await;
+    let (canceled, queued) = (cluster.submit(r#"{"sleep": 1}"#).await, cluster.submit(r#"{"sleep": 1}"#).await);
+    let done = cluster.post(0, &format!("/v1/jobs/{canceled}/cancel"), "").await.ok();
     assert_eq!((&done["job"]["status"], &done["changed"]), (&"canceled".into(), &true.into()));
-    let again = stage.post(0, &format!("/v1/jobs/{canceled}/cancel"), "").await;
+    let again = cluster.post(0, &format!("/v1/jobs/{canceled}/cancel"), "").await;
     assert_eq!((again.status.as_u16(), again.code().as_str()), (409, "finished"));
-    assert_eq!(stage.post(0, "/v1/jobs/99/cancel", "").await.code(), "not_found");
-    assert_eq!(stage.post(0, &format!("/v1/jobs/{canceled}/archive"), "").await.ok()["changed"], true);
-    assert_eq!(stage.post(0, &format!("/v1/jobs/{canceled}/archive"), "").await.ok()["changed"], false);
-    let early = stage.post(0, &format!("/v1/jobs/{queued}/archive"), "").await;
+    assert_eq!(cluster.post(0, "/v1/jobs/99/cancel", "").await.code(), "not_found");
+    assert_eq!(cluster.post(0, &format!("/v1/jobs/{canceled}/archive"), "").await.ok()["changed"], true);
+    assert_eq!(cluster.post(0, &format!("/v1/jobs/{canceled}/archive"), "").await.ok()["changed"], false);
+    let early = cluster.post(0, &format!("/v1/jobs/{queued}/archive"), "").await;
     assert!(early.status == StatusCode::CONFLICT || early.json()["changed"] == false, "{early:?}");
-    let priority = stage.post(0, &format!("/v1/jobs/{queued}/priority"), r#"{"priority": "very_high"}"#).await.ok();
+    let priority = cluster.post(0, &format!("/v1/jobs/{queued}/priority"), r#"{"priority": "very_high"}"#).await.ok();
     assert_eq!(priority["changed"], true);
-    assert_eq!(stage.get(0, &format!("/v1/jobs/{queued}")).await.ok()["priority"], -20);
-    stage.post(0, &format!("/v1/jobs/{queued}/bury"), r#"{"reason": "later"}"#).await.ok();
-    assert_eq!(stage.get(0, &format!("/v1/jobs/{queued}")).await.ok()["status"], "buried");
-    assert_eq!(stage.post(0, &format!("/v1/jobs/{queued}/kick"), "").await.ok()["changed"], true);
-    assert_eq!(stage.post(0, &format!("/v1/jobs/{queued}/kick"), "").await.ok()["changed"], false);
-    stage.send(0, Method::DELETE, &format!("/v1/jobs/{queued}"), &[], "").await.ok();
-    assert_eq!(stage.get(0, &format!("/v1/jobs/{queued}")).await.code(), "not_found");
-    stage.end().await;
+    assert_eq!(cluster.get(0, &format!("/v1/jobs/{queued}")).await.ok()["priority"], -20);
+    cluster.post(0, &format!("/v1/jobs/{queued}/bury"), r#"{"reason": "later"}"#).await.ok();
+    assert_eq!(cluster.get(0, &format!("/v1/jobs/{queued}")).await.ok()["status"], "buried");
+    assert_eq!(cluster.post(0, &format!("/v1/jobs/{queued}/kick"), "").await.ok()["changed"], true);
+    assert_eq!(cluster.post(0, &format!("/v1/jobs/{queued}/kick"), "").await.ok()["changed"], false);
+    cluster.send(0, Method::DELETE, &format!("/v1/jobs/{queued}"), &[], "").await.ok();
+    assert_eq!(cluster.get(0, &format!("/v1/jobs/{queued}")).await.code(), "not_found");
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drained_queue_rejects_entire_request() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let headers = [("raftq-user", "ops")];
     let drained =
-        stage.send(0, Method::PUT, "/v1/drain", &headers, r#"{"drained": true, "reason": "disk"}"#).await.ok();
+        cluster.send(0, Method::PUT, "/v1/drain", &headers, r#"{"drained": true, "reason": "disk"}"#).await.ok();
     assert_eq!((&drained["drained"], &drained["by"]), (&true.into(), &"ops".into()));
-    let refused = stage.post(0, "/v1/jobs", r#"{"jobs": [{"sleep": 1}]}"#).await;
+    let refused = cluster.post(0, "/v1/jobs", r#"{"jobs": [{"sleep": 1}]}"#).await;
     assert_eq!((refused.status.as_u16(), refused.code().as_str()), (503, "drained"));
-    assert_eq!(stage.get(0, "/v1/drain").await.ok()["reason"], "disk");
-    stage.put(0, "/v1/drain", r#"{"drained": false}"#).await.ok();
-    stage.submit(r#"{"sleep": 1}"#).await;
-    stage.end().await;
+    assert_eq!(cluster.get(0, "/v1/drain").await.ok()["reason"], "disk");
+    cluster.put(0, "/v1/drain", r#"{"drained": false}"#).await.ok();
+    cluster.submit(r#"{"sleep": 1}"#).await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retry_with_key_applies_once_and_returns_first_response() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let key = [("idempotency-key", "client/1")];
-    let first = stage.send(0, Method::POST, "/v1/jobs", &key, r#"{"sleep": 1}"#).await.ok();
-    let second = stage.send(0, Method::POST, "/v1/jobs", &key, r#"{"sleep": 1}"#).await.ok();
+    let first = cluster.send(0, Method::POST, "/v1/jobs", &key, r#"{"sleep": 1}"#).await.ok();
+    let second = cluster.send(0, Method::POST, "/v1/jobs", &key, r#"{"sleep": 1}"#).await.ok();
     assert_eq!(first, second);
-    let other = stage.send(0, Method::POST, "/v1/jobs", &key, r#"{"sleep": 2}"#).await;
+    let other = cluster.send(0, Method::POST, "/v1/jobs", &key, r#"{"sleep": 2}"#).await;
     assert_eq!((other.status.as_u16(), other.code().as_str()), (409, "conflict"));
-    assert_eq!(stage.get(0, "/v1/jobs").await.ok()["jobs"].as_array().map(Vec::len), Some(1));
-    stage.end().await;
+    assert_eq!(cluster.get(0, "/v1/jobs").await.ok()["jobs"].as_array().map(Vec::len), Some(1));
+    cluster.end().await;
 }
 
 /// Listing the newest fifty of a million jobs should cost no more than listing fifty jobs.
 #[tokio::test(flavor = "multi_thread")]
 async fn list_sorts_newest_first_and_pages_both_ways() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let spec = |n: u64| {
         let (queue, line) = if n.is_multiple_of(3) { ("few", "./merge all") } else { ("many", "./load") };
         format!(r#"{{"queue": "{queue}", "shell": "{line}", "groups": ["g{}"]}}"#, n % 2)
     };
     let specs: Vec<_> = (1..=20).map(spec).collect();
-    stage.post(0, "/v1/jobs", &format!(r#"{{"jobs": [{}]}}"#, specs.join(","))).await.ok();
-    stage.post(0, "/v1/jobs/bulk", r#"{"do": "cancel", "select": {"ids": [2, 3, 9, 12, 19]}}"#).await.ok();
-    stage.post(0, "/v1/jobs/bulk", r#"{"do": "archive", "select": {"ids": [12]}}"#).await.ok();
+    cluster.post(0, "/v1/jobs", &format!(r#"{{"jobs": [{}]}}"#, specs.join(","))).await.ok();
+    cluster.post(0, "/v1/jobs/bulk", r#"{"do": "cancel", "select": {"ids": [2, 3, 9, 12, 19]}}"#).await.ok();
+    cluster.post(0, "/v1/jobs/bulk", r#"{"do": "archive", "select": {"ids": [12]}}"#).await.ok();
     let page = async |query: &str| {
-        let page = stage.get(0, &format!("/v1/jobs?fields=id&{query}")).await.ok();
+        let page = cluster.get(0, &format!("/v1/jobs?fields=id&{query}")).await.ok();
         let ids = page["jobs"].as_array().expect("jobs").iter().map(|job| job["id"].as_u64().expect("an id"));
         (ids.collect::<Vec<_>>(), page["next"].as_str().map(str::to_owned))
     };
@@ -237,25 +237,25 @@ async fn list_sorts_newest_first_and_pages_both_ways() {
         let rising: Vec<u64> = expect.iter().rev().copied().collect();
         assert_eq!(page(chosen).await.0, rising, "{chosen}");
     }
-    assert_eq!(stage.get(0, "/v1/jobs?order=oldest").await.json()["error"]["details"]["field"], "order");
-    assert_eq!(stage.get(0, "/v1/jobs?words=").await.json()["error"]["details"]["field"], "words");
-    stage.end().await;
+    assert_eq!(cluster.get(0, "/v1/jobs?order=oldest").await.json()["error"]["details"]["field"], "order");
+    assert_eq!(cluster.get(0, "/v1/jobs?words=").await.json()["error"]["details"]["field"], "words");
+    cluster.end().await;
 }
 
 /// The first job has finished in the meantime, so a fresh submission of the list creates a different job in that
 /// position.
 #[tokio::test]
 async fn list_retry_with_key_replaces_no_job() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let list = r#"{"once": true, "jobs": [{"kind": "x", "unique": "a"}, {"kind": "x", "unique": "b"},
         {"kind": "x", "unique": "c", "depends": [[-2, ["canceled"]], [-1, ["success"]]]}]}"#;
-    let give = async |key| stage.send(0, Method::POST, "/v1/jobs", &[("idempotency-key", key)], list).await.ok();
-    let status = async |id: u64| stage.get(0, &format!("/v1/jobs/{id}")).await.ok()["status"].clone();
+    let give = async |key| cluster.send(0, Method::POST, "/v1/jobs", &[("idempotency-key", key)], list).await.ok();
+    let status = async |id: u64| cluster.get(0, &format!("/v1/jobs/{id}")).await.ok()["status"].clone();
     give("list/1").await;
-    stage.post(0, "/v1/jobs/1/cancel", "").await.ok();
+    cluster.post(0, "/v1/jobs/1/cancel", "").await.ok();
     give("list/1").await;
     assert_eq!(status(3).await, "blocked");
     give("list/2").await;
     assert_eq!([status(3).await, status(5).await], ["canceled", "blocked"]);
-    stage.end().await;
+    cluster.end().await;
 }

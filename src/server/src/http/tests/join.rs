@@ -3,7 +3,7 @@
 use raftq_common::token::Secret;
 use raftq_types::access::Role;
 
-use super::{TestCluster, access::SecuredCluster};
+use super::{SecuredCluster, TestCluster};
 use crate::http::BootstrapConfig;
 
 /// Each route with a valid body.
@@ -17,16 +17,16 @@ pub const ROUTES: [(&str, &str, &str); 5] = [
 
 #[tokio::test]
 async fn join_with_any_role_is_forbidden() {
-    let guarded = SecuredCluster::start(1).await;
-    let secret = guarded.token("everything", &Role::ALL.map(Role::name), &[]).await;
+    let cluster = SecuredCluster::start(1).await;
+    let secret = cluster.token("everything", &Role::ALL.map(Role::name), &[]).await;
     for (method, path, body) in ROUTES {
         // This cluster has no CA to show.
         let expected = if method == "GET" { 409 } else { 403 };
         let method: hyper::Method = method.parse().expect("a method");
-        assert_eq!(guarded.stage.send(0, method.clone(), path, &[], body).await.status, 401, "{path}");
-        assert_eq!(guarded.request(&secret, method, path, body).await.status, expected, "{path}");
+        assert_eq!(cluster.send(0, method.clone(), path, &[], body).await.status, 401, "{path}");
+        assert_eq!(cluster.request(&secret, method, path, body).await.status, expected, "{path}");
     }
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
@@ -36,7 +36,7 @@ async fn request_with_token_to_node_without_state_must_be_retried() {
 
     for (requires_tokens, routes) in [(true, &ROUTES[..]), (false, &ROUTES[1..])] {
         let cluster =
-            TestCluster::beginning(1, BootstrapConfig { requires_tokens, ..BootstrapConfig::default() }).await;
+            TestCluster::pristine_with(1, BootstrapConfig { requires_tokens, ..BootstrapConfig::default() }).await;
         for (method, path, body) in routes {
             let response = cluster.send(0, method.parse().expect("a method"), path, &headers, body).await;
             assert_eq!(response.code(), "no_leader", "{path}");

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use serde_json::json;
 
-use super::{access::SecuredCluster, *};
+use super::*;
 
 /// The extensions of the files that can refer to metrics.
 const PAGES: [&str; 3] = ["md", "yml", "json"];
@@ -23,8 +23,8 @@ const FAILURE_FIELDS: [&str; 6] =
 const LOG_TARGETS: [&str; 2] = ["raftq_raft", "raftq_server"];
 
 /// The metrics of a node, by name and labels.
-async fn metrics(stage: &TestCluster, at: usize) -> BTreeMap<String, f64> {
-    let text = stage.get(at, "/metrics").await.text;
+async fn metrics(cluster: &TestCluster, at: usize) -> BTreeMap<String, f64> {
+    let text = cluster.get(at, "/metrics").await.text;
     let samples = text.lines().filter(|line| !line.starts_with('#'));
     let samples = samples.map(|line| line.rsplit_once(' ').expect("a name and a value"));
     samples.map(|(name, value)| (name.to_owned(), value.parse().expect("a number"))).collect()
@@ -32,53 +32,53 @@ async fn metrics(stage: &TestCluster, at: usize) -> BTreeMap<String, f64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_reports_reachable_members() {
-    let mut stage = TestCluster::formed(3).await;
-    let (leader, lost) = (stage.leader().expect("there is a leader"), stage.follower());
+    let mut cluster = TestCluster::formed(3).await;
+    let (leader, lost) = (cluster.leader(), cluster.follower());
     let reachable = |at: usize| format!("raftq_member_reachable{{member=\"{}\"}}", at + 1);
     let answer = async || {
-        let metrics = metrics(&stage, leader).await;
+        let metrics = metrics(&cluster, leader).await;
         [0, 1, 2].map(|at| metrics.get(&reachable(at)).copied())
     };
-    stage.until("all answer", async || answer().await == [Some(1.0); 3]).await;
-    assert!(!metrics(&stage, lost).await.contains_key(&reachable(lost)), "only the leader tells");
-    stage.halt(lost).await;
-    stage.until("one is lost", async || metrics(&stage, leader).await.get(&reachable(lost)) == Some(&0.0)).await;
+    cluster.until("all answer", async || answer().await == [Some(1.0); 3]).await;
+    assert!(!metrics(&cluster, lost).await.contains_key(&reachable(lost)), "only the leader tells");
+    cluster.halt(lost).await;
+    cluster.until("one is lost", async || metrics(&cluster, leader).await.get(&reachable(lost)) == Some(&0.0)).await;
     // Without a majority, the leader cannot determine which side is at fault.
     let last = (0..3).find(|at| ![leader, lost].contains(at)).expect("three nodes");
-    stage.halt(last).await;
-    stage.until("silence", async || !metrics(&stage, leader).await.contains_key(&reachable(leader))).await;
-    stage.end().await;
+    cluster.halt(last).await;
+    cluster.until("silence", async || !metrics(&cluster, leader).await.contains_key(&reachable(leader))).await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn abandoned_jobs_are_counted_by_reason() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let count = |reason: &str| format!("raftq_jobs_given_up_total{{reason=\"{reason}\"}}");
-    let first = metrics(&stage, 0).await[&count("lost_contact")];
+    let first = metrics(&cluster, 0).await[&count("lost_contact")];
     assert_eq!(first.to_string(), "0", "or its first rise could not be seen");
     let ends = [("lost_contact", "bury"), ("lost_contact", "error"), ("mine", "bury"), ("interrupted", "bury")];
     for (reason, on_failure) in ends {
         let ops = [json!({ "kind": "x" }), json!({ "kind": "x" })];
-        let id = stage.submit(&json!({ "ops": ops, "on_failure": on_failure, "lost_limit": 0 }).to_string()).await;
+        let id = cluster.submit(&json!({ "ops": ops, "on_failure": on_failure, "lost_limit": 0 }).to_string()).await;
         let claim = r#"{"worker": {"id": "w1"}, "queues": ["default"], "start": true}"#;
-        let lease = stage.post(0, "/v1/claim", claim).await.ok()["jobs"][0]["lease"].clone();
+        let lease = cluster.post(0, "/v1/claim", claim).await.ok()["jobs"][0]["lease"].clone();
         let finish = json!({ "job": id, "lease": lease, "do": "finish", "outcome": "failure", "fail_reason": reason });
-        let finished = stage.post(0, "/v1/leases", &json!({ "items": [finish] }).to_string()).await.ok();
+        let finished = cluster.post(0, "/v1/leases", &json!({ "items": [finish] }).to_string()).await.ok();
         assert_eq!(finished["results"][0]["ok"], true, "{finished}");
     }
     let scrape = async || {
-        let metrics = metrics(&stage, 0).await;
+        let metrics = metrics(&cluster, 0).await;
         ["lost_contact", "other", "exit_nonzero"].map(|reason| metrics[&count(reason)].to_string())
     };
-    stage.until("all are counted", async || scrape().await == ["2", "1", "0"]).await;
-    stage.end().await;
+    cluster.until("all are counted", async || scrape().await == ["2", "1", "0"]).await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_attempts_are_hidden_from_tokens_for_other_queues() {
-    let guarded = SecuredCluster::start(1).await;
+    let cluster = SecuredCluster::start(1).await;
     let post = async |path: &str, body: Value| {
-        guarded.request(&guarded.admin, Method::POST, path, &body.to_string()).await.ok()
+        cluster.request(&cluster.admin, Method::POST, path, &body.to_string()).await.ok()
     };
     for queue in ["build", "hushed"].repeat(3) {
         post("/v1/jobs", json!({ "kind": "x", "queue": queue, "name": queue, "retries": 1 })).await;
@@ -87,22 +87,22 @@ async fn failed_attempts_are_hidden_from_tokens_for_other_queues() {
         let finish = json!({ "job": job, "lease": lease, "do": "finish", "outcome": "failure", "fail_reason": "mine" });
         post("/v1/leases", json!({ "items": [finish] })).await;
     }
-    let builder = guarded.token("builder", &["read"], &["build"]).await;
+    let builder = cluster.token("builder", &["read"], &["build"]).await;
     for path in ["/v1/health", "/metrics", "/v1/stats/activity", "/v1/stats/activity?by=queue"] {
-        let is_reported = async || guarded.request(&guarded.admin, Method::GET, path, "").await.text.contains("hushed");
-        guarded.stage.until("the administrator sees both queues", is_reported).await;
-        let seen = guarded.request(&builder, Method::GET, path, "").await.text;
+        let is_reported = async || cluster.request(&cluster.admin, Method::GET, path, "").await.text.contains("hushed");
+        cluster.until("the administrator sees both queues", is_reported).await;
+        let seen = cluster.request(&builder, Method::GET, path, "").await.text;
         assert!(seen.contains("build") && !seen.contains("hushed"), "{path}: {seen}");
     }
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_documented_metric_is_exported() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     // The backup metric is reported only after a backup has been confirmed.
-    assert_eq!(stage.post(0, "/v1/cluster/backup/confirm", "").await.status, StatusCode::OK);
-    let text = stage.get(0, "/metrics").await.text;
+    assert_eq!(cluster.post(0, "/v1/cluster/backup/confirm", "").await.status, StatusCode::OK);
+    let text = cluster.get(0, "/metrics").await.text;
     let mut exported: Vec<String> = Vec::new();
     for (name, kind) in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')) {
         let parts = match kind {
@@ -133,25 +133,25 @@ async fn every_documented_metric_is_exported() {
             words.filter(is_metric).filter(|word| !exported.iter().any(|name| name == word)).collect();
         assert!(unknown.is_empty(), "{}: {unknown:?}", path.display());
     }
-    stage.end().await;
+    cluster.end().await;
 }
 
 /// `promtool check metrics` enforces this rule.
 #[tokio::test(flavor = "multi_thread")]
 async fn metric_is_a_counter_only_if_its_name_ends_in_total() {
-    let stage = TestCluster::formed(1).await;
-    let text = stage.get(0, "/metrics").await.text;
+    let cluster = TestCluster::formed(1).await;
+    let text = cluster.get(0, "/metrics").await.text;
     assert!(text.contains("# TYPE raftq_term gauge\n"), "{text}");
     for (name, kind) in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')) {
         assert_eq!(kind == "counter", name.ends_with("_total"), "{name} is a {kind}");
     }
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn health_problem_is_exported_by_the_leader_while_it_lasts() {
     let cluster = TestCluster::formed(3).await;
-    let leader = cluster.leader().expect("there is a leader");
+    let leader = cluster.leader();
     let series = r#"raftq_health_problems{code="queue_paused",level="warning",queue="mail"}"#;
 
     cluster.put(leader, "/v1/queues/mail", r#"{"paused": true}"#).await.ok();

@@ -6,9 +6,9 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn request_errors_are_json() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let check = async |method: Method, path: &str, headers: &[(&str, &str)], body: &str, status: u16, code: &str| {
-        let answer = stage.send(0, method, path, headers, body).await;
+        let answer = cluster.send(0, method, path, headers, body).await;
         assert_eq!((answer.status.as_u16(), answer.code().as_str()), (status, code), "{path}: {}", answer.text);
         assert!(answer.header("raftq-index").contains('.'), "{path} says its index");
         answer
@@ -27,7 +27,7 @@ async fn request_errors_are_json() {
     let twice = [("content-type", "application/json"), ("content-type", "text/plain")];
     check(Method::POST, "/v1/jobs", &twice, r#"{"sleep": 1}"#, 415, "unsupported_media_type").await;
     let plain = [("content-encoding", "Identity")];
-    stage.send(0, Method::POST, "/v1/jobs", &plain, r#"{"sleep": 1}"#).await.ok();
+    cluster.send(0, Method::POST, "/v1/jobs", &plain, r#"{"sleep": 1}"#).await.ok();
     check(Method::POST, "/v1/jobs", &[], &"x".repeat((16 << 20) + 1), 413, "too_large").await;
     // Far larger than any socket buffer, so the client must finish sending before reading the response.
     check(Method::POST, "/v1/jobs", &[], &"x".repeat(48 << 20), 413, "too_large").await;
@@ -47,13 +47,13 @@ async fn request_errors_are_json() {
     check(Method::GET, "/v1/jobs/77", &[], "", 404, "not_found").await;
     check(Method::POST, "/v1/jobs", &[], "{", 400, "invalid").await;
     check(Method::POST, "/v1/jobs/1/cancel", &[], r#"{"kil": true}"#, 400, "invalid").await;
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ui_files_are_cacheable_but_responses_are_not() {
-    let stage = TestCluster::formed(1).await;
-    stage.submit(r#"{"sleep": 1}"#).await;
+    let cluster = TestCluster::formed(1).await;
+    cluster.submit(r#"{"sleep": 1}"#).await;
     for (path, expected) in [
         ("/v1/jobs", "no-store"),
         ("/v1/jobs/1", "no-store"),
@@ -62,18 +62,18 @@ async fn ui_files_are_cacheable_but_responses_are_not() {
         ("/", "no-cache"),
         ("/ui/main.js", "no-cache"),
     ] {
-        assert_eq!(stage.get(0, path).await.header("cache-control"), expected, "{path}");
+        assert_eq!(cluster.get(0, path).await.header("cache-control"), expected, "{path}");
     }
-    stage.end().await;
+    cluster.end().await;
 }
 
 /// With two Host headers it is unknown which one a proxy before the node has checked.
 #[tokio::test(flavor = "multi_thread")]
 async fn request_requires_exactly_one_host_header() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let ours = "host: localhost\r\n";
     for (hosts, status) in [(ours.repeat(2), "400"), (String::new(), "400"), (ours.to_owned(), "200")] {
-        let answer = raw(&stage, &format!("GET /v1/queues HTTP/1.1\r\n{hosts}connection: close\r\n\r\n")).await;
+        let answer = raw(&cluster, &format!("GET /v1/queues HTTP/1.1\r\n{hosts}connection: close\r\n\r\n")).await;
         assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{hosts:?}: {answer}");
         assert_eq!(answer.contains("one Host header"), status == "400", "{answer}");
     }
@@ -81,15 +81,15 @@ async fn request_requires_exactly_one_host_header() {
                   transfer-encoding: gzip, chunked\r\n\r\n1\r\n{\r\n0\r\n\r\n";
     let elsewhere = "GET http://evil.example/v1/queues HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
     for (request, status) in [(packed, "415"), (elsewhere, "403")] {
-        let answer = raw(&stage, request).await;
+        let answer = raw(&cluster, request).await;
         assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{answer}");
     }
-    stage.end().await;
+    cluster.end().await;
 }
 
 /// Sends a raw request and reads the response until the connection closes.
-async fn raw(stage: &TestCluster, request: &str) -> String {
-    let mut stream = tokio::net::TcpStream::connect(&stage.nodes[0].api).await.expect("connects");
+async fn raw(cluster: &TestCluster, request: &str) -> String {
+    let mut stream = tokio::net::TcpStream::connect(&cluster.nodes[0].api).await.expect("connects");
     stream.write_all(request.as_bytes()).await.expect("the node reads the request");
     let mut answer = String::new();
     let read = stream.read_to_string(&mut answer);
@@ -101,10 +101,10 @@ async fn raw(stage: &TestCluster, request: &str) -> String {
 /// wait.
 #[tokio::test(flavor = "multi_thread")]
 async fn half_closed_client_gets_immediate_response() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let large = format!(r#"{{"kind": "k", "queue": "large", "body": "{}"}}"#, "x".repeat(1_000_000));
     for _ in 0..5 {
-        stage.submit(&large).await;
+        cluster.submit(&large).await;
     }
     let post = |path: &str, header: &str, body: &str| {
         let length = body.len();
@@ -125,7 +125,7 @@ async fn half_closed_client_gets_immediate_response() {
         (get("/v1/jobs/1/wait?since=99&timeout_ms=60000"), r#"{"unchanged":true}"#),
         (get("/v1/events"), "id: "),
     ] {
-        let mut stream = tokio::net::TcpStream::connect(&stage.nodes[0].api).await.expect("connects");
+        let mut stream = tokio::net::TcpStream::connect(&cluster.nodes[0].api).await.expect("connects");
         stream.write_all(request.as_bytes()).await.expect("the node reads the request");
         stream.shutdown().await.expect("open");
         let mut answer = String::new();
@@ -133,21 +133,21 @@ async fn half_closed_client_gets_immediate_response() {
         tokio::time::timeout(TEST_TIMEOUT, read).await.expect("it is closed").expect("text");
         assert!(answer.contains(" 200 OK\r\n") && answer.contains(expected), "{request}: {answer:.500}");
     }
-    stage.end().await;
+    cluster.end().await;
 }
 
 /// Bytes that are not a request never reach the middleware. hyper responds with only a status and closes the
 /// connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn malformed_request_gets_status_and_close() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let headers: String = (0..150).map(|number| format!("x-{number}: 1\r\n")).collect();
     for (request, status) in [
         ("what is this\r\n\r\n".to_owned(), "400"),
         (format!("GET /v1/jobs?filter={} HTTP/1.1\r\nhost: localhost\r\n\r\n", "x".repeat(70_000)), "414"),
         (format!("GET /v1/jobs HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n"), "431"),
     ] {
-        let mut stream = tokio::net::TcpStream::connect(&stage.nodes[0].api).await.expect("connects");
+        let mut stream = tokio::net::TcpStream::connect(&cluster.nodes[0].api).await.expect("connects");
         stream.write_all(request.as_bytes()).await.expect("the node reads the request");
         let mut answer = Vec::new();
         let read = stream.read_to_end(&mut answer);
@@ -157,51 +157,51 @@ async fn malformed_request_gets_status_and_close() {
         assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{answer}");
         assert!(answer.ends_with("\r\n\r\n"), "no body: {answer}");
     }
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn future_index_token_waits_until_deadline() {
-    let stage = TestCluster::formed(1).await;
-    let index = stage.get(0, "/v1/jobs").await;
-    let (cluster, at) = index.header("raftq-index").rsplit_once('.').expect("CLUSTER.N");
-    let ahead = format!("{cluster}.{}", at.parse::<u64>().expect("a number") + 1000);
+    let cluster = TestCluster::formed(1).await;
+    let index = cluster.get(0, "/v1/jobs").await;
+    let (cluster_id, at) = index.header("raftq-index").rsplit_once('.').expect("CLUSTER.N");
+    let ahead = format!("{cluster_id}.{}", at.parse::<u64>().expect("a number") + 1000);
     let headers = [("raftq-min-index", ahead.as_str()), ("raftq-timeout-ms", "100")];
-    let answer = stage.send(0, Method::GET, "/v1/jobs", &headers, "").await;
+    let answer = cluster.send(0, Method::GET, "/v1/jobs", &headers, "").await;
     assert_eq!((answer.status.as_u16(), answer.code().as_str()), (504, "timeout"));
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn same_origin_is_allowed_and_pristine_node_reports_state() {
-    let stage = TestCluster::of(1).await;
-    let own = format!("http://{}", stage.nodes[0].api);
-    let answer = stage.send(0, Method::GET, "/healthz", &[("origin", own.as_str())], "").await;
+    let cluster = TestCluster::pristine(1).await;
+    let own = format!("http://{}", cluster.nodes[0].api);
+    let answer = cluster.send(0, Method::GET, "/healthz", &[("origin", own.as_str())], "").await;
     assert_eq!(answer.status, StatusCode::OK);
-    assert_eq!(stage.get(0, "/readyz").await.status, StatusCode::SERVICE_UNAVAILABLE);
-    let write = stage.send(0, Method::POST, "/v1/jobs", &[("raftq-timeout-ms", "200")], r#"{"sleep": 1}"#).await;
+    assert_eq!(cluster.get(0, "/readyz").await.status, StatusCode::SERVICE_UNAVAILABLE);
+    let write = cluster.send(0, Method::POST, "/v1/jobs", &[("raftq-timeout-ms", "200")], r#"{"sleep": 1}"#).await;
     assert_eq!((write.status.as_u16(), write.code().as_str(), write.header("retry-after")), (503, "no_leader", "1"));
-    let cluster = stage.get(0, "/v1/cluster").await.ok();
-    assert_eq!((cluster["role"].as_str(), cluster["cluster"].is_null()), (Some("pristine"), true));
-    stage.end().await;
+    let status = cluster.get(0, "/v1/cluster").await.ok();
+    assert_eq!((status["role"].as_str(), status["cluster"].is_null()), (Some("pristine"), true));
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cleartext_http2_is_served_on_same_port() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let client: Client<HttpConnector, Full<Bytes>> =
         Client::builder(TokioExecutor::new()).http2_only(true).build_http();
-    let uri = format!("http://{}/v1/jobs", stage.nodes[0].api);
+    let uri = format!("http://{}/v1/jobs", cluster.nodes[0].api);
     let request = Request::post(uri).header("content-type", "application/json");
     let request = request.body(Full::new(Bytes::from_static(br#"{"kind": "x"}"#))).expect("a request");
     let answer = client.request(request).await.expect("answers");
     assert_eq!((answer.status(), answer.version()), (StatusCode::OK, axum::http::Version::HTTP_2));
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_bodies_parse_like_small_bodies() {
-    let stage = TestCluster::formed(1).await;
+    let cluster = TestCluster::formed(1).await;
     let padding = " ".repeat(300 << 10);
     for (method, path, body, status) in [
         (Method::POST, "/v1/jobs", r#"{"sleep": 1}"#, 200),
@@ -211,17 +211,17 @@ async fn large_bodies_parse_like_small_bodies() {
         (Method::POST, "/v1/archive", r#"{"all": true}"#, 200),
         (Method::POST, "/v1/archive", r#"{"al": true}"#, 400),
     ] {
-        let answer = stage.send(0, method, path, &[], &format!("{padding}{body}")).await;
+        let answer = cluster.send(0, method, path, &[], &format!("{padding}{body}")).await;
         assert_eq!(answer.status.as_u16(), status, "{path}: {}", answer.text);
     }
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_count_requests() {
-    let stage = TestCluster::formed(1).await;
-    stage.submit(r#"{"sleep": 1}"#).await;
-    let metrics = stage.get(0, "/metrics").await;
+    let cluster = TestCluster::formed(1).await;
+    cluster.submit(r#"{"sleep": 1}"#).await;
+    let metrics = cluster.get(0, "/metrics").await;
     for line in [
         "raftq_is_leader 1\n",
         "raftq_jobs{status=\"queued\"} 1\n",
@@ -232,14 +232,14 @@ async fn metrics_count_requests() {
     ] {
         assert!(metrics.text.contains(line), "{line}: {}", metrics.text);
     }
-    stage.end().await;
+    cluster.end().await;
 }
 
 /// Ignoring `?kill=true` would produce a misleading error that the job cannot be canceled.
 #[tokio::test(flavor = "multi_thread")]
 async fn unknown_parameters_are_rejected_by_name() {
-    let stage = TestCluster::formed(1).await;
-    let id = stage.submit(r#"{"sleep": 1}"#).await;
+    let cluster = TestCluster::formed(1).await;
+    let id = cluster.submit(r#"{"sleep": 1}"#).await;
     for (method, path, name) in [
         (Method::POST, "/v1/jobs?atomic=true", "atomic"),
         (Method::POST, "/v1/claim?wait_ms=5", "wait_ms"),
@@ -257,30 +257,30 @@ async fn unknown_parameters_are_rejected_by_name() {
         (Method::GET, "/v1/jobs?fields=,", "fields"),
     ] {
         let body = if method == Method::POST { "{}" } else { "" };
-        let refused = stage.send(0, method, path, &[], body).await;
+        let refused = cluster.send(0, method, path, &[], body).await;
         let error = &refused.json()["error"];
         assert_eq!((refused.status.as_u16(), &error["details"]["field"]), (400, &name.into()), "{path}: {error}");
     }
-    assert_eq!(stage.get(0, &format!("/v1/jobs/{id}")).await.ok()["status"], "queued");
-    assert_eq!(stage.get(0, "/healthz?from=a-balancer").await.status, StatusCode::OK);
-    let wrong = stage.send(0, Method::OPTIONS, "/v1/jobs/1", &[], "").await;
+    assert_eq!(cluster.get(0, &format!("/v1/jobs/{id}")).await.ok()["status"], "queued");
+    assert_eq!(cluster.get(0, "/healthz?from=a-balancer").await.status, StatusCode::OK);
+    let wrong = cluster.send(0, Method::OPTIONS, "/v1/jobs/1", &[], "").await;
     assert_eq!((wrong.code().as_str(), wrong.header("allow")), ("method_not_allowed", "GET,HEAD,DELETE,PATCH"));
-    stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn empty_edit_changes_nothing() {
-    let stage = TestCluster::formed(1).await;
-    let id = stage.submit(r#"{"sleep": 1, "priority": "low", "retries": 2}"#).await;
+    let cluster = TestCluster::formed(1).await;
+    let id = cluster.submit(r#"{"sleep": 1, "priority": "low", "retries": 2}"#).await;
     let path = format!("/v1/jobs/{id}");
-    stage.post(0, &format!("{path}/priority"), r#"{"priority": -5}"#).await.ok();
-    let before = stage.get(0, &path).await.ok();
+    cluster.post(0, &format!("{path}/priority"), r#"{"priority": -5}"#).await.ok();
+    let before = cluster.get(0, &path).await.ok();
     for patch in ["{}", r#"{"retries": 2}"#] {
-        let answer = stage.send(0, Method::PATCH, &path, &[], patch).await.ok();
+        let answer = cluster.send(0, Method::PATCH, &path, &[], patch).await.ok();
         assert_eq!((&answer["changed"], &answer["job"]["version"]), (&false.into(), &before["version"]), "{patch}");
     }
-    let answer = stage.send(0, Method::PATCH, &path, &[], r#"{"retries": 3}"#).await.ok();
+    let answer = cluster.send(0, Method::PATCH, &path, &[], r#"{"retries": 3}"#).await.ok();
     assert_eq!(answer["changed"], true);
-    assert_eq!(stage.get(0, &path).await.ok()["priority"], -5, "what was set since stands");
-    stage.end().await;
+    assert_eq!(cluster.get(0, &path).await.ok()["priority"], -5, "what was set since stands");
+    cluster.end().await;
 }

@@ -1,4 +1,7 @@
 //! The API over real nodes, disks and sockets, in one process.
+//!
+//! A single node starts in about a quarter of a second, so most behaviors have their own test. A test that needs three
+//! nodes or thousands of jobs shares them between several phases instead.
 
 mod access;
 mod admin;
@@ -15,6 +18,7 @@ mod demand;
 mod events;
 mod groups;
 mod health;
+mod helpers;
 mod http1;
 mod isolation;
 mod jobs;
@@ -45,22 +49,26 @@ use hyper_util::{
 };
 use raftq_common::{clock::Clock, tls::TlsPorts};
 use raftq_output::{OutputLimits, OutputStore};
-use raftq_raft::{Exposure, InitialMember, LevelLimit, Node, NodeOptions, RaftOptions};
+use raftq_raft::{Exposure, FeatureLevel, InitialMember, LevelLimit, Node, NodeOptions, RaftOptions};
 use raftq_types::{
-    command::{Command, PolicyChange},
+    command::{Command, CommandRequest, PolicyChange},
     ids::{JobId, LeaseId},
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::{net::TcpListener, task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 
+use self::helpers::{
+    ExpectJson, SecuredCluster, assert_contains, assert_lacks, bearer, connect_as_remote_client, event_types,
+    final_failure, read_response, read_to_close, success, token_request,
+};
 use super::{BootstrapConfig, HttpConfig, LiveOutput, LocalPool, run};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Nodes with their API, and a client for it.
-struct TestCluster {
+/// Nodes with their API, and a client for it. Methods address a node by its index `at`, which is its ID minus one.
+pub struct TestCluster {
     nodes: Vec<TestNode>,
     client: Client<HttpConnector, Full<Bytes>>,
     /// Pins the feature level of all nodes.
@@ -72,55 +80,41 @@ struct TestNode {
     api: String,
     node: Option<Node>,
     stop: CancellationToken,
-    middleware: JoinHandle<()>,
+    server: JoinHandle<()>,
 }
 
 /// An HTTP response.
 #[derive(Debug)]
-struct TestResponse {
+pub struct TestResponse {
+    /// The request's method and path, for failure messages.
+    request: String,
     status: StatusCode,
     headers: HeaderMap,
     text: String,
 }
 
-impl TestResponse {
-    fn json(&self) -> Value {
-        serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{error}: {}", self.text))
-    }
-
-    fn code(&self) -> String {
-        self.json()["error"]["code"].as_str().unwrap_or_else(|| panic!("no error: {}", self.text)).to_owned()
-    }
-
-    /// Asserts status 200 and returns the JSON body.
-    fn ok(&self) -> Value {
-        assert_eq!(self.status, StatusCode::OK, "{}", self.text);
-        self.json()
-    }
-
-    fn header(&self, name: &str) -> &str {
-        self.headers.get(name).map_or("", |value| value.to_str().expect("plain headers"))
-    }
-}
-
 impl TestCluster {
-    async fn of(size: u64) -> Self {
-        Self::beginning(size, BootstrapConfig::default()).await
+    /// Starts nodes that have not formed a cluster yet.
+    async fn pristine(size: u64) -> Self {
+        Self::pristine_with(size, BootstrapConfig::default()).await
     }
 
-    async fn beginning(size: u64, beginning: BootstrapConfig) -> Self {
+    async fn pristine_with(size: u64, bootstrap: BootstrapConfig) -> Self {
         let directory = TempDir::new().expect("a directory");
-        let mut doors = Vec::new();
+
+        // Every node needs the addresses of all founders, so the ports are bound first.
+        let mut listeners = Vec::new();
         let mut founders = Vec::new();
         for id in 1..=size {
             let api = listener().await;
             let peer = peer_listener().await;
             founders.push(InitialMember { id, api: address(&api), peer: address(&peer) });
-            doors.push((api, peer));
+            listeners.push((api, peer));
         }
+
         let level_max = LevelLimit::default();
         let mut nodes = Vec::new();
-        for (founder, (api, peer)) in founders.iter().zip(doors) {
+        for (founder, (api, peer)) in founders.iter().zip(listeners) {
             let options = NodeOptions {
                 id: founder.id,
                 data_dir: directory.path().join(founder.id.to_string()),
@@ -139,75 +133,97 @@ impl TestCluster {
             };
             let node = Node::open(options).await.expect("opens");
             node.serve_peers(peer);
+
             let stop = CancellationToken::new();
-            let deps = HttpConfig {
+            let config = HttpConfig {
                 node: node.clone(),
                 pool: Box::new(NoPool),
                 names: Vec::new(),
                 tls: TlsPorts::default(),
                 administrators: None,
-                beginning: beginning.clone(),
+                beginning: bootstrap.clone(),
                 waiters: Arc::default(),
                 test_clock: None,
             };
-            let middleware = tokio::spawn(run(api, deps, stop.clone()));
-            nodes.push(TestNode { api: founder.api.clone(), node: Some(node), stop, middleware });
+            let server = tokio::spawn(run(api, config, stop.clone()));
+            nodes.push(TestNode { api: founder.api.clone(), node: Some(node), stop, server });
         }
+
         let client = Client::builder(TokioExecutor::new()).build_http();
         Self { nodes, client, level_max, _directory: directory }
     }
 
     /// Forms the cluster through the API, and waits until every node is ready and has the newest feature level.
     async fn formed(size: u64) -> Self {
-        Self::formed_at(size, raftq_raft::FeatureLevel::NEWEST).await
+        Self::formed_at(size, FeatureLevel::NEWEST).await
     }
 
     /// Like [`Self::formed`], for members that support no higher feature level than this one.
-    async fn formed_at(size: u64, level: raftq_raft::FeatureLevel) -> Self {
-        let stage = Self::of(size).await;
-        stage.level_max.set((level != raftq_raft::FeatureLevel::NEWEST).then_some(level));
-        let (formed, ()) = tokio::join!(stage.post(0, "/v1/cluster/init", ""), stage.give_settings());
-        formed.ok();
-        stage
-            .until("ready", async || {
-                let mut all = true;
-                for at in 0..stage.nodes.len() {
-                    all &= stage.get(at, "/readyz").await.status == StatusCode::OK;
-                }
-                all
-            })
-            .await;
-        for node in stage.nodes.iter().filter_map(|member| member.node.as_ref()) {
-            stage.until("the feature level", async || node.feature_level() == level).await;
+    async fn formed_at(size: u64, level: FeatureLevel) -> Self {
+        let cluster = Self::pristine(size).await;
+        cluster.level_max.set((level != FeatureLevel::NEWEST).then_some(level));
+
+        let (response, ()) = tokio::join!(cluster.post(0, "/v1/cluster/init", ""), cluster.propose_initial_settings());
+        response.ok();
+
+        cluster.until("every node to be ready", async || cluster.is_ready().await).await;
+        for at in 0..cluster.nodes.len() {
+            cluster.until("the feature level", async || cluster.node(at).feature_level() == level).await;
         }
-        stage
+        cluster
     }
 
-    /// Proposes the initial settings. The leader's tasks normally do this, but they don't run in these tests.
-    async fn give_settings(&self) {
-        self.until("a leader", async || self.leader().is_some()).await;
-        let node = self.nodes[self.leader().expect("there is a leader")].node.as_ref().expect("it leads");
-        let command = Command::Policy(PolicyChange::default());
-        let request = raftq_types::command::CommandRequest { principal: "test".into(), key: None, command };
-        node.propose(request, Instant::now() + TEST_TIMEOUT).await.expect("it leads");
+    async fn is_ready(&self) -> bool {
+        let mut is_ready = true;
+        for at in 0..self.nodes.len() {
+            is_ready &= self.get(at, "/readyz").await.status == StatusCode::OK;
+        }
+        is_ready
     }
 
-    fn leader(&self) -> Option<usize> {
-        self.nodes.iter().position(|running| running.node.as_ref().is_some_and(|node| node.leader_term().is_some()))
+    /// The leader's tasks normally do this, but they don't run in these tests.
+    async fn propose_initial_settings(&self) {
+        self.until("a leader", async || self.find_leader().is_some()).await;
+        self.propose(Command::Policy(PolicyChange::default())).await;
+    }
+
+    /// Proposes a command on the leader, without the API.
+    async fn propose(&self, command: Command) {
+        let request = CommandRequest { principal: "test".into(), key: None, command };
+        self.node(self.leader()).propose(request, Instant::now() + TEST_TIMEOUT).await.expect("the node is the leader");
+    }
+
+    fn node(&self, at: usize) -> &Node {
+        self.nodes[at].node.as_ref().expect("the node is running")
+    }
+
+    fn find_leader(&self) -> Option<usize> {
+        self.nodes.iter().position(|member| member.node.as_ref().is_some_and(|node| node.leader_term().is_some()))
+    }
+
+    fn leader(&self) -> usize {
+        self.find_leader().expect("there is a leader")
     }
 
     /// Returns a running node that is not the leader.
     fn follower(&self) -> usize {
-        let leader = self.leader().expect("there is a leader");
+        let leader = self.leader();
         (0..self.nodes.len()).find(|at| *at != leader && self.nodes[*at].node.is_some()).expect("there is a follower")
     }
 
+    /// Polls until `check` returns true. `what` completes the phrase "waiting for".
     async fn until(&self, what: &str, mut check: impl AsyncFnMut() -> bool) {
         let deadline = Instant::now() + TEST_TIMEOUT;
         while !check().await {
-            assert!(Instant::now() < deadline, "{what} did not come about");
+            assert!(Instant::now() < deadline, "timed out waiting for {what}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
+    }
+
+    /// Waits until the node exports this sample, such as `raftq_waiting_claims 1`.
+    async fn wait_for_metric(&self, at: usize, sample: &str) {
+        let line = format!("{sample}\n");
+        self.until(sample, async || self.get(at, "/metrics").await.text.contains(&line)).await;
     }
 
     async fn get(&self, at: usize, path: &str) -> TestResponse {
@@ -222,7 +238,16 @@ impl TestCluster {
         self.send(at, Method::PUT, path, &[], body).await
     }
 
+    async fn patch(&self, at: usize, path: &str, body: &str) -> TestResponse {
+        self.send(at, Method::PATCH, path, &[], body).await
+    }
+
+    async fn delete(&self, at: usize, path: &str) -> TestResponse {
+        self.send(at, Method::DELETE, path, &[], "").await
+    }
+
     async fn send(&self, at: usize, method: Method, path: &str, headers: &[(&str, &str)], body: &str) -> TestResponse {
+        let description = format!("{method} {path}");
         let mut request = Request::builder().method(method).uri(format!("http://{}{path}", self.nodes[at].api));
         if !body.is_empty() && !headers.iter().any(|(name, _)| *name == "content-type") {
             request = request.header("content-type", "application/json");
@@ -230,26 +255,27 @@ impl TestCluster {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let request = request.body(Full::new(Bytes::from(body.to_owned()))).expect("a request");
-        let answer =
-            tokio::time::timeout(TEST_TIMEOUT, self.client.request(request)).await.expect("in time").expect("answers");
-        let (parts, body) = answer.into_parts();
-        let body = body.collect().await.expect("a body").to_bytes();
-        TestResponse { status: parts.status, headers: parts.headers, text: String::from_utf8_lossy(&body).into_owned() }
+        let request = request.body(Full::new(Bytes::from(body.to_owned()))).expect("the request is valid");
+
+        let response = tokio::time::timeout(TEST_TIMEOUT, self.client.request(request)).await;
+        let (parts, body) = response.expect("the response is in time").expect("the node responds").into_parts();
+        let body = body.collect().await.expect("the body is complete").to_bytes();
+
+        let text = String::from_utf8_lossy(&body).into_owned();
+        TestResponse { request: description, status: parts.status, headers: parts.headers, text }
     }
 
     /// Submits one job to the leader and returns the job's ID.
     async fn submit(&self, spec: &str) -> u64 {
-        let answer = self.post(self.leader().expect("there is a leader"), "/v1/jobs", spec).await.ok();
-        answer["results"][0]["id"].as_u64().unwrap_or_else(|| panic!("{answer}"))
+        self.post(self.leader(), "/v1/jobs", spec).await.ok()["results"].ids()[0]
     }
 
     /// Stops a node without notifying the other nodes.
     async fn halt(&mut self, at: usize) {
-        let running = &mut self.nodes[at];
-        running.stop.cancel();
-        (&mut running.middleware).await.expect("the listener ends");
-        running.node.take().expect("runs").halt().await;
+        let member = &mut self.nodes[at];
+        member.stop.cancel();
+        (&mut member.server).await.expect("the server stops without a panic");
+        member.node.take().expect("the node is running").halt().await;
     }
 
     async fn end(mut self) {

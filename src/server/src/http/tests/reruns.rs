@@ -3,7 +3,6 @@
 use serde_json::json;
 
 use super::{
-    access::SecuredCluster,
     conflicts::{FAILURE, SUCCESS},
     *,
 };
@@ -135,13 +134,13 @@ async fn rerun_repeated_with_idempotency_key_returns_the_same_copies() {
 
 #[tokio::test]
 async fn rerun_job_of_other_user_is_rejected() {
-    let secured = SecuredCluster::start(1).await;
-    let ann = secured.token("ann", &["submit"], &[]).await;
-    secured.request(&ann, Method::POST, "/v1/jobs", r#"{"body": ""}"#).await.ok();
+    let cluster = SecuredCluster::start(1).await;
+    let ann = cluster.token("ann", &["submit"], &[]).await;
+    cluster.request(&ann, Method::POST, "/v1/jobs", r#"{"body": ""}"#).await.ok();
     for (name, roles, code) in [("bob", &["submit"][..], "not_found"), ("eve", &["submit", "read"], "forbidden")] {
-        let token = secured.token(name, roles, &[]).await;
-        let response = secured.request(&token, Method::POST, "/v1/jobs/rerun", r#"{"ids": [1]}"#).await.ok();
+        let token = cluster.token(name, roles, &[]).await;
+        let response = cluster.request(&token, Method::POST, "/v1/jobs/rerun", r#"{"ids": [1]}"#).await.ok();
         assert_eq!(response["results"][0]["error"]["code"], code, "{name}");
     }
-    secured.stage.end().await;
+    cluster.end().await;
 }

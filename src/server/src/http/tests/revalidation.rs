@@ -5,14 +5,11 @@ use raftq_common::{clock::Clock, token::Secret};
 use serde_json::{Value, json};
 use tokio::{io::AsyncReadExt, net::TcpStream};
 
-use super::{
-    TEST_TIMEOUT,
-    access::{SecuredCluster, read_response, request_for},
-};
+use super::{SecuredCluster, TEST_TIMEOUT, read_response, token_request};
 
 /// Opens a stream and returns it with the data received so far.
-async fn open(guarded: &SecuredCluster, path: &str, token: Option<&Secret>) -> (TcpStream, String) {
-    let mut stream = TcpStream::connect(&guarded.stage.nodes[0].api).await.expect("connected");
+async fn open(cluster: &SecuredCluster, path: &str, token: Option<&Secret>) -> (TcpStream, String) {
+    let mut stream = TcpStream::connect(&cluster.nodes[0].api).await.expect("connected");
     let token = token.map(|token| format!("authorization: Bearer {}\r\n", token.reveal())).unwrap_or_default();
     let head = format!("GET {path} HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n{token}\r\n");
     let begun = read_response(&mut stream, &head).await;
@@ -21,8 +18,8 @@ async fn open(guarded: &SecuredCluster, path: &str, token: Option<&Secret>) -> (
 }
 
 /// Opens a stream of events, as far as its first event.
-async fn events(guarded: &SecuredCluster, token: Option<&Secret>) -> TcpStream {
-    open(guarded, "/v1/events", token).await.0
+async fn events(cluster: &SecuredCluster, token: Option<&Secret>) -> TcpStream {
+    open(cluster, "/v1/events", token).await.0
 }
 
 async fn rest(mut stream: TcpStream) -> String {
@@ -32,26 +29,26 @@ async fn rest(mut stream: TcpStream) -> String {
     rest
 }
 
-async fn set_mode(guarded: &SecuredCluster, mode: &str) {
+async fn set_mode(cluster: &SecuredCluster, mode: &str) {
     let body = json!({ "mode": mode }).to_string();
-    guarded.request(&guarded.admin, Method::PUT, "/v1/auth", &body).await.ok();
+    cluster.request(&cluster.admin, Method::PUT, "/v1/auth", &body).await.ok();
 }
 
-async fn submit(guarded: &SecuredCluster) {
-    guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"secret"}"#).await.ok();
+async fn submit(cluster: &SecuredCluster) {
+    cluster.request(&cluster.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"secret"}"#).await.ok();
 }
 
 #[tokio::test]
 async fn requiring_tokens_ends_requests_from_observe_mode() {
-    let guarded = SecuredCluster::start(1).await;
-    let reader = guarded.token("reader", &["read"], &["build"]).await;
-    set_mode(&guarded, "observe").await;
-    guarded.stage.until("it observes", async || guarded.stage.get(0, "/v1/stats").await.status == 200).await;
-    let streams = [events(&guarded, None).await, events(&guarded, Some(&reader)).await];
-    let waiting = guarded.stage.get(0, "/v1/jobs?queue=secret&wait_ms=60000");
+    let cluster = SecuredCluster::start(1).await;
+    let reader = cluster.token("reader", &["read"], &["build"]).await;
+    set_mode(&cluster, "observe").await;
+    cluster.until("it observes", async || cluster.get(0, "/v1/stats").await.status == 200).await;
+    let streams = [events(&cluster, None).await, events(&cluster, Some(&reader)).await];
+    let waiting = cluster.get(0, "/v1/jobs?queue=secret&wait_ms=60000");
     let requiring = async {
-        set_mode(&guarded, "require").await;
-        submit(&guarded).await;
+        set_mode(&cluster, "require").await;
+        submit(&cluster).await;
     };
     let (listed, ()) = tokio::join!(waiting, requiring);
     assert!(listed.status == 401 || listed.json()["jobs"] == json!([]), "{}", listed.text);
@@ -59,76 +56,77 @@ async fn requiring_tokens_ends_requests_from_observe_mode() {
         let received = rest(stream).await;
         assert!(!received.contains("posted"), "{received}");
     }
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 /// The jobs in the other queue wake the poll, which then pauses before it reads again.
 #[tokio::test]
 async fn poll_reveals_nothing_after_revocation_between_two_reads() {
-    let guarded = SecuredCluster::start(1).await;
-    let reader = guarded.token("reader", &["read"], &[]).await;
-    guarded.request(&reader, Method::GET, "/v1/demand", "").await.ok();
-    let waiting = guarded.request(&reader, Method::GET, "/v1/demand?queues=secret&wait_ms=60000", "");
+    let cluster = SecuredCluster::start(1).await;
+    let reader = cluster.token("reader", &["read"], &[]).await;
+    cluster.request(&reader, Method::GET, "/v1/demand", "").await.ok();
+    let waiting = cluster.request(&reader, Method::GET, "/v1/demand?queues=secret&wait_ms=60000", "");
     let revoking = async {
         for _ in 0..3 {
-            guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"other"}"#).await.ok();
+            cluster.request(&cluster.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"other"}"#).await.ok();
         }
-        guarded.request(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", reader.id()), "").await.ok();
-        submit(&guarded).await;
+        cluster.request(&cluster.admin, Method::POST, &format!("/v1/tokens/{}/revoke", reader.id()), "").await.ok();
+        submit(&cluster).await;
     };
     let (polled, ()) = tokio::join!(waiting, revoking);
     assert!(polled.status == 401 || polled.json()["demand"] == json!([]), "{}", polled.text);
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn stream_ends_on_token_expiry_or_permission_change() {
-    let guarded = SecuredCluster::start(1).await;
+    let cluster = SecuredCluster::start(1).await;
     let short = Secret::draw();
-    let mut request: Value = serde_json::from_str(&request_for(&short, "short", &["read"], &[])).expect("JSON");
+    let mut request: Value =
+        serde_json::from_str(&token_request(&short, "short", &["read"], &[]).to_string()).expect("JSON");
     request["expires_at"] = (Clock::system().wall_ms() + 1_500).into();
-    guarded.request(&guarded.admin, Method::POST, "/v1/tokens", &request.to_string()).await.ok();
-    let ending = events(&guarded, Some(&short)).await;
+    cluster.request(&cluster.admin, Method::POST, "/v1/tokens", &request.to_string()).await.ok();
+    let ending = events(&cluster, Some(&short)).await;
     rest(ending).await;
-    assert_eq!(guarded.request(&short, Method::GET, "/v1/stats", "").await.status, 401);
+    assert_eq!(cluster.request(&short, Method::GET, "/v1/stats", "").await.status, 401);
 
-    let reader = guarded.token("reader", &["read"], &[]).await;
-    let stream = events(&guarded, Some(&reader)).await;
+    let reader = cluster.token("reader", &["read"], &[]).await;
+    let stream = events(&cluster, Some(&reader)).await;
     let path = format!("/v1/tokens/{}", reader.id());
-    guarded.request(&guarded.admin, Method::PATCH, &path, r#"{"queues":["build"]}"#).await.ok();
-    submit(&guarded).await;
+    cluster.request(&cluster.admin, Method::PATCH, &path, r#"{"queues":["build"]}"#).await.ok();
+    submit(&cluster).await;
     assert!(!rest(stream).await.contains("posted"));
-    let you = guarded.request(&reader, Method::GET, "/v1/auth", "").await.ok();
+    let you = cluster.request(&reader, Method::GET, "/v1/auth", "").await.ok();
     assert_eq!((&you["you"]["queues"], &you["you"]["roles"]), (&json!(["build"]), &json!(["read"])));
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 /// A command that writes nothing must not keep the stream open.
 #[tokio::test]
 async fn output_is_followed_as_long_as_the_token_is_valid() {
-    let guarded = SecuredCluster::start(1).await;
-    let reader = guarded.token("reader", &["read"], &[]).await;
-    submit(&guarded).await;
+    let cluster = SecuredCluster::start(1).await;
+    let reader = cluster.token("reader", &["read"], &[]).await;
+    submit(&cluster).await;
     let claim = r#"{"worker":{"id":"w"},"queues":["secret"],"start":true}"#;
-    let granted = guarded.request(&guarded.admin, Method::POST, "/v1/claim", claim).await.ok();
+    let granted = cluster.request(&cluster.admin, Method::POST, "/v1/claim", claim).await.ok();
     let path = format!("/v1/jobs/{}/output/stdout?follow=true", granted["jobs"][0]["job"]["id"]);
-    let (stream, _) = open(&guarded, &path, Some(&reader)).await;
-    guarded.request(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", reader.id()), "").await.ok();
+    let (stream, _) = open(&cluster, &path, Some(&reader)).await;
+    cluster.request(&cluster.admin, Method::POST, &format!("/v1/tokens/{}/revoke", reader.id()), "").await.ok();
     rest(stream).await;
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 /// The scope also applies to events from before the stream was opened.
 #[tokio::test]
 async fn stream_includes_only_events_in_scope() {
-    let guarded = SecuredCluster::start(1).await;
-    let reader = guarded.token("reader", &["read"], &["build"]).await;
-    submit(&guarded).await;
+    let cluster = SecuredCluster::start(1).await;
+    let reader = cluster.token("reader", &["read"], &["build"]).await;
+    submit(&cluster).await;
     let far = r#"{"every_ms":3600000,"spec":{"kind":"x","queue":"secret"}}"#;
-    guarded.request(&guarded.admin, Method::PUT, "/v1/schedules/far", far).await.ok();
-    guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"build"}"#).await.ok();
-    for (secret, reaches_all) in [(&guarded.admin, true), (&reader, false)] {
-        let (mut stream, mut received) = open(&guarded, "/v1/events?from=0.0", Some(secret)).await;
+    cluster.request(&cluster.admin, Method::PUT, "/v1/schedules/far", far).await.ok();
+    cluster.request(&cluster.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"build"}"#).await.ok();
+    for (secret, reaches_all) in [(&cluster.admin, true), (&reader, false)] {
+        let (mut stream, mut received) = open(&cluster, "/v1/events?from=0.0", Some(secret)).await;
         while !received.contains(r#"{"job":2,"#) {
             received += &read_response(&mut stream, "").await;
         }
@@ -136,13 +134,13 @@ async fn stream_includes_only_events_in_scope() {
             assert_eq!(received.contains(hidden), reaches_all, "{hidden}: {received}");
         }
     }
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn scoped_stream_includes_deletion_events() {
-    let guarded = SecuredCluster::start(1).await;
-    let reader = guarded.token("reader", &["read"], &["build"]).await;
+    let cluster = SecuredCluster::start(1).await;
+    let reader = cluster.token("reader", &["read"], &["build"]).await;
     let near = r#"{"kind":"x","queue":"build"}"#;
     for (method, path, body) in [
         (Method::POST, "/v1/jobs", near),
@@ -151,35 +149,35 @@ async fn scoped_stream_includes_deletion_events() {
         (Method::DELETE, "/v1/schedules/near", ""),
         (Method::POST, "/v1/jobs", near),
     ] {
-        guarded.request(&guarded.admin, method, path, body).await.ok();
+        cluster.request(&cluster.admin, method, path, body).await.ok();
     }
-    let (mut stream, mut received) = open(&guarded, "/v1/events?from=0.0", Some(&reader)).await;
+    let (mut stream, mut received) = open(&cluster, "/v1/events?from=0.0", Some(&reader)).await;
     while !received.contains(r#"{"job":2,"#) {
         received += &read_response(&mut stream, "").await;
     }
     let kinds: Vec<&str> = received.lines().filter_map(|line| line.strip_prefix("event: ")).collect();
     assert_eq!(kinds[..5], ["posted", "removed", "schedule_defined", "schedule_removed", "posted"]);
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn wait_reveals_nothing_after_job_leaves_scope() {
-    let guarded = SecuredCluster::start(1).await;
-    let reader = guarded.token("reader", &["read"], &["build"]).await;
-    let job = guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"build"}"#).await.ok();
+    let cluster = SecuredCluster::start(1).await;
+    let reader = cluster.token("reader", &["read"], &["build"]).await;
+    let job = cluster.request(&cluster.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"build"}"#).await.ok();
     let path = format!("/v1/jobs/{}", job["results"][0]["id"]);
-    let version = guarded.request(&reader, Method::GET, &path, "").await.ok()["version"].clone();
+    let version = cluster.request(&reader, Method::GET, &path, "").await.ok()["version"].clone();
     let wait = format!("{path}/wait?since={version}");
-    let waiting = guarded.request(&reader, Method::GET, &wait, "");
+    let waiting = cluster.request(&reader, Method::GET, &wait, "");
     let moving = async {
         let waits = async || {
-            let metrics = guarded.request(&guarded.admin, Method::GET, "/metrics", "").await;
+            let metrics = cluster.request(&cluster.admin, Method::GET, "/metrics", "").await;
             metrics.text.contains("raftq_waiting_for_jobs 1\n")
         };
-        guarded.stage.until("it waits", waits).await;
-        guarded.request(&guarded.admin, Method::PATCH, &path, r#"{"queue":"secret"}"#).await.ok();
+        cluster.until("it waits", waits).await;
+        cluster.request(&cluster.admin, Method::PATCH, &path, r#"{"queue":"secret"}"#).await.ok();
     };
     let (received, ()) = tokio::join!(waiting, moving);
     assert_eq!((received.status.as_u16(), received.text.contains("secret")), (404, false), "{}", received.text);
-    guarded.stage.end().await;
+    cluster.end().await;
 }

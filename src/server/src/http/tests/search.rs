@@ -4,7 +4,7 @@ use raftq_raft::{Consistency, FeatureLevel, StateView};
 use raftq_types::{command::CancelHow, job::Status};
 use serde_json::json;
 
-use super::{access::SecuredCluster, pipelines::run_job, *};
+use super::{pipelines::run_job, *};
 use crate::views::jobs::select::{IdCursor, JobSelector};
 
 /// More jobs than one page examines, even after the first 500 are archived.
@@ -77,7 +77,7 @@ async fn search_with_limited_token_reveals_no_other_jobs() {
         let page = cluster.request(&reader, Method::GET, &path, "").await.ok();
         assert_eq!((&page["jobs"], &page["next"]), (&jobs, &next), "{query}");
     }
-    cluster.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

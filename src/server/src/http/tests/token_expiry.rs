@@ -7,67 +7,64 @@ use raftq_common::token::Secret;
 use raftq_types::limits::TOKENS_MAX;
 use serde_json::json;
 
-use super::{
-    access::{SecuredCluster, request_for},
-    *,
-};
+use super::*;
 
 #[tokio::test]
 async fn token_expires_on_time_despite_node_clock_skew() {
     const HOUR_MS: u64 = 3_600_000;
-    let guarded = SecuredCluster::start(3).await;
-    let tokens = [guarded.token("ended", &["admin"], &[]).await, guarded.token("valid", &["admin"], &[]).await];
+    let cluster = SecuredCluster::start(3).await;
+    let tokens = [cluster.token("ended", &["admin"], &[]).await, cluster.token("valid", &["admin"], &[]).await];
     let now = Clock::system().wall_ms();
     for (token, end) in tokens.iter().zip([now + 1, now + HOUR_MS]) {
         let end = json!({ "at": end }).to_string();
-        guarded.request(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", token.id()), &end).await.ok();
+        cluster.request(&cluster.admin, Method::POST, &format!("/v1/tokens/{}/revoke", token.id()), &end).await.ok();
     }
     // A node knows the other nodes' clocks only to within the round-trip time.
     let long_ended = Clock::system().wall_ms() + 1000;
-    for (at, node) in guarded.stage.nodes.iter().enumerate() {
+    for (at, node) in cluster.nodes.iter().enumerate() {
         let node = node.node.as_ref().expect("it runs");
-        let is_refused = async || guarded.request_at(at, &tokens[0], Method::GET, "/v1/stats", "").await.status == 401;
-        guarded.stage.until("the end is known", is_refused).await;
+        let is_refused = async || cluster.request_at(at, &tokens[0], Method::GET, "/v1/stats", "").await.status == 401;
+        cluster.until("the end is known", is_refused).await;
         let is_later = async || !node.status().is_wall_clock_off && node.clock().wall_ms() > long_ended;
-        guarded.stage.until("the clocks are compared", is_later).await;
+        cluster.until("the clocks are compared", is_later).await;
     }
-    let leader = guarded.stage.leader().expect("there is a leader");
+    let leader = cluster.leader();
     for wrong_ms in [2 * HOUR_MS as i64, -2 * HOUR_MS as i64] {
-        for wrong in [leader, guarded.stage.follower()] {
-            let node = guarded.stage.nodes[wrong].node.as_ref().expect("it runs");
+        for wrong in [leader, cluster.follower()] {
+            let node = cluster.nodes[wrong].node.as_ref().expect("it runs");
             node.clock().set_skew(wrong_ms);
-            guarded.stage.until("it is noticed", async || node.status().is_wall_clock_off).await;
+            cluster.until("it is noticed", async || node.status().is_wall_clock_off).await;
             for (token, status) in tokens.iter().zip([401, 200]) {
-                let read = guarded.request_at(wrong, token, Method::GET, "/v1/stats", "").await;
+                let read = cluster.request_at(wrong, token, Method::GET, "/v1/stats", "").await;
                 assert_eq!(read.status, status, "{wrong_ms} ms off: {}", read.text);
-                let written = guarded.request(token, Method::POST, "/v1/jobs", r#"{"kind":"x"}"#).await;
+                let written = cluster.request(token, Method::POST, "/v1/jobs", r#"{"kind":"x"}"#).await;
                 assert_eq!(written.status, status, "{wrong_ms} ms off: {}", written.text);
             }
             node.clock().set_skew(0);
         }
     }
-    guarded.stage.end().await;
+    cluster.end().await;
 }
 
 #[tokio::test]
 async fn token_creation_at_limit_can_be_retried() {
-    let guarded = SecuredCluster::start(1).await;
-    let body = || request_for(&Secret::draw(), "build", &["submit"], &[]);
+    let cluster = SecuredCluster::start(1).await;
+    let body = || token_request(&Secret::draw(), "build", &["submit"], &[]).to_string();
     // One token belongs to the administrator, and one slot stays free.
     let others = (0..TOKENS_MAX - 2).map(|_| {
         let made: TokenRequest = serde_json::from_str(&body()).expect("JSON");
-        guarded.stage.propose(Command::Token(made.try_into().expect("valid")))
+        cluster.propose(Command::Token(made.try_into().expect("valid")))
     });
     join_all(others).await;
-    let token = format!("Bearer {}", guarded.admin.reveal());
+    let token = format!("Bearer {}", cluster.admin.reveal());
     let make = async |key: &str, body: &str| {
         let headers = [("authorization", &*token), ("idempotency-key", key)];
-        guarded.stage.send(0, Method::POST, "/v1/tokens", &headers, body).await
+        cluster.send(0, Method::POST, "/v1/tokens", &headers, body).await
     };
     let last = body();
     let made = make("k/1", &last).await.ok();
     assert_eq!(make("k/1", &last).await.ok(), made);
     let refused = make("k/2", &body()).await;
     assert!(refused.code() == "invalid" && refused.text.contains("raftq token delete"), "{}", refused.text);
-    guarded.stage.end().await;
+    cluster.end().await;
 }
