@@ -9,6 +9,7 @@ mod anonymous_clients;
 mod any_size;
 mod applications;
 mod audit;
+mod authentication;
 mod blocking_work;
 mod bootstrap;
 mod cluster;
