@@ -1,70 +1,75 @@
 //! What unauthenticated clients can do, and the limits that keep them from locking out other clients.
 
-use std::net::SocketAddr;
-
 use raftq_common::{os::rlimit, token::Secret};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpSocket, TcpStream},
+    net::TcpStream,
+    time::timeout,
 };
 
 use super::*;
-use crate::http::conn::client_connection::{CONNECTIONS_MAX, HEAD_BYTES_MAX, TEST_REMOTE_ADDRESS};
+use crate::http::conn::client_connection::{CONNECTIONS_MAX, HEAD_BYTES_MAX};
 
-/// A connection from an address that is not exempt.
-async fn stranger(node: SocketAddr) -> TcpStream {
-    let socket = TcpSocket::new_v4().expect("a socket");
-    socket.bind((TEST_REMOTE_ADDRESS, 0).into()).expect("an address of this machine");
-    socket.connect(node).await.expect("connected")
+/// Sends a raw request and returns the status of its response.
+async fn status_of(connection: &mut TcpStream, request: &str) -> u16 {
+    let response = read_response(connection, request).await;
+    let status = response.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3)?.parse().ok());
+    status.unwrap_or_else(|| panic!("cannot find a status in {response:?}"))
+}
+
+/// Builds a request for `/v1/stats` whose head has this many bytes of padding.
+fn padded_request(padding: usize, token: &str) -> String {
+    let padding = "a".repeat(padding);
+    format!(
+        "GET /v1/stats HTTP/1.1\r\nhost: 127.0.0.1\r\nx-padding: {padding}\r\nauthorization: Bearer {token}\r\n\r\n"
+    )
 }
 
 #[tokio::test]
 async fn anonymous_clients_cannot_block_others() {
     rlimit::raise_limit();
     let cluster = SecuredCluster::start(1).await;
-    let node: SocketAddr = cluster.nodes[0].api.parse().expect("an address");
-    let mut known = stranger(node).await;
-    let token = cluster.admin.reveal();
-    let head = format!("GET /v1/stats HTTP/1.1\r\nhost: 127.0.0.1\r\nauthorization: Bearer {token}\r\n\r\n");
-    assert!(read_response(&mut known, &head).await.starts_with("HTTP/1.1 200"));
-    let mut silent = Vec::new();
+    let request = padded_request(0, cluster.admin.reveal());
+    let mut authenticated = connect_as_remote_client(&cluster).await;
+    assert_eq!(status_of(&mut authenticated, &request).await, 200);
+
+    let mut idle = Vec::new();
     for _ in 0..=CONNECTIONS_MAX {
-        silent.push(stranger(node).await);
+        idle.push(connect_as_remote_client(&cluster).await);
     }
-    let ended = tokio::time::timeout(TEST_TIMEOUT, silent[0].read(&mut [0])).await.expect("closed for a new one");
-    assert!(!matches!(ended, Ok(1..)));
-    assert!(read_response(&mut known, &head).await.starts_with("HTTP/1.1 200"), "it has shown a token");
-    let long = format!("GET /?{} HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n", "a".repeat(HEAD_BYTES_MAX));
-    assert!(read_response(&mut stranger(node).await, &long).await.starts_with("HTTP/1.1 431"));
+
+    // The oldest anonymous connection makes room for the newest, and the authenticated connection stays open.
+    let read = timeout(TEST_TIMEOUT, idle[0].read(&mut [0])).await.expect("the node closes the connection");
+    assert!(!matches!(read, Ok(1..)), "{read:?}");
+    assert_eq!(status_of(&mut authenticated, &request).await, 200);
+
+    // A new anonymous client is served, but cannot send a large head.
+    let large_head = format!("GET /?{} HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n", "a".repeat(HEAD_BYTES_MAX));
+    let mut anonymous = connect_as_remote_client(&cluster).await;
+    assert_eq!(status_of(&mut anonymous, &large_head).await, 431);
     cluster.end().await;
 }
 
 #[tokio::test]
 async fn head_limit_applies_to_each_request_until_authentication() {
     let cluster = SecuredCluster::start(1).await;
-    let node: SocketAddr = cluster.nodes[0].api.parse().expect("an address");
-    let stats = |padding: usize, token: &str| {
-        let padding = "a".repeat(padding);
-        format!(
-            "GET /v1/stats HTTP/1.1\r\nhost: 127.0.0.1\r\nx-padding: {padding}\r\nauthorization: Bearer {token}\r\n\r\n"
-        )
-    };
-    let status =
-        async |connection: &mut TcpStream, request: &str| read_response(connection, request).await[9..12].to_owned();
 
-    let mut known = stranger(node).await;
-    for padding in [0, 4 * HEAD_BYTES_MAX] {
-        assert_eq!(status(&mut known, &stats(padding, cluster.admin.reveal())).await, "200");
-    }
+    // A valid token lifts the limit for the connection's later requests.
+    let mut authenticated = connect_as_remote_client(&cluster).await;
+    let token = cluster.admin.reveal();
+    assert_eq!(status_of(&mut authenticated, &padded_request(0, token)).await, 200);
+    assert_eq!(status_of(&mut authenticated, &padded_request(4 * HEAD_BYTES_MAX, token)).await, 200);
 
-    let mut anonymous = stranger(node).await;
+    // Without a token, neither earlier heads nor bodies count toward the limit.
+    let mut anonymous = connect_as_remote_client(&cluster).await;
+    let below_limit = padded_request(HEAD_BYTES_MAX - 1_000, "");
     let body = " ".repeat(4 * HEAD_BYTES_MAX);
     let submit = format!("POST /v1/jobs HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-    for request in [stats(HEAD_BYTES_MAX - 1_000, ""), submit, stats(HEAD_BYTES_MAX - 1_000, "")] {
-        assert_eq!(status(&mut anonymous, &request).await, "401");
-    }
-    assert_eq!(status(&mut anonymous, &stats(HEAD_BYTES_MAX, "")).await, "431");
+    assert_eq!(status_of(&mut anonymous, &below_limit).await, 401);
+    assert_eq!(status_of(&mut anonymous, &submit).await, 401);
+    assert_eq!(status_of(&mut anonymous, &below_limit).await, 401);
+    assert_eq!(status_of(&mut anonymous, &padded_request(HEAD_BYTES_MAX, "")).await, 431);
     cluster.end().await;
 }
 
@@ -72,16 +77,18 @@ async fn head_limit_applies_to_each_request_until_authentication() {
 #[tokio::test]
 async fn health_check_without_host_header_is_allowed() {
     let cluster = TestCluster::formed(1).await;
-    let node: SocketAddr = cluster.nodes[0].api.parse().expect("an address");
+
     for (request, status) in [
-        ("GET /healthz HTTP/1.0\r\n\r\n", 200),
-        ("GET /readyz HTTP/1.0\r\n\r\n", 200),
-        ("GET /healthz HTTP/1.1\r\n\r\n", 400),
-        ("GET /healthz HTTP/1.0\r\norigin: http://evil.example\r\n\r\n", 400),
+        ("GET /healthz HTTP/1.0\r\n\r\n", "200"),
+        ("GET /readyz HTTP/1.0\r\n\r\n", "200"),
+        ("GET /healthz HTTP/1.1\r\n\r\n", "400"),
+        ("GET /healthz HTTP/1.0\r\norigin: http://evil.example\r\n\r\n", "400"),
     ] {
-        let mut connection = TcpStream::connect(node).await.expect("connected");
-        let answer = read_response(&mut connection, request).await;
-        assert_eq!(answer.split(' ').nth(1), Some(status.to_string().as_str()), "{request:?}: {answer}");
+        let mut connection = cluster.connect(0).await;
+
+        let response = read_response(&mut connection, request).await;
+
+        assert_eq!(response.split(' ').nth(1), Some(status), "{request:?}: {response}");
     }
     cluster.end().await;
 }
@@ -89,45 +96,55 @@ async fn health_check_without_host_header_is_allowed() {
 #[tokio::test]
 async fn anonymous_login_rejects_large_body() {
     let cluster = SecuredCluster::start(1).await;
-    let node: SocketAddr = cluster.nodes[0].api.parse().expect("an address");
-    let mut connection = TcpStream::connect(node).await.expect("connected");
-    // The response arrives although most of the body has not been sent.
+    let mut connection = cluster.connect(0).await;
     let head = "POST /v1/session HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-type: application/json\r\n";
-    let text = format!("{head}content-length: 15000000\r\n\r\n{}", " ".repeat(2_000));
-    assert!(read_response(&mut connection, &text).await.starts_with("HTTP/1.1 413"));
+    let start_of_request = format!("{head}content-length: 15000000\r\n\r\n{}", " ".repeat(2_000));
+
+    // The response arrives although most of the body has not been sent.
+    let status = status_of(&mut connection, &start_of_request).await;
+
+    assert_eq!(status, 413);
     cluster.end().await;
 }
 
 #[tokio::test]
 async fn anonymous_client_cannot_create_token_with_auth_off() {
     let cluster = TestCluster::formed(1).await;
-    let made = token_request(&Secret::draw(), "mallory", &["admin"], &[]).to_string();
-    let refused = cluster.post(0, "/v1/tokens", &made).await;
-    assert_eq!(refused.code(), "forbidden");
-    assert!(refused.text.contains("admin.sock token create"), "{}", refused.text);
+
+    let response = cluster.post_json("/v1/tokens", &token_request(&Secret::draw(), "mallory", &["admin"], &[])).await;
+
+    response.assert_error(403, "forbidden");
+    response.assert_contains("admin.sock token create");
     cluster.end().await;
+}
+
+/// Sends up to 64 random bytes, and asserts that the node closes the connection.
+async fn send_random_bytes(address: &str, seed: u64) {
+    let mut bytes = vec![0; 1 + seed as usize % 64];
+    StdRng::seed_from_u64(seed).fill_bytes(&mut bytes);
+
+    // The node may close the connection at any point, so these calls can fail.
+    let mut connection = TcpStream::connect(address).await.expect("the node accepts the connection");
+    _ = connection.write_all(&bytes).await;
+    _ = connection.shutdown().await;
+
+    let mut response = Vec::new();
+    let is_closed = timeout(TEST_TIMEOUT, connection.read_to_end(&mut response)).await.is_ok();
+    assert!(is_closed, "{address} keeps the connection open after {bytes:?}");
 }
 
 /// Bytes that are not HTTP, TLS or a peer frame are harmless.
 #[tokio::test]
 async fn arbitrary_first_bytes_do_not_disrupt_either_port() {
     let cluster = SecuredCluster::start(1).await;
-    let status = cluster.request(&cluster.admin, Method::GET, "/v1/cluster", "").await.json();
-    let peer = status["members"][0]["peer"].as_str().expect("an address").to_owned();
-    for port in [cluster.nodes[0].api.clone(), peer] {
+    let status = cluster.get_as(&cluster.admin, "/v1/cluster").await.ok();
+
+    for address in [cluster.nodes[0].api.as_str(), status["members"][0]["peer"].text()] {
         for seed in 0..200 {
-            let mut bytes = vec![0; 1 + seed as usize % 64];
-            StdRng::seed_from_u64(seed).fill_bytes(&mut bytes);
-            let mut connection = TcpStream::connect(&port).await.expect("connected");
-            // The node may have closed it by then.
-            _ = connection.write_all(&bytes).await;
-            _ = connection.shutdown().await;
-            let mut answer = Vec::new();
-            _ = tokio::time::timeout(TEST_TIMEOUT, connection.read_to_end(&mut answer))
-                .await
-                .unwrap_or_else(|_| panic!("{port}: {bytes:?} never ends"));
+            send_random_bytes(address, seed).await;
         }
     }
-    cluster.request(&cluster.admin, Method::GET, "/v1/stats", "").await.ok();
+
+    cluster.get_as(&cluster.admin, "/v1/stats").await.ok();
     cluster.end().await;
 }
