@@ -8,32 +8,26 @@ use std::{
 use raftq_api::endpoints::{self, ROUTES, Route};
 use raftq_core::query::read_budget::{self, BUDGET};
 use raftq_raft::{Consistency, ReadAbandoned, ReadWork, StateView};
-use serde_json::json;
 
 use super::*;
 use crate::{http::request::read::abort_error, views::stepwise::Stepwise};
 
+/// The number of jobs in a small graph, and in each request that builds a graph.
 const SMALL: u64 = 300;
 const ANY_OUTCOME: [&str; 3] = ["success", "error", "canceled"];
 
 async fn local_view(cluster: &TestCluster) -> StateView {
-    let node = cluster.nodes[0].node.as_ref().expect("it runs");
-    node.view(Consistency::Local, 0, Instant::now() + TEST_TIMEOUT).await.expect("is readable")
-}
-
-async fn post_json(cluster: &TestCluster, path: &str, body: Value) -> Value {
-    cluster.post(0, path, &body.to_string()).await.ok()
-}
-
-async fn submit_all(cluster: &TestCluster, jobs: impl Iterator<Item = Value>) -> Vec<u64> {
-    let response = post_json(cluster, "/v1/jobs", json!({ "jobs": jobs.collect::<Vec<_>>() })).await;
-    let results = response["results"].as_array().expect("a list");
-    results.iter().map(|job| job["id"].as_u64().unwrap_or_else(|| panic!("{job}"))).collect()
+    cluster.node(0).view(Consistency::Local, 0, Instant::now() + TEST_TIMEOUT).await.expect("the state is readable")
 }
 
 async fn claim(cluster: &TestCluster, queue: &str, max: u64) -> Vec<Value> {
     let request = json!({ "worker": { "id": "w" }, "queues": [queue], "start": true, "steps": true, "max": max });
-    post_json(cluster, "/v1/claim", request).await["jobs"].as_array().expect("a list").clone()
+    cluster.claim(&request.to_string()).await
+}
+
+/// The cursor with which a bulk action starts at the newest job.
+fn newest_first() -> Value {
+    json!(format!("0..{}", u64::MAX))
 }
 
 /// Returns the paths and bodies with which a route is measured.
@@ -48,9 +42,10 @@ fn requests_for(route: &Route, size: u64) -> Vec<(String, String)> {
         path if is_read || (path.starts_with("/v1/jobs/") && !route.requires_body) => vec![String::new()],
         _ => Vec::new(),
     };
+    let ids = if route.path.contains("{id}") { vec![size, 1] } else { vec![1] };
 
     let mut requests = Vec::new();
-    for id in if route.path.contains("{id}") { vec![size, 1] } else { vec![1] } {
+    for id in ids {
         let path = route.path.replace("{id}", &id.to_string()).replace("{name}", "g").replace("{file}", "main.js");
         requests.extend(bodies.iter().map(|body| (path.clone(), body.clone())));
     }
@@ -61,12 +56,10 @@ fn requests_for(route: &Route, size: u64) -> Vec<(String, String)> {
 async fn measure_routes(size: u64, spec: fn(u64, u64) -> Value) -> BTreeMap<String, ReadWork> {
     let cluster = TestCluster::formed(1).await;
     for part in 0..size / SMALL {
-        submit_all(&cluster, (1..=SMALL).map(|position| spec(part * SMALL + position, size))).await;
+        cluster.submit_all((1..=SMALL).map(|position| spec(part * SMALL + position, size))).await;
     }
-
-    let lease = claim(&cluster, "default", 1).await[0]["lease"].clone();
-    let failure = json!({ "job": 1, "lease": lease, "do": "finish", "outcome": "failure", "fail_reason": "error", "retryable": false });
-    assert_eq!(post_json(&cluster, "/v1/leases", json!({ "items": [failure] })).await["results"][0]["ok"], true);
+    let lease = claim(&cluster, "default", 1).await[0]["lease"].number();
+    cluster.finish(1, lease, json!({ "outcome": "failure", "fail_reason": "error", "retryable": false })).await;
 
     // Reads come first, while the graph is intact.
     let mut routes = ROUTES.to_vec();
@@ -84,6 +77,7 @@ async fn measure_routes(size: u64, spec: fn(u64, u64) -> Value) -> BTreeMap<Stri
             work.insert(format!("{method} {} #{number}", route.path), view.counters().take());
         }
     }
+
     drop(view);
     cluster.end().await;
     work
@@ -96,8 +90,10 @@ async fn assert_linear_and_bounded(spec: fn(u64, u64) -> Value) {
 
     let mut violations = Vec::new();
     for (request, work) in large {
+        let is_superlinear = work.total > 15 * small[&request].total.max(read_budget::ROW);
         // The last step of a reader can overdraw its budget.
-        if work.total > 15 * small[&request].total.max(read_budget::ROW) || work.longest_hold > BUDGET + BUDGET / 4 {
+        let holds_lock_too_long = work.longest_hold > BUDGET + BUDGET / 4;
+        if is_superlinear || holds_lock_too_long {
             violations.push(format!("{request}: {:?}, then {work:?}", small[&request]));
         }
     }
@@ -106,9 +102,12 @@ async fn assert_linear_and_bounded(spec: fn(u64, u64) -> Value) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_on_a_wide_graph_does_linear_work() {
-    assert_linear_and_bounded(|id, size| match id <= size / 3 {
-        true => json!({ "kind": "x", "groups": ["g"] }),
-        false => json!({ "kind": "x", "groups": [format!("own-{id}")], "depends": [["group:g", ["success"]]] }),
+    assert_linear_and_bounded(|id, size| {
+        if id <= size / 3 {
+            json!({ "kind": "x", "groups": ["g"] })
+        } else {
+            json!({ "kind": "x", "groups": [format!("own-{id}")], "depends": [["group:g", ["success"]]] })
+        }
     })
     .await;
 }
@@ -136,19 +135,31 @@ async fn endless_reader_lets_writes_pass_and_stops_with_its_client_or_its_access
     let mut view = local_view(&cluster).await;
     let client = view.abort_on_drop();
     let abandoned = read_forever(view);
-    let unauthorized = read_forever(
-        local_view(&cluster).await.guarded(|state| (state.live_count() == 0).then_some(()).ok_or("revoked")),
-    );
+    let view = local_view(&cluster).await.guarded(|state| (state.live_count() == 0).then_some(()).ok_or("revoked"));
+    let unauthorized = read_forever(view);
 
+    // The first job ends the second reader's access.
     cluster.submit(r#"{"kind": "x"}"#).await;
     drop(client);
-    assert!(abandoned.await.expect_err("is aborted").into_panic().is::<ReadAbandoned>());
-    assert_eq!(unauthorized.await.expect_err("is aborted").into_panic().downcast_ref::<&str>(), Some(&"revoked"));
 
-    // A reader that never releases the lock fails instead.
+    assert!(abandoned.await.expect_err("the read is aborted").into_panic().is::<ReadAbandoned>());
+    let reason = unauthorized.await.expect_err("the read is aborted").into_panic();
+    assert_eq!(reason.downcast_ref::<&str>(), Some(&"revoked"));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reader_that_never_releases_the_lock_is_aborted() {
+    let cluster = TestCluster::formed(1).await;
+    cluster.submit(r#"{"kind": "x"}"#).await;
     let view = local_view(&cluster).await.guarded(|_| Ok::<(), ()>(()));
+
     let keep_lock = || view.step(|state, _| while state.job(JobId(1)).is_some() {});
-    assert!(abort_error(catch_unwind(AssertUnwindSafe(keep_lock)).expect_err("is aborted")).is_ok());
+    let payload = catch_unwind(AssertUnwindSafe(keep_lock)).expect_err("the read is aborted");
+
+    assert!(abort_error(payload).is_ok());
+
+    // The node still accepts writes.
     drop(view);
     cluster.submit(r#"{"kind": "x"}"#).await;
     cluster.end().await;
@@ -165,26 +176,26 @@ async fn submit_follow_ups(cluster: &TestCluster, size: usize) -> Vec<u64> {
         let awaited = if position < middle { (position + 2).min(middle) } else { position - 1 };
         json!({ "kind": "x", "as": label, "queue": "served", "depends": [[format!("@j{awaited}"), ANY_OUTCOME]] })
     };
-    submit_all(cluster, (0..size).map(spec)).await
+    cluster.submit_all((0..size).map(spec)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_cancel_with_any_chunk_size_starts_no_selected_job() {
     let cluster = TestCluster::formed(1).await;
+
     for limit in 1..=12 {
         submit_follow_ups(&cluster, 12).await;
-        let mut after = json!(format!("0..{}", u64::MAX));
+        let mut after = newest_first();
         let mut requests = 0;
         let mut changed = 0;
 
         while !after.is_null() {
             requests += 1;
             let key = format!("cancel-{limit}-{requests}");
-            let headers = [("idempotency-key", key.as_str())];
             let body = json!({ "do": "cancel", "select": {}, "limit": limit, "after": after }).to_string();
-            let response = cluster.send(0, Method::POST, "/v1/jobs/bulk", &headers, &body).await.ok();
+            let response = cluster.post_with_key("/v1/jobs/bulk", &key, &body).await.ok();
             assert!(claim(&cluster, "served", 1).await.is_empty(), "chunks of {limit}");
-            changed += response["changed"].as_u64().expect("a count");
+            changed += response["changed"].number();
             after = response["next"].clone();
 
             // A job that appears meanwhile, as a workflow's continuation does, must not escape.
@@ -192,6 +203,7 @@ async fn bulk_cancel_with_any_chunk_size_starts_no_selected_job() {
                 cluster.submit(r#"{"kind": "x"}"#).await;
             }
         }
+
         assert_eq!(changed, 12 + u64::from(requests > 1), "chunks of {limit}");
     }
     cluster.end().await;
@@ -201,12 +213,14 @@ async fn bulk_cancel_with_any_chunk_size_starts_no_selected_job() {
 async fn bulk_cancel_of_many_ids_reports_each_job_once_even_if_retried() {
     let cluster = TestCluster::formed(1).await;
     let ids = submit_follow_ups(&cluster, 2_200).await;
-    let body = json!({ "do": "cancel", "select": { "ids": ids } }).to_string();
+    let request = json!({ "do": "cancel", "select": { "ids": ids } }).to_string();
 
-    for _ in 0..2 {
-        let response =
-            cluster.send(0, Method::POST, "/v1/jobs/bulk", &[("idempotency-key", "cancel")], &body).await.ok();
-        assert_eq!(json!([response["matched"], response["changed"], response["next"]]), json!([2_200, 2_200, null]));
+    for attempt in ["first", "retry"] {
+        let response = cluster.post_with_key("/v1/jobs/bulk", "cancel", &request).await.ok();
+
+        assert_eq!(response["matched"], 2_200, "{attempt}");
+        assert_eq!(response["changed"], 2_200, "{attempt}");
+        assert_eq!(response["next"], Value::Null, "{attempt}");
     }
     cluster.end().await;
 }
@@ -214,23 +228,25 @@ async fn bulk_cancel_of_many_ids_reports_each_job_once_even_if_retried() {
 #[tokio::test(flavor = "multi_thread")]
 async fn cancel_of_workflows_predicts_their_shared_child_and_resumes_none() {
     let cluster = TestCluster::formed(1).await;
-    let parents = submit_all(&cluster, (0..5).map(|_| json!({ "kind": "x", "queue": "served" }))).await;
+    let parents = cluster.submit_all(vec![json!({ "kind": "x", "queue": "served" }); 5]).await;
     let steps = json!([{ "name": "load", "type": "children", "jobs": [{ "kind": "x", "unique": "shared" }] }]);
     for (position, grant) in claim(&cluster, "served", 5).await.iter().enumerate() {
         // The first workflow keeps running while it waits.
         let action = if position == 0 { "record" } else { "suspend" };
-        let item = json!({ "job": grant["job"]["id"], "lease": grant["lease"], "do": action, "steps": steps });
-        assert_eq!(post_json(&cluster, "/v1/leases", json!({ "items": [item] })).await["results"][0]["ok"], true);
+        let item = json!({ "do": action, "steps": steps });
+        cluster.call_lease(grant["job"]["id"].number(), grant["lease"].number(), item).await;
     }
+    let child = parents[4] + 1;
 
-    for (ids, dependents) in [(&parents[1..], Value::Null), (&parents[..], json!([parents[4] + 1]))] {
-        let request = json!({ "do": "cancel", "select": { "ids": ids }, "dry_run": true });
-        assert_eq!(post_json(&cluster, "/v1/jobs/bulk", request).await["dependents"], dependents);
+    // The child is a dependent only of a selection that has all of its parents.
+    for (ids, dependents) in [(&parents[1..], Value::Null), (&parents[..], json!([child]))] {
+        let dry_run = cluster.bulk(&json!({ "do": "cancel", "select": { "ids": ids }, "dry_run": true })).await;
+        assert_eq!(dry_run["dependents"], dependents);
     }
 
     // This chunk has only the child, and must take all of its parents along.
-    let request = json!({ "do": "cancel", "select": {}, "limit": 1, "after": format!("0..{}", u64::MAX) });
-    assert_eq!(post_json(&cluster, "/v1/jobs/bulk", request).await["changed"], 6);
+    let response = cluster.bulk(&json!({ "do": "cancel", "select": {}, "limit": 1, "after": newest_first() })).await;
+    assert_eq!(response["changed"], 6);
     assert!(claim(&cluster, "served", 1).await.is_empty());
     cluster.end().await;
 }
@@ -239,17 +255,15 @@ async fn cancel_of_workflows_predicts_their_shared_child_and_resumes_none() {
 async fn kill_in_chunks_signals_a_running_parent_once() {
     let cluster = TestCluster::formed(1).await;
     let parent = cluster.submit(r#"{"kind": "x", "queue": "served"}"#).await;
-    let grants = claim(&cluster, "served", 1).await;
+    let lease = claim(&cluster, "served", 1).await[0]["lease"].number();
     let steps = json!([{ "name": "load", "type": "children", "jobs": [{ "kind": "x" }] }]);
-    let item = json!({ "job": parent, "lease": grants[0]["lease"], "do": "record", "steps": steps });
-    assert_eq!(post_json(&cluster, "/v1/leases", json!({ "items": [item] })).await["results"][0]["ok"], true);
+    cluster.call_lease(parent, lease, json!({ "do": "record", "steps": steps })).await;
+    let kill_chunk = |after: &Value| json!({ "do": "cancel", "kill": true, "select": {}, "limit": 1, "after": after });
 
-    let mut after = json!(format!("0..{}", u64::MAX));
-    for changed in [2, 0] {
-        let request = json!({ "do": "cancel", "kill": true, "select": {}, "limit": 1, "after": after });
-        let mut response = post_json(&cluster, "/v1/jobs/bulk", request).await;
-        assert_eq!(response["changed"], changed, "{response}");
-        after = response["next"].take();
-    }
+    let first = cluster.bulk(&kill_chunk(&newest_first())).await;
+    let second = cluster.bulk(&kill_chunk(&first["next"])).await;
+
+    assert_eq!(first["changed"], 2, "{first}");
+    assert_eq!(second["changed"], 0, "{second}");
     cluster.end().await;
 }
