@@ -1,28 +1,36 @@
 //! Long work does not run on the threads that serve requests, where it would delay every other client.
 
 use nix::time::{ClockId, clock_gettime};
-use serde_json::json;
 
 use super::*;
 
-/// Sends a request to the only node, which runs on this thread. The check compares CPU time, so machine load does not
-/// affect the result.
-async fn mostly_elsewhere(cluster: &TestCluster, path: &str, body: &Value) -> TestResponse {
-    let used = |clock| Duration::from(clock_gettime(clock).expect("Linux has this clock"));
-    let clocks = || [ClockId::CLOCK_THREAD_CPUTIME_ID, ClockId::CLOCK_PROCESS_CPUTIME_ID].map(used);
-    let (body, before) = (body.to_string(), clocks());
-    let answer = cluster.post(0, path, &body).await;
-    let [here, all] = [0, 1].map(|at| clocks()[at].saturating_sub(before[at]));
-    assert!(here < all / 2, "{path}: {here:?} of {all:?} on the runtime's thread");
-    answer
+fn cpu_time(clock: ClockId) -> Duration {
+    Duration::from(clock_gettime(clock).expect("Linux has this clock"))
+}
+
+/// Sends a request to the only node, whose runtime is this thread, and asserts that other threads do most of the work.
+/// The check compares CPU time, so machine load does not affect the result.
+async fn post_expecting_other_threads(cluster: &TestCluster, path: &str, body: &Value) -> TestResponse {
+    let body = body.to_string();
+    let thread_before = cpu_time(ClockId::CLOCK_THREAD_CPUTIME_ID);
+    let process_before = cpu_time(ClockId::CLOCK_PROCESS_CPUTIME_ID);
+
+    let response = cluster.post(0, path, &body).await;
+
+    let thread = cpu_time(ClockId::CLOCK_THREAD_CPUTIME_ID).saturating_sub(thread_before);
+    let process = cpu_time(ClockId::CLOCK_PROCESS_CPUTIME_ID).saturating_sub(process_before);
+    assert!(thread < process / 2, "{path}: {thread:?} of {process:?} on the runtime's thread");
+    response
 }
 
 #[tokio::test]
 async fn large_finish_batch_is_decoded_on_blocking_thread() {
     let cluster = TestCluster::formed(1).await;
     let finish = json!({ "job": 1, "lease": 1, "do": "finish", "outcome": "success", "jobs": vec![json!({}); 10_000] });
-    let answer = mostly_elsewhere(&cluster, "/v1/leases", &json!({ "items": vec![finish; 10] })).await.ok();
-    assert_eq!(answer["results"][9]["error"]["code"], "not_found");
+
+    let response = post_expecting_other_threads(&cluster, "/v1/leases", &json!({ "items": vec![finish; 10] })).await;
+
+    assert_eq!(response.ok()["results"][9]["error"]["code"], "not_found");
     cluster.end().await;
 }
 
@@ -30,10 +38,11 @@ async fn large_finish_batch_is_decoded_on_blocking_thread() {
 async fn large_grant_is_rendered_on_blocking_thread() {
     let cluster = TestCluster::formed(1).await;
     let environment = Value::Object((0..4_000).map(|number| (format!("V{number}"), "".into())).collect());
-    let jobs = json!({ "jobs": vec![json!({ "kind": "x" }); 100], "environment": environment });
-    cluster.post(0, "/v1/jobs", &jobs.to_string()).await.ok();
+    cluster.submit_json(&json!({ "jobs": vec![json!({ "kind": "x" }); 100], "environment": environment })).await;
     let claim = json!({ "worker": { "id": "w" }, "queues": ["default"], "max": 100 });
-    let answer = mostly_elsewhere(&cluster, "/v1/claim", &claim).await.ok();
-    assert_eq!(answer["jobs"][99]["job"]["environment"], environment);
+
+    let response = post_expecting_other_threads(&cluster, "/v1/claim", &claim).await;
+
+    assert_eq!(response.ok()["jobs"][99]["job"]["environment"], environment);
     cluster.end().await;
 }
