@@ -1,7 +1,5 @@
 //! Deleting jobs in bulk and by policy.
 
-use serde_json::json;
-
 use super::*;
 
 /// More than two chunks.
@@ -16,22 +14,18 @@ async fn submit_chain(cluster: &TestCluster, step: i64) -> Vec<u64> {
         }
         spec
     };
-    let jobs: Vec<Value> = (0..CHAIN_LENGTH as i64).map(spec).collect();
-    let response = cluster.post(0, "/v1/jobs", &json!({ "jobs": jobs }).to_string()).await.ok();
-    let results = response["results"].as_array().expect("results");
-    results.iter().map(|result| result["id"].as_u64().expect("accepted")).collect()
+    cluster.submit_all((0..CHAIN_LENGTH as i64).map(spec)).await
 }
 
 /// Follows the cursor to the end, sends each call twice under its key, and returns the number of deleted jobs.
 async fn delete_all(cluster: &TestCluster, mut request: Value) -> u64 {
     let mut deleted = 0;
     loop {
-        let (key, body) = (rand::random::<u64>().to_string(), request.to_string());
-        let headers = [("idempotency-key", key.as_str())];
-        let response = cluster.send(0, Method::POST, "/v1/jobs/bulk", &headers, &body).await.ok();
-        assert_eq!(cluster.send(0, Method::POST, "/v1/jobs/bulk", &headers, &body).await.ok(), response);
+        let key = rand::random::<u64>().to_string();
+        let response = cluster.post_twice("/v1/jobs/bulk", &key, &request.to_string()).await;
         assert_eq!(response["refused"], 0, "{}", response["refusals"][0]);
-        deleted += response["changed"].as_u64().expect("a count");
+
+        deleted += response["changed"].number();
         if response["next"].is_null() {
             return deleted;
         }
@@ -39,9 +33,22 @@ async fn delete_all(cluster: &TestCluster, mut request: Value) -> u64 {
     }
 }
 
+async fn cluster_with_seven_jobs() -> TestCluster {
+    let cluster = TestCluster::formed(1).await;
+    for _ in 0..7 {
+        cluster.submit(r#"{"kind": "x"}"#).await;
+    }
+    cluster
+}
+
+async fn remaining_ids(cluster: &TestCluster) -> Value {
+    cluster.get(0, "/v1/jobs?fields=id").await.ok()["jobs"].take()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_delete_of_a_long_chain_deletes_every_job() {
     let cluster = TestCluster::formed(1).await;
+
     for (step, field) in [(-1, "queue"), (-1, "group"), (-1, "ids"), (1, "queue"), (1, "ids")] {
         let ids = submit_chain(&cluster, step).await;
         let select = match field {
@@ -49,7 +56,9 @@ async fn bulk_delete_of_a_long_chain_deletes_every_job() {
             "group" => json!({ "group": "g" }),
             _ => json!({ "ids": ids }),
         };
+
         let deleted = delete_all(&cluster, json!({ "do": "delete", "select": select })).await;
+
         assert_eq!(deleted, CHAIN_LENGTH, "step {step}, by {field}");
     }
     cluster.end().await;
@@ -57,20 +66,38 @@ async fn bulk_delete_of_a_long_chain_deletes_every_job() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_delete_after_id_keeps_earlier_jobs() {
-    let cluster = TestCluster::formed(1).await;
-    for _ in 0..7 {
-        cluster.submit(r#"{"kind": "x"}"#).await;
-    }
-    assert_eq!(delete_all(&cluster, json!({ "do": "delete", "select": {}, "after": "2", "limit": 2 })).await, 5);
-    assert_eq!(cluster.get(0, "/v1/jobs?fields=id").await.ok()["jobs"], json!([{ "id": 1 }, { "id": 2 }]));
+    let cluster = cluster_with_seven_jobs().await;
+
+    let deleted = delete_all(&cluster, json!({ "do": "delete", "select": {}, "after": "2", "limit": 2 })).await;
+
+    assert_eq!(deleted, 5);
+    assert_eq!(remaining_ids(&cluster).await, json!([{ "id": 1 }, { "id": 2 }]));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bulk_delete_with_limit_deletes_oldest_jobs() {
+    let cluster = cluster_with_seven_jobs().await;
+
+    let oldest = cluster.bulk(&json!({ "do": "delete", "select": {}, "limit": 2 })).await;
+    assert_eq!(oldest["next"], "2");
+
+    // A cursor from a call without a limit keeps its direction.
+    let newest = cluster.bulk(&json!({ "do": "delete", "select": {}, "limit": 2, "after": "0..7" })).await;
+    assert_eq!(newest["next"], "0..5");
+
+    assert_eq!(remaining_ids(&cluster).await, json!([{ "id": 3 }, { "id": 4 }, { "id": 7 }]));
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn set_delete_age_below_the_archive_age_lowers_it_and_reports_that() {
     let cluster = TestCluster::formed(1).await;
-    let (lowered, delayed) = (Some("archive_age_lowered"), Some("deletion_delayed"));
-    for (change, archive_ms, notice) in [
+    let lowered = Some("archive_age_lowered");
+    let delayed = Some("deletion_delayed");
+
+    // Each change starts from the policy that the previous change left.
+    for (change, archive_after_ms, notice) in [
         (json!({ "delete_after_ms": 5000 }), Some(5000), lowered),
         (json!({ "delete_after_ms": 6000 }), Some(5000), None),
         (json!({ "archive_after_ms": 9000, "delete_after_ms": 7000 }), Some(7000), lowered),
@@ -80,27 +107,14 @@ async fn set_delete_age_below_the_archive_age_lowers_it_and_reports_that() {
         (json!({ "delete_after_ms": null }), None, None),
         (json!({ "delete_after_ms": 8000 }), Some(8000), lowered),
     ] {
-        let response = cluster.put(0, "/v1/policy", &change.to_string()).await.ok();
-        assert_eq!(response["notice"]["code"].as_str(), notice, "{change}");
-        assert_eq!(cluster.get(0, "/v1/policy").await.ok()["archive_after_ms"].as_u64(), archive_ms, "{change}");
-    }
-    let change = json!({ "archive_after_ms": null, "delete_after_ms": 999_999_999_999_u64 });
-    let invalid = cluster.put(0, "/v1/policy", &change.to_string()).await;
-    assert_eq!(invalid.json()["error"]["details"]["field"], "delete_after_ms");
-    cluster.end().await;
-}
+        let response = cluster.put_json("/v1/policy", &change).await.ok();
 
-#[tokio::test(flavor = "multi_thread")]
-async fn bulk_delete_with_limit_deletes_oldest_jobs() {
-    let cluster = TestCluster::formed(1).await;
-    for _ in 0..7 {
-        cluster.submit(r#"{"kind": "x"}"#).await;
+        assert_eq!(response["notice"]["code"].as_str(), notice, "{change}");
+        assert_eq!(cluster.get(0, "/v1/policy").await.ok()["archive_after_ms"].as_u64(), archive_after_ms, "{change}");
     }
-    let oldest = json!({ "do": "delete", "select": {}, "limit": 2 });
-    assert_eq!(cluster.post(0, "/v1/jobs/bulk", &oldest.to_string()).await.ok()["next"], "2");
-    // A cursor from a call without a limit keeps its direction.
-    let continued = json!({ "do": "delete", "select": {}, "limit": 2, "after": "0..7" });
-    assert_eq!(cluster.post(0, "/v1/jobs/bulk", &continued.to_string()).await.ok()["next"], "0..5");
-    assert_eq!(cluster.get(0, "/v1/jobs?fields=id").await.ok()["jobs"], json!([{ "id": 3 }, { "id": 4 }, { "id": 7 }]));
+
+    // The error names the field that the client set, and not the archive age that is derived from it.
+    let too_long = json!({ "archive_after_ms": null, "delete_after_ms": 999_999_999_999_u64 });
+    cluster.put_json("/v1/policy", &too_long).await.assert_invalid("delete_after_ms");
     cluster.end().await;
 }
