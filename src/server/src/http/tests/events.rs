@@ -1,6 +1,6 @@
 //! The positions that an event stream sends between events.
 
-use super::{admin::events, *};
+use super::*;
 
 /// The log index of the last `id` line.
 fn last_index(text: &str) -> Option<u64> {
@@ -10,29 +10,30 @@ fn last_index(text: &str) -> Option<u64> {
 
 /// Appends an entry that has no event, and returns its index.
 async fn append_quiet_entry(cluster: &TestCluster) -> u64 {
-    let response = cluster.put(0, "/v1/limits/etl", r#"{"max": 1}"#).await;
-    let (_, index) = response.header("raftq-index").rsplit_once('.').expect("CLUSTER.N");
-    index.parse().expect("a number")
+    cluster.put(0, "/v1/limits/etl", r#"{"max": 1}"#).await.log_index()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn quiet_stream_sends_its_position_as_the_log_advances() {
     let cluster = TestCluster::formed(1).await;
     let index = append_quiet_entry(&cluster).await;
-    let text = events(&cluster, 0, "/v1/events?from=0.0", |text| last_index(text) >= Some(index)).await;
-    assert!(!text.contains("data:"), "{text}");
+
+    let text = cluster.read_events(0, "/v1/events?from=0.0", |text| last_index(text) >= Some(index)).await;
+
+    assert_lacks(&text, "data:");
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stop_ends_a_stream_cleanly_with_its_position() {
     let cluster = TestCluster::formed(1).await;
-    let uri = format!("http://{}/v1/events?from=0.0", cluster.nodes[0].api);
-    let request = Request::get(uri).body(Full::default()).expect("a request");
-    let body = cluster.client.request(request).await.expect("responds").into_body();
+    let stream = cluster.open_stream(0, "/v1/events?from=0.0").await.into_body();
     let index = append_quiet_entry(&cluster).await;
-    events(&cluster, 0, "/v1/events", |text| last_index(text) >= Some(index)).await;
-    let (body, ()) = tokio::join!(body.collect(), cluster.end());
+    // A second stream shows when the node's event log has reached the entry.
+    cluster.read_events(0, "/v1/events", |text| last_index(text) >= Some(index)).await;
+
+    let (body, ()) = tokio::join!(stream.collect(), cluster.end());
+
     let body = body.expect("the body is complete").to_bytes();
     let text = String::from_utf8_lossy(&body);
     assert!(last_index(&text) >= Some(index), "{text}");
