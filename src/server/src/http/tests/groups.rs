@@ -1,30 +1,44 @@
 //! GET /v1/groups and /v1/groups/{name}.
 
-use serde_json::json;
+use super::*;
 
-use super::{
-    pipelines::{newest_cluster, run_job},
-    *,
-};
+const MEMBER: &str = r#"{"kind": "x", "groups": ["night"]}"#;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn group_wait_returns_outcome_once_settled() {
-    let cluster = newest_cluster().await;
-    let spec = r#"{"kind": "x", "groups": ["night"]}"#;
-    let (first, second) = (cluster.submit(spec).await, cluster.submit(spec).await);
-    run_job(&cluster, first, json!({ "outcome": "success" })).await;
-    let group = cluster.get(0, "/v1/groups/night?wait_ms=1").await.ok();
-    assert_eq!(json!([group["total"], group["progress"], group["settled"]]), json!([2, 0.5, false]));
+    let cluster = TestCluster::formed(1).await;
+    let first = cluster.submit(MEMBER).await;
+    let second = cluster.submit(MEMBER).await;
+    cluster.run(first, success()).await;
 
-    let cancel = format!("/v1/jobs/{second}/cancel");
-    let (group, _) = tokio::join!(cluster.get(0, "/v1/groups/night?wait_ms=60000"), cluster.post(0, &cancel, ""));
-    let group = group.ok();
-    assert_eq!(json!([group["outcome"], group["settled"], group["counts"]["succeeded"]]), json!(["canceled", true, 1]));
-    assert_eq!(cluster.get(0, "/v1/groups").await.ok()["groups"], json!([group]));
+    // A wait that expires returns the progress.
+    let unsettled = cluster.get(0, "/v1/groups/night?wait_ms=1").await.ok();
+    assert_eq!(unsettled["total"], 2);
+    assert_eq!(unsettled["progress"], json!(0.5));
+    assert_eq!(unsettled["settled"], false);
+
+    // The last job's outcome ends a wait.
+    let wait = cluster.get(0, "/v1/groups/night?wait_ms=60000");
+    let (response, _) = tokio::join!(wait, cluster.job_action(second, "cancel"));
+    let settled = response.ok();
+    assert_eq!(settled["outcome"], "canceled");
+    assert_eq!(settled["settled"], true);
+    assert_eq!(settled["counts"]["succeeded"], 1);
+
+    // The group stays listed, but is no longer active.
+    assert_eq!(cluster.get(0, "/v1/groups").await.ok()["groups"], json!([settled]));
     assert_eq!(cluster.get(0, "/v1/groups?active=true").await.ok()["groups"], json!([]));
-    for (path, code) in [("/day", "not_found"), ("?limit=0", "invalid"), ("/night?wait_ms=60001", "invalid")] {
-        assert_eq!(cluster.get(0, &format!("/v1/groups{path}")).await.code(), code, "{path}");
-    }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn group_read_with_unknown_name_or_invalid_parameter_is_rejected() {
+    let cluster = TestCluster::formed(1).await;
+    cluster.submit(MEMBER).await;
+
+    cluster.get(0, "/v1/groups/day").await.assert_error(404, "not_found");
+    cluster.get(0, "/v1/groups?limit=0").await.assert_error(400, "invalid");
+    cluster.get(0, "/v1/groups/night?wait_ms=60001").await.assert_error(400, "invalid");
     cluster.end().await;
 }
 
@@ -33,11 +47,12 @@ async fn group_with_limited_token_reveals_no_other_jobs() {
     let cluster = SecuredCluster::start(1).await;
     for queue in ["build", "prod"] {
         let spec = json!({ "kind": "x", "queue": queue, "groups": ["night"] }).to_string();
-        cluster.request(&cluster.admin, Method::POST, "/v1/jobs", &spec).await.ok();
+        cluster.submit_as(&cluster.admin, &spec).await;
     }
     let reader = cluster.token("reader", &["read"], &["build"]).await;
-    assert_eq!(cluster.request(&reader, Method::GET, "/v1/groups/night", "").await.ok()["total"], 1);
     let submitter = cluster.token("submitter", &["submit"], &[]).await;
-    assert_eq!(cluster.request(&submitter, Method::GET, "/v1/groups/night", "").await.code(), "forbidden");
+
+    assert_eq!(cluster.get_as(&reader, "/v1/groups/night").await.ok()["total"], 1);
+    cluster.get_as(&submitter, "/v1/groups/night").await.assert_error(403, "forbidden");
     cluster.end().await;
 }
