@@ -1,7 +1,6 @@
 //! HTTP/1.1 connections: pipelining, half-close, disconnects and shutdown.
 
-use std::collections::BTreeMap;
-
+use axum::http::{HeaderName, HeaderValue};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -9,19 +8,20 @@ use tokio::{
 
 use super::*;
 
-/// One connection, read and written byte by byte.
+const JOB: &str = r#"{"sleep": 1}"#;
+const CLAIM: &str = r#"{"worker": {"id": "w"}, "queues": ["default"], "max": 5, "start": true}"#;
+const FORWARD: &str = "raftq-forward: 1\r\n";
+
+/// One connection, on which the test decides when bytes are written and read.
 struct TestConnection {
     stream: TcpStream,
     received: Vec<u8>,
 }
 
-/// Status, headers and body.
-type ResponseParts = (u16, BTreeMap<String, String>, String);
-
 impl TestConnection {
-    async fn to(cluster: &TestCluster, at: usize) -> Self {
-        let stream = TcpStream::connect(&cluster.nodes[at].api).await.expect("connects");
-        stream.set_nodelay(true).expect("open");
+    async fn open(cluster: &TestCluster, at: usize) -> Self {
+        let stream = cluster.connect(at).await;
+        stream.set_nodelay(true).expect("the connection is open");
         Self { stream, received: Vec::new() }
     }
 
@@ -29,70 +29,111 @@ impl TestConnection {
         self.stream.write_all(text.as_bytes()).await.expect("the node reads the request");
     }
 
-    /// Reads more bytes. False at the end of the stream.
+    /// Closes the sending side.
+    async fn half_close(&mut self) {
+        self.stream.shutdown().await.expect("the connection is open");
+    }
+
+    /// Reads more bytes. Returns false at the end of the stream.
     async fn read_more(&mut self) -> bool {
         let read = self.stream.read_buf(&mut self.received);
-        tokio::time::timeout(TEST_TIMEOUT, read).await.expect("in time").expect("reads") > 0
+        tokio::time::timeout(TEST_TIMEOUT, read).await.expect("the node responds in time").expect("the read succeeds")
+            > 0
     }
 
-    async fn answer(&mut self) -> ResponseParts {
-        let head = loop {
-            if let Some(end) = self.received.windows(4).position(|four| four == b"\r\n\r\n") {
-                break end + 4;
+    async fn read_head(&mut self) -> String {
+        loop {
+            if let Some(end) = self.received.windows(4).position(|window| window == b"\r\n\r\n") {
+                return self.take_text(end + 4);
             }
-            assert!(self.read_more().await, "closed: {}", String::from_utf8_lossy(&self.received));
-        };
-        let text = String::from_utf8(self.received.drain(..head).collect()).expect("text");
-        let mut lines = text.lines();
-        let status = lines.next().and_then(|line| line.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok());
-        let headers = lines.filter_map(|line| line.split_once(": ")).map(|(name, value)| (name.into(), value.into()));
-        let headers: BTreeMap<String, String> = headers.collect();
-        let length = headers["content-length"].parse().expect("a number");
-        while self.received.len() < length {
-            assert!(self.read_more().await, "closed in the middle of an answer");
+            assert!(self.read_more().await, "closed after {}", String::from_utf8_lossy(&self.received));
         }
-        let body = String::from_utf8(self.received.drain(..length).collect()).expect("text");
-        (status.expect("a status"), headers, body)
     }
 
-    async fn ok(&mut self) -> Value {
-        let (status, _, body) = self.answer().await;
-        assert_eq!(status, 200, "{body}");
-        serde_json::from_str(&body).expect("JSON")
+    async fn read_body(&mut self, length: usize) -> String {
+        while self.received.len() < length {
+            assert!(self.read_more().await, "closed in the middle of a response");
+        }
+        self.take_text(length)
+    }
+
+    fn take_text(&mut self, length: usize) -> String {
+        String::from_utf8(self.received.drain(..length).collect()).expect("the response is text")
+    }
+
+    /// Reads the next response.
+    async fn receive(&mut self) -> TestResponse {
+        let head = self.read_head().await;
+        let status = head.strip_prefix("HTTP/1.1 ").and_then(|rest| rest.get(..3)).expect("the head has a status");
+        let status: StatusCode = status.parse().expect("the status is valid");
+        let headers: HeaderMap = head.lines().skip(1).filter_map(parse_header).collect();
+
+        let length = headers["content-length"].to_str().expect("ASCII").parse().expect("the length is a number");
+        let text = self.read_body(length).await;
+        TestResponse { request: "raw request".to_owned(), status, headers, text }
+    }
+
+    /// Reads the response to a submission of one job, and returns the job's ID.
+    async fn receive_id(&mut self) -> u64 {
+        let response = self.receive().await.ok();
+        assert_eq!(response["results"][0]["ok"], true, "{response}");
+        response["results"][0]["id"].number()
+    }
+
+    async fn assert_closed(&mut self) {
+        assert!(!self.read_more().await, "received {}", String::from_utf8_lossy(&self.received));
     }
 }
 
-fn request(path: &str, headers: &str, body: &str) -> String {
+fn parse_header(line: &str) -> Option<(HeaderName, HeaderValue)> {
+    let (name, value) = line.split_once(": ")?;
+    Some((name.parse().expect("the header's name is valid"), value.parse().expect("the header's value is valid")))
+}
+
+fn post_request(path: &str, headers: &str, body: &str) -> String {
     let length = body.len();
     format!(
-        "POST {path} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n{headers}content-length: {length}\r\n\r\n{body}"
+        "POST {path} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n{headers}\
+         content-length: {length}\r\n\r\n{body}"
     )
 }
 
-fn read(path: &str, headers: &str) -> String {
+fn get_request(path: &str, headers: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n")
 }
 
-const CLAIM: &str = r#"{"worker": {"id": "w"}, "queues": ["default"], "max": 5, "start": true}"#;
+fn submit_request() -> String {
+    post_request("/v1/jobs", "", JOB)
+}
+
+fn waiting_claim_request(queue: &str, wait_ms: u64, headers: &str) -> String {
+    let claim = json!({ "worker": { "id": "w" }, "queues": [queue], "wait_ms": wait_ms, "start": true });
+    post_request("/v1/claim", headers, &claim.to_string())
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pipelined_requests_apply_in_order() {
     let cluster = TestCluster::formed(1).await;
-    let mut wire = TestConnection::to(&cluster, 0).await;
-    let submit = request("/v1/jobs", "", r#"{"sleep": 1}"#);
-    let list = "GET /v1/jobs?fields=id,status HTTP/1.1\r\nhost: localhost\r\n\r\n";
-    let claim = request("/v1/claim", "", CLAIM);
-    wire.send(&[&submit, &submit, &claim, &submit, list, &submit].map(String::from).concat()).await;
-    let id = |answer: &Value| answer["results"][0]["id"].as_u64().expect("an id");
-    let ids = [id(&wire.ok().await), id(&wire.ok().await)];
-    let claimed = wire.ok().await;
-    let granted: Vec<_> = claimed["jobs"].as_array().expect("a list").iter().map(|job| &job["job"]["id"]).collect();
-    assert_eq!(granted, ids, "what was submitted before, and not what was submitted behind");
-    let third = id(&wire.ok().await);
-    let listed = wire.ok().await;
-    let count = listed["jobs"].as_array().expect("a list").len();
-    assert_eq!(count, 3, "{listed}");
-    assert!(ids[0] < ids[1] && ids[1] < third && third < id(&wire.ok().await));
+    let mut connection = TestConnection::open(&cluster, 0).await;
+    let claim = post_request("/v1/claim", "", CLAIM);
+    let list = get_request("/v1/jobs?fields=id,status", "");
+    let requests = [submit_request(), submit_request(), claim, submit_request(), list, submit_request()];
+
+    connection.send(&requests.concat()).await;
+    let first = connection.receive_id().await;
+    let second = connection.receive_id().await;
+    let claimed = connection.receive().await.ok();
+    let third = connection.receive_id().await;
+    let listed = connection.receive().await.ok();
+    let fourth = connection.receive_id().await;
+
+    // The claim and the list see exactly the submissions before them.
+    let granted: Vec<u64> = claimed["jobs"].items().iter().map(|grant| grant["job"]["id"].number()).collect();
+    assert_eq!(granted, [first, second]);
+    assert_eq!(listed["jobs"].items().len(), 3, "{listed}");
+    assert!(first < second);
+    assert!(second < third);
+    assert!(third < fourth);
     cluster.end().await;
 }
 
@@ -100,11 +141,12 @@ async fn pipelined_requests_apply_in_order() {
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_claim_blocks_later_pipelined_requests() {
     let cluster = TestCluster::formed(1).await;
-    let mut wire = TestConnection::to(&cluster, 0).await;
-    let claim = request("/v1/claim", "", &CLAIM.replace("\"max\": 5", "\"wait_ms\": 300"));
-    wire.send(&[claim, request("/v1/jobs", "", r#"{"sleep": 1}"#)].concat()).await;
-    assert_eq!(wire.ok().await["jobs"], serde_json::json!([]));
-    assert_eq!(wire.ok().await["results"][0]["ok"], true);
+    let mut connection = TestConnection::open(&cluster, 0).await;
+
+    connection.send(&[waiting_claim_request("default", 300, ""), submit_request()].concat()).await;
+
+    assert_eq!(connection.receive().await.ok()["jobs"], json!([]));
+    assert_eq!(connection.receive().await.ok()["results"][0]["ok"], true);
     cluster.end().await;
 }
 
@@ -112,14 +154,17 @@ async fn waiting_claim_blocks_later_pipelined_requests() {
 #[tokio::test(flavor = "multi_thread")]
 async fn pipelined_read_sees_only_earlier_requests() {
     let cluster = TestCluster::formed(1).await;
-    let id = cluster.submit(r#"{"sleep": 1}"#).await;
-    let mut wire = TestConnection::to(&cluster, 0).await;
-    let read = read(&format!("/v1/jobs/{id}"), "");
-    let claim = request("/v1/claim", "", CLAIM);
-    wire.send(&[read.clone(), read.clone(), claim, read.clone(), read].concat()).await;
-    for status in ["queued", "queued", "", "running", "running"] {
-        let answer = wire.ok().await;
-        assert_eq!(answer["status"].as_str().unwrap_or_default(), status, "{answer}");
+    let id = cluster.submit(JOB).await;
+    let mut connection = TestConnection::open(&cluster, 0).await;
+    let two_reads = get_request(&format!("/v1/jobs/{id}"), "").repeat(2);
+    let claim = post_request("/v1/claim", "", CLAIM);
+
+    connection.send(&format!("{two_reads}{claim}{two_reads}")).await;
+
+    // The third response belongs to the claim, and has no status.
+    for status in [Some("queued"), Some("queued"), None, Some("running"), Some("running")] {
+        let response = connection.receive().await.ok();
+        assert_eq!(response["status"].as_str(), status, "{response}");
     }
     cluster.end().await;
 }
@@ -128,11 +173,14 @@ async fn pipelined_read_sees_only_earlier_requests() {
 #[tokio::test(flavor = "multi_thread")]
 async fn request_with_connection_close_is_answered_and_closed() {
     let cluster = TestCluster::formed(1).await;
-    let mut wire = TestConnection::to(&cluster, 0).await;
-    wire.send(&request("/v1/jobs", "Connection: Close\r\n", r#"{"sleep": 1}"#)).await;
-    let (status, headers, body) = wire.answer().await;
-    assert_eq!((status, headers["connection"].as_str()), (200, "close"), "{body}");
-    assert!(!wire.read_more().await, "it is closed");
+    let mut connection = TestConnection::open(&cluster, 0).await;
+
+    connection.send(&post_request("/v1/jobs", "Connection: Close\r\n", JOB)).await;
+
+    let response = connection.receive().await;
+    response.assert_status(200);
+    response.assert_header("connection", "close");
+    connection.assert_closed().await;
     cluster.end().await;
 }
 
@@ -140,21 +188,23 @@ async fn request_with_connection_close_is_answered_and_closed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn request_after_transfer_gets_full_response_from_new_leader() {
     let cluster = TestCluster::formed(3).await;
+
     for _ in 0..3 {
         cluster.until("a leader", async || cluster.find_leader().is_some()).await;
         let leader = cluster.leader();
-        let node = cluster.nodes[leader].node.clone().expect("it leads");
-        let handing =
+        let node = cluster.node(leader).clone();
+        let transfer =
             tokio::spawn(async move { drop(node.transfer_leadership(None, Instant::now() + TEST_TIMEOUT).await) });
-        let mut wire = TestConnection::to(&cluster, leader).await;
-        while !handing.is_finished() {
-            wire.send(&request("/v1/jobs", "raftq-forward: 1\r\n", r#"{"sleep": 1}"#)).await;
-            let (status, _, body) = wire.answer().await;
-            let document: Value = serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body:?}"));
-            // There is briefly no leader.
-            assert!(status == 200 || document["error"]["code"].is_string(), "{status}: {body}");
+
+        let mut connection = TestConnection::open(&cluster, leader).await;
+        while !transfer.is_finished() {
+            connection.send(&post_request("/v1/jobs", FORWARD, JOB)).await;
+            let response = connection.receive().await;
+            let body = response.json();
+            // An error is acceptable, because there is briefly no leader.
+            assert!(response.status == 200 || body["error"]["code"].is_string(), "{response:?}");
         }
-        handing.await.expect("no panic");
+        transfer.await.expect("the transfer does not panic");
     }
     cluster.end().await;
 }
@@ -162,19 +212,19 @@ async fn request_after_transfer_gets_full_response_from_new_leader() {
 /// The responses total 15 MB, which exceeds all buffers between the node and the client.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_reader_receives_all_responses() {
+    const ROUNDS: usize = 1000;
     let cluster = TestCluster::formed(1).await;
-    let mut wire = TestConnection::to(&cluster, 0).await;
+    let mut connection = TestConnection::open(&cluster, 0).await;
     let body = "x".repeat(15_000);
-    wire.send(&request("/v1/jobs", "", &format!(r#"{{"kind": "k", "body": "{body}"}}"#))).await;
-    wire.ok().await;
+    connection.send(&post_request("/v1/jobs", "", &json!({ "kind": "k", "body": body }).to_string())).await;
+    connection.receive().await.ok();
 
-    let count = 1000;
-    let write_and_read = request("/v1/jobs", "", r#"{"sleep": 1}"#) + &read("/v1/jobs/1?fields=ops", "");
-    wire.send(&write_and_read.repeat(count)).await;
+    let write_and_read = submit_request() + &get_request("/v1/jobs/1?fields=ops", "");
+    connection.send(&write_and_read.repeat(ROUNDS)).await;
 
-    for _ in 0..count {
-        assert_eq!(wire.ok().await["results"][0]["ok"], true);
-        assert!(wire.answer().await.2.contains(&body));
+    for round in 0..ROUNDS {
+        assert_eq!(connection.receive().await.ok()["results"][0]["ok"], true, "round {round}");
+        assert!(connection.receive().await.text.contains(&body), "round {round}");
     }
     cluster.end().await;
 }
@@ -182,14 +232,17 @@ async fn slow_reader_receives_all_responses() {
 #[tokio::test(flavor = "multi_thread")]
 async fn request_can_arrive_in_chunks() {
     let cluster = TestCluster::formed(1).await;
-    let mut wire = TestConnection::to(&cluster, 0).await;
-    let jobs: Vec<_> = (0..400).map(|_| serde_json::json!({ "kind": "k", "body": "x".repeat(200) })).collect();
-    let large = request("/v1/jobs", "", &serde_json::json!({ "jobs": jobs }).to_string());
-    for chunk in [1, 100, 4096, large.len() - 1] {
-        for chunk in large.as_bytes().chunks(chunk.max(large.len() / 500)) {
-            wire.stream.write_all(chunk).await.expect("the node reads the request");
+    let mut connection = TestConnection::open(&cluster, 0).await;
+    let jobs = vec![json!({ "kind": "k", "body": "x".repeat(200) }); 400];
+    let request = post_request("/v1/jobs", "", &json!({ "jobs": jobs }).to_string());
+
+    // The smallest chunks take about 500 writes.
+    for size in [request.len() / 500, 4096, request.len() - 1] {
+        for chunk in request.as_bytes().chunks(size) {
+            connection.stream.write_all(chunk).await.expect("the node reads the request");
         }
-        assert_eq!(wire.ok().await["results"].as_array().map(Vec::len), Some(400));
+
+        assert_eq!(connection.receive().await.ok()["results"].items().len(), 400, "chunks of {size}");
     }
     cluster.end().await;
 }
@@ -197,11 +250,14 @@ async fn request_can_arrive_in_chunks() {
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_body_times_out_at_deadline() {
     let cluster = TestCluster::formed(1).await;
-    let mut wire = TestConnection::to(&cluster, 0).await;
-    let whole = request("/v1/jobs", "raftq-timeout-ms: 100\r\n", r#"{"sleep": 1}"#);
-    wire.send(&whole[..whole.len() - 1]).await;
-    let (status, _, body) = wire.answer().await;
-    assert_eq!((status, body.contains("did not arrive")), (504, true), "{body}");
+    let mut connection = TestConnection::open(&cluster, 0).await;
+    let request = post_request("/v1/jobs", "raftq-timeout-ms: 100\r\n", JOB);
+
+    connection.send(&request[..request.len() - 1]).await;
+
+    let response = connection.receive().await;
+    response.assert_status(504);
+    response.assert_contains("did not arrive");
     cluster.end().await;
 }
 
@@ -209,13 +265,14 @@ async fn missing_body_times_out_at_deadline() {
 #[tokio::test(flavor = "multi_thread")]
 async fn request_rejected_before_its_body_keeps_connection_open() {
     let cluster = TestCluster::formed(1).await;
-    let mut wire = TestConnection::to(&cluster, 0).await;
-    let body = r#"{"sleep": 1}"#;
-    let rejected = request("/v1/jobs", "raftq-timeout-ms: soon\r\n", body);
-    wire.send(rejected.strip_suffix(body).expect("the body comes last")).await;
-    assert_eq!(wire.answer().await.0, 400);
-    wire.send(&format!("{body}{}", request("/v1/jobs", "", body))).await;
-    assert_eq!(wire.ok().await["results"][0]["ok"], true);
+    let mut connection = TestConnection::open(&cluster, 0).await;
+    let invalid = post_request("/v1/jobs", "raftq-timeout-ms: soon\r\n", JOB);
+
+    connection.send(invalid.strip_suffix(JOB).expect("the body comes last")).await;
+    connection.receive().await.assert_status(400);
+
+    connection.send(&format!("{JOB}{}", submit_request())).await;
+    assert_eq!(connection.receive().await.ok()["results"][0]["ok"], true);
     cluster.end().await;
 }
 
@@ -223,14 +280,16 @@ async fn request_rejected_before_its_body_keeps_connection_open() {
 #[tokio::test(flavor = "multi_thread")]
 async fn half_closed_client_receives_responses() {
     let cluster = TestCluster::formed(1).await;
-    let mut wire = TestConnection::to(&cluster, 0).await;
-    let submit = request("/v1/jobs", "", r#"{"sleep": 1}"#);
-    wire.send(&[submit.clone(), submit, read("/v1/jobs/1", ""), read("/v1/jobs/2", "")].concat()).await;
-    wire.stream.shutdown().await.expect("open");
-    for _ in 0..4 {
-        wire.ok().await;
+    let mut connection = TestConnection::open(&cluster, 0).await;
+    let requests = [submit_request(), submit_request(), get_request("/v1/jobs/1", ""), get_request("/v1/jobs/2", "")];
+
+    connection.send(&requests.concat()).await;
+    connection.half_close().await;
+
+    for _ in requests {
+        connection.receive().await.ok();
     }
-    assert!(!wire.read_more().await, "it is closed");
+    connection.assert_closed().await;
     cluster.end().await;
 }
 
@@ -238,37 +297,41 @@ async fn half_closed_client_receives_responses() {
 #[tokio::test(flavor = "multi_thread")]
 async fn claim_from_half_closed_client_does_not_wait() {
     let cluster = TestCluster::formed(1).await;
-    let mut wire = TestConnection::to(&cluster, 0).await;
-    let waits = CLAIM.replace("default", "none").replace("\"max\": 5", "\"wait_ms\": 60000");
-    let submit = request("/v1/jobs", "", r#"{"sleep": 1}"#);
-    wire.send(&[submit, request("/v1/claim", "", &waits)].concat()).await;
-    wire.stream.shutdown().await.expect("open");
-    wire.ok().await;
-    assert_eq!(wire.ok().await["jobs"], serde_json::json!([]));
-    assert!(!wire.read_more().await, "it is closed");
-    cluster
-        .until("no claim waits", async || cluster.get(0, "/metrics").await.text.contains("raftq_waiting_claims 0\n"))
-        .await;
+    let mut connection = TestConnection::open(&cluster, 0).await;
+
+    connection.send(&[submit_request(), waiting_claim_request("none", 60_000, "")].concat()).await;
+    connection.half_close().await;
+
+    connection.receive().await.ok();
+    assert_eq!(connection.receive().await.ok()["jobs"], json!([]));
+    connection.assert_closed().await;
+    cluster.wait_for_metric(0, "raftq_waiting_claims 0").await;
     cluster.end().await;
+}
+
+/// Returns how many responses with a single job the node has built, including those in the socket buffers.
+async fn count_job_responses(cluster: &TestCluster) -> usize {
+    let series = r#"raftq_http_requests_total{route="/v1/jobs/{id}",status="200"} "#;
+    let metrics = cluster.get(0, "/metrics").await.text;
+    let count = metrics.lines().find_map(|line| line.strip_prefix(series)).expect("the series is exported");
+    count.parse().expect("the count is a number")
 }
 
 /// The job is one megabyte. A node builds at most one response ahead of what the client has read.
 #[tokio::test(flavor = "multi_thread")]
 async fn large_responses_are_generated_on_demand() {
+    const REQUESTS: usize = 60;
     let cluster = TestCluster::formed(1).await;
     let body = "x".repeat(1_000_000);
-    let id = cluster.submit(&serde_json::json!({ "kind": "k", "body": body }).to_string()).await;
-    let mut wire = TestConnection::to(&cluster, 0).await;
-    let counter = r#"raftq_http_requests_total{route="/v1/jobs/{id}",status="200"} "#;
-    let count = 60;
-    wire.send(&read(&format!("/v1/jobs/{id}"), "raftq-consistency: local\r\n").repeat(count)).await;
-    for taken in 0..count as u64 {
-        assert!(wire.ok().await["ops"][0]["body"].as_str().is_some_and(|text| text.len() == body.len()));
-        // The count includes the responses in the socket buffers.
-        let metrics = cluster.get(0, "/metrics").await.text;
-        let made = metrics.lines().find_map(|line| line.strip_prefix(counter));
-        let made: u64 = made.and_then(|count| count.parse().ok()).expect("it is counted");
-        assert!(made <= taken + 30, "{made} are made, {taken} were taken");
+    let id = cluster.submit(&json!({ "kind": "k", "body": body }).to_string()).await;
+    let mut connection = TestConnection::open(&cluster, 0).await;
+
+    connection.send(&get_request(&format!("/v1/jobs/{id}"), "raftq-consistency: local\r\n").repeat(REQUESTS)).await;
+
+    for received in 0..REQUESTS {
+        assert_eq!(connection.receive().await.ok()["ops"][0]["body"].text().len(), body.len());
+        let built = count_job_responses(&cluster).await;
+        assert!(built <= received + 30, "the node has built {built} responses, and the client has read {received}");
     }
     cluster.end().await;
 }
@@ -276,17 +339,16 @@ async fn large_responses_are_generated_on_demand() {
 #[tokio::test(flavor = "multi_thread")]
 async fn disconnect_cancels_waiting_claim() {
     let cluster = TestCluster::formed(3).await;
-    let (leader, follower) = (cluster.leader(), cluster.follower());
-    let waiting = async |count: u64| {
-        let line = format!("raftq_waiting_claims {count}\n");
-        cluster.until(&line, async || cluster.get(leader, "/metrics").await.text.contains(&line)).await;
-    };
-    for (at, header) in [(leader, ""), (follower, "raftq-forward: 1\r\n")] {
-        let mut wire = TestConnection::to(&cluster, at).await;
-        wire.send(&request("/v1/claim", header, &CLAIM.replace("\"max\": 5", "\"wait_ms\": 60000"))).await;
-        waiting(1).await;
-        drop(wire);
-        waiting(0).await;
+    let leader = cluster.leader();
+
+    for (at, headers) in [(leader, ""), (cluster.follower(), FORWARD)] {
+        let mut connection = TestConnection::open(&cluster, at).await;
+        connection.send(&waiting_claim_request("default", 60_000, headers)).await;
+        cluster.wait_for_metric(leader, "raftq_waiting_claims 1").await;
+
+        drop(connection);
+
+        cluster.wait_for_metric(leader, "raftq_waiting_claims 0").await;
     }
     cluster.end().await;
 }
@@ -295,20 +357,18 @@ async fn disconnect_cancels_waiting_claim() {
 #[tokio::test(flavor = "multi_thread")]
 async fn disconnect_cancels_forwarded_claim() {
     let cluster = TestCluster::formed(3).await;
-    let (leader, follower) = (cluster.leader(), cluster.follower());
-    let mut wire = TestConnection::to(&cluster, follower).await;
-    let claim = CLAIM.replace("\"max\": 5", "\"wait_ms\": 60000");
-    wire.send(&request("/v1/claim", "raftq-forward: 1\r\n", &claim)).await;
-    let has_waiting_claims = async |count: u64| {
-        cluster.get(leader, "/metrics").await.text.contains(&format!("raftq_waiting_claims {count}\n"))
-    };
-    cluster.until("a waiting claim", async || has_waiting_claims(1).await).await;
+    let leader = cluster.leader();
+    let mut connection = TestConnection::open(&cluster, cluster.follower()).await;
+    connection.send(&waiting_claim_request("default", 60_000, FORWARD)).await;
+    cluster.wait_for_metric(leader, "raftq_waiting_claims 1").await;
+
     // Let the first second pass, so that closing the connection counts as a disconnect.
     tokio::time::sleep(Duration::from_millis(1500)).await;
-    assert!(has_waiting_claims(1).await);
-    drop(wire);
-    cluster.until("the cancellation of the claim", async || has_waiting_claims(0).await).await;
-    let id = cluster.submit(r#"{"sleep": 1}"#).await;
+    cluster.get(leader, "/metrics").await.assert_contains("raftq_waiting_claims 1\n");
+    drop(connection);
+
+    cluster.wait_for_metric(leader, "raftq_waiting_claims 0").await;
+    let id = cluster.submit(JOB).await;
     assert_eq!(cluster.get(leader, &format!("/v1/jobs/{id}")).await.ok()["status"], "queued");
     cluster.end().await;
 }
@@ -316,21 +376,18 @@ async fn disconnect_cancels_forwarded_claim() {
 #[tokio::test(flavor = "multi_thread")]
 async fn shutdown_closes_connections() {
     let mut cluster = TestCluster::formed(1).await;
-    let mut idle = TestConnection::to(&cluster, 0).await;
-    idle.send(&request("/v1/jobs", "", r#"{"sleep": 1}"#)).await;
-    idle.ok().await;
-    let mut waits = TestConnection::to(&cluster, 0).await;
-    waits
-        .send(&request("/v1/claim", "", &CLAIM.replace("default", "none").replace("\"max\": 5", "\"wait_ms\": 60000")))
-        .await;
-    cluster
-        .until("a claim that waits", async || {
-            cluster.get(0, "/metrics").await.text.contains("raftq_waiting_claims 1\n")
-        })
-        .await;
+    let mut idle = TestConnection::open(&cluster, 0).await;
+    idle.send(&submit_request()).await;
+    idle.receive().await.ok();
+    let mut waiting = TestConnection::open(&cluster, 0).await;
+    waiting.send(&waiting_claim_request("none", 60_000, "")).await;
+    cluster.wait_for_metric(0, "raftq_waiting_claims 1").await;
+
     cluster.halt(0).await;
-    assert!(!idle.read_more().await, "it is closed");
-    waits.answer().await;
-    assert!(!waits.read_more().await, "it is closed");
+
+    idle.assert_closed().await;
+    // The claim gets a response first.
+    waiting.receive().await;
+    waiting.assert_closed().await;
     cluster.end().await;
 }
