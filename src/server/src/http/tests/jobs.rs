@@ -2,134 +2,145 @@
 
 use super::*;
 
+const JOB: &str = r#"{"sleep": 1}"#;
+
 #[tokio::test(flavor = "multi_thread")]
 async fn submit_without_ops_is_invalid_and_uses_no_id() {
     let cluster = TestCluster::formed(1).await;
-    let refused = cluster.post(0, "/v1/jobs", "{}").await;
-    assert_eq!((refused.status.as_u16(), refused.code().as_str()), (400, "invalid"));
-    assert_eq!(refused.json()["results"][0]["ok"], false);
-    assert_eq!(cluster.submit(r#"{"sleep": 1}"#).await, 1);
+
+    let response = cluster.post(0, "/v1/jobs", "{}").await;
+
+    response.assert_error(400, "invalid");
+    assert_eq!(response.json()["results"][0]["ok"], false);
+    assert_eq!(cluster.submit(JOB).await, 1);
     cluster.end().await;
+}
+
+/// Three jobs, of which the second is invalid.
+fn jobs_with_invalid_priority() -> Value {
+    json!([{ "sleep": 1 }, { "sleep": 1, "priority": "urgent" }, { "sleep": 1 }])
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn submit_batch_returns_result_per_job() {
     let cluster = TestCluster::formed(1).await;
-    assert_eq!(cluster.post(0, "/v1/jobs", r#"{"jobs": []}"#).await.ok()["results"].as_array().map(Vec::len), Some(0));
-    let jobs = r#"[{"sleep": 1}, {"sleep": 1, "priority": "urgent"}, {"sleep": 1}]"#;
-    let mixed = cluster.post(0, "/v1/jobs", &format!(r#"{{"jobs": {jobs}}}"#)).await.ok();
-    let results = &mixed["results"];
-    assert_eq!((&results[0]["id"], &results[2]["id"]), (&1.into(), &2.into()));
-    assert_eq!(
-        (&results[1]["error"]["code"], &results[1]["error"]["details"]["field"]),
-        (&"invalid".into(), &"priority".into())
-    );
-    let atomic = cluster.post(0, "/v1/jobs", &format!(r#"{{"atomic": true, "jobs": {jobs}}}"#)).await.ok();
-    let codes: Vec<_> = (0..3).map(|at| atomic["results"][at]["error"]["code"].clone()).collect();
-    assert_eq!(codes, ["aborted", "invalid", "aborted"]);
-    assert_eq!(cluster.submit(r#"{"sleep": 1}"#).await, 3);
+
+    assert_eq!(cluster.submit_json(&json!({ "jobs": [] })).await, json!([]));
+
+    let results = cluster.submit_json(&json!({ "jobs": jobs_with_invalid_priority() })).await;
+    assert_eq!(results[0]["id"], 1);
+    assert_eq!(results[1]["error"]["code"], "invalid");
+    assert_eq!(results[1]["error"]["details"]["field"], "priority");
+    assert_eq!(results[2]["id"], 2);
+    assert_eq!(cluster.submit(JOB).await, 3);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn submit_atomic_batch_with_invalid_job_aborts_the_others_and_uses_no_id() {
+    let cluster = TestCluster::formed(1).await;
+
+    let results = cluster.submit_json(&json!({ "atomic": true, "jobs": jobs_with_invalid_priority() })).await;
+
+    assert_eq!(results[0]["error"]["code"], "aborted");
+    assert_eq!(results[1]["error"]["code"], "invalid");
+    assert_eq!(results[2]["error"]["code"], "aborted");
+    assert_eq!(cluster.submit(JOB).await, 1);
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn byte_order_mark_before_a_body_is_skipped() {
     let cluster = TestCluster::formed(1).await;
-    assert_eq!(cluster.submit("\u{feff}{\"sleep\": 1}").await, 1);
-    let batch = "\u{feff}{\"jobs\": [{\"sleep\": 1}]}";
-    assert_eq!(cluster.post(0, "/v1/jobs", batch).await.ok()["results"][0]["id"], 2);
-    assert_eq!(cluster.post(0, "/v1/jobs/2/cancel", "\u{feff}{}").await.ok()["job"]["status"], "canceled");
+
+    let single = cluster.submit("\u{feff}{\"sleep\": 1}").await;
+    let batch = cluster.post(0, "/v1/jobs", "\u{feff}{\"jobs\": [{\"sleep\": 1}]}").await;
+    let cancel = cluster.post(0, "/v1/jobs/2/cancel", "\u{feff}{}").await;
+
+    assert_eq!(single, 1);
+    assert_eq!(batch.ok()["results"][0]["id"], 2);
+    assert_eq!(cancel.ok()["job"]["status"], "canceled");
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn job_is_shown_as_it_was_submitted() {
     let cluster = TestCluster::formed(1).await;
-    let id = cluster
-        .submit(r#"{"queue": "etl", "name": "n", "groups": ["g"], "priority": "low", "meta": {"a":  1}, "needs": {"cores": 1.5},
-                   "reason": "why", "ops": [{"argv": ["true"]}, {"kind": "mail", "body": {"base64": "AP8="}}]}"#)
-        .await;
-    let job = cluster.get(0, &format!("/v1/jobs/{id}")).await.ok();
-    for (field, value) in [
-        ("queue", serde_json::json!("etl")),
-        ("name", serde_json::json!("n")),
-        ("status", serde_json::json!("queued")),
-        ("priority", serde_json::json!(10)),
-        ("groups", serde_json::json!(["g"])),
-        ("meta", serde_json::json!({ "a": 1 })),
-        ("needs", serde_json::json!({ "cores": 1.5, "ram_mb": 0, "disk_mb": 0, "time_s": 0 })),
-        ("ended_at", Value::Null),
-        ("archived", serde_json::json!(false)),
-        ("attempts", serde_json::json!(0)),
-    ] {
-        assert_eq!(job[field], value, "{field}: {job}");
-    }
+    let spec = r#"{"queue": "etl", "name": "n", "groups": ["g"], "priority": "low", "meta": {"a":  1},
+                   "needs": {"cores": 1.5}, "reason": "why",
+                   "ops": [{"argv": ["true"]}, {"kind": "mail", "body": {"base64": "AP8="}}]}"#;
+    let id = cluster.submit(spec).await;
+
+    let job = cluster.job(id).await;
+
+    assert_eq!(job["queue"], "etl");
+    assert_eq!(job["name"], "n");
+    assert_eq!(job["status"], "queued");
+    assert_eq!(job["priority"], 10);
+    assert_eq!(job["groups"], json!(["g"]));
+    assert_eq!(job["meta"], json!({ "a": 1 }));
+    assert_eq!(job["needs"], json!({ "cores": 1.5, "ram_mb": 0, "disk_mb": 0, "time_s": 0 }));
+    assert_eq!(job["ended_at"], Value::Null);
+    assert_eq!(job["archived"], false);
+    assert_eq!(job["attempts"], 0);
     assert_eq!(job["ops"][0]["args"]["argv"][0], "true");
     assert_eq!(job["ops"][1]["body"]["base64"], "AP8=");
-    assert_eq!((&job["reasons"][0]["text"], &job["reasons"][0]["at_ms"]), (&"why".into(), &job["received_at"]));
-    let some = cluster.get(0, &format!("/v1/jobs/{id}?fields=status,id,status")).await;
-    assert_eq!(some.text, format!(r#"{{"status":"queued","id":{id}}}"#));
+    assert_eq!(job["reasons"][0]["text"], "why");
+    assert_eq!(job["reasons"][0]["at_ms"], job["received_at"]);
     cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn read_with_fields_returns_each_once_in_the_requested_order() {
+    let cluster = TestCluster::formed(1).await;
+    let id = cluster.submit(JOB).await;
+
+    let response = cluster.get(0, &format!("/v1/jobs/{id}?fields=status,id,status")).await;
+
+    assert_eq!(response.text, format!(r#"{{"status":"queued","id":{id}}}"#));
+    cluster.end().await;
+}
+
+/// Follows the cursor through pages of seven jobs, and returns all IDs.
+async fn list_all_pages(cluster: &TestCluster, query: &str) -> Vec<u64> {
+    let mut ids = Vec::new();
+    let mut after = String::new();
+    loop {
+        let page = cluster.get(0, &format!("/v1/jobs?fields=id&limit=7{query}{after}")).await.ok();
+        ids.extend(page["jobs"].ids());
+
+        let Some(next) = page["next"].as_str() else { return ids };
+        after = format!("&after={next}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn list_pages_are_stable_and_filtered() {
     let cluster = TestCluster::formed(1).await;
-    let specs: Vec<_> = (0..25).map(|n| format!(r#"{{"sleep": 1, "queue": "q{}", "name": "n{n}"}}"#, n % 2)).collect();
-    cluster.post(0, "/v1/jobs", &format!(r#"{{"jobs": [{}]}}"#, specs.join(","))).await.ok();
-    cluster.post(0, "/v1/jobs/3/cancel", "").await.ok();
-    cluster.post(0, "/v1/jobs/4/cancel", "").await.ok();
-    cluster.post(0, "/v1/jobs/4/archive", "").await.ok();
-    let ids = async |query: &str| {
-        let (mut ids, mut after) = (Vec::new(), String::new());
-        loop {
-            let page = cluster.get(0, &format!("/v1/jobs?fields=id&limit=7{query}{after}")).await.ok();
-            ids.extend(page["jobs"].as_array().expect("jobs").iter().filter_map(|job| job["id"].as_u64()));
-            match page["next"].as_str() {
-                Some(next) => after = format!("&after={next}"),
-                None => return ids,
-            }
-        }
-    };
-    assert_eq!(ids("").await, (1..=25).filter(|id| *id != 4).collect::<Vec<_>>());
-    assert_eq!(ids("&archived=true").await, (1..=25).collect::<Vec<_>>());
-    assert_eq!(ids("&status=canceled&archived=true").await, [3, 4]);
-    assert_eq!(
-        ids("&queue=q1&status=queued,running").await,
-        (1..=12).map(|n| n * 2).filter(|id| *id != 4).collect::<Vec<_>>()
-    );
-    assert_eq!(ids("&name=n7").await, [8]);
-    let named = cluster.get(0, "/v1/jobs?ids=2,99&fields=id,status").await;
-    assert_eq!(named.text, r#"{"jobs":[{"id":2,"status":"queued"},{"id":99,"missing":true}],"next":null}"#);
+    let spec = |index: u64| json!({ "sleep": 1, "queue": format!("q{}", index % 2), "name": format!("n{index}") });
+    let all = cluster.submit_all((0..25).map(spec)).await;
+    cluster.job_action(3, "cancel").await.ok();
+    cluster.job_action(4, "cancel").await.ok();
+    cluster.job_action(4, "archive").await.ok();
+    let unarchived: Vec<u64> = (1..=25).filter(|id| *id != 4).collect();
+    let live_in_q1: Vec<u64> = (2..=24).step_by(2).filter(|id| *id != 4).collect();
+
+    assert_eq!(list_all_pages(&cluster, "").await, unarchived);
+    assert_eq!(list_all_pages(&cluster, "&archived=true").await, all);
+    assert_eq!(list_all_pages(&cluster, "&status=canceled&archived=true").await, [3, 4]);
+    assert_eq!(list_all_pages(&cluster, "&queue=q1&status=queued,running").await, live_in_q1);
+    assert_eq!(list_all_pages(&cluster, "&name=n7").await, [8]);
     cluster.end().await;
 }
 
-/// The field types for filters are defined separately from the job fields, and the two must match.
 #[tokio::test(flavor = "multi_thread")]
-async fn filters_support_every_field_and_type() {
+async fn list_by_ids_marks_missing_jobs() {
     let cluster = TestCluster::formed(1).await;
-    let id = cluster.submit(r#"{"shell": "false"}"#).await;
-    let claim = format!(r#"{{"worker": {{"id": "w"}}, "ids": [{id}], "start": true}}"#);
-    let lease = cluster.post(0, "/v1/claim", &claim).await.ok()["jobs"][0]["lease"].clone();
-    let bury = format!(r#"{{"items": [{{"job": {id}, "lease": {lease}, "do": "bury", "reason": "why"}}]}}"#);
-    cluster.post(0, "/v1/leases", &bury).await.ok();
-    cluster.submit(&format!(r#"{{"shell": "true", "depends": [[{id}]]}}"#)).await;
-    for id in [id, id + 1] {
-        let job = cluster.get(0, &format!("/v1/jobs/{id}")).await.ok();
-        for (name, value) in leaves("", &job) {
-            // For a failed job, filters on `ended_at` use the time of the failure.
-            let value = if name == "ended_at" { job["failed_at"].clone() } else { value };
-            let typed = match &value {
-                Value::Null => "null".to_owned(),
-                other => other.to_string(),
-            };
-            let filter = encoded(&format!("{name} = {typed}"));
-            let found = cluster.get(0, &format!("/v1/jobs?fields=id&filter={filter}")).await.ok();
-            let ids: Vec<_> = found["jobs"].as_array().expect("jobs").iter().map(|job| job["id"].as_u64()).collect();
-            assert!(ids.contains(&Some(id)), "{name} = {typed}: {found}");
-        }
-    }
-    let refused = cluster.get(0, "/v1/jobs?filter=attempts%20%3D%20many").await;
-    assert_eq!((refused.status.as_u16(), &refused.json()["error"]["details"]["field"]), (400, &"filter".into()));
+    cluster.submit_all(vec![json!({ "sleep": 1 }); 3]).await;
+
+    let response = cluster.get(0, "/v1/jobs?ids=2,99&fields=id,status").await;
+
+    assert_eq!(response.text, r#"{"jobs":[{"id":2,"status":"queued"},{"id":99,"missing":true}],"next":null}"#);
     cluster.end().await;
 }
 
@@ -137,108 +148,192 @@ async fn filters_support_every_field_and_type() {
 fn leaves(name: &str, value: &Value) -> Vec<(String, Value)> {
     match value {
         Value::Object(fields) => {
-            let inner = |(field, value): (&String, &Value)| leaves(&format!("{name}.{field}"), value);
-            fields.iter().flat_map(inner).collect()
+            fields.iter().flat_map(|(field, value)| leaves(&format!("{name}.{field}"), value)).collect()
         }
         Value::Array(members) => members.iter().flat_map(|member| leaves(name, member)).collect(),
         value => vec![(name.trim_start_matches('.').to_owned(), value.clone())],
     }
 }
 
-fn encoded(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     text.bytes().map(|byte| format!("%{byte:02X}")).collect()
 }
 
+/// The field types for filters are defined separately from the job fields, and the two must match.
 #[tokio::test(flavor = "multi_thread")]
-async fn job_action_in_wrong_state_returns_error_code() {
+async fn filters_support_every_field_and_type() {
     let cluster = TestCluster::formed(1).await;
-    let (canceled, queued) = (cluster.submit(r#"{"sleep": 1}"#).await, cluster.submit(r#"{"sleep": 1}"#).await);
-    let done = cluster.post(0, &format!("/v1/jobs/{canceled}/cancel"), "").await.ok();
-    assert_eq!((&done["job"]["status"], &done["changed"]), (&"canceled".into(), &true.into()));
-    let again = cluster.post(0, &format!("/v1/jobs/{canceled}/cancel"), "").await;
-    assert_eq!((again.status.as_u16(), again.code().as_str()), (409, "finished"));
-    assert_eq!(cluster.post(0, "/v1/jobs/99/cancel", "").await.code(), "not_found");
-    assert_eq!(cluster.post(0, &format!("/v1/jobs/{canceled}/archive"), "").await.ok()["changed"], true);
-    assert_eq!(cluster.post(0, &format!("/v1/jobs/{canceled}/archive"), "").await.ok()["changed"], false);
-    let early = cluster.post(0, &format!("/v1/jobs/{queued}/archive"), "").await;
-    assert!(early.status == StatusCode::CONFLICT || early.json()["changed"] == false, "{early:?}");
-    let priority = cluster.post(0, &format!("/v1/jobs/{queued}/priority"), r#"{"priority": "very_high"}"#).await.ok();
-    assert_eq!(priority["changed"], true);
-    assert_eq!(cluster.get(0, &format!("/v1/jobs/{queued}")).await.ok()["priority"], -20);
-    cluster.post(0, &format!("/v1/jobs/{queued}/bury"), r#"{"reason": "later"}"#).await.ok();
-    assert_eq!(cluster.get(0, &format!("/v1/jobs/{queued}")).await.ok()["status"], "buried");
-    assert_eq!(cluster.post(0, &format!("/v1/jobs/{queued}/kick"), "").await.ok()["changed"], true);
-    assert_eq!(cluster.post(0, &format!("/v1/jobs/{queued}/kick"), "").await.ok()["changed"], false);
-    cluster.send(0, Method::DELETE, &format!("/v1/jobs/{queued}"), &[], "").await.ok();
-    assert_eq!(cluster.get(0, &format!("/v1/jobs/{queued}")).await.code(), "not_found");
+    let buried = cluster.submit(r#"{"shell": "false"}"#).await;
+    let lease = cluster.claim_and_start(buried).await;
+    cluster.call_lease(buried, lease, json!({ "do": "bury", "reason": "why" })).await;
+    let dependent = cluster.submit(&json!({ "shell": "true", "depends": [[buried]] }).to_string()).await;
+
+    // A filter on any field with the job's own value finds the job.
+    for id in [buried, dependent] {
+        let job = cluster.job(id).await;
+        for (name, value) in leaves("", &job) {
+            // For a failed job, filters on `ended_at` use the time of the failure.
+            let value = if name == "ended_at" { job["failed_at"].clone() } else { value };
+            let filter = format!("{name} = {value}");
+            let found = cluster.get(0, &format!("/v1/jobs?fields=id&filter={}", percent_encode(&filter))).await.ok();
+            assert!(found["jobs"].ids().contains(&id), "{filter}: {found}");
+        }
+    }
+
+    // A value of another type is rejected.
+    cluster.get(0, "/v1/jobs?filter=attempts%20%3D%20many").await.assert_invalid("filter");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancel_of_finished_or_missing_job_is_rejected() {
+    let cluster = TestCluster::formed(1).await;
+    let id = cluster.submit(JOB).await;
+
+    let canceled = cluster.job_action(id, "cancel").await.ok();
+    assert_eq!(canceled["job"]["status"], "canceled");
+    assert_eq!(canceled["changed"], true);
+
+    cluster.job_action(id, "cancel").await.assert_error(409, "finished");
+    cluster.job_action(99, "cancel").await.assert_error(404, "not_found");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn archive_changes_only_a_finished_job_and_only_once() {
+    let cluster = TestCluster::formed(1).await;
+    let canceled = cluster.submit(JOB).await;
+    let queued = cluster.submit(JOB).await;
+    cluster.job_action(canceled, "cancel").await.ok();
+
+    assert_eq!(cluster.job_action(canceled, "archive").await.ok()["changed"], true);
+    assert_eq!(cluster.job_action(canceled, "archive").await.ok()["changed"], false);
+
+    let too_early = cluster.job_action(queued, "archive").await;
+    assert!(too_early.status == StatusCode::CONFLICT || too_early.json()["changed"] == false, "{too_early:?}");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queued_job_can_be_prioritized_buried_kicked_and_deleted() {
+    let cluster = TestCluster::formed(1).await;
+    let id = cluster.submit(JOB).await;
+    let path = format!("/v1/jobs/{id}");
+
+    let response = cluster.post(0, &format!("{path}/priority"), r#"{"priority": "very_high"}"#).await;
+    assert_eq!(response.ok()["changed"], true);
+    assert_eq!(cluster.job(id).await["priority"], -20);
+
+    cluster.post(0, &format!("{path}/bury"), r#"{"reason": "later"}"#).await.ok();
+    assert_eq!(cluster.job(id).await["status"], "buried");
+
+    assert_eq!(cluster.job_action(id, "kick").await.ok()["changed"], true);
+    assert_eq!(cluster.job_action(id, "kick").await.ok()["changed"], false);
+
+    cluster.delete(0, &path).await.ok();
+    cluster.get(0, &path).await.assert_error(404, "not_found");
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drained_queue_rejects_entire_request() {
     let cluster = TestCluster::formed(1).await;
-    let headers = [("raftq-user", "ops")];
-    let drained =
-        cluster.send(0, Method::PUT, "/v1/drain", &headers, r#"{"drained": true, "reason": "disk"}"#).await.ok();
-    assert_eq!((&drained["drained"], &drained["by"]), (&true.into(), &"ops".into()));
-    let refused = cluster.post(0, "/v1/jobs", r#"{"jobs": [{"sleep": 1}]}"#).await;
-    assert_eq!((refused.status.as_u16(), refused.code().as_str()), (503, "drained"));
+    let request = r#"{"drained": true, "reason": "disk"}"#;
+
+    let drain = cluster.send(0, Method::PUT, "/v1/drain", &[("raftq-user", "ops")], request).await.ok();
+    assert_eq!(drain["drained"], true);
+    assert_eq!(drain["by"], "ops");
+
+    cluster.post(0, "/v1/jobs", r#"{"jobs": [{"sleep": 1}]}"#).await.assert_error(503, "drained");
     assert_eq!(cluster.get(0, "/v1/drain").await.ok()["reason"], "disk");
+
+    // Submissions succeed again after the drain.
     cluster.put(0, "/v1/drain", r#"{"drained": false}"#).await.ok();
-    cluster.submit(r#"{"sleep": 1}"#).await;
+    cluster.submit(JOB).await;
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retry_with_key_applies_once_and_returns_first_response() {
     let cluster = TestCluster::formed(1).await;
-    let key = [("idempotency-key", "client/1")];
-    let first = cluster.send(0, Method::POST, "/v1/jobs", &key, r#"{"sleep": 1}"#).await.ok();
-    let second = cluster.send(0, Method::POST, "/v1/jobs", &key, r#"{"sleep": 1}"#).await.ok();
-    assert_eq!(first, second);
-    let other = cluster.send(0, Method::POST, "/v1/jobs", &key, r#"{"sleep": 2}"#).await;
-    assert_eq!((other.status.as_u16(), other.code().as_str()), (409, "conflict"));
-    assert_eq!(cluster.get(0, "/v1/jobs").await.ok()["jobs"].as_array().map(Vec::len), Some(1));
+
+    let first = cluster.post_with_key("/v1/jobs", "client/1", JOB).await;
+    let retried = cluster.post_with_key("/v1/jobs", "client/1", JOB).await;
+    let with_other_body = cluster.post_with_key("/v1/jobs", "client/1", r#"{"sleep": 2}"#).await;
+
+    assert_eq!(retried.ok(), first.ok());
+    with_other_body.assert_error(409, "conflict");
+    assert_eq!(cluster.get(0, "/v1/jobs").await.ok()["jobs"].items().len(), 1);
     cluster.end().await;
+}
+
+/// Submits 20 jobs. Every third is in the queue `few`, and those with even IDs are in the group `g0`. Jobs 2, 3, 9, 12
+/// and 19 are canceled, and job 12 is archived.
+async fn cluster_with_twenty_jobs() -> TestCluster {
+    let spec = |id: u64| {
+        let groups = [format!("g{}", id % 2)];
+        if id.is_multiple_of(3) {
+            json!({ "queue": "few", "shell": "./merge all", "groups": groups })
+        } else {
+            json!({ "queue": "many", "shell": "./load", "groups": groups })
+        }
+    };
+
+    let cluster = TestCluster::formed(1).await;
+    cluster.submit_all((1..=20).map(spec)).await;
+    cluster.bulk(&json!({ "do": "cancel", "select": { "ids": [2, 3, 9, 12, 19] } })).await;
+    cluster.bulk(&json!({ "do": "archive", "select": { "ids": [12] } })).await;
+    cluster
+}
+
+async fn list_page(cluster: &TestCluster, query: &str) -> Value {
+    cluster.get(0, &format!("/v1/jobs?fields=id&{query}")).await.ok()
 }
 
 /// Listing the newest fifty of a million jobs should cost no more than listing fifty jobs.
 #[tokio::test(flavor = "multi_thread")]
 async fn list_sorts_newest_first_and_pages_both_ways() {
-    let cluster = TestCluster::formed(1).await;
-    let spec = |n: u64| {
-        let (queue, line) = if n.is_multiple_of(3) { ("few", "./merge all") } else { ("many", "./load") };
-        format!(r#"{{"queue": "{queue}", "shell": "{line}", "groups": ["g{}"]}}"#, n % 2)
-    };
-    let specs: Vec<_> = (1..=20).map(spec).collect();
-    cluster.post(0, "/v1/jobs", &format!(r#"{{"jobs": [{}]}}"#, specs.join(","))).await.ok();
-    cluster.post(0, "/v1/jobs/bulk", r#"{"do": "cancel", "select": {"ids": [2, 3, 9, 12, 19]}}"#).await.ok();
-    cluster.post(0, "/v1/jobs/bulk", r#"{"do": "archive", "select": {"ids": [12]}}"#).await.ok();
-    let page = async |query: &str| {
-        let page = cluster.get(0, &format!("/v1/jobs?fields=id&{query}")).await.ok();
-        let ids = page["jobs"].as_array().expect("jobs").iter().map(|job| job["id"].as_u64().expect("an id"));
-        (ids.collect::<Vec<_>>(), page["next"].as_str().map(str::to_owned))
-    };
-    assert_eq!(page("order=newest&limit=3").await, (vec![20, 19, 18], Some("18".to_owned())));
-    assert_eq!(page("order=newest&limit=4&after=14").await, (vec![13, 11, 10, 9], Some("9".to_owned())));
-    assert_eq!(page("order=newest&after=4").await, (vec![3, 2, 1], None));
-    assert_eq!(page("order=id&limit=2&after=18").await, (vec![19, 20], None));
-    assert_eq!(page("order=newest&archived=true&after=14&limit=2").await.0, [13, 12]);
-    for (chosen, expect) in [
-        ("queue=few", vec![18, 15, 9, 6, 3]),
-        ("status=canceled", vec![19, 9, 3, 2]),
-        ("status=queued,canceled&queue=few", vec![18, 15, 9, 6, 3]),
-        ("group=g0&queue=few", vec![18, 6]),
-        ("words=MERGE+few", vec![18, 15, 9, 6, 3]),
-        ("filter=id+in+(4,7)", vec![7, 4]),
+    let cluster = cluster_with_twenty_jobs().await;
+
+    for (query, ids, next) in [
+        ("order=newest&limit=3", vec![20_u64, 19, 18], Some("18")),
+        ("order=newest&limit=4&after=14", vec![13, 11, 10, 9], Some("9")),
+        ("order=newest&after=4", vec![3, 2, 1], None),
+        ("order=id&limit=2&after=18", vec![19, 20], None),
+    ] {
+        let page = list_page(&cluster, query).await;
+
+        assert_eq!(page["jobs"].ids(), ids, "{query}");
+        assert_eq!(page["next"].as_str(), next, "{query}");
+    }
+
+    assert_eq!(list_page(&cluster, "order=newest&archived=true&after=14&limit=2").await["jobs"].ids(), [13, 12]);
+    cluster.get(0, "/v1/jobs?order=oldest").await.assert_invalid("order");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn list_with_selection_returns_same_jobs_in_both_orders() {
+    let cluster = cluster_with_twenty_jobs().await;
+
+    for (selection, mut expected) in [
+        ("queue=few", vec![3_u64, 6, 9, 15, 18]),
+        ("status=canceled", vec![2, 3, 9, 19]),
+        ("status=queued,canceled&queue=few", vec![3, 6, 9, 15, 18]),
+        ("group=g0&queue=few", vec![6, 18]),
+        ("words=MERGE+few", vec![3, 6, 9, 15, 18]),
+        ("filter=id+in+(4,7)", vec![4, 7]),
         ("words=nothing", vec![]),
     ] {
-        assert_eq!(page(&format!("order=newest&{chosen}")).await.0, expect, "{chosen}");
-        let rising: Vec<u64> = expect.iter().rev().copied().collect();
-        assert_eq!(page(chosen).await.0, rising, "{chosen}");
+        let oldest_first = list_page(&cluster, selection).await;
+        let newest_first = list_page(&cluster, &format!("order=newest&{selection}")).await;
+
+        assert_eq!(oldest_first["jobs"].ids(), expected, "{selection}");
+        expected.reverse();
+        assert_eq!(newest_first["jobs"].ids(), expected, "{selection}");
     }
-    assert_eq!(cluster.get(0, "/v1/jobs?order=oldest").await.json()["error"]["details"]["field"], "order");
-    assert_eq!(cluster.get(0, "/v1/jobs?words=").await.json()["error"]["details"]["field"], "words");
+
+    cluster.get(0, "/v1/jobs?words=").await.assert_invalid("words");
     cluster.end().await;
 }
 
@@ -249,13 +344,15 @@ async fn list_retry_with_key_replaces_no_job() {
     let cluster = TestCluster::formed(1).await;
     let list = r#"{"once": true, "jobs": [{"kind": "x", "unique": "a"}, {"kind": "x", "unique": "b"},
         {"kind": "x", "unique": "c", "depends": [[-2, ["canceled"]], [-1, ["success"]]]}]}"#;
-    let give = async |key| cluster.send(0, Method::POST, "/v1/jobs", &[("idempotency-key", key)], list).await.ok();
-    let status = async |id: u64| cluster.get(0, &format!("/v1/jobs/{id}")).await.ok()["status"].clone();
-    give("list/1").await;
-    cluster.post(0, "/v1/jobs/1/cancel", "").await.ok();
-    give("list/1").await;
-    assert_eq!(status(3).await, "blocked");
-    give("list/2").await;
-    assert_eq!([status(3).await, status(5).await], ["canceled", "blocked"]);
+    cluster.post_with_key("/v1/jobs", "list/1", list).await.ok();
+    cluster.job_action(1, "cancel").await.ok();
+
+    cluster.post_with_key("/v1/jobs", "list/1", list).await.ok();
+    assert_eq!(cluster.job(3).await["status"], "blocked");
+
+    // With a new key, the same list does replace the dependent.
+    cluster.post_with_key("/v1/jobs", "list/2", list).await.ok();
+    assert_eq!(cluster.job(3).await["status"], "canceled");
+    assert_eq!(cluster.job(5).await["status"], "blocked");
     cluster.end().await;
 }
