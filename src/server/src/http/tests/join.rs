@@ -3,8 +3,7 @@
 use raftq_common::token::Secret;
 use raftq_types::access::Role;
 
-use super::{SecuredCluster, TestCluster};
-use crate::http::BootstrapConfig;
+use super::*;
 
 /// Each route with a valid body.
 pub const ROUTES: [(&str, &str, &str); 5] = [
@@ -18,31 +17,35 @@ pub const ROUTES: [(&str, &str, &str); 5] = [
 #[tokio::test]
 async fn join_with_any_role_is_forbidden() {
     let cluster = SecuredCluster::start(1).await;
-    let secret = cluster.token("everything", &Role::ALL.map(Role::name), &[]).await;
+    let all_roles = cluster.token("everything", &Role::ALL.map(Role::name), &[]).await;
+
     for (method, path, body) in ROUTES {
+        let method: Method = method.parse().expect("a method");
         // This cluster has no CA to show.
-        let expected = if method == "GET" { 409 } else { 403 };
-        let method: hyper::Method = method.parse().expect("a method");
-        assert_eq!(cluster.send(0, method.clone(), path, &[], body).await.status, 401, "{path}");
-        assert_eq!(cluster.request(&secret, method, path, body).await.status, expected, "{path}");
+        let expected = if method == Method::GET { 409 } else { 403 };
+
+        cluster.send(0, method.clone(), path, &[], body).await.assert_status(401);
+        cluster.request(&all_roles, method, path, body).await.assert_status(expected);
     }
     cluster.end().await;
 }
 
 #[tokio::test]
 async fn request_with_token_to_node_without_state_must_be_retried() {
-    let bearer = format!("Bearer {}", Secret::draw().reveal());
-    let headers = [("authorization", bearer.as_str())];
+    let authorization = bearer(&Secret::draw());
+    let headers = [("authorization", authorization.as_str())];
 
     for (requires_tokens, routes) in [(true, &ROUTES[..]), (false, &ROUTES[1..])] {
-        let cluster =
-            TestCluster::pristine_with(1, BootstrapConfig { requires_tokens, ..BootstrapConfig::default() }).await;
+        let bootstrap = BootstrapConfig { requires_tokens, ..BootstrapConfig::default() };
+        let cluster = TestCluster::pristine_with(1, bootstrap).await;
+
         for (method, path, body) in routes {
             let response = cluster.send(0, method.parse().expect("a method"), path, &headers, body).await;
-            assert_eq!(response.code(), "no_leader", "{path}");
+            response.assert_error(503, "no_leader");
         }
 
-        let status = cluster.send(0, hyper::Method::GET, "/v1/cluster", &headers, "").await;
+        // The node still reports its status.
+        let status = cluster.send(0, Method::GET, "/v1/cluster", &headers, "").await;
         assert_eq!(status.ok()["role"], "pristine");
         cluster.end().await;
     }
