@@ -28,6 +28,7 @@ mod leases;
 mod metrics;
 mod middleware;
 mod output;
+mod output_upload;
 mod pipelines;
 mod reruns;
 mod revalidation;

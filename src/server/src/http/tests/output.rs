@@ -1,79 +1,106 @@
 //! Reading command output from any node, regardless of which node has the files.
 
 use hyper::body::Incoming;
-use raftq_common::token::Secret;
 use raftq_output::{AttemptId, Stream};
-use raftq_types::ids::LeaseId;
-use serde_json::json;
+use tokio::time::timeout;
 
 use super::*;
 
-/// Submits a job and claims it for a worker.
-async fn held(cluster: &TestCluster) -> AttemptId {
+/// Submits a job and starts its first attempt.
+async fn start_attempt(cluster: &TestCluster) -> AttemptId {
     let id = cluster.submit(r#"{"kind": "x", "retries": 1}"#).await;
     claim(cluster, JobId(id)).await
 }
 
+/// Starts an attempt of this job, which must be the only ready job.
 async fn claim(cluster: &TestCluster, job: JobId) -> AttemptId {
     let claim = r#"{"worker": {"id": "w", "host": "h"}, "queues": ["default"], "start": true}"#;
-    let granted = cluster.post(cluster.leader(), "/v1/claim", claim).await.ok();
-    AttemptId { job, lease: LeaseId(granted["jobs"][0]["lease"].as_u64().expect("a lease")) }
+    let response = cluster.post(cluster.leader(), "/v1/claim", claim).await.ok();
+    AttemptId { job, lease: LeaseId(response["jobs"][0]["lease"].number()) }
 }
 
-/// Follows the job's standard output and returns the streaming body.
-async fn follow(cluster: &TestCluster, at: usize, run: AttemptId) -> Incoming {
-    let uri = format!("http://{}/v1/jobs/{}/output/stdout?follow=true", cluster.nodes[at].api, run.job);
-    let request = Request::builder().uri(uri).body(Full::default()).expect("a request");
-    cluster.client.request(request).await.expect("answers").into_body()
-}
-
-async fn finish(cluster: &TestCluster, run: AttemptId, report: Value) {
+/// Finishes the attempt successfully, unless `report` has another outcome.
+async fn finish(cluster: &TestCluster, attempt: AttemptId, report: Value) {
     let mut item = json!({ "do": "finish", "outcome": "success", "exit_code": 0 });
     item.as_object_mut().expect("an object").extend(report.as_object().expect("an object").clone());
-    send_lease_item(cluster, run, item).await;
+    send_lease_item(cluster, attempt, item).await;
 }
 
-async fn send_lease_item(cluster: &TestCluster, run: AttemptId, mut item: Value) {
-    (item["job"], item["lease"]) = (json!(run.job), json!(run.lease));
-    let call = json!({ "items": [item] }).to_string();
-    let response = cluster.post(cluster.leader(), "/v1/leases", &call).await.ok();
+async fn send_lease_item(cluster: &TestCluster, attempt: AttemptId, mut item: Value) {
+    item["job"] = json!(attempt.job);
+    item["lease"] = json!(attempt.lease);
+
+    let response = cluster.post(cluster.leader(), "/v1/leases", &json!({ "items": [item] }).to_string()).await.ok();
     assert_eq!(response["results"][0]["ok"], true, "{response}");
 }
 
-fn put(cluster: &TestCluster, at: usize, run: AttemptId, offset: u64, text: &str) {
-    let outputs = cluster.nodes[at].node.as_ref().expect("runs").outputs();
-    outputs.local_store().put(run, Stream::Stdout, offset, text.as_bytes()).expect("kept");
-}
-
-fn end(cluster: &TestCluster, at: usize, run: AttemptId) {
-    cluster.nodes[at].node.as_ref().expect("runs").outputs().local_store().close_attempt(run);
-}
-
 /// Builds the report that raftq's workers send for a command with this output.
-fn report(text: &str) -> Value {
-    let (omitted, last) = (text.len() - 4096, &text[text.len() - 4096..]);
-    json!({ "stdout": format!("... omitting {omitted} bytes ...\n{last}") })
+fn report_with_tail(text: &str) -> Value {
+    let omitted = text.len() - 4096;
+    json!({ "stdout": format!("... omitting {omitted} bytes ...\n{}", &text[omitted..]) })
 }
 
-fn lines(count: usize) -> String {
+/// Writes to the attempt's file for standard output on this node.
+fn write_file(cluster: &TestCluster, at: usize, attempt: AttemptId, offset: u64, text: &str) {
+    let outputs = cluster.node(at).outputs();
+    outputs.local_store().put(attempt, Stream::Stdout, offset, text.as_bytes()).expect("the node stores the output");
+}
+
+fn close_files(cluster: &TestCluster, at: usize, attempt: AttemptId) {
+    cluster.node(at).outputs().local_store().close_attempt(attempt);
+}
+
+fn numbered_lines(count: usize) -> String {
     (1..=count).map(|number| format!("line {number}\n")).collect()
+}
+
+fn stdout_path(job: JobId) -> String {
+    format!("/v1/jobs/{job}/output/stdout")
+}
+
+async fn get_range(cluster: &TestCluster, at: usize, job: JobId, range: &str) -> TestResponse {
+    cluster.send(at, Method::GET, &stdout_path(job), &[("range", range)], "").await
+}
+
+/// Follows the job's standard output and returns the streaming body.
+async fn follow(cluster: &TestCluster, at: usize, job: JobId) -> Incoming {
+    cluster.open_stream(at, &format!("{}?follow=true", stdout_path(job))).await.into_body()
+}
+
+async fn next_chunk(body: &mut Incoming) -> Bytes {
+    let frame = timeout(TEST_TIMEOUT, body.frame()).await.expect("the next frame arrives in time");
+    frame.expect("the stream continues").expect("the stream is intact").into_data().expect("the frame has data")
+}
+
+async fn read_rest(body: Incoming) -> Bytes {
+    timeout(TEST_TIMEOUT, body.collect()).await.expect("the stream ends").expect("the stream is intact").to_bytes()
+}
+
+/// Compares output without printing it, because it can have megabytes.
+#[track_caller]
+fn assert_output(actual: &[u8], expected: &str) {
+    let is_equal = actual == expected.as_bytes();
+    assert!(is_equal, "the output differs: received {} bytes, expected {}", actual.len(), expected.len());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn full_output_is_readable_from_every_node() {
     let cluster = TestCluster::formed(3).await;
-    let (run, text) = (held(&cluster).await, lines(200_000));
+    let attempt = start_attempt(&cluster).await;
+    let text = numbered_lines(200_000);
+    let total = text.len();
     let holder = cluster.follower();
-    put(&cluster, holder, run, 0, &text);
-    finish(&cluster, run, report(&text)).await;
-    end(&cluster, holder, run);
-    let path = format!("/v1/jobs/{}/output/stdout", run.job);
+    write_file(&cluster, holder, attempt, 0, &text);
+    finish(&cluster, attempt, report_with_tail(&text)).await;
+    close_files(&cluster, holder, attempt);
+
     for at in 0..3 {
-        let whole = cluster.get(at, &path).await;
-        assert!(whole.text == text, "{at}: {} bytes of {}", whole.text.len(), text.len());
-        assert_eq!(whole.header("content-length"), text.len().to_string());
-        assert_eq!((whole.header("raftq-attempt"), whole.header("content-type")), ("0.1", "text/plain; charset=utf-8"));
-        let total = text.len();
+        let whole = cluster.get(at, &stdout_path(attempt.job)).await;
+        assert_output(whole.text.as_bytes(), &text);
+        whole.assert_header("content-length", &total.to_string());
+        whole.assert_header("content-type", "text/plain; charset=utf-8");
+        whole.assert_header("raftq-attempt", "0.1");
+
         for (range, first, last) in [
             ("bytes=0-4", 0, 4),
             ("bytes=1000000-1500000", 1_000_000, 1_500_000),
@@ -81,17 +108,37 @@ async fn full_output_is_readable_from_every_node() {
             ("bytes=2000000-", 2_000_000, total - 1),
             ("bytes=0-99999999999", 0, total - 1),
         ] {
-            let part = cluster.send(at, Method::GET, &path, &[("range", range)], "").await;
-            assert_eq!(part.status, StatusCode::PARTIAL_CONTENT, "{range}");
-            assert_eq!(part.header("content-range"), format!("bytes {first}-{last}/{total}"));
-            assert!(part.text == text[first..=last], "{range}: {} bytes", part.text.len());
+            let part = get_range(&cluster, at, attempt.job, range).await;
+            part.assert_status(206);
+            part.assert_header("content-range", &format!("bytes {first}-{last}/{total}"));
+            assert_output(part.text.as_bytes(), &text[first..=last]);
         }
-        let beyond = cluster.send(at, Method::GET, &path, &[("range", &format!("bytes={total}-"))], "").await;
-        assert_eq!((beyond.status.as_u16(), beyond.header("content-range")), (416, &*format!("bytes */{total}")));
+
+        let beyond_end = get_range(&cluster, at, attempt.job, &format!("bytes={total}-")).await;
+        beyond_end.assert_status(416);
+        beyond_end.assert_header("content-range", &format!("bytes */{total}"));
     }
-    let error = cluster.get(0, &format!("/v1/jobs/{}/output/stderr", run.job)).await;
-    assert_eq!((error.status, error.text.as_str()), (StatusCode::OK, ""));
+
+    let stderr = cluster.get(0, &format!("/v1/jobs/{}/output/stderr", attempt.job)).await;
+    stderr.assert_status(200);
+    assert_eq!(stderr.text, "");
     cluster.end().await;
+}
+
+/// Asserts that every node serves the rest of `text` from before, at and after the end of the partial copy.
+async fn assert_rest_is_readable(cluster: &TestCluster, job: JobId, text: &str, phase: &str) {
+    for at in 0..3 {
+        for start in [499_000, 500_000, 1_500_000] {
+            let mut rest = String::new();
+            while start + rest.len() < text.len() {
+                let range = format!("bytes={}-", start + rest.len());
+                let part = get_range(cluster, at, job, &range).await;
+                assert_eq!(part.status, StatusCode::PARTIAL_CONTENT, "{phase}, node {at}, {range}: {}", part.text);
+                rest += &part.text;
+            }
+            assert!(rest == text[start..], "{phase}, node {at}: {} bytes from {start} on", rest.len());
+        }
+    }
 }
 
 /// A worker switches to another member halfway through and restarts the upload. The first member is still waiting for
@@ -99,33 +146,23 @@ async fn full_output_is_readable_from_every_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn partial_copy_does_not_hide_complete_copy() {
     let cluster = TestCluster::formed(3).await;
-    let (run, text) = (held(&cluster).await, lines(200_000));
-    let (first, second) = (cluster.leader(), cluster.follower());
-    put(&cluster, first, run, 0, &text[..500_000]);
-    put(&cluster, second, run, 0, &text);
-    let path = format!("/v1/jobs/{}/output/stdout", run.job);
-    let assert_rest = async |what: &str| {
-        for at in 0..3 {
-            for from in [499_000, 500_000, 1_500_000] {
-                let mut rest = String::new();
-                while from + rest.len() < text.len() {
-                    let range = format!("bytes={}-", from + rest.len());
-                    let part = cluster.send(at, Method::GET, &path, &[("range", &range)], "").await;
-                    assert_eq!(part.status, StatusCode::PARTIAL_CONTENT, "{what}, {at}, {range}: {}", part.text);
-                    rest += &part.text;
-                }
-                assert!(rest == text[from..], "{what}, {at}: {} bytes from {from} on", rest.len());
-            }
-        }
-    };
-    assert_rest("while it runs").await;
-    finish(&cluster, run, report(&text)).await;
-    end(&cluster, second, run);
-    assert_rest("while the first one waits").await;
-    end(&cluster, first, run);
-    assert_rest("at the end").await;
+    let attempt = start_attempt(&cluster).await;
+    let text = numbered_lines(200_000);
+    let partial_holder = cluster.leader();
+    let complete_holder = cluster.follower();
+
+    write_file(&cluster, partial_holder, attempt, 0, &text[..500_000]);
+    write_file(&cluster, complete_holder, attempt, 0, &text);
+    assert_rest_is_readable(&cluster, attempt.job, &text, "while the job runs").await;
+
+    finish(&cluster, attempt, report_with_tail(&text)).await;
+    close_files(&cluster, complete_holder, attempt);
+    assert_rest_is_readable(&cluster, attempt.job, &text, "while the partial copy is open").await;
+
+    close_files(&cluster, partial_holder, attempt);
+    assert_rest_is_readable(&cluster, attempt.job, &text, "after both copies are closed").await;
     for at in 0..3 {
-        assert!(cluster.get(at, &path).await.text == text, "{at}");
+        assert_output(cluster.get(at, &stdout_path(attempt.job)).await.text.as_bytes(), &text);
     }
     cluster.end().await;
 }
@@ -133,16 +170,27 @@ async fn partial_copy_does_not_hide_complete_copy() {
 #[tokio::test(flavor = "multi_thread")]
 async fn short_output_needs_no_file() {
     let cluster = TestCluster::formed(1).await;
-    let run = held(&cluster).await;
-    finish(&cluster, run, json!({ "stdout": "häßlich\n", "stderr": "why\n" })).await;
-    for (name, text) in [("stdout", "häßlich\n"), ("stderr", "why\n")] {
-        assert_eq!(cluster.get(0, &format!("/v1/jobs/{}/output/{name}", run.job)).await.text, text);
-    }
-    let idle = cluster.submit(r#"{"kind": "x"}"#).await;
-    let unread = cluster.get(0, &format!("/v1/jobs/{idle}/output/stdout")).await;
-    assert_eq!((unread.status, unread.text.as_str(), unread.header("raftq-attempt")), (StatusCode::OK, "", ""));
-    let missing = cluster.get(0, &format!("/v1/jobs/{}/output/stdout?attempt=2", run.job)).await;
-    assert_eq!((missing.status.as_u16(), missing.code().as_str()), (404, "not_found"));
+    let attempt = start_attempt(&cluster).await;
+
+    finish(&cluster, attempt, json!({ "stdout": "häßlich\n", "stderr": "why\n" })).await;
+
+    let path = format!("/v1/jobs/{}/output", attempt.job);
+    assert_eq!(cluster.get(0, &format!("{path}/stdout")).await.text, "häßlich\n");
+    assert_eq!(cluster.get(0, &format!("{path}/stderr")).await.text, "why\n");
+    cluster.get(0, &format!("{path}/stdout?attempt=2")).await.assert_error(404, "not_found");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn output_of_unstarted_job_is_empty() {
+    let cluster = TestCluster::formed(1).await;
+    let job = JobId(cluster.submit(r#"{"kind": "x"}"#).await);
+
+    let response = cluster.get(0, &stdout_path(job)).await;
+
+    response.assert_status(200);
+    response.assert_header("raftq-attempt", "");
+    assert_eq!(response.text, "");
     cluster.end().await;
 }
 
@@ -150,79 +198,91 @@ async fn short_output_needs_no_file() {
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_output_is_counted() {
     let cluster = TestCluster::formed(1).await;
-    let (run, text) = (held(&cluster).await, lines(2000));
-    put(&cluster, 0, run, 0, &text[..5000]);
-    finish(&cluster, run, report(&text)).await;
-    end(&cluster, 0, run);
-    let path = format!("/v1/jobs/{}/output/stdout", run.job);
-    let rest = text.len() - 4096;
-    let expected = format!("{}\n... omitting {} bytes ...\n{}", &text[..5000], rest - 5000, &text[rest..]);
-    let whole = cluster.get(0, &path).await;
-    assert!(whole.text == expected);
-    assert_eq!(whole.header("raftq-incomplete"), "true");
-    assert_eq!(whole.header("etag"), format!("W/\"{}\"", run.lease), "a download cannot resume after the marker");
-    let part = cluster.send(0, Method::GET, &path, &[("range", "bytes=4990-")], "").await;
-    assert_eq!(
-        (part.text.as_str(), part.header("content-range")),
-        (&text[4990..5000], &*format!("bytes 4990-4999/{}", text.len()))
-    );
-    let next = cluster.send(0, Method::GET, &path, &[("range", "bytes=5000-")], "").await;
-    assert!(next.text == text[rest..]);
-    let missing = cluster.send(0, Method::GET, &path, &[("range", "bytes=5000-5009")], "").await;
-    assert_eq!((missing.status.as_u16(), &missing.json()["error"]["details"]["next"]), (416, &rest.into()));
+    let attempt = start_attempt(&cluster).await;
+    let text = numbered_lines(2000);
+    let tail_start = text.len() - 4096;
+    write_file(&cluster, 0, attempt, 0, &text[..5000]);
+    finish(&cluster, attempt, report_with_tail(&text)).await;
+    close_files(&cluster, 0, attempt);
+
+    // A marker replaces the gap. The ETag is weak, because a download cannot resume after the marker.
+    let whole = cluster.get(0, &stdout_path(attempt.job)).await;
+    let expected = format!("{}\n... omitting {} bytes ...\n{}", &text[..5000], tail_start - 5000, &text[tail_start..]);
+    assert_output(whole.text.as_bytes(), &expected);
+    whole.assert_header("raftq-incomplete", "true");
+    whole.assert_header("etag", &format!("W/\"{}\"", attempt.lease));
+
+    // A range ends at the gap.
+    let before_gap = get_range(&cluster, 0, attempt.job, "bytes=4990-").await;
+    assert_output(before_gap.text.as_bytes(), &text[4990..5000]);
+    before_gap.assert_header("content-range", &format!("bytes 4990-4999/{}", text.len()));
+
+    // An open range that starts in the gap skips it.
+    let after_gap = get_range(&cluster, 0, attempt.job, "bytes=5000-").await;
+    assert_output(after_gap.text.as_bytes(), &text[tail_start..]);
+
+    // A range within the gap fails, and names the next available byte.
+    let within_gap = get_range(&cluster, 0, attempt.job, "bytes=5000-5009").await;
+    within_gap.assert_status(416);
+    assert_eq!(within_gap.error_details()["next"], tail_start);
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn follow_returns_every_byte_until_attempt_finishes() {
     let cluster = TestCluster::formed(3).await;
-    let (run, text) = (held(&cluster).await, lines(100_000));
-    let (holder, other) = (cluster.follower(), cluster.leader());
-    let path = format!("/v1/jobs/{}/output/stdout?follow=true", run.job);
-    let writing = async {
+    let attempt = start_attempt(&cluster).await;
+    let text = numbered_lines(100_000);
+    let holder = cluster.follower();
+    let path = format!("{}?follow=true", stdout_path(attempt.job));
+
+    let write_slowly = async {
         for (number, chunk) in text.as_bytes().chunks(100_000).enumerate() {
-            put(&cluster, holder, run, number as u64 * 100_000, std::str::from_utf8(chunk).expect("plain"));
+            write_file(&cluster, holder, attempt, number as u64 * 100_000, std::str::from_utf8(chunk).expect("ASCII"));
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        finish(&cluster, run, report(&text)).await;
-        end(&cluster, holder, run);
+        finish(&cluster, attempt, report_with_tail(&text)).await;
+        close_files(&cluster, holder, attempt);
     };
-    let (followed, ()) = tokio::join!(cluster.get(other, &path), writing);
-    assert!(followed.text == text, "{} bytes of {}", followed.text.len(), text.len());
+    let (response, ()) = tokio::join!(cluster.get(cluster.leader(), &path), write_slowly);
+
+    assert_output(response.text.as_bytes(), &text);
     cluster.end().await;
 }
 
-/// Simulates a frozen member, which accepts connections but never responds.
 #[tokio::test(flavor = "multi_thread")]
 async fn follow_skips_unresponsive_member() {
-    const LINES: usize = 10;
     let mut cluster = TestCluster::formed(3).await;
-    let run = held(&cluster).await;
-    let (leader, holder) = (cluster.leader(), cluster.follower());
-    let silent = (0..3).find(|at| *at != leader && *at != holder).expect("three nodes");
-    let node = cluster.nodes[silent].node.as_ref().expect("runs");
-    let member = node.status().members.into_iter().find(|member| member.id == node.id()).expect("it is one");
-    cluster.halt(silent).await;
-    let _frozen = TcpListener::bind(&member.peer).await.expect("the port is free again");
+    let attempt = start_attempt(&cluster).await;
+    let leader = cluster.leader();
+    let holder = cluster.follower();
 
-    put(&cluster, holder, run, 0, "line 0\n");
-    let mut followed = follow(&cluster, leader, run).await;
-    for number in 0..LINES {
-        let frame = tokio::time::timeout(TEST_TIMEOUT, followed.frame()).await.expect("in time").expect("more follows");
-        let line = frame.expect("unbroken").into_data().expect("bytes");
-        assert_eq!(line, format!("line {number}\n"));
+    // The third member accepts connections but never responds, as if it were frozen.
+    let frozen = (0..3).find(|at| ![leader, holder].contains(at)).expect("there are three nodes");
+    let node = cluster.node(frozen);
+    let member = node.status().members.into_iter().find(|member| member.id == node.id()).expect("the node is a member");
+    cluster.halt(frozen).await;
+    let _listener = TcpListener::bind(&member.peer).await.expect("the port is free again");
+
+    // Each line arrives before the next is written.
+    write_file(&cluster, holder, attempt, 0, "line 0\n");
+    let mut body = follow(&cluster, leader, attempt.job).await;
+    for number in 0..10_u64 {
+        assert_eq!(next_chunk(&mut body).await, format!("line {number}\n"));
         // Give the reader time to start waiting for more output.
         tokio::time::sleep(Duration::from_millis(50)).await;
-        put(&cluster, holder, run, (number as u64 + 1) * 7, &format!("line {}\n", number + 1));
+        write_file(&cluster, holder, attempt, (number + 1) * 7, &format!("line {}\n", number + 1));
     }
+
     // A lookup of bytes that no member has would wait for every member's response, with a timeout of one second. Lines
-    // are not delayed because the leader learns to skip the silent member, so the lookup finishes before that timeout.
-    let reader = cluster.nodes[leader].node.as_ref().expect("runs");
-    let find_output = async || reader.outputs().find(run, Stream::Stdout, 1 << 20, None).await;
+    // are not delayed because the leader learns to skip the frozen member, so the lookup finishes before that timeout.
+    let reader = cluster.node(leader);
+    let find_output = async || reader.outputs().find(attempt, Stream::Stdout, 1 << 20, None).await;
     assert!(find_output().await.unasked.contains(&member.id));
-    let is_skipped = async || tokio::time::timeout(Duration::from_millis(500), find_output()).await.is_ok();
-    cluster.until("a lookup that skips the silent member", is_skipped).await;
-    drop(followed);
+    let is_skipped = async || timeout(Duration::from_millis(500), find_output()).await.is_ok();
+    cluster.until("a lookup that skips the frozen member", is_skipped).await;
+
+    drop(body);
     cluster.end().await;
 }
 
@@ -230,24 +290,31 @@ async fn follow_skips_unresponsive_member() {
 #[tokio::test(flavor = "multi_thread")]
 async fn stalled_readers_block_nothing() {
     let cluster = TestCluster::formed(1).await;
-    let (run, text) = (held(&cluster).await, lines(1_500_000));
-    put(&cluster, 0, run, 0, &text[..1000]);
-    let mut stuck = Vec::new();
+    let attempt = start_attempt(&cluster).await;
+    let text = numbered_lines(1_500_000);
+    write_file(&cluster, 0, attempt, 0, &text[..1000]);
+    let mut stalled = Vec::new();
     for _ in 0..10 {
-        stuck.push(follow(&cluster, 0, run).await);
+        stalled.push(follow(&cluster, 0, attempt.job).await);
     }
-    let others = async {
-        put(&cluster, 0, run, 1000, &text[1000..]);
-        finish(&cluster, run, report(&text)).await;
-        end(&cluster, 0, run);
-        let next = held(&cluster).await;
+
+    // The job finishes, and so does another job.
+    let other_work = async {
+        write_file(&cluster, 0, attempt, 1000, &text[1000..]);
+        finish(&cluster, attempt, report_with_tail(&text)).await;
+        close_files(&cluster, 0, attempt);
+
+        let next = start_attempt(&cluster).await;
         finish(&cluster, next, json!({ "stdout": "next" })).await;
-        assert_eq!(cluster.get(0, &format!("/v1/jobs/{}/output/stdout", next.job)).await.text, "next");
+        assert_eq!(cluster.get(0, &stdout_path(next.job)).await.text, "next");
     };
-    tokio::time::timeout(TEST_TIMEOUT, others).await.expect("nobody waits for them");
-    let late = stuck.pop().expect("there are ten").collect().await.expect("unbroken").to_bytes();
-    assert!(late == text, "{} bytes of {}", late.len(), text.len());
-    drop(stuck);
+    timeout(TEST_TIMEOUT, other_work).await.expect("nothing waits for the stalled readers");
+
+    // A reader that continues has lost nothing.
+    let body = stalled.pop().expect("there are ten readers");
+    assert_output(&body.collect().await.expect("the stream is intact").to_bytes(), &text);
+
+    drop(stalled);
     cluster.end().await;
 }
 
@@ -256,20 +323,23 @@ async fn stalled_readers_block_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn follow_stays_on_initial_attempt() {
     let cluster = TestCluster::formed(1).await;
-    // Larger than the socket buffers.
-    let (text, other) = ("x".repeat(16 << 20), "y".repeat(17 << 20));
+    // Both are larger than the socket buffers.
+    let first_text = "x".repeat(16 << 20);
+    let second_text = "y".repeat(17 << 20);
     let failure = json!({ "do": "finish", "outcome": "failure", "fail_reason": "mine", "delay_ms": 0 });
-    for end_of_first in [failure, json!({ "do": "release" })] {
-        let first = held(&cluster).await;
-        put(&cluster, 0, first, 0, &text);
-        let followed = follow(&cluster, 0, first).await;
-        send_lease_item(&cluster, first, end_of_first.clone()).await;
-        end(&cluster, 0, first);
-        put(&cluster, 0, claim(&cluster, first.job).await, 0, &other);
-        let followed =
-            tokio::time::timeout(TEST_TIMEOUT, followed.collect()).await.expect("it ends").expect("unbroken");
-        let followed = followed.to_bytes();
-        assert!(followed == text, "{end_of_first}: {} bytes of {}", followed.len(), text.len());
+
+    for last_item in [failure, json!({ "do": "release" })] {
+        let first = start_attempt(&cluster).await;
+        write_file(&cluster, 0, first, 0, &first_text);
+        let body = follow(&cluster, 0, first.job).await;
+
+        send_lease_item(&cluster, first, last_item.clone()).await;
+        close_files(&cluster, 0, first);
+        let second = claim(&cluster, first.job).await;
+        write_file(&cluster, 0, second, 0, &second_text);
+
+        let received = read_rest(body).await;
+        assert!(received == first_text, "{last_item}: {} bytes of {}", received.len(), first_text.len());
     }
     cluster.end().await;
 }
@@ -277,212 +347,139 @@ async fn follow_stays_on_initial_attempt() {
 #[tokio::test(flavor = "multi_thread")]
 async fn attempt_with_reused_number_is_read_by_lease() {
     let cluster = TestCluster::formed(1).await;
-    let first = held(&cluster).await;
-    put(&cluster, 0, first, 0, "first");
-    send_lease_item(&cluster, first, json!({ "do": "finish", "outcome": "failure", "fail_reason": "interrupted" }))
-        .await;
-    end(&cluster, 0, first);
+    let first = start_attempt(&cluster).await;
+    write_file(&cluster, 0, first, 0, "first");
+    let interruption = json!({ "do": "finish", "outcome": "failure", "fail_reason": "interrupted" });
+    send_lease_item(&cluster, first, interruption).await;
+    close_files(&cluster, 0, first);
     let second = claim(&cluster, first.job).await;
-    put(&cluster, 0, second, 0, "second");
+    write_file(&cluster, 0, second, 0, "second");
     let path = format!("/v1/jobs/{}/output", first.job);
-    for (run, attempt, text) in [(first, "0.0", "first"), (second, "0.1", "second")] {
-        let read = cluster.get(0, &format!("{path}/stdout?lease={}", run.lease)).await;
-        assert_eq!((read.text.as_str(), read.header("raftq-attempt")), (text, attempt));
-        assert_eq!(read.header("raftq-lease"), run.lease.to_string());
-    }
-    assert_eq!(cluster.get(0, &path).await.ok()["lease"], second.lease.0);
-    let unknown = cluster.get(0, &format!("{path}/stdout?lease=999999")).await;
-    assert_eq!((unknown.status.as_u16(), unknown.code().as_str()), (404, "not_found"), "{}", unknown.text);
-    cluster.end().await;
-}
 
-#[tokio::test(flavor = "multi_thread")]
-async fn upload_to_node_without_storage_fails_over() {
-    let cluster = TestCluster::formed(3).await;
-    let run = held(&cluster).await;
-    let (full, other) = (cluster.follower(), cluster.leader());
-    let root = cluster.nodes[full].node.as_ref().expect("runs").outputs().local_store().root().to_owned();
-    std::fs::write(root, "in the way").expect("written");
-    let path = format!("/v1/jobs/{}/output/stdout?lease={}", run.job, run.lease);
-    let refused = cluster.send(full, Method::PUT, &path, &[("content-type", "application/octet-stream")], "text").await;
-    assert_eq!(refused.code(), "busy");
-    let servers = [full, other].map(|at| cluster.nodes[at].api.clone());
-    let client = raftq_client::Client::new(raftq_client::Options::new(servers.into())).expect("valid addresses");
-    let call = raftq_client::Call::put_bytes(path, "text".into(), Instant::now() + TEST_TIMEOUT);
-    let upload: Value = client.call(call).await.expect("the other node has room").json().expect("JSON");
-    assert_eq!(upload, json!({ "next": 4 }));
-    assert_eq!(cluster.get(full, &format!("/v1/jobs/{}/output/stdout", run.job)).await.text, "text");
+    for (attempt, number, text) in [(first, "0.0", "first"), (second, "0.1", "second")] {
+        let response = cluster.get(0, &format!("{path}/stdout?lease={}", attempt.lease)).await;
+
+        assert_eq!(response.text, text);
+        response.assert_header("raftq-attempt", number);
+        response.assert_header("raftq-lease", &attempt.lease.to_string());
+    }
+
+    assert_eq!(cluster.get(0, &path).await.ok()["lease"], second.lease.0);
+    cluster.get(0, &format!("{path}/stdout?lease=999999")).await.assert_error(404, "not_found");
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn output_is_deleted_with_its_job() {
     let cluster = TestCluster::formed(1).await;
-    let run = held(&cluster).await;
-    put(&cluster, 0, run, 0, "text");
-    finish(&cluster, run, json!({ "stdout": "text" })).await;
-    end(&cluster, 0, run);
-    let outputs = cluster.nodes[0].node.as_ref().expect("runs").outputs().local_store().clone();
-    cluster.send(0, Method::DELETE, &format!("/v1/jobs/{}", run.job), &[], "").await.ok();
-    cluster
-        .until("the files are deleted", async || {
-            outputs.clean_up_deleted_jobs().expect("readable");
-            outputs.read(run, Stream::Stdout, 0, 1).expect("readable").is_none()
-        })
-        .await;
-    cluster.end().await;
-}
+    let attempt = start_attempt(&cluster).await;
+    write_file(&cluster, 0, attempt, 0, "text");
+    finish(&cluster, attempt, json!({ "stdout": "text" })).await;
+    close_files(&cluster, 0, attempt);
+    let store = cluster.node(0).outputs().local_store().clone();
 
-/// A job that a worker holds with this token.
-async fn held_by(cluster: &SecuredCluster, hands: &Secret) -> AttemptId {
-    let submitted = cluster.request(&cluster.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","args":{}}"#).await.ok();
-    let job = JobId(submitted["results"][0]["id"].as_u64().expect("accepted"));
-    let claim = r#"{"worker":{"id":"w"},"queues":["default"],"start":true}"#;
-    let granted = cluster.request(hands, Method::POST, "/v1/claim", claim).await.ok();
-    AttemptId { job, lease: LeaseId(granted["jobs"][0]["lease"].as_u64().expect("a lease")) }
-}
+    cluster.delete(0, &format!("/v1/jobs/{}", attempt.job)).await.ok();
 
-async fn finish_by(cluster: &SecuredCluster, hands: &Secret, run: AttemptId) {
-    let finish = json!({ "items": [{ "job": run.job, "lease": run.lease, "do": "finish", "outcome": "success" }] });
-    let response = cluster.request(hands, Method::POST, "/v1/leases", &finish.to_string()).await.ok();
-    assert_eq!(response["results"][0]["ok"], true, "{response}");
-}
-
-async fn send_output(cluster: &SecuredCluster, at: usize, secret: &Secret, run: AttemptId, text: &str) -> TestResponse {
-    let path = format!("/v1/jobs/{}/output/stdout?lease={}", run.job, run.lease);
-    let token = format!("Bearer {}", secret.reveal());
-    let headers = [("authorization", &*token), ("content-type", "application/octet-stream")];
-    cluster.send(at, Method::PUT, &path, &headers, text).await
-}
-
-/// Lease IDs are guessable, and the names of departed workers can be reused.
-#[tokio::test]
-async fn worker_cannot_upload_output_for_other_users_jobs() {
-    let cluster = SecuredCluster::start(3).await;
-    let hands = cluster.token("hands", &["work"], &[]).await;
-    let other = cluster.token("other", &["work"], &[]).await;
-    let run = held_by(&cluster, &hands).await;
-    let put = async |at: usize, secret: &Secret, text: &str| send_output(&cluster, at, secret, run, text).await;
-    assert_eq!(put(0, &other, "forged").await.code(), "stale_lease");
-    assert_eq!(put(0, &hands, "te").await.ok(), json!({ "next": 2 }));
-
-    // The last bytes can arrive after the job has finished, and at any node. This worker has never registered.
-    finish_by(&cluster, &hands, run).await;
-    assert_eq!(put(0, &other, "forged").await.code(), "stale_lease");
-    cluster.request(&other, Method::PUT, "/v1/workers/w", r#"{"ttl_ms":60000}"#).await.ok();
-    for at in 0..3 {
-        assert_eq!(put(at, &other, "forged").await.code(), "stale_lease");
-        assert_eq!(put(at, &hands, "text").await.ok(), json!({ "next": 4 }));
-    }
-
-    cluster.request(&cluster.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
-    cluster.until("it observes", async || put(0, &other, "text").await.status == 200).await;
-    let report = cluster.request_at(0, &cluster.admin, Method::GET, "/v1/auth", "").await.ok();
-    assert!(report["refused"].to_string().contains(r#""reason":"holder""#), "{report}");
-    cluster.end().await;
-}
-
-/// The queue does not know which token claimed the job, so the worker's name determines the owner for a limited time
-/// after the job finishes.
-#[tokio::test]
-async fn late_output_of_pre_token_job_requires_worker_owner() {
-    let cluster = SecuredCluster::start(1).await;
-    let hands = cluster.token("hands", &["work"], &[]).await;
-    let other = cluster.token("other", &["work"], &[]).await;
-    let set_mode = async |mode: &str, status: u16| {
-        cluster.request(&cluster.admin, Method::PUT, "/v1/auth", &json!({ "mode": mode }).to_string()).await.ok();
-        cluster.until(mode, async || cluster.get(0, "/v1/jobs").await.status == status).await;
+    let try_cleanup = async || {
+        store.clean_up_deleted_jobs().expect("the store is readable");
+        store.read(attempt, Stream::Stdout, 0, 1).expect("the store is readable").is_none()
     };
-    set_mode("off", 200).await;
-    let run = held_by(&cluster, &hands).await;
-    finish_by(&cluster, &hands, run).await;
-    set_mode("require", 401).await;
-    for secret in [&hands, &other] {
-        assert_eq!(send_output(&cluster, 0, secret, run, "forged").await.code(), "stale_lease");
-    }
-    cluster.request(&hands, Method::PUT, "/v1/workers/w", r#"{"ttl_ms":60000}"#).await.ok();
-    assert_eq!(send_output(&cluster, 0, &other, run, "forged").await.code(), "stale_lease");
-    assert_eq!(send_output(&cluster, 0, &hands, run, "text").await.ok(), json!({ "next": 4 }));
+    cluster.until("the deletion of the files", try_cleanup).await;
     cluster.end().await;
-}
-
-async fn next_text(body: &mut Incoming) -> Bytes {
-    let frame = tokio::time::timeout(TEST_TIMEOUT, body.frame()).await.expect("in time").expect("more follows");
-    frame.expect("unbroken").into_data().expect("bytes")
-}
-
-async fn remaining_text(body: Incoming) -> Bytes {
-    tokio::time::timeout(TEST_TIMEOUT, body.collect()).await.expect("it ends").expect("unbroken").to_bytes()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn follow_with_readers_joining_and_leaving_gives_each_every_byte() {
     let cluster = TestCluster::formed(1).await;
-    let (run, text) = (held(&cluster).await, lines(2000));
-    put(&cluster, 0, run, 0, &text[..10]);
-    let mut first = follow(&cluster, 0, run).await;
-    assert_eq!(next_text(&mut first).await, text[..10]);
-    let early = follow(&cluster, 0, run).await;
-    put(&cluster, 0, run, 10, &text[10..20]);
-    assert_eq!(next_text(&mut first).await, text[10..20]);
+    let attempt = start_attempt(&cluster).await;
+    let text = numbered_lines(2000);
+
+    write_file(&cluster, 0, attempt, 0, &text[..10]);
+    let mut first = follow(&cluster, 0, attempt.job).await;
+    assert_eq!(next_chunk(&mut first).await, text[..10]);
+
+    // One reader joins before the first reader leaves, and one afterward.
+    let early = follow(&cluster, 0, attempt.job).await;
+    write_file(&cluster, 0, attempt, 10, &text[10..20]);
+    assert_eq!(next_chunk(&mut first).await, text[10..20]);
     drop(first);
-    let late = follow(&cluster, 0, run).await;
-    let path = format!("/v1/jobs/{}/output/stdout?follow=true&from=5000", run.job);
-    let (ahead, ()) = tokio::join!(cluster.get(0, &path), async {
-        put(&cluster, 0, run, 20, &text[20..]);
-        finish(&cluster, run, report(&text)).await;
-        end(&cluster, 0, run);
-    });
-    assert!(ahead.text == text[5000..], "{} bytes", ahead.text.len());
-    for body in [early, late] {
-        let received = remaining_text(body).await;
-        assert!(received == text, "{} bytes of {}", received.len(), text.len());
-    }
+    let late = follow(&cluster, 0, attempt.job).await;
+
+    // The last reader starts beyond what has been written.
+    let path = format!("{}?follow=true&from=5000", stdout_path(attempt.job));
+    let write_rest = async {
+        write_file(&cluster, 0, attempt, 20, &text[20..]);
+        finish(&cluster, attempt, report_with_tail(&text)).await;
+        close_files(&cluster, 0, attempt);
+    };
+    let (ahead, ()) = tokio::join!(cluster.get(0, &path), write_rest);
+
+    assert_output(ahead.text.as_bytes(), &text[5000..]);
+    assert_output(&read_rest(early).await, &text);
+    assert_output(&read_rest(late).await, &text);
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn follow_before_the_job_starts_ends_with_the_job() {
     let cluster = TestCluster::formed(1).await;
+
+    // The job is canceled or deleted without an attempt.
     for (method, suffix) in [(Method::POST, "/cancel"), (Method::DELETE, "")] {
         let job = JobId(cluster.submit(r#"{"kind": "x"}"#).await);
-        let body = follow(&cluster, 0, AttemptId { job, lease: LeaseId(0) }).await;
+        let body = follow(&cluster, 0, job).await;
         cluster.send(0, method, &format!("/v1/jobs/{job}{suffix}"), &[], "").await.ok();
-        assert_eq!(remaining_text(body).await, "");
+        assert_eq!(read_rest(body).await, "");
     }
+
+    // The job runs.
     let job = JobId(cluster.submit(r#"{"kind": "x"}"#).await);
-    let body = follow(&cluster, 0, AttemptId { job, lease: LeaseId(0) }).await;
-    finish(&cluster, claim(&cluster, job).await, json!({ "stdout": "text" })).await;
-    assert_eq!(remaining_text(body).await, "text");
+    let body = follow(&cluster, 0, job).await;
+    let attempt = claim(&cluster, job).await;
+    finish(&cluster, attempt, json!({ "stdout": "text" })).await;
+    assert_eq!(read_rest(body).await, "text");
     cluster.end().await;
+}
+
+/// Resumes a download at byte 2, and asserts the response's status and body.
+async fn assert_resume(cluster: &TestCluster, job: JobId, validator: &str, status: u16, text: &str) {
+    let headers = [("range", "bytes=2-"), ("if-range", validator)];
+    let response = cluster.send(0, Method::GET, &stdout_path(job), &headers, "").await;
+    assert_eq!(response.status, status, "if-range {validator}, expecting {text}");
+    assert_eq!(response.text, text, "if-range {validator}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn resume_with_another_attempts_etag_returns_full_output() {
     let cluster = TestCluster::formed(1).await;
-    let first = held(&cluster).await;
+    let first = start_attempt(&cluster).await;
+    let job = first.job;
     let failure = json!({ "outcome": "failure", "fail_reason": "mine", "delay_ms": 0, "stdout": "first" });
     finish(&cluster, first, failure).await;
-    let path = format!("/v1/jobs/{}/output/stdout", first.job);
-    let etag = cluster.get(0, &path).await.header("etag").to_owned();
-    let resume = async |validator: &str| {
-        let response = cluster.send(0, Method::GET, &path, &[("range", "bytes=2-"), ("if-range", validator)], "").await;
-        (response.status.as_u16(), response.text)
-    };
-    assert_eq!(resume(&etag).await, (206, "rst".to_owned()));
-    for other in [r#""other""#, format!("W/{etag}").as_str(), "Wed, 21 Oct 2015 07:28:00 GMT"] {
-        assert_eq!(resume(other).await, (200, "first".to_owned()), "{other}");
-    }
-    let head = cluster.send(0, Method::HEAD, &path, &[("range", "bytes=2-")], "").await;
-    assert_eq!((head.status.as_u16(), head.header("content-length"), head.header("etag")), (200, "5", &*etag));
+    let etag = cluster.get(0, &stdout_path(job)).await.header("etag").to_owned();
 
-    let second = claim(&cluster, first.job).await;
-    put(&cluster, 0, second, 0, "second");
-    assert_eq!(cluster.get(0, &path).await.header("etag"), "", "it is still running");
-    assert_eq!(resume(&etag).await, (200, "second".to_owned()));
+    // Only the attempt's strong ETag resumes a download.
+    assert_resume(&cluster, job, &etag, 206, "rst").await;
+    for validator in [r#""other""#, format!("W/{etag}").as_str(), "Wed, 21 Oct 2015 07:28:00 GMT"] {
+        assert_resume(&cluster, job, validator, 200, "first").await;
+    }
+
+    // HEAD ignores a range.
+    let head = cluster.send(0, Method::HEAD, &stdout_path(job), &[("range", "bytes=2-")], "").await;
+    head.assert_status(200);
+    head.assert_header("content-length", "5");
+    head.assert_header("etag", &etag);
+
+    // A running attempt has no ETag.
+    let second = claim(&cluster, job).await;
+    write_file(&cluster, 0, second, 0, "second");
+    cluster.get(0, &stdout_path(job)).await.assert_header("etag", "");
+    assert_resume(&cluster, job, &etag, 200, "second").await;
+
+    // A finished attempt has its own ETag.
     finish(&cluster, second, json!({ "stdout": "second" })).await;
-    end(&cluster, 0, second);
-    assert_eq!(resume(&etag).await, (200, "second".to_owned()));
+    close_files(&cluster, 0, second);
+    assert_resume(&cluster, job, &etag, 200, "second").await;
     cluster.end().await;
 }
 
@@ -490,43 +487,54 @@ async fn resume_with_another_attempts_etag_returns_full_output() {
 #[tokio::test(flavor = "multi_thread")]
 async fn output_of_lost_worker_is_reported_as_incomplete() {
     let mut cluster = TestCluster::formed(3).await;
-    let (run, text) = (held(&cluster).await, lines(2000));
-    let (leader, follower) = (cluster.leader(), cluster.follower());
-    put(&cluster, leader, run, 0, &text[..5000]);
-    put(&cluster, follower, run, 0, &text);
-    send_lease_item(&cluster, run, json!({ "do": "finish", "outcome": "failure", "fail_reason": "lost_contact" }))
-        .await;
-    end(&cluster, leader, run);
+    let attempt = start_attempt(&cluster).await;
+    let text = numbered_lines(2000);
+    let leader = cluster.leader();
+    let follower = cluster.follower();
+    let follower_id = (follower + 1).to_string();
+    write_file(&cluster, leader, attempt, 0, &text[..5000]);
+    write_file(&cluster, follower, attempt, 0, &text);
+
+    let lost_contact = json!({ "do": "finish", "outcome": "failure", "fail_reason": "lost_contact" });
+    send_lease_item(&cluster, attempt, lost_contact).await;
+    close_files(&cluster, leader, attempt);
     cluster.halt(follower).await;
-    let path = format!("/v1/jobs/{}/output/stdout", run.job);
-    let (whole, absent) = (cluster.get(leader, &path).await, (follower + 1).to_string());
-    assert!(whole.text == text[..5000]);
-    assert_eq!((whole.header("raftq-incomplete"), whole.header("raftq-unasked")), ("true", &*absent));
-    let rest = cluster.send(leader, Method::GET, &path, &[("range", "bytes=5000-")], "").await;
-    assert_eq!(rest.json()["error"]["details"]["unasked"], absent);
+
+    let whole = cluster.get(leader, &stdout_path(attempt.job)).await;
+    assert_output(whole.text.as_bytes(), &text[..5000]);
+    whole.assert_header("raftq-incomplete", "true");
+    whole.assert_header("raftq-unasked", &follower_id);
+
+    let rest = get_range(&cluster, leader, attempt.job, "bytes=5000-").await;
+    assert_eq!(rest.error_details()["unasked"], follower_id);
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_replace_the_placeholder_of_a_job_at_its_size_limit() {
     let cluster = TestCluster::formed(1).await;
-    let (run, text) = (held(&cluster).await, lines(2000));
-    put(&cluster, 0, run, 0, &text);
-    finish(&cluster, run, json!({ "stdout": raftq_types::limits::OUTPUT_OMITTED })).await;
-    end(&cluster, 0, run);
-    let whole = cluster.get(0, &format!("/v1/jobs/{}/output/stdout", run.job)).await;
-    assert!(whole.text == text, "{} bytes of {}", whole.text.len(), text.len());
+    let attempt = start_attempt(&cluster).await;
+    let text = numbered_lines(2000);
+    write_file(&cluster, 0, attempt, 0, &text);
+    finish(&cluster, attempt, json!({ "stdout": raftq_types::limits::OUTPUT_OMITTED })).await;
+    close_files(&cluster, 0, attempt);
+
+    let response = cluster.get(0, &stdout_path(attempt.job)).await;
+
+    assert_output(response.text.as_bytes(), &text);
     cluster.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn follow_is_aborted_if_job_is_deleted_before_the_end_is_read() {
     let cluster = TestCluster::formed(1).await;
-    let run = held(&cluster).await;
-    put(&cluster, 0, run, 0, "start");
-    let mut body = follow(&cluster, 0, run).await;
-    assert_eq!(next_text(&mut body).await, "start");
-    finish(&cluster, run, json!({ "stdout": "start and end", "remove": true })).await;
-    assert!(tokio::time::timeout(TEST_TIMEOUT, body.collect()).await.expect("it ends").is_err());
+    let attempt = start_attempt(&cluster).await;
+    write_file(&cluster, 0, attempt, 0, "start");
+    let mut body = follow(&cluster, 0, attempt.job).await;
+    assert_eq!(next_chunk(&mut body).await, "start");
+
+    finish(&cluster, attempt, json!({ "stdout": "start and end", "remove": true })).await;
+
+    assert!(timeout(TEST_TIMEOUT, body.collect()).await.expect("the stream ends").is_err());
     cluster.end().await;
 }
