@@ -1,61 +1,59 @@
 //! Streams and long polls terminate when the client loses the permissions with which they started.
 
-use hyper::Method;
-use raftq_common::{clock::Clock, token::Secret};
-use serde_json::{Value, json};
-use tokio::{io::AsyncReadExt, net::TcpStream};
+use raftq_common::token::Secret;
+use tokio::net::TcpStream;
 
-use super::{SecuredCluster, TEST_TIMEOUT, read_response, token_request};
+use super::*;
+
+const BUILD_JOB: &str = r#"{"kind":"x","queue":"build"}"#;
+const SECRET_JOB: &str = r#"{"kind":"x","queue":"secret"}"#;
 
 /// Opens a stream and returns it with the data received so far.
 async fn open(cluster: &SecuredCluster, path: &str, token: Option<&Secret>) -> (TcpStream, String) {
-    let mut stream = TcpStream::connect(&cluster.nodes[0].api).await.expect("connected");
-    let token = token.map(|token| format!("authorization: Bearer {}\r\n", token.reveal())).unwrap_or_default();
-    let head = format!("GET {path} HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n{token}\r\n");
-    let begun = read_response(&mut stream, &head).await;
-    assert!(begun.starts_with("HTTP/1.1 200"), "{begun}");
-    (stream, begun)
+    let authorization = token.map(|token| format!("authorization: {}\r\n", bearer(token))).unwrap_or_default();
+    let request = format!("GET {path} HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n{authorization}\r\n");
+
+    let mut stream = cluster.connect(0).await;
+    let received = read_response(&mut stream, &request).await;
+    assert!(received.starts_with("HTTP/1.1 200"), "{received}");
+    (stream, received)
 }
 
-/// Opens a stream of events, as far as its first event.
-async fn events(cluster: &SecuredCluster, token: Option<&Secret>) -> TcpStream {
+async fn open_events(cluster: &SecuredCluster, token: Option<&Secret>) -> TcpStream {
     open(cluster, "/v1/events", token).await.0
 }
 
-async fn rest(mut stream: TcpStream) -> String {
-    let mut rest = String::new();
-    let reading = tokio::time::timeout(TEST_TIMEOUT, stream.read_to_string(&mut rest));
-    reading.await.expect("the stream ends").expect("text");
-    rest
+/// Reads the events from the start of the log, up to the first event of job 2.
+async fn read_events_until_second_job(cluster: &SecuredCluster, token: &Secret) -> String {
+    let (mut stream, mut received) = open(cluster, "/v1/events?from=0.0", Some(token)).await;
+    while !received.contains(r#"{"job":2,"#) {
+        received += &read_response(&mut stream, "").await;
+    }
+    received
 }
 
-async fn set_mode(cluster: &SecuredCluster, mode: &str) {
-    let body = json!({ "mode": mode }).to_string();
-    cluster.request(&cluster.admin, Method::PUT, "/v1/auth", &body).await.ok();
-}
-
-async fn submit(cluster: &SecuredCluster) {
-    cluster.request(&cluster.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"secret"}"#).await.ok();
+fn hourly_schedule(spec: &str) -> String {
+    format!(r#"{{"every_ms":3600000,"spec":{spec}}}"#)
 }
 
 #[tokio::test]
 async fn requiring_tokens_ends_requests_from_observe_mode() {
     let cluster = SecuredCluster::start(1).await;
     let reader = cluster.token("reader", &["read"], &["build"]).await;
-    set_mode(&cluster, "observe").await;
-    cluster.until("it observes", async || cluster.get(0, "/v1/stats").await.status == 200).await;
-    let streams = [events(&cluster, None).await, events(&cluster, Some(&reader)).await];
-    let waiting = cluster.get(0, "/v1/jobs?queue=secret&wait_ms=60000");
-    let requiring = async {
-        set_mode(&cluster, "require").await;
-        submit(&cluster).await;
+    cluster.set_auth_mode("observe").await;
+    cluster.until("the observe mode", async || cluster.get(0, "/v1/stats").await.status == 200).await;
+    let anonymous_stream = open_events(&cluster, None).await;
+    let scoped_stream = open_events(&cluster, Some(&reader)).await;
+
+    let require_tokens_and_submit = async {
+        cluster.set_auth_mode("require").await;
+        cluster.submit_as(&cluster.admin, SECRET_JOB).await;
     };
-    let (listed, ()) = tokio::join!(waiting, requiring);
-    assert!(listed.status == 401 || listed.json()["jobs"] == json!([]), "{}", listed.text);
-    for stream in streams {
-        let received = rest(stream).await;
-        assert!(!received.contains("posted"), "{received}");
-    }
+    let (poll, ()) = tokio::join!(cluster.get(0, "/v1/jobs?queue=secret&wait_ms=60000"), require_tokens_and_submit);
+
+    assert!(poll.status == 401 || poll.json()["jobs"] == json!([]), "{}", poll.text);
+    assert_lacks(&read_to_close(anonymous_stream).await, "posted");
+    assert_lacks(&read_to_close(scoped_stream).await, "posted");
     cluster.end().await;
 }
 
@@ -64,40 +62,50 @@ async fn requiring_tokens_ends_requests_from_observe_mode() {
 async fn poll_reveals_nothing_after_revocation_between_two_reads() {
     let cluster = SecuredCluster::start(1).await;
     let reader = cluster.token("reader", &["read"], &[]).await;
-    cluster.request(&reader, Method::GET, "/v1/demand", "").await.ok();
-    let waiting = cluster.request(&reader, Method::GET, "/v1/demand?queues=secret&wait_ms=60000", "");
-    let revoking = async {
+    cluster.get_as(&reader, "/v1/demand").await.ok();
+
+    let revoke_and_submit = async {
         for _ in 0..3 {
-            cluster.request(&cluster.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"other"}"#).await.ok();
+            cluster.submit_as(&cluster.admin, r#"{"kind":"x","queue":"other"}"#).await;
         }
-        cluster.request(&cluster.admin, Method::POST, &format!("/v1/tokens/{}/revoke", reader.id()), "").await.ok();
-        submit(&cluster).await;
+        cluster.revoke(&reader).await;
+        cluster.submit_as(&cluster.admin, SECRET_JOB).await;
     };
-    let (polled, ()) = tokio::join!(waiting, revoking);
-    assert!(polled.status == 401 || polled.json()["demand"] == json!([]), "{}", polled.text);
+    let (poll, ()) = tokio::join!(cluster.get_as(&reader, "/v1/demand?queues=secret&wait_ms=60000"), revoke_and_submit);
+
+    assert!(poll.status == 401 || poll.json()["demand"] == json!([]), "{}", poll.text);
     cluster.end().await;
 }
 
 #[tokio::test]
-async fn stream_ends_on_token_expiry_or_permission_change() {
+async fn stream_ends_on_token_expiry() {
     let cluster = SecuredCluster::start(1).await;
-    let short = Secret::draw();
-    let mut request: Value =
-        serde_json::from_str(&token_request(&short, "short", &["read"], &[]).to_string()).expect("JSON");
+    let expiring = Secret::draw();
+    let mut request = token_request(&expiring, "short", &["read"], &[]);
     request["expires_at"] = (Clock::system().wall_ms() + 1_500).into();
-    cluster.request(&cluster.admin, Method::POST, "/v1/tokens", &request.to_string()).await.ok();
-    let ending = events(&cluster, Some(&short)).await;
-    rest(ending).await;
-    assert_eq!(cluster.request(&short, Method::GET, "/v1/stats", "").await.status, 401);
+    cluster.create_token(&request).await;
 
+    let stream = open_events(&cluster, Some(&expiring)).await;
+    read_to_close(stream).await;
+
+    cluster.get_as(&expiring, "/v1/stats").await.assert_status(401);
+    cluster.end().await;
+}
+
+#[tokio::test]
+async fn stream_ends_on_permission_change() {
+    let cluster = SecuredCluster::start(1).await;
     let reader = cluster.token("reader", &["read"], &[]).await;
-    let stream = events(&cluster, Some(&reader)).await;
+    let stream = open_events(&cluster, Some(&reader)).await;
+
     let path = format!("/v1/tokens/{}", reader.id());
     cluster.request(&cluster.admin, Method::PATCH, &path, r#"{"queues":["build"]}"#).await.ok();
-    submit(&cluster).await;
-    assert!(!rest(stream).await.contains("posted"));
-    let you = cluster.request(&reader, Method::GET, "/v1/auth", "").await.ok();
-    assert_eq!((&you["you"]["queues"], &you["you"]["roles"]), (&json!(["build"]), &json!(["read"])));
+    cluster.submit_as(&cluster.admin, SECRET_JOB).await;
+
+    assert_lacks(&read_to_close(stream).await, "posted");
+    let auth = cluster.get_as(&reader, "/v1/auth").await.ok();
+    assert_eq!(auth["you"]["queues"], json!(["build"]));
+    assert_eq!(auth["you"]["roles"], json!(["read"]));
     cluster.end().await;
 }
 
@@ -106,13 +114,14 @@ async fn stream_ends_on_token_expiry_or_permission_change() {
 async fn output_is_followed_as_long_as_the_token_is_valid() {
     let cluster = SecuredCluster::start(1).await;
     let reader = cluster.token("reader", &["read"], &[]).await;
-    submit(&cluster).await;
+    cluster.submit_as(&cluster.admin, SECRET_JOB).await;
     let claim = r#"{"worker":{"id":"w"},"queues":["secret"],"start":true}"#;
-    let granted = cluster.request(&cluster.admin, Method::POST, "/v1/claim", claim).await.ok();
-    let path = format!("/v1/jobs/{}/output/stdout?follow=true", granted["jobs"][0]["job"]["id"]);
-    let (stream, _) = open(&cluster, &path, Some(&reader)).await;
-    cluster.request(&cluster.admin, Method::POST, &format!("/v1/tokens/{}/revoke", reader.id()), "").await.ok();
-    rest(stream).await;
+    let id = cluster.post_as(&cluster.admin, "/v1/claim", claim).await.ok()["jobs"][0]["job"]["id"].number();
+    let (stream, _) = open(&cluster, &format!("/v1/jobs/{id}/output/stdout?follow=true"), Some(&reader)).await;
+
+    cluster.revoke(&reader).await;
+
+    read_to_close(stream).await;
     cluster.end().await;
 }
 
@@ -121,18 +130,16 @@ async fn output_is_followed_as_long_as_the_token_is_valid() {
 async fn stream_includes_only_events_in_scope() {
     let cluster = SecuredCluster::start(1).await;
     let reader = cluster.token("reader", &["read"], &["build"]).await;
-    submit(&cluster).await;
-    let far = r#"{"every_ms":3600000,"spec":{"kind":"x","queue":"secret"}}"#;
-    cluster.request(&cluster.admin, Method::PUT, "/v1/schedules/far", far).await.ok();
-    cluster.request(&cluster.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"build"}"#).await.ok();
-    for (secret, reaches_all) in [(&cluster.admin, true), (&reader, false)] {
-        let (mut stream, mut received) = open(&cluster, "/v1/events?from=0.0", Some(secret)).await;
-        while !received.contains(r#"{"job":2,"#) {
-            received += &read_response(&mut stream, "").await;
-        }
-        for hidden in [r#"{"job":1,"#, r#"{"schedule":"far","#] {
-            assert_eq!(received.contains(hidden), reaches_all, "{hidden}: {received}");
-        }
+    cluster.submit_as(&cluster.admin, SECRET_JOB).await;
+    cluster.put_as(&cluster.admin, "/v1/schedules/hidden", &hourly_schedule(SECRET_JOB)).await.ok();
+    cluster.submit_as(&cluster.admin, BUILD_JOB).await;
+
+    let all_events = read_events_until_second_job(&cluster, &cluster.admin).await;
+    let scoped_events = read_events_until_second_job(&cluster, &reader).await;
+
+    for out_of_scope in [r#"{"job":1,"#, r#"{"schedule":"hidden","#] {
+        assert_contains(&all_events, out_of_scope);
+        assert_lacks(&scoped_events, out_of_scope);
     }
     cluster.end().await;
 }
@@ -141,22 +148,15 @@ async fn stream_includes_only_events_in_scope() {
 async fn scoped_stream_includes_deletion_events() {
     let cluster = SecuredCluster::start(1).await;
     let reader = cluster.token("reader", &["read"], &["build"]).await;
-    let near = r#"{"kind":"x","queue":"build"}"#;
-    for (method, path, body) in [
-        (Method::POST, "/v1/jobs", near),
-        (Method::DELETE, "/v1/jobs/1", ""),
-        (Method::PUT, "/v1/schedules/near", &format!(r#"{{"every_ms":3600000,"spec":{near}}}"#)),
-        (Method::DELETE, "/v1/schedules/near", ""),
-        (Method::POST, "/v1/jobs", near),
-    ] {
-        cluster.request(&cluster.admin, method, path, body).await.ok();
-    }
-    let (mut stream, mut received) = open(&cluster, "/v1/events?from=0.0", Some(&reader)).await;
-    while !received.contains(r#"{"job":2,"#) {
-        received += &read_response(&mut stream, "").await;
-    }
-    let kinds: Vec<&str> = received.lines().filter_map(|line| line.strip_prefix("event: ")).collect();
-    assert_eq!(kinds[..5], ["posted", "removed", "schedule_defined", "schedule_removed", "posted"]);
+    cluster.submit_as(&cluster.admin, BUILD_JOB).await;
+    cluster.request(&cluster.admin, Method::DELETE, "/v1/jobs/1", "").await.ok();
+    cluster.put_as(&cluster.admin, "/v1/schedules/hourly", &hourly_schedule(BUILD_JOB)).await.ok();
+    cluster.request(&cluster.admin, Method::DELETE, "/v1/schedules/hourly", "").await.ok();
+    cluster.submit_as(&cluster.admin, BUILD_JOB).await;
+
+    let received = read_events_until_second_job(&cluster, &reader).await;
+
+    assert_eq!(event_types(&received)[..5], ["posted", "removed", "schedule_defined", "schedule_removed", "posted"]);
     cluster.end().await;
 }
 
@@ -164,20 +164,18 @@ async fn scoped_stream_includes_deletion_events() {
 async fn wait_reveals_nothing_after_job_leaves_scope() {
     let cluster = SecuredCluster::start(1).await;
     let reader = cluster.token("reader", &["read"], &["build"]).await;
-    let job = cluster.request(&cluster.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"build"}"#).await.ok();
-    let path = format!("/v1/jobs/{}", job["results"][0]["id"]);
-    let version = cluster.request(&reader, Method::GET, &path, "").await.ok()["version"].clone();
-    let wait = format!("{path}/wait?since={version}");
-    let waiting = cluster.request(&reader, Method::GET, &wait, "");
-    let moving = async {
-        let waits = async || {
-            let metrics = cluster.request(&cluster.admin, Method::GET, "/metrics", "").await;
-            metrics.text.contains("raftq_waiting_for_jobs 1\n")
-        };
-        cluster.until("it waits", waits).await;
-        cluster.request(&cluster.admin, Method::PATCH, &path, r#"{"queue":"secret"}"#).await.ok();
+    let id = cluster.submit_as(&cluster.admin, BUILD_JOB).await;
+    let job_path = format!("/v1/jobs/{id}");
+    let version = cluster.get_as(&reader, &job_path).await.ok()["version"].number();
+    let wait_path = format!("{job_path}/wait?since={version}");
+
+    let move_job = async {
+        cluster.wait_for_metric_as_admin("raftq_waiting_for_jobs 1").await;
+        cluster.request(&cluster.admin, Method::PATCH, &job_path, r#"{"queue":"secret"}"#).await.ok();
     };
-    let (received, ()) = tokio::join!(waiting, moving);
-    assert_eq!((received.status.as_u16(), received.text.contains("secret")), (404, false), "{}", received.text);
+    let (response, ()) = tokio::join!(cluster.get_as(&reader, &wait_path), move_job);
+
+    response.assert_status(404);
+    response.assert_lacks("secret");
     cluster.end().await;
 }
