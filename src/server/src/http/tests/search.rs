@@ -1,10 +1,9 @@
 //! GET /v1/jobs by name, queue and status, which uses the search index, and by priority.
 
-use raftq_raft::{Consistency, FeatureLevel, StateView};
+use raftq_raft::{Consistency, StateView};
 use raftq_types::{command::CancelHow, job::Status};
-use serde_json::json;
 
-use super::{pipelines::run_job, *};
+use super::*;
 use crate::views::jobs::select::{IdCursor, JobSelector};
 
 /// More jobs than one page examines, even after the first 500 are archived.
@@ -17,21 +16,24 @@ type Conditions = &'static [(&'static str, &'static str)];
 async fn search_with_few_matches_needs_one_page() {
     let cluster = TestCluster::formed(1).await;
     fill_history(&cluster).await;
-    submit_jobs(&cluster, (0..JOBS).map(|_| json!({ "kind": "x", "name": "live" })).collect()).await;
+    submit_in_chunks(&cluster, (0..JOBS).map(|_| json!({ "kind": "x", "name": "live" })).collect()).await;
     let view = open_view(&cluster).await;
-    let selections = [
+
+    for (selection, matches) in [
         (JobSelector { queue: Some("rare".into()), ..JobSelector::default() }, 5),
         (JobSelector { queue: Some("rare".into()), archived: true, ..JobSelector::default() }, 6),
         (JobSelector { name: Some("rare".into()), ..JobSelector::default() }, 7),
         (JobSelector { name: Some("missing".into()), ..JobSelector::default() }, 0),
         (JobSelector { statuses: [Status::Success].into(), ..JobSelector::default() }, 2),
-    ];
-    for (selection, matches) in selections {
+    ] {
         for start in [IdCursor::After(JobId(0)), IdCursor::Before(JobId(u64::MAX))] {
             let page = selection.page(&view, start, 100, &[]);
-            assert_eq!((page.jobs.len(), page.next), (matches, None), "{selection:?} from {start:?}");
+
+            assert_eq!(page.jobs.len(), matches, "{selection:?} from {start:?}");
+            assert_eq!(page.next, None, "{selection:?} from {start:?}");
         }
     }
+
     drop(view);
     cluster.end().await;
 }
@@ -41,12 +43,14 @@ async fn search_during_and_after_upgrade_matches_scan() {
     let cluster = TestCluster::formed_at(1, FeatureLevel(10)).await;
     fill_history(&cluster).await;
 
+    // After the upgrade, one tick builds only a part of the index.
     cluster.level_max.set(None);
-    wait_for_level(&cluster, FeatureLevel::NEWEST).await;
+    cluster.until("the newest feature level", async || cluster.node(0).feature_level() == FeatureLevel::NEWEST).await;
     cluster.propose(Command::Tick { hold_wall: false }).await;
     assert!(!is_index_complete(&cluster).await);
-    check_searches(&cluster).await;
+    assert_searches_match_scan(&cluster).await;
 
+    // Old and new jobs change while more ticks complete the index.
     cluster.propose(Command::Kick { ids: vec![JobId(1), JobId(4_901)] }).await;
     cluster.propose(Command::Delete { ids: vec![JobId(701), JobId(4_001)] }).await;
     let tick = async || {
@@ -54,7 +58,7 @@ async fn search_during_and_after_upgrade_matches_scan() {
         is_index_complete(&cluster).await
     };
     cluster.until("a complete index", tick).await;
-    check_searches(&cluster).await;
+    assert_searches_match_scan(&cluster).await;
     cluster.end().await;
 }
 
@@ -62,20 +66,21 @@ async fn search_during_and_after_upgrade_matches_scan() {
 async fn search_with_limited_token_reveals_no_other_jobs() {
     let cluster = SecuredCluster::start(1).await;
     for (queue, name) in [("build", "nightly"), ("build", "weekly"), ("prod", "nightly"), ("prod", "nightly")] {
-        let spec = json!({ "kind": "x", "queue": queue, "name": name }).to_string();
-        cluster.request(&cluster.admin, Method::POST, "/v1/jobs", &spec).await.ok();
+        cluster.submit_as(&cluster.admin, &json!({ "kind": "x", "queue": queue, "name": name }).to_string()).await;
     }
-    cluster.request(&cluster.admin, Method::POST, "/v1/jobs/3/cancel", "").await.ok();
+    cluster.post_as(&cluster.admin, "/v1/jobs/3/cancel", "").await.ok();
     let reader = cluster.token("reader", &["read"], &["build"]).await;
+
     // Both names get a cursor, although only one name matches a hidden job.
     for (query, jobs, next) in [
         ("name=nightly", json!([{ "id": 1 }]), json!("1")),
         ("name=weekly", json!([{ "id": 2 }]), json!("2")),
         ("status=canceled", json!([]), Value::Null),
     ] {
-        let path = format!("/v1/jobs?{query}&limit=1&fields=id");
-        let page = cluster.request(&reader, Method::GET, &path, "").await.ok();
-        assert_eq!((&page["jobs"], &page["next"]), (&jobs, &next), "{query}");
+        let page = cluster.get_as(&reader, &format!("/v1/jobs?{query}&limit=1&fields=id")).await.ok();
+
+        assert_eq!(page["jobs"], jobs, "{query}");
+        assert_eq!(page["next"], next, "{query}");
     }
     cluster.end().await;
 }
@@ -85,12 +90,16 @@ async fn list_by_priority_merges_queues_across_pages() {
     let cluster = TestCluster::formed(1).await;
     let priority = |id: u64| id * 7 % 5;
     let spec = |id: u64| json!({ "kind": "x", "queue": format!("q{}", id % 13), "priority": priority(id) });
-    submit_jobs(&cluster, (1..=200).map(spec).collect()).await;
+    cluster.submit_all((1..=200).map(spec)).await;
+
+    let all_queues = list(&cluster, "order=priority&limit=17").await;
+    let one_queue = list(&cluster, "order=priority&limit=3&queue=q4").await;
+
     let mut expected: Vec<u64> = (1..=200).collect();
     expected.sort_by_key(|id| priority(*id));
-    assert_eq!(ids(&list(&cluster, "order=priority&limit=17").await), expected);
+    assert_eq!(ids(&all_queues), expected);
     expected.retain(|id| id % 13 == 4);
-    assert_eq!(ids(&list(&cluster, "order=priority&limit=3&queue=q4").await), expected);
+    assert_eq!(ids(&one_queue), expected);
     cluster.end().await;
 }
 
@@ -103,11 +112,13 @@ async fn fill_history(cluster: &TestCluster) {
         let name = if id % 700 == 1 { "rare".to_owned() } else { format!("name{}", id % 20) };
         json!({ "kind": "x", "queue": queue, "name": name })
     };
-    submit_jobs(cluster, (1..=JOBS).map(spec).collect()).await;
+    submit_in_chunks(cluster, (1..=JOBS).map(spec).collect()).await;
+
     let successes = [1_001, 4_500];
     for id in successes {
-        run_job(cluster, id, json!({ "outcome": "success" })).await;
+        cluster.run(id, success()).await;
     }
+
     let canceled: Vec<JobId> = (1..=JOBS - 99).filter(|id| !successes.contains(id)).map(JobId).collect();
     for ids in canceled.chunks(1_000) {
         cluster.propose(Command::Cancel { ids: ids.to_vec(), how: CancelHow::Waiting, reason: None }).await;
@@ -115,14 +126,14 @@ async fn fill_history(cluster: &TestCluster) {
     cluster.propose(Command::Archive { ids: (1..=500).map(JobId).collect() }).await;
 }
 
-async fn submit_jobs(cluster: &TestCluster, specs: Vec<Value>) {
+async fn submit_in_chunks(cluster: &TestCluster, specs: Vec<Value>) {
     for jobs in specs.chunks(1_000) {
-        cluster.post(0, "/v1/jobs", &json!({ "jobs": jobs }).to_string()).await.ok();
+        cluster.submit_json(&json!({ "jobs": jobs })).await;
     }
 }
 
 /// Compares searches in both directions with the unfiltered list, which does not use the index.
-async fn check_searches(cluster: &TestCluster) {
+async fn assert_searches_match_scan(cluster: &TestCluster) {
     let searches: [(Conditions, usize); 7] = [
         (&[("queue", "rare")], 2),
         (&[("name", "rare")], 2),
@@ -132,14 +143,16 @@ async fn check_searches(cluster: &TestCluster) {
         (&[("name", "name3"), ("status", "queued")], 2),
         (&[("name", "name1"), ("queue", "common"), ("status", "canceled")], 100),
     ];
+
     for archived in [false, true] {
         let all = list(cluster, &format!("archived={archived}&limit=1000")).await;
         for (conditions, limit) in searches {
-            let is_match = |job: &&Value| conditions.iter().all(|(field, value)| job[*field] == *value);
-            let mut expected = ids(all.iter().filter(is_match));
             let query: String = conditions.iter().map(|(field, value)| format!("{field}={value}&")).collect();
             let query = format!("{query}archived={archived}&limit={limit}");
+            let is_match = |job: &&Value| conditions.iter().all(|(field, value)| job[*field] == *value);
+            let mut expected = ids(all.iter().filter(is_match));
             assert!(!expected.is_empty(), "{query}");
+
             assert_eq!(ids(&list(cluster, &query).await), expected, "{query}");
             expected.reverse();
             assert_eq!(ids(&list(cluster, &format!("{query}&order=newest")).await), expected, "{query}, newest first");
@@ -149,22 +162,19 @@ async fn check_searches(cluster: &TestCluster) {
 
 /// Returns the jobs of all pages.
 async fn list(cluster: &TestCluster, query: &str) -> Vec<Value> {
-    let (mut jobs, mut after) = (Vec::new(), String::new());
+    let mut jobs = Vec::new();
+    let mut after = String::new();
     loop {
         let page = cluster.get(0, &format!("/v1/jobs?fields=id,queue,name,status&{query}{after}")).await.ok();
-        jobs.extend_from_slice(page["jobs"].as_array().expect("a page has jobs"));
+        jobs.extend_from_slice(page["jobs"].items());
+
         let Some(next) = page["next"].as_str() else { return jobs };
         after = format!("&after={next}");
     }
 }
 
 fn ids<'a>(jobs: impl IntoIterator<Item = &'a Value>) -> Vec<u64> {
-    jobs.into_iter().map(|job| job["id"].as_u64().expect("a job has an ID")).collect()
-}
-
-async fn wait_for_level(cluster: &TestCluster, level: FeatureLevel) {
-    let node = cluster.nodes[0].node.as_ref().expect("the node runs");
-    cluster.until("the feature level", async || node.feature_level() == level).await;
+    jobs.into_iter().map(|job| job["id"].number()).collect()
 }
 
 async fn is_index_complete(cluster: &TestCluster) -> bool {
@@ -172,6 +182,6 @@ async fn is_index_complete(cluster: &TestCluster) -> bool {
 }
 
 async fn open_view(cluster: &TestCluster) -> StateView {
-    let node = cluster.nodes[0].node.as_ref().expect("the node runs");
-    node.view(Consistency::Linearizable, 0, Instant::now() + TEST_TIMEOUT).await.expect("the node is the leader")
+    let deadline = Instant::now() + TEST_TIMEOUT;
+    cluster.node(0).view(Consistency::Linearizable, 0, deadline).await.expect("the node is the leader")
 }
