@@ -1,44 +1,46 @@
 //! Token expiry on nodes with wrong wall clocks, and the limit on the number of tokens.
 
 use futures::future::join_all;
-use hyper::Method;
-use raftq_api::TokenRequest;
 use raftq_common::token::Secret;
 use raftq_types::limits::TOKENS_MAX;
-use serde_json::json;
 
 use super::*;
 
+const HOUR_MS: u64 = 3_600_000;
+
 #[tokio::test]
 async fn token_expires_on_time_despite_node_clock_skew() {
-    const HOUR_MS: u64 = 3_600_000;
     let cluster = SecuredCluster::start(3).await;
-    let tokens = [cluster.token("ended", &["admin"], &[]).await, cluster.token("valid", &["admin"], &[]).await];
+    let expired = cluster.token("ended", &["admin"], &[]).await;
+    let valid = cluster.token("valid", &["admin"], &[]).await;
     let now = Clock::system().wall_ms();
-    for (token, end) in tokens.iter().zip([now + 1, now + HOUR_MS]) {
-        let end = json!({ "at": end }).to_string();
-        cluster.request(&cluster.admin, Method::POST, &format!("/v1/tokens/{}/revoke", token.id()), &end).await.ok();
+    cluster.revoke_at(&expired, now + 1).await;
+    cluster.revoke_at(&valid, now + HOUR_MS).await;
+
+    // A node knows the other nodes' clocks only to within the round-trip time, so the expiry must be well in the past.
+    let long_after_expiry = Clock::system().wall_ms() + 1000;
+    for at in 0..3 {
+        let is_denied = async || cluster.request_at(at, &expired, Method::GET, "/v1/stats", "").await.status == 401;
+        cluster.until("the node to learn of the expiry", is_denied).await;
+
+        let node = cluster.node(at);
+        let is_later = async || !node.status().is_wall_clock_off && node.clock().wall_ms() > long_after_expiry;
+        cluster.until("the clocks to agree and to pass the expiry", is_later).await;
     }
-    // A node knows the other nodes' clocks only to within the round-trip time.
-    let long_ended = Clock::system().wall_ms() + 1000;
-    for (at, node) in cluster.nodes.iter().enumerate() {
-        let node = node.node.as_ref().expect("it runs");
-        let is_refused = async || cluster.request_at(at, &tokens[0], Method::GET, "/v1/stats", "").await.status == 401;
-        cluster.until("the end is known", is_refused).await;
-        let is_later = async || !node.status().is_wall_clock_off && node.clock().wall_ms() > long_ended;
-        cluster.until("the clocks are compared", is_later).await;
-    }
+
+    // A clock that is ahead would end the valid token, and a clock that is behind would revive the expired token.
     let leader = cluster.leader();
-    for wrong_ms in [2 * HOUR_MS as i64, -2 * HOUR_MS as i64] {
-        for wrong in [leader, cluster.follower()] {
-            let node = cluster.nodes[wrong].node.as_ref().expect("it runs");
-            node.clock().set_skew(wrong_ms);
-            cluster.until("it is noticed", async || node.status().is_wall_clock_off).await;
-            for (token, status) in tokens.iter().zip([401, 200]) {
-                let read = cluster.request_at(wrong, token, Method::GET, "/v1/stats", "").await;
-                assert_eq!(read.status, status, "{wrong_ms} ms off: {}", read.text);
-                let written = cluster.request(token, Method::POST, "/v1/jobs", r#"{"kind":"x"}"#).await;
-                assert_eq!(written.status, status, "{wrong_ms} ms off: {}", written.text);
+    for skew_ms in [2 * HOUR_MS as i64, -2 * HOUR_MS as i64] {
+        for at in [leader, cluster.follower()] {
+            let node = cluster.node(at);
+            node.clock().set_skew(skew_ms);
+            cluster.until("the node to notice its skew", async || node.status().is_wall_clock_off).await;
+
+            for (token, status) in [(&expired, 401_u16), (&valid, 200)] {
+                let read = cluster.request_at(at, token, Method::GET, "/v1/stats", "").await;
+                assert_eq!(read.status, status, "{skew_ms} ms off: {}", read.text);
+                let write = cluster.post_as(token, "/v1/jobs", r#"{"kind":"x"}"#).await;
+                assert_eq!(write.status, status, "{skew_ms} ms off: {}", write.text);
             }
             node.clock().set_skew(0);
         }
@@ -46,25 +48,28 @@ async fn token_expires_on_time_despite_node_clock_skew() {
     cluster.end().await;
 }
 
+fn new_token_request() -> Value {
+    token_request(&Secret::draw(), "build", &["submit"], &[])
+}
+
 #[tokio::test]
 async fn token_creation_at_limit_can_be_retried() {
     let cluster = SecuredCluster::start(1).await;
-    let body = || token_request(&Secret::draw(), "build", &["submit"], &[]).to_string();
     // One token belongs to the administrator, and one slot stays free.
-    let others = (0..TOKENS_MAX - 2).map(|_| {
-        let made: TokenRequest = serde_json::from_str(&body()).expect("JSON");
-        cluster.propose(Command::Token(made.try_into().expect("valid")))
-    });
-    join_all(others).await;
-    let token = format!("Bearer {}", cluster.admin.reveal());
-    let make = async |key: &str, body: &str| {
-        let headers = [("authorization", &*token), ("idempotency-key", key)];
-        cluster.send(0, Method::POST, "/v1/tokens", &headers, body).await
+    join_all((0..TOKENS_MAX - 2).map(|_| cluster.propose_token(new_token_request()))).await;
+    let authorization = bearer(&cluster.admin);
+    let create = async |key: &str, request: &Value| {
+        let headers = [("authorization", authorization.as_str()), ("idempotency-key", key)];
+        cluster.send(0, Method::POST, "/v1/tokens", &headers, &request.to_string()).await
     };
-    let last = body();
-    let made = make("k/1", &last).await.ok();
-    assert_eq!(make("k/1", &last).await.ok(), made);
-    let refused = make("k/2", &body()).await;
-    assert!(refused.code() == "invalid" && refused.text.contains("raftq token delete"), "{}", refused.text);
+    let last_request = new_token_request();
+
+    let created = create("k/1", &last_request).await;
+    let retried = create("k/1", &last_request).await;
+    let beyond_limit = create("k/2", &new_token_request()).await;
+
+    assert_eq!(retried.ok(), created.ok());
+    beyond_limit.assert_error(400, "invalid");
+    beyond_limit.assert_contains("raftq token delete");
     cluster.end().await;
 }
