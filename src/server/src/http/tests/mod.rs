@@ -12,6 +12,7 @@ mod audit;
 mod authentication;
 mod blocking_work;
 mod bootstrap;
+mod bulk;
 mod cluster;
 mod conflicts;
 mod deletion;
