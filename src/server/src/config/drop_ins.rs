@@ -91,8 +91,10 @@ mod tests {
         let config = load(Overrides::default()).expect("valid");
         assert_eq!(config.feature_level_max.map(|level| level.0), Some(3));
         assert_eq!(config.shell, crate::config::Shell::Path("/bin/dash".into()));
-        assert_eq!((config.timing.heartbeat_ms, config.timing.election_min_ms), (300, 1_000));
-        assert_eq!((config.commands.user.as_deref(), config.without_effect.len()), (Some("nobody"), 0));
+        assert_eq!(config.timing.heartbeat_ms, 300);
+        assert_eq!(config.timing.election_min_ms, 1_000);
+        assert_eq!(config.commands.user.as_deref(), Some("nobody"));
+        assert_eq!(config.without_effect.len(), 0);
         write("60.toml.txt", "nonsense");
         let warnings = load(Overrides::default()).expect("valid").without_effect;
         assert!(warnings.len() == 1 && warnings[0].contains("60.toml.txt has no effect"), "{warnings:?}");

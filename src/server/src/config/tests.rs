@@ -40,9 +40,12 @@ fn load_shipped_files_gives_three_nodes() {
     for id in 1..=3 {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../cluster-config/node{id}.toml"));
         let config = Config::load(&path, Overrides::default()).expect("valid");
-        assert_eq!((config.id, config.members.len()), (id, 3));
+        assert_eq!(config.id, id);
+        assert_eq!(config.members.len(), 3);
         assert_eq!(config.data_dir, PathBuf::from(format!("data/node{id}")));
-        assert_eq!((config.pool.size, config.pool.active, config.pool.timeout_ms), (2, true, 2_000));
+        assert_eq!(config.pool.size, 2);
+        assert!(config.pool.active);
+        assert_eq!(config.pool.timeout_ms, 2_000);
     }
 }
 
@@ -50,7 +53,8 @@ fn load_shipped_files_gives_three_nodes() {
 fn load_with_defaults_uses_lan_timeouts_and_idle_pool() {
     let config = load(FILE).expect("valid");
     assert_eq!(config.timing, PROFILES[0].1);
-    assert_eq!((config.pool.active, config.pool.size), (false, 0));
+    assert!(!config.pool.active);
+    assert_eq!(config.pool.size, 0);
     assert_eq!(config.scratch_dir, PathBuf::from("data/node1/scratch"));
     assert_eq!(config.members.iter().map(|member| member.id).collect::<Vec<_>>(), [1, 2]);
 }
@@ -272,7 +276,9 @@ fn override_of_pool_applies_per_key() {
     let file = format!("{FILE}\n[pool]\nsize = 2\nqueues = [\"a\"]\n");
     let flags = Overrides { pool: RawPool { size: Some(3), ..RawPool::default() }, ..Overrides::default() };
     let config = parse(&file, flags).expect("valid");
-    assert_eq!((config.pool.size, config.pool.active, config.pool.queues), (3, true, vec!["a".to_owned()]));
+    assert_eq!(config.pool.size, 3);
+    assert!(config.pool.active);
+    assert_eq!(config.pool.queues, vec!["a".to_owned()]);
     let flags =
         Overrides { pool: RawPool { queues: Some(vec!["-x".into()]), ..RawPool::default() }, ..Overrides::default() };
     assert!(matches!(parse(&file, flags), Err(ConfigError::BadQueue { .. })));
@@ -304,7 +310,8 @@ fn load_expands_home_directory_in_paths() {
     let text = text.replace("id = 1\ndata", "id = 1\nshell = \"$HOME/bin/sh\"\nscratch_dir = \"${HOME}/s\"\ndata");
     let config = load(&text).expect("valid");
     assert_eq!(config.data_dir, home.join("raftq-of-nobody"));
-    assert_eq!((config.scratch_dir, config.shell), (home.join("s"), Shell::Path(home.join("bin/sh"))));
+    assert_eq!(config.scratch_dir, home.join("s"));
+    assert_eq!(config.shell, Shell::Path(home.join("bin/sh")));
     check_refused(
         "data/node1",
         "~bob/raftq",
@@ -333,14 +340,17 @@ fn tls_section_specifies_files_for_both_ports() {
     let tls =
         |section: &str| load(&format!("{FILE}\n[tls]\n{section}")).map(|config| config.tls.expect("there is one"));
     let certs = tls("dir = \"/c\"\napi_mode = \"optional\"").expect("valid");
-    assert_eq!((certs.api.mode, certs.peer.mode), (PortTlsMode::Optional, PortTlsMode::Require));
+    assert_eq!(certs.api.mode, PortTlsMode::Optional);
+    assert_eq!(certs.peer.mode, PortTlsMode::Require);
     assert_eq!(certs.peer.files, PortFiles::in_directory(Path::new("/c"), "peer"));
 
     let own = tls("dir = \"/c\"\napi = { certificate = \"/a.pem\", key = \"/a.key\" }").expect("valid");
-    assert_eq!((own.api.files.ca, own.peer.files.ca), (None, Some("/c/peer-ca.pem".into())));
+    assert_eq!(own.api.files.ca, None);
+    assert_eq!(own.peer.files.ca, Some("/c/peer-ca.pem".into()));
     let peer = "peer = { certificate = \"/p.pem\", key = \"/p.key\", ca = \"/ca.pem\" }";
     let only_peer = tls(&format!("api_mode = \"off\"\n{peer}")).expect("a port that is off needs no files");
-    assert_eq!((only_peer.api.mode, only_peer.peer.mode), (PortTlsMode::Off, PortTlsMode::Require));
+    assert_eq!(only_peer.api.mode, PortTlsMode::Off);
+    assert_eq!(only_peer.peer.mode, PortTlsMode::Require);
     for (section, says) in [
         ("api_mode = \"require\"", "has no certificate for the api port"),
         ("dir = \"/c\"\npeer_mode = \"on\"", "use off, optional or require"),

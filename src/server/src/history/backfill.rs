@@ -81,7 +81,8 @@ mod tests {
         assert!(own.has_gaps(HistoryRange::Hour), "nobody has answered");
         own.backfill(HistoryRange::Hour, &[other.range(HistoryRange::Hour)]);
         let filled = own.range(HistoryRange::Hour);
-        assert_eq!((filled.submitted, filled.since), (vec![2, 1, 1, 2, 2, 2, 2, 1], Some(7)));
+        assert_eq!(filled.submitted, vec![2, 1, 1, 2, 2, 2, 2, 1]);
+        assert_eq!(filled.since, Some(7));
         add(&own, &[17], 1);
         assert!(!own.has_gaps(HistoryRange::Hour));
         add(&own, &[22], 1);

@@ -416,11 +416,18 @@ mod tests {
         }
         let ranges = [HistoryRange::Hour, HistoryRange::Day, HistoryRange::Week, HistoryRange::Year];
         let [hour, day, week, year] = ranges.map(|range| history.range(range));
-        assert_eq!((hour.at.len(), day.at.len(), week.at.len()), (HOUR_POINTS, DAY_POINTS, WEEK_POINTS));
-        assert_eq!((hour.submitted[0], hour.waiting.last()), (2, Some(&steps)));
-        assert_eq!((day.submitted[0], day.oldest_ms[0], day.at[0] % DAY_STEP_MS), (60, 29, 0));
-        assert_eq!((week.submitted[0], week.at.last()), (360, hour.at.last()));
-        assert_eq!((year.submitted.iter().sum::<u64>(), year.at.last()), (2 * steps, hour.at.last()));
+        assert_eq!(hour.at.len(), HOUR_POINTS);
+        assert_eq!(day.at.len(), DAY_POINTS);
+        assert_eq!(week.at.len(), WEEK_POINTS);
+        assert_eq!(hour.submitted[0], 2);
+        assert_eq!(hour.waiting.last(), Some(&steps));
+        assert_eq!(day.submitted[0], 60);
+        assert_eq!(day.oldest_ms[0], 29);
+        assert_eq!(day.at[0] % DAY_STEP_MS, 0);
+        assert_eq!(week.submitted[0], 360);
+        assert_eq!(week.at.last(), hour.at.last());
+        assert_eq!(year.submitted.iter().sum::<u64>(), 2 * steps);
+        assert_eq!(year.at.last(), hour.at.last());
         assert_eq!(day.at.last(), hour.at.last());
     }
 

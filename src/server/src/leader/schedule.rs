@@ -208,7 +208,9 @@ mod tests {
     fn check(schedule: &Schedule, now: u64, slot: Option<(u64, bool)>, to: u64) {
         let step = next_step(&"s".into(), schedule, WallMs(now), FeatureLevel::NEWEST);
         assert_eq!(step.slot.map(|slot| (slot.at.0, slot.missed)), slot);
-        assert_eq!((step.version, step.from, step.to), (Index(7), schedule.next, NextSlot::Slot(WallMs(to))));
+        assert_eq!(step.version, Index(7));
+        assert_eq!(step.from, schedule.next);
+        assert_eq!(step.to, NextSlot::Slot(WallMs(to)));
     }
 
     #[test]

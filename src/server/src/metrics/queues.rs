@@ -162,7 +162,9 @@ mod tests {
             let of = samples.iter().find(|sample| sample.name == name);
             of.map(|sample| sample.counts[Status::Queued as usize])
         };
-        assert_eq!((samples.len(), queued("q3"), queued(OTHER)), (101, Some(3), Some(21)), "{samples:?}");
+        assert_eq!(samples.len(), 101, "{samples:?}");
+        assert_eq!(queued("q3"), Some(3), "{samples:?}");
+        assert_eq!(queued(OTHER), Some(21), "{samples:?}");
         let all: usize = samples.iter().map(|sample| sample.counts[Status::Queued as usize]).sum();
         assert_eq!(all, specs.len());
         let mut text = PrometheusWriter::default();

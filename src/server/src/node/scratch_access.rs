@@ -55,6 +55,7 @@ mod tests {
         allow_traversal(data.path(), Path::new("/elsewhere"));
         assert_eq!(mode(data.path()), 0o700);
         allow_traversal(data.path(), &path("scratch"));
-        assert_eq!((mode(data.path()), mode(&path("key"))), (0o711, 0o600));
+        assert_eq!(mode(data.path()), 0o711);
+        assert_eq!(mode(&path("key")), 0o600);
     }
 }

@@ -137,7 +137,8 @@ mod tests {
         let mut counters = AttemptCounters::default();
         let one_off = (0..500).filter(|number| record(&mut counters, "q", &format!("once-{number}"), 0, 1)).count();
         let regular = (0..500).filter(|number| record(&mut counters, "q", &number.to_string(), 0, 10)).count();
-        assert_eq!((one_off, regular), (50, 50));
+        assert_eq!(one_off, 50);
+        assert_eq!(regular, 50);
         assert_eq!(counters.series.values().map(|series| series.succeeded).sum::<u64>(), 1000);
         assert!(record(&mut counters, "q", "later", IDLE_MS, 1), "idle series make room");
     }
@@ -146,6 +147,7 @@ mod tests {
     fn record_in_too_many_queues_counts_the_rest_together() {
         let mut counters = AttemptCounters::default();
         (0..150).for_each(|number| _ = record(&mut counters, &number.to_string(), "x", 0, 1));
-        assert_eq!((counters.series.len(), counters.series[&SeriesKey::default()].succeeded), (101, 50));
+        assert_eq!(counters.series.len(), 101);
+        assert_eq!(counters.series[&SeriesKey::default()].succeeded, 50);
     }
 }

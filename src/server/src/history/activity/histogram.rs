@@ -113,7 +113,8 @@ mod tests {
         assert_eq!(histogram([]).percentile(50), None);
         assert_eq!(histogram([1234; 100]).percentile(50), Some(1234));
         let two = histogram([0, u64::MAX]);
-        assert_eq!((two.percentile(50), two.percentile(99)), (Some(0), Some(u64::MAX)));
+        assert_eq!(two.percentile(50), Some(0));
+        assert_eq!(two.percentile(99), Some(u64::MAX));
     }
 
     #[test]

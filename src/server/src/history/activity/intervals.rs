@@ -286,7 +286,8 @@ mod tests {
         (0..500).for_each(|number| succeed(&mut intervals, START, &key(&number.to_string(), "x")));
         intervals.finish_minute();
         let count = |is_wanted: fn(&SeriesKey) -> bool| successes(&intervals, ActivityRange::Day, is_wanted);
-        assert_eq!((count(|key| key.queue.is_some()), count(|key| key.queue.is_none())), (200, 300));
+        assert_eq!(count(|key| key.queue.is_some()), 200);
+        assert_eq!(count(|key| key.queue.is_none()), 300);
     }
 
     #[test]

@@ -254,7 +254,8 @@ mod tests {
         let refusals = DenialRateLimiter::default();
         let started_at = Instant::now();
         let count_logged = |at| (0..30).filter(|_| refusals.should_log(at)).count();
-        assert_eq!((count_logged(started_at), count_logged(started_at + Duration::from_millis(900))), (10, 0));
+        assert_eq!(count_logged(started_at), 10);
+        assert_eq!(count_logged(started_at + Duration::from_millis(900)), 0);
         assert_eq!(count_logged(started_at + Duration::from_secs(1)), 10);
     }
 }

@@ -115,7 +115,8 @@ mod tests {
             live_output.put(JobId(lease), LeaseId(lease), output("x"));
             live_output.mark_finished(JobId(lease));
         }
-        assert_eq!((live_output.get(LeaseId(0)), live_output.get(LeaseId(1))), (None, Some(output("x"))));
+        assert_eq!(live_output.get(LeaseId(0)), None);
+        assert_eq!(live_output.get(LeaseId(1)), Some(output("x")));
     }
 
     #[test]
@@ -124,6 +125,7 @@ mod tests {
         for lease in 0..=LEASES_MAX as u64 {
             live_output.put(JobId(lease), LeaseId(lease), output("x"));
         }
-        assert_eq!((live_output.get(LeaseId(0)), live_output.get(LeaseId(1))), (None, Some(output("x"))));
+        assert_eq!(live_output.get(LeaseId(0)), None);
+        assert_eq!(live_output.get(LeaseId(1)), Some(output("x")));
     }
 }

@@ -312,7 +312,8 @@ async fn lost_leadership_stops_commands_and_releases_jobs() {
     fixture.queue.elect_other_node();
     fixture.queue.wait_for_status(job, Status::Queued).await;
     let stored = fixture.queue.job(job);
-    assert_eq!((stored.ops[0].runs().attempts, stored.ops[0].runs().lost), (0, 0), "neither an attempt nor a loss");
+    assert_eq!(stored.ops[0].runs().attempts, 0, "neither an attempt nor a loss");
+    assert_eq!(stored.ops[0].runs().lost, 0, "neither an attempt nor a loss");
     fixture.duties.stop().await;
 }
 
@@ -332,7 +333,8 @@ async fn at_most_once_job_is_not_rerun_by_same_leader() {
         fixture.queue.set_leader(true);
         fixture.queue.wait_for_status(job, Status::Buried).await;
         let runs = fixture.queue.job(job).ops[0].runs().clone();
-        assert_eq!((runs.attempts, runs.lost), (1, 1), "another led: {another_led}");
+        assert_eq!(runs.attempts, 1, "another led: {another_led}");
+        assert_eq!(runs.lost, 1, "another led: {another_led}");
         fixture.duties.stop().await;
     }
 }
@@ -378,7 +380,8 @@ async fn finish_jobs_waits_for_running_jobs() {
     fixture.queue.wait_for_status(first, Status::Running).await;
     let outcome = fixture.duties.drain_handle().drain(Duration::from_secs(5)).await;
     assert_eq!(outcome.interrupted, []);
-    assert_eq!((fixture.queue.status(first), fixture.queue.status(second)), (Status::Success, Status::Queued));
+    assert_eq!(fixture.queue.status(first), Status::Success);
+    assert_eq!(fixture.queue.status(second), Status::Queued);
     fixture.duties.drain_handle().resume();
     fixture.queue.wait_for_status(second, Status::Success).await;
     fixture.duties.stop().await;
@@ -390,7 +393,8 @@ async fn finish_jobs_interrupts_and_reports_unfinished_jobs() {
     let job = fixture.queue.submit_sleep(30.0);
     fixture.queue.wait_for_status(job, Status::Running).await;
     let outcome = fixture.duties.drain_handle().drain(Duration::from_millis(50)).await;
-    assert_eq!((outcome.interrupted, fixture.queue.status(job)), (vec![job], Status::Queued));
+    assert_eq!(outcome.interrupted, vec![job]);
+    assert_eq!(fixture.queue.status(job), Status::Queued);
     fixture.duties.stop().await;
 }
 

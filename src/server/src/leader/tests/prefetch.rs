@@ -49,7 +49,8 @@ async fn canceled_prefetched_job_never_runs() {
     let (long, next) = fixture.until_a_job_waits().await;
     fixture.queue.apply(Command::Cancel { ids: vec![next], how: CancelHow::Kill, reason: None });
     fixture.queue.wait_for_status(next, Status::Canceled).await;
-    assert_eq!((fixture.counts(next), fixture.queue.status(long)), ((0, 0), Status::Running));
+    assert_eq!(fixture.counts(next), (0, 0));
+    assert_eq!(fixture.queue.status(long), Status::Running);
     fixture.duties.stop().await;
 }
 
@@ -58,7 +59,8 @@ async fn prefetched_job_without_slot_is_released() {
     let fixture = PoolFixture::new(1);
     let (long, next) = fixture.until_a_job_waits().await;
     fixture.queue.wait_for_status(next, Status::Queued).await;
-    assert_eq!((fixture.counts(next), fixture.queue.status(long)), ((0, 0), Status::Running));
+    assert_eq!(fixture.counts(next), (0, 0));
+    assert_eq!(fixture.queue.status(long), Status::Running);
     fixture.duties.stop().await;
 }
 
@@ -67,7 +69,8 @@ async fn finish_jobs_starts_no_prefetched_job() {
     let fixture = PoolFixture::new(1);
     let (long, next) = fixture.until_a_job_waits().await;
     let outcome = fixture.duties.drain_handle().drain(Duration::from_millis(5)).await;
-    assert_eq!((outcome.interrupted, fixture.queue.status(next)), (vec![long], Status::Queued));
+    assert_eq!(outcome.interrupted, vec![long]);
+    assert_eq!(fixture.queue.status(next), Status::Queued);
     assert_eq!(fixture.counts(next), (0, 0));
     fixture.duties.stop().await;
 }

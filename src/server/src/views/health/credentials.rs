@@ -201,7 +201,8 @@ mod tests {
         let reports = BTreeMap::from([(2, CertificateReport { expiring, ..CertificateReport::default() })]);
         let problems = certificate_problems(&reports, None, NOW);
         assert_eq!(problems.len(), 1);
-        assert_eq!((problems[0].level, problems[0].node), (HealthLevel::Critical, Some(2)));
+        assert_eq!(problems[0].level, HealthLevel::Critical);
+        assert_eq!(problems[0].node, Some(2));
         assert!(problems[0].text.contains("raftq certs renew"), "{}", problems[0].text);
     }
 }

@@ -379,7 +379,8 @@ mod tests {
     fn worst_problem_comes_first_with_location() {
         let mut queue = TestQueue::default();
         let healthy = health(&queue);
-        assert_eq!((healthy.level, &*healthy.problems), (HealthLevel::Ok, &[][..]));
+        assert_eq!(healthy.level, HealthLevel::Ok);
+        assert!(healthy.problems.is_empty(), "{:?}", healthy.problems);
         assert_eq!(healthy.text, "All is well. Node 1 is the leader and the only member.");
         queue.submit(json!({ "kind": "x", "queue": "mail" }));
         let on_hold = queue.submit(json!({ "kind": "x" }));
@@ -395,7 +396,8 @@ mod tests {
         assert_eq!(ill.problems[2].text, "1 job failed. Retry or cancel it.");
         assert_eq!(ill.level, HealthLevel::Critical);
         assert_eq!(ill.text, "New jobs are rejected because test drained the cluster: the disks move.");
-        assert_eq!((ill.problems[1].queue.as_deref(), ill.problems[1].level), (Some("mail"), HealthLevel::Warning));
+        assert_eq!(ill.problems[1].queue.as_deref(), Some("mail"));
+        assert_eq!(ill.problems[1].level, HealthLevel::Warning);
     }
 
     #[test]
@@ -406,7 +408,8 @@ mod tests {
         let id = queue.submit(json!({ "kind": "x", "queue": "q", "needs": { "cores": 64 } }));
         assert_eq!(queue.state().job(id).map(|job| job.status()), Some(JobStatus::Buried));
         let report = health(&queue);
-        assert_eq!((codes(&report), report.problems[0].job), (vec!["job_too_large"], Some(id)));
+        assert_eq!(codes(&report), vec!["job_too_large"]);
+        assert_eq!(report.problems[0].job, Some(id));
         assert!(report.text.contains("needs 64 cores; the largest worker has 2"), "{}", report.text);
     }
 
@@ -423,7 +426,8 @@ mod tests {
     fn health_while_shedding_warns() {
         let inputs = HealthInputs { is_shedding: true, ..HealthInputs::default() };
         let report = check_health(TestQueue::default().state(), &alone(), inputs);
-        assert_eq!((codes(&report), report.level), (vec!["overloaded"], HealthLevel::Warning));
+        assert_eq!(codes(&report), vec!["overloaded"]);
+        assert_eq!(report.level, HealthLevel::Warning);
     }
 
     #[test]

@@ -152,7 +152,9 @@ mod tests {
         let found = problems(&queue);
         let text = "3 jobs are waiting in queue media, but no worker runs digest or zip. Start the application's worker \
                     for this queue, or cancel the jobs.";
-        assert_eq!((found.len(), found[0].level, &*found[0].text), (1, HealthLevel::Critical, text));
+        assert_eq!(found.len(), 1);
+        assert_eq!(found[0].level, HealthLevel::Critical);
+        assert_eq!(&*found[0].text, text);
         assert_eq!(found[0].kinds, ["digest", "zip"]);
         let reasons = queue.job(ids[1], &[Field::WaitReasons]).wait_reasons;
         assert_eq!(reasons[0].message, "no known worker serves digest in queue media");

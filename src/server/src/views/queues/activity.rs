@@ -225,9 +225,11 @@ mod tests {
         let slow = Sample::Failed { run_ms: 9_000 };
         let intervals = intervals([(90, "q", "send", SUCCESS), (2, "q", "send", SUCCESS), (0, "q", "send", slow)]);
         let hour = activity(&intervals, &everything(ActivityRange::Hour), NOW);
-        assert_eq!((hour.at.len(), hour.at[59]), (60, NOW - 30_000));
+        assert_eq!(hour.at.len(), 60);
+        assert_eq!(hour.at[59], NOW - 30_000);
         assert_eq!(hour.names[0].run_ms.p95[57..], [Some(10), None, Some(9_000)]);
-        assert_eq!((hour.total.summary.succeeded, &hour.total.failed_attempts[57..]), (1, &[0, 0, 1][..]));
+        assert_eq!(hour.total.summary.succeeded, 1);
+        assert_eq!(hour.total.failed_attempts[57..], [0, 0, 1]);
         for range in [ActivityRange::Day, ActivityRange::Week] {
             assert_eq!(attempt_count(&activity(&intervals, &everything(range), NOW).total), 3);
         }
@@ -241,7 +243,8 @@ mod tests {
         let by_queue = ActivitySelector { breakdown: Breakdown::Queue, ..scoped() };
         assert_eq!(successes(&activity(&intervals, &by_queue, NOW)), [(Some("mine"), 1)]);
         let hidden = activity(&intervals, &ActivitySelector { queue: Some("secret".into()), ..scoped() }, NOW);
-        assert_eq!((hidden.names.len(), hidden.total.summary), (0, ActivitySummary::default()));
+        assert_eq!(hidden.names.len(), 0);
+        assert_eq!(hidden.total.summary, ActivitySummary::default());
     }
 
     #[test]

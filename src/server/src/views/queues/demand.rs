@@ -62,7 +62,8 @@ mod tests {
             ..DemandFilter::default()
         };
         let answer = demand_json(&queue, &own);
-        assert_eq!((&answer["demand"][0]["jobs"], &answer["busy_workers"]), (&json!(1), &json!(["raftq-1-c1-7"])));
+        assert_eq!(answer["demand"][0]["jobs"], json!(1));
+        assert_eq!(answer["busy_workers"], json!(["raftq-1-c1-7"]));
         let others =
             DemandFilter { kinds: Some(vec!["exec".into()]), workers: Some("y".to_owned()), ..DemandFilter::default() };
         assert_eq!(demand_json(&queue, &others), json!({ "demand": [], "busy_workers": [] }));

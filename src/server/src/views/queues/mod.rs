@@ -105,6 +105,7 @@ mod tests {
         queue.apply(Command::Bury { ids: vec![on_hold], reason: None });
         let data = tempfile::tempdir().expect("a directory");
         let list = queue_list(queue.state(), &History::open(data.path(), 0), 0, None);
-        assert_eq!((list.queues[0].counts["buried"], list.queues[0].aside), (1, 1));
+        assert_eq!(list.queues[0].counts["buried"], 1);
+        assert_eq!(list.queues[0].aside, 1);
     }
 }

@@ -241,7 +241,8 @@ fn second_job_of_group_fits_same_worker_as_first() {
     queue.register("large", &json!({ "resources": { "ram_mb": 4000, "time_s": 7200 } }));
     let job = queue.submit(json!({ "kind": "x", "resource_group": "g" }));
     let needs = queue.job(job, &[]).needs;
-    assert_eq!((needs.ram_mb, needs.time_s), (300, 1));
+    assert_eq!(needs.ram_mb, 300);
+    assert_eq!(needs.time_s, 1);
 }
 
 #[test]
