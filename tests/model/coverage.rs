@@ -352,6 +352,7 @@ fn action(action: &LeaseAction) -> &'static str {
             | LeaseActionModifier::Run(_)
             | LeaseActionModifier::Receipt(_)
             | LeaseActionModifier::Continue
+            | LeaseActionModifier::Inherit(_)
             | LeaseActionModifier::RaisedByHandler
             | LeaseActionModifier::Log { .. },
         ) => "steps",

@@ -119,9 +119,9 @@ pub use messages::lease_calls::{LeaseCalls, decode_leases};
 pub use messages::lease_results::{LeaseResult, LeasesAnswer};
 pub use messages::leases::{DelayLimit, LeaseItem, LeasesRequest, OutputTail};
 pub use messages::limit_groups::{EditLimitRequest, LimitGroupView, LimitListResponse};
-#[doc(hidden)]
-pub use messages::log::LogItem;
 pub use messages::log::{LogDoc, LogEntry};
+#[doc(hidden)]
+pub use messages::log::{LogItem, PlaceSpec};
 pub use messages::op::result_value;
 pub use messages::output::Written;
 pub use messages::queue_admin::{
@@ -188,7 +188,7 @@ pub use raftq_types::{
 pub use releases::{ApiFeature, Release};
 pub use spec::command_key::{Inherited, command_key, does_the_same, inherited, is_first_part, job_key, whole_key};
 #[doc(hidden)]
-pub use spec::command_key::{revision_digest, text_digest};
+pub use spec::command_key::{command_directory, revision_digest, text_digest};
 #[doc(hidden)]
 pub use spec::extras::{JobBatch, JobSpec, SpecExtras};
 pub use spec::from_model::{Patch, differences};

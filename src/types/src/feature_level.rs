@@ -374,6 +374,20 @@ rules! {
         tables_favor_new_entries,
         /// A job that deletes itself on success stays until no live job can read its result.
         removal_spares_inputs,
+        /// A resubmitted callback runs again exactly if its inputs have changed, and a failed keyed job can be rerun.
+        keyed_work_converges,
+        /// A job's descendants leave a batch with it, and follow a keyed job into a new batch.
+        descendants_follow_parents,
+        /// A run of a schedule counts every job that it submits, and replaces no job of another scheduled time.
+        runs_own_jobs,
+        /// A final run waits for the job's children, spares the waits that compensate, and knows which steps it
+        /// has interrupted.
+        final_runs_follow_work,
+        /// A workflow goes on as the same work: its continuations keep its options and its removal on success, and
+        /// neither a cancellation nor a full mailbox strands a signal.
+        successors_keep_work,
+        /// A value that a workflow emits outside steps is identified by its place ([`crate::stream`]).
+        values_have_places,
     }
 }
 

@@ -1,5 +1,8 @@
 //! The values that a job streams to its readers. They are entries of the job's log, and share its serial numbers and its
 //! size limit.
+//!
+//! A replay emits its values outside steps again. Such a value is identified by its *place*, which is the outcome that
+//! the handler had last received, and by its number at that place. Its content may differ between runs.
 
 use std::sync::Arc;
 

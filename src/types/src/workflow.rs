@@ -73,6 +73,33 @@ extended_layout!(Step {
     op, name, step_type, status, [order], started_at, ended_at, result, error, deadline, signal, children
 } adds { change, cause, is_discarded, arrival });
 
+/// The part of a waiting step that stays in memory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OpenWait {
+    pub name: Arc<str>,
+    pub step_type: StepType,
+    pub deadline: Option<ClusterMs>,
+    pub signal: Option<Arc<str>>,
+    /// The number of children that have not ended, and the number that ended without succeeding.
+    pub pending: u32,
+    pub failed: u32,
+    /// Requires feature level 15.
+    pub role: WaitRole,
+}
+
+extended_layout!(OpenWait { name, step_type, [deadline], signal, pending, failed } adds { role });
+
+/// What an open wait means to a final run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WaitRole {
+    #[default]
+    Ordinary,
+    /// The wait undoes earlier work, so only a forced cancellation stops it.
+    Compensation,
+    /// The wait's children are being canceled, and the final run begins once they have ended.
+    Stopping,
+}
+
 /// A job that a step waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Child {

@@ -9,5 +9,6 @@ mod mailbox;
 mod retry_from;
 mod sagas;
 mod simulation;
+mod stopping_children;
 mod streams;
 mod waits;

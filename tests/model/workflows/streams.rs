@@ -2,7 +2,7 @@
 
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_types::{
-    command::{LeaseAction, LeaseActionModifier, NewLogEntry},
+    command::{LeaseAction, LeaseActionModifier, NewLogEntry, ValuePlace},
     ids::JobId,
     limits,
     stream::StreamContent,
@@ -12,7 +12,7 @@ use raftq_types::{
 use crate::harness::{
     log::spec,
     replica::Replica,
-    workflows::{fail, json},
+    workflows::{fail, json, run},
 };
 
 fn emit(log_seq: u64, values: &[&str]) -> LeaseAction {
@@ -55,4 +55,36 @@ fn emit_beyond_limits_rejects_large_value_and_remembers_dropped_ones() {
     let last_dropped = replica.job(id).extras().stream.as_ref().map_or(0, |stream| stream.last_dropped);
     assert!(last_dropped > 0);
     assert_eq!(events(&replica, id).len() as u64, 40 - last_dropped);
+}
+
+/// Emits all values of one place, as a replay does.
+fn replay_at(after: u64, values: &[&str]) -> LeaseAction {
+    let count = Some(values.len() as u32);
+    let entries = (0..).zip(values).map(|(number, value)| NewLogEntry::PlacedValue {
+        value: json(value),
+        place: ValuePlace { after, number, count, is_uncertain: false },
+    });
+    let log = LeaseActionModifier::Log { entries: entries.collect(), log_seq: None };
+    LeaseAction::With(Box::new(LeaseAction::EMPTY_TOUCH), log)
+}
+
+#[test]
+fn emit_in_replay_repeats_only_a_place_whose_count_has_changed() {
+    let mut replica = Replica::new();
+    let id = replica.begin(spec());
+    replica.call(id, replay_at(0, &["1"]));
+    replica.call(id, LeaseAction::Record(run("charge", "1")));
+    replica.call(id, replay_at(1, &["2"]));
+
+    for _ in 0..2 {
+        replica.call(id, LeaseAction::Suspend(NewSteps::default()));
+        replica.reload();
+        replica.resume(id);
+        replica.call(id, replay_at(0, &["10"]));
+        replica.call(id, replay_at(1, &["3", "2"]));
+    }
+
+    let value = |text| StreamContent::Value { value: json(text), step: None };
+    let marker = StreamContent::Retry { attempt: 2 };
+    assert_eq!(events(&replica, id), [value("1"), value("2"), marker, value("3"), value("2")]);
 }

@@ -288,6 +288,7 @@ impl From<LeaseAction> for LeaseItem {
                 action,
                 LeaseActionModifier::Receipt(_)
                 | LeaseActionModifier::Continue
+                | LeaseActionModifier::Inherit(_)
                 | LeaseActionModifier::Run(_)
                 | LeaseActionModifier::Log { .. },
             ) => (*action).into(),

@@ -1,16 +1,19 @@
 //! How far a workflow's handler has come: what a grant says about earlier runs, and what a lease call says about this
 //! one.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 #[cfg(test)]
 use raftq_types::limits;
 use raftq_types::{
-    command::{self, LeaseActionModifier},
+    command::{self, LeaseActionModifier, StatedOption},
     refusal::Refusal,
     workflow,
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::value::RawValue;
 
 use super::{
@@ -43,7 +46,7 @@ pub struct ReplayState {
     /// The `emitted` of the run that has come furthest. Absent if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub emitted: Option<u64>,
-    /// The `checksum` that came with that number.
+    /// The `checksum` that came with that number, for workers of version 0.14.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checksum: Option<u32>,
     /// The waits whose signals no handler has received.
@@ -52,6 +55,21 @@ pub struct ReplayState {
     /// The steps that have failed and will run again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backoffs: Vec<StepBackoff>,
+    /// In a final run: the steps that were unfinished when it became due. Absent if that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub interrupted: Option<Vec<Arc<str>>>,
+    /// The highest place at which an earlier run can have emitted values. Absent if the job has no steps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_place: Option<u64>,
+    /// Whether an emitted value can have a `place`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub places: bool,
+    /// Whether a receipt can have `compensations`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub compensations: bool,
+    /// Whether a continuation inherits the job's options.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub inherits: bool,
 }
 
 /// A step that has failed and will run again.
@@ -75,10 +93,10 @@ pub struct Receipt {
     /// One more than the highest `order` that the handler has received.
     #[serde(deserialize_with = "object::or_absent")]
     pub received: u64,
-    /// The number of values that the handler has emitted outside steps in this run, including its replay.
+    /// The number of values that this run had emitted outside steps once its handler had processed those outcomes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub emitted: Option<u64>,
-    /// A checksum of those values that does not depend on their order.
+    /// A checksum of those values, which only workers of version 0.14.0 use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checksum: Option<u32>,
     /// The waits whose signals the handler has received.
@@ -114,6 +132,11 @@ pub struct Receipt {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX)))]
     pub resume_after_ms: Option<u64>,
+    /// The waits of this call that undo earlier work, which only a forced cancellation stops. Requires a grant with
+    /// `replay.compensations`.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
+    #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
+    pub compensations: Vec<Arc<str>>,
 }
 
 impl StepBackoff {
@@ -138,6 +161,8 @@ impl CallExtras {
             if !item.is_success() || item.result.is_some() || !item.jobs.is_empty() {
                 return Err(Refusal::invalid("continue_as", "expected a success without a result and without jobs"));
             }
+            modifiers.push(LeaseActionModifier::Inherit(stated_options(&spec)));
+
             // As one of the call's jobs, the spec passes the same checks as a child, and gets the same forced user.
             item.jobs.push(spec);
             modifiers.push(LeaseActionModifier::Continue);
@@ -169,7 +194,29 @@ impl Receipt {
             backoff: self.backoff,
             resume: self.resume,
             resume_after_ms: self.resume_after_ms,
+            compensations: self.compensations,
         };
         receipt.check().map(|()| receipt)
     }
+}
+
+/// Returns the options that a spec states, even if it only repeats a default. An invalid spec is rejected later.
+fn stated_options(spec: &RawValue) -> BTreeSet<StatedOption> {
+    const FIELDS: [(&str, StatedOption); 11] = [
+        ("queue", StatedOption::Queue),
+        ("limits", StatedOption::Limits),
+        ("resources", StatedOption::Resources),
+        ("keep_output", StatedOption::KeepOutput),
+        ("on_failure", StatedOption::OnFailure),
+        ("rerun_on_loss", StatedOption::RerunOnLoss),
+        ("retries", StatedOption::Retries),
+        ("lost_limit", StatedOption::LostLimit),
+        ("backoff", StatedOption::Backoff),
+        ("lease_ms", StatedOption::Lease),
+        ("needs_override", StatedOption::NeedsOverride),
+    ];
+
+    let fields: BTreeMap<String, Option<IgnoredAny>> = serde_json::from_str(spec.get()).unwrap_or_default();
+    let is_stated = |name: &str| fields.get(name).is_some_and(Option::is_some);
+    FIELDS.into_iter().filter(|(name, _)| is_stated(name)).map(|(_, option)| option).collect()
 }

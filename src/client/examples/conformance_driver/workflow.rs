@@ -74,9 +74,9 @@ enum Action {
 #[serde(untagged)]
 enum Step {
     Run(Run),
-    All { all: String, jobs: Vec<Job> },
-    Sleep { sleep: String, ms: u64 },
-    Wait { wait: String, signal: Option<String>, timeout_ms: Option<u64> },
+    All { all: String, jobs: Vec<Job>, compensation: Option<bool> },
+    Sleep { sleep: String, ms: u64, compensation: Option<bool> },
+    Wait { wait: String, signal: Option<String>, timeout_ms: Option<u64>, compensation: Option<bool> },
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -205,13 +205,22 @@ impl Step {
 
     async fn execute(self, task: &Task) -> Result<Value, StepError> {
         match self {
+            Self::All { compensation: Some(true), .. }
+            | Self::Sleep { compensation: Some(true), .. }
+            | Self::Wait { compensation: Some(true), .. } => task.as_compensation(self.call(task)).await,
+            _ => self.call(task).await,
+        }
+    }
+
+    async fn call(self, task: &Task) -> Result<Value, StepError> {
+        match self {
             Self::Run(run) => run.execute(task).await,
-            Self::All { all, jobs } => {
+            Self::All { all, jobs, .. } => {
                 let jobs: Vec<NewJob> = jobs.into_iter().map(NewJob::from).collect();
                 task.all(all, jobs).await.map(Value::from)
             }
-            Self::Sleep { sleep, ms } => task.sleep(sleep, Duration::from_millis(ms)).await.map(Value::from),
-            Self::Wait { wait, signal, timeout_ms } => {
+            Self::Sleep { sleep, ms, .. } => task.sleep(sleep, Duration::from_millis(ms)).await.map(Value::from),
+            Self::Wait { wait, signal, timeout_ms, .. } => {
                 let mut wait = task.wait_for(wait);
                 if let Some(signal) = signal {
                     wait = wait.signal(&signal);

@@ -145,7 +145,11 @@ impl Task {
     /// Shows a value while the job runs. Fails if the value is not JSON of at most 4 KiB.
     pub fn set_progress(&self, progress: impl Serialize) -> Result<(), ClientError> {
         let progress = encode("progress", &progress, PROGRESS_BYTES_MAX)?;
-        self.publish(|updates| updates.progress = Some(progress));
+
+        // A handler that is being dropped for a suspension has not come as far as its cleanup code assumes.
+        if !self.workflow().inspect(|run| run.is_suspending()) {
+            self.publish(|updates| updates.progress = Some(progress));
+        }
         Ok(())
     }
 

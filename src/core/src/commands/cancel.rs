@@ -82,6 +82,7 @@ pub fn cancel_one(
 
     if requested == CancelHow::Force {
         context.change(target, |job, _| job.update_step_state(|state| state.compensation = Compensation::Off));
+        context.expose_compensations(id);
     }
     if how != CancelHow::Waiting || recall::can_recall(context.state.rules(), &context.state.live[&id]) {
         orphans::confirm_cancellation(context, id);

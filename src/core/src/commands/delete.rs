@@ -191,6 +191,7 @@ fn remove_live(context: &mut ApplyContext, job: &Job) {
     context.state.dependencies.groups.leave(job.id);
     context.state.shared.release(job);
     context.state.live_rows.remove(&mut context.state.changes, job.id);
+    context.expose_compensations(job.id);
     context.settle_waits(job.id, CancelHow::AfterOp);
     // The capacity that was reserved for this job is now available to other jobs.
     if job.reservation().is_some() {

@@ -340,6 +340,10 @@ fn check_revival(view: RequestView, job: &Job) -> Result<Box<[Dependency]>, Refu
     if let Some(id) = job.extras().replaced_by.or(job.extras().place_taken_by.filter(|_| is_keyed_row())) {
         return Err(StateCause::Replaced { id }.into());
     }
+    // A canceled job can have handed its mailbox over.
+    if let Some(id) = job.successor() {
+        return Err(StateCause::Replaced { id }.into());
+    }
     legacy::kick::check_not_replaced(view, job)?;
 
     check_key(view, job)?;

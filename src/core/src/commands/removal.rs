@@ -27,6 +27,10 @@ pub fn remove_if_ended(context: &mut ApplyContext, target: AuthorizedJob, lease:
         return;
     }
 
+    if context.state.rules().successors_keep_work {
+        remove_predecessor(context, id);
+    }
+
     // Readers still need the link to a successor, and unread signals must stay visible.
     let is_needed = |job: Box<Job>| job.successor().is_some() || job.has_unread_signals();
     if context.state.rules().receipts && context.finished_job(id).is_some_and(is_needed) {
@@ -60,11 +64,28 @@ pub fn is_retry(context: &ApplyContext, item: &LeaseItem) -> bool {
         && context.read(slot(item.lease)) == Some(Removal { job: item.job, lease: item.lease })
 }
 
+/// Deletes a chain one job behind, so that no entry has to delete all of it. The first job stays until the end.
+fn remove_predecessor(context: &mut ApplyContext, id: JobId) {
+    let Some(first) = context.finished_job(id).and_then(|job| job.chain()).filter(|first| *first != id) else { return };
+    let Some(previous) = context.spec(id).and_then(|spec| spec.parent).filter(|job| *job != first) else { return };
+
+    // Steps and dependents that have yet to move to the continuation find it through this job.
+    let is_followed = context.state.waits.is_awaited(previous) || context.state.has_dependents(previous);
+    if let Some(ended) = context.finished_row(previous).filter(|_| !is_followed) {
+        remove_or_defer(context, ended);
+    }
+}
+
 fn remove_or_defer(context: &mut ApplyContext, ended: FinishedJob) {
     let id = ended.job.id;
-    match retention::spare_inputs(context, vec![ended]).pop() {
-        Some(unneeded) => delete::remove_finished(context, &[&unneeded.job]),
-        None => context.state.changes.mark(keys::DeferredRemoval(id)),
+    let Some(unneeded) = retention::spare_inputs(context, vec![ended]).pop() else {
+        return context.state.changes.mark(keys::DeferredRemoval(id));
+    };
+    delete::remove_finished(context, &[&unneeded.job]);
+
+    let ends_chain = unneeded.job.continued_as().is_none() && context.state.rules().successors_keep_work;
+    if let Some(first) = unneeded.job.chain().filter(|_| ends_chain).and_then(|first| context.finished_row(first)) {
+        remove_or_defer(context, first);
     }
 }
 

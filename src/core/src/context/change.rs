@@ -46,6 +46,7 @@ struct JobBeforeEdit {
     reservation: Option<ReservedCapacity>,
     changed_at: WallMs,
     is_compensating: bool,
+    has_final_run: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,6 +62,7 @@ struct JobChange {
     attempt: Option<PendingAttempt>,
     ended_lease: Option<EndedLease>,
     begins_compensation: bool,
+    begins_final_run: bool,
     child_cancellation: CancelHow,
     give_up_reason: Option<&'static str>,
     /// The job's `max_fails`, if this change is its final failure.
@@ -218,7 +220,9 @@ impl ApplyContext<'_> {
 
     /// Tells the children and the batches of a job that it will not succeed.
     fn propagate_failure(&mut self, change: &JobChange) {
-        if change.begins_compensation {
+        if change.begins_final_run && self.state.rules().final_runs_follow_work {
+            self.prepare_final_run(change.id, change.child_cancellation);
+        } else if change.begins_compensation {
             self.cancel_waits(change.id, change.child_cancellation);
         }
         if let Some(max_fails) = change.failure_limit {
@@ -235,6 +239,7 @@ impl UnindexedJob<'_> {
     fn complete_edit(mut self) -> JobChange {
         // The rules can end the job, so note first what the edit itself has decided.
         let begins_compensation = self.job.is_compensating() && !self.before.is_compensating;
+        let begins_final_run = begins_compensation || (self.job.final_run().is_some() && !self.before.has_final_run);
         let child_cancellation = child_cancellation(self.job);
 
         self.job.end_if_superseded(self.writer.clocks.wall);
@@ -253,6 +258,7 @@ impl UnindexedJob<'_> {
             ended_lease: has_lease_ended
                 .then(|| EndedLease { recorded: writer.recorded_lease, shape: job.shape.clone() }),
             begins_compensation,
+            begins_final_run,
             child_cancellation,
             give_up_reason: writer.give_up_reason,
             failure_limit: job.policy.max_fails.filter(|_| writer.give_up_reason.is_some() && job.has_failed()),
@@ -287,6 +293,7 @@ impl JobBeforeEdit {
             }),
             changed_at: job.changed_at,
             is_compensating: job.is_compensating(),
+            has_final_run: job.final_run().is_some(),
         }
     }
 }

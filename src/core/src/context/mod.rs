@@ -14,6 +14,7 @@ mod change;
 mod cleanup;
 pub mod continuations;
 pub mod counts;
+mod final_runs;
 mod groups;
 pub mod job_log;
 mod legacy;

@@ -8,7 +8,7 @@ use raftq_types::{
     ids::JobId,
     job::{Attempt, Job, Status},
     limits,
-    workflow::{ChildOutcome, StepStatus},
+    workflow::{ChildOutcome, StepStatus, WaitRole},
 };
 
 use crate::{
@@ -84,12 +84,15 @@ impl ApplyContext<'_> {
             return;
         }
         let child = self.state.waits.remove_child(&mut self.state.changes, slot);
-        if child.is_owned && pending.outcome.status == Status::Error && self.state.rules().reliable_compensation {
+        let mut wait = self.state.waits.get(id).expect("an awaited child has an open wait").clone();
+
+        // A parent that has stopped its child never receives the child's failure, such as that of a compensation.
+        let is_received = child.is_owned && wait.role != WaitRole::Stopping;
+        if is_received && pending.outcome.status == Status::Error && self.state.rules().reliable_compensation {
             self.assign_failure(child.id, id.job);
         }
 
         let PendingOutcome { outcome, shared_bytes } = self.fit_into_parent(id.job, pending);
-        let mut wait = self.state.waits.get(id).expect("an awaited child has an open wait").clone();
         wait.pending -= 1;
         wait.failed += u32::from(outcome.status != Status::Success);
         let row = if shared_bytes.is_some() {
@@ -101,6 +104,7 @@ impl ApplyContext<'_> {
         self.state.changes.put(id.child_key(child_index), row);
         match (wait.pending, wait.failed) {
             (0, 0) => self.end_wait(id, StepStatus::Success, None),
+            (0, _) if wait.role == WaitRole::Stopping => self.end_stopped_wait(id),
             (0, _) => self.end_wait(id, StepStatus::Error, None),
             _ => self.state.waits.put(&mut self.state.changes, id, wait),
         }

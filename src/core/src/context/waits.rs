@@ -4,7 +4,7 @@ use raftq_types::{
     command::CancelHow,
     ids::JobId,
     job::{Job, Json},
-    workflow::{Step, StepStatus},
+    workflow::{OpenWait, Step, StepStatus, WaitRole},
 };
 
 use crate::{
@@ -31,6 +31,7 @@ impl ApplyContext<'_> {
 
     fn store_outcome(&mut self, id: StepId, step: Step) {
         self.state.waits.remove(&mut self.state.changes, id);
+        let resumes = !self.awaits_stopping_children(id.job);
         self.change(AuthorizedJob::system(id.job), |job, writer| {
             let order = job.next_order(step.step_type);
             writer.put_step(job, id, Box::new(Step { order: Some(order), ended_at: Some(writer.clocks.wall), ..step }));
@@ -41,7 +42,9 @@ impl ApplyContext<'_> {
             }
 
             job.workflow_mut().has_news = true;
-            job.resume();
+            if resumes {
+                job.resume();
+            }
             job.restart_time_limit(writer.clocks.cluster);
         });
     }
@@ -54,20 +57,39 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Cancels the open waits of a job or op that has ended, or of a job that begins to compensate.
+    /// Cancels the open waits of a job or op that has ended. Children that undo its work continue.
     pub fn cancel_waits(&mut self, id: JobId, how: CancelHow) {
-        let open: Vec<StepId> = self.state.waits.of_job(id).map(|(id, _)| id).collect();
-        for id in open {
-            self.close_wait(id, how);
-            let mut step = self.read_step(id);
-            step.status = StepStatus::Canceled;
-            step.ended_at = Some(self.wall());
-            // In all other cases, the next run starts a new generation of the history, and reads it in full.
-            if self.live_job(id.job).is_some_and(Job::is_compensating) {
-                self.change_silently(AuthorizedJob::system(id.job), |job, writer| writer.put_step(job, id, step));
+        let open: Vec<_> = self.state.waits.of_job(id).map(|(id, wait)| (id, wait.role)).collect();
+        for (id, role) in open {
+            if role == WaitRole::Compensation {
+                self.state.waits.remove(&mut self.state.changes, id);
             } else {
-                self.state.changes.put(id.key(), step);
+                self.close_wait(id, how);
             }
+            self.mark_canceled(id);
+        }
+    }
+
+    /// Makes a step void whose wait has been removed.
+    pub(super) fn mark_canceled(&mut self, id: StepId) {
+        let mut step = self.read_step(id);
+        step.status = StepStatus::Canceled;
+        step.ended_at = Some(self.wall());
+
+        // In all other cases, the next run starts a new generation of the history, and reads it in full.
+        if self.live_job(id.job).is_some_and(|job| job.is_compensating() || self.has_stopping_final_run(job)) {
+            self.change_silently(AuthorizedJob::system(id.job), |job, writer| writer.put_step(job, id, step));
+        } else {
+            self.state.changes.put(id.key(), step);
+        }
+    }
+
+    /// Lets the end of the job stop its compensation too.
+    pub fn expose_compensations(&mut self, id: JobId) {
+        let protected = self.state.waits.of_job(id).filter(|(_, wait)| wait.role == WaitRole::Compensation);
+        let protected: Vec<_> = protected.map(|(id, wait)| (id, wait.clone())).collect();
+        for (id, wait) in protected {
+            self.state.waits.put(&mut self.state.changes, id, OpenWait { role: WaitRole::Ordinary, ..wait });
         }
     }
 

@@ -125,7 +125,8 @@ values! {
     workflow::StepKey => Step(Box<Step>);
     workflow::SignalKey => Signal(Option<Json>);
     workflow::SignalNameKey => SignalName(Arc<str>);
-    workflow::StepNameKey, workflow::ChangeKey, workflow::ParentStopKey => Count(u64);
+    workflow::StepNameKey, workflow::ChangeKey, workflow::ParentStopKey, workflow::PlaceKey => Count(u64);
+    workflow::NextDescendantKey => Count(u64);
     keys::OpenWait => OpenWait(Box<OpenWait>);
     keys::MailboxSignal => QueuedSignal(QueuedSignal);
     keys::MailboxQueue => SignalSlots(SignalSlots);
@@ -142,7 +143,7 @@ values! {
     keys::AwaitedBatches => AwaitedBatches(Vec<(Arc<str>, BatchId)>);
     keys::BatchFailure => BatchFailure(Box<BatchFailure>);
     keys::DeclaredBatch => DeclaredBatch(Option<ScheduleRun>);
-    keys::DueBatches, keys::HaltingBatches, keys::EndedReaders => BatchIds(BTreeSet<u64>);
+    keys::DueBatches, keys::HaltingBatches, keys::EndedReaders, keys::MovingParents => BatchIds(BTreeSet<u64>);
     keys::GroupTotals => GroupTotals(Box<GroupTotals>);
 }
 
@@ -151,6 +152,7 @@ marks! {
     keys::RunOfSchedule, keys::WholeRunOverlap,
     keys::Fair, keys::SharedLimit,
     workflow::ReceivedKey, workflow::SharedResultUseKey,
+    workflow::DescendantKey, workflow::SharedDescendantKey,
     keys::PausedWorker, keys::PausedDevice, keys::PausedHostGpu,
     keys::BatchExpiry, keys::Guest, keys::BatchReader, keys::RetainedInput, keys::DeferredRemoval,
 }

@@ -5,9 +5,10 @@
 
 use std::sync::Arc;
 
+pub use raftq_types::workflow::OpenWait;
 use raftq_types::{
-    ids::{ClusterMs, JobId},
-    workflow::{Child, ChildOutcome, Step, StepType},
+    ids::JobId,
+    workflow::{Child, ChildOutcome, Step},
 };
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
@@ -31,24 +32,16 @@ pub type SharedResultUseKey = WorkflowKey<6>;
 pub type ParentStopKey = WorkflowKey<7>;
 pub type ChangeKey = WorkflowKey<8>;
 pub type SignalNameKey = WorkflowKey<9>;
+pub type PlaceKey = WorkflowKey<10>;
+pub type DescendantKey = WorkflowKey<20>;
+pub type SharedDescendantKey = WorkflowKey<21>;
+pub type NextDescendantKey = WorkflowKey<22>;
 
 /// A step, by its position among the steps of its job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StepId {
     pub job: JobId,
     pub position: u32,
-}
-
-/// The part of a waiting step that stays in memory.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OpenWait {
-    pub name: Arc<str>,
-    pub step_type: StepType,
-    pub deadline: Option<ClusterMs>,
-    pub signal: Option<Arc<str>>,
-    /// The number of children that have not ended, and the number that ended without succeeding.
-    pub pending: u32,
-    pub failed: u32,
 }
 
 /// The outcome of a child, from its end until every waiting step has received it.
@@ -115,6 +108,11 @@ pub fn change_key(job: JobId, change: u32) -> ChangeKey {
     ChangeKey { job, id: change.into() }
 }
 
+/// The key of the number of values that the job has emitted at this place. No two ops share an order, or a place.
+pub(crate) fn place_key(job: JobId, after: u64) -> PlaceKey {
+    PlaceKey { job, id: after.into() }
+}
+
 /// The key of a mark for a deduplication key that the job has received.
 pub fn received_key(job: JobId, key: &str) -> ReceivedKey {
     ReceivedKey { job, id: hash(key, 0) }
@@ -134,6 +132,27 @@ impl SharedResultUseKey {
 /// The key of the lease that must be the child's last only because its parent has ended.
 pub(crate) fn parent_stop_key(child: JobId) -> ParentStopKey {
     ParentStopKey { job: child, id: 0 }
+}
+
+/// The key of a mark for a descendant in the parent's batches that is not a child of the parent's finish.
+pub(crate) fn descendant_key(parent: JobId, descendant: JobId) -> DescendantKey {
+    DescendantKey { job: parent, id: descendant.0.into() }
+}
+
+impl DescendantKey {
+    pub(crate) fn descendant(self) -> JobId {
+        JobId(self.id as u64)
+    }
+}
+
+/// The key of a mark for a descendant that a second member has found by its unique key.
+pub(crate) fn shared_descendant_key(job: JobId) -> SharedDescendantKey {
+    SharedDescendantKey { job, id: 0 }
+}
+
+/// The key of the lowest ID among the descendants that have yet to follow their parent.
+pub(crate) fn next_descendant_key(parent: JobId) -> NextDescendantKey {
+    NextDescendantKey { job: parent, id: 0 }
 }
 
 pub fn read_step(rows: &dyn RowReader, id: StepId) -> Option<Box<Step>> {

@@ -10,7 +10,7 @@ use raftq_types::{
     feature_level::Rules,
     ids::{ClusterMs, JobId},
     job::{Job, Status},
-    workflow::Child,
+    workflow::{Child, WaitRole},
 };
 
 use crate::rows::{
@@ -29,11 +29,12 @@ pub struct WaitIndex {
     listeners: BTreeSet<(JobId, Arc<str>, u32)>,
     /// The children that have not ended.
     children: BTreeMap<ChildSlot, Child>,
-    /// `children`, indexed by the child's ID.
+    /// `children`, indexed by the child's ID. The steps that only wait for a child to stop are listed separately.
     parents: BTreeSet<(JobId, ChildSlot)>,
+    stopping_parents: BTreeSet<(JobId, ChildSlot)>,
     /// The children that must be canceled because their parent has ended.
     orphans: BTreeMap<JobId, CancelHow>,
-    /// The subset of `orphans` for which no other step waits.
+    /// The subset of `orphans` that no step needs.
     unawaited_orphans: BTreeSet<JobId>,
     /// The work list of children whose outcome some steps have not received yet.
     outcomes: BTreeMap<JobId, PendingOutcome>,
@@ -77,8 +78,31 @@ impl WaitIndex {
         if let Some(signal) = wait.signal {
             self.listeners.remove(&(id.job, signal, id.position));
         }
-        let slots: Vec<ChildSlot> = self.children.range((id, 0)..=(id, u32::MAX)).map(|(slot, _)| *slot).collect();
+        let slots: Vec<ChildSlot> = self.children_of_step(id).map(|(slot, _)| slot).collect();
         slots.into_iter().map(|slot| self.remove_child(changes, slot)).collect()
+    }
+
+    /// Makes orphans of the children that a step has created, but keeps its wait open until all children have ended.
+    pub fn stop_children(&mut self, changes: &mut RowChanges, id: StepId, how: CancelHow) {
+        self.put(changes, id, OpenWait { role: WaitRole::Stopping, ..self.waits[&id].clone() });
+
+        let children: Vec<_> = self.children_of_step(id).collect();
+        for (slot, child) in children {
+            self.parents.remove(&(child.id, slot));
+            self.stopping_parents.insert((child.id, slot));
+            if child.is_owned {
+                self.add_orphan(changes, child.id, how);
+            }
+            self.note_if_due(child.id);
+        }
+    }
+
+    pub fn has_wait_with_role(&self, job: JobId, role: WaitRole) -> bool {
+        self.of_job(job).any(|(_, wait)| wait.role == role)
+    }
+
+    pub fn children_of_step(&self, id: StepId) -> impl Iterator<Item = (ChildSlot, Child)> {
+        self.children.range((id, 0)..=(id, u32::MAX)).map(|(slot, child)| (*slot, *child))
     }
 
     pub fn get(&self, id: StepId) -> Option<&OpenWait> {
@@ -109,16 +133,19 @@ impl WaitIndex {
 
     fn insert_child(&mut self, slot: ChildSlot, child: Child) {
         self.children.insert(slot, child);
-        self.parents.insert((child.id, slot));
-        self.unawaited_orphans.remove(&child.id);
+        if self.waits.get(&slot.0).is_some_and(|wait| wait.role == WaitRole::Stopping) {
+            self.stopping_parents.insert((child.id, slot));
+        } else {
+            self.parents.insert((child.id, slot));
+            self.unawaited_orphans.remove(&child.id);
+        }
     }
 
     pub fn remove_child(&mut self, changes: &mut RowChanges, slot @ (step, child_index): ChildSlot) -> Child {
         let child = self.children.remove(&slot).expect("only an awaited child ends");
         self.parents.remove(&(child.id, slot));
-        if self.orphans.contains_key(&child.id) && !self.is_awaited(child.id) {
-            self.unawaited_orphans.insert(child.id);
-        }
+        self.stopping_parents.remove(&(child.id, slot));
+        self.note_if_due(child.id);
         changes.delete(keys::AwaitedChild(step.job, step.position, child_index));
         child
     }
@@ -129,8 +156,12 @@ impl WaitIndex {
 
     /// Returns the places at which steps wait for this job.
     pub fn slots_of(&self, child: JobId) -> impl Iterator<Item = ChildSlot> {
-        let first = (child, (StepId { job: JobId(0), position: 0 }, 0));
-        self.parents.range(first..).take_while(move |(id, _)| *id == child).map(|(_, slot)| *slot)
+        self.needing_slots_of(child).chain(slots_in(&self.stopping_parents, child))
+    }
+
+    /// Like [`Self::slots_of`], without the steps that only wait for the job to stop.
+    pub fn needing_slots_of(&self, child: JobId) -> impl Iterator<Item = ChildSlot> {
+        slots_in(&self.parents, child)
     }
 
     pub fn is_awaited(&self, child: JobId) -> bool {
@@ -155,7 +186,11 @@ impl WaitIndex {
 
     fn insert_orphan(&mut self, id: JobId, how: CancelHow) {
         self.orphans.insert(id, how);
-        if !self.is_awaited(id) {
+        self.note_if_due(id);
+    }
+
+    fn note_if_due(&mut self, id: JobId) {
+        if self.orphans.contains_key(&id) && self.needing_slots_of(id).next().is_none() {
             self.unawaited_orphans.insert(id);
         }
     }
@@ -220,4 +255,9 @@ impl WaitIndex {
             );
         }
     }
+}
+
+fn slots_in(parents: &BTreeSet<(JobId, ChildSlot)>, child: JobId) -> impl Iterator<Item = ChildSlot> {
+    let first = (child, (StepId { job: JobId(0), position: 0 }, 0));
+    parents.range(first..).take_while(move |(id, _)| *id == child).map(|(_, slot)| *slot)
 }

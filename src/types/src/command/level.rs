@@ -3,7 +3,7 @@
 use crate::{
     command::{
         AttemptFacts, BatchItem, Claim, ClaimTarget, Command, Definition, LeaseAction, LeaseActionModifier,
-        ScheduleChange, WorkerChange, workflow::StepAction,
+        NewLogEntry, ScheduleChange, WorkerChange, workflow::StepAction,
     },
     feature_level::{FeatureLevel, Rules},
     job::Spec,
@@ -163,6 +163,10 @@ impl LeaseAction {
             Self::ReleaseWithCause { delay_ms, reason, .. } if !rules.release_causes => {
                 *self = Self::Release { delay_ms: *delay_ms, reason: reason.take() };
             }
+            Self::With(action, LeaseActionModifier::Inherit(_)) if !rules.successors_keep_work => {
+                action.downgrade(rules);
+                *self = std::mem::replace(&mut **action, Self::Bury { reason: None });
+            }
             Self::With(action, _) => action.downgrade(rules),
             _ => self.jobs_mut().iter_mut().flatten().for_each(|spec| Spec::downgrade(spec, rules)),
         }
@@ -178,9 +182,18 @@ impl LeaseAction {
                     LeaseActionModifier::FailedSteps(_) => require(rules.workflows, "failed_steps"),
                     LeaseActionModifier::Run(_) => require(rules.step_outcomes, "step outcomes"),
                     LeaseActionModifier::RaisedByHandler => require(rules.step_outcomes, "raised_by_handler"),
-                    LeaseActionModifier::Log { .. } => require(rules.streams, "an emitted value"),
-                    LeaseActionModifier::Receipt(_) => require(rules.receipts, "receipt"),
-                    LeaseActionModifier::Continue => require(rules.receipts, "continue_as"),
+                    LeaseActionModifier::Log { entries, .. } => {
+                        let has_places = entries.iter().any(|entry| matches!(entry, NewLogEntry::PlacedValue { .. }));
+                        require(rules.streams, "an emitted value")?;
+                        require(rules.values_have_places || !has_places, "log.place")
+                    }
+                    LeaseActionModifier::Receipt(receipt) => {
+                        require(rules.receipts, "receipt")?;
+                        require(rules.final_runs_follow_work || receipt.compensations.is_empty(), "compensations")
+                    }
+                    LeaseActionModifier::Continue | LeaseActionModifier::Inherit(_) => {
+                        require(rules.receipts, "continue_as")
+                    }
                 }?;
                 action.check_level(rules)
             }

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    codec::extension::extended_layout,
     limits::{self, check_count, check_name, check_range},
     refusal::Refusal,
 };
 
 /// Accompanies a `record`, `suspend` or `finish` call. All lists contain the names of steps.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Receipt {
     /// The handler has received the outcomes below this order.
     pub received: u64,
@@ -33,13 +34,19 @@ pub struct Receipt {
     pub resume: bool,
     /// The longest duration of a suspension.
     pub resume_after_ms: Option<u64>,
+    /// The waits of this call that undo earlier work. Requires feature level 15.
+    pub compensations: Vec<Arc<str>>,
 }
+
+extended_layout!(Receipt {
+    received, emitted, read, held, withdrawn, canceled, compensating, retrying, backoff, resume, [resume_after_ms]
+} adds { compensations });
 
 /// The values that a run has emitted outside steps. A replay compares its own values with them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EmittedValues {
     pub count: u64,
-    /// Only workers interpret the checksum.
+    /// Only the workers of version 0.14.0 send and interpret a checksum.
     pub checksum: u32,
 }
 
@@ -51,6 +58,7 @@ impl Receipt {
             ("receipt.withdrawn", &self.withdrawn),
             ("receipt.retrying", &self.retrying),
             ("receipt.backoff", &self.backoff),
+            ("receipt.compensations", &self.compensations),
         ];
         for (field, names) in lists {
             check_count(field, names.len(), limits::STEPS_MAX as usize)?;

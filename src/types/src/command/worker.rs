@@ -1,6 +1,6 @@
 //! Worker requests: claims and lease operations (docs/reference/worker-protocol.md).
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -317,13 +317,56 @@ pub enum LeaseActionModifier {
     Receipt(Box<Receipt>),
     /// Accompanies a success whose only job is not a child, but continues the job's work.
     Continue,
+    /// Accompanies `Continue`. The new job has the old job's options, except those that its spec states. Requires
+    /// feature level 15.
+    Inherit(BTreeSet<StatedOption>),
+}
+
+/// The options for which a [`Spec`] does not show whether it has a default or its author's choice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum StatedOption {
+    Queue,
+    Limits,
+    Resources,
+    KeepOutput,
+    OnFailure,
+    RerunOnLoss,
+    Retries,
+    LostLimit,
+    Backoff,
+    Lease,
+    NeedsOverride,
 }
 
 /// An entry for a job's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NewLogEntry {
-    Line { kind: Box<str>, text: Box<str> },
-    Value { value: Json, step: Option<Arc<str>> },
+    Line {
+        kind: Box<str>,
+        text: Box<str>,
+    },
+    Value {
+        value: Json,
+        step: Option<Arc<str>>,
+    },
+    /// A value from outside steps, which an earlier run may have emitted too. Requires feature level 15.
+    PlacedValue {
+        value: Json,
+        place: ValuePlace,
+    },
+}
+
+/// Where in its history a handler has emitted a value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ValuePlace {
+    /// One more than the order of the outcome that the handler had last received, or 0 before the first.
+    pub after: u64,
+    /// How many values this run had already emitted at that place.
+    pub number: u32,
+    /// How many values a replay has emitted there in all. Without a count, the place starts over.
+    pub count: Option<u32>,
+    /// Whether earlier runs may have emitted the value at another place.
+    pub is_uncertain: bool,
 }
 
 impl NewLogEntry {
@@ -337,13 +380,16 @@ impl NewLogEntry {
                 step.as_deref().map_or(Ok(()), |step| limits::check_name("log.step", step))?;
                 limits::check_text("log.value", Some(&value.0), limits::STREAM_VALUE_BYTES_MAX)
             }
+            Self::PlacedValue { value, .. } => {
+                limits::check_text("log.value", Some(&value.0), limits::STREAM_VALUE_BYTES_MAX)
+            }
         }
     }
 
     pub fn bytes(&self) -> u64 {
         match self {
             Self::Line { kind, text } => (kind.len() + text.len()) as u64,
-            Self::Value { value, .. } => value.0.len() as u64,
+            Self::Value { value, .. } | Self::PlacedValue { value, .. } => value.0.len() as u64,
         }
     }
 }

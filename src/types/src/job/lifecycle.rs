@@ -44,6 +44,7 @@ static NO_EXTRAS: JobExtras = JobExtras {
     mailbox: None,
     lineage: None,
     deadlines_restarted_at: None,
+    places: None,
 };
 
 impl OpStatus {

@@ -152,6 +152,21 @@ pub struct JobExtras {
     pub lineage: Option<Box<Lineage>>,
     /// The time from which the start deadlines count, if that is no longer the submission.
     pub deadlines_restarted_at: Option<WallMs>,
+    /// Present once the job has emitted a value with a place.
+    pub places: Option<Box<StreamPlaces>>,
+}
+
+/// The places at which the current op has emitted values. Requires feature level 15.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamPlaces {
+    pub op: u32,
+    /// The number of values before the first outcome. Each later place has a row, which a job without steps never needs.
+    pub count_at_start: u32,
+    pub rows: u32,
+    /// The highest place that has values.
+    pub last: u64,
+    /// The latest run that may have repeated a value.
+    pub repeated_under: Option<LeaseId>,
 }
 
 /// The state of a job's stream ([`crate::stream`]).
@@ -167,7 +182,7 @@ extended_layout!(JobExtras {
     [unique], log_serial, log_dropped, log_bytes, output_bytes, reasons, waits
 } adds {
     replaced_by, workflow, superseded_by, place_taken_by, step_state, stream, mailbox, lineage,
-    deadlines_restarted_at
+    deadlines_restarted_at, places
 });
 
 /// How often a job was released by its holder, buried for any reason, and kicked.

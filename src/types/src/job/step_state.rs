@@ -48,12 +48,19 @@ pub struct StepState {
     /// How often the current final run has been lost.
     pub lost_final_runs: u32,
     pub run: RunFacts,
+    /// The steps that were unfinished when the final run became due, unless they were too many. Requires feature level
+    /// 15, as does the following field.
+    pub interrupted: Option<Vec<Arc<str>>>,
+    /// Whether a signal with a spec has arrived after the job's cancellation.
+    pub has_late_signal: bool,
 }
 
 extended_layout!(StepState {
     generation, changes, has_outcome_worker, has_closed_steps, running, reached, [final_run], has_used_final_run,
     compensation
-} adds { (received, emitted, backoffs, resumes_at, has_reserve, lost_final_runs, run) });
+} adds {
+    (received, emitted, backoffs, resumes_at, has_reserve, lost_final_runs, run), interrupted, has_late_signal
+});
 
 /// What the cluster knows about the latest run. Each grant starts over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +141,8 @@ impl StepState {
     /// Drops the work that a finished job no longer does.
     pub(super) fn finish(&mut self) {
         self.final_run = None;
+        self.interrupted = None;
+        self.has_late_signal = false;
         self.backoffs.clear();
         if self.compensation == Compensation::Begun {
             self.compensation = Compensation::OnCancel;

@@ -301,7 +301,9 @@ impl LeaseAction {
             LeaseAction::With(action, LeaseActionModifier::Remove | LeaseActionModifier::RaisedByHandler) => {
                 action.check()
             }
-            LeaseAction::With(action, LeaseActionModifier::Continue) => action.check(),
+            LeaseAction::With(action, LeaseActionModifier::Continue | LeaseActionModifier::Inherit(_)) => {
+                action.check()
+            }
             LeaseAction::With(action, LeaseActionModifier::Receipt(receipt)) => {
                 receipt.check().and_then(|()| action.check())
             }

@@ -133,6 +133,7 @@ impl Model {
                 | LeaseActionModifier::Run(_)
                 | LeaseActionModifier::Receipt(_)
                 | LeaseActionModifier::Continue
+                | LeaseActionModifier::Inherit(_)
                 | LeaseActionModifier::RaisedByHandler
                 | LeaseActionModifier::Log { .. },
             ) => {

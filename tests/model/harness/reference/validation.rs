@@ -149,6 +149,7 @@ pub fn wrong_call(action: &LeaseAction) -> Field {
             | LeaseActionModifier::Run(_)
             | LeaseActionModifier::Receipt(_)
             | LeaseActionModifier::Continue
+            | LeaseActionModifier::Inherit(_)
             | LeaseActionModifier::RaisedByHandler
             | LeaseActionModifier::Log { .. },
         ) => {

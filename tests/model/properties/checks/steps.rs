@@ -18,7 +18,8 @@ pub struct OrphansDoNotStart {
     orphans: BTreeSet<JobId>,
 }
 
-/// While a step waits for a job, only a user or a dependency cancels that job, and a replacement takes its place.
+/// While a step waits for a job, only a user, a dependency or a final run cancels that job, and a replacement takes its
+/// place.
 #[derive(Default)]
 pub struct AwaitedJobsSurvive {
     before: Children,
@@ -59,7 +60,10 @@ impl Property for AwaitedJobsSurvive {
         for (parent, after) in &now {
             let before = self.before.get(parent).into_iter().flatten();
             for (_, child) in before.zip(after).filter(|(old, new)| old.is_awaited() && old.id == new.id) {
-                if child.outcome == Some(Status::Canceled) {
+                if child.outcome == Some(Status::Canceled)
+                    && child.step_status != StepStatus::Canceled
+                    && !has_final_run(entry, *parent)
+                {
                     let details = format!("job {parent} received the cancellation of job {}", child.id);
                     violations.extend(judge_cancellation(entry, child.id).map(|fault| fault.because(details)));
                 }
@@ -67,6 +71,10 @@ impl Property for AwaitedJobsSurvive {
         }
         self.before = now;
     }
+}
+
+fn has_final_run(entry: &Observation, id: JobId) -> bool {
+    entry.api.job(id).is_some_and(|job| job.final_run().is_some())
 }
 
 fn judge_cancellation(entry: &Observation, id: JobId) -> Option<Fault> {

@@ -43,13 +43,14 @@ pub struct FailuresArgs {
 
 pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
     lookup::check_selection(context, &args.select).await?;
+    let selection = Box::pin(query::with_continuations(context, without_period(&args.select))).await?;
 
     let asks_for_retrying = args.retrying || args.select.state.contains(&JobState::Retrying);
     let query = FailuresQuery {
         since: args.select.since.map(|at| at.to_string()),
         until: args.select.until.map(|at| at.to_string()),
         retrying: asks_for_retrying.then_some(true),
-        ..query::for_selection(&without_period(&args.select))
+        ..query::for_selection(&selection)
     };
     let response = fetch_groups(context, &query).await?;
     if context.output.is_json() {

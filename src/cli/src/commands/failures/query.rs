@@ -1,8 +1,38 @@
 //! Translates a selection for `GET /v1/failures`, which takes the less common selectors only as a filter.
 
-use raftq_api::{endpoints::FailuresQuery, statuses_meant};
+use std::collections::BTreeSet;
 
-use crate::parse::selector::SelectorArgs;
+use raftq_api::{
+    endpoints::{FailuresQuery, JobListQuery},
+    full::{Field, JobRecord},
+    statuses_meant,
+};
+
+use crate::{
+    context::CliContext,
+    error::CliError,
+    parse::{selector::SelectorArgs, units::IdRange},
+    requests::pagination::PAGE_MAX,
+};
+
+/// Adds the latest continuations of the listed jobs, because a workflow's failure is that of its last job.
+pub async fn with_continuations(context: &CliContext, mut selection: SelectorArgs) -> Result<SelectorArgs, CliError> {
+    let mut latest = BTreeSet::new();
+    for ids in selection.id_chunks(PAGE_MAX).into_iter().flatten() {
+        let fields = Some(Field::join(&[Field::Id, Field::LatestContinuation]));
+        let query = JobListQuery { ids: Some(ids), fields, ..JobListQuery::default() };
+        match context.read_job_page::<JobRecord>(&query).await {
+            Ok(page) => latest.extend(page.jobs.iter().filter_map(|job| job.latest_continuation).map(|id| id.0)),
+            // An older node has no continuations, and the report itself meets any other rejection.
+            Err(failure) if failure.rejection().is_some() => break,
+            Err(failure) => return Err(failure),
+        }
+    }
+
+    latest.retain(|id| !selection.ids.iter().any(|ids| ids.iter().contains(id)));
+    selection.ids.extend(IdRange::covering(&latest));
+    Ok(selection)
+}
 
 pub fn for_selection(selection: &SelectorArgs) -> FailuresQuery {
     let query = selection.properties();

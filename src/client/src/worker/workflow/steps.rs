@@ -29,6 +29,11 @@ use crate::{
 const RESULT_BYTES_MAX: usize = 2 << 20;
 const NEEDS_STEP_OUTCOMES: &str = "this requires feature level 13; upgrade the cluster to raftq 0.13.0";
 
+tokio::task_local! {
+    /// Set while [`Task::as_compensation`] polls its steps.
+    static IS_COMPENSATION: bool;
+}
+
 /// A job that a step can submit: a [`Kind`], a [`NewJob`] of any kind, or a job from
 /// [`Client::submit`](crate::Client::submit) that you have not awaited, which has both options and a typed result.
 pub trait ChildJob {
@@ -80,7 +85,7 @@ impl Task {
         R: Future<Output = Result<T, Failure>>,
     {
         let mut step = Step::new(self, name.as_ref());
-        step.options = options;
+        step.options = if step.options.is_compensation { options.compensation() } else { options };
         let shape = StepShape { step_type: StepType::Run, children: 0 };
         if (options.timeout.is_some() || options.retries.is_some()) && !self.has_step_outcomes() {
             step.fail_job(&format!("it has its own time limit or retries, and {NEEDS_STEP_OUTCOMES}"));
@@ -103,6 +108,12 @@ impl Task {
         }
         self.workflow().change(Run::compensate_on_cancel);
         Ok(())
+    }
+
+    /// Marks all steps in `steps` as [compensations](StepOptions::compensation), including children, sleeps and waits for
+    /// signals. Those three require feature level 15, and fail the job on an older cluster.
+    pub async fn as_compensation<F: Future>(&self, steps: F) -> F::Output {
+        IS_COMPENSATION.scope(true, steps).await
     }
 
     /// Returns whether the handler is repeating what an earlier run has done. Meanwhile, [`Task::log`] and
@@ -150,7 +161,8 @@ impl Task {
 
 impl<'a> Step<'a> {
     pub fn new(task: &'a Task, name: &str) -> Self {
-        Self { task, name: name.into(), options: StepOptions::new(), is_open: false }
+        let is_compensation = IS_COMPENSATION.try_with(|is_set| *is_set).unwrap_or(false);
+        Self { task, name: name.into(), options: StepOptions { is_compensation, ..StepOptions::new() }, is_open: false }
     }
 
     /// Returns the outcome of a wait. `define` runs only if the wait is new.
@@ -159,7 +171,9 @@ impl<'a> Step<'a> {
         shape: StepShape,
         define: impl FnOnce() -> Result<StepSpec, ClientError>,
     ) -> StepOutcome {
-        if self.admit(shape) {
+        if self.options.is_compensation && !self.task.workflow().inspect(Run::protects_waits) {
+            self.fail_job("a wait as a compensation requires feature level 15; upgrade the cluster to raftq 0.15.0");
+        } else if self.admit(shape) {
             if shape.step_type == StepType::Children && shape.children == 0 {
                 return Ok(StepOutput::default());
             }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use raftq_types::{
     applied::{CommandResponse, LeaseState},
-    command::{Claim, FailureDetails, LeaseAction, LeaseActionModifier, LeaseItem},
+    command::{Claim, FailureDetails, LeaseAction, LeaseActionModifier, LeaseItem, StatedOption},
     ids::LeaseId,
     job::{Job, LeaseEnd, StopRequest},
     limits,
@@ -157,6 +157,7 @@ struct CallFacts<'a> {
     raised_by_handler: bool,
     /// Whether a success continues the workflow as a new job.
     continues: bool,
+    stated: Option<&'a BTreeSet<StatedOption>>,
 }
 
 fn apply_action<'a>(
@@ -165,7 +166,7 @@ fn apply_action<'a>(
     action: &'a LeaseAction,
     facts: CallFacts<'a>,
 ) -> Result<(), Refusal> {
-    let CallFacts { receipt, raised_by_handler, continues, .. } = facts;
+    let CallFacts { receipt, raised_by_handler, continues, stated, .. } = facts;
     let no_report = RunReport::default();
     let run = facts.run.unwrap_or(&no_report);
 
@@ -188,7 +189,7 @@ fn apply_action<'a>(
                 LeaseAction::Success { .. } => ChildRejectionPolicy::Report,
                 _ => ChildRejectionPolicy::Defer,
             };
-            let success = SuccessReport { result, jobs, on_refusal, report, receipt, continues };
+            let success = SuccessReport { result, jobs, on_refusal, report, receipt, continues, stated };
             receipt::acknowledge(context, target, receipt);
             success::finish_with_success(context, target, &success)?;
         }
@@ -230,6 +231,7 @@ fn apply_modified_action<'a>(
         LeaseActionModifier::Receipt(receipt) => facts.receipt = Some(receipt),
         LeaseActionModifier::RaisedByHandler => facts.raised_by_handler = true,
         LeaseActionModifier::Continue => facts.continues = true,
+        LeaseActionModifier::Inherit(stated) => facts.stated = Some(stated),
 
         // These need the lease, which the action can end.
         LeaseActionModifier::Log { entries, log_seq } => touch::add_entries(context, target, entries, *log_seq),

@@ -20,7 +20,7 @@ use crate::{
             devices, learn,
             start_failure::{self, Relocation},
         },
-        workflow::{backoff, receipt, reopen},
+        workflow::{backoff, handover, receipt, reopen},
     },
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, writer::JobRowWriter},
 };
@@ -113,6 +113,9 @@ pub fn finish_with_failure(
 
     let relocation = start_failure::plan_relocation(context, target.id(), failure);
     let plan = FailurePlan { rule, ended_by, relocation, has_compensated: has_compensated(context, target, failure) };
+    if plan.has_compensated && rule.action != RetryAction::Release {
+        handover::pass_on_late_signals(context, target.id(), failure.report);
+    }
 
     context.change(target, |job, writer| {
         count_attempt(job, writer, rule);

@@ -1,14 +1,14 @@
 //! Handles a finish call that reports success: stores the op's result and submits the child jobs.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
-    command::{BatchItem, CancelHow, FinishReport},
+    command::{BatchItem, CancelHow, FinishReport, StatedOption},
     feature_level::Rules,
     ids::JobId,
     job::{ChildResult, Job, Json, Lease, LeaseEnd, OpResult, OpStatus},
     refusal::Refusal,
-    workflow::{Compensation, HandoverCause, Receipt},
+    workflow::{Compensation, Receipt},
 };
 
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
         lease::{release::is_canceling, touch},
         placement::{devices, learn, start_failure},
         submit::children::{self, ChildRejectionPolicy},
-        workflow::{handover, mailbox, receipt},
+        workflow::{handover, receipt},
     },
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, writer::JobRowWriter},
     rows::keys,
@@ -30,6 +30,8 @@ pub struct SuccessReport<'a> {
     pub receipt: Option<&'a Receipt>,
     /// Whether `jobs` has the job's continuation instead of its children.
     pub continues: bool,
+    /// See [`raftq_types::command::LeaseActionModifier::Inherit`].
+    pub stated: Option<&'a BTreeSet<StatedOption>>,
 }
 
 pub fn finish_with_success(
@@ -45,7 +47,7 @@ pub fn finish_with_success(
     let mut continuation = None;
     match verdict {
         Verdict::Succeeded if success.continues => {
-            continuation = Some(handover::submit_continuation(context, id, success.jobs)?);
+            continuation = Some(handover::submit_continuation(context, id, success.jobs, success.stated)?);
         }
         Verdict::Succeeded => children = submit_children(context, id, success)?,
         Verdict::Canceled | Verdict::Interrupted => {}
@@ -54,8 +56,13 @@ pub fn finish_with_success(
     learn::record_usage(context, id, success.report);
     start_failure::record_success(context, id);
     devices::record_success(context, id);
-    if verdict == Verdict::Succeeded {
-        pass_on_mailbox(context, id, continuation, success.report);
+    if continuation.is_some() && context.state.rules().successors_keep_work {
+        handover::warn_of_open_children(context, target);
+    }
+    match verdict {
+        Verdict::Succeeded => handover::pass_on_mailbox(context, id, continuation, success.report),
+        Verdict::Canceled => handover::pass_on_late_signals(context, id, success.report),
+        Verdict::Interrupted => {}
     }
 
     context.change(target, |job, writer| {
@@ -102,22 +109,6 @@ fn judge(job: &Job, success: &SuccessReport, rules: &Rules) -> Verdict {
         Verdict::Canceled
     } else {
         Verdict::Succeeded
-    }
-}
-
-/// Leaves the unread signals to the next op or to a successor, if there is one.
-fn pass_on_mailbox(context: &mut ApplyContext, id: JobId, continuation: Option<JobId>, report: &FinishReport) {
-    let unread = mailbox::unread_waits(context, id);
-    if !unread.is_empty() {
-        mailbox::withdraw(context, &unread);
-    }
-
-    // The lines of this call are not in the log yet, but the successor's events must follow them.
-    let stream_offset = context.state.live[&id].stream_position() + report.log.len() as u64;
-    if let Some(successor) = continuation {
-        handover::hand_over(context, id, successor, HandoverCause::Continuation, stream_offset);
-    } else if let Some(successor) = handover::submit_for_unread_signals(context, id) {
-        handover::hand_over(context, id, successor, HandoverCause::UnreadSignals, stream_offset);
     }
 }
 

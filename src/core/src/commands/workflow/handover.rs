@@ -3,20 +3,24 @@
 //! A handler cannot close its own mailbox, because a signal can always arrive between its last wait and its finish.
 //! The successor is therefore created in the entry that finishes the job, and no sender ever finds the key free.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
-    command::{BatchItem, CancelHow},
+    command::{BatchItem, CancelHow, FinishReport, NewLogEntry, StatedOption},
     ids::JobId,
     job::{Job, Spec},
     refusal::{Constraint, Refusal},
-    workflow::{Compensation, Handover, HandoverCause, Mailbox},
+    workflow::{Compensation, Handover, HandoverCause, Mailbox, WaitRole},
 };
 
-use super::mailbox::storage;
+use super::{
+    inheritance,
+    mailbox::{self, storage},
+};
 use crate::{
     commands::{
         cancel,
+        lease::touch,
         legacy::signal_queues,
         submit::{self, children},
     },
@@ -24,17 +28,31 @@ use crate::{
     rows::keys,
 };
 
-/// Submits the job as which a handler continues. A drain accepts it, like the children of a step.
-pub fn submit_continuation(context: &mut ApplyContext, id: JobId, jobs: &[BatchItem]) -> Result<JobId, Refusal> {
+/// The number of steps that a warning names.
+const WARNED_STEPS_MAX: usize = 10;
+
+/// Submits the job as which a handler continues. A drain accepts it, like the children of a step. Without `stated`, as
+/// below feature level 15, the job inherits only what a child does.
+pub fn submit_continuation(
+    context: &mut ApplyContext,
+    id: JobId,
+    jobs: &[BatchItem],
+    stated: Option<&BTreeSet<StatedOption>>,
+) -> Result<JobId, Refusal> {
     let job = &context.state.live[&id];
     if jobs.len() != 1 || job.current() + 1 != job.ops.len() {
         return Err(Constraint::ContinuationBeforeLastOp.at("continue_as"));
     }
     children::check_forced_user(context, id, jobs)?;
 
-    let inherited = children::with_inherited_defaults(context, id, jobs).remove(0);
+    let read_own_spec = || context.spec(id).expect("a live job has a spec");
+    let requested = jobs[0].clone().map(|spec| match stated {
+        Some(stated) => Arc::new(inheritance::continue_spec(&read_own_spec(), Arc::unwrap_or_clone(spec), stated)),
+        None => spec,
+    });
+    let inherited = children::with_inherited_defaults(context, id, &[requested]).remove(0);
     let mut spec = Arc::unwrap_or_clone(inherited.map_err(|refusal| refusal.within("continue_as"))?);
-    let own_spec = context.spec(id).expect("a live job has a spec");
+    let own_spec = read_own_spec();
     spec.groups.extend(own_spec.groups.iter().cloned());
     spec.unique = held_key(context, job);
     if context.state.rules().ids_name_current_jobs && spec.name.is_none() {
@@ -46,13 +64,64 @@ pub fn submit_continuation(context: &mut ApplyContext, id: JobId, jobs: &[BatchI
     spec.ops.iter_mut().for_each(|op| op.depends.clear());
 
     context
-        .with_parent(Parent::Finishing(id), |context| submit_successor(context, id, spec))
+        .with_parent(Parent::Continuing(id), |context| submit_successor(context, id, spec))
         .map_err(|refusal| refusal.within("continue_as"))
+}
+
+/// Names the children that a continuation is about to cancel, because the workflow would succeed without their work.
+pub fn warn_of_open_children(context: &mut ApplyContext, target: AuthorizedJob) {
+    let waits = &context.state.waits;
+    let unprotected = waits.of_job(target.id()).filter(|(_, wait)| wait.role != WaitRole::Compensation);
+    let mut steps = unprotected.filter_map(|(id, wait)| {
+        let mut owned = waits.children_of_step(id).filter(|(_, child)| child.is_owned);
+        let (_, first) = owned.next()?;
+        Some(match owned.count() {
+            0 => format!("{} (job {})", wait.name, first.id),
+            others => format!("{} (job {} and {others} more)", wait.name, first.id),
+        })
+    });
+
+    let mut named: Vec<_> = steps.by_ref().take(WARNED_STEPS_MAX).collect();
+    let others = steps.count();
+    if others > 0 {
+        named.push(format!("and {others} more"));
+    }
+    if named.is_empty() {
+        return;
+    }
+
+    // The state hash covers this text.
+    let text = format!("continuing as a new job cancels the unfinished children of these steps: {}", named.join(", "));
+    touch::add_entries(context, target, &[NewLogEntry::Line { kind: "message".into(), text: text.into() }], None);
+}
+
+/// Leaves the unread signals to the next op or to a successor, if there is one.
+pub fn pass_on_mailbox(context: &mut ApplyContext, id: JobId, continuation: Option<JobId>, report: &FinishReport) {
+    let unread = mailbox::unread_waits(context, id);
+    if !unread.is_empty() {
+        mailbox::withdraw(context, &unread);
+    }
+
+    // The lines of this call are not in the log yet, but the successor's events must follow them.
+    let stream_offset = context.state.live[&id].stream_position() + report.log.len() as u64;
+    if let Some(successor) = continuation {
+        hand_over(context, id, successor, HandoverCause::Continuation, stream_offset);
+    } else if let Some(successor) = submit_for_unread_signals(context, id) {
+        hand_over(context, id, successor, HandoverCause::UnreadSignals, stream_offset);
+    }
+}
+
+/// Call this before a job ends as canceled. A signal that has arrived during its compensation starts a successor.
+pub fn pass_on_late_signals(context: &mut ApplyContext, id: JobId, report: &FinishReport) {
+    let job = &context.state.live[&id];
+    if job.is_compensating() && job.step_state().is_some_and(|state| state.has_late_signal) {
+        pass_on_mailbox(context, id, None, report);
+    }
 }
 
 /// Submits the latest spec that came with a signal, if such signals are unread. If that fails, they stay visible in
 /// the finished job.
-pub fn submit_for_unread_signals(context: &mut ApplyContext, id: JobId) -> Option<JobId> {
+fn submit_for_unread_signals(context: &mut ApplyContext, id: JobId) -> Option<JobId> {
     let job = &context.state.live[&id];
     let mailbox = job.mailbox().filter(|mailbox| mailbox.queued_with_spec > 0 && mailbox.is_active)?;
     if job.current() + 1 != job.ops.len() {
@@ -68,7 +137,7 @@ pub fn submit_for_unread_signals(context: &mut ApplyContext, id: JobId) -> Optio
 }
 
 /// Gives the successor what the job leaves. Call this before the job finishes.
-pub fn hand_over(context: &mut ApplyContext, id: JobId, successor: JobId, cause: HandoverCause, stream_offset: u64) {
+fn hand_over(context: &mut ApplyContext, id: JobId, successor: JobId, cause: HandoverCause, stream_offset: u64) {
     signal_queues::move_to_mailbox(context, id);
     let mailbox = context.change_silently(AuthorizedJob::system(id), |job, _| {
         let mailbox = job.mailbox_mut().clone();
@@ -150,6 +219,7 @@ fn pass_on_identity(context: &mut ApplyContext, id: JobId, successor: JobId) {
     spec.params = spec.params.take().or_else(|| own.params.clone());
     spec.schedule.clone_from(&own.schedule);
     spec.slot = own.slot;
+    spec.table.clone_from(&own.table);
     context.put_spec(successor, stored.spec, stored.submitted_at);
 }
 

@@ -10,6 +10,7 @@ pub mod backoff;
 mod children;
 mod cycles;
 pub mod handover;
+mod inheritance;
 pub mod mailbox;
 pub mod orphans;
 pub mod receipt;

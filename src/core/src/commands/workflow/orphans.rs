@@ -1,7 +1,7 @@
 //! Cancels the children of jobs that have ended.
 //!
-//! A child becomes an orphan when the step that created the child stops waiting. An orphan is canceled once no other
-//! step waits for it.
+//! A child becomes an orphan when the step that created the child stops waiting, or waits only for it to stop. An orphan
+//! is canceled once no other step needs it.
 
 use std::collections::BTreeSet;
 
@@ -67,7 +67,7 @@ fn due_cancellation(context: &ApplyContext, id: JobId) -> Option<CancelHow> {
         if waits.orphan(id) == Some(CancelHow::Kill) {
             how = CancelHow::Kill;
         }
-        unvisited.extend(waits.slots_of(id).map(|(step, _)| step.job));
+        unvisited.extend(waits.needing_slots_of(id).map(|(step, _)| step.job));
     }
     Some(how)
 }

@@ -1,7 +1,7 @@
 //! The `record` call, which stores all of its steps or none. The first record of a step wins, so a repeated call
 //! changes nothing.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
     command::{BatchItem, CancelHow},
@@ -11,6 +11,7 @@ use raftq_types::{
     refusal::{Refusal, StateCause},
     workflow::{
         ClosedStep, NewStep, NewSteps, Receipt, RunReport, Step, StepAction, StepRejection, StepStatus, StepType,
+        WaitRole,
     },
 };
 
@@ -29,6 +30,7 @@ pub(super) struct PlannedStep<'a> {
     pub new: &'a NewStep,
     pub jobs: &'a [BatchItem],
     pub old: Option<Box<Step>>,
+    role: WaitRole,
 }
 
 /// The contents of a `record` or `suspend` call.
@@ -42,7 +44,7 @@ pub struct StepCall<'a> {
 pub fn record(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall) -> Result<(), Refusal> {
     apply_receipt(context, target, call);
 
-    let planned = plan(context, target, call.new)?;
+    let planned = plan(context, target, call)?;
     if is_ending(&context.state.live[&target.id()]) && planned.iter().any(|planned| !planned.jobs.is_empty()) {
         return Err(Refusal::Canceling);
     }
@@ -67,9 +69,10 @@ pub(super) fn is_ending(job: &Job) -> bool {
 pub(super) fn plan<'a>(
     context: &mut ApplyContext,
     target: AuthorizedJob,
-    new: &'a NewSteps,
+    StepCall { new, receipt, .. }: StepCall<'a>,
 ) -> Result<Vec<PlannedStep<'a>>, Refusal> {
     let job = target.id();
+    let compensations: BTreeSet<_> = receipt.into_iter().flat_map(|receipt| &receipt.compensations).collect();
     let mut step_count = context.state.live[&job].workflow().map_or(0, |workflow| workflow.steps);
     let mut planned = Vec::new();
     let mut remaining_jobs = &*new.jobs;
@@ -77,8 +80,9 @@ pub(super) fn plan<'a>(
     for (at, new) in new.steps.iter().enumerate() {
         let jobs;
         (jobs, remaining_jobs) = remaining_jobs.split_at(new.action.children() as usize);
+        let role = if compensations.contains(&new.name) { WaitRole::Compensation } else { WaitRole::Ordinary };
         let Some(id) = find_step(context, job, &new.name) else {
-            planned.push(PlannedStep { id: StepId { job, position: step_count }, at, new, jobs, old: None });
+            planned.push(PlannedStep { id: StepId { job, position: step_count }, at, new, jobs, old: None, role });
             step_count += 1;
             continue;
         };
@@ -88,7 +92,7 @@ pub(super) fn plan<'a>(
             return Err(StateCause::StepChanged { name: (&*new.name).into() }.into());
         }
         if replaces(&old, &new.action) {
-            planned.push(PlannedStep { id, at, new, jobs, old: Some(old) });
+            planned.push(PlannedStep { id, at, new, jobs, old: Some(old), role });
         }
     }
 
@@ -102,7 +106,10 @@ pub(super) fn plan<'a>(
 
 /// Returns whether the history fills up while the job is already cleaning up, so that no final run should intervene.
 fn needs_reserve(context: &ApplyContext, job: &Job, steps: u32, planned: &[PlannedStep]) -> bool {
-    let is_cleaning_up = job.final_run().is_some() || job.is_compensating() || job.run_facts().has_compensated;
+    let is_cleaning_up = job.final_run().is_some()
+        || job.is_compensating()
+        || job.run_facts().has_compensated
+        || planned.iter().any(|planned| planned.role == WaitRole::Compensation);
     context.state.rules().reliable_compensation && is_cleaning_up && check_limits(job, steps, planned).is_err()
 }
 
@@ -167,7 +174,7 @@ pub(super) fn store(
     context.change(target, |job, writer| {
         job.workflow_mut();
         match running {
-            Some(running) => run_report::apply(job, report, planned, running),
+            Some(running) => run_report::apply(job, writer.rules, report, planned, running),
             // Progress resets these counts, so that a long workflow survives occasional errors and crashes.
             None => job.reset_failure_counts(),
         }
@@ -207,7 +214,7 @@ fn open_waits(
     let waits = planned.iter().zip(awaited).filter(|(planned, _)| planned.new.action.opens_wait());
     if !context.state.rules().receipts {
         for (planned, awaited) in waits {
-            if let Some(signal) = open_wait(context, planned.id, awaited) {
+            if let Some(signal) = open_wait(context, planned, awaited) {
                 signal_queues::deliver_stored(context, planned.id, &signal);
             }
             expire_if_due(context, planned.id);
@@ -217,17 +224,22 @@ fn open_waits(
 
     // All waits open before any takes a signal, so that their order in the call does not decide a race.
     for (planned, awaited) in waits.clone() {
-        signals.extend(open_wait(context, planned.id, awaited));
+        signals.extend(open_wait(context, planned, awaited));
     }
     mailbox::deliver(context, job, signals);
     waits.for_each(|(planned, _)| expire_if_due(context, planned.id));
 }
 
 /// Returns the signal that the step waits for, if any.
-fn open_wait(context: &mut ApplyContext, id: StepId, awaited: &children::AwaitedChildren) -> Option<Arc<str>> {
+fn open_wait(
+    context: &mut ApplyContext,
+    planned: &PlannedStep,
+    awaited: &children::AwaitedChildren,
+) -> Option<Arc<str>> {
+    let PlannedStep { id, role, .. } = *planned;
     let Step { name, step_type, deadline, signal, .. } = *context.read_step(id);
     let pending = awaited.pending.len() as u32;
-    let wait = OpenWait { name, step_type, deadline, signal: signal.clone(), pending, failed: awaited.failed };
+    let wait = OpenWait { name, step_type, deadline, signal: signal.clone(), pending, failed: awaited.failed, role };
     context.state.waits.put(&mut context.state.changes, id, wait);
 
     if step_type == StepType::Children {

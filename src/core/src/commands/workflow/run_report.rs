@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 
 use raftq_types::{
+    feature_level::Rules,
     ids::JobId,
     job::{Job, Status},
     limits,
-    workflow::{AnnouncedStep, Compensation, RunReport, RunningStep},
+    workflow::{AnnouncedStep, Compensation, FinalRun, RunReport, RunningStep, StepAction},
 };
 
 use super::{find_step, record::PlannedStep};
@@ -53,7 +54,7 @@ fn merge(context: &ApplyContext, job: &Job, announced: &[AnnouncedStep]) -> Vec<
 }
 
 /// Updates the job of a call that has a report, or whose worker supports step outcomes.
-pub fn apply(job: &mut Job, report: &RunReport, planned: &[PlannedStep], running: Vec<RunningStep>) {
+pub fn apply(job: &mut Job, rules: &Rules, report: &RunReport, planned: &[PlannedStep], running: Vec<RunningStep>) {
     let is_outcome_worker = job.lease().is_some_and(|lease| lease.holder.step_outcomes);
     // A late call must not undo a forced cancellation.
     let adds_compensation = report.compensates_on_cancel && job.status() != Status::Canceling;
@@ -67,8 +68,10 @@ pub fn apply(job: &mut Job, report: &RunReport, planned: &[PlannedStep], running
     state.has_closed_steps |= planned.iter().any(PlannedStep::needs_outcome_worker);
     state.backoffs.retain(|backoff| planned.iter().all(|planned| planned.new.name != backoff.name));
 
-    if state.final_run.is_some() && planned.iter().any(|planned| planned.new.action.is_failure()) {
+    let is_recorded = |cause: &FinalRun| planned.iter().any(|planned| has_cause(rules, &planned.new.action, cause));
+    if state.final_run.as_ref().is_some_and(is_recorded) {
         state.final_run = None;
+        state.interrupted = None;
         // The steps that were running in the last attempt are over, and their limits must not apply to later steps.
         state.running.retain(|step| report.running.iter().flatten().any(|announced| announced.name == step.name));
     }
@@ -80,4 +83,10 @@ pub fn apply(job: &mut Job, report: &RunReport, planned: &[PlannedStep], running
         state.has_used_final_run = false;
         job.reset_failure_counts();
     }
+}
+
+/// Returns whether a step has failed with the cause of the final run. A step that a deploy has added can fail by itself.
+fn has_cause(rules: &Rules, action: &StepAction, cause: &FinalRun) -> bool {
+    let reason = if let StepAction::Close(closed) = action { closed.cause.reason.as_ref() } else { None };
+    action.is_failure() && (!rules.final_runs_follow_work || reason.is_none_or(|reason| *reason == cause.reason))
 }

@@ -8,10 +8,13 @@ use raftq_types::{
     job::{Job, OnConflict, Spec},
     limits,
     refusal::{Refusal, StateCause},
-    workflow::{Arrival, Signal},
+    workflow::{Arrival, Compensation, Signal},
 };
 
-use super::mailbox::{self, storage};
+use super::{
+    mailbox::{self, storage},
+    record,
+};
 use crate::{
     commands::{legacy::signal_queues, submit},
     context::{ApplyContext, authorized_job::AuthorizedJob, brief},
@@ -46,7 +49,11 @@ pub fn send_by_key(
 /// Counts a signal toward the limits of a live job, if it fits.
 pub fn count_signal(context: &mut ApplyContext, target: AuthorizedJob, signal: &Signal) -> Result<(), Refusal> {
     let workflow = context.state.live[&target.id()].workflow().cloned().unwrap_or_default();
-    if workflow.signals >= limits::STEPS_MAX {
+
+    // Otherwise, signals that no code awaits would keep an entity from ever reaching its next continuation.
+    let is_awaited =
+        context.state.rules().successors_keep_work && context.state.waits.listener(target.id(), &signal.name).is_some();
+    if workflow.signals >= limits::STEPS_MAX && !is_awaited {
         return Err(StateCause::TooManySignals { max: limits::STEPS_MAX.into() }.into());
     }
     if !workflow.has_room_for(signal.bytes()) {
@@ -163,11 +170,21 @@ fn store(context: &mut ApplyContext, id: JobId, signal: &Signal, spec: Option<&A
 
     if let Some(spec) = spec {
         context.state.changes.put(keys::MailboxSpec(mailbox), spec);
+        note_if_late(context, id);
     }
     if let Some(key) = signal.key.as_deref() {
         storage::add_key(context, id, key.into());
     }
     mailbox::accept(context, id, &signal.name, QueuedSignal { arrival, value: signal.value.clone() });
+}
+
+/// A cancellation discards the signals that it finds, but not those that arrive during the compensation.
+fn note_if_late(context: &mut ApplyContext, id: JobId) {
+    let job = &context.state.live[&id];
+    let is_late = job.is_compensating() || (job.compensation() == Compensation::OnCancel && record::is_ending(job));
+    if is_late && context.state.rules().successors_keep_work {
+        context.change_silently(AuthorizedJob::system(id), |job, _| job.step_state_mut().has_late_signal = true);
+    }
 }
 
 /// Applies the sender's token to the spec now, because a worker's call submits it. Returns `None` if the spec could

@@ -3,10 +3,11 @@
 //! No attempt is stored, so that suspensions do not evict failures from the job's history.
 
 use raftq_types::{
+    command::CancelHow,
     ids::{ClusterMs, JobId},
     job::{Job, LeaseEnd},
     refusal::Refusal,
-    workflow::{Receipt, RunReport, Workflow},
+    workflow::{Receipt, RunReport, WaitRole, Workflow},
 };
 
 use super::{
@@ -20,6 +21,7 @@ pub fn suspend(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall
     let job = &context.state.live[&target.id()];
     let is_ending = record::is_ending(job);
     let has_missed_changes = has_missed_changes(job, call.report);
+    let had_final_run = job.final_run().is_some();
     let outcomes_before = job.workflow().map_or(0, |workflow| workflow.outcomes);
 
     record::apply_receipt(context, target, call);
@@ -27,7 +29,7 @@ pub fn suspend(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall
         receipt::reclaim_unreceived(context, target, receipt);
     }
 
-    let mut planned = record::plan(context, target, call.new)?;
+    let mut planned = record::plan(context, target, call)?;
     planned.retain(|planned| !is_ending || !planned.new.action.opens_wait());
     record::store(context, target, &planned, call.report)?;
 
@@ -38,7 +40,7 @@ pub fn suspend(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall
     });
     let resumption = match has_news || call.report.resumes {
         true => Resumption::Now,
-        false => resumption_of_blocked_run(context, job, call.receipt),
+        false => resumption_of_blocked_run(context, job, call.receipt, had_final_run),
     };
 
     context.change(target, |job, writer| {
@@ -51,6 +53,14 @@ pub fn suspend(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall
             Resumption::AtLatest(at) => job.resume_at(at),
         }
     });
+
+    // The receipt has shown that the cancellation must be delivered again.
+    let is_due_again = |job: &Job| {
+        !had_final_run && !is_ending && context.state.rules().final_runs_follow_work && job.final_run().is_some()
+    };
+    if context.live_job(target.id()).is_some_and(is_due_again) {
+        context.prepare_final_run(target.id(), CancelHow::AfterOp);
+    }
     Ok(())
 }
 
@@ -58,7 +68,7 @@ pub fn suspend(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall
 pub fn resume(context: &mut ApplyContext, id: JobId) {
     let is_suspended =
         |job: &Job| job.awaits_steps() || job.step_state().is_some_and(|state| state.resumes_at.is_some());
-    if context.live_job(id).is_some_and(is_suspended) {
+    if context.live_job(id).is_some_and(is_suspended) && !context.awaits_stopping_children(id) {
         context.change(AuthorizedJob::system(id), |job, _| job.resume());
     }
 }
@@ -72,10 +82,16 @@ enum Resumption {
     AtLatest(ClusterMs),
 }
 
-fn resumption_of_blocked_run(context: &ApplyContext, job: &Job, receipt: Option<&Receipt>) -> Resumption {
-    // A final run waits for nothing but the backoff of a compensation step.
+fn resumption_of_blocked_run(
+    context: &ApplyContext,
+    job: &Job,
+    receipt: Option<&Receipt>,
+    had_final_run: bool,
+) -> Resumption {
+    // A final run waits for nothing but compensation steps. One that this call has made due must run at once.
     let backoff_ends = receipt.and_then(|receipt| backoff::first_due(job, receipt));
-    if job.final_run().is_some() && backoff_ends.is_none() {
+    let is_compensating = || had_final_run && context.state.waits.has_wait_with_role(job.id, WaitRole::Compensation);
+    if job.final_run().is_some() && backoff_ends.is_none() && !is_compensating() {
         return Resumption::Now;
     }
 

@@ -18,6 +18,7 @@ use raftq_raft::{Node, StateView};
 use raftq_types::{
     command::EntryClocks,
     fail_reason,
+    feature_level::Rules,
     ids::JobId,
     job::Job,
     limits,
@@ -41,7 +42,7 @@ pub struct HistoryCursor {
 pub struct HistoryReader {
     cluster: u64,
     clocks: EntryClocks,
-    accepts_receipts: bool,
+    rules: &'static Rules,
 }
 
 impl fmt::Display for HistoryCursor {
@@ -64,19 +65,29 @@ impl HistoryReader {
         let cluster = node.cluster().map_or(0, |id| id.0 as u64);
         view.with_state(|reading| {
             let state = reading.state();
-            Self { cluster, clocks: state.position().clocks, accepts_receipts: state.rules().receipts }
+            Self { cluster, clocks: state.position().clocks, rules: state.rules() }
         })
     }
 
     /// Returns what a grant says about the earlier runs, or `None` if the cluster does not track that yet.
     pub fn replay_state(&self, rows: &dyn RowReader, job: &Job) -> Option<ReplayState> {
-        let mut replay = self.accepts_receipts.then(ReplayState::default)?;
+        let mut replay = self.rules.receipts.then(ReplayState::default)?;
+        replay.places = self.rules.values_have_places;
+        replay.compensations = self.rules.final_runs_follow_work;
+        replay.inherits = self.rules.successors_keep_work;
+
         replay.received = job.step_state().and_then(|state| state.received);
         replay.unread = unread_waits(rows, job).map(|step| step.name).collect();
 
         let emitted = job.step_state().and_then(|state| state.emitted);
         replay.emitted = emitted.map(|values| values.count);
         replay.checksum = emitted.map(|values| values.checksum);
+
+        // Without steps, a retry starts over, and its values need not resemble those of the last attempt.
+        let places = job.extras().places.as_ref().filter(|places| places.op as usize == job.current());
+        let last_place = places.map(|places| places.last).max(replay.received);
+        replay.last_place = last_place.filter(|_| job.has_steps());
+        replay.interrupted = job.step_state().and_then(|state| state.interrupted.clone());
 
         for backoff in job.step_backoffs() {
             let wait_ms = backoff.until.0.saturating_sub(self.clocks.cluster.0);

@@ -143,6 +143,7 @@ fn of_action(action: &mut LeaseAction) -> Vec<Number<'_>> {
             | LeaseActionModifier::Run(_)
             | LeaseActionModifier::Receipt(_)
             | LeaseActionModifier::Continue
+            | LeaseActionModifier::Inherit(_)
             | LeaseActionModifier::RaisedByHandler
             | LeaseActionModifier::Log { .. }
             | LeaseActionModifier::Remove

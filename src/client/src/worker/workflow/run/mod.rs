@@ -1,9 +1,11 @@
 //! The state of one run of a workflow. Nothing here waits or calls the application.
 //!
 //! This file decides which step goes next. [`recording`] exchanges steps with the cluster, and [`suspension`] decides
-//! when an idle handler gives up its slot. [`receipts`] and [`backoff`] add what feature level 14 needs.
+//! when an idle handler gives up its slot. [`receipts`] and [`backoff`] add what feature level 14 needs, and
+//! [`catch_up`] finds the step that receives the cause of a final run.
 
 mod backoff;
+mod catch_up;
 mod legacy;
 mod receipts;
 mod recording;
@@ -23,6 +25,7 @@ use serde::Deserialize;
 pub(in crate::worker) use self::suspension::{Follow, SlotState};
 use self::{
     backoff::Backoffs,
+    catch_up::CatchUp,
     receipts::Receipts,
     suspension::{Idleness, Probe},
 };
@@ -123,6 +126,7 @@ pub(in crate::worker) struct Run {
     is_recalled: bool,
     receipts: Receipts,
     backoffs: Backoffs,
+    catch_up: CatchUp,
     probe: Probe,
     idleness: Idleness,
     slot: SlotState,
@@ -201,6 +205,7 @@ impl Run {
         self.unreplayed.extend(open_waits.chain(last_outcome).map(|record| Arc::clone(&record.name)));
         self.history = history;
         self.find_earlier_waits();
+        self.find_landmarks();
     }
 
     pub fn is_replaying(&self) -> bool {
@@ -218,6 +223,10 @@ impl Run {
 
     pub fn has_step_outcomes(&self) -> bool {
         self.settings.protocol == Protocol::StepOutcomes
+    }
+
+    pub fn protects_waits(&self) -> bool {
+        self.settings.replay.as_ref().is_some_and(|replay| replay.compensations)
     }
 
     pub fn failures(&self) -> Option<u32> {
@@ -293,7 +302,8 @@ impl Run {
         let opened_at = Instant::now();
         let retry_due = self.backoffs.due.get(name).copied().filter(|_| call.shape.step_type == StepType::Run);
         let sleep_end = retry_due.or_else(|| suspension::sleep_end(stored, call.new_wait.as_ref()));
-        let is_final_failure = order.is_none() && self.has_final_failure_for(call.options);
+        let is_final_failure = order.is_none() && self.has_final_failure_for(&call);
+        self.catch_up.note_call(name);
         if call.options.is_compensation {
             self.compensations.insert(Arc::clone(name));
         }
@@ -313,6 +323,11 @@ impl Run {
                 Phase::Abandoned(order)
             }
             Some((stored, order)) => Phase::Decided(order, stored.outcome()),
+            None if is_final_failure && self.catch_up.is_behind() => {
+                self.catch_up.hold(name, call.new_wait);
+                self.waiting.insert(Arc::clone(name));
+                Phase::Waiting
+            }
             None if is_final_failure || (call.shape.step_type == StepType::Run && retry_due.is_none()) => {
                 self.queued.push(Arc::clone(name));
                 Phase::Queued
@@ -391,6 +406,7 @@ impl Run {
                         // A wait can fail by itself before the cluster receives the final run's failure for it.
                         let cause = self.settings.final_run.as_ref().map(|cause| &*cause.reason);
                         self.has_received_final_failure |= step.is_final_failure && error.reason() == cause;
+                        self.catch_up.is_cancellation_unanswered |= error.reason() == Some(REASON_CANCELED);
                         self.failed_steps.push(Arc::clone(name));
                     }
                     self.note_delivery(name, order, &outcome);
@@ -452,7 +468,9 @@ impl Run {
 
     /// Returns the attempt's last lease call, given the call for the handler's outcome.
     pub fn conclude(&mut self, outcome: LeaseItem) -> LeaseItem {
-        let mut call = self.ending.as_mut().and_then(|ending| ending.call.take()).unwrap_or(outcome);
+        let is_own_outcome = self.ending.is_none() && outcome.outcome.is_some();
+        let replacement = if is_own_outcome { self.skipped_compensation() } else { None };
+        let mut call = self.ending.as_mut().and_then(|ending| ending.call.take()).or(replacement).unwrap_or(outcome);
         if call.fail_reason.is_some() {
             call.failed_steps = mem::take(&mut self.failed_steps);
         }
@@ -463,6 +481,7 @@ impl Run {
     pub fn advance(&mut self, interrupt: Option<Interrupt>) -> Progress {
         self.offered = None;
         self.receipts.note_idle_handler();
+        self.release_held_steps();
         if self.lacks_slot() {
             return self.await_slot(interrupt);
         }
@@ -477,10 +496,11 @@ impl Run {
         self.driver.iter().for_each(Waker::wake_by_ref);
     }
 
-    /// A cancellation passes over a compensation, which must still run.
-    fn has_final_failure_for(&self, options: StepOptions) -> bool {
+    /// A compensation must still run, unless its own code may have used up the job's attempts.
+    fn has_final_failure_for(&self, call: &StepCall) -> bool {
         let cause = self.settings.final_run.as_ref().filter(|_| !self.has_received_final_failure);
-        cause.is_some_and(|cause| !(options.is_compensation && &*cause.reason == REASON_CANCELED))
+        let is_wait = call.shape.step_type != StepType::Run;
+        cause.is_some_and(|cause| !(call.options.is_compensation && (is_wait || &*cause.reason == REASON_CANCELED)))
     }
 
     fn offer_next_outcome(&mut self) -> bool {

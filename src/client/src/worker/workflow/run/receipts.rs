@@ -61,6 +61,9 @@ impl Run {
         receipt.withdrawn = self.withdraw_waits(steps);
         receipt.canceled = self.receipts.has_received_cancellation;
         receipt.compensating = self.running.keys().any(|name| self.compensations.contains(name));
+
+        let new_waits = steps.iter().filter(|step| !is_outcome(step)).map(|step| &step.name);
+        receipt.compensations = new_waits.filter(|name| self.compensations.contains(*name)).cloned().collect();
         Some(receipt)
     }
 

@@ -105,6 +105,10 @@ impl Run {
         Some(counted.driver.clone())
     }
 
+    pub fn is_suspending(&self) -> bool {
+        self.ending.as_ref().is_some_and(|ending| ending.failure.is_suspension())
+    }
+
     /// Returns a line for the job's log if the suspension might have dropped work.
     pub fn suspension_warning(&self) -> Option<&'static str> {
         self.idleness.warning
@@ -217,6 +221,13 @@ impl Run {
     fn suspend_when_due(&mut self, interrupt: Option<Interrupt>) {
         let other_work = self.probe.other_work();
         let must_leave = self.is_stopping || interrupt.is_some();
+        if !must_leave
+            && self.catch_up.is_holding()
+            && (self.awaits_other_work(other_work) || self.resolve_held_steps())
+        {
+            return;
+        }
+
         let delay = if must_leave { Duration::ZERO } else { self.suspension_delay(other_work) };
         // The result of a `record` call can have the outcome of a wait, and the commit wakes the driver.
         if self.has_step_outcomes() && !self.outbox.fits_in_suspension() {
@@ -236,6 +247,20 @@ impl Run {
                 self.lend_slot_at(due.min(since + LENDING_DELAY));
             }
         }
+    }
+
+    /// Returns whether work outside steps still has time to lead the handler to a stored step.
+    fn awaits_other_work(&mut self, other_work: OtherWork) -> bool {
+        let patience = match other_work {
+            OtherWork::Absent => return false,
+            OtherWork::Hidden => LINGER,
+            OtherWork::Pending => self.settings.pending_work_timeout,
+        };
+
+        let since = *self.idleness.since.get_or_insert_with(Instant::now);
+        let due = since + self.fit_in_time_limit(patience, since);
+        self.wake_at = Some(due);
+        Instant::now() < due
     }
 
     fn lend_slot_at(&mut self, due: Instant) {
@@ -279,8 +304,8 @@ impl Run {
             self.describe_progress(&mut call);
             self.prepare_suspension_receipt(&call.steps);
             // The next run repeats whatever this run had no time for.
-            call.resume =
-                must_leave && (self.is_recalled || !self.queued.is_empty() || other_work != OtherWork::Absent);
+            let has_steps_left = !self.queued.is_empty() || self.catch_up.is_holding();
+            call.resume = must_leave && (self.is_recalled || has_steps_left || other_work != OtherWork::Absent);
         }
         self.idleness.warning = match other_work {
             OtherWork::Pending if !call.resume => Some(PENDING_WORK_WARNING),

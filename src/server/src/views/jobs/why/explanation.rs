@@ -76,9 +76,13 @@ fn describe_workflow(parts: &JobDetails) -> Vec<String> {
     }
     if job.is_compensating() {
         let id = job.id;
-        return vec![format!(
-            "the job was canceled, and runs its compensation first; skip that with `raftq cancel --force {id}`"
-        )];
+        let is_stopping = |cause: &WaitCause| matches!(cause, WaitCause::Children { .. });
+        let plan = match job.final_run().is_some() && parts.wait_reasons.iter().any(|reason| is_stopping(&reason.cause))
+        {
+            true => "compensates once its children have ended",
+            false => "runs its compensation first",
+        };
+        return vec![format!("the job was canceled, and {plan}; skip that with `raftq cancel --force {id}`")];
     }
     if let Some(cause) = job.final_run().map(describe_final_run) {
         return vec![format!("the job has a final run, in which its unfinished step fails: {}", cause.error)];

@@ -1,0 +1,66 @@
+//! Lets a job's work come to rest before its final run.
+//!
+//! A handler that undid a child's work while the child was still running could refund before the charge. A step with
+//! children is therefore treated like a running step: it is asked to stop, and keeps its outcome if it succeeds anyway.
+
+use raftq_types::{
+    command::CancelHow,
+    ids::JobId,
+    job::Job,
+    limits,
+    workflow::{StepType, WaitRole},
+};
+
+use crate::{
+    context::{ApplyContext, authorized_job::AuthorizedJob},
+    rows::workflow::StepId,
+};
+
+impl ApplyContext<'_> {
+    /// Stops the waits of a job whose final run has become due, and suspends the job while children are left.
+    pub fn prepare_final_run(&mut self, id: JobId, how: CancelHow) {
+        let Some(job) = self.live_job(id).filter(|job| job.lease().is_none()) else { return };
+        let is_canceled = job.is_compensating();
+        let mut interrupted: Vec<_> = job.running_steps().iter().map(|step| step.name.clone()).collect();
+
+        let waits = self.state.waits.of_job(id).filter(|(_, wait)| wait.role != WaitRole::Compensation);
+        let waits: Vec<_> = waits.map(|(step, wait)| (step, wait.name.clone(), wait.step_type)).collect();
+        for (step, name, step_type) in waits {
+            interrupted.push(name);
+            if step_type == StepType::Children {
+                self.state.waits.stop_children(&mut self.state.changes, step, how);
+            } else if is_canceled {
+                self.close_wait(step, how);
+                self.mark_canceled(step);
+            }
+        }
+
+        // The list stays in memory, and a worker that gets none assumes that any step may have been interrupted.
+        let interrupted = (interrupted.len() <= limits::RUNNING_STEPS_MAX).then_some(interrupted);
+        let target = AuthorizedJob::system(id);
+        self.change_silently(target, |job, _| job.step_state_mut().interrupted = interrupted);
+        if self.awaits_stopping_children(id) {
+            self.change(target, |job, _| job.workflow_mut().is_suspended = true);
+        }
+    }
+
+    /// Returns whether the job must stay suspended, whatever else happens to its steps.
+    pub fn awaits_stopping_children(&self, id: JobId) -> bool {
+        self.live_job(id).is_some_and(|job| self.has_stopping_final_run(job))
+            && self.state.waits.has_wait_with_role(id, WaitRole::Stopping)
+    }
+
+    /// Ends the wait of children that were stopped before all had succeeded. The final run fails that step.
+    pub(super) fn end_stopped_wait(&mut self, id: StepId) {
+        self.state.waits.remove(&mut self.state.changes, id);
+        self.mark_canceled(id);
+
+        if !self.awaits_stopping_children(id.job) {
+            self.change(AuthorizedJob::system(id.job), |job, _| job.resume());
+        }
+    }
+
+    pub(super) fn has_stopping_final_run(&self, job: &Job) -> bool {
+        self.state.rules().final_runs_follow_work && job.final_run().is_some()
+    }
+}
