@@ -63,6 +63,12 @@ func StepRetries(count int) StepOption { return func(o *stepOptions) { o.retries
 // only a forced cancellation interrupts it.
 func StepCompensation() StepOption { return func(o *stepOptions) { o.isCompensation = true } }
 
+// AsCompensation returns a context in which every step is a [StepCompensation], including [All], [Sleep] and [WaitFor]. Those
+// three need feature level 15.
+func AsCompensation(ctx context.Context) context.Context {
+	return context.WithValue(ctx, compensationKey{}, true)
+}
+
 // Step runs a function, stores its result under a name, and returns the result as decoded from JSON. In later runs of the
 // handler, Step returns the stored outcome without calling the function. The context must come from the handler.
 //

@@ -20,10 +20,12 @@ const (
 	abandonedByDeadline = "deadline"
 )
 
-// The context keys for the handler's *workflowRun, and for the name of the step whose function received the context.
+// The context keys for the handler's *workflowRun, for the name of the step whose function received the context, and for
+// the mark of [AsCompensation].
 type (
 	workflowRunKey   struct{}
 	enclosingStepKey struct{}
+	compensationKey  struct{}
 )
 
 // A stepCall is one call by the handler: a single step, or the steps of a race. It ends with the first outcome among them.
@@ -41,6 +43,8 @@ type stepCall struct {
 	hasTurn bool
 	// wake receives a value when one of the steps has changed its phase.
 	wake chan struct{}
+	// isReleased means that the call no longer waits for the replay to catch up.
+	isReleased bool
 }
 
 func runOf(ctx context.Context, action string) (*workflowRun, error) {
@@ -61,11 +65,13 @@ func (r *workflowRun) callSteps(ctx context.Context, steps []*step) (*step, *sto
 		return nil, nil, r.endCause
 	}
 	for _, s := range steps {
+		s.isCompensation = s.isCompensation || ctx.Value(compensationKey{}) != nil
 		if err := c.check(s); err != nil {
 			r.end(err, permanentFailureCall(err))
 			return nil, nil, err
 		}
 		s.call, r.steps[s.Name] = c, s
+		r.noteCalled(s.Name)
 	}
 	if !c.decide() && ctx.Err() != nil {
 		return nil, nil, c.giveUp()
@@ -120,6 +126,8 @@ func (c *stepCall) check(s *step) error {
 	case stored != nil && stored.Children != len(s.children):
 		return fmt.Errorf("cannot replay step %q: its number of children changed from %d to %d; compute the list in a step",
 			s.Name, stored.Children, len(s.children))
+	case s.isCompensation && s.Type != stepRun && (r.attempt.replay == nil || !r.attempt.replay.Compensations):
+		return fmt.Errorf("cannot run step %q: a wait as a compensation needs feature level 15; upgrade the cluster", s.Name)
 	case len(c.steps) > 1:
 		return r.attempt.requireStepOutcomes("a race")
 	case s.timeLimit > 0 || s.retries != nil:
@@ -203,9 +211,10 @@ func (c *stepCall) begin() {
 			r.sequencer.add(c)
 			c.awaitTurn()
 		}
-		c.encodeChildren()
 	}
-	if r.hasEnded() || c.decide() || c.ctx.Err() != nil {
+	c.awaitCatchUp()
+	c.encodeChildren()
+	if r.hasEnded() || c.stored != nil || c.decide() || c.ctx.Err() != nil {
 		return
 	}
 	c.markReplayed()
@@ -239,10 +248,10 @@ func (c *stepCall) markReplayed() {
 func (c *stepCall) encodeChildren() {
 	r := c.run
 	for _, s := range c.steps {
-		if r.hasEnded() || c.ctx.Err() != nil || r.finalRun != nil {
+		if r.hasEnded() || c.ctx.Err() != nil || c.stored != nil {
 			return
 		}
-		if s.Type == stepChildren && r.history.steps[s.Name] == nil {
+		if s.Type == stepChildren && r.history.steps[s.Name] == nil && !s.receivesFinalFailure() {
 			c.withoutLock(func() { s.Jobs = r.encodeJobs(context.WithValue(c.ctx, enclosingStepKey{}, s.Name), s) })
 		}
 	}
@@ -297,6 +306,7 @@ func (c *stepCall) receive() (*step, *storedStep, error) {
 	if s.isFailedByFinalRun && stored.Error != "" {
 		r.finalRun = nil
 	}
+	r.isCancellationUnanswered = r.isCancellationUnanswered || stored.isCancellation()
 	r.failedSteps = append(r.failedSteps, s.Name)
 	return s, nil, newStepError(stored)
 }

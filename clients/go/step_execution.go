@@ -43,6 +43,8 @@ type step struct {
 	result             stepResult
 	isAnnounced        bool
 	isFailedByFinalRun bool
+	// isCatchingUp marks a step that a deploy has added before the stored steps of a final run.
+	isCatchingUp bool
 }
 
 // A stepVerdict tells what to do with the result of a function.
@@ -166,10 +168,11 @@ func (s *step) endsReplay() bool {
 	return r.history.steps[s.Name] == nil && r.attempt.backoffOf(s.Name).WaitMs == 0
 }
 
-// receivesFinalFailure reports whether the step fails with the cause of the final run, instead of starting.
+// receivesFinalFailure reports whether the step fails with the cause of the final run, instead of starting. A
+// compensation must still run, unless its own code may have used up the job's attempts.
 func (s *step) receivesFinalFailure() bool {
 	cause := s.call.run.finalRun
-	return cause != nil && !(s.isCompensation && cause.Reason == reasonCanceled)
+	return cause != nil && !s.isCatchingUp && !(s.isCompensation && (s.Type != stepRun || cause.Reason == reasonCanceled))
 }
 
 // begin queues whatever the cluster has to hear before the step can have an outcome.

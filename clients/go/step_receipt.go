@@ -9,18 +9,23 @@ type replayState struct {
 	// Unread lists the waits that hold a signal that no handler has received.
 	Unread   []string
 	Backoffs []stepBackoff
+	// Interrupted lists the steps that were unfinished when the final run became due. It is nil if that is unknown.
+	Interrupted []string
+	// Compensations means that a wait can be a compensation.
+	Compensations bool
 }
 
 // A receipt tells the cluster what the handler has received. The workflow reference describes its fields.
 type receipt struct {
-	Received     uint64   `json:"received"`
-	Read         []string `json:"read,omitempty"`
-	Withdrawn    []string `json:"withdrawn,omitempty"`
-	Canceled     bool     `json:"canceled,omitempty"`
-	Compensating bool     `json:"compensating,omitempty"`
-	Retrying     []string `json:"retrying,omitempty"`
-	Backoff      []string `json:"backoff,omitempty"`
-	Resume       bool     `json:"resume,omitempty"`
+	Received      uint64   `json:"received"`
+	Read          []string `json:"read,omitempty"`
+	Withdrawn     []string `json:"withdrawn,omitempty"`
+	Canceled      bool     `json:"canceled,omitempty"`
+	Compensating  bool     `json:"compensating,omitempty"`
+	Retrying      []string `json:"retrying,omitempty"`
+	Backoff       []string `json:"backoff,omitempty"`
+	Resume        bool     `json:"resume,omitempty"`
+	Compensations []string `json:"compensations,omitempty"`
 }
 
 // receiptState holds what one run's receipts report.
@@ -58,7 +63,7 @@ func (r *workflowRun) noteOutcome(stored *storedStep) {
 		return
 	}
 	r.delivered = max(r.delivered, stored.Order+1)
-	if stored.hasFailed() && stored.Reason == reasonCanceled {
+	if stored.isCancellation() {
 		r.hasReceivedCancellation = true
 	}
 
@@ -77,8 +82,15 @@ func (r *workflowRun) newReceipt(specs []stepSpec) *receipt {
 	if r.attempt.replay == nil {
 		return nil
 	}
+	var compensations []string
+	for _, spec := range specs {
+		if !spec.hasOutcome() && r.steps[spec.Name].isCompensation {
+			compensations = append(compensations, spec.Name)
+		}
+	}
 	return &receipt{
-		Received: r.received, Read: slices.Clone(r.read), Withdrawn: r.withdrawWaits(specs), Canceled: r.hasReceivedCancellation,
+		Compensations: compensations,
+		Received:      r.received, Read: slices.Clone(r.read), Withdrawn: r.withdrawWaits(specs), Canceled: r.hasReceivedCancellation,
 		Compensating: slices.ContainsFunc(r.running, func(s *step) bool { return s.isCompensation }),
 	}
 }

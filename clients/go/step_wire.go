@@ -115,6 +115,8 @@ func (s *storedStep) hasFailed() bool {
 	return s != nil && (s.Status == stepFailure || s.Status == stepTimeout)
 }
 
+func (s *storedStep) isCancellation() bool { return s.hasFailed() && s.Reason == reasonCanceled }
+
 func (s *storedStep) holdsSignal() bool {
 	return s != nil && s.Type == stepSignal && s.Status == stepSuccess
 }

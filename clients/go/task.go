@@ -48,6 +48,7 @@ type RawTask struct {
 	// updated wakes the goroutine that holds the lease.
 	updated      chan struct{}
 	isReplaying  atomic.Bool
+	isSuspending atomic.Bool
 	logLineCount atomic.Int64
 
 	mu      sync.Mutex
@@ -74,7 +75,8 @@ func (t *RawTask) IsReplaying() bool { return t.isReplaying.Load() }
 // SetProgress publishes a value of up to 4 KiB of JSON, which appears in [JobInfo.Progress] and the web UI.
 func (t *RawTask) SetProgress(value any) error {
 	progress, err := encodeUpdate("progress", value, maxProgressBytes)
-	if err == nil {
+	// A handler that returns for a suspension has not come as far as its error handling assumes.
+	if err == nil && !t.isSuspending.Load() {
 		t.publish(func(u *taskUpdates) { u.Progress = progress })
 	}
 	return err

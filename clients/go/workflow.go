@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 )
@@ -75,6 +76,7 @@ type workflowRun struct {
 	cleanupTimer    *time.Timer
 	recordState
 	receiptState
+	catchUpState
 	suspensionState
 	branchState
 	lendingState
@@ -137,6 +139,10 @@ func (w *workflow) run() (r *workflowRun, extraPatience time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.isDetached = r.endCause == nil
+	if r.isDetached && outcome.Action == "finish" && r.hasSkippedCompensation() {
+		// A retry must replay the cancellation.
+		outcome, r.failedSteps = permanentFailureCall(r.unreachedError()), nil
+	}
 	r.end(errHandlerReturned, outcome)
 	if r.outcome.Outcome == "success" || r.outcome.Cause == releaseSnoozed || r.endCause == ErrSuspended {
 		r.releaseAbandonments()
@@ -160,8 +166,12 @@ func (w *workflow) newRun() *workflowRun {
 	ctx, cancel := context.WithCancelCause(w.jobContext)
 	r.handlerContext, r.cancelHandler = context.WithValue(ctx, workflowRunKey{}, r), cancel
 
-	for position, stored := range w.history.outcomes() {
+	outcomes := w.history.outcomes()
+	for position, stored := range outcomes {
 		r.positions[stored.Name] = position
+	}
+	if w.finalRun != nil || slices.ContainsFunc(outcomes, (*storedStep).isCancellation) {
+		r.catchUpState = newCatchUpState(outcomes, w.attempt.replay)
 	}
 	r.nextPosition = len(r.positions)
 	r.sequencer = stepSequencer{replayed: make([]bool, len(r.positions)), isLive: len(r.positions) == 0}
@@ -180,6 +190,7 @@ func (w *workflow) newRun() *workflowRun {
 		}
 	}
 	w.attempt.task.isReplaying.Store(len(r.unreplayed) > 0)
+	w.attempt.task.isSuspending.Store(false)
 	return r
 }
 
@@ -238,7 +249,9 @@ func (r *workflowRun) unlock() {
 	defer r.mu.Unlock()
 	if r.endCause == nil {
 		r.dispatch()
-		r.considerSuspension()
+		if !r.advanceHeldCalls() {
+			r.considerSuspension()
+		}
 	}
 	r.startRecording()
 	if r.endCause == nil {
@@ -338,6 +351,7 @@ func (r *workflowRun) markReplayed(name string) {
 func (r *workflowRun) end(cause error, outcome leaseCall) {
 	if r.endCause == nil {
 		r.endCause, r.outcome = cause, outcome
+		r.attempt.task.isSuspending.Store(cause == ErrSuspended)
 		close(r.ended)
 		r.stopWatching()
 	}

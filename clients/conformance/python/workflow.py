@@ -103,16 +103,16 @@ class Workflow:
     def _step(self, methods: Any, instruction: Json) -> Any:
         """Calls or describes a step. `methods` is the task or its `branch`, whose methods have the same arguments."""
         timeout = instruction["timeout_ms"] / 1000 if "timeout_ms" in instruction else None
+        options = {"retries": instruction.get("retries"), "compensation": instruction.get("compensation", False)}
         match instruction:
             case {"run": name}:
-                options = {"retries": instruction.get("retries"), "compensation": instruction.get("compensation", False)}
                 return methods.using(timeout_s=timeout, **options).step(name, self._run_code, instruction)
             case {"all": name, "jobs": jobs}:
-                return methods.all(name, jobs)
+                return methods.using(**options).all(name, jobs)
             case {"sleep": name, "ms": ms}:
-                return methods.sleep(name, ms / 1000)
+                return methods.using(**options).sleep(name, ms / 1000)
             case {"wait": name}:
-                return methods.wait_for(name, signal=instruction.get("signal"), timeout=timeout)
+                return methods.using(**options).wait_for(name, signal=instruction.get("signal"), timeout=timeout)
         raise raftq.Fail("error", f"unknown instruction {instruction}", retryable=False)
 
     def _follow_concurrently(self, programs: list[list[Json]]) -> list[object]:

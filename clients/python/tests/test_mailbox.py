@@ -50,6 +50,50 @@ def test_continuation_is_followed_by_waits_streams_and_signals(flows: Flows) -> 
     assert values_of(recipient, after=recipient.stream_after) == [2, 0]
 
 
+def test_continuation_keeps_choices_of_submitter_over_defaults_of_function(flows: Flows) -> None:
+    def count(turn: int = 0) -> list[Any]:
+        task = current_task()
+        if turn < 2:
+            task.continue_as((counter.using(lost_limit=8) if turn else counter).with_args(turn + 1))
+        fields = flows.client.job(task.id).refresh().fields
+        return [fields[name] for name in ("name", "retries", "lost_limit", "meta")]
+
+    flows.start(lambda: None).get(60)
+    counter: Any = flows.define(count, retries=1)
+    pending = counter.using(name="ann", retries=7, lost_limit=9, meta={"bank": "north"}).delay()
+    assert pending.get(60) == ["ann", 7, 8, {"bank": "north"}]
+
+
+def test_continuation_with_remove_leaves_no_job_of_its_chain(flows: Flows) -> None:
+    def count(turn: int = 0) -> None:
+        task = current_task()
+        if task.step("note", flows.effect, task.id) and turn < 3:
+            task.continue_as(counter.with_args(turn + 1))
+
+    counter: Any = flows.define(count, remove=True)
+    flows.start(count, remove=True)
+    eventually(
+        lambda: (
+            len(flows.effects) == 4
+            and not flows.client.request("GET", f"/v1/jobs?ids={','.join(map(str, flows.effects))}")["jobs"]
+        )
+    )
+
+
+def test_run_that_suspends_emits_nothing_while_it_unwinds(flows: Flows) -> None:
+    def chat() -> None:
+        task = current_task()
+        task.emit(task.attempt)
+        try:
+            task.wait_for("message")
+        finally:
+            task.emit("closed")
+
+    job = suspended_at(flows.start(chat).job, "message")
+    job.send_signal("message")
+    assert values_of(job) == [1, "closed"]
+
+
 def test_continuation_without_feature_level_names_the_version() -> None:
     client = raftq.Client("127.0.0.1:1")
     handlers = {"count": lambda task: task.continue_as({"kind": "count"})}

@@ -66,9 +66,9 @@ interface FailArguments {
 
 type StepInstruction =
   | RunInstruction
-  | { all: string; jobs: JobFields[] }
-  | { sleep: string; ms: number }
-  | { wait: string; signal?: string; timeout_ms?: number };
+  | { all: string; jobs: JobFields[]; compensation?: boolean }
+  | { sleep: string; ms: number; compensation?: boolean }
+  | { wait: string; signal?: string; timeout_ms?: number; compensation?: boolean };
 
 type Instruction = { catch?: boolean; compensate?: string; swallow?: boolean; note?: string } & (
   | StepInstruction
@@ -374,15 +374,20 @@ function nameOf(instruction: StepInstruction): string {
 }
 
 function callStep(instruction: StepInstruction, job: ActiveJob): Promise<unknown> {
-  if ("sleep" in instruction) return job.sleep(instruction.sleep, instruction.ms);
+  const { compensation } = instruction;
+  if ("sleep" in instruction) return job.sleep(instruction.sleep, instruction.ms, { compensation });
   if ("wait" in instruction) {
-    return job.waitFor(instruction.wait, { signalName: instruction.signal, timeoutMs: instruction.timeout_ms });
+    return job.waitFor(instruction.wait, {
+      signalName: instruction.signal,
+      timeoutMs: instruction.timeout_ms,
+      compensation,
+    });
   }
   if ("all" in instruction) {
     const requests = instruction.jobs.map((child) => toRequest(child, []));
-    return job.all(instruction.all, requests);
+    return job.all(instruction.all, requests, { compensation });
   }
-  const { timeout_ms: timeLimitMs, retries, compensation } = instruction;
+  const { timeout_ms: timeLimitMs, retries } = instruction;
   return job.step(instruction.run, () => runStep(instruction, job), { timeLimitMs, retries, compensation });
 }
 

@@ -8,6 +8,7 @@ export type ErrorCode =
   | "aborted"
   | "busy"
   | "canceling"
+  | "children_canceled"
   | "closed"
   | "conflict"
   | "contact_lost"

@@ -41,6 +41,7 @@ export type {
   RaceResult,
   StepOptions,
   WaitForOptions,
+  WaitOptions,
   WorkerMiddleware,
 } from "./worker/handler.js";
 export {

@@ -71,7 +71,7 @@ export type StepType = Schema.Step["type"];
 export type WireStep = Present<Schema.Step, "name" | "type" | "status"> &
   Nullable<Omit<Schema.Step, "name" | "type" | "status">>;
 export type WireResult = Present<Schema.JobResult, "id" | "status"> & Nullable<Omit<Schema.JobResult, "id" | "status">>;
-export type WireChild = WireResult & Present<Schema.StepChild, "step" | "index">;
+export type WireChild = Omit<WireResult, "index"> & Present<Schema.StepChild, "step" | "index">;
 
 export interface WireStepPage
   extends Present<Schema.StepPage, "next">, Pick<Schema.StepPage, "version" | "reset" | "contended"> {

@@ -107,6 +107,9 @@ func (i instruction) tryOrUndo(ctx context.Context, t *workflowTask) (any, error
 }
 
 func (i instruction) execute(ctx context.Context, t *workflowTask) (any, error) {
+	if i.Compensation && i.Run == "" {
+		ctx = raftq.AsCompensation(ctx)
+	}
 	switch {
 	case i.Run != "":
 		return raftq.StepWith(ctx, i.Run, i.code(t), i.stepOptions()...)

@@ -108,7 +108,6 @@ export class Attempt implements ActiveJob {
   /** Created on first use, because a signal costs more than the rest of a short job. */
   #controller: AbortController | undefined;
   #abortReason: JobAbortedError | undefined;
-  #hasHandlerEnded = false;
   #finished = false;
 
   constructor({ slot, grant, attempt, capabilities }: AttemptData, session: AttemptSession) {
@@ -148,7 +147,7 @@ export class Attempt implements ActiveJob {
   };
   readonly progress = (value: unknown): void => {
     const json = encodeWithinLimit("progress", value);
-    this.#output({ type: "progress", slot: this.#slot, json });
+    if (!this.#isUnwinding) this.#output({ type: "progress", slot: this.#slot, json });
   };
   readonly saveCheckpoint = (value: unknown): void => {
     this.#send({ type: "checkpoint", slot: this.#slot, json: encodeWithinLimit("checkpoint", value) });
@@ -163,16 +162,18 @@ export class Attempt implements ActiveJob {
     const action = this.#run?.currentAction;
     // A step that has timed out or lost a race must not mix its values with those of its successor.
     if (action?.abortReason && !action.isRunning) return;
-    const json = `{"value":${valueJson}${action ? `,"step":${JSON.stringify(action.name)}` : ""}}`;
-    if (action) this.#emitUncounted(json);
-    else this.#emitOutsideSteps(json);
+    if (!action) return this.#emitOutsideSteps(valueJson);
+    this.#emitted?.flush();
+    this.#sendValue(`{"value":${valueJson},"step":${JSON.stringify(action.name)}}`);
   };
   readonly step: ActiveJob["step"] = (name, action, options = {}) =>
     this.#workflow.step(name, action, options) as never;
   readonly race: ActiveJob["race"] = (steps) => this.#workflow.race(steps) as never;
-  readonly all: ActiveJob["all"] = (name, requests) => this.#workflow.all(name, requests) as never;
-  readonly child: ActiveJob["child"] = (name, request) => this.#workflow.child(name, request) as never;
-  readonly sleep: ActiveJob["sleep"] = (name, ms) => this.#workflow.sleep(name, ms) as never;
+  readonly all: ActiveJob["all"] = (name, requests, options = {}) =>
+    this.#workflow.all(name, requests, options) as never;
+  readonly child: ActiveJob["child"] = (name, request, options = {}) =>
+    this.#workflow.child(name, request, options) as never;
+  readonly sleep: ActiveJob["sleep"] = (name, ms, options = {}) => this.#workflow.sleep(name, ms, options) as never;
   readonly waitFor: ActiveJob["waitFor"] = (name, options = {}) => this.#workflow.waitFor(name, options) as never;
   readonly continueAs: ActiveJob["continueAs"] = (request) => this.#workflow.continueAs(request) as never;
   readonly inputs = async <Result>(): Promise<JobOutcome<Result>[]> => {
@@ -231,6 +232,7 @@ export class Attempt implements ActiveJob {
         this.#abandonHandler = resolve;
         void this.#runHandler(registration, middleware).then(resolve);
       });
+      this.#emitted?.flush();
       const wasInterrupted = this.#isInterruptedByShutdown;
       if (!this.#run && handlerOutcome.type === "success") registration.isWorkflow ??= false;
       const outcome = this.#run ? await this.#concludeRun(this.#run, handlerOutcome) : this.#markRaised(handlerOutcome);
@@ -248,6 +250,16 @@ export class Attempt implements ActiveJob {
 
   get #isInterruptedByShutdown(): boolean {
     return this.#abortReason?.cause === "shutdown";
+  }
+
+  /** Whether the caller is code outside steps that runs only because a step has ended the run. */
+  get #isUnwinding(): boolean {
+    return this.#run?.interruption !== undefined && !this.#run.currentAction;
+  }
+
+  get #emittedValues(): EmittedValues | undefined {
+    const { replay } = this.#grant;
+    return (this.#emitted ??= replay && new EmittedValues(replay, (json) => this.#sendValue(json)));
   }
 
   get #jobSignal(): AbortSignal {
@@ -271,8 +283,8 @@ export class Attempt implements ActiveJob {
       slots: session.slots,
       slot,
       readReplay: (query, signal) => this.#read("replay", query, signal),
+      emitted: this.#emittedValues,
       failures: () => this.failures ?? 0,
-      flushValues: () => this.#emitted?.flushForReceipt(),
       abortReason: () => {
         session.receivePending();
         return this.#abortReason;
@@ -290,6 +302,7 @@ export class Attempt implements ActiveJob {
       resumePatiently: () => this.#resumePatiently(),
       expectRejections: () => this.#scope.expectRejections(),
       log: (text) => this.#send({ type: "log", slot, text: truncate(text) }),
+      warn: (message) => session.warn(new RaftqError("children_canceled", message)),
       abandonHandler: () => this.#abandonHandler?.({ type: "release", cause: "interrupted" }),
     };
     if (this.#registration) this.#registration.isWorkflow = true;
@@ -343,8 +356,11 @@ export class Attempt implements ActiveJob {
   /** Returns the attempt's outcome, which is the handler's only if no step has ended the run. */
   async #concludeRun(run: WorkflowRun, handlerOutcome: Outcome): Promise<Outcome> {
     const { interruption } = run;
-    this.#hasHandlerEnded = true;
-    this.#emitted?.flush();
+    const isFinish = interruption ? interruption.continuation !== undefined : handlerOutcome.type !== "release";
+    if (isFinish && run.finalRun.hasSkippedCompensation) {
+      run.end();
+      return this.#toFailure(run.finalRun.failure());
+    }
     if (interruption?.continuation) return this.#concludeContinuation(run, interruption.continuation);
     if (!interruption) run.replay.end();
     else if (!isCausedByRunEnd(this.failureCause)) run.suspension.onLateProgress();
@@ -443,19 +459,10 @@ export class Attempt implements ActiveJob {
   }
 
   #emitOutsideSteps(json: string): void {
-    const { replay } = this.#grant;
-    // An older cluster stores no proof, which leaves only the position of the replay.
-    if (!replay) return this.#output({ type: "emit", slot: this.#slot, json });
-    if (this.#hasHandlerEnded || this.#run?.interruption) return this.#emitUncounted(json);
-
-    this.#emitted ??= new EmittedValues(replay, (value) => this.#sendValue(value));
-    this.#emitted.add(json, { isReplaying: this.isReplaying });
-  }
-
-  /** Sends a value that the next replay will not emit at this point: one from a step, or from a run that is unwinding. */
-  #emitUncounted(json: string): void {
-    this.#emitted?.flush();
-    this.#sendValue(json);
+    if (this.#isUnwinding) return;
+    if (this.#emittedValues) return this.#emittedValues.add(json);
+    // An older cluster stores no count, which leaves only the position of the replay.
+    this.#output({ type: "emit", slot: this.#slot, json: `{"value":${json}}` });
   }
 
   #sendValue(json: string): void {

@@ -5,20 +5,23 @@ import type { JobOutcome } from "../results.js";
 
 type ResultOf<Request> = Request extends JobRequest<infer Result> ? Result : never;
 
-export interface WaitForOptions {
+export interface WaitOptions {
+  /** Marks a step that undoes other steps. Only a forced cancellation interrupts or skips it. */
+  compensation?: boolean | undefined;
+}
+
+export interface WaitForOptions extends WaitOptions {
   /** How long to wait before the step throws `StepTimedOutError`. There is no limit by default. */
   timeoutMs?: number | undefined;
   /** The signal to wait for. Defaults to the step's name. */
   signalName?: string | undefined;
 }
 
-export interface StepOptions {
+export interface StepOptions extends WaitOptions {
   /** How long each try of the step can run. Its signal then aborts, and the try fails with the reason `time`. */
   timeLimitMs?: number | undefined;
   /** Replaces the job's retries during this step. A crash also uses one, so 0 runs the step at most once. */
   retries?: number | undefined;
-  /** Marks a step that undoes other steps. Only a forced cancellation interrupts or skips it. */
-  compensation?: boolean | undefined;
 }
 
 /** The key of the step that had the first outcome, and its result. */
@@ -80,17 +83,18 @@ export interface ActiveJob<Payload = unknown> {
   readonly all: <const Requests extends readonly JobRequest[]>(
     name: string,
     requests: Requests,
+    options?: WaitOptions,
   ) => Promise<{ -readonly [Index in keyof Requests]: ResultOf<Requests[Index]> }>;
   /** Like `all`, for one child job. */
-  readonly child: <Result>(name: string, request: JobRequest<Result>) => Promise<Result>;
+  readonly child: <Result>(name: string, request: JobRequest<Result>, options?: WaitOptions) => Promise<Result>;
   /** Suspends this job until `ms` after the step was first reached. */
-  readonly sleep: (name: string, ms: number) => Promise<void>;
+  readonly sleep: (name: string, ms: number, options?: WaitOptions) => Promise<void>;
   /** Suspends this job until it receives a signal, and returns the signal's value. */
   readonly waitFor: <Value = unknown>(name: string, options?: WaitForOptions) => Promise<Value>;
   /** Returns the first of these steps to end, or throws its failure. The other steps are abandoned, and never run again. */
   readonly race: <Steps extends Record<string, Promise<unknown>>>(steps: Steps) => Promise<RaceResult<Steps>>;
   /**
-   * Ends this job, and transfers its unique key, unread signals and callers to a new job without steps. The
+   * Ends this job, and transfers its options, unique key, unread signals and callers to a new job without steps. The
    * promise rejects with `RunEndedError`, which unwinds the handler.
    */
   readonly continueAs: (request: JobRequest) => Promise<never>;

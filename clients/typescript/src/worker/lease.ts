@@ -263,7 +263,7 @@ export class Lease {
     if (failure && verb === "record") return { type: "recorded", result: { error } };
     const sent = verb === "outcome" ? this.outcome : undefined;
     if (failure && (sent?.type === "suspension" || sent?.type === "continuation")) {
-      const receipt = sent.receipt && { ...sent.receipt, withdrawn: [], held: [] };
+      const receipt = sent.receipt && { ...sent.receipt, withdrawn: [], held: [], compensations: [] };
       this.outcome = failure.type === "failure" ? { ...failure, receipt } : failure;
       return { type: "rejected", error };
     }

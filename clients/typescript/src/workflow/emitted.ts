@@ -1,53 +1,73 @@
-/**
- * Keeps a replay from repeating the values that earlier runs have sent.
- *
- * Only the count and the checksum in the grant prove that a value was sent. The position of the replay does not,
- * because a deploy or the timing of branches can put a new value before a stored step.
- */
+/** Gives each value that a run emits outside steps its place, by which the cluster recognizes those of earlier runs. */
 
-import { createHash } from "node:crypto";
-import type { WireReceipt, WireReplay } from "../wire.js";
+import type { WireReplay } from "../wire.js";
 
-/** The values that one run emits outside steps. */
 export class EmittedValues {
-  #count = 0;
-  #checksum = 0;
-  /** Whether the run can still reach the count at which the checksums are compared. */
-  #awaitsProof: boolean;
-  /** The values of the replay, which the proof discards. */
-  #withheld: string[] = [];
-  /** The values after the replay, which wait only so that they do not overtake the withheld ones. */
-  #queued: string[] = [];
+  count = 0;
+  #place = 0;
+  readonly #counts = new Map<number, number>();
+  readonly #lastPlace: number;
+  /** An earlier run had emitted this many values, and had nothing left to do, when it reached `#settledPlace`. */
+  readonly #settledCount: number;
+  readonly #settledPlace: number;
+  /** The values of the replay, which wait until the counts are known. */
+  #held: { after: number; number: number; json: string }[] = [];
+  /** The places that a concurrent branch could have filled with a new value, and whether such a branch was seen. */
+  #isSettled: boolean;
+  #unsettled = new Set<number>();
+  #hasRaced = false;
 
   constructor(
-    private readonly earlier: WireReplay,
+    private readonly replay: WireReplay,
     private readonly send: (json: string) => void,
   ) {
-    this.#awaitsProof = Boolean(earlier.emitted);
+    this.#lastPlace = (replay.places ? replay.last_place : replay.received) ?? -1;
+    this.#settledCount = replay.emitted ?? 0;
+    this.#isSettled = this.#settledCount > 0;
+    this.#settledPlace = this.#isSettled ? (replay.received ?? 0) : -1;
   }
 
-  add(json: string, { isReplaying }: { isReplaying: boolean }): void {
-    this.#count++;
-    this.#checksum = (this.#checksum + createHash("sha256").update(json).digest().readUInt32BE()) >>> 0;
-    (isReplaying ? this.#withheld : this.#queued).push(json);
+  onDelivered(order: number): void {
+    if (order < 0) return;
+    this.#place = order + 1;
+    this.#isSettled &&= this.#place <= this.#settledPlace;
+  }
 
-    if (this.#count === this.earlier.emitted) {
-      this.#awaitsProof = false;
-      if (this.#checksum === this.earlier.checksum) this.#withheld = [];
+  /** Marks a moment at which the handler's code has stopped, unless another branch is working outside steps. */
+  onPaused(hasPendingWork: () => boolean): void {
+    this.#hasRaced ||= this.#unsettled.size > 0 && hasPendingWork();
+  }
+
+  add(json: string): void {
+    const after = this.#place;
+    const number = this.#counts.get(after) ?? 0;
+    if (after <= this.#lastPlace) {
+      this.#held.push({ after, number, json });
+      if (!this.#isSettled) this.#unsettled.add(after);
+    } else {
+      this.flush();
+      this.#sendAt(json, { after, number, uncertain: this.count < this.#settledCount });
     }
-    if (!this.#awaitsProof || this.#withheld.length === 0) this.flush();
+    this.#counts.set(after, number + 1);
+    this.count++;
   }
 
-  /** Stops waiting for the proof, and sends every value that is left. */
+  /** Sends the held values, unless they are all that an earlier run has sent. */
   flush(): void {
-    this.#awaitsProof = false;
-    for (const json of this.#withheld.splice(0)) this.send(json);
-    for (const json of this.#queued.splice(0)) this.send(json);
+    if (this.#held.length === 0) return;
+    const held = this.#held.splice(0);
+    const raced = this.#hasRaced ? this.#unsettled : new Set();
+    this.#unsettled = new Set();
+    const isSettled = raced.size === 0 && held.every(({ after }) => after <= this.#settledPlace);
+    if (isSettled && this.count === this.#settledCount) return;
+
+    for (const { after, number, json } of held) {
+      const count = raced.has(after) ? undefined : this.#counts.get(after);
+      this.#sendAt(json, { after, number, count, uncertain: count === undefined || after > this.#settledPlace });
+    }
   }
 
-  /** A receipt is the next run's proof, so it must not count a value that is still withheld. */
-  flushForReceipt(): WireReceipt {
-    this.flush();
-    return { emitted: this.#count, checksum: this.#checksum };
+  #sendAt(json: string, place: object): void {
+    this.send(this.replay.places ? `{"value":${json},"place":${JSON.stringify(place)}}` : `{"value":${json}}`);
   }
 }

@@ -3,8 +3,8 @@
 import { isError, RaftqError } from "../errors.js";
 import { checkStorable, encodeJson } from "../json.js";
 import { checkOptionNames, checkRange, invalid } from "../validate.js";
-import type { Grant } from "../wire.js";
-import type { StepOptions, WaitForOptions } from "../worker/handler.js";
+import type { Grant, StepType } from "../wire.js";
+import type { StepOptions, WaitForOptions, WaitOptions } from "../worker/handler.js";
 import { checkDelay, failureFieldsOf, reasonOf } from "../worker/outcomes.js";
 import { describeError, summarizeError, truncate, typeOf } from "../worker/text.js";
 import type { PendingStep } from "./scheduler.js";
@@ -54,13 +54,23 @@ export function checkName(field: string, name: string): void {
 /** Returns whether the step has a limit of its own. */
 export function checkStepOptions(options: StepOptions): boolean {
   checkOptionNames(options, ["timeLimitMs", "retries", "compensation"]);
-  const { timeLimitMs, retries, compensation = false } = options;
-  if (typeof compensation !== "boolean") throw invalid("compensation", "expected true or false");
+  const { timeLimitMs, retries } = options;
   if (timeLimitMs !== undefined) checkRange("timeLimitMs", timeLimitMs, 1, Infinity);
   if (retries !== undefined && !Number.isInteger(checkRange("retries", retries, 0, MAX_RETRIES))) {
     throw invalid("retries", `expected an integer, but got ${retries}`);
   }
   return timeLimitMs !== undefined || retries !== undefined;
+}
+
+export function checkCompensation(type: StepType, options: WaitOptions, { replay }: Grant): void {
+  if (type === "children" || type === "sleep") checkOptionNames(options, ["compensation"]);
+  const { compensation = false } = options;
+  if (typeof compensation !== "boolean") throw invalid("compensation", "expected true or false");
+  if (compensation && type !== "run" && !replay?.compensations) {
+    throw new Error(
+      "a wait as a compensation needs raftq 0.15.0 (feature level 15); upgrade all nodes, and test with startNode",
+    );
+  }
 }
 
 export function encodeSuccess(name: string, result: unknown, wallMs: number): EncodedStep {
@@ -112,7 +122,7 @@ export function encodeSleep(name: string, ms: number): EncodedStep {
 }
 
 export function encodeSignalWait(name: string, options: WaitForOptions): EncodedStep {
-  checkOptionNames(options, ["timeoutMs", "signalName"]);
+  checkOptionNames(options, ["timeoutMs", "signalName", "compensation"]);
   const { timeoutMs = Infinity, signalName = name } = options;
   checkName("signalName", signalName);
   const timeout = timeoutMs === Infinity ? undefined : checkDelay(timeoutMs, "timeoutMs");

@@ -3,9 +3,11 @@
 import { brand } from "../brand.js";
 import { isError, RaftqError } from "../errors.js";
 import type { JobOutcome } from "../results.js";
+import type { Outcome } from "../worker/protocol.js";
 
 /** Bounds the work for an error whose causes form a cycle. */
 const MAX_CAUSE_DEPTH = 10;
+const MAX_NAMED_STEPS = 10;
 
 /** What each step's code threw. A `cause` is no alternative, because a handler would miss it in a replay. */
 const originalErrors = new WeakMap<StepFailedError, unknown>();
@@ -110,6 +112,14 @@ export function abandonedError(name: string): StepFailedError {
   return new StepFailedError(name, { error: "the workflow gave up on this step", reason: "abandoned" });
 }
 
+export function listSteps(names: readonly string[]): string {
+  const listed = names
+    .slice(0, MAX_NAMED_STEPS)
+    .map((name) => `"${name}"`)
+    .join(", ");
+  return names.length > MAX_NAMED_STEPS ? `${listed} and ${names.length - MAX_NAMED_STEPS} more` : listed;
+}
+
 function summarize({ timedOut, error, children = [] }: StepFailure): string {
   if (timedOut) return "timed out";
   const failed = children.filter(({ status }) => status !== "success");
@@ -120,4 +130,12 @@ function summarize({ timedOut, error, children = [] }: StepFailure): string {
 
 function firstLine(text: string): string {
   return text.split("\n", 1)[0] ?? "";
+}
+
+/** Why a run ended before its handler did. On its own, `cause` is treated as an error from the handler. */
+export interface Interruption {
+  cause?: unknown;
+  outcome?: Outcome;
+  /** The spec of the job that takes over. */
+  continuation?: Promise<string>;
 }

@@ -17,6 +17,7 @@ export class StoredStep {
   readonly name: string;
   readonly type: StepType;
   readonly status: WireStep["status"];
+  readonly isCancellation: boolean;
   readonly childCount: number;
   /** The name of the signal, if the step waits for one. */
   readonly signal: string;
@@ -35,6 +36,7 @@ export class StoredStep {
     this.name = step.name;
     this.type = step.type;
     this.status = step.status;
+    this.isCancellation = step.reason === "canceled";
     this.childCount = step.children ?? 0;
     this.signal = step.signal ?? step.name;
     this.thrown = own?.thrown;
@@ -82,6 +84,20 @@ export class StepHistory {
   bytes = 0;
   /** Such a history could differ from the cluster's, so it is not cached. */
   hasUnconfirmedChange = false;
+
+  hasOpen(names: Iterable<string>): boolean {
+    for (const name of names) if (this.steps.get(name)?.isOpen) return true;
+    return false;
+  }
+
+  /** Returns the stored step of this name. Throws if it is not the step that the handler calls. */
+  findMatching(name: string, type: StepType, childCount: number): StoredStep | undefined {
+    const stored = this.steps.get(name);
+    if (stored && (stored.type !== type || stored.childCount !== childCount)) {
+      throw new Error("it was recorded with another type or number of children; rename the step, or rerun the job");
+    }
+    return stored;
+  }
 
   /** Forgets a wait that the next call asks the cluster to void. */
   withdraw(name: string): void {

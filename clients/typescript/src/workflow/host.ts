@@ -1,10 +1,11 @@
 /** What a workflow run needs from its attempt. */
 
 import type { JobRequest } from "../definition.js";
-import type { Grant, WireReceipt } from "../wire.js";
+import type { Grant } from "../wire.js";
 import type { JobAbortedError } from "../worker/outcomes.js";
 import type { StepCall } from "../worker/protocol.js";
 import type { Slots } from "../worker/slots.js";
+import type { EmittedValues } from "./emitted.js";
 import type { ReplayReader } from "./follower.js";
 import type { OutsideWork } from "./outside-work.js";
 
@@ -22,10 +23,10 @@ export interface WorkflowHost {
   /** The attempt's number in `slots`. */
   readonly slot: number;
   readonly readReplay: ReplayReader;
+  /** Undefined if the cluster takes no receipts. */
+  readonly emitted: EmittedValues | undefined;
   /** The retries that the job has used. */
   failures(): number;
-  /** Sends the withheld values, and returns what a receipt says about all values of the run. */
-  flushValues(): WireReceipt | undefined;
   abortReason(): JobAbortedError | undefined;
   /** Whether a graceful stop of the worker or of this run has begun. */
   isStopping(): boolean;
@@ -44,6 +45,8 @@ export interface WorkflowHost {
   expectRejections(): void;
   /** Appends a line to the job's log, even during a replay. */
   log(text: string): void;
+  /** Reports a problem to the worker's `onError`. */
+  warn(message: string): void;
   /** Stops waiting for the handler. */
   abandonHandler(): void;
 }

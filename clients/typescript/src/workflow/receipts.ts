@@ -13,19 +13,28 @@ export class ReceiptTracker {
   readonly #calledWaits = new Map<string, PendingStep>();
   /** The waits for signals that were open or unread at the grant, until the handler calls them. */
   readonly #unreachedWaits = new Set<string>();
+  /** The waits whose signals an earlier run has consumed, until the handler calls them. */
+  readonly skippedSignals = new Set<string>();
   /** The unread waits whose promises have their value. */
   readonly #deliveredWaits = new Set<PendingStep>();
   readonly #canceledSteps: PendingStep[] = [];
   /** One more than the highest order that was delivered, and than the highest to which the handler has fully reacted. */
   #delivered = 0;
   #received = 0;
+  /** The number of values that the handler had emitted by then, or 0 if more might have followed. */
+  #emitted = 0;
+  /** The steps that the handler has marked as compensations. */
+  readonly compensations = new Set<string>();
 
   constructor(
     private readonly history: StepHistory,
     replay: WireReplay,
   ) {
     this.#unread = new Set(replay.unread);
-    for (const step of history.steps.values()) if (this.#canHoldSignal(step)) this.#unreachedWaits.add(step.name);
+    for (const step of history.steps.values()) {
+      if (this.#canHoldSignal(step)) this.#unreachedWaits.add(step.name);
+      else if (step.type === "signal" && step.status === "success") this.skippedSignals.add(step.name);
+    }
   }
 
   /** The waits that keep their signals during a suspension, because the handler can still await them. */
@@ -40,6 +49,7 @@ export class ReceiptTracker {
 
   onCalled(step: PendingStep): void {
     this.#unreachedWaits.delete(step.name);
+    this.skippedSignals.delete(step.name);
     if (step.type === "signal") this.#calledWaits.set(step.name, step);
   }
 
@@ -54,9 +64,10 @@ export class ReceiptTracker {
     else this.#calledWaits.delete(step.name);
   }
 
-  /** The handler has emitted all values that follow from the delivered outcomes. */
-  markReacted(): void {
+  /** The handler has sent all output that follows from the delivered outcomes. */
+  markReacted(emitted: number): void {
     this.#received = this.#delivered;
+    this.#emitted = emitted;
   }
 
   /** Stops tracking a wait that was abandoned, or that the cluster knows to be read. */
@@ -89,6 +100,7 @@ export class ReceiptTracker {
   toReceipt(): WireReceipt {
     return {
       received: this.#received,
+      ...(this.#emitted > 0 && { emitted: this.#emitted }),
       read: [...this.#deliveredWaits].filter((step) => step.isAwaited).map((step) => step.name),
       canceled: this.#canceledSteps.some((step) => step.isAwaited),
     };

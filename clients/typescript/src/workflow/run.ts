@@ -11,12 +11,13 @@ import { hasCode, messageOf } from "../errors.js";
 import { monotonicNow } from "../timers.js";
 import { invalid } from "../validate.js";
 import { errorFromWire, type StepType, type WireError, type WireReceipt, type WireStepPage } from "../wire.js";
-import type { StepOptions, WaitForOptions } from "../worker/handler.js";
+import type { StepOptions, WaitForOptions, WaitOptions } from "../worker/handler.js";
 import { type JobAbortedError, PermanentError } from "../worker/outcomes.js";
-import type { Outcome } from "../worker/protocol.js";
 import { StepAction } from "./action.js";
 import { StepActions } from "./actions.js";
+import { findObstacle, warnOfOpenChildren, withoutDefaults } from "./continuation.js";
 import {
+  checkCompensation,
   checkName,
   checkStepOptions,
   encodeAbandonment,
@@ -29,7 +30,8 @@ import {
   MAX_CHILDREN,
   takeCall,
 } from "./encode.js";
-import { abandonedError, RunEndedError } from "./errors.js";
+import { abandonedError, type Interruption, RunEndedError } from "./errors.js";
+import { type Begin, FinalRun, type HeldStep } from "./final-run.js";
 import { WaitFollower } from "./follower.js";
 import type { StepHistory, StoredStep } from "./history.js";
 import type { WorkflowHost } from "./host.js";
@@ -43,29 +45,18 @@ import { outcomeOfRejectedSteps } from "./rejection.js";
 import { ReplayProgress } from "./replay.js";
 import { type Delivery, type PendingStep, StepScheduler } from "./scheduler.js";
 import { currentOwner, outsideHandler } from "../scope.js";
-import { type BlockedAction, LINGER_MS, SuspensionRule } from "./suspension.js";
+import { type BlockedAction, findLongDelays, SuspensionRule } from "./suspension.js";
 
 /** A handler that catches errors in a loop never unwinds, so its steps eventually stop settling. */
 const MAX_CALLS_AFTER_END = 100;
 const DEFAULT_GRACE_MS = 5_000;
 const UNSUPPORTED = "the cluster does not support steps; upgrade all nodes, which raises the feature level to 12";
-const NO_CONTINUATIONS = "this needs raftq 0.14.0 (feature level 14); upgrade all nodes, and test with startNode";
-
-/** Why a run ended before its handler did. On its own, `cause` is treated as an error from the handler. */
-export interface Interruption {
-  cause?: unknown;
-  outcome?: Outcome;
-  /** The spec of the job that takes over. */
-  continuation?: Promise<string>;
-}
-
-/** Begins a step that has to run or open. */
-type Begin = (step: PendingStep) => void;
 
 export class WorkflowRun {
   interruption: Interruption | undefined;
   readonly replay: ReplayProgress;
   readonly suspension: SuspensionRule;
+  readonly finalRun: FinalRun;
   /** The failed steps after which no other step has started. */
   readonly failedSteps = new Set<string>();
   /** The failures that will join `failedSteps` when the handler receives them. */
@@ -83,8 +74,6 @@ export class WorkflowRun {
   #outcomes: EncodedStep[] = [];
   #abandonments: EncodedStep[] = [];
   #newWaits: EncodedStep[] = [];
-  /** Set in a final run, until the handler has received the failure of one of the steps in `failing`. */
-  #finalRun: { reason: string; error: string; failing: Set<string> } | undefined;
   #childrenInPreparation = 0;
   /** If a step's error has ended the run: the steps that were pending then, except for open waits and backoffs. */
   #interruptedSteps: string[] | undefined;
@@ -103,9 +92,8 @@ export class WorkflowRun {
     private readonly history: StepHistory,
   ) {
     const { replay } = host.grant;
-    const { step_outcomes, final_run } = host.grant.job;
-    this.#hasStepOutcomes = step_outcomes === true;
-    this.#finalRun = final_run && { ...final_run, failing: new Set() };
+    this.#hasStepOutcomes = host.grant.job.step_outcomes === true;
+    this.finalRun = new FinalRun(host.grant, history);
     this.#recorder = new StepRecorder(host, history);
     this.#follower = new WaitFollower(history, host.readReplay, (pages) => this.#onPolled(pages));
     this.replay = new ReplayProgress(history, replay);
@@ -137,37 +125,38 @@ export class WorkflowRun {
 
   /** Whether the cluster grants a final run if this attempt is the last, and its handler did not raise the error. */
   get earnsFinalRun(): boolean {
-    return this.#hasStepOutcomes && this.#recorder.hasStoredState && !this.#finalRun;
+    return this.#hasStepOutcomes && this.#recorder.hasStoredState && !this.finalRun.cause;
   }
 
   step(name: string, code: () => unknown, options: StepOptions): Promise<unknown> {
-    const begin = (): void => {
+    const begin: Begin = (_, actual) => {
       if (typeof code !== "function") throw invalid("action", "expected a function");
       if (checkStepOptions(options) && !this.#hasStepOutcomes) throw needsStepOutcomes("a step's own limit");
-      this.#actions.add(new StepAction(this, name, code, options));
+      this.#actions.add(new StepAction(this, name, code, actual));
     };
     return this.#call(name, "run", 0, begin, options);
   }
 
-  all(name: string, requests: readonly JobRequest[]): Promise<unknown> {
+  all(name: string, requests: readonly JobRequest[], options: WaitOptions): Promise<unknown> {
     const count = Array.isArray(requests) ? requests.length : NaN;
-    return this.#call(name, "children", count, (step) => {
+    const begin: Begin = (step) => {
       if (!(count <= MAX_CHILDREN)) throw invalid("jobs", `expected an array of at most ${MAX_CHILDREN} jobs`);
       void this.#prepareChildren(step, [...requests]);
-    });
+    };
+    return this.#call(name, "children", count, begin, options);
   }
 
-  child(name: string, request: JobRequest): Promise<unknown> {
-    const children = this.all(name, [request]) as StepPromise<unknown[]>;
+  child(name: string, request: JobRequest, options: WaitOptions): Promise<unknown> {
+    const children = this.all(name, [request], options) as StepPromise<unknown[]>;
     return outsideHandler(() => children.map(([result]) => result));
   }
 
-  sleep(name: string, ms: number): Promise<unknown> {
-    return this.#call(name, "sleep", 0, () => this.#newWaits.push(encodeSleep(name, ms)));
+  sleep(name: string, ms: number, options: WaitOptions): Promise<unknown> {
+    return this.#call(name, "sleep", 0, () => this.#newWaits.push(encodeSleep(name, ms)), options);
   }
 
   waitFor(name: string, options: WaitForOptions): Promise<unknown> {
-    return this.#call(name, "signal", 0, () => this.#newWaits.push(encodeSignalWait(name, options)));
+    return this.#call(name, "signal", 0, () => this.#newWaits.push(encodeSignalWait(name, options)), options);
   }
 
   race(steps: unknown): Promise<unknown> {
@@ -188,15 +177,16 @@ export class WorkflowRun {
 
   /** Ends the run at once, so that neither a missing `return` nor a `catch` can prevent the continuation. */
   continueAs(request: JobRequest): Promise<unknown> {
-    const outer = this.currentAction;
+    const obstacle = findObstacle(this.currentAction, this.#receipts);
     return outsideHandler(() => {
       if (this.#hasEnded) {
         this.suspension.onLateProgress();
-      } else if (outer || !this.#receipts) {
-        const problem = outer ? `move the call out of the step "${outer.name}"` : NO_CONTINUATIONS;
-        this.#interrupt({ cause: new PermanentError(`cannot continue as a new job: ${problem}`) });
+      } else if (obstacle) {
+        this.#interrupt({ cause: new PermanentError(`cannot continue as a new job: ${obstacle}`) });
       } else {
-        const continuation = this.host.encodeJobs([request]).then((specs) => specs.join());
+        const { host } = this;
+        warnOfOpenChildren(host, this.history, this.#scheduler.pending.values(), this.#receipts?.compensations);
+        const continuation = host.encodeJobs([withoutDefaults(request, host.grant)]).then((specs) => specs.join());
         // The attempt awaits the spec only after the handler has unwound.
         continuation.catch(() => undefined);
         this.replay.end();
@@ -287,7 +277,7 @@ export class WorkflowRun {
   }
 
   /** Replays the step if it is stored, and otherwise calls `begin`. */
-  #call(name: string, type: StepType, childCount: number, begin: Begin, options?: StepOptions): Promise<unknown> {
+  #call(name: string, type: StepType, childCount: number, begin: Begin, options: StepOptions): Promise<unknown> {
     const outer = this.currentAction;
     return outsideHandler(() => {
       this.#interruptIfAborted();
@@ -302,8 +292,11 @@ export class WorkflowRun {
     });
   }
 
-  #accept(step: PendingStep, outer: StepAction | undefined, begin: Begin, options?: StepOptions): void {
+  #accept(step: PendingStep, outer: StepAction | undefined, begin: Begin, options: StepOptions): void {
     const stored = this.#register(step, outer);
+    checkCompensation(step.type, options, this.host.grant);
+    if (options.compensation) this.#receipts?.compensations.add(step.name);
+    this.finalRun.onCalled(step.name);
     this.#scheduler.add(step);
     this.#receipts?.onCalled(step);
 
@@ -319,14 +312,8 @@ export class WorkflowRun {
     if (stored || this.#actions.remainingBackoffMs(step.name) > 0) this.replay.markReplayed(step.name);
     else this.replay.end();
 
-    // A cancellation must not fail the step that undoes an earlier failure.
-    if (this.#finalRun && !(options?.compensation && this.#finalRun.reason === "canceled")) {
-      const { reason, error, failing } = this.#finalRun;
-      failing.add(step.name);
-      this.#newWaits.push(encodeFailure(step, { error, reason }));
-    } else if (!stored) {
-      begin(step);
-    }
+    if (this.finalRun.appliesTo(step, options)) this.finalRun.hold({ step, options, begin });
+    else if (!stored) begin(step, options);
   }
 
   #register({ name, type, childCount }: PendingStep, outer: StepAction | undefined): StoredStep | undefined {
@@ -338,10 +325,7 @@ export class WorkflowRun {
     }
     checkName("name", name);
     if (this.#names.has(name)) throw new Error("another step has this name; in a loop, put the index in the name");
-    const stored = this.history.steps.get(name);
-    if (stored && (stored.type !== type || stored.childCount !== childCount)) {
-      throw new Error("it was recorded with another type or number of children; rename the step, or rerun the job");
-    }
+    const stored = this.history.findMatching(name, type, childCount);
     this.#names.add(name);
     // A step that follows a failure might compensate for concurrent failures too, so a retry must reopen none of them.
     if (this.failedSteps.size > 0) this.#undeliveredFailures.clear();
@@ -355,26 +339,25 @@ export class WorkflowRun {
     const notBefore = isAbandoned ? monotonicNow() + stored.durationMs + this.host.pendingWorkTimeoutMs : 0;
     if ("error" in outcome && !isAbandoned) this.#undeliveredFailures.add(step.name);
     this.#recorder.reached.add(step.name);
-    if (this.#finalRun) this.#newWaits = this.#newWaits.filter(({ name }) => name !== step.name);
+    if (this.finalRun.cause) this.#newWaits = this.#newWaits.filter(({ name }) => name !== step.name);
     this.#scheduler.complete({ step, outcome, order: stored.order, notBefore });
   }
 
   #holdUntil(order: number): number | undefined {
+    this.host.emitted?.onPaused(() => this.suspension.mightHaveWork);
     if (!this.#loan.reclaim()) return Infinity;
     if (!this.replay.hasUnreachedOutcomeBefore(order, this.#names)) return undefined;
     return this.suspension.awaitStoredStepUntil(this.#scheduler.activeAt);
   }
 
   #onDelivered(delivery: Delivery): void {
-    const { step, outcome, order } = delivery;
-    const { name } = step;
-    this.replay.markDelivered(name, order);
+    const { name } = delivery.step;
+    this.replay.markDelivered(name, delivery.order);
+    this.host.emitted?.onDelivered(delivery.order);
     this.#receipts?.onDelivered(delivery);
+    this.finalRun.onDelivered(delivery);
     this.#isContended = false;
     if (this.#undeliveredFailures.delete(name)) this.failedSteps.add(name);
-    if (!this.#finalRun?.failing.has(name)) return;
-    // A wait can end in the usual way just before its failure is recorded.
-    if ("error" in outcome && outcome.error.reason === this.#finalRun.reason) this.#finalRun = undefined;
   }
 
   /** Gives up a step, unless the handler has received its outcome. */
@@ -487,8 +470,11 @@ export class WorkflowRun {
 
   #advance(): void {
     this.#enforceGracePeriod();
+    this.host.emitted?.onPaused(() => this.suspension.mightHaveWork);
+    const isCatchingUp = !this.#hasEnded && this.finalRun.heldCount > 0 && this.#advanceHeldSteps();
     if (!this.#hasEnded) this.#scheduler.wakeUpAt(this.#actions.endBackoffs());
     const hadUnstarted = this.#actions.hasUnstarted;
+    if (hadUnstarted && this.#canBeginSteps) this.host.emitted?.flush();
     const lacksSlot = (hadUnstarted || this.#scheduler.hasDeliveries) && !this.#loan.reclaim();
     if (hadUnstarted || lacksSlot) this.#interruptIfAborted();
     const unannounced = !lacksSlot && this.#canBeginSteps && !this.#isStopping ? this.#actions.start() : [];
@@ -499,13 +485,42 @@ export class WorkflowRun {
     }
     if (this.#outcomes.length > 0 || unannounced.length > 0) return this.#record(takeCall(this.#outcomes), unannounced);
     const isBusy = this.#actions.hasRunning || this.#childrenInPreparation > 0;
-    if (!this.#hasEnded) this.#advanceWaits(isBusy);
+    if (!this.#hasEnded) this.#advanceWaits(isBusy || isCatchingUp);
     else if (!isBusy) this.#onDrained?.();
     if (!this.#hasStepOutcomes || this.#recorder.inFlight) return;
 
     // A step that ends before the next turn needs no timer for its announcement.
     if (hadUnstarted && !this.#actions.hasUnstarted) this.#scheduler.scheduleTurn();
     else this.#announceSlowActions();
+  }
+
+  /** Returns whether the held steps need another turn, so that the run must not suspend. */
+  #advanceHeldSteps(): boolean {
+    const { finalRun } = this;
+    if (finalRun.isBehind) {
+      const isBusy = this.#actions.hasRunning || this.#actions.hasUnstarted || this.#outcomes.length > 0;
+      if (isBusy || this.#scheduler.hasDeliveries || this.#recorder.inFlight) return !this.#isStopping;
+      const checkAt = this.suspension.awaitStoredStepUntil(this.#scheduler.activeAt);
+      if (checkAt !== undefined) this.#scheduler.wakeUpAt(checkAt);
+      if (checkAt !== undefined) return true;
+
+      const added = finalRun.takeAddedSteps();
+      added.forEach((held) => this.#beginAddedStep(held));
+      if (this.#scheduler.pending.size > finalRun.heldCount) return false;
+      if (!finalRun.hasReachedLandmark) this.#interrupt({ cause: finalRun.failure() });
+    }
+    if (!this.#hasEnded) this.#newWaits.push(...finalRun.failHeldSteps());
+    return false;
+  }
+
+  /** The step leads to the compensation, so it gets the same retries and the same protection. */
+  #beginAddedStep({ step, options, begin }: HeldStep): void {
+    this.#receipts?.compensations.add(step.name);
+    try {
+      if (!this.history.steps.has(step.name)) begin(step, { ...options, compensation: true });
+    } catch (error) {
+      this.#failPermanently(step.name, error);
+    }
   }
 
   /** JavaScript cannot terminate a step, but a step that hangs must not delay the next attempt or the compensation. */
@@ -529,12 +544,16 @@ export class WorkflowRun {
 
   #receipt(steps: EncodedStep[], running: StepAction[]): WireReceipt | undefined {
     if (!this.#receipts) return undefined;
-    // Work outside steps can still emit a value for an outcome, and a replay must not silence that value.
-    if (!this.suspension.mightHaveWork) this.#receipts.markReacted();
+    // Work outside steps can still log a line for an outcome, and a replay must not silence that line.
+    const { emitted } = this.host;
+    emitted?.flush();
+    if (!this.suspension.mightHaveWork) this.#receipts.markReacted(emitted?.count ?? 0);
 
     const compensating = running.some(({ options }) => options.compensation);
     const withdrawn = this.#receipts.withdrawWaitsFor(steps);
-    return Object.assign(this.#receipts.toReceipt(), this.host.flushValues(), { withdrawn, compensating });
+    const waits = steps.filter((step) => !step.hasOutcome).map((step) => step.name);
+    const compensations = waits.filter((name) => this.#receipts?.compensations.has(name));
+    return Object.assign(this.#receipts.toReceipt(), { withdrawn, compensating, compensations });
   }
 
   /** Opens and follows the waits, or suspends the run. */
@@ -556,24 +575,14 @@ export class WorkflowRun {
     if (waits.length > 0) return this.#record(waits, []);
     if (action) this.#scheduler.wakeUpAt(action.until);
     if (action?.type === "work") this.#loan.lendWhenDue();
-    if (this.#hasStepOutcomes && (isAwaited || isBusy) && this.#hasOpenWait()) {
+    if (this.#hasStepOutcomes && (isAwaited || isBusy) && this.history.hasOpen(this.#scheduler.pending.keys())) {
       if (action?.type === "linger") this.#follower.follow(this.host.contendedQueues(), 0);
       else this.#follower.follow(undefined, isBusy ? 0 : this.host.slots.pollPauseMs);
     }
   }
 
-  #hasOpenWait(): boolean {
-    for (const name of this.#scheduler.pending.keys()) if (this.history.steps.get(name)?.isOpen) return true;
-    return false;
-  }
-
   #decideWhileBlocked(newWaits: EncodedStep[]): BlockedAction {
-    const sleepsMs = new Map(newWaits.map(({ name, sleepMs }) => [name, sleepMs]));
-    const sleepMsOf = (name: string): number =>
-      sleepsMs.get(name) ?? (this.history.steps.get(name)?.until ?? 0) - Date.now();
-    const isLongDelay = ({ name, type }: PendingStep): boolean =>
-      (type === "sleep" ? sleepMsOf(name) : this.#actions.remainingBackoffMs(name)) > LINGER_MS;
-
+    const isLongDelay = findLongDelays(newWaits, this.history, this.#actions);
     return this.suspension.decide({
       activeAt: this.#scheduler.activeAt,
       isWorthLingering: !this.#isContended && ![...this.#scheduler.pending.values()].every(isLongDelay),
@@ -582,7 +591,7 @@ export class WorkflowRun {
   }
 
   #suspend(waits: EncodedStep[], resume: boolean): void {
-    if (!resume) this.#receipts?.markReacted();
+    if (!resume) this.#receipts?.markReacted(0);
     const backoff = this.#actions.delayedNames;
     const receipt = this.#receipts && { ...this.#receipt(waits, []), held: this.#receipts.heldWaits, backoff };
     this.#interrupt({ outcome: { type: "suspension", ...this.#recorder.toCall(waits, receipt), resume } });

@@ -7,10 +7,14 @@
  */
 
 import { monotonicNow, setImmediate } from "../timers.js";
+import type { StepActions } from "./actions.js";
+import type { EncodedStep } from "./encode.js";
+import type { StepHistory } from "./history.js";
 import type { WorkflowHost } from "./host.js";
+import type { PendingStep } from "./scheduler.js";
 
 /** A wait that ends within this time costs less than a suspension and a replay. */
-export const LINGER_MS = 1_000;
+const LINGER_MS = 1_000;
 /** Nothing reports the end of pending work, unless the handler then calls a step. */
 const WORK_POLL_MS = 50;
 /** How long a handler can work if its start was not watched, and the cluster cannot resume it. */
@@ -105,4 +109,15 @@ export class SuspensionRule {
     const marginMs = Math.min(TIME_LIMIT_MARGIN_MS, (this.host.grant.op.timeout_ms ?? 0) / 4);
     return Math.min(time, this.host.timesOutAt() - marginMs);
   }
+}
+
+/** Returns a test for sleeps and backoffs that outlast any lingering. */
+export function findLongDelays(
+  newWaits: EncodedStep[],
+  history: StepHistory,
+  actions: StepActions,
+): (step: PendingStep) => boolean {
+  const sleepsMs = new Map(newWaits.map(({ name, sleepMs }) => [name, sleepMs]));
+  const sleepMsOf = (name: string): number => sleepsMs.get(name) ?? (history.steps.get(name)?.until ?? 0) - Date.now();
+  return ({ name, type }) => (type === "sleep" ? sleepMsOf(name) : actions.remainingBackoffMs(name)) > LINGER_MS;
 }

@@ -200,6 +200,13 @@ class Function(Generic[P, T]):
         """Returns whether `using` has set an option."""
         return self._origin is not None and (name in self._origin[1] or self._origin[0]._overrides(name))  # noqa: SLF001
 
+    def _is_default(self, name: str) -> bool:
+        """Returns whether a job field has the value that the decorator gave it."""
+        if self._origin is None:
+            return name in self.options
+        original, overrides = self._origin
+        return name not in overrides and original._is_default(name) and original.options[name] == self.options.get(name)  # noqa: SLF001
+
     def _job_options(self) -> dict[str, Any]:
         fields = {name: value for name, value in self.options.items() if name not in (*function_options.CLIENT_OPTIONS, *FIELDS)}
         # The worker knows the decorator's limit, and a plain kind has no fallback for a cluster that rejects the field.
@@ -274,6 +281,11 @@ class ChildCall(ChildJob[T]):
         """Converts the JSON form of the call's result."""
         is_converted = is_typed or "kind" in self._function.options
         return cast("T", self._function._values.decode_result(data) if is_converted else data)  # noqa: SLF001
+
+    def _continuation_spec(self, task: Task, *, inherits: bool) -> Mapping[str, Any]:
+        function = self._function
+        is_default = function._is_default if inherits else None  # noqa: SLF001
+        return function_options.continuation_spec(self.spec, function.options, task, is_default)
 
 
 class Decorator(Protocol):
@@ -523,13 +535,13 @@ class FunctionRegistry:
         if job.get("steps") is None and job.get("final_run") is None:
             function_options.reject_expired(call, job.get("scheduled_at"))
         task.retry_on = function.options.get("retry_on", BaseException)
+        task.is_removed = bool(call.get("remove", function.options.get("remove")))
         task.compensate_on_cancel = function.options.get("compensate_on_cancel", False)
         task.stop.limit(function_options.time_limit(task, call, function.options.get("timeout_s")))
         watch = new_watch(task) if new_watch else None
         before = _running.set(task)
         try:
             self.pipeline.run(functools.partial(_invoke, function, call), task, watch)
-            task.is_removed = bool(call.get("remove", function.options.get("remove")))
             return _stored_result(function, call, task)
         finally:
             _running.reset(before)

@@ -10,16 +10,19 @@ import math
 import time
 import traceback
 import warnings
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from .._legacy_calls import write_expiry as write_expiry  # noqa: PLC0414  Releases exported it from here.
 from ..spec import FunctionOptions, Spec, expand_shorthands, times_to_ms, unknown_field
 from ..worker.error_text import PACKAGE
 from ..worker.task import Fail, Task
+from .naming import job_name
 
 #: These options are not sent as job fields.
 CLIENT_OPTIONS = ("retry_on", "unique_call", "remove", "compensate_on_cancel")
+#: The fields of a decorator that a continuation does not get from its predecessor.
+NOT_INHERITED = ("kind", "groups", "delay_ms", "run_at_ms", "expire_ms")
 
 Invocation = dict[str, Any]
 
@@ -106,3 +109,22 @@ def reject_expired(call: Invocation, scheduled_at: float | None = None) -> None:
     relative = (scheduled_at or math.inf) + call.get("expires_after_ms", math.inf)
     if time.time() * 1000 > call.get("expires_at", relative):
         raise Fail("expired", "the function did not start within its expire_ms; submit a new call", retryable=False)
+
+
+def continuation_spec(
+    call: Spec, options: Mapping[str, Any], task: Task, is_default: Callable[[str], bool] | None
+) -> dict[str, Any]:
+    """Leaves out the function's defaults, which must not replace what the task's submitter has chosen.
+
+    `is_default` is `None` if the cluster is too old to fill in the task's options.
+    """
+    spec: dict[str, Any] = dict(call)
+    if is_default and spec["kind"] == task.kind:
+        spec = {name: value for name, value in spec.items() if name in NOT_INHERITED or not is_default(name)}
+
+    has_chosen_name = task.job.get("name") not in (None, job_name(task.title))
+    if has_chosen_name and "name" not in options:
+        spec["name"] = task.job["name"]
+    if task.is_removed and "kind" not in options:
+        spec["args"] = {"remove": True, **spec["args"]}
+    return spec

@@ -395,7 +395,8 @@ class Task(TaskUpdates):
         self._run.decides_outcome = False
         self.reporting.raised = ending
         if isinstance(ending, Continued):
-            self._end({"do": "finish", "outcome": "success", "continue_as": ending.spec})
+            removal = {"remove": True} if self.is_removed else {}
+            self._end({"do": "finish", "outcome": "success", "continue_as": ending.spec, **removal})
         elif isinstance(ending, Suspended):
             self._send(self._run.suspension())
         else:
@@ -458,6 +459,9 @@ class Task(TaskUpdates):
     def outcome_item(self, fields: Mapping[str, Any]) -> bytes:
         """Encodes a `finish` or `bury` call."""
         outcome = fields.get("outcome")
+        if outcome is not None and self._workflow is not None:
+            self._workflow.review_outcome()
+
         # Without a receipt, all signals count as read. A task that reports for a dead child process can't rule out any steps.
         if self.has_receipts and (outcome == "failure" or (outcome == "success" and self._is_workflow)):
             fields = {**fields, "receipt": {} if self._workflow is None else self._workflow.receipt_for(outcome)}
@@ -487,6 +491,8 @@ class Task(TaskUpdates):
             return self._report_ending(self.ending)
         if self.is_revoked:
             log.warning("cannot report the outcome of job %s: its lease was lost", self.id)
+        if self._emitted is not None:
+            self._emitted.flush()
         if self._workflow is not None:
             self._workflow.conclude(item)
             self.reporting.announce_step_errors(self)

@@ -57,7 +57,8 @@ class TaskUpdates(WorkflowMethods):
 
     def progress(self, value: Any) -> None:
         """Publishes a JSON value of up to 4 KiB while the job runs. A larger value is dropped with a warning."""
-        self._keep("progress", value, self._tell_once)
+        if not self._is_unwinding:
+            self._keep("progress", value, self._tell_once)
 
     def checkpoint(self, value: Any) -> None:
         """Saves up to 341 KiB of JSON for the next attempt's `task.job["checkpoint"]`. Drops a larger value with a warning."""
@@ -81,10 +82,11 @@ class TaskUpdates(WorkflowMethods):
             raise ValueError(f"cannot emit the value: {why}; emit it in parts")
         step = None if self._workflow is None else self._workflow.origin_step
         if step is None:
-            self._emit_outside_steps(to_json({"value": value}).decode())
+            self._emit_outside_steps(to_json(value).decode())
         # A thread cannot be stopped, so it can outlive a step that has timed out or lost its race.
         elif step.stop_cause is None:
-            self._emit_uncounted(to_json({"value": value, "step": step.name}).decode())
+            self._emitted_values.flush()
+            self.tell("value", to_json({"value": value, "step": step.name}).decode())
 
     @property
     def has_news(self) -> bool:
@@ -140,19 +142,20 @@ class TaskUpdates(WorkflowMethods):
     def _task(self) -> Task:
         return cast("Task", self)
 
-    def _emit_outside_steps(self, text: str) -> None:
-        if not self._task.has_receipts:
-            # An older cluster stores no proof, which leaves only the position of the replay.
-            self._tell_once("value", text)
-        elif self._workflow is not None and self._workflow.is_over:
-            self._emit_uncounted(text)
-        else:
-            self._emitted_values.add(text, is_replaying=self.is_replaying)
+    @property
+    def _is_unwinding(self) -> bool:
+        """Whether the caller is code outside steps that runs only because a step has ended the run."""
+        run = self._workflow
+        return run is not None and run.ending is not None and not run.is_closed and run.origin_step is None
 
-    def _emit_uncounted(self, text: str) -> None:
-        """Sends a value that the next replay will not emit at this point: one from a step, or from a run that is unwinding."""
-        self._emitted_values.flush()
-        self.tell("value", text)
+    def _emit_outside_steps(self, value: str) -> None:
+        if self._is_unwinding:
+            return
+        if self._task.has_receipts:
+            self._emitted_values.add(value)
+        else:
+            # An older cluster stores no count, which leaves only the position of the replay.
+            self._tell_once("value", f'{{"value":{value}}}')
 
     @property
     def _emitted_values(self) -> EmittedValues:

@@ -5,6 +5,7 @@
                                         ▼  │
                                        suspender ───────────► replay, suspend
 
-`receipt` has what those calls report about the handler, and `pending_work` tells whether the handler is idle.
+`receipt` has what those calls report about the handler, and `pending_work` tells whether the handler is idle. `_catch_up` finds
+the step that receives the cause of a final run.
 `rules` has what `state` shares with `legacy`, the path for older clusters. These modules are imported only when a job uses steps.
 """

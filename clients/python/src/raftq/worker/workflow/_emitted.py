@@ -1,63 +1,69 @@
-"""Keeps a replay from repeating the values that earlier runs have sent.
-
-Only the count and the checksum in the grant prove that a value was sent. The position of the replay does not, because a deploy or
-the timing of branches can put a new value before a stored step.
-"""
+"""Gives each value that a run emits outside steps its place, by which the cluster recognizes the values of earlier runs."""
 
 from __future__ import annotations
 
-import hashlib
 import threading
+from collections import Counter
 from collections.abc import Callable
 
+from ..._wire.request import to_json
 from .step import Fields
 
 
 class EmittedValues:
-    """The values that one run emits outside steps."""
-
     def __init__(self, replay: Fields, send: Callable[[str], None]) -> None:
         """`replay` is that field of the grant."""
         self._send = send
-        self._earlier_count: int | None = replay.get("emitted")
-        self._earlier_checksum: int | None = replay.get("checksum")
+        self._has_places = bool(replay.get("places"))
+        self._last_place: int = replay.get("last_place" if self._has_places else "received", -1)
+        #: An earlier run had emitted this many values, and had nothing left to do, when it reached `_settled_place`.
+        self._settled_count: int = replay.get("emitted", 0)
+        self._settled_place: int = replay.get("received", 0) if self._settled_count else -1
         self._lock = threading.RLock()
-        self._count = 0
-        self._checksum = 0
-        #: Whether the run can still reach the count at which the checksums are compared.
-        self._awaits_proof = bool(self._earlier_count)
-        #: The values of the replay, which the proof discards.
-        self._withheld: list[str] = []
-        #: The values after the replay, which wait only so that they do not overtake the withheld ones.
-        self._queued: list[str] = []
+        self.count = 0
+        self._place = 0
+        self._counts: Counter[int] = Counter()
+        #: The place, the number and the JSON of the replay's values, which wait until the counts are known.
+        self._held: list[tuple[int, int, str]] = []
+        #: The places that a concurrent branch could have filled with a new value, and whether such a branch was seen.
+        self._is_settled = self._settled_place >= 0
+        self._unsettled: set[int] = set()
+        self._has_raced = False
 
-    def add(self, text: str, *, is_replaying: bool) -> None:
-        # A CRC is linear, so the sums for similar values would collide too often.
-        digest = int.from_bytes(hashlib.sha256(text.encode()).digest()[:4], "big")
+    def on_delivered(self, order: int) -> None:
         with self._lock:
-            # A signal handler can raise between any two lines, and must not leave a value counted but unsent.
-            (self._withheld if is_replaying else self._queued).append(text)
-            self._count += 1
-            self._checksum = (self._checksum + digest) % (1 << 32)
+            self._place = order + 1
+            self._is_settled &= self._place <= self._settled_place
 
-            if self._count == self._earlier_count:
-                self._awaits_proof = False
-                if self._checksum == self._earlier_checksum:
-                    self._withheld.clear()
-            if not (self._awaits_proof and self._withheld):
+    def on_paused(self, has_pending_work: Callable[[], bool]) -> None:
+        """Marks a moment at which the handler's code has stopped, unless another branch is working outside steps."""
+        self._has_raced = self._has_raced or (bool(self._unsettled) and has_pending_work())
+
+    def add(self, value: str) -> None:
+        with self._lock:
+            place, number = self._place, self._counts[self._place]
+            if place <= self._last_place:
+                self._held.append((place, number, value))
+                self._unsettled.update(() if self._is_settled else (place,))
+            else:
                 self.flush()
+                self._send_at(value, {"after": place, "number": number, "uncertain": self.count < self._settled_count})
+            self._counts[place] += 1
+            self.count += 1
 
     def flush(self) -> None:
-        """Stops waiting for the proof, and sends every value that is left."""
+        """Sends the held values, unless they are all that an earlier run has sent."""
         with self._lock:
-            self._awaits_proof = False
-            for text in (*self._withheld, *self._queued):
-                self._send(text)
-            self._withheld.clear()
-            self._queued.clear()
+            held, self._held = self._held, []
+            raced = self._unsettled if self._has_raced else set()
+            self._unsettled = set()
+            if self.count == self._settled_count and not raced and all(place <= self._settled_place for place, _, _ in held):
+                return
 
-    def flush_for_receipt(self) -> Fields:
-        """A receipt is the next run's proof, so it must not count a value that is still withheld."""
-        with self._lock:
-            self.flush()
-            return {"emitted": self._count, "checksum": self._checksum}
+            for place, number, value in held:
+                count = None if place in raced else self._counts[place]
+                uncertain = count is None or place > self._settled_place
+                self._send_at(value, {"after": place, "number": number, "count": count, "uncertain": uncertain})
+
+    def _send_at(self, value: str, place: Fields) -> None:
+        self._send(f'{{"value":{value},"place":{to_json(place).decode()}}}' if self._has_places else f'{{"value":{value}}}')

@@ -163,6 +163,7 @@ class CallScheduler(SettlingScheduler):
                 if run.task.ended or not run.is_busy:
                     self._cancel_handler()
                 return
+            run.emitted.on_paused(partial(run.scope.has_busy_tasks, counts_timeouts=False))
             first = self._first_ready()
             if first is not None and first.order <= run.position.last_order:
                 self._replay(first)
@@ -215,7 +216,7 @@ class CallScheduler(SettlingScheduler):
             turn = self._parked.get(call)
             if turn is not None and not turn.done() and not run.is_over and run.advance(call):
                 self._wake(call, starts=True)
-            if call not in run.unstarted:
+            if call not in run.unstarted and call not in run.held:
                 del self._unstarted[call]
 
     def _wake(self, call: Call, *, starts: bool) -> None:

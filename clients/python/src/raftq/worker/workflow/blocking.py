@@ -50,6 +50,7 @@ def _execute_detached(run: RunState, step: Step) -> None:
 def _wait_for_turn(run: RunState, opened: Call) -> bool:
     """Returns true when the call's code must start, and false when the call has an outcome."""
     with run.changed:
+        run.emitted.on_paused(lambda: run.scope.has_busy_threads)
         if run.receipt.is_behind and not (opened.is_ready or run.is_over or run.scope.has_busy_threads):
             run.note_idle()
 

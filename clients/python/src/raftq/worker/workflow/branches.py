@@ -53,20 +53,25 @@ class Branches:
             raise ValueError(f"invalid retries {retries!r}: expected an integer that is not negative")
         return Branches(StepOptions(seconds, retries, compensation))
 
+    def _for_waits(self) -> Branches:
+        if self._options.timeout_s is not None or self._options.retries is not None:
+            raise TypeError("cannot give a wait its own timeout_s or retries: set them on the child, or race it against a sleep")
+        return self
+
     def step(self, name: str, function: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Branch:
         return Branch(name, lambda run: run.enter_run_step(name, function, partial(function, *args, **kwargs), self._options))
 
     def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]]) -> Branch:
-        return Branch(name, lambda run: run.children(name, jobs))
+        return Branch(name, lambda run: run.with_options(run.children(name, jobs), self._options))
 
     def call(self, name: str, job: ChildJob[Any] | Mapping[str, Any]) -> Branch:
-        return Branch(name, lambda run: run.children(name, [job]), lambda results: results[0])
+        return self.all(name, [job])._replace(convert=lambda results: results[0])
 
     def sleep(self, name: str, duration: float | timedelta) -> Branch:
-        return Branch(name, lambda run: run.sleep(name, duration))
+        return Branch(name, lambda run: run.with_options(run.sleep(name, duration), self._options))
 
     def wait_for(self, name: str, *, timeout: float | timedelta | None = None, signal: str | None = None) -> Branch:
-        return Branch(name, lambda run: run.signal(name, signal, timeout))
+        return Branch(name, lambda run: run.with_options(run.signal(name, signal, timeout), self._options))
 
 
 def enter_race(run: RunRules, branches: Mapping[Any, Branch]) -> list[Step]:

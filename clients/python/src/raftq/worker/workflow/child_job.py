@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from typing import Any, Generic, TypeVar
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from ...spec import Spec
+
+if TYPE_CHECKING:
+    from ..task import Task
 
 T = TypeVar("T")
 
@@ -18,3 +22,7 @@ class ChildJob(ABC, Generic[T]):
     @abstractmethod
     def rebuild(self, data: Any, is_typed: bool) -> T:
         """Converts the JSON form of the job's result."""
+
+    def _continuation_spec(self, task: Task, *, inherits: bool) -> Mapping[str, Any]:
+        """Returns the spec with which `task` continues. `inherits` says whether the cluster fills in the task's options."""
+        return self.spec

@@ -20,6 +20,8 @@ STEP_OVERHEAD_BYTES = 300
 class StoredStep(NamedTuple):
     #: Infinite while the step has no outcome.
     order: float
+    type: str
+    is_cancellation: bool
     #: The step's record as JSON, so that a handler that changes a result doesn't change the next replay.
     encoded: str
 
@@ -39,6 +41,10 @@ class History:
 
     def orders(self) -> Iterable[tuple[float, str]]:
         return ((step.order, name) for name, step in self._steps.items())
+
+    def outcomes(self) -> list[tuple[str, StoredStep]]:
+        """Returns the steps that have an outcome, in the order of their commits."""
+        return sorted((item for item in self._steps.items() if item[1].order < math.inf), key=lambda item: item[1].order)
 
     def record(self, name: str) -> Fields | None:
         """Returns a copy of a step's record, with its children in `jobs`."""
@@ -67,7 +73,7 @@ class History:
                 continue
             if own_results and name in own_results and record["status"] == "success":
                 record["result"] = own_results[name]
-            self._steps[name] = StoredStep(order, json.dumps(record))
+            self._steps[name] = StoredStep(order, record["type"], record.get("reason") == "canceled", json.dumps(record))
             self.size += len(self._steps[name].encoded) + STEP_OVERHEAD_BYTES
             if known is None or known.order != order:
                 changed.append(record)

@@ -55,7 +55,87 @@ def has_step_failure(error: BaseException) -> bool:
     return any(isinstance(member, StepFailed) for member in members_of(error))
 
 
-class WorkflowMethods:
+class _Waits:
+    """The source of the steps that `task` and `task.using` have in common."""
+
+    __slots__ = ()
+
+    if TYPE_CHECKING:
+
+        @property
+        def _run(self) -> RunRules: ...
+
+    @property
+    def _waits(self) -> Branches:
+        return _BRANCHES
+
+
+class _BlockingWaits(_Waits):
+    __slots__ = ()
+
+    @overload
+    def all(self, name: str, jobs: Iterable[ChildJob[T]]) -> list[T]: ...
+
+    @overload
+    def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]]) -> list[Any]: ...
+
+    def all(self, name: str, jobs: Iterable[Any]) -> list[Any]:
+        """Submits child jobs once, suspends the job until they have ended, and returns their results in order.
+
+        A child is a call such as `resize.with_args(path)`, or any job spec.
+        """
+        return cast("list[Any]", _call(self._run, self._waits.all(name, jobs)))
+
+    @overload
+    def call(self, name: str, job: ChildJob[T]) -> T: ...
+
+    @overload
+    def call(self, name: str, job: Mapping[str, Any]) -> Any: ...
+
+    def call(self, name: str, job: Any) -> Any:
+        """Like `all`, for one child."""
+        return self.all(name, [job])[0]
+
+    def sleep(self, name: str, duration: float | timedelta) -> None:
+        """Suspends the job for a number of seconds or a `timedelta`."""
+        _call(self._run, self._waits.sleep(name, duration))
+
+    def wait_for(self, name: str, *, timeout: float | timedelta | None = None, signal: str | None = None) -> Any:
+        """Suspends the job until it receives a signal, and returns the signal's value. `signal` defaults to `name`."""
+        return _call(self._run, self._waits.wait_for(name, timeout=timeout, signal=signal))
+
+
+class _AsyncWaits(_Waits):
+    @overload
+    async def all(self, name: str, jobs: Iterable[ChildJob[T]]) -> list[T]: ...
+
+    @overload
+    async def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]]) -> list[Any]: ...
+
+    async def all(self, name: str, jobs: Iterable[Any]) -> list[Any]:
+        """See `Task.all`."""
+        return cast("list[Any]", await _call_async(self._run, self._waits.all(name, jobs)))
+
+    @overload
+    async def call(self, name: str, job: ChildJob[T]) -> T: ...
+
+    @overload
+    async def call(self, name: str, job: Mapping[str, Any]) -> Any: ...
+
+    async def call(self, name: str, job: Any) -> Any:
+        """See `Task.call`."""
+        return (await self.all(name, [job]))[0]
+
+    async def sleep(self, name: str, duration: float | timedelta) -> None:
+        """See `Task.sleep`."""
+        await _call_async(self._run, self._waits.sleep(name, duration))
+
+    async def wait_for(self, name: str, *, timeout: float | timedelta | None = None, signal: str | None = None) -> Any:
+        """See `Task.wait_for`."""
+        return await _call_async(self._run, self._waits.wait_for(name, timeout=timeout, signal=signal))
+
+
+class WorkflowMethods(_BlockingWaits):
     """The part of `Task` that makes a job a workflow. A failed step raises `StepFailed`."""
 
     __slots__ = ("_client", "_workflow", "asyncio_task", "compensate_on_cancel", "link", "scope")
@@ -82,9 +162,9 @@ class WorkflowMethods:
     ) -> LimitedSteps:
         """Gives a step its own limits, for example `task.using(timeout_s=30, retries=0).step("pay", charge, order)`.
 
-        `compensation` marks a step that undoes earlier work, which only a forced cancellation can interrupt or skip.
+        `compensation` marks a step of any type that undoes earlier work, which only a forced cancellation can interrupt or skip.
         """
-        return LimitedSteps(self._run, _BRANCHES.using(timeout_s=timeout_s, retries=retries, compensation=compensation))
+        return LimitedSteps(self, _BRANCHES.using(timeout_s=timeout_s, retries=retries, compensation=compensation))
 
     def race(self, branches: Mapping[Any, Branch]) -> Winner:
         """Returns the key and the result of the branch that has the first outcome, and abandons the other branches.
@@ -98,39 +178,8 @@ class WorkflowMethods:
         """Describes the steps of a race."""
         return _BRANCHES
 
-    @overload
-    def all(self, name: str, jobs: Iterable[ChildJob[T]]) -> list[T]: ...
-
-    @overload
-    def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]]) -> list[Any]: ...
-
-    def all(self, name: str, jobs: Iterable[Any]) -> list[Any]:
-        """Submits child jobs once, suspends the job until they have ended, and returns their results in order.
-
-        A child is a call such as `resize.with_args(path)`, or any job spec.
-        """
-        return cast("list[Any]", _call(self._run, _BRANCHES.all(name, jobs)))
-
-    @overload
-    def call(self, name: str, job: ChildJob[T]) -> T: ...
-
-    @overload
-    def call(self, name: str, job: Mapping[str, Any]) -> Any: ...
-
-    def call(self, name: str, job: Any) -> Any:
-        """Like `all`, for one child."""
-        return self.all(name, [job])[0]
-
-    def sleep(self, name: str, duration: float | timedelta) -> None:
-        """Suspends the job for a number of seconds or a `timedelta`."""
-        _call(self._run, _BRANCHES.sleep(name, duration))
-
-    def wait_for(self, name: str, *, timeout: float | timedelta | None = None, signal: str | None = None) -> Any:
-        """Suspends the job until it receives a signal, and returns the signal's value. `signal` defaults to `name`."""
-        return _call(self._run, _BRANCHES.wait_for(name, timeout=timeout, signal=signal))
-
     def continue_as(self, job: ChildJob[Any] | Mapping[str, Any]) -> NoReturn:
-        """Ends this job, and starts `job` with an empty history and with this job's unique key and unread signals.
+        """Ends this job, and starts `job` with an empty history and with this job's options, unique key and unread signals.
 
         Callers that await the result or read the stream follow the new job. Like a suspension, this call unwinds the handler.
         """
@@ -147,7 +196,7 @@ class WorkflowMethods:
     @property
     def aio(self) -> AsyncWorkflowMethods:
         """The awaitable forms of the workflow methods, which can run concurrently."""
-        return AsyncWorkflowMethods(self, self._run)
+        return AsyncWorkflowMethods(self, _BRANCHES)
 
     @property
     def is_replaying(self) -> bool:
@@ -209,24 +258,30 @@ class WorkflowMethods:
         return self._workflow
 
 
-class LimitedSteps:
-    """The result of `Task.using`."""
-
-    def __init__(self, run: RunRules, branches: Branches) -> None:
-        self._run = run
+class _WithOptions(_Waits):
+    def __init__(self, task: WorkflowMethods, branches: Branches) -> None:
+        self._task = task
         self._branches = branches
+
+    @property
+    def _run(self) -> RunRules:
+        return self._task._run  # noqa: SLF001
+
+    @property
+    def _waits(self) -> Branches:
+        return self._branches._for_waits()  # noqa: SLF001
+
+
+class LimitedSteps(_WithOptions, _BlockingWaits):
+    """The result of `Task.using`."""
 
     def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """See `Task.step`. With a time limit, `function` runs in a separate thread."""
         return cast("T", _call(self._run, self._branches.step(name, function, *args, **kwargs)))
 
 
-class AsyncWorkflowMethods:
+class AsyncWorkflowMethods(_WithOptions, _AsyncWaits):
     """The workflow methods of `Task` as coroutines. A suspension cancels the handler."""
-
-    def __init__(self, task: WorkflowMethods, run: RunRules) -> None:
-        self._task = task
-        self._run = run
 
     @overload
     async def step(self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
@@ -242,39 +297,11 @@ class AsyncWorkflowMethods:
         self, *, timeout_s: float | timedelta | None = None, retries: int | None = None, compensation: bool = False
     ) -> AsyncLimitedSteps:
         """See `Task.using`."""
-        return AsyncLimitedSteps(self._run, _BRANCHES.using(timeout_s=timeout_s, retries=retries, compensation=compensation))
+        return AsyncLimitedSteps(self._task, _BRANCHES.using(timeout_s=timeout_s, retries=retries, compensation=compensation))
 
     async def race(self, branches: Mapping[Any, Branch]) -> Winner:
         """See `Task.race`."""
         return winner_of(branches, *await self._run.call_async(partial(enter_race, self._run, branches)))
-
-    @overload
-    async def all(self, name: str, jobs: Iterable[ChildJob[T]]) -> list[T]: ...
-
-    @overload
-    async def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]]) -> list[Any]: ...
-
-    async def all(self, name: str, jobs: Iterable[Any]) -> list[Any]:
-        """See `Task.all`."""
-        return cast("list[Any]", await _call_async(self._run, _BRANCHES.all(name, jobs)))
-
-    @overload
-    async def call(self, name: str, job: ChildJob[T]) -> T: ...
-
-    @overload
-    async def call(self, name: str, job: Mapping[str, Any]) -> Any: ...
-
-    async def call(self, name: str, job: Any) -> Any:
-        """See `Task.call`."""
-        return (await self.all(name, [job]))[0]
-
-    async def sleep(self, name: str, duration: float | timedelta) -> None:
-        """See `Task.sleep`."""
-        await _call_async(self._run, _BRANCHES.sleep(name, duration))
-
-    async def wait_for(self, name: str, *, timeout: float | timedelta | None = None, signal: str | None = None) -> Any:
-        """See `Task.wait_for`."""
-        return await _call_async(self._run, _BRANCHES.wait_for(name, timeout=timeout, signal=signal))
 
     async def inputs(self) -> list[JobResult]:
         """See `Task.inputs`."""
@@ -283,12 +310,8 @@ class AsyncWorkflowMethods:
         return await asyncio.to_thread(self._task.inputs)
 
 
-class AsyncLimitedSteps:
+class AsyncLimitedSteps(_WithOptions, _AsyncWaits):
     """The result of `task.aio.using`."""
-
-    def __init__(self, run: RunRules, branches: Branches) -> None:
-        self._run = run
-        self._branches = branches
 
     @overload
     async def step(self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T: ...

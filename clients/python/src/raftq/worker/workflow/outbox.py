@@ -183,7 +183,8 @@ class Outbox:
             for name in withdrawn:
                 run.history.withdraw(name)
                 run.position.give_up(name)
-            fields["receipt"] = receipt(withdrawn=withdrawn)
+            compensations = [step.name for step in steps if step.type != "run" and step.options.compensation]
+            fields["receipt"] = receipt(withdrawn=withdrawn, compensations=compensations)
         return fields
 
     def _send(self, steps: list[Step], running: list[Step], fields: Fields) -> None:

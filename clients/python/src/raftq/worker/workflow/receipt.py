@@ -25,6 +25,8 @@ class Receipt:
         #: The first order after the outcomes that the handler was given, and after those to which it has also reacted.
         self._delivered = 0
         self._received = 0
+        #: The number of values that the handler had emitted by then, or 0 if more might have followed.
+        self._emitted_count = 0
         #: The waits whose signals the handler has received, until a call that lists them has committed.
         self._read: set[str] = set()
         #: The signal names of the stored waits that are open or unread, and that the handler has not called.
@@ -72,14 +74,17 @@ class Receipt:
     def on_delivered(self, step: Step) -> None:
         self._delivered = max(self._delivered, int(step.order) + 1)
         self._is_canceled |= step.is_canceled
+        if step.order >= 0:
+            self._emitted.on_delivered(int(step.order))
 
         may_be_unread = step.name in self._unread or step.order >= self._replay.get("received", 0)
         if step.type == "signal" and step.status == "success" and may_be_unread:
             self._read.add(step.name)
 
-    def on_idle(self, first_undelivered: float) -> None:
+    def on_idle(self, first_undelivered: float, *, has_dropped_work: bool) -> None:
         """Notes that the handler has reacted to all that it was given. Threads can receive their outcomes out of order."""
         self._received = max(self._received, int(min(self._delivered, first_undelivered)))
+        self._emitted_count = 0 if has_dropped_work or self._received < self._delivered else self._emitted.count
 
     def on_retry(self, step: Step, called: Iterable[Step], *, has_pending_work: bool) -> None:
         self._retrying.add(step.name)
@@ -98,8 +103,9 @@ class Receipt:
         self._read.difference_update(receipt.get("read", ()))
 
     def fields(self, **more: object) -> Fields:
-        """Sends the withheld values, and returns the receipt for a `record` call or a success."""
-        optional = {"read": sorted(self._read), "canceled": self._is_canceled, **self._emitted.flush_for_receipt(), **more}
+        """Sends the held values, and returns the receipt for a `record` call or a success."""
+        self._emitted.flush()
+        optional = {"read": sorted(self._read), "canceled": self._is_canceled, "emitted": self._emitted_count, **more}
         return {"received": self._received, **{name: value for name, value in optional.items() if value}}
 
     def suspension_fields(self, **more: object) -> Fields:

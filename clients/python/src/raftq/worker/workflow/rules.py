@@ -156,6 +156,14 @@ class RunRules(ABC):
         step.signal = name if signal is None else signal
         return self._prepare_wait(step, lambda: named if timeout is None else {**named, "timeout_ms": _ms(timeout)})
 
+    def with_options(self, wait: Step, options: StepOptions) -> Step:
+        if options.compensation:
+            if not (self.task.claimed.get("replay") or {}).get("compensations"):
+                hint = "upgrade all nodes to raftq 0.15.0, or test with raftq.testing.Node"
+                self.reject(wait.name, f"a wait as a compensation requires feature level 15; {hint}")
+            wait.options = StepOptions(compensation=True)
+        return wait
+
     def continue_as(self, job: ChildJob[Any] | Mapping[str, Any]) -> NoReturn:
         try:
             self.end(Continued(self._continuation_spec(job)))
@@ -176,6 +184,9 @@ class RunRules(ABC):
         for name, text in self._held_updates:
             self.task.tell(name, text)
         self._held_updates.clear()
+
+    def review_outcome(self) -> None:  # noqa: B027
+        """Replaces the handler's outcome if the handler has had no chance to compensate."""
 
     def receipt_for(self, outcome: str) -> Fields:
         """Returns the receipt for a `finish` call."""
@@ -382,9 +393,19 @@ class RunRules(ABC):
         if not isinstance(job, (ChildJob, Mapping)):
             raise TypeError("expected a call such as `count.with_args(total)`, or a job spec")
 
-        spec = self.client._hooks.apply(job.spec if isinstance(job, ChildJob) else job)  # noqa: SLF001
+        inherits = bool(self.task.claimed["replay"].get("inherits"))
+        spec = job._continuation_spec(self.task, inherits=inherits) if isinstance(job, ChildJob) else job  # noqa: SLF001
+        # What a hook adds to the metadata would otherwise replace the submitter's.
+        if inherits and spec.get("meta") is None and self.task.job.get("meta"):
+            spec = {**spec, "meta": self.task.job["meta"]}
+
         # The copy keeps the handler's cleanup code from changing the arguments.
-        return dict(json.loads(to_json(serialize_spec(spec))))
+        fields = dict(json.loads(to_json(serialize_spec(self.client._hooks.apply(spec)))))  # noqa: SLF001
+        self._prepare_continuation()
+        return fields
+
+    def _prepare_continuation(self) -> None:  # noqa: B027
+        """Warns of the work that a continuation stops. Raises `ValueError` if it would lose a signal."""
 
     def _check_unchanged(self, record: Fields, step_type: StepType, children: int | None) -> None:
         name = record["name"]

@@ -8,6 +8,7 @@ The cluster assigns every order, so a step's outcome always comes from the histo
 
 from __future__ import annotations
 
+import logging
 import math
 import threading
 from collections.abc import Callable, Mapping, Sequence
@@ -16,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from ..._transport.clock import now
 from ..task import Interrupted, Task, _ms
 from . import blocking
+from ._catch_up import CatchUp, list_steps
 from .call import Call
 from .history import History, ReplayPosition
 from .methods import Continued, Suspended
@@ -31,6 +33,8 @@ if TYPE_CHECKING:
     from .._client import WorkerClient
     from .awaiting import CallScheduler
 
+log = logging.getLogger("raftq")
+
 # How long a run that must stop still waits for the commit of its finished steps.
 LAST_COMMIT_S = 1.0
 POLL_INTERVAL_S = 0.1
@@ -42,8 +46,10 @@ class RunState(RunRules):
     def __init__(self, task: Task, client: WorkerClient) -> None:
         super().__init__(task, client)
         self.history = History()
-        self._emitted = task._emitted_values  # noqa: SLF001  A task can emit values before it has a run.
-        self.receipt = Receipt(task.claimed.get("replay") or {}, task.held_since, self._emitted)
+        self.emitted = task._emitted_values  # noqa: SLF001  A task can emit values before it has a run.
+        self._replay: Fields = task.claimed.get("replay") or {}
+        self.receipt = Receipt(self._replay, task.held_since, self.emitted)
+        self._catch_up = CatchUp(self.history, {})
         self.outbox = Outbox(self)
         self.suspender = Suspender(self)
         self.slot = RunSlot(self)
@@ -53,6 +59,8 @@ class RunState(RunRules):
         #: The calls that `advance` has not finished with, and the calls that have an outcome.
         self.unstarted: set[Call] = set()
         self.ready: set[Call] = set()
+        #: The calls of a final run that neither start nor fail until the replay has caught up.
+        self.held: set[Call] = set()
         #: The steps whose code is running, and the waits that are open in the cluster.
         self.executing: set[Step] = set()
         self.open_waits: set[Step] = set()
@@ -98,6 +106,8 @@ class RunState(RunRules):
                     self.end_replay()
                 self.unstarted.add(call)
             self.suspender.is_contended = False
+            if self.held and not self._catch_up.is_behind:
+                self._release(self.held)
         return call
 
     def advance(self, call: Call) -> bool:
@@ -106,6 +116,11 @@ class RunState(RunRules):
             return False
         if self.task.is_recalled:
             self.hand_back()
+            return False
+
+        if call.is_final and self._catch_up.is_behind:
+            self.unstarted.discard(call)
+            self.held.add(call)
             return False
 
         if not call.is_queued:
@@ -118,6 +133,7 @@ class RunState(RunRules):
         call.starting = call.due_steps
         if not (call.starting and self._prepare_start(call)):
             return False
+        self.emitted.flush()
         for step in call.starting:
             step.started_at = now()
             self.executing.add(step)
@@ -125,6 +141,31 @@ class RunState(RunRules):
         if not call.unstarted_steps:
             self.unstarted.discard(call)
         return True
+
+    def resolve_held_calls(self) -> bool:
+        """Decides what becomes of the held calls of a handler that can do nothing else. Returns false if they must wait."""
+        if added := {call for call in self.held if all(map(self._catch_up.is_added, call.live))}:
+            # These steps lead to the compensation, so they get the same retries and the same protection.
+            for call in added:
+                call.is_final = False
+                for step in call.live:
+                    step.options = step.options._replace(compensation=True)
+            self._release(added)
+        elif not all(call.is_final for call, _ in self.calls.values()):
+            return False
+        elif self._catch_up.has_reached_landmark:
+            self._catch_up.skip_removed_steps()
+            self._release(self.held)
+        else:
+            self.end(self._catch_up.failure())
+        return True
+
+    def review_outcome(self) -> None:
+        with self.changed:
+            is_own_outcome = self.ending is None or self.is_closed or isinstance(self.ending, Continued)
+            if is_own_outcome and self._catch_up.has_skipped_compensation:
+                self.ending, self.decides_outcome, self.is_closed = self._catch_up.failure(), True, False
+                self.failed_steps = []  # A retry must replay the cancellation.
 
     def hand_back(self) -> None:
         """Ends the run at a step boundary, and returns the job to its queue."""
@@ -148,7 +189,8 @@ class RunState(RunRules):
     def note_idle(self) -> None:
         """Marks a moment at which the handler has sent the updates for every outcome that it has received."""
         with self.changed:
-            self.receipt.on_idle(min((call.order for call in self.ready), default=math.inf))
+            first_undelivered = min((call.order for call in self.ready), default=math.inf)
+            self.receipt.on_idle(first_undelivered, has_dropped_work=self.has_dropped_work)
 
     def receipt_for(self, outcome: str) -> Fields:
         with self.changed:
@@ -184,6 +226,7 @@ class RunState(RunRules):
             if call.is_final and self._final_cause is not None and (winner.record or {}).get("error") is not None:
                 self._final_cause = None
             self.receipt.on_delivered(winner)
+            self._catch_up.is_cancellation_unanswered |= winner.is_canceled
             self._retire(call, winner)
         return winner, self.result_of(winner)
 
@@ -240,8 +283,8 @@ class RunState(RunRules):
                 self.history.apply(self.read_steps(None, first), None)
 
             backoffs = [(math.inf, name) for name in self.receipt.delayed_steps]
-            received = (self.task.claimed.get("replay") or {}).get("received", math.inf)
-            self.position = ReplayPosition([*self.history.orders(), *backoffs], received)
+            self.position = ReplayPosition([*self.history.orders(), *backoffs], self._replay.get("received", math.inf))
+            self._catch_up = CatchUp(self.history, self._replay)
             self.receipt.on_loaded(self.history)
             self._is_loaded = True
 
@@ -256,7 +299,6 @@ class RunState(RunRules):
         is_success = self.task.is_success(item.decode())
         with self.changed:
             self.close()
-            self._emitted.flush()
             if self.is_closed or isinstance(self.ending, Continued):
                 self.end_replay()
             if is_success:
@@ -280,13 +322,39 @@ class RunState(RunRules):
         self.load()
         with self.changed:
             self.receipt.on_called(name)
+            self._catch_up.on_called(name)
             return self.history.record(name)
 
+    def _prepare_continuation(self) -> None:
+        self.load()
+        with self.changed:
+            # The handler's state would lack these signals, and the new job would never receive them.
+            known = {*self._names, *self._replay.get("unread", ())}
+            uncalled = [name for name, step in self.history.outcomes() if step.type == "signal" and name not in known]
+            records = (self.history.record(name) or {} for name in uncalled)
+            skipped = [one["name"] for one in records if one["status"] == "success" and one["order"] <= self.position.last_order]
+            children = [step for _, step in self.calls.values() if step.type == "children" and step.order == math.inf]
+        if skipped:
+            hint = "deploy code that calls them, and retry the job"
+            raise ValueError(f"the handler has not reached the steps {list_steps(skipped)}, which have received signals; {hint}")
+
+        if stopped := [step.name for step in children if step.record is None or not step.options.compensation]:
+            log.warning("job %s continues, which cancels the unfinished children of %s", self.task.id, list_steps(stopped))
+        # The cluster names only the children that it knows.
+        if unsent := [step.name for step in children if step.record is None]:
+            self.task.log_always(f"continuing as a new job drops the children of the steps {list_steps(unsent)}")
+
     def _receives_final_cause(self, call: Call) -> bool:
+        """A compensation must still run, unless its own code may have used up the job's attempts."""
         if self._final_cause is None:
             return False
-        is_compensation = all(step.options.compensation for step in call.live)
-        return not (is_compensation and self._final_cause["reason"] == "canceled")
+        is_canceled = self._final_cause["reason"] == "canceled"
+        return not all(step.options.compensation and (is_canceled or step.type != "run") for step in call.live)
+
+    def _release(self, calls: set[Call]) -> None:
+        self.unstarted |= calls
+        self.held = self.held - calls
+        self.notify()
 
     def _prepare_start(self, call: Call) -> bool:
         """Returns whether the code of the call's due steps can start now."""
@@ -321,11 +389,13 @@ class RunState(RunRules):
 
     def _mark_ready(self, call: Call) -> None:
         self.unstarted.discard(call)
+        self.held.discard(call)
         self.ready.add(call)
         call.on_ready(call)
 
     def _retire(self, call: Call, winner: Step | None) -> None:
         self.unstarted.discard(call)
+        self.held.discard(call)
         self.ready.discard(call)
         # The end of a run abandons nothing, because the next run continues with these steps.
         is_alive = not (self.is_over or self.must_stop)

@@ -47,6 +47,12 @@ class Suspender:
         if not run.outbox.is_busy and (run.task.is_lost or now() >= run.task.stop.interrupt_at):
             run.end(Interrupted())
         is_blocked = not (run.is_over or run.is_busy or run.can_proceed)
+        if is_blocked and run.held:
+            if now() < run.pending_work_deadline and not run.task.link.is_stopping() and has_pending_work():
+                is_blocked = False
+            elif run.resolve_held_calls():
+                return 0
+
         linger_s = self._linger_s if is_blocked and can_linger else 0
         if is_blocked and linger_s <= 0:
             if run.outbox.fits_suspension:
