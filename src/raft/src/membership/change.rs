@@ -256,6 +256,7 @@ impl NodeCore {
                 self.probe_peer(&founder.peer).await?
             };
 
+            let peer = founder.peer.clone();
             let is_replacement = replacements == Replacements::Accept
                 && !members.contains_key(&reply.node)
                 && self.options.founders.iter().all(|listed| listed.id != reply.node);

@@ -246,7 +246,7 @@ pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
             let member = AddMember { peer, id: Some(new), api: Some(api), promote: false, replaces: Some(old) };
             remove_after_copying(context, async || add_member(context, &member).await).await?
         }
-        ClusterCommand::Remove { id } => remove_member(context, id).await?,
+        ClusterCommand::Remove { id } => Box::pin(remove_member(context, id)).await?,
         ClusterCommand::Transfer { to, now } => transfer_leadership(context, &Transfer { to, now }).await?,
         ClusterCommand::Snapshot => context.request(Snapshot).send_json().await?,
     };
