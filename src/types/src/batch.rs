@@ -47,19 +47,23 @@ pub fn index_names(jobs: &[BatchItem]) -> BatchNames<'_> {
 }
 
 pub fn resolve_reference(on: &JobRef, at: usize, names: &BatchNames) -> Result<DependencyTarget, FieldCause> {
+    match (on, resolve_position(on, at, names)) {
+        (JobRef::Id(id), _) => Ok(DependencyTarget::Job(*id)),
+        (JobRef::Group(_), _) => Ok(DependencyTarget::Group),
+        (_, Some(member)) if member == at => Err(FieldCause::NotAllowed { kind: Constraint::SelfDependency }),
+        (_, Some(member)) => Ok(DependencyTarget::Member(member)),
+        (JobRef::Back(distance), None) => Err(FieldCause::BeforeBatch { distance: u64::from(*distance) }),
+        (JobRef::Named(name), None) => Err(FieldCause::UnknownBatchName { name: (&**name).into() }),
+    }
+}
+
+/// Returns the position of the job that a reference means, if that job is in the same list. Unlike
+/// [`resolve_reference`], this accepts a job's own position.
+pub fn resolve_position(on: &JobRef, at: usize, names: &BatchNames) -> Option<usize> {
     match on {
-        JobRef::Id(id) => Ok(DependencyTarget::Job(*id)),
-        JobRef::Back(0) => Err(FieldCause::NotAllowed { kind: Constraint::SelfDependency }),
-        JobRef::Back(distance) => match at.checked_sub(*distance as usize) {
-            Some(member) => Ok(DependencyTarget::Member(member)),
-            None => Err(FieldCause::BeforeBatch { distance: u64::from(*distance) }),
-        },
-        JobRef::Named(name) => match names.get(&**name) {
-            Some(member) if *member == at => Err(FieldCause::NotAllowed { kind: Constraint::SelfDependency }),
-            Some(member) => Ok(DependencyTarget::Member(*member)),
-            None => Err(FieldCause::UnknownBatchName { name: (&**name).into() }),
-        },
-        JobRef::Group(_) => Ok(DependencyTarget::Group),
+        JobRef::Back(distance) => at.checked_sub(*distance as usize),
+        JobRef::Named(name) => names.get(&**name).copied(),
+        JobRef::Id(_) | JobRef::Group(_) => None,
     }
 }
 

@@ -1,17 +1,14 @@
 //! Keyed rows and repaired inputs, combined with retries, reruns and continuations.
 
-use std::sync::Arc;
-
 use raftq_types::{
     applied::CommandResponse,
     command::Command,
-    ids::JobId,
     job::{JobRef, Spec, Status},
     refusal::StateCause,
 };
 
 use crate::harness::{
-    batches::member,
+    batches::{member, resubmit},
     generate::StateView,
     log::{after, spec},
     replica::Replica,
@@ -20,13 +17,6 @@ use crate::harness::{
 
 fn row(revision: u64) -> Spec {
     Spec { unique: Some("row".into()), revision: Some(revision), ..member() }
-}
-
-fn resubmit<const N: usize>(replica: &mut Replica, specs: [Spec; N]) -> [JobId; N] {
-    let jobs = specs.map(|spec| Ok(Arc::new(spec))).into();
-    let response = replica.run(Command::SubmitAgain { jobs, atomic: true, earlier: JobId(0) });
-    let CommandResponse::Submitted(results) = response else { panic!("expected submitted jobs: {response:?}") };
-    std::array::from_fn(|position| results[position].as_ref().expect("is accepted").id)
 }
 
 #[test]

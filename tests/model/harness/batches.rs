@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use raftq_core::query::groups::GroupCounts;
 use raftq_types::{
+    applied::CommandResponse,
     command::{Command, LeaseAction, PolicyChange},
     ids::JobId,
     job::{FailureRule, FinalStatuses, JobRef, Origin, Spec, Status},
@@ -44,6 +45,14 @@ impl Replica {
     pub fn counts(&self) -> GroupCounts {
         self.state.group(&self.rows, GROUP, |_| true).expect("the group has a batch").counts
     }
+}
+
+/// Submits a list with `once`, and returns the job of each line.
+pub fn resubmit<const N: usize>(replica: &mut Replica, specs: [Spec; N]) -> [JobId; N] {
+    let jobs = specs.map(|spec| Ok(Arc::new(spec))).into();
+    let response = replica.run(Command::SubmitAgain { jobs, atomic: true, earlier: JobId(0) });
+    let CommandResponse::Submitted(results) = response else { panic!("expected submitted jobs: {response:?}") };
+    std::array::from_fn(|position| results[position].as_ref().expect("is accepted").id)
 }
 
 /// A member that finishes when it fails.

@@ -86,7 +86,8 @@ impl History {
                 if let Some(Origin::Rerun(original)) = spec.origin {
                     self.job_mut(submitted.id, api).rerun_of.get_or_insert(original);
                     self.refresh_successors(api);
-                } else if spec.revision.is_some() {
+                }
+                if spec.revision.is_some() {
                     // A new revision cancels the jobs that it replaces.
                     self.refresh_successors(api);
                     self.jobs.values_mut().for_each(|job| job.was_stopped |= job.place_taken_by == Some(submitted.id));

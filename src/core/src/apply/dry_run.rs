@@ -1,10 +1,10 @@
 //! Predicts what a request would do with its jobs, by calling the same checks as the commands
 //! ([`crate::context::view`]).
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
-    command::{CancelHow, Command, CommandRequest},
+    command::{BatchItem, CancelHow, Command, CommandRequest},
     ids::JobId,
     job::Job,
     refusal::Refusal,
@@ -18,13 +18,14 @@ use crate::{
         cancel, delete, edit,
         kick::{self, KickAction},
         priority,
-        submit::depend,
+        submit::{changed_inputs, depend},
         workflow::retry_from,
     },
     context::{
         authorize,
         view::{NOTHING_PREDICTED, PredictedChanges, RequestView},
     },
+    query::resubmitted_list::LineOutcome,
     rows::RowReader,
     state::State,
 };
@@ -104,6 +105,18 @@ impl DryRun {
             predicted: &NOTHING_PREDICTED,
         };
         Ok(depend::resolve(view, jobs).into_iter().map(|targets| targets.map(drop)).collect())
+    }
+
+    /// Returns the existing jobs that a resubmission of the list would replace because of their inputs.
+    pub fn outdated_jobs(
+        state: &State,
+        rows: &dyn RowReader,
+        principal: &str,
+        jobs: &[BatchItem],
+        lines: &[LineOutcome],
+    ) -> BTreeSet<JobId> {
+        let view = RequestView { state, rows, principal, rights: None, predicted: &NOTHING_PREDICTED };
+        changed_inputs::outdated_jobs(view, jobs, lines, JobId(0), &|_| true)
     }
 
     fn predict_deletions(&mut self, view: RequestView, ids: &[JobId]) -> Vec<Result<Prediction, Refusal>> {

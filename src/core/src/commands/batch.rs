@@ -17,6 +17,7 @@ use crate::{
 };
 
 const REMOVED_REASON: &str = "its list was submitted again without this job";
+const PARENT_REMOVED_REASON: &str = "the job that submitted it was replaced or removed";
 
 pub fn start(
     context: &mut ApplyContext,
@@ -54,7 +55,32 @@ pub fn replace(context: &mut ApplyContext, group: &Arc<str>, replacements: &[Mem
     let results = replacements
         .iter()
         .map(|replacement| run_job_unit(context, |context| replace_one(context, group, *replacement)));
-    CommandResponse::Jobs(results.collect())
+    let response = CommandResponse::Jobs(results.collect());
+
+    context.recheck_outdated_callbacks(group);
+    response
+}
+
+/// Lets some descendants follow their parent, and cancels those that have left. Returns false if there is no such work.
+pub fn move_next_descendants(context: &mut ApplyContext) -> bool {
+    let Some(removed) = context.move_next_descendants() else { return false };
+    for id in removed {
+        context.run_unit(|context| cancel_descendant(context, id));
+    }
+    true
+}
+
+/// The parent's successor may find a running job by its unique key, so such a job finishes its work.
+fn cancel_descendant(context: &mut ApplyContext, id: JobId) {
+    let Some(job) = context.live_job(id) else { return };
+    let state = &*context.state;
+    let is_needed = !state.dependencies.batches.counted_memberships(id).is_empty() || state.waits.is_awaited(id);
+    let is_reusable =
+        job.lease().is_some() && context.spec(id).is_some_and(|spec| spec.unique.is_some() && spec.revision.is_none());
+
+    if !is_needed && !is_reusable {
+        cancel::stop(context, id, PARENT_REMOVED_REASON);
+    }
 }
 
 fn replace_one(

@@ -4,7 +4,7 @@
 //! next tick due, so the work continues on whichever node leads then.
 
 use crate::{
-    commands::{removal, workflow::orphans},
+    commands::{batch, removal, workflow::orphans},
     context::{ApplyContext, budget::Account, wake},
 };
 
@@ -41,6 +41,7 @@ pub fn has_postponed_wakeups(context: &ApplyContext) -> bool {
 
 fn run_work_lists(context: &mut ApplyContext) {
     loop {
+        while context.has_budget() && batch::move_next_descendants(context) {}
         while advance_workflows(context) {}
         wake::dependents(context);
         while context.has_budget() && removal::release_next_inputs(context) {}

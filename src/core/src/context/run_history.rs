@@ -118,6 +118,9 @@ impl ApplyContext<'_> {
             let Some(mut record) = self.read(keys::RunRecord(run.job)).filter(|record| !record.is_reported) else {
                 continue;
             };
+            if self.state.rules().runs_own_jobs && self.ignores_failure(membership.batch, job) {
+                continue;
+            }
 
             let at = record.slot.unwrap_or(record.submitted_at);
             let notice = FailureNotice::Run { schedule: run.schedule.clone(), at, job };

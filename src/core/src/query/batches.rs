@@ -129,7 +129,13 @@ impl State {
         self.result_members(rows, group, &self.awaited_batches(rows, group, id, user), id)
     }
 
-    fn result_members(&self, rows: &dyn RowReader, group: &Arc<str>, batches: &[Batch], end: JobId) -> ResultMembers {
+    pub(super) fn result_members(
+        &self,
+        rows: &dyn RowReader,
+        group: &Arc<str>,
+        batches: &[Batch],
+        end: JobId,
+    ) -> ResultMembers {
         let has_gaps = |batch: &&Batch| batch.first_deleted.is_some_and(|rank| rank < end);
         let legacy = batches.iter().filter_map(|batch| Some(batch.legacy?.counted_in));
         ResultMembers {
@@ -236,6 +242,32 @@ impl State {
                 counts.update(&job, |count| *count -= copies - 1);
             }
         }
+    }
+
+    pub(crate) fn membership(&self, rows: &dyn RowReader, id: JobId, batch: BatchId) -> Option<Membership> {
+        let memberships = match self.job(id) {
+            Some(_) => self.dependencies.batches.memberships(id),
+            None => self.changes.read(rows, keys::Memberships(id))?,
+        };
+        memberships.into_iter().find(|membership| membership.batch == batch)
+    }
+
+    /// Returns the current members among the next `limit` jobs of the group and its guests, and whether no job follows.
+    pub(crate) fn later_members(
+        &self,
+        rows: &dyn RowReader,
+        batch: &Batch,
+        after: JobId,
+        limit: usize,
+    ) -> (Vec<(JobId, Membership)>, bool) {
+        let from = JobId(after.0 + 1);
+        let listed = self.changes.scan_prefix(rows, keys::Group(batch.group.clone(), from));
+        let mut ids = listed.map_first(limit, |keys::Group(_, id), _| id);
+        ids.extend(read_guests(&self.changes, rows, batch.id, from, limit));
+
+        let is_complete = ids.len() < limit;
+        let members = ids.into_iter().filter_map(|id| Some((id, self.membership(rows, id, batch.id)?)));
+        (members.filter(|(_, membership)| membership.is_counted()).collect(), is_complete)
     }
 
     fn read_member(&self, rows: &dyn RowReader, id: JobId) -> Option<(Cow<'_, Job>, Vec<Membership>)> {

@@ -11,9 +11,16 @@ use raftq_types::{
 };
 
 use crate::{
-    rows::{RowReader, keys},
+    rows::{
+        RowReader,
+        batches::{Batch, BatchRole},
+        keys,
+    },
     state::State,
 };
+
+/// Usually, a callback has no later members at all, or one of them has already outdated it.
+const LATER_MEMBERS_EXAMINED_MAX: usize = 32;
 
 /// The dependencies of a resubmitted line.
 pub struct DeclaredInputs<'a> {
@@ -103,11 +110,34 @@ impl DeclaredInputs<'_> {
         batches.iter().any(|batch| {
             if bindings.iter().any(|(_, bound)| *bound == batch.id) {
                 state.changes.read(rows, keys::OutdatedCallbacks(batch.id)).is_some_and(|last| id.0 <= last)
+                    || self.has_missed_callback(state, rows, batch, id)
             } else {
-                // A job that depends on its own group can have started the batch.
-                batch.first_member != id || !spec.groups.contains(group)
+                !self.has_started_batch(state, rows, batch, id, spec)
             }
         })
+    }
+
+    /// Returns whether job `id` depends on its own group, and has nothing to wait for in the batch that it has started.
+    fn has_started_batch(&self, state: &State, rows: &dyn RowReader, batch: &Batch, id: JobId, spec: &Spec) -> bool {
+        let is_first = batch.first_member == id && spec.groups.contains(&batch.group);
+        if !is_first || !state.rules().keyed_work_converges {
+            return is_first;
+        }
+
+        // The first member is only a lower bound, which an empty batch also has.
+        state.membership(rows, id, batch.id).is_some() && !(self.is_keyed && batch.last_member > Some(id))
+    }
+
+    /// Returns whether a member that is itself a callback, and that precedes job `id`, has been replaced since. The batch
+    /// cannot record this for all of its callbacks, because the successor would then be outdated too.
+    fn has_missed_callback(&self, state: &State, rows: &dyn RowReader, batch: &Batch, id: JobId) -> bool {
+        if !self.is_keyed || !state.rules().keyed_work_converges {
+            return false;
+        }
+
+        let rank = state.membership(rows, id, batch.id).map_or(id, |place| place.rank(id));
+        let (later, _) = state.later_members(rows, batch, id, LATER_MEMBERS_EXAMINED_MAX);
+        later.into_iter().any(|(other, place)| place.role == BatchRole::Callback && place.rank(other) < rank)
     }
 }
 

@@ -14,6 +14,7 @@ use std::{
 };
 
 use raftq_types::{
+    batch::{self, BatchNames},
     command::BatchItem,
     ids::JobId,
     job::{Depends, FinalStatuses, Job, JobRef, OnConflict, OpStatus, Spec},
@@ -152,12 +153,6 @@ pub fn outdated_jobs(
         .collect()
 }
 
-/// Returns whether [`outdated_jobs`] includes this job because its line has dropped a dependency that failed. `depends`
-/// must refer to jobs by ID.
-pub fn awaits_dropped_failure(state: &State, job: &Job, depends: &[Depends]) -> bool {
-    is_updatable(job) && job.current() == 0 && has_stale_failed_dependency(state, job, depends.iter(), |_| None)
-}
-
 /// Returns whether a new dependency on an ID outside the list causes the job to be replaced. A script can pass
 /// different IDs on each run, so the job is replaced only if it would otherwise wait forever, or if it has failed and
 /// has no dependents.
@@ -206,15 +201,13 @@ type DependencyEdges = BTreeSet<(usize, usize)>;
 /// The specs of a request, indexed by position.
 pub(crate) struct ResubmittedList<'a> {
     jobs: &'a [BatchItem],
-    names: BTreeMap<&'a str, usize>,
+    names: BatchNames<'a>,
     /// For each line, the position of the first accepted line with the same key. Later lines with that key are ignored.
     first_positions: Vec<usize>,
 }
 
 impl<'a> ResubmittedList<'a> {
     pub fn of(jobs: &'a [BatchItem], lines: &[LineOutcome]) -> Self {
-        let named =
-            |(position, job): (usize, &'a BatchItem)| Some((job.as_ref().ok()?.batch_name.as_deref()?, position));
         let mut keys: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
         let first = |(position, job): (usize, &'a BatchItem)| {
             let key = job
@@ -225,7 +218,7 @@ impl<'a> ResubmittedList<'a> {
             key.map_or(position, |key| *keys.entry(key).or_insert(position))
         };
         let first_positions = jobs.iter().enumerate().map(first).collect();
-        Self { jobs, names: jobs.iter().enumerate().rev().filter_map(named).collect(), first_positions }
+        Self { jobs, names: batch::index_names(jobs), first_positions }
     }
 
     pub fn specs(&self) -> impl Iterator<Item = (usize, &'a Spec)> {
@@ -241,12 +234,7 @@ impl<'a> ResubmittedList<'a> {
 
     /// Resolves a dependency of the job at `position` to a position, if the target is in this list.
     pub fn resolve_position(&self, position: usize, on: &JobRef) -> Option<usize> {
-        let place = match on {
-            JobRef::Back(distance) => position.checked_sub(*distance as usize),
-            JobRef::Named(name) => self.names.get(&**name).copied(),
-            JobRef::Id(_) | JobRef::Group(_) => None,
-        };
-        place.map(|place| self.first_positions[place])
+        batch::resolve_position(on, position, &self.names).map(|place| self.first_positions[place])
     }
 
     pub fn links(&self) -> DependencyEdges {

@@ -1,4 +1,4 @@
-//! Decides whether an existing job does the work of a keyed row (docs/reference/tables.md, Keyed tables).
+//! Decides whether an existing job does the work of a keyed row (docs/reference/tables.md, Keys).
 //!
 //! The unique key is the row's identity, and the revision stands for what the row runs. Only the newest job with a key
 //! can be reused, because it may have overwritten the files of the older jobs. Submissions and dry runs share these
@@ -7,14 +7,16 @@
 use std::sync::Arc;
 
 use raftq_types::{
+    feature_level::Rules,
     ids::JobId,
-    job::{Job, Status},
+    job::{Job, Spec, Status},
 };
 
 use crate::{
+    query::batches::ResultMembers,
     rows::{
         RowChanges, RowReader,
-        batches::{Batch, Membership, Standing},
+        batches::{Batch, BatchId, Membership, Standing},
         keys,
     },
     state::State,
@@ -37,6 +39,14 @@ pub fn is_reusable(job: &Job, memberships: &[Membership]) -> bool {
 pub fn is_displaced(job: &Job, memberships: &[Membership]) -> bool {
     job.extras().place_taken_by.is_some()
         || memberships.iter().any(|membership| membership.standing == Standing::Replaced)
+}
+
+/// Returns whether a rerun of job `original` with this spec replaces the live job that holds its key.
+pub fn rerun_replaces(holder: &Job, original: JobId, spec: &Spec, rules: &Rules) -> bool {
+    rules.keyed_work_converges
+        && spec.revision.is_some()
+        && holder.awaits_retry()
+        && [holder.id, holder.first_of_chain()].contains(&original)
 }
 
 /// Returns the newest finished job with this unique key.
@@ -70,9 +80,22 @@ pub struct TableBatch {
     pub batch: Option<Batch>,
     /// The number of the batch's members, including deleted ones.
     pub members: u64,
+    /// Lists those members.
+    pub listed: ResultMembers,
 }
 
 impl State {
+    /// Returns the live jobs that depend on a batch.
+    pub fn readers_of_batch(&self, batch: BatchId) -> Vec<JobId> {
+        let readers = self.dependencies.batches.readers.range((batch, JobId(0))..=(batch, JobId(u64::MAX)));
+        readers.map(|(_, id)| *id).collect()
+    }
+
+    /// Returns the live jobs that depend on a job by its ID.
+    pub fn readers_of_job(&self, id: JobId) -> Vec<JobId> {
+        self.dependencies.inputs.readers_of(id).collect()
+    }
+
     /// `sender` is the running job that submits the table. A run of a schedule has its own batch.
     pub fn table_batch(&self, rows: &dyn RowReader, group: &Arc<str>, user: &str, sender: Option<JobId>) -> TableBatch {
         let owner: Arc<str> = self.batch_owner(Some(user)).into();
@@ -90,7 +113,8 @@ impl State {
         };
 
         let members = batch.as_ref().map_or(0, |batch| self.batch_counts(batch, |_| true).total());
-        TableBatch { owner, run, batch, members }
+        let listed = self.result_members(rows, group, batch.as_slice(), JobId(u64::MAX));
+        TableBatch { owner, run, batch, members, listed }
     }
 }
 

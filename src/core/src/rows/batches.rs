@@ -18,6 +18,9 @@ pub type BatchId = u64;
 /// The owner of the batches that all users share, because they started while tokens were not required.
 pub const SHARED_OWNER: &str = "";
 
+/// The group of the batch in which a run of a schedule counts the jobs that none of its other batches has.
+pub const NO_GROUP: &str = "";
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
     pub id: BatchId,

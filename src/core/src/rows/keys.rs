@@ -217,6 +217,8 @@ macro_rules! row_keys {
             LimitUsedAt(name: Arc<str>) = SETTINGS 82 Independent;
             /// A `RetainedInput` that has asked to be deleted on success. Requires feature level 15.
             DeferredRemoval(job: JobId) = INDEX 90 Independent;
+            /// The jobs whose descendants have yet to follow them. Requires feature level 15.
+            MovingParents = SETTINGS 100 Independent;
         }
     };
 }

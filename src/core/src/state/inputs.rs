@@ -35,9 +35,13 @@ impl InputIndex {
         self.readers == other.readers
     }
 
+    pub fn readers_of(&self, input: JobId) -> impl DoubleEndedIterator<Item = JobId> {
+        self.readers.range((input, JobId(0))..=(input, LAST_JOB)).map(|(_, reader)| *reader)
+    }
+
     /// Returns the newest reader, which is likely to end last.
     pub fn last_reader(&self, input: JobId) -> Option<JobId> {
-        self.readers.range((input, JobId(0))..=(input, LAST_JOB)).next_back().map(|(_, reader)| *reader)
+        self.readers_of(input).next_back()
     }
 
     pub fn has_moves(&self) -> bool {

@@ -34,6 +34,15 @@ struct Tracked {
     /// The ID of the original member.
     rank: JobId,
     status: Status,
+    parent: Option<JobId>,
+    /// Whether an ancestor was rerun. If a job between the two was deleted, the descendant can still count.
+    is_abandoned: bool,
+}
+
+impl Tracked {
+    fn new(user: usize, batch: usize, rank: JobId, status: Status) -> Self {
+        Self { user, batch, rank, status, parent: None, is_abandoned: false }
+    }
 }
 
 struct Run {
@@ -89,6 +98,7 @@ impl Run {
             (26..28, .., Some(id)) => {
                 self.submit_for(id, Origin::Rerun(id));
                 self.jobs.remove(&id);
+                self.abandon_descendants(id);
             }
             (28, ..) => self.replica.advance(2_000),
             (29, ..) => self.replica.reload(),
@@ -97,25 +107,36 @@ impl Run {
     }
 
     fn choose(&mut self, is_match: impl Fn(&Tracked) -> bool) -> Option<JobId> {
-        let matching = self.jobs.iter().filter(|(id, job)| is_match(job) && self.replica.spec(**id).is_some());
-        let ids: Vec<JobId> = matching.map(|(id, _)| *id).collect();
+        let matching = self.jobs.iter().filter(|(_, job)| is_match(job) && !job.is_abandoned);
+        let ids: Vec<JobId> = matching.map(|(id, _)| *id).filter(|id| self.replica.spec(*id).is_some()).collect();
         (!ids.is_empty()).then(|| pick(&mut self.random, &ids))
+    }
+
+    fn abandon_descendants(&mut self, id: JobId) {
+        let mut ancestors = vec![id];
+        for (id, job) in &mut self.jobs {
+            if job.parent.is_some_and(|parent| ancestors.contains(&parent)) {
+                job.is_abandoned = true;
+                ancestors.push(*id);
+            }
+        }
     }
 
     fn submit_member(&mut self, user: usize) {
         let (batch, may_have_ended) = self.batches[user];
-        let is_live = self.jobs.values().any(|job| (job.user, job.batch) == (user, batch) && !job.status.is_final());
+        let mut counted = self.jobs.values().filter(|job| !job.is_abandoned);
+        let is_live = counted.any(|job| (job.user, job.batch) == (user, batch) && !job.status.is_final());
         let batch = batch + usize::from(may_have_ended && !is_live);
         self.batches[user] = (batch, false);
         let mut spec = member();
         spec.policy.on_failure = pick(&mut self.random, &[FailureRule::Bury, FailureRule::Error]);
         let id = submit(&mut self.replica, &self.users[user], spec);
-        self.jobs.insert(id, Tracked { user, batch, rank: id, status: Status::Queued });
+        self.jobs.insert(id, Tracked::new(user, batch, id, Status::Queued));
     }
 
     fn submit_callback(&mut self, user: usize) {
         let id = submit(&mut self.replica, &self.users[user], callback(Status::Success));
-        self.callbacks.insert(id, Tracked { user, batch: self.batches[user].0, rank: id, status: Status::Blocked });
+        self.callbacks.insert(id, Tracked::new(user, self.batches[user].0, id, Status::Blocked));
     }
 
     fn submit_for(&mut self, other: JobId, origin: Origin) {
@@ -123,7 +144,8 @@ impl Run {
         let groups = if origin == Origin::Rerun(other) { groups } else { member().groups };
         let id =
             submit(&mut self.replica, &self.users[tracked.user], Spec { origin: Some(origin), groups, ..member() });
-        self.jobs.insert(id, Tracked { status: Status::Queued, ..tracked });
+        let parent = if origin == Origin::Rerun(other) { tracked.parent } else { Some(other) };
+        self.jobs.insert(id, Tracked { status: Status::Queued, parent, ..tracked });
     }
 
     fn succeed(&mut self, id: JobId) {
@@ -132,7 +154,8 @@ impl Run {
         let has_child = child.is_some();
         self.replica.call(id, success_with(child.into_iter().collect()));
         if has_child {
-            self.jobs.insert(self.replica.last_job(), Tracked { status: Status::Queued, ..self.jobs[&id] });
+            let child = Tracked { status: Status::Queued, parent: Some(id), ..self.jobs[&id] };
+            self.jobs.insert(self.replica.last_job(), child);
         }
     }
 
@@ -173,7 +196,7 @@ impl Run {
                 continue;
             }
             self.succeeded_callbacks += 1;
-            for (other, job) in earlier.filter(|(_, job)| job.batch == callback.batch) {
+            for (other, job) in earlier.filter(|(_, job)| job.batch == callback.batch && !job.is_abandoned) {
                 assert_eq!(job.status, Status::Success, "callback {id} runs despite job {other}");
             }
         }

@@ -5,6 +5,7 @@ mod descendants;
 mod guarantee;
 mod halting;
 mod inputs;
+mod keyed_work;
 mod members;
 mod overlapping_lists;
 mod reruns;

@@ -8,13 +8,13 @@ use raftq_types::{
     command::{Command, Definition, DueSlot, LeaseAction, ScheduleChange},
     feature_level::FeatureLevel,
     ids::{JobId, WallMs},
-    job::{JobState, Origin, Spec, Status},
+    job::{JobRef, JobState, Origin, Spec, Status},
     limits::{RECENT_RUNS, RUNS_KEPT},
     schedule::{Missed, Overlap, Timing},
 };
 
 use crate::harness::{
-    batches::{GROUP, callback, member, success_with},
+    batches::{GROUP, callback, member, resubmit, success_with},
     clients::{submit, two_users},
     generate::StateView,
     jobs::in_group,
@@ -170,8 +170,56 @@ fn tick_during_overlapping_runs_keeps_the_empty_batch_of_the_older_run() {
     }
 }
 
-/// Backfills a run of the schedule, and starts its job.
+#[test]
+fn submit_without_group_from_run_decides_its_outcome() {
+    for (level, outcome) in [(FeatureLevel(14), JobState::Succeeded), (FeatureLevel::NEWEST, JobState::Failed)] {
+        let mut replica = Replica::at(level);
+        let run = start_run(&mut replica, "nightly");
+        let job = replica.submit(from(run, spec()));
+        replica.call(run, success_with(Vec::new()));
+
+        replica.run_to_failure(job);
+        replica.reload();
+
+        assert_eq!(replica.state.schedule_run(&replica.rows, run).map(|run| run.state), Some(outcome));
+    }
+}
+
+#[test]
+fn skip_unneeded_cleanup_without_group_leaves_the_run_succeeded() {
+    let mut replica = Replica::new();
+    let run = start_run(&mut replica, "nightly");
+    let job = replica.submit(from(run, spec()));
+    let mut cleanup = callback(Status::Error);
+    cleanup.ops[0].depends[0].on = JobRef::Id(job);
+    replica.submit(from(run, cleanup));
+    replica.call(run, success_with(Vec::new()));
+
+    replica.run_to_success(job);
+
+    assert_eq!(replica.state.schedule_run(&replica.rows, run).map(|run| run.state), Some(JobState::Succeeded));
+}
+
+#[test]
+fn resubmit_callback_from_run_replaces_only_that_of_its_own_slot() {
+    let mut replica = Replica::new();
+    let load = Spec { unique: Some(format!("command-{:032x}", 1).into()), ..callback(Status::Success) };
+
+    let callbacks = [1, 2, 1].map(|slot| {
+        let run = start_run_at(&mut replica, "nightly", WallMs(slot));
+        replica.submit(from(run, member()));
+        resubmit(&mut replica, [from(run, load.clone())])[0]
+    });
+
+    assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Canceled, Status::Blocked, Status::Blocked]);
+}
+
 fn start_run(replica: &mut Replica, name: &str) -> JobId {
+    start_run_at(replica, name, WallMs(0))
+}
+
+/// Backfills a run of the schedule, and starts its job.
+fn start_run_at(replica: &mut Replica, name: &str, at: WallMs) -> JobId {
     let timing = Timing::Every { ms: 3_600_000 };
     let definition = Definition {
         timing,
@@ -183,10 +231,10 @@ fn start_run(replica: &mut Replica, name: &str) -> JobId {
     };
     let put = ScheduleChange::Put { name: name.into(), definition: Box::new(definition), if_absent: false };
     replica.accept(Command::Schedule(put));
-    let slot = DueSlot { at: WallMs(0), text: "long ago".into(), missed: false };
+    let slot = DueSlot { at, text: "long ago".into(), missed: false };
     replica.accept(Command::Schedule(ScheduleChange::Backfill { name: name.into(), slot }));
     let id = replica.last_job();
-    assert_eq!(replica.spec(id).and_then(|spec| spec.slot), Some(WallMs(0)));
+    assert_eq!(replica.spec(id).and_then(|spec| spec.slot), Some(at));
     replica.start(id);
     id
 }

@@ -15,7 +15,7 @@ use raftq_core::{
 use raftq_types::{
     ids::{Index, JobId, Priority},
     job::{Attempt, Status},
-    notice::PendingNotices,
+    notice::{FailureNotice, PendingNotices},
     schedule::{self, NextSlot},
     totals::Ends,
 };
@@ -81,9 +81,11 @@ pub fn is_lack_of_worker(reason: &WaitReason) -> bool {
     )
 }
 
-/// Returns the pending notices of each entry, ignoring their order.
+/// Returns the pending notices of each entry, ignoring their order. The model has no batches, whose failures a run
+/// reports.
 fn unnumbered(notices: &PendingNotices) -> BTreeSet<(Index, String)> {
-    notices.iter().map(|(id, notice)| (id.index, format!("{notice:?}"))).collect()
+    let known = notices.iter().filter(|(_, notice)| !matches!(notice, FailureNotice::Run { .. }));
+    known.map(|(id, notice)| (id.index, format!("{notice:?}"))).collect()
 }
 
 fn totals(model: &Model) -> BTreeMap<Arc<str>, Ends> {

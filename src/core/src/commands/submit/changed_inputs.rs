@@ -6,31 +6,45 @@ use std::collections::BTreeSet;
 use raftq_types::{
     command::BatchItem,
     ids::JobId,
-    job::{JobRef, Origin, Spec},
+    job::{FinalStatuses, JobRef, Origin, Spec},
 };
 
 use crate::{
-    context::ApplyContext,
+    context::view::RequestView,
     query::{
         declared_inputs::{DeclaredInputs, LineIdentity, is_repeatable},
-        resubmitted_list::{LineOutcome, ResubmittedList},
+        resubmitted_list::{self, LineOutcome, ResubmittedList},
     },
 };
 
-/// Adds the jobs with changed inputs to `outdated`, along with their direct and indirect dependents in the list.
-pub fn extend_outdated(
-    context: &ApplyContext,
+/// Returns the jobs of the list that get successors. Submissions and their dry runs both decide this here.
+pub fn outdated_jobs(
+    view: RequestView,
     jobs: &[BatchItem],
     lines: &[LineOutcome],
+    earlier: JobId,
+    may_change: &dyn Fn(JobId) -> bool,
+) -> BTreeSet<JobId> {
+    let mut outdated = resubmitted_list::outdated_jobs(view.state, jobs, lines, earlier, may_change);
+    extend_outdated(view, jobs, lines, may_change, &mut outdated);
+    outdated
+}
+
+/// Adds the jobs with changed inputs to `outdated`, along with their direct and indirect dependents in the list.
+fn extend_outdated(
+    view: RequestView,
+    jobs: &[BatchItem],
+    lines: &[LineOutcome],
+    may_change: &dyn Fn(JobId) -> bool,
     outdated: &mut BTreeSet<JobId>,
 ) {
     let job_of = |position: usize| if let LineOutcome::Job(id) = lines[position] { Some(id) } else { None };
     let may_have_changed = |(position, job): (usize, &BatchItem)| {
         job_of(position)
             .zip(job.as_ref().ok())
-            .is_some_and(|(id, line)| line.awaited().next().is_some() || has_other_inputs(context, id, line, |_| None))
+            .is_some_and(|(id, line)| line.awaited().next().is_some() || has_other_inputs(view, id, line, |_| None))
     };
-    if !context.state.rules().dependencies_follow_repairs || !jobs.iter().enumerate().any(may_have_changed) {
+    if !view.state.rules().dependencies_follow_repairs || !jobs.iter().enumerate().any(may_have_changed) {
         return;
     }
 
@@ -40,7 +54,7 @@ pub fn extend_outdated(
         let is_changed = match job_of(position) {
             Some(id) => {
                 let input_of = |on: &JobRef| job_of(list.resolve_position(position, on)?);
-                outdated.contains(&id) || has_other_inputs(context, id, spec, input_of)
+                outdated.contains(&id) || has_other_inputs(view, id, spec, input_of)
             }
             // A failure handler is canceled if nothing fails, so every submission creates it again. If that counted as a
             // change, the callbacks of its group would run again each time.
@@ -54,23 +68,19 @@ pub fn extend_outdated(
     let rejected = (0..lines.len()).filter(|position| lines[*position] == LineOutcome::Rejected).collect();
     let staying = list.with_transitive_dependents(rejected, &links, false, |_| true);
     let gets_new_job = |position: usize| {
-        !staying.contains(&position) && job_of(position).is_none_or(|id| can_repeat(context, id, &jobs[position]))
+        !staying.contains(&position)
+            && job_of(position).is_none_or(|id| can_repeat(view, id, &jobs[position], may_change))
     };
     outdated
         .extend(list.with_transitive_dependents(changed, &links, true, gets_new_job).into_iter().filter_map(job_of));
 }
 
 /// Compares the dependencies of a line with those of job `id`. `input_of` returns the existing job of another line.
-fn has_other_inputs(
-    context: &ApplyContext,
-    id: JobId,
-    line: &Spec,
-    input_of: impl Fn(&JobRef) -> Option<JobId>,
-) -> bool {
+fn has_other_inputs(view: RequestView, id: JobId, line: &Spec, input_of: impl Fn(&JobRef) -> Option<JobId>) -> bool {
     let mut inputs = BTreeSet::new();
     for on in line.awaited() {
         inputs.insert(match on {
-            JobRef::Id(input) => JobRef::Id(context.view().current_input(*input)),
+            JobRef::Id(input) => JobRef::Id(view.current_input(*input)),
             JobRef::Group(_) => on.clone(),
             JobRef::Back(_) | JobRef::Named(_) => match input_of(on) {
                 Some(input) => JobRef::Id(input),
@@ -82,18 +92,32 @@ fn has_other_inputs(
     let declared = DeclaredInputs {
         inputs,
         is_keyed: line.revision.is_some(),
-        owner: &context.owner_of(line),
+        owner: view.state.batch_owner(Some(line.submitted_by.as_deref().unwrap_or(view.principal))),
         sender: if let Some(Origin::RunningJob(sender)) = line.origin { Some(sender) } else { None },
     };
-    !declared.are_omitted()
-        && context
-            .find_unchecked(id)
-            .is_some_and(|found| declared.differ_from(context.state, context.rows, found.job()))
+    let differ =
+        || view.find_unchecked(id).is_some_and(|found| declared.differ_from(view.state, view.rows, found.job()));
+    !declared.are_omitted() && (differ() || accepts_other_outcomes(view, id, line))
+}
+
+/// Returns whether a keyed line has changed the conditions under which its waiting job starts.
+fn accepts_other_outcomes(view: RequestView, id: JobId, line: &Spec) -> bool {
+    let accepted = |spec: &Spec| -> Vec<FinalStatuses> {
+        let mut statuses: Vec<_> = spec.ops.iter().flat_map(|op| &op.depends).map(|depends| depends.accept).collect();
+        statuses.sort_unstable();
+        statuses
+    };
+
+    view.state.rules().keyed_work_converges
+        && line.revision.is_some()
+        && view.state.dependencies.has_pending(id)
+        && line.awaited().all(|on| *on != JobRef::Id(id))
+        && view.spec(id).is_some_and(|stored| accepted(&stored) != accepted(line))
 }
 
 /// Replacing a live job cancels it, which requires permission to change that job.
-fn can_repeat(context: &ApplyContext, id: JobId, line: &BatchItem) -> bool {
-    let (Some(found), Ok(line)) = (context.find_unchecked(id), line) else { return false };
-    is_repeatable(found.job(), LineIdentity::of(line), context.state.rules())
-        && (found.job().status().is_final() || context.can_change(id))
+fn can_repeat(view: RequestView, id: JobId, line: &BatchItem, may_change: &dyn Fn(JobId) -> bool) -> bool {
+    let (Some(found), Ok(line)) = (view.find_unchecked(id), line) else { return false };
+    is_repeatable(found.job(), LineIdentity::of(line), view.state.rules())
+        && (found.job().status().is_final() || may_change(id))
 }

@@ -25,6 +25,9 @@ pub fn holds_key(context: &ApplyContext, holder: &Job, spec: &Spec, policy: OnCo
     if revision::applies_to(spec) {
         return revision::is_up_to_date(context, holder, spec);
     }
+    if revision::reruns_failure(context, holder, spec) {
+        return false;
+    }
 
     let is_held_until_start = spec.unique_until_start || policy == OnConflict::Replace;
     let is_released_by_start = is_held_until_start && (holder.has_started() || holder.awaits_retry());

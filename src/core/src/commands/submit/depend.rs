@@ -141,7 +141,8 @@ pub fn group_outcome(
         let batches = view.state.awaited_batches(view.rows, group, id, spec.submitted_by.as_deref());
         let batches: Vec<_> = batches.iter().map(|batch| batch.id).collect();
         if !batches.is_empty() {
-            return view.state.batch_outcome(view.rows, &batches, id);
+            let is_settled = !view.state.dependencies.batches.has_moving_descendants();
+            return view.state.batch_outcome(view.rows, &batches, id).filter(|_| is_settled);
         }
         let totals = view.state.legacy_group(view.rows, group, |_| true);
         return Some(totals.counts.worst_status());

@@ -11,7 +11,7 @@
 //! 5. Jobs that depend on a rejected job are rejected.
 
 pub mod cardinality;
-mod changed_inputs;
+pub mod changed_inputs;
 pub mod children;
 mod conflict;
 pub mod deferred_children;
@@ -112,9 +112,7 @@ pub fn resubmit(
     let submission = prepare(context, jobs, OnConflict::SkipSucceeded);
     let mut plans = submission.plan(context);
     let lines: Vec<LineOutcome> = plans.iter().map(line_outcome).collect();
-    let mut outdated =
-        resubmitted_list::outdated_jobs(context.state, jobs, &lines, earlier, |id| context.can_change(id));
-    changed_inputs::extend_outdated(context, jobs, &lines, &mut outdated);
+    let outdated = changed_inputs::outdated_jobs(context.view(), jobs, &lines, earlier, &|id| context.can_change(id));
     if !outdated.is_empty() {
         plans = submission.plan_without(context, &outdated);
     }
@@ -124,7 +122,7 @@ pub fn resubmit(
 
     context.as_one_list(|context| {
         revision::continue_batches(context, jobs);
-        let replacements = update_or_replace(context, &plans, &lines, outdated);
+        let replacements = update_or_replace(context, jobs, &plans, &lines, outdated);
         let results = execute_plans(context, plans, submission.default_policy);
         replacements.finish(context);
 
@@ -219,21 +217,22 @@ fn replace_outdated(
 /// Like [`replace_outdated`], but also gives each job that remains the settings of its first line.
 fn update_or_replace(
     context: &mut ApplyContext,
+    jobs: &[BatchItem],
     plans: &JobPlans,
     lines: &[LineOutcome],
     mut outdated: BTreeSet<JobId>,
 ) -> Replacements {
     let mut updated = BTreeSet::new();
     let mut replacements = Replacements::default();
-    for ((plan, line), successor) in plans.iter().zip(lines).zip(assign_ids(context, plans)) {
+    for (((job, plan), line), successor) in jobs.iter().zip(plans).zip(lines).zip(assign_ids(context, plans)) {
         if let Ok(JobPlan::Existing { spec, id }) = plan
             && updated.insert(*id)
         {
             resubmit::update_settings(context, *id, spec);
-        } else if let (LineOutcome::Job(id), Some(successor)) = (*line, successor)
+        } else if let (LineOutcome::Job(id), Some(successor), Ok(spec)) = (*line, successor, job)
             && outdated.remove(&id)
         {
-            replacements.add(context, id, successor);
+            replacements.add_line(context, id, successor, spec);
         }
     }
     replacements

@@ -7,6 +7,7 @@ use raftq_types::{
     command::{CancelHow, JobEdit},
     ids::JobId,
     job::Spec,
+    spec::derived_key::is_derived,
 };
 
 use crate::{
@@ -22,21 +23,43 @@ const FORGOTTEN_SUCCESSES_MAX: usize = 64;
 /// The jobs that a list replaces, each with its successor. A job is canceled only once its successor exists and can take
 /// its place.
 #[derive(Default)]
-pub struct Replacements(Vec<(JobId, JobId)>);
+pub struct Replacements {
+    pairs: Vec<(JobId, JobId)>,
+    /// The new jobs that repeat the work of another run, and leave that run's job alone.
+    repetitions: Vec<JobId>,
+}
 
 impl Replacements {
     /// Call this before the list's jobs are created. Older feature levels cancel the job immediately.
     pub fn add(&mut self, context: &mut ApplyContext, id: JobId, new: JobId) {
         if context.state.rules().successors_take_places {
-            self.0.push((id, new));
+            self.pairs.push((id, new));
         } else {
             replace(context, id, new);
         }
     }
 
+    /// Like [`Self::add`], for a line of a list. All runs of a schedule derive the same key from a command, but each
+    /// needs its own job. A key that the user wrote stands for one job.
+    pub fn add_line(&mut self, context: &mut ApplyContext, id: JobId, new: JobId, line: &Spec) {
+        let derived = line.unique.as_ref().filter(|key| is_derived(key));
+        let Some(key) = derived.filter(|_| context.is_of_other_run(id, line)) else {
+            return self.add(context, id, new);
+        };
+
+        self.repetitions.push(new);
+        let live: Vec<JobId> = context.state.indexes.jobs_with_unique_key(key).collect();
+        for id in live {
+            if !context.is_of_other_run(id, line) {
+                self.add(context, id, new);
+            }
+        }
+    }
+
     /// Call this after the list's jobs were created.
     pub fn finish(self, context: &mut ApplyContext) {
-        self.0.into_iter().for_each(|(id, new)| replace(context, id, new));
+        self.repetitions.into_iter().for_each(|new| forget_successes(context, new));
+        self.pairs.into_iter().for_each(|(id, new)| replace(context, id, new));
     }
 }
 

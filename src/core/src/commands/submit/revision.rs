@@ -23,6 +23,11 @@ pub fn applies_to(spec: &Spec) -> bool {
     spec.revision.is_some() && !matches!(spec.origin, Some(Origin::Rerun(_)))
 }
 
+/// Returns whether the spec is the rerun of a failed keyed job, which gives up its key.
+pub fn reruns_failure(context: &ApplyContext, holder: &Job, spec: &Spec) -> bool {
+    matches!(spec.origin, Some(Origin::Rerun(id)) if revisions::rerun_replaces(holder, id, spec, context.state.rules()))
+}
+
 /// Returns whether a job with the spec's key makes a new job unnecessary.
 pub fn is_up_to_date(context: &ApplyContext, job: &Job, spec: &Spec) -> bool {
     context.spec(job.id).is_some_and(|stored| stored.revision == spec.revision)
@@ -48,7 +53,12 @@ pub fn continue_batches(context: &mut ApplyContext, jobs: &[BatchItem]) {
 
 impl Predecessors {
     pub fn of(context: &ApplyContext, spec: &Spec) -> Self {
-        let Some(unique) = spec.unique.as_ref().filter(|_| applies_to(spec)) else { return Self::default() };
+        let Some(unique) = spec.unique.as_ref().filter(|_| spec.revision.is_some()) else { return Self::default() };
+        if !applies_to(spec) {
+            let holder = context.state.job_with_unique_key(unique);
+            return Self(Vec::from_iter(holder.filter(|id| reruns_failure(context, &context.state.live[id], spec))));
+        }
+
         let finished = revisions::last_finished(&context.state.changes, context.rows, unique);
         Self(context.state.indexes.jobs_with_unique_key(unique).chain(finished).collect())
     }

@@ -102,7 +102,7 @@ impl ApplyContext<'_> {
     pub(in crate::context) fn resolve_next_callback(&mut self) -> Option<JobId> {
         loop {
             let batch = *self.state.dependencies.batches.due.pending.first()?;
-            if !self.has_budget() {
+            if !self.has_budget() || self.state.dependencies.batches.has_moving_descendants() {
                 return None;
             }
             self.charge_visits(1);

@@ -106,6 +106,9 @@ impl ApplyContext<'_> {
         if !is_superseded {
             self.note_added_member(batch, spec);
             self.take_place(id, spec, Membership::new(batch, BatchRole::Member));
+            if spec.revision.is_some() {
+                self.move_descendants_of(id);
+            }
         }
     }
 

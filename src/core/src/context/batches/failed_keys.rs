@@ -30,6 +30,11 @@ impl ApplyContext<'_> {
             );
         }
         failures.extend(self.read_failed_key(group, key));
+
+        // While runs overlap, the current batch can be that of another run.
+        if let Some(own) = self.batches.run_batches.get(group).filter(|_| self.state.rules().runs_own_jobs) {
+            failures.retain(|(_, membership)| membership.batch == *own);
+        }
         failures.retain(|(_, membership)| {
             let batch = self.batch(membership.batch);
             batch.group == *group && self.is_current_or_next(&batch) && self.can_change_batch(&batch)

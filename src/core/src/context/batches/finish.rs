@@ -11,7 +11,7 @@ use raftq_types::{
 use crate::{
     context::ApplyContext,
     rows::{
-        batches::{BatchFailure, Membership, Standing},
+        batches::{BatchFailure, BatchId, Membership, NO_GROUP, Standing},
         keys,
     },
 };
@@ -27,6 +27,15 @@ struct Causes {
     callbacks: Vec<JobId>,
     /// Whether the job is, or ended because of, a callback that handles a failure that did not occur.
     is_unneeded: bool,
+    /// The same for a dependency on one job.
+    is_unneeded_cleanup: bool,
+}
+
+impl Causes {
+    /// Nobody has chosen to count the jobs that a run submits without a group, so an unneeded cleanup doesn't fail it.
+    fn is_ignored_by(&self, group: &str) -> bool {
+        self.is_unneeded_cleanup && group == NO_GROUP
+    }
 }
 
 impl ApplyContext<'_> {
@@ -60,12 +69,15 @@ impl ApplyContext<'_> {
         mut recorded: Vec<Membership>,
         new: &[Membership],
     ) {
-        let causes = if status != Status::Success && job.extras().waits { self.causes(job) } else { Causes::default() };
+        let causes =
+            if status != Status::Success && job.extras().waits { self.causes(job.id) } else { Causes::default() };
         for mut membership in new.iter().copied() {
-            if membership.is_counted() && status == Status::Canceled && causes.is_unneeded {
+            let mut batch = self.batch(membership.batch);
+            let is_unneeded = (status == Status::Canceled && causes.is_unneeded) || causes.is_ignored_by(&batch.group);
+            if membership.is_counted() && is_unneeded {
                 membership.standing = Standing::Dropped;
             }
-            let mut batch = self.batch(membership.batch);
+
             batch.references += 1;
             batch.last_finished_at = batch.last_finished_at.max(self.wall());
             if membership.is_counted() && membership.is_in_group() {
@@ -193,14 +205,20 @@ impl ApplyContext<'_> {
         self.state.changes.delete(key);
     }
 
+    /// Returns whether a batch does not count the failure of this job, which must still have its dependencies.
+    pub(in crate::context) fn ignores_failure(&self, batch: BatchId, job: JobId) -> bool {
+        let group = self.batch(batch).group;
+        *group == *NO_GROUP && self.causes(job).is_ignored_by(&group)
+    }
+
     /// Follows the dependencies that a job is still waiting for or did not accept, nearest first.
-    fn causes(&self, job: &Job) -> Causes {
+    fn causes(&self, job: JobId) -> Causes {
         let mut causes = Causes::default();
-        let mut unvisited = VecDeque::from([(job.id, true)]);
+        let mut unvisited = VecDeque::from([(job, true)]);
         for _ in 0..CAUSES_EXAMINED_MAX {
             let Some((id, has_ended_job)) = unvisited.pop_front() else { break };
             let Some(deps) = self.read(keys::Dependencies(id)) else { continue };
-            if id != job.id && deps.iter().any(|dep| dep.group_position().is_some()) {
+            if id != job && deps.iter().any(|dep| dep.group_position().is_some()) {
                 causes.callbacks.push(id);
             }
             let is_unmet = |dep: &&Dependency| dep.outcome.is_none_or(|outcome| !dep.accepts(outcome));
@@ -208,7 +226,10 @@ impl ApplyContext<'_> {
                 let has_ended_job = has_ended_job && !dep.is_pending();
                 match dep.group_position() {
                     Some(_) => causes.is_unneeded |= has_ended_job && !dep.accepts(Status::Success),
-                    None => unvisited.push_back((dep.on, has_ended_job)),
+                    None => {
+                        causes.is_unneeded_cleanup |= has_ended_job && dep.outcome == Some(Status::Success);
+                        unvisited.push_back((dep.on, has_ended_job));
+                    }
                 }
             }
         }

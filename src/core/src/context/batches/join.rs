@@ -36,6 +36,7 @@ impl ApplyContext<'_> {
                 self.copy_bindings(original, id, spec);
                 self.take_places_of(original, id)
             }
+            _ if self.state.rules().keyed_work_converges => self.take_callback_places(spec),
             _ => Vec::new(),
         }
     }
@@ -54,7 +55,11 @@ impl ApplyContext<'_> {
         {
             membership.role = BatchRole::Outsider;
         }
+        if !inherited.is_empty() {
+            self.record_descendant(id, origin);
+        }
         inherited.extend(places);
+        inherited.extend(self.place_in_run(spec, origin));
 
         let mut is_repair = false;
         if let Some(key) = &spec.unique {
@@ -196,7 +201,8 @@ impl ApplyContext<'_> {
         let index = &self.state.dependencies.batches;
         let is_in_same_group = |membership: &Membership| spec.groups.contains(&self.batch(membership.batch).group);
         match (self.batches.parent, origin) {
-            (Some(Parent::Finishing(id)), _) => inherit(index.counted_memberships(id), id).collect(),
+            (Some(Parent::Finishing(id)), _) => inherit(self.heritable_memberships(id), id).collect(),
+            (Some(Parent::Continuing(id)), _) => inherit(index.counted_memberships(id), id).collect(),
             (Some(Parent::Deferred(id)), _) => inherit(index.deferred_memberships(id), id).collect(),
             (Some(Parent::Step(id)), _) => {
                 let shared = index.memberships(id).into_iter().filter(is_in_same_group);
@@ -205,10 +211,18 @@ impl ApplyContext<'_> {
                     .collect()
             }
             (None, Some(Origin::RunningJob(id))) if self.can_submit_for(id) => {
-                inherit(index.counted_memberships(id), id).filter(is_in_same_group).collect()
+                inherit(self.heritable_memberships(id), id).filter(is_in_same_group).collect()
             }
             (None, _) => Vec::new(),
         }
+    }
+
+    /// The child of a replaced job also inherits, and then follows that job out. It would otherwise be a new member.
+    fn heritable_memberships(&self, id: JobId) -> Vec<Membership> {
+        let follows_parent = self.state.rules().descendants_follow_parents;
+        let mut memberships = self.batch_memberships(id);
+        memberships.retain(|place| place.is_counted() || (follows_parent && place.standing == Standing::Replaced));
+        memberships
     }
 
     /// Returns whether the job is running, and the request could decide its outcome anyway. Otherwise, any user could

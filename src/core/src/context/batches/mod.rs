@@ -8,6 +8,7 @@
 //! | `next_batch` | When a list that overlaps an ended batch gets its own |
 //! | `runs` | Which batches a request or a run of a schedule starts |
 //! | `succession` | How a job takes the place of another job |
+//! | `descendants` | Which jobs follow a member into and out of a batch |
 //! | `failed_keys` | Which failures a resubmission supersedes |
 //! | `finish` | What a job leaves behind when it finishes, and what a retry or a deletion changes about that |
 //! | `callbacks` | Which batches a dependency waits for |
@@ -17,6 +18,7 @@
 //! | `expiry` | When the rows of a batch are deleted |
 
 mod callbacks;
+mod descendants;
 mod enroll;
 mod expiry;
 mod failed_keys;
@@ -51,6 +53,8 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub enum Parent {
     Finishing(JobId),
+    /// The only child is the job's continuation.
+    Continuing(JobId),
     /// The job finished earlier, and its children were deferred.
     Deferred(JobId),
     /// A step of the job waits for the children.

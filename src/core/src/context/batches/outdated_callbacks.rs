@@ -13,12 +13,18 @@ use raftq_types::{
 use super::join::awaits_group;
 use crate::{
     context::ApplyContext,
-    rows::{batches::BatchId, keys},
+    query::revisions,
+    rows::{
+        batches::{BatchId, Membership},
+        keys,
+    },
 };
 
 /// How many jobs are examined to find out whether a member waits for a callback. Beyond that, the member counts as an
 /// input, which can repeat a callback but never keeps a stale one.
 const ANCESTORS_EXAMINED_MAX: usize = 32;
+/// Beyond this many later jobs, a waiting callback stays outdated, with the same consequence.
+const ADDED_MEMBERS_EXAMINED_MAX: usize = 1000;
 
 impl ApplyContext<'_> {
     /// Runs `submit`. A list states which of its jobs precede its callbacks, so its later jobs do not outdate them.
@@ -50,9 +56,41 @@ impl ApplyContext<'_> {
     /// No existing callback waits for a member that is added now.
     pub(super) fn note_added_member(&mut self, batch: BatchId, spec: &Spec) {
         let last = self.last_earlier_job();
-        if self.last_outdated_callback(batch).is_some_and(|old| old < last) && !self.follows_callback(batch, spec) {
+        if self.last_outdated_callback(batch).is_some_and(|old| old < last)
+            && !self.follows_callback(batch, spec)
+            && !self.replaces_member(batch, spec)
+        {
             self.state.changes.put(keys::OutdatedCallbacks(batch), last.0);
         }
+    }
+
+    /// Call this after members were replaced. The waiting callbacks have missed nothing if every added member has taken
+    /// the place of an earlier one.
+    pub fn recheck_outdated_callbacks(&mut self, group: &Arc<str>) {
+        if !self.state.rules().keyed_work_converges {
+            return;
+        }
+        let owner = self.state.batch_owner(Some(&self.principal)).into();
+        let Some(batch) = self.current_batch(group, &owner) else { return };
+        let Some(last) = self.last_outdated_callback(batch.id) else { return };
+        let Some((waiting, _)) = self.state.dependencies.batches.callbacks(batch.id, JobId(0)..=last).next() else {
+            return;
+        };
+
+        let (later, is_complete) = self.state.later_members(self.rows, &batch, waiting, ADDED_MEMBERS_EXAMINED_MAX);
+        if is_complete && later.iter().all(|(id, place)| !place.has_result() || place.rank(*id) < waiting) {
+            self.state.changes.put(keys::OutdatedCallbacks(batch.id), waiting.0 - 1);
+        }
+    }
+
+    /// Returns whether a keyed job is about to take the place of a member.
+    fn replaces_member(&self, batch: BatchId, spec: &Spec) -> bool {
+        let applies = spec.revision.is_some() && self.state.rules().keyed_work_converges;
+        let Some(key) = spec.unique.as_ref().filter(|_| applies) else { return false };
+
+        let finished = revisions::last_finished(&self.state.changes, self.rows, key);
+        let predecessors = self.state.indexes.jobs_with_unique_key(key).chain(finished);
+        predecessors.filter_map(|id| self.state.membership(self.rows, id, batch)).any(Membership::is_counted)
     }
 
     /// A callback that is still waiting receives the member's successor, so only the earlier callbacks miss the change.

@@ -62,7 +62,7 @@ impl ApplyContext<'_> {
     }
 
     /// Returns whether the batch belongs to an earlier run for the same scheduled time.
-    fn is_repeated_by(&self, batch: BatchId, run: &ScheduleRun) -> bool {
+    pub(super) fn is_repeated_by(&self, batch: BatchId, run: &ScheduleRun) -> bool {
         let Some(earlier) = self.read(keys::DeclaredBatch(batch)).flatten() else { return false };
         let slot_of = |run: &ScheduleRun| self.read(keys::RunRecord(run.job))?.slot;
         earlier.job < run.job

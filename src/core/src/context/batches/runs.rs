@@ -4,19 +4,22 @@
 //! of that job continues it, and runs that overlap do not mix. The batch belongs to the user whose token the run uses,
 //! so naming a run needs no permission: it affects only the user's own batches. The run's outcome is an exception
 //! ([`ApplyContext::count_run_batch`]).
+//!
+//! Since feature level 15, the run's other jobs are in one more batch, which no group names.
 
 use std::sync::Arc;
 
 use raftq_types::{
     ids::JobId,
     job::{Origin, Spec, dependency::group_dependencies},
+    limits,
 };
 
 use super::Parent;
 use crate::{
     context::ApplyContext,
     rows::{
-        batches::{Batch, BatchId, ScheduleRun},
+        batches::{Batch, BatchId, BatchRole, Membership, NO_GROUP, ScheduleRun},
         keys,
     },
 };
@@ -66,6 +69,48 @@ impl ApplyContext<'_> {
         self.batches.run_batches.clear();
     }
 
+    /// Returns the place through which a run counts a job, unless [`Self::enter_run`] has found a batch for that job.
+    pub(super) fn place_in_run(&mut self, spec: &Spec, origin: Option<Origin>) -> Option<Membership> {
+        // These count through the run's own job.
+        let is_part_of_job = matches!(self.batches.parent, Some(Parent::Step(_) | Parent::Continuing(_)));
+        if !self.state.rules().runs_own_jobs || is_part_of_job || !self.batches.run_batches.is_empty() {
+            return None;
+        }
+
+        let run = self.sending_run(origin)?;
+        let owner = self.owner_of(spec);
+        Some(Membership::new(self.open_run_batch(&run, &NO_GROUP.into(), &owner), BatchRole::Guest))
+    }
+
+    /// Like [`Self::place_in_run`], for a live job that the unique key of a submitted spec has found.
+    pub fn count_in_run(&mut self, id: JobId, submitted: &Spec) {
+        // A job that every run finds must keep room for the batches of groups.
+        let has_room = || self.batch_memberships(id).len() < limits::INHERITED_BATCHES_MAX / 2;
+        if !self.state.rules().runs_own_jobs || self.live_job(id).is_none() || !has_room() {
+            return;
+        }
+
+        self.enter_run(submitted, submitted.origin);
+        if let Some(place) = self.place_in_run(submitted, submitted.origin) {
+            let spec = self.spec(id).expect("a live job has a spec");
+            self.take_place(id, &spec, place);
+        }
+        self.leave_run();
+    }
+
+    /// Returns whether a run submits this spec, and job `id` belongs only to the runs of other scheduled times.
+    pub fn is_of_other_run(&mut self, id: JobId, submitted: &Spec) -> bool {
+        if !self.state.rules().runs_own_jobs {
+            return false;
+        }
+        let Some(run) = self.sending_run(submitted.origin) else { return false };
+
+        let places = self.places_of(id).into_iter();
+        let runs: Vec<_> =
+            places.filter_map(|place| Some((place.batch, self.read(keys::DeclaredBatch(place.batch))??))).collect();
+        !runs.is_empty() && runs.iter().all(|(batch, other)| *other != run && !self.is_repeated_by(*batch, &run))
+    }
+
     /// Binds a run's callback to the run's batches. If the run has submitted nothing to a group that the schedule fills,
     /// its batch is empty, because the callback would otherwise receive the previous run's results.
     pub(super) fn bind_to_run(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
@@ -109,10 +154,16 @@ impl ApplyContext<'_> {
     }
 
     fn start_declared_batch(&mut self, group: &Arc<str>, owner: &Arc<str>, run: Option<ScheduleRun>) -> BatchId {
-        self.adopt_legacy_totals(group);
         let last_job = self.state.counters.last_job;
-        // A batch without a last member would not be its owner's batch, and any later callback has a higher ID.
-        let batch = Batch { last_member: Some(JobId(0)), ..self.start_batch(last_job, group, owner) };
+        let batch = if **group == *NO_GROUP {
+            Batch { is_replaced: true, ..self.new_batch(last_job, group, owner) }
+        } else {
+            self.adopt_legacy_totals(group);
+
+            // A batch without a last member would not be its owner's batch, and any later callback has a higher ID.
+            Batch { last_member: Some(JobId(0)), ..self.start_batch(last_job, group, owner) }
+        };
+
         let id = batch.id;
         self.save_batch(batch);
         self.state.changes.put(keys::DeclaredBatch(id), run);
@@ -132,7 +183,7 @@ impl ApplyContext<'_> {
     pub(super) fn sending_run(&mut self, origin: Option<Origin>) -> Option<ScheduleRun> {
         let job = match (self.batches.parent, origin) {
             _ if !self.state.rules().runs_own_batches => return None,
-            (Some(Parent::Finishing(id) | Parent::Deferred(id) | Parent::Step(id)), _) => id,
+            (Some(Parent::Finishing(id) | Parent::Continuing(id) | Parent::Deferred(id) | Parent::Step(id)), _) => id,
             (None, Some(Origin::RunningJob(id))) if self.live_job(id).is_some_and(|job| job.lease().is_some()) => id,
             (None, _) => return None,
         };

@@ -9,18 +9,19 @@ use std::sync::Arc;
 use raftq_types::{
     command::MemberReplacement,
     ids::JobId,
-    job::{Job, Status},
+    job::{Job, Spec, Status},
     refusal::Refusal,
     totals::Ends,
     workflow::Child,
 };
 
+use super::role;
 use crate::{
     context::{ApplyContext, authorized_job::AuthorizedJob},
-    query::waiters::Waiters,
+    query::{revisions, waiters::Waiters},
     rows::{
         FinishedPlace,
-        batches::{BatchId, Membership, Standing},
+        batches::{BatchId, BatchRole, Membership, Standing},
         keys,
     },
     state::workflows::ChildSlot,
@@ -51,6 +52,7 @@ impl ApplyContext<'_> {
         if is_final {
             self.uncount_success(id, membership);
             self.note_replaced_member(membership.batch, id);
+            self.move_descendants_of(id);
             successor.inspect(|successor| self.record_successor(id, *successor));
         }
         membership.inherited_from(id)
@@ -76,6 +78,25 @@ impl ApplyContext<'_> {
         }
         self.record_successor(original, copy);
         places
+    }
+
+    /// Returns the places of a finished callback for the keyed job that replaces it. If the old job kept them until the new
+    /// job exists, its failure would cancel the new job.
+    pub(super) fn take_callback_places(&mut self, spec: &Spec) -> Vec<Membership> {
+        let Some(key) = spec.unique.as_ref().filter(|_| spec.revision.is_some() && spec.names_a_group()) else {
+            return Vec::new();
+        };
+        let Some(old) = revisions::last_finished(&self.state.changes, self.rows, key) else { return Vec::new() };
+
+        let owner = self.owner_of(spec);
+        let mut places = self.stored_memberships(old);
+        places.retain(|place| {
+            let group = self.batch(place.batch).group;
+            place.is_counted()
+                && role(spec, &group) == BatchRole::Callback
+                && self.current_batch(&group, &owner).is_some_and(|batch| batch.id == place.batch)
+        });
+        places.into_iter().map(|place| self.give_up_place(old, place, None)).collect()
     }
 
     /// Lets one member of the user's current batch take the place of another, or removes a member. Returns whether the

@@ -96,6 +96,8 @@ pub struct BatchIndex {
     pub halting: WorkList,
     /// The IDs of the callbacks that have ended, and whose inputs retention still spares.
     pub ended_readers: WorkList,
+    /// The IDs of the jobs whose places have changed, and whose descendants have yet to follow.
+    pub moving_parents: WorkList,
     /// No `BatchExpiry` row is earlier than this.
     pub expiries_from: ScanStart<WallMs>,
     /// The `BatchReader` rows, which only live jobs have. Retention asks whether there is any, and no bound keeps that
@@ -145,6 +147,7 @@ impl BatchIndex {
         self.due = WorkList::load(rows, keys::DueBatches);
         self.halting = WorkList::load(rows, keys::HaltingBatches);
         self.ended_readers = WorkList::load(rows, keys::EndedReaders);
+        self.moving_parents = WorkList::load(rows, keys::MovingParents);
     }
 
     pub fn store(&mut self, changes: &mut RowChanges) {
@@ -158,10 +161,18 @@ impl BatchIndex {
         self.due.store(changes, keys::DueBatches);
         self.halting.store(changes, keys::HaltingBatches);
         self.ended_readers.store(changes, keys::EndedReaders);
+        self.moving_parents.store(changes, keys::MovingParents);
     }
 
     pub fn has_work(&self) -> bool {
-        !self.due.pending.is_empty() || !self.halting.pending.is_empty() || !self.ended_readers.pending.is_empty()
+        [&self.due, &self.halting, &self.ended_readers, &self.moving_parents]
+            .iter()
+            .any(|list| !list.pending.is_empty())
+    }
+
+    /// No callback receives an outcome meanwhile, because its batch may have too many or too few members.
+    pub fn has_moving_descendants(&self) -> bool {
+        !self.moving_parents.pending.is_empty()
     }
 
     /// Adds a membership of a job that is currently not counted.

@@ -42,10 +42,11 @@ pub const UNSET_FIELDS: [&str; 35] = [
 
 /// These kinds of rows exist only while work exceeds the budget of an entry, after a retention period, in a full
 /// table, or at an older level.
-pub const UNWRITTEN_KINDS: [&str; 12] = [
+pub const UNWRITTEN_KINDS: [&str; 13] = [
     "LimitUsedAt",
     "DiscardedRuns",
     "MovingDependents",
+    "MovingParents",
     "EndedReaders",
     "Waking",
     "Orphan",

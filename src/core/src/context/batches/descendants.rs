@@ -1,0 +1,185 @@
+//! Lets the descendants of a job follow it into and out of batches. Applies since feature level 15.
+//!
+//! A job can have any number of descendants, so a change of its places only adds the job to a stored work list.
+//! Its results list the children of its finishes, and a [`DescendantKey`](workflow::DescendantKey) marks each other one.
+//! Their ranks cannot identify them, because siblings and successors have the same rank.
+
+use std::collections::BTreeMap;
+
+use raftq_types::{
+    ids::JobId,
+    job::{ChildResult, Job, Origin, Spec},
+};
+
+use super::Parent;
+use crate::{
+    context::ApplyContext,
+    rows::{
+        batches::{BatchRole, Membership, Standing},
+        keys, workflow,
+    },
+};
+
+/// How many children move between two checks of the budget. Each step reads the parent's results again.
+const CHILDREN_PER_STEP: usize = 64;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ChildSource {
+    /// A result also lists the unrelated jobs that unique keys have found.
+    Result,
+    Mark,
+}
+
+impl ApplyContext<'_> {
+    /// Call this when a job has lost or gained a place.
+    pub(super) fn move_descendants_of(&mut self, parent: JobId) {
+        if !self.state.rules().descendants_follow_parents {
+            return;
+        }
+        if !self.state.dependencies.batches.moving_parents.pending.insert(parent.0) {
+            self.state.changes.delete(workflow::next_descendant_key(parent));
+        }
+    }
+
+    /// Call this for a new job that has inherited memberships.
+    pub(super) fn record_descendant(&mut self, id: JobId, origin: Option<Origin>) {
+        let Some(parent) = self.submitting_member(origin) else { return };
+        if self.batches.parent.is_none() {
+            self.mark_descendant(parent, id);
+        }
+
+        // A replaced job can submit children until it has stopped. Its successor may have adopted the earlier ones.
+        let is_replaced = self.places_of(parent).iter().any(|place| place.standing == Standing::Replaced);
+        if is_replaced && self.state.dependencies.batches.moving_parents.pending.insert(parent.0) {
+            self.state.changes.put(workflow::next_descendant_key(parent), id.0);
+        }
+    }
+
+    /// Call this when the unique key of a submitted spec has found job `id`, before that job joins any batch.
+    pub fn adopt_descendant(&mut self, id: JobId, submitted: &Spec) {
+        let Some(parent) = self.submitting_member(submitted.origin) else { return };
+        let parent_places = self.places_of(parent);
+        if parent == id || parent_places.iter().any(|place| place.standing == Standing::Replaced) {
+            return;
+        }
+
+        let (Some(spec), Some(parent_spec)) = (self.spec(id), self.spec(parent)) else { return };
+        let is_current = self.find_unchecked(id).is_some_and(|found| found.job().is_current());
+        for place in self.inherit_from_parent(submitted, submitted.origin) {
+            let own = self.places_of(id).into_iter().find(|own| own.batch == place.batch);
+            let is_adopted = match own {
+                Some(own) if own.is_counted() => {
+                    if own.inherited_rank.is_some() && own.inherited_rank != place.inherited_rank {
+                        self.state.changes.mark(workflow::shared_descendant_key(id));
+                    }
+                    false
+                }
+                Some(own) => own.standing == Standing::Replaced,
+                None => parent_spec.revision.is_some() && spec.parent.is_some(),
+            };
+
+            if is_adopted && is_current {
+                self.mark_descendant(parent, id);
+                self.join_parent(id, &spec, place);
+            }
+        }
+    }
+
+    /// Moves some children of one job, and returns those that have lost a place. Returns `None` if there is no work.
+    pub fn move_next_descendants(&mut self) -> Option<Vec<JobId>> {
+        let parent = JobId(*self.state.dependencies.batches.moving_parents.pending.first()?);
+        let cursor = workflow::next_descendant_key(parent);
+        let first = self.read(cursor);
+        let mut children = self.children_from(parent, JobId(first.unwrap_or(0)));
+
+        if let Some((next, _)) = children.get(CHILDREN_PER_STEP) {
+            self.state.changes.put(cursor, next.0);
+        } else {
+            self.state.dependencies.batches.moving_parents.pending.remove(&parent.0);
+            first.inspect(|_| self.state.changes.delete(cursor));
+        }
+        children.truncate(CHILDREN_PER_STEP);
+
+        let mut removed = Vec::new();
+        for (child, source) in children {
+            if source == ChildSource::Mark || self.spec(child).is_some_and(|spec| spec.parent == Some(parent)) {
+                removed.extend(self.run_unit(|context| context.follow_parent(parent, child)).flatten());
+            }
+        }
+        Some(removed)
+    }
+
+    /// Returns the children from `first` on, in order. There are more than one step's worth unless these are all.
+    fn children_from(&self, parent: JobId, first: JobId) -> Vec<(JobId, ChildSource)> {
+        let Some(found) = self.find_unchecked(parent) else { return Vec::new() };
+        let mut children = BTreeMap::new();
+
+        self.state.changes.scan_prefix(self.rows, keys::Result(parent, 0)).for_each(|_, result| {
+            let ids = result.jobs.iter().filter_map(ChildResult::id).filter(|id| *id >= first);
+            children.extend(ids.map(|id| (id, ChildSource::Result)));
+        });
+
+        let first_mark = workflow::descendant_key(found.job().first_of_chain(), first);
+        let marks = self.state.changes.scan_prefix(self.rows, first_mark);
+        children.extend(marks.map_first(CHILDREN_PER_STEP + 1, |key, ()| (key.descendant(), ChildSource::Mark)));
+        children.into_iter().collect()
+    }
+
+    /// Returns the job that does the child's work by now, if that job has lost a place.
+    fn follow_parent(&mut self, parent: JobId, child: JobId) -> Option<JobId> {
+        let id = self.follow_continuations(self.state.holder_of_place(self.rows, child).unwrap_or(child));
+        let spec = self.spec(id)?;
+
+        // A job can submit its own successor.
+        if id == parent || self.state.holder_of_place(self.rows, parent) == Some(id) {
+            return None;
+        }
+
+        let is_shared = self.read(workflow::shared_descendant_key(id)).is_some();
+        let mut has_left = false;
+        for place in self.places_of(parent) {
+            let own_places = self.places_of(id);
+            match own_places.iter().find(|own| own.batch == place.batch) {
+                Some(&own) if own.is_counted() && place.standing == Standing::Replaced && !is_shared => {
+                    self.give_up_place(id, own, None);
+                    has_left = true;
+                }
+                None if place.is_counted() => {
+                    // A finished job leaves the earlier batches of a group, and must not return to them.
+                    let is_newer = own_places.iter().all(|own| own.batch < place.batch);
+                    if is_newer || !self.batch(place.batch).is_replaced {
+                        self.join_parent(id, &spec, place.inherited_from(parent));
+                    }
+                }
+                _ => {}
+            }
+        }
+        has_left.then_some(id)
+    }
+
+    fn join_parent(&mut self, id: JobId, spec: &Spec, place: Membership) {
+        let is_in_group = spec.groups.contains(&self.batch(place.batch).group);
+        let role = if is_in_group { BatchRole::Member } else { BatchRole::Outsider };
+
+        self.take_place(id, spec, Membership { role, ..place });
+        self.move_descendants_of(id);
+    }
+
+    /// The marks of a chain of continuations belong to its first job, which retention keeps as long as its last.
+    fn mark_descendant(&mut self, parent: JobId, id: JobId) {
+        let owner = self.live_job(parent).map_or(parent, Job::first_of_chain);
+        if self.find_unchecked(owner).is_some() {
+            self.state.changes.mark(workflow::descendant_key(owner, id));
+        }
+    }
+
+    /// Returns the job that passes its memberships on to the jobs that are being submitted.
+    fn submitting_member(&self, origin: Option<Origin>) -> Option<JobId> {
+        match (self.batches.parent, origin) {
+            _ if !self.state.rules().descendants_follow_parents => None,
+            (Some(Parent::Finishing(id) | Parent::Deferred(id)), _) => Some(id),
+            (None, Some(Origin::RunningJob(id))) => Some(id),
+            _ => None,
+        }
+    }
+}
