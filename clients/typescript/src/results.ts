@@ -8,6 +8,10 @@ export class JobOutcome<Result = unknown> {
   readonly name: string | null;
   /** The group through which the running job depends on this job. */
   readonly group: string | null;
+  /** The job's position in its array or table, or among the children of its step. */
+  readonly index: number | null;
+  /** The job's row of a table. */
+  readonly params: Record<string, unknown> | null;
   /** `deleted` also stands for a job that the submitter cannot access. */
   readonly status: JobStatus | "deleted";
   readonly failReason: string | null;
@@ -21,6 +25,8 @@ export class JobOutcome<Result = unknown> {
     this.id = record.id;
     this.name = record.name ?? null;
     this.group = record.group ?? null;
+    this.index = record.index ?? null;
+    this.params = (record.params ?? null) as Record<string, unknown> | null;
     this.status = record.status ?? "deleted";
     this.failReason = record.fail_reason ?? null;
     this.error = record.error ?? null;

@@ -532,6 +532,19 @@ export type Evicted = {
   removed: boolean;
 };
 
+export type ExistingJob = {
+  id: number;
+  name: string | null;
+  directory: string | null;
+  environment: string | null;
+  groups: string[];
+  index: number | null;
+  params?: unknown;
+  running: boolean;
+  unique: string | null;
+  unsuccessful: boolean;
+};
+
 export type FailureGroup = {
   blocks?: number;
   common_text?: string;
@@ -634,7 +647,12 @@ export type Grant = {
       wait_ms: number;
     }[];
     checksum?: number;
+    compensations?: boolean;
     emitted?: number;
+    inherits?: boolean;
+    interrupted?: string[];
+    last_place?: number;
+    places?: boolean;
     received?: number;
     unread?: string[];
   };
@@ -896,6 +914,8 @@ export type JobResult = {
   error?: string;
   fail_reason?: string;
   group?: string;
+  index?: number;
+  params?: unknown;
   result?: unknown;
   state?: JobState;
   status: Status | null;
@@ -980,6 +1000,7 @@ export type LeaseItem = {
     canceled?: boolean;
     checksum?: number;
     compensating?: boolean;
+    compensations?: string[];
     emitted?: number;
     held?: string[];
     read?: string[];
@@ -1061,6 +1082,12 @@ export type Log = {
 
 export type LogEntry = {
   type?: string;
+  place?: {
+    after: number;
+    count?: number;
+    number: number;
+    uncertain?: boolean;
+  };
   step?: string;
   text?: string;
   value?: unknown;
@@ -1211,12 +1238,21 @@ export type Percentiles = {
 };
 
 export type PlanRequest = {
+  changed_groups?: string[];
+  dependents_of?: number[];
+  kind?: "table" | "pipeline" | "job";
+  list_after?: number;
+  pruned_groups?: string[];
   rows: RowVersion[];
 };
 
 export type PlanResponse = {
   deleted: number;
+  dependents?: ExistingJob[];
+  in_run?: boolean;
+  listed?: ExistingJob[];
   members: number;
+  next?: number;
   reset: boolean;
   rows: RowPlan[];
 };
@@ -1433,8 +1469,11 @@ export type RowPlan = {
   id: number | null;
   action: "keep" | "retry" | "add" | "replace";
   finished: boolean;
+  former_groups?: string[];
   index: number | null;
+  job?: ExistingJob;
   member: boolean;
+  reason?: "revision" | "inputs" | "groups" | "unsuccessful";
   repeatable: boolean;
   shared?: boolean;
   table?: string;
@@ -1442,7 +1481,9 @@ export type RowPlan = {
 };
 
 export type RowVersion = {
+  name?: string;
   depends?: Depends[];
+  groups?: string[];
   is_unique_key?: boolean;
   key: string;
   revision?: string;

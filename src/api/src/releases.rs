@@ -59,6 +59,8 @@ pub enum ApiFeature {
     StepOutcomes,
     /// The route that reads a job's stream.
     Streams,
+    /// Results have the index and the parameters of their jobs.
+    ResultParams,
 }
 
 impl Release {
@@ -94,6 +96,7 @@ impl ApiFeature {
             | Self::Signals
             | Self::GpuPauses => Release(12),
             Self::StepOutcomes | Self::Streams => Release(13),
+            Self::ResultParams => Release(15),
         }
     }
 

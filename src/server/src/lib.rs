@@ -16,3 +16,5 @@ mod metrics;
 pub mod node;
 mod views;
 mod waiters;
+
+pub use views::long_commands;

@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use crate::harness::{BINARY, Cluster, RELEASE_0_13, bash, bash_ok, released_program, upgrade::restart_with};
+use crate::harness::{
+    BINARY, Cluster, RELEASE_0_13, RELEASE_0_14, bash, bash_ok, released_program, upgrade::restart_with,
+};
 
 /// A single job, a list and a table.
 const SUBMISSIONS: [&str; 3] =
@@ -31,6 +33,43 @@ fn resubmit_after_0_13_with_session_variables_repeats_nothing() {
 
     let runs = fs::read_to_string(cluster.directory().join("runs")).expect("the jobs have run");
     assert_eq!(runs, "job\nline\nrow\nrow\n");
+}
+
+#[test]
+fn resubmit_keys_with_either_cli_before_and_after_upgrade_from_0_14_repeats_only_changes() {
+    let Some(released) = released_program(RELEASE_0_14) else { return };
+    let cluster = Cluster::builder().nodes(1).lay_out();
+    cluster.node(1).runs(Some(&released));
+    cluster.start_all();
+    cluster.settle();
+    cluster.wait_for_newest_level();
+    let old = released.to_string_lossy();
+
+    // Each call returns what has run since the last one.
+    let run_script = |program: &str, version: u32| {
+        let east = format!(r#"{{"as": "east", "groups": ["sales", "gpu"], "shell": "echo east{version} >> runs"}}"#);
+        let sum = r#"{"as": "sum", "groups": ["sum"], "shell": "echo sum >> runs", "depends": [["group:sales", []]]}"#;
+        fs::write(cluster.directory().join("jobs"), format!("{east}\n{sum}\n")).expect("a file can be written");
+
+        bash_ok(&cluster, &format!(": > runs; {program} submit --wait --key as --file jobs"));
+        let table = "-g rows --key n --prune --table - --shell 'echo row >> runs'";
+        bash_ok(&cluster, &format!(r"printf 'n\n1\n' | {program} submit --wait {table}"));
+        bash_ok(&cluster, "cat runs").split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    let single = || bash_ok(&cluster, "raftq submit --wait -g single --key job -- true");
+
+    assert_eq!(run_script(&old, 1), "east1 sum row");
+    assert_eq!(run_script(BINARY, 1), "");
+    assert_eq!(run_script(BINARY, 2), "east2 sum");
+    let id = single();
+
+    restart_with(&cluster, cluster.node(1), None);
+    cluster.wait_for_newest_level();
+    assert_eq!(single(), id);
+    assert_eq!(run_script(BINARY, 2), "");
+    assert_eq!(run_script(&old, 3), "east3 sum");
+    assert_eq!(run_script(BINARY, 1), "east1 sum");
+    assert_eq!(run_script(&old, 1), "");
 }
 
 fn submit(program: &str, arguments: &str) -> String {

@@ -22,6 +22,10 @@ class JobResult:
         #: For a dependency: the job's name, and the group through which it is a dependency.
         self.name: str | None = record.get("name")
         self.group: str | None = record.get("group")
+        #: The job's position in its array or table, or among the children of its step.
+        self.index: int | None = record.get("index")
+        #: The job's row of a table.
+        self.params: dict[str, Any] | None = record.get("params")
         #: The reason and error of the last attempt, if the job has failed.
         self.reason: str | None = record.get("fail_reason")
         self.error: str = record.get("error") or ""

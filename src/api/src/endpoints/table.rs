@@ -83,7 +83,8 @@ endpoints! {
         /// Lists the results of the jobs and groups that a job depends on.
         ///
         /// The results follow the order of the dependencies. A group contributes its finished and failed jobs.
-        ListDependencies(JobId) = Get "/jobs/{id}/dependencies", ReadJobs, query: queries::PageQuery => api::ResultPage;
+        ListDependencies(JobId) = Get "/jobs/{id}/dependencies", ReadJobs, query: queries::PageQuery
+            => api::ResultPage | full::ResultPage;
 
         /// Sends a signal to a job.
         ///
@@ -185,11 +186,12 @@ endpoints! {
 
         /// Compares the rows of a table with their jobs, without changing anything.
         #[openapi(request_header("raftq-parent-job", "The ID of the running job that sends the request."))]
-        PlanRows(String) = Post "/groups/{name}/plan", Submit, body: super::PlanRequest
+        PlanRows(String) = Post "/groups/{name}/plan", Submit, body: super::PlanRequest | full::PlanRequest
             => super::PlanResponse | full::PlanResponse;
 
         /// Lists the results of a group's jobs, by ID.
-        ListGroupResults(String) = Get "/groups/{name}/results", ReadJobs, query: queries::PageQuery => api::ResultPage;
+        ListGroupResults(String) = Get "/groups/{name}/results", ReadJobs, query: queries::PageQuery
+            => api::ResultPage | full::ResultPage;
     }
 
     "workers" {
@@ -229,7 +231,8 @@ endpoints! {
         /// Lists the results of a job's dependencies for the holder of its lease.
         ///
         /// The list has the jobs that the job's submitter can see.
-        ListInputs(JobId) = Get "/jobs/{id}/inputs", Work, query: queries::LeasedPageQuery => api::ResultPage;
+        ListInputs(JobId) = Get "/jobs/{id}/inputs", Work, query: queries::LeasedPageQuery
+            => api::ResultPage | full::ResultPage;
 
         /// Makes a worker's waiting claims return immediately.
         ///

@@ -7,6 +7,6 @@
 pub use crate::messages::{
     backfill::full::*, bulk::full::*, claim::full::*, failures::FailureVariant, failures::full::*,
     job_actions::full::*, job_fields::full::*, job_record::full::*, job_view::full::*, lease_results::full::*,
-    plan::full::*, rerun::full::*, schedule::full::*, signals::full::*, stats::full::*, stream::full::*,
-    submit::full::*, workers::full::*,
+    plan::full::*, rerun::full::*, results::full::*, schedule::full::*, signals::full::*, stats::full::*,
+    stream::full::*, submit::full::*, workers::full::*,
 };

@@ -2,11 +2,57 @@
 
 use std::sync::Arc;
 
+use raftq_types::spec::derived_key::is_digest;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
-use crate::JobId;
+use crate::{Depends, JobId};
 
 super::messages! {
+    /// Rows of a table.
+    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+    #[serde(deny_unknown_fields)]
+    #[cfg_attr(test, derive(schemars::JsonSchema))]
+    pub struct PlanRequest {
+        #[cfg_attr(test, schemars(length(max = raftq_types::limits::JOBS_PER_REQUEST_MAX)))]
+        pub rows: Vec<RowVersion>,
+    } adds {
+        /// What the rows are. The default is `table`.
+        pub kind: Option<KeyKind>,
+        /// The groups that will gain a member or a new batch before these rows are submitted.
+        pub changed_groups: Vec<Arc<str>>,
+        /// The groups that will lose members.
+        pub pruned_groups: Vec<Arc<str>>,
+        /// Requests a page of `listed`, after this ID.
+        pub list_after: Option<JobId>,
+        /// Requests the `dependents` of these jobs.
+        pub dependents_of: Vec<JobId>,
+    }
+
+    /// One version of a row.
+    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+    #[serde(deny_unknown_fields)]
+    #[cfg_attr(test, derive(schemars::JsonSchema))]
+    pub struct RowVersion {
+        /// The row's identity among the user's rows in the group. Without a revision, this is a job's unique key.
+        pub key: Arc<str>,
+        /// Any text that changes with what the row runs.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub revision: Option<String>,
+        /// Whether `key` is a job's unique key even if the row has a revision.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pub is_unique_key: bool,
+        /// The row's dependencies. A job with other inputs is replaced, unless the row has neither dependencies nor a
+        /// revision.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub depends: Vec<Depends>,
+    } adds {
+        /// The name by which other rows depend on this row. In a pipeline, it is the row's identity instead of `key`.
+        pub name: Option<Box<str>>,
+        /// The row's groups. Its identity belongs to the first, which by default is the group in the path.
+        pub groups: Vec<Arc<str>>,
+    }
+
     /// What submitting the rows with `once` would do.
     #[derive(Clone, Debug, Default, Serialize, Deserialize)]
     #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -19,6 +65,15 @@ super::messages! {
         pub deleted: u64,
         /// Whether a user has ended that batch.
         pub reset: bool,
+    } adds {
+        /// Whether that batch belongs to the run of a schedule that sends the request. Omitted if false.
+        pub in_run: Option<bool>,
+        /// The members of that batch that are of the requested `kind`, without their descendants.
+        pub listed: Vec<ExistingJob>,
+        /// The `list_after` of the next page. Omitted after the last page.
+        pub next: Option<JobId>,
+        /// The user's live jobs that can read a result of the jobs in `dependents_of`.
+        pub dependents: Vec<ExistingJob>,
     }
 
     /// What submitting one row would do.
@@ -43,7 +98,81 @@ super::messages! {
         pub table: Option<Arc<str>>,
         /// Whether several tables have submitted that job. Omitted if false.
         pub shared: Option<bool>,
+        /// Why that job would be replaced.
+        pub reason: Option<ReplaceReason>,
+        /// That job, if it is running or its row has changed.
+        pub job: Option<Box<ExistingJob>>,
+        /// The groups that still count that job, although the row no longer names them.
+        pub former_groups: Vec<Arc<str>>,
     }
+}
+
+/// A job that a submission may replace or remove.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ExistingJob {
+    pub id: JobId,
+    pub unique: Option<Arc<str>>,
+    /// The job's `as`.
+    pub name: Option<Box<str>>,
+    pub index: Option<i64>,
+    pub groups: Vec<Arc<str>>,
+    pub running: bool,
+    /// Whether the job has failed or was canceled.
+    pub unsuccessful: bool,
+    /// The directory of the job's command. Null for another user's job.
+    pub directory: Option<String>,
+    /// The job's parameters, if its row has changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub params: Option<Box<RawValue>>,
+    /// A digest of the environment that the user's own job has inherited, if its row has changed.
+    pub environment: Option<String>,
+}
+
+/// What a key identifies. Each kind has its own keys, so that pruning one leaves the others alone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[non_exhaustive]
+pub enum KeyKind {
+    #[default]
+    Table,
+    Pipeline,
+    Job,
+}
+
+impl KeyKind {
+    /// Returns how the unique keys of this kind begin.
+    #[doc(hidden)]
+    pub fn prefix(self) -> &'static str {
+        match self {
+            Self::Table => "row-",
+            Self::Pipeline => "step-",
+            Self::Job => "job-",
+        }
+    }
+
+    /// Returns the kind of a member of a batch. A row without `--key` also belongs to a table.
+    #[doc(hidden)]
+    pub fn of_member(unique: Option<&str>, has_params: bool) -> Option<Self> {
+        let digest = |kind: &Self| unique?.strip_prefix(kind.prefix());
+        let named = [Self::Pipeline, Self::Job].into_iter().find(|kind| digest(kind).is_some_and(is_digest));
+        named.or(has_params.then_some(Self::Table))
+    }
+}
+
+/// Whether the row has another revision, has other inputs, has left a group, or has a job that did not succeed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[non_exhaustive]
+pub enum ReplaceReason {
+    Revision,
+    Inputs,
+    Groups,
+    Unsuccessful,
 }
 
 /// Whether a row keeps its job, retries its failed job, gets its first job, or gets another job.

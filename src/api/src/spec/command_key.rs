@@ -90,6 +90,16 @@ pub fn does_the_same(new: (&job::Spec, Option<Inherited>), old: (&job::Spec, Opt
     [true, false].into_iter().any(|with_directory| WorkFingerprint::from_spec(new.0, new.1, with_directory) == old)
 }
 
+/// Returns the directory in which a job's first command runs.
+#[doc(hidden)]
+pub fn command_directory(spec: &job::Spec) -> Option<String> {
+    let op = spec.ops.iter().find(|op| is_command(&op.kind))?;
+    let Payload::Args(args) = &op.payload else { return None };
+
+    let exec: ExecArgs = serde_json::from_str(&args.0).ok()?;
+    exec.cwd.or_else(|| exec.env?.remove(SUBMIT_DIR))
+}
+
 /// Returns the stored form of a revision.
 #[doc(hidden)]
 pub fn revision_digest(revision: &str) -> u64 {

@@ -1,7 +1,7 @@
 //! `raftq results` and `raftq inputs`: print the results of selected jobs, or of the jobs that a job depends on.
 
 use raftq_api::{
-    ApiFeature, JobId, JobState, JobStatus, MaybeKnown, ResultRecord, Suspension,
+    ApiFeature, ErrorBody, JobId, JobState, JobStatus, MaybeKnown, ResultRecord, Suspension,
     endpoints::{
         JobListQuery, LeasedPageQuery, ListDependencies, ListGroupResults, ListInputs, PageQuery, SelectPurpose,
     },
@@ -28,6 +28,8 @@ const COLUMNS: [(&str, ColumnWidth); 4] = [
     ("NAME", ColumnWidth::Capped),
     ("RESULT", ColumnWidth::Fill),
 ];
+/// Where `--params` inserts its columns.
+const PARAMS_COLUMNS: std::ops::Range<usize> = 3..3;
 
 /// The page size for a selection, which is small because ops can contain output.
 const JOBS_PER_REQUEST: usize = 100;
@@ -37,19 +39,25 @@ const JOBS_PER_REQUEST: usize = 100;
 pub struct ResultsArgs {
     #[command(flatten)]
     select: SelectorArgs,
+    /// Include each job's index and parameters
+    #[arg(long)]
+    params: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct InputsArgs {
     /// Job ID [default: the job that runs this command]
     id: Option<u64>,
+    /// Include each job's index and parameters
+    #[arg(long)]
+    params: bool,
 }
 
-/// Whether the JSON of a result has the job's state.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ResultFields {
-    All,
-    Released,
+/// The fields that the JSON of a result has beyond those that scripts rely on.
+#[derive(Clone, Copy)]
+struct ResultFields {
+    state: bool,
+    params: bool,
 }
 
 /// The list to read.
@@ -93,31 +101,42 @@ pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
         resolve_selector::select_in_cluster(context, &args.select, SelectPurpose::Show).await?;
     }
 
-    // Scripts rely on the released fields, so only `--json` adds the state.
-    let shown = if context.output.is_json() { ResultFields::All } else { ResultFields::Released };
-    print(context, source, shown).await
+    print(context, source, ResultFields { state: context.output.is_json(), params: args.params }).await
 }
 
 pub async fn inputs(context: &CliContext, args: InputsArgs) -> CliResult {
-    print(context, Source::inputs_of(args.id.as_slice())?, ResultFields::All).await
+    print(context, Source::inputs_of(args.id.as_slice())?, ResultFields { state: true, params: args.params }).await
 }
 
 /// Exits with 1 unless every result is available, so that a script cannot mistake a partial list for a complete list.
 async fn print(context: &CliContext, source: Source, shown: ResultFields) -> CliResult {
+    if shown.params && !legacy::cluster_has(context, ApiFeature::ResultParams).await? {
+        let message = legacy::upgrade_message("use --params", ApiFeature::ResultParams.since());
+        return Err(CliError::Rejected(ErrorBody::new("invalid", message)));
+    }
+
     let render_context = context.output.render_context();
     let (mut totals, mut rows, mut after) = (Totals::default(), Vec::new(), None);
     loop {
-        let page = source.read_page(context, after).await;
+        let page = source.read_page(context, shown, after).await;
         let page = page
             .map_err(|failure| legacy::explain_missing_route(failure, "read the results", ApiFeature::ResultPages))?;
         totals.add(&page);
         for mut result in page.results {
             if context.output.is_terminal() {
-                rows.push(to_row(&result, render_context.width));
+                let mut row = to_row(&result, render_context.width);
+                if shown.params {
+                    row.splice(PARAMS_COLUMNS, params_cells(&result, render_context.width));
+                }
+                rows.push(row);
                 continue;
             }
-            if let Some(fields) = result.raw.as_object_mut().filter(|_| shown == ResultFields::Released) {
-                fields.remove("state");
+            if let Some(fields) = result.raw.as_object_mut() {
+                fields.retain(|name, _| match name.as_str() {
+                    "state" => shown.state,
+                    "index" | "params" => shown.params,
+                    _ => true,
+                });
             }
             context.output.json(&result.raw)?;
         }
@@ -127,7 +146,11 @@ async fn print(context: &CliContext, source: Source, shown: ResultFields) -> Cli
         }
     }
     if !rows.is_empty() {
-        context.output.raw(render_columns(&COLUMNS, &rows, render_context).as_bytes())?;
+        let mut columns = COLUMNS.to_vec();
+        if shown.params {
+            columns.splice(PARAMS_COLUMNS, [("INDEX", ColumnWidth::Content), ("PARAMS", ColumnWidth::Capped)]);
+        }
+        context.output.raw(render_columns(&columns, &rows, render_context).as_bytes())?;
     }
     if let Some(note) = totals.describe_gaps(&source) {
         context.output.note(&note);
@@ -158,11 +181,16 @@ impl Source {
         }
     }
 
-    async fn read_page(&self, context: &CliContext, after: Option<String>) -> Result<Page, CliError> {
+    async fn read_page(
+        &self,
+        context: &CliContext,
+        shown: ResultFields,
+        after: Option<String>,
+    ) -> Result<Page, CliError> {
         let query = PageQuery { limit: None, after };
         let id = match self {
             Self::Group(name) => return context.request(ListGroupResults(name.clone())).query(&query).send_as().await,
-            Self::Selection(selection) => return Box::pin(read_selected(context, selection, query.after)).await,
+            Self::Selection(selection) => return Box::pin(read_selected(context, selection, shown, query.after)).await,
             Self::Dependencies(id) | Self::OwnJob { id, .. } => JobId(*id),
         };
         match (self, context.request(ListDependencies(id)).query(&query).send_as().await) {
@@ -213,13 +241,17 @@ impl Totals {
 async fn read_selected(
     context: &CliContext,
     selection: &JobListQuery,
+    shown: ResultFields,
     after: Option<String>,
 ) -> Result<Page, CliError> {
     let fields = [Field::Id, Field::Name, Field::Status, Field::State, Field::FailReason, Field::ErrorLine, Field::Ops];
+    let fields = [&fields[..], if shown.params { &[Field::Index, Field::Params][..] } else { &[] }].concat();
     let (fields, limit) = (Some(Field::join(&fields)), Some(JOBS_PER_REQUEST));
     let page = context.read_job_page::<JobJson>(&JobListQuery { fields, limit, after, ..selection.clone() }).await?;
     let convert = |job: &JobJson| {
         let mut record = json!({ "id": job.id(), "name": job.name, "status": job.status, "state": job.raw["state"] });
+        record["index"] = job.raw["index"].clone();
+        record["params"] = job.raw["params"].clone();
         if job.succeeded() {
             record["result"] = job.ops.last().map(|op| op.result.to_value()).into();
         } else if job.state() == Some(JobState::Failed) {
@@ -258,4 +290,11 @@ fn to_row(result: &Decoded<ResultRecord>, width: usize) -> Vec<Cell> {
         result.name.as_deref().unwrap_or("-").into(),
         truncate_to_width(&value.or(error).unwrap_or_default(), width).into(),
     ]
+}
+
+fn params_cells(result: &Decoded<ResultRecord>, width: usize) -> [Cell; 2] {
+    ["index", "params"].map(|field| {
+        let text = result.raw.get(field).map(|value| big_numbers::restore_numbers(value.to_string()));
+        truncate_to_width(text.as_deref().unwrap_or("-"), width).into()
+    })
 }

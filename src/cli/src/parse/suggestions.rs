@@ -150,7 +150,8 @@ fn priority_order_hint(word: &str, words: &[OsString]) -> Option<String> {
 }
 
 /// Flags of Slurm and other tools for which clap would suggest the wrong flag or nothing.
-const FOREIGN_FLAGS: [(&[&str], &str); 12] = [
+const FOREIGN_FLAGS: [(&[&str], &str); 13] = [
+    (&["--force"], "to repeat jobs that have succeeded, use `raftq rerun`"),
     (&["--mem", "--memory"], "`--ram SIZE` reserves memory, and `--ram-limit SIZE` kills a job that uses more"),
     (&["--cpus", "-c"], "use `--cores N`"),
     (&["--output", "-o"], "use `--stdout FILE`; without it, `raftq show ID --output` has the end of the output"),
@@ -372,6 +373,7 @@ mod tests {
             ("submit --wrap sort nums --wait", "`raftq submit ... --shell 'sort nums'`"),
             ("submit --shell 'sort a' --priorty high", "unknown flag `--priorty`; did you mean `--priority`?"),
             ("--server a:1 submit --priorty high -- true", "unknown flag `--priorty`"),
+            ("submit --force -- true", "use `raftq rerun`"),
             ("submit --priorty high -- true", "unknown flag `--priorty`; did you mean `--priority`?"),
             ("submit --frobnicate -- true", "unknown flag `--frobnicate`; see `raftq submit --help`"),
             ("submit --mem=4G -- true", "unknown flag `--mem`: `--ram SIZE`"),

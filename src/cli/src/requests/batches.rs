@@ -1,11 +1,15 @@
 //! Starts batches, and selects their members (docs/reference/batches.md).
 
-use raftq_api::{ErrorBody, Release, StartBatchRequest, endpoints::StartBatch};
+use raftq_api::{
+    ErrorBody, Release, StartBatchRequest,
+    endpoints::{ListGroupResults, PageQuery, StartBatch},
+};
 
 use super::legacy;
 use crate::{
     context::{CliContext, running_job},
     error::CliError,
+    output::format::pluralize,
     parse::selector::{Members, SelectorArgs},
 };
 
@@ -34,6 +38,16 @@ pub async fn with_members(
 ) -> Result<SelectorArgs, CliError> {
     let applies = selection.group.is_some() && legacy::cluster_rules(context).await?.membership_defines_batches;
     Ok(SelectorArgs { members: applies.then_some(members), ..selection.clone() })
+}
+
+/// Warns if the group's batch has deleted members. Ignores read errors.
+pub async fn warn_if_incomplete(context: &CliContext, group: &str) {
+    // The last page of the results has the count.
+    let query = PageQuery { limit: None, after: Some(format!("0.{}", u64::MAX)) };
+    let page = context.request(ListGroupResults(group.to_owned())).query(&query).send().await;
+    if let Some(deleted) = page.ok().map(|page| page.deleted).filter(|deleted| *deleted > 0) {
+        context.output.note(&format!("this list omits {} of group `{group}`", pluralize(deleted, "deleted job")));
+    }
 }
 
 async fn send(context: &CliContext, group: &str, body: StartBatchRequest) -> Result<(), CliError> {

@@ -99,12 +99,13 @@ pub struct JobArgs {
     /// Read standard input from this file on the worker [default: empty input]
     #[arg(help_heading = "Command environment", long, value_name = "FILE", value_parser = units::parse_path_string())]
     pub(super) stdin_file: Option<String>,
-    /// Write standard output to this file on the worker, and create its directory. `%j` expands to the job ID, and `%a`
-    /// to the index in an array or table [default: store the output for `raftq logs`]
+    /// Append standard output to this log file on the worker, and create its directory. Every attempt appends, so write
+    /// data with `>` instead. `%j` expands to the job ID, and `%a` to the index in an array or table [default: store
+    /// the output for `raftq logs`]
     #[arg(help_heading = "Command environment", long, value_name = "FILE")]
     pub(super) stdout: Option<String>,
-    /// Write standard error to this file on the worker, with the placeholders of --stdout [default: store the output
-    /// for `raftq logs`]
+    /// Append standard error to this log file on the worker, with the placeholders of --stdout [default: store the
+    /// output for `raftq logs`]
     #[arg(help_heading = "Command environment", long, value_name = "FILE")]
     pub(super) stderr: Option<String>,
     /// Stop each attempt after this time. Also applies to jobs for a custom worker [default: unlimited]

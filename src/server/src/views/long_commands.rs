@@ -7,13 +7,14 @@ use raftq_types::{
     settings::Pool,
 };
 
-/// A lease or an expected run time of this length marks a job as long.
-const LONG_S: u64 = 600;
+/// A lease, a time limit or an expected run time of this length marks a job as long.
+pub const LONG_S: u64 = 600;
 
 /// Returns the job's queue if the job is a long command.
 pub fn queue_of(spec: &Spec) -> Option<Arc<str>> {
     let expected_s = spec.needs.map_or(0, |needs| needs.time_s);
-    let is_long = expected_s.max(spec.policy.lease_ms / 1000) >= LONG_S;
+    let longest_ms = spec.policy.time_limits_ms.values().fold(spec.policy.lease_ms, |longest, ms| longest.max(*ms));
+    let is_long = expected_s.max(longest_ms / 1000) >= LONG_S;
     (is_long && spec.ops.iter().any(|op| is_command(&op.kind))).then(|| Arc::clone(&spec.queue))
 }
 

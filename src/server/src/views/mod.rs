@@ -16,10 +16,10 @@ pub mod health;
 pub mod jobs;
 pub mod joined_workers;
 pub mod long_commands;
+pub mod plan;
 pub mod queues;
 pub mod read_scope;
 pub mod redaction;
 pub mod stepwise;
-pub mod table_plan;
 #[cfg(test)]
 pub mod testing;

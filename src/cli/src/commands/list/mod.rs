@@ -130,6 +130,9 @@ pub async fn run(context: &CliContext, mut args: ListArgs) -> CliResult {
     if args.format.is_some() && args.select.group.is_none() && !args.limit.is_explicit {
         resolve_selector::select_in_cluster(context, &args.select, SelectPurpose::Show).await?;
     }
+    if let Some(group) = args.select.group.as_ref().filter(|_| args.format.is_some() && args.select.members.is_some()) {
+        batches::warn_if_incomplete(context, group).await;
+    }
 
     let defaults: &[&str] = match (args.similar, args.format) {
         (Some(_), _) => &SIMILAR_FIELDS,

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use clap::{Arg, builder::Resettable};
 use raftq_api::{
-    ApiFeature, JobId, JobStatus,
-    endpoints::EditRequest,
+    ApiFeature, JobId, JobStatus, PoolView,
+    endpoints::{EditRequest, ShowCluster, ShowPool},
     full::{BulkAnswer, Field},
 };
+use raftq_server::long_commands;
+use raftq_types::{job::is_command, settings::Pool};
 use serde_json::{Map, Value};
 
 use super::row_patch::{RowPatch, set_field};
@@ -89,6 +91,8 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
         target.selection = target.selection.and_filter([format!("version = {version}")]);
     }
 
+    Box::pin(warn_if_long_in_pool(context, &target.selection, &patch)).await;
+
     let change = describe_patch(&patch);
     let row_patch = RowPatch { fields: patch.clone(), requests, assigned };
     // A version belongs to one job.
@@ -153,6 +157,28 @@ async fn edit_rows(
         return Ok(Some(ExitKind::Failed));
     }
     apply_individually(context, &ids, &action).await.map(Some)
+}
+
+/// Warns like a submission if the edit makes commands long that the pool can claim. Ignores read errors.
+async fn warn_if_long_in_pool(
+    context: &CliContext,
+    selection: &SelectorArgs,
+    patch: &Map<String, Value>,
+) -> Option<()> {
+    let expected = patch.get("needs").and_then(|needs| needs.get("time_s"));
+    let mut times = expected.into_iter().chain(patch.get("timeout_s")).filter_map(Value::as_f64);
+    times.find(|seconds| *seconds >= long_commands::LONG_S as f64)?;
+
+    let PoolView { active, size, queues, timeout_ms, .. } = context.request(ShowPool).send().await.ok()?;
+    let pool = Pool { active, size, queues, timeout_ms };
+    let members = context.request(ShowCluster).send().await.ok()?.members.len();
+
+    let live = selection.with_statuses(&JobStatus::LIVE);
+    let jobs = resolve_selector::read_jobs(context, &live, &[Field::Id, Field::Kind, Field::Queue]).await.ok()?;
+    let new_queue = patch.get("queue").and_then(Value::as_str);
+    let mut queues = jobs.iter().filter(|job| is_command(&job.kind)).map(|job| new_queue.unwrap_or(&job.queue));
+    context.output.note(&queues.find_map(|queue| long_commands::warning(&queue.into(), &pool, members))?);
+    Some(())
 }
 
 /// Asks the cluster about each job's own patch.

@@ -266,6 +266,9 @@ async fn list(context: &CliContext) -> CliResult {
         context.output.raw(view::render_list(&list.schedules, context.output.render_context()).as_bytes())?;
         return Ok(ExitKind::Ok);
     }
+
+    // Scripts rely on these columns, whose outcome is that of the submission.
+    list.schedules.iter().filter_map(view::failure_warning).for_each(|warning| context.output.note(&warning));
     let row = |schedule: &ScheduleView| {
         let last = schedule.last.as_ref();
         vec![

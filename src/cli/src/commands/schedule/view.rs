@@ -90,6 +90,12 @@ pub fn reuse_warning(schedule: &ScheduleView) -> Option<String> {
     ))
 }
 
+pub fn failure_warning(schedule: &ScheduleView) -> Option<String> {
+    let run = runs(schedule).last()?;
+    let has_failed = run.state.as_ref().and_then(raftq_api::MaybeKnown::known) == Some(raftq_api::JobState::Failed);
+    has_failed.then(|| format!("the last run of schedule {} (job {}) has failed", schedule.name, run.job))
+}
+
 fn runs(schedule: &ScheduleView) -> &[ScheduleRunView] {
     schedule.runs.as_deref().unwrap_or_default()
 }

@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_api::{Depends, ErrorBody, JobId, JobRef, JobSpec, Spec, SubmitResult};
+use raftq_types::batch::{BatchNames, resolve_position};
 
 use super::job_reader::ParsedJob;
 
@@ -47,9 +48,8 @@ impl DependencyResolver {
     /// Returns the index of the referenced job if it is in an earlier batch.
     fn earlier_job(&self, on: &JobRef, at: usize) -> Option<usize> {
         let job = match on {
-            JobRef::Back(distance) => (self.ids.len() + at).checked_sub(*distance as usize)?,
             JobRef::Named(name) => *self.names.get(&**name)?,
-            _ => return None,
+            _ => resolve_position(on, self.ids.len() + at, &BatchNames::new())?,
         };
         (job < self.ids.len()).then_some(job)
     }

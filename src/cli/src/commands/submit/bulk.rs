@@ -8,7 +8,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_api::{
-    ErrorBody, JobId, JobSpec, SubmitResult, endpoints::SubmitJobs, full::SubmitAnswer, job_key, text_digest,
+    ErrorBody, JobId, JobSpec, Spec, SubmitResult, endpoints::SubmitJobs, full::SubmitAnswer, job_key, text_digest,
 };
 use raftq_client::ClientError;
 use serde_json::{Value, json};
@@ -21,13 +21,13 @@ use super::{
     ignored_settings::IgnoredSettings,
     job_reader::{InputJob, JobList, JobReader, ParsedJob},
     json_splitter::SyntaxError,
+    keyed::{KeyArgs, KeyedList, KeyedPlan, Purpose},
     list_plan::ListPlan,
     repair::{self, GROUPS_REPAIRED_MAX},
-    step_keys::{self, StepKeys},
-    table::{KeyArgs, TablePlan, TargetBatch},
+    table::TablePlan,
 };
 use crate::{
-    context::{CliContext, running_job},
+    context::CliContext,
     error::{CliError, CliResult, ExitKind, exit_for_code},
     job_output::{self, OutputFilter},
     output::format::pluralize,
@@ -59,6 +59,15 @@ const ATOMIC_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of invalid lines to report individually.
 const ERRORS_REPORTED_MAX: usize = 20;
 
+/// What is known about a list before any job is submitted.
+#[derive(Default)]
+pub struct PreparedList {
+    /// See [`validate`].
+    job_count: Option<u64>,
+    pub keyed: Option<KeyedPlan>,
+    pub table: Option<TablePlan>,
+}
+
 /// The result of the lines so far.
 #[derive(Default)]
 struct SubmitProgress {
@@ -83,37 +92,54 @@ pub fn validate(context: &CliContext, options: &BulkOptions) -> Result<Option<u6
     }
 }
 
-/// Validates the jobs, and plans a table that may have been submitted before. Also returns the result of [`validate`].
+/// Validates the jobs, and compares a list with `--key` or a table with `--once` with the existing jobs.
 pub async fn prepare(
     context: &CliContext,
     options: &mut BulkOptions,
-) -> Result<(Option<u64>, Option<TablePlan>), CliError> {
+    purpose: Purpose,
+) -> Result<PreparedList, CliError> {
     // A keyed table is compared first, so that only the rows that are sent have to be validated.
-    if options.keys.is_keyed() {
-        if has_named_steps(options) {
-            step_keys::check_flag(&options.keys.key)?;
-        }
-        let plan = plan_table(context, options).await?;
-        return Ok((validate(context, options)?, plan));
+    let is_keyed_table = options.keys.is_keyed() && options.jobs.table().is_some();
+    let mut prepared = PreparedList::default();
+    if !is_keyed_table {
+        prepared.job_count = validate(context, options)?;
     }
-    let job_count = validate(context, options)?;
-    Ok((job_count, plan_table(context, options).await?))
+
+    if options.keys.is_keyed() {
+        let list = KeyedList::of_list(&options.jobs, &options.keys.key, purpose)?;
+        let plan = Box::pin(KeyedPlan::read(context, list, &options.keys, options.new_batch)).await?;
+        if let JobList::Table { jobs, .. } = &mut options.jobs {
+            jobs.follow(context, &plan, options.new_batch).await?;
+            prepared.job_count = validate(context, options)?;
+        }
+        prepared.keyed = Some(plan);
+    } else if let JobList::Table { input, jobs } = &mut options.jobs
+        && options.conflict.once
+    {
+        if legacy::cluster_rules(context).await?.source_tables {
+            jobs.source = input.real_path().map(|path| text_digest(&path.to_string_lossy()));
+        }
+        prepared.table = Some(Box::pin(TablePlan::read(context, jobs, options.new_batch, purpose)).await?);
+    }
+    Ok(prepared)
 }
 
 pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
-    let (job_count, mut plan) = prepare(context, &mut options).await?;
-    if let Some(plan) = plan.as_ref().filter(|plan| plan.starts_batch) {
-        // Members can be removed only while their batch is current.
-        repair_table(context, &options, plan, &[]).await?;
-        options.new_batch = true;
+    let mut prepared = prepare(context, &mut options, Purpose::Submission).await?;
+    let omits_sweep_fields = lacks_sweep_fields(context, &options.jobs).await?;
+    let mut batches = BatchReader { omits_sweep_fields, ..BatchReader::open(&options)? };
+    if let Some(plan) = &mut prepared.keyed {
+        if !Box::pin(plan.begin(context)).await? {
+            return Ok(ExitKind::Failed);
+        }
+        batches.keys = options.jobs.sent_positions(plan.rows.len()).map(|position| plan.key_of(position)).collect();
+        batches.request_starts = plan.request_starts();
+    } else if options.conflict.once && prepared.table.is_none() && legacy::cluster_rules(context).await?.keyed_rows {
+        batches.plan = Some(ListPlan::new(Some(&options.jobs), Purpose::Submission));
     }
 
-    let omits_sweep_fields = lacks_sweep_fields(context, &options.jobs).await?;
-    let progress = context.output.progress(job_count, "submitted");
+    let progress = context.output.progress(prepared.job_count, "submitted");
     let mut tally = SubmitProgress::default();
-    let step_keys = if has_named_steps(&options) { Some(StepKeys::for_user(context).await?) } else { None };
-    let mut batches = BatchReader { omits_sweep_fields, step_keys, ..BatchReader::open(&options)? };
-    batches.plan = ListPlan::for_submission(context, &options).await?;
     let mut started = BTreeSet::new();
     while let Some(batch) = batches.next().map_err(|failure| tally.add_progress(failure, None))? {
         if options.new_batch {
@@ -122,18 +148,23 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
         }
         let lines = &batch.lines;
         let next = lines.first().map(|first| (options.jobs.position_name(), *first));
-        if let Some(list_plan) = &mut batches.plan {
-            list_plan.find_jobs(context).await.map_err(|failure| tally.add_progress(failure, next))?;
+        if let Some(plan) = &mut batches.plan {
+            plan.compare(context, false).await.map_err(|failure| tally.add_progress(failure, next))?;
         }
+        if let Some(plan) = prepared.keyed.as_mut().filter(|_| tally.refused == 0) {
+            let pruning = plan.prune_before(context, batches.count, &tally.ids);
+            pruning.await.map_err(|failure| tally.add_progress(failure, None))?;
+        }
+
         let mut answer = submit(context, &batch).await.map_err(|failure| tally.add_progress(failure, next))?;
         tally.ignored_settings.add_warnings(&answer);
         batches.links.record_results(&mut answer.results);
-        if let Some(list_plan) = &mut batches.plan {
-            lines.iter().zip(&answer.results).for_each(|(line, result)| list_plan.record(*line, result));
-        }
-        let (result_lines, results) = match (&mut plan, &options.jobs) {
-            (Some(plan), JobList::Table { jobs, .. }) => plan.record(jobs, answer.results),
-            _ => (lines.clone(), answer.results),
+
+        let actions = prepared.keyed.as_mut().map(|plan| &mut plan.actions);
+        let actions = actions.or(prepared.table.as_mut().map(|plan| &mut plan.actions));
+        let (result_lines, results) = match actions.or(batches.plan.as_mut().map(|plan| &mut plan.actions)) {
+            Some(actions) => actions.record(answer.results, |position| options.jobs.finished_job(position)),
+            None => (lines.clone(), answer.results),
         };
         tally.record(context, &options, &result_lines, results)?;
         progress.inc(lines.len() as u64);
@@ -143,18 +174,20 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
         start_empty_batches(context, &options).await?;
     }
     tally.report(context, &options)?;
-    if let Some(list_plan) = &batches.plan {
-        list_plan.report(context, &options).await;
+    if let Some(plan) = &batches.plan {
+        plan.report(context, options.jobs.position_name()).await;
     }
     if let Some(first) = tally.ids.first().filter(|_| tally.existed == 0) {
         batches.references.warn(context, *first).await;
     }
     if batches.once {
-        repair_batches(context, &options, &batches.groups, plan, &tally).await.map_err(|failure| match failure {
-            // Submitting again helps only if a request has failed.
-            CliError::Rejected(_) => failure.with_progress("the jobs were submitted"),
-            _ => failure.with_progress("the jobs were submitted; submit the list again"),
-        })?;
+        repair_batches(context, &options, &batches.groups, prepared, &tally).await.map_err(
+            |failure| match failure {
+                // Submitting again helps only if a request has failed.
+                CliError::Rejected(_) => failure.with_progress("the jobs were submitted"),
+                _ => failure.with_progress("the jobs were submitted; submit the list again"),
+            },
+        )?;
     }
     if let Some((first, _)) = tally.created.filter(|_| !batches.once && tally.existed == 0) {
         warn_if_joined(context, &batches.groups, first, tally.ids.len() as u64).await;
@@ -169,29 +202,12 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     Ok(if tally.refused > 0 { ExitKind::Failed } else { exit })
 }
 
-fn has_named_steps(options: &BulkOptions) -> bool {
-    options.keys.is_keyed() && matches!(options.jobs, JobList::Specs { .. })
-}
-
-async fn plan_table(context: &CliContext, options: &mut BulkOptions) -> Result<Option<TablePlan>, CliError> {
-    let target = if options.new_batch { TargetBatch::New } else { TargetBatch::Current };
-    match &mut options.jobs {
-        JobList::Table { input, jobs } if options.conflict.once => {
-            if !options.keys.is_keyed() && legacy::cluster_rules(context).await?.source_tables {
-                jobs.source = input.real_path().map(|path| text_digest(&path.to_string_lossy()));
-            }
-            Box::pin(TablePlan::read(context, jobs, &options.keys, target)).await.map(Some)
-        }
-        _ => Ok(None),
-    }
-}
-
-/// Removes the members that the submitted jobs have made obsolete, and prints a table's summary.
+/// Removes the members that the submitted jobs have made obsolete, and prints the summary of a table or a keyed list.
 async fn repair_batches(
     context: &CliContext,
     options: &BulkOptions,
     groups: &SubmittedGroups,
-    plan: Option<TablePlan>,
+    prepared: PreparedList,
     tally: &SubmitProgress,
 ) -> Result<(), CliError> {
     // A rejected line has no ID in the response, so its job would wrongly appear to be missing from the list.
@@ -199,40 +215,16 @@ async fn repair_batches(
         return Ok(());
     }
 
-    if let (Some(mut plan), JobList::Table { jobs, .. }) = (plan, &options.jobs) {
-        if !plan.starts_batch {
-            repair_table(context, options, &plan, &tally.ids).await?;
-        }
-        plan.note_rows_left_behind(context).await?;
-        plan.print_summary(context, jobs);
+    if let Some(mut plan) = prepared.keyed {
+        plan.finish(context, &tally.ids).await?;
+        plan.report(context, options.jobs.table());
+    } else if let Some((mut plan, jobs)) = prepared.table.zip(options.jobs.table()) {
+        plan.finish(context, &jobs.template.spec.groups, &tally.ids).await?;
+        plan.report(context);
     } else if !options.jobs.is_sweep() && !tally.ids.is_empty() {
         let first_new = tally.created.map_or(u64::MAX, |(first, _)| first);
         for group in groups.joined.iter().take(GROUPS_REPAIRED_MAX) {
             repair::repair_list(context, group, &tally.ids, first_new).await?;
-        }
-    }
-    Ok(())
-}
-
-/// `ids` has the job of each row.
-async fn repair_table(
-    context: &CliContext,
-    options: &BulkOptions,
-    plan: &TablePlan,
-    ids: &[u64],
-) -> Result<(), CliError> {
-    for group in options.jobs.template().into_iter().flat_map(|template| &template.spec.groups) {
-        let replaced = plan.repair.apply(context, group, ids).await?;
-        if !options.keys.is_keyed() {
-            repair::note_replaced(context, group, &replaced);
-        } else if running_job().is_some()
-            && sweep_group(options) == Some(&**group)
-            && replaced.len() < plan.repair.replaced.len()
-        {
-            // Only the current batch can lose members, and a later run of the schedule may have started another.
-            let message =
-                format!("cannot prune group `{group}`: its batch has changed; repeat a scheduled run with a backfill");
-            return Err(CliError::Rejected(ErrorBody::new("conflict", message)));
         }
     }
     Ok(())
@@ -294,15 +286,11 @@ fn validate_file(context: &CliContext, options: &BulkOptions) -> Result<u64, Cli
     let mut jobs = JobReader::open(&options.jobs)?;
     let (mut count, mut faults) = (0, Vec::new());
     let mut links = DependencyResolver::default();
-    let mut step_keys = has_named_steps(options).then(StepKeys::default);
     while let Some(job) = jobs.next().map_err(|failed| note_nothing_submitted(syntax_failure(&failed)))? {
         count += 1;
         let checked = match job.what {
             ParsedJob::Invalid(_, fault) => Err(fault),
-            ParsedJob::Spec(spec) => links
-                .check(&spec)
-                .and_then(|()| step_keys.as_mut().map_or(Ok(()), |keys| keys.key_of(&spec, job.line).map(drop)))
-                .and_then(|()| spec.check().map_err(ErrorBody::from)),
+            ParsedJob::Spec(spec) => links.check(&spec).and_then(|()| spec.check().map_err(ErrorBody::from)),
         };
         faults.extend(checked.err().map(|fault| (job.line, fault)));
     }
@@ -353,7 +341,7 @@ async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> 
     }
 }
 
-async fn send(context: &CliContext, fields: &str) -> Result<SubmitAnswer, CliError> {
+pub async fn send(context: &CliContext, fields: &str) -> Result<SubmitAnswer, CliError> {
     let call = super::from_running_job(context.client.endpoint(SubmitJobs));
     Ok(call.encoded_body(format!("{{{fields}}}")).deadline(context.deadline()).send_raw().await?.json()?)
 }
@@ -366,8 +354,12 @@ struct BatchReader<'p> {
     once: bool,
     /// Whether to omit `index` and `params`, which an older cluster rejects.
     omits_sweep_fields: bool,
-    revisions: std::vec::IntoIter<&'p str>,
-    step_keys: Option<StepKeys>,
+    /// With `--key`, the unique key and the revision of each job that is sent.
+    keys: Vec<(Arc<str>, String)>,
+    /// The positions of the jobs that begin a request.
+    request_starts: BTreeSet<usize>,
+    /// The number of jobs in the batches so far.
+    count: usize,
     plan: Option<ListPlan>,
     links: DependencyResolver,
     references: References,
@@ -383,18 +375,15 @@ impl<'p> BatchReader<'p> {
         let jobs = JobReader::open(&options.jobs)?;
         let (atomic, once) = (options.atomic, options.conflict.once);
         let references = options.references.clone();
-        let revisions = match &options.jobs {
-            JobList::Table { jobs, .. } => jobs.revisions(),
-            _ => Vec::new(),
-        };
         Ok(Self {
             options,
             jobs,
             atomic,
             once,
             omits_sweep_fields: false,
-            revisions: revisions.into_iter(),
-            step_keys: None,
+            keys: Vec::new(),
+            request_starts: BTreeSet::new(),
+            count: 0,
             plan: None,
             links: DependencyResolver::default(),
             references,
@@ -428,9 +417,8 @@ impl<'p> BatchReader<'p> {
                         linked.params = None;
                     }
                     self.options.conflict.apply(&mut linked);
-                    if let Some(keys) = &mut self.step_keys {
-                        let key = keys.key_of(spec, job.line);
-                        linked.unique = Some(key.map_err(|fault| CliError::Rejected(at_line(job.line, fault)))?);
+                    if let Some((unique, _)) = self.keys.get(self.count) {
+                        linked.unique = Some(unique.clone());
                     } else if (self.once || self.options.conflict.needs_key()) && spec.unique.is_none() {
                         linked.unique = Some(job_key(spec).into());
                     }
@@ -438,14 +426,20 @@ impl<'p> BatchReader<'p> {
                 }
             };
             let is_full = lines.len() >= self.options.batch || list.len() + text.len() > BATCH_BYTES_MAX;
-            if !lines.is_empty() && !self.atomic && is_full {
+            if !lines.is_empty() && !self.atomic && (is_full || self.request_starts.contains(&self.count)) {
                 self.held = Some(job);
                 break;
             }
             list.push_str(if lines.is_empty() { "" } else { "," });
             list.push_str(&text);
             lines.push(job.line);
-            revisions.extend(self.plan_job(&job));
+            revisions.extend(self.keys.get(self.count).map(|(_, revision)| revision.clone()));
+            self.count += 1;
+            match (&mut self.plan, &job.what) {
+                (Some(plan), ParsedJob::Spec(spec)) => plan.add(job.line, spec),
+                (Some(plan), ParsedJob::Invalid(..)) => plan.add(job.line, &Spec::default()),
+                (None, _) => {}
+            }
             self.links.add(&job.what);
             if self.atomic && list.len() > ATOMIC_BYTES_MAX {
                 let message = "cannot submit these jobs atomically: they exceed 16 MiB; split them into smaller lists";
@@ -462,20 +456,10 @@ impl<'p> BatchReader<'p> {
         let once = if self.once { r#""once":true,"# } else { "" };
         let revisions =
             if revisions.is_empty() { String::new() } else { format!(r#""revisions":{},"#, json!(revisions)) };
-        let table = self.options.jobs.source_table().map(|name| format!(r#""table":"{name}","#)).unwrap_or_default();
+        let table = self.options.jobs.table().and_then(|jobs| jobs.source.as_ref());
+        let table = table.map(|name| format!(r#""table":"{name}","#)).unwrap_or_default();
         let fields = format!(r#""atomic":{},{once}{revisions}{table}{environment}"jobs":[{list}]"#, self.atomic);
         Ok(Some(Batch { lines, fields, earlier: self.links.earlier.filter(|_| self.once) }))
-    }
-
-    /// Adds a job to the plan, and returns its revision if the submission has `--key`.
-    fn plan_job(&mut self, job: &InputJob) -> Option<String> {
-        let Some(plan) = &mut self.plan else { return self.revisions.next().map(str::to_owned) };
-        let ParsedJob::Spec(spec) = &job.what else { return self.step_keys.is_some().then(String::new) };
-        if let Some(keys) = &self.step_keys {
-            return Some(keys.plan_job(plan, spec, job.line));
-        }
-        plan.add_unkeyed(job.line, spec);
-        None
     }
 
     /// Returns the next job. If reading fails mid-batch, the batch stops here and the next call returns the error.

@@ -6,10 +6,10 @@ use raftq_api::{JobSpec, spec::exec_args::format_command_line};
 use serde_json::json;
 
 use super::{
-    bulk::{self, BulkOptions},
-    job_reader::{JobList, JobReader, ParsedJob},
+    bulk::{self, BulkOptions, PreparedList},
+    job_reader::{JobList, JobReader},
+    keyed::{KeyedPlan, Purpose},
     list_plan::ListPlan,
-    step_keys::StepKeys,
 };
 use crate::{
     context::CliContext,
@@ -24,15 +24,24 @@ const JOBS_PRINTED_MAX: u64 = 10;
 const CLUSTER_WAIT: Duration = Duration::from_secs(3);
 const NOT_COMPARED: &str = "these jobs were not compared with the cluster's; --once skips those that already exist";
 
-pub async fn print_job(context: &CliContext, spec: JobSpec, conflict: ConflictArgs) -> CliResult {
-    spec.clone().check().map_err(|rejection| CliError::Rejected(rejection.into()).with_flag_names())?;
-    print(context, &spec)?;
+pub async fn print_job(
+    context: &CliContext,
+    spec: JobSpec,
+    conflict: ConflictArgs,
+    keyed: Option<KeyedPlan>,
+) -> CliResult {
+    super::check_spec(&spec)?;
+    if keyed.as_ref().is_none_or(|plan| plan.actions.runs(0)) {
+        print(context, &spec)?;
+    }
 
-    if conflict.once && can_compare(context).await {
-        let mut plan = ListPlan::default();
-        plan.add_unkeyed(1, &spec);
-        plan.predict(context).await?;
-        context.output.note(if plan.runs(0) { "would run 1 job" } else { "would keep the existing job" });
+    if let Some(plan) = keyed {
+        plan.report(context, None);
+    } else if conflict.once && can_compare(context).await {
+        let mut plan = ListPlan::new(None, Purpose::DryRun);
+        plan.add(1, &spec);
+        plan.compare(context, false).await?;
+        context.output.note(if plan.actions.runs(0) { "would run 1 job" } else { "would keep the existing job" });
     } else {
         note_count(context, 1, conflict);
     }
@@ -48,22 +57,23 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
         return Ok(ExitKind::Ok);
     }
 
-    let (_, plan) = bulk::prepare(context, &mut options).await?;
-    let (Some(mut plan), JobList::Table { jobs, .. }) = (plan, &options.jobs) else {
-        return print_list_plan(context, &options).await;
-    };
-    plan.compare_inputs(context, jobs).await?;
-
-    if options.keys.is_keyed() {
-        for (_, position) in (0..JOBS_PRINTED_MAX).zip(plan.rows_to_run()) {
-            let spec = jobs.spec(position).map_err(CliError::usage)?;
-            print(context, &JobSpec::new(spec, jobs.template.extras.clone()))?;
-        }
+    let PreparedList { keyed, table, .. } = bulk::prepare(context, &mut options, Purpose::DryRun).await?;
+    let list = &options.jobs;
+    if let Some(plan) = keyed {
+        print_jobs_that_run(context, list, &plan)?;
+        plan.report(context, list.table());
+    } else if let Some(plan) = table {
+        print_list(context, list, |_, _| {})?;
+        plan.report(context);
     } else {
-        print_list(context, &options.jobs, |_, _| {})?;
+        let mut plan = ListPlan::new(Some(list), Purpose::DryRun);
+        print_list(context, list, |line, spec| plan.add(line, spec))?;
+        plan.compare(context, options.new_batch).await?;
+        plan.report(context, list.position_name()).await;
+        if !list.is_sweep() && !options.new_batch {
+            plan.print_repairs(context).await?;
+        }
     }
-
-    plan.print_summary(context, jobs);
     Ok(ExitKind::Ok)
 }
 
@@ -72,39 +82,15 @@ async fn can_compare(context: &CliContext) -> bool {
     matches!(rules, Ok(Ok(rules)) if rules.keyed_rows)
 }
 
-async fn print_list_plan(context: &CliContext, options: &BulkOptions) -> CliResult {
-    let list = &options.jobs;
-    let mut plan = ListPlan::new(options);
-    if options.keys.is_keyed() {
-        plan_steps(context, list, &mut plan).await?;
-    } else {
-        print_list(context, list, |line, spec| plan.add_unkeyed(line, spec))?;
-        plan.predict(context).await?;
-    }
-
-    plan.report(context, options).await;
-    if !list.is_sweep() && !options.new_batch {
-        plan.print_repairs(context).await?;
-    }
-    Ok(ExitKind::Ok)
-}
-
-/// Plans a file with `--key as`, and prints the first commands that would run.
-async fn plan_steps(context: &CliContext, list: &JobList, plan: &mut ListPlan) -> Result<(), CliError> {
-    let mut keys = StepKeys::for_user(context).await?;
+fn print_jobs_that_run(context: &CliContext, list: &JobList, plan: &KeyedPlan) -> Result<(), CliError> {
     let mut jobs = JobReader::open(list)?;
-
-    // Standard input cannot be read again.
-    let mut specs = Vec::new();
-    while let Some((line, spec)) = next_spec(&mut jobs)? {
-        keys.key_of(&spec, line).map_err(|fault| invalid_line(line, &fault.message))?;
-        keys.plan_job(plan, &spec, line);
-        specs.push(spec);
-    }
-    plan.predict(context).await?;
-
-    for (_, position) in (0..JOBS_PRINTED_MAX).zip((0..specs.len()).filter(|position| plan.runs(*position))) {
-        print(context, &specs[position])?;
+    let mut printed = 0;
+    for position in list.sent_positions(plan.rows.len()) {
+        let Some((_, spec)) = jobs.next_spec()?.filter(|_| printed < JOBS_PRINTED_MAX) else { break };
+        if plan.actions.runs(position) {
+            print(context, &spec)?;
+            printed += 1;
+        }
     }
     Ok(())
 }
@@ -113,7 +99,7 @@ async fn plan_steps(context: &CliContext, list: &JobList, plan: &mut ListPlan) -
 fn print_list(context: &CliContext, list: &JobList, mut visit: impl FnMut(u64, &JobSpec)) -> Result<u64, CliError> {
     let mut jobs = JobReader::open(list)?;
     let mut count = 0;
-    while let Some((line, spec)) = next_spec(&mut jobs)? {
+    while let Some((line, spec)) = jobs.next_spec()? {
         if count < JOBS_PRINTED_MAX {
             print(context, &spec)?;
         }
@@ -121,18 +107,6 @@ fn print_list(context: &CliContext, list: &JobList, mut visit: impl FnMut(u64, &
         count += 1;
     }
     Ok(count)
-}
-
-fn next_spec(jobs: &mut JobReader<'_>) -> Result<Option<(u64, Box<JobSpec>)>, CliError> {
-    let Some(job) = jobs.next().map_err(|error| invalid_line(error.line, &error.what))? else { return Ok(None) };
-    match job.what {
-        ParsedJob::Spec(spec) => Ok(Some((job.line, spec))),
-        ParsedJob::Invalid(_, fault) => Err(invalid_line(job.line, &fault.message)),
-    }
-}
-
-fn invalid_line(line: u64, cause: &str) -> CliError {
-    CliError::usage(format!("line {line}: {cause}"))
 }
 
 fn print(context: &CliContext, spec: &JobSpec) -> Result<(), CliError> {

@@ -7,7 +7,7 @@ use std::{
     slice,
 };
 
-use raftq_api::{ErrorBody, JobSpec, Spec, decode};
+use raftq_api::{ErrorBody, JobId, JobSpec, Spec, decode};
 use raftq_common::encoding;
 
 use super::{
@@ -57,8 +57,18 @@ pub enum JobList {
 }
 
 impl JobList {
-    pub fn source_table(&self) -> Option<&str> {
-        if let Self::Table { jobs, .. } = self { jobs.source.as_deref() } else { None }
+    pub fn table(&self) -> Option<&TableJobs> {
+        if let Self::Table { jobs, .. } = self { Some(jobs) } else { None }
+    }
+
+    /// Returns the job of a line that does not have to be sent.
+    pub fn finished_job(&self, position: usize) -> Option<JobId> {
+        self.table()?.finished_job(position)
+    }
+
+    /// Returns which of the first `count` lines a [`JobReader`] produces.
+    pub fn sent_positions(&self, count: usize) -> impl Iterator<Item = usize> {
+        (0..count).filter(|position| self.finished_job(*position).is_none())
     }
 
     pub fn input(&self) -> Option<&InputFile> {
@@ -129,6 +139,16 @@ impl<'l> JobReader<'l> {
                 Some(job(line, &jobs.template, jobs.spec(row).map_err(|what| SyntaxError { line, what })?))
             }
         })
+    }
+
+    /// Like [`Self::next`], but fails at an invalid spec. Returns the job with its line.
+    pub fn next_spec(&mut self) -> Result<Option<(u64, Box<JobSpec>)>, CliError> {
+        let invalid = |line: u64, cause: &str| CliError::usage(format!("line {line}: {cause}"));
+        let Some(job) = self.next().map_err(|error| invalid(error.line, &error.what))? else { return Ok(None) };
+        match job.what {
+            ParsedJob::Spec(spec) => Ok(Some((job.line, spec))),
+            ParsedJob::Invalid(_, fault) => Err(invalid(job.line, &fault.message)),
+        }
     }
 
     /// Returns whether the file itself requests an atomic submission.

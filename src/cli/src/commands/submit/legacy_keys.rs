@@ -2,11 +2,11 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use raftq_api::{Inherited, endpoints::RowVersion, legacy_inherited};
+use raftq_api::{Inherited, full::PlanRequest, legacy_inherited};
 use raftq_types::job::Json;
 use serde_json::json;
 
-use super::{list_plan::ANY_GROUP, table::compare};
+use super::plan::{ANY_GROUP, compare, version_of};
 use crate::{context::CliContext, error::CliError};
 
 /// Maps current keys to their earlier forms.
@@ -24,8 +24,8 @@ pub async fn in_use(context: &CliContext, candidates: LegacyKeys) -> Result<Lega
     }
 
     let keys = candidates.into_iter().flat_map(<[_; 2]>::from);
-    let versions: Vec<RowVersion> = keys.map(|key| RowVersion { key, ..RowVersion::default() }).collect();
-    let rows = compare(context, ANY_GROUP, &versions).await?.rows;
+    let versions: Vec<_> = keys.map(version_of).collect();
+    let rows = compare(context, ANY_GROUP, &versions, PlanRequest::default()).await?.rows;
 
     let used = rows.as_chunks().0.iter().filter(|[current, legacy]| current.id.is_none() && legacy.id.is_some());
     Ok(used.map(|[current, legacy]| (current.unique.clone(), legacy.unique.clone())).collect())

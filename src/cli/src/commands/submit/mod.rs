@@ -9,13 +9,15 @@ mod groups;
 mod ignored_settings;
 mod job_reader;
 mod json_splitter;
+mod keyed;
 mod legacy_keys;
+mod legacy_plan;
 mod list_plan;
 mod no_worker_warning;
+mod plan;
 mod repair;
 mod reused_jobs;
 mod spec_size;
-mod step_keys;
 mod table;
 
 use std::path::PathBuf;
@@ -33,7 +35,8 @@ use self::{
     groups::SubmittedGroups,
     ignored_settings::IgnoredSettings,
     job_reader::JobList,
-    table::{KeyArgs, TableJobs},
+    keyed::{KeyArgs, KeyedList, KeyedPlan, Purpose},
+    table::TableJobs,
 };
 use crate::{
     context::{CliContext, running_job},
@@ -129,8 +132,8 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
     }
     let SubmitArgs { mut conflict, keys, atomic, wait, follow, new_batch, dry_run, .. } = args;
     conflict.once |= keys.is_keyed();
-    if keys.is_keyed() && args.table.is_some() && !args.spec.has_group() {
-        return Err(CliError::usage("cannot use --key: the table has no group; add --group NAME"));
+    if keys.is_keyed() && args.file.is_none() && !args.spec.has_group() {
+        return Err(CliError::usage("cannot use --key: keys belong to a group; add --group NAME"));
     }
     let references = args.spec.references();
     references.check_if_strict(context).await?;
@@ -140,7 +143,8 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
         (Some(file), ..) => {
             // If the current directory was deleted, or its name is not UTF-8, the jobs get no directory.
             let directory = resolve_working_dir(None).ok().map(|directory| directory.path);
-            JobList::Specs { input: InputFile::open(&file)?, directory }
+            let input = InputFile::open(&file)?;
+            JobList::Specs { input: if keys.is_keyed() { input.make_rereadable()? } else { input }, directory }
         }
         (_, Some(file), ..) => {
             JobList::Commands { input: InputFile::open(&file)?, template: Box::new(spec_args.into_template()?) }
@@ -163,18 +167,38 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
             if new_batch && spec.groups.is_empty() {
                 return Err(CliError::usage(NO_GROUP));
             }
+
+            let purpose = if dry_run { Purpose::DryRun } else { Purpose::Submission };
+            let mut plan = None;
+            if keys.is_keyed() {
+                check_spec(&spec)?;
+                let list = KeyedList::of_job(&spec, &keys.key, purpose)?;
+                plan = Some(Box::pin(KeyedPlan::read(context, list, &keys, new_batch)).await?);
+            }
             if dry_run {
-                return Box::pin(dry_run::print_job(context, spec, conflict)).await;
+                return Box::pin(dry_run::print_job(context, spec, conflict, plan)).await;
+            }
+            if let Some(plan) = &mut plan
+                && !Box::pin(plan.begin(context)).await?
+            {
+                return Ok(ExitKind::Failed);
             }
             if new_batch {
                 start_batches(context, &spec).await?;
             }
-            let (id, existed) = submit_job(context, spec, conflict.once).await.map_err(CliError::with_flag_names)?;
+
+            let submitted = match plan {
+                Some(plan) => Box::pin(submit_keyed_job(context, spec, plan)).await,
+                None => submit_job(context, spec, conflict.once).await,
+            };
+            let (id, existed) = submitted.map_err(CliError::with_flag_names)?;
             print_job_id(context, id, existed, follow)
                 .map_err(|failure| failure.with_progress(format!("job {id} was submitted")))?;
             if !existed {
                 references.warn(context, id).await;
-                failed_batch::warn_if_joined(context, &groups, id, 1).await;
+                if !keys.is_keyed() {
+                    failed_batch::warn_if_joined(context, &groups, id, 1).await;
+                }
                 no_worker_warning::warn_if_unserved(context, id, queue.as_deref()).await;
             }
             return await_job(context, id, Waiting::from_flags(wait, follow)).await;
@@ -194,11 +218,15 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
 
 /// Validates the job first, because an empty batch counts as a success.
 async fn start_batches(context: &CliContext, spec: &JobSpec) -> Result<(), CliError> {
-    spec.clone().check().map_err(|rejection| CliError::Rejected(rejection.into()).with_flag_names())?;
+    check_spec(spec)?;
     for group in &spec.groups {
         batches::start(context, group).await?;
     }
     Ok(())
+}
+
+fn check_spec(spec: &JobSpec) -> Result<(), CliError> {
+    spec.clone().check().map_err(|rejection| CliError::Rejected(rejection.into()).with_flag_names())
 }
 
 /// What the command does after the submission.
@@ -251,6 +279,31 @@ async fn submit_job(context: &CliContext, spec: JobSpec, once: bool) -> Result<(
     if existed {
         context.output.note(&describe_existing(context, id, result.outcome).await);
     }
+    Ok((id, existed))
+}
+
+/// Like [`submit_job`], with the plan's summary as the report.
+async fn submit_keyed_job(
+    context: &CliContext,
+    mut spec: JobSpec,
+    mut plan: KeyedPlan,
+) -> Result<(u64, bool), CliError> {
+    let (unique, revision) = plan.key_of(0);
+    spec.unique = Some(unique);
+    plan.prune_before(context, 1, &[]).await?;
+
+    let spec = serde_json::to_string(&spec).expect("specs encode");
+    let response = bulk::send(context, &format!(r#""once":true,"revisions":["{revision}"],"jobs":[{spec}]"#)).await?;
+    let mut ignored = IgnoredSettings::default();
+    ignored.add_warnings(&response);
+
+    let result = plan.actions.record(response.results, |_| None).1.pop().unwrap_or_default();
+    let (id, existed) = into_accepted(&result)?;
+    ignored.add(&result);
+    ignored.warnings().for_each(|warning| context.output.note(&warning));
+
+    plan.finish(context, &[id]).await.map_err(|failure| failure.with_progress(format!("job {id} was submitted")))?;
+    plan.report(context, None);
     Ok((id, existed))
 }
 

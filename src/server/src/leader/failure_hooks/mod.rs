@@ -110,7 +110,7 @@ fn notification_job(state: &State, report: &FailureReport) -> Option<Spec> {
     let kind = if args["run_as"].is_null() { KIND_EXEC } else { KIND_EXEC_AS };
     let mut spec = Spec::of_ops(vec![OpSpec::new(kind, Payload::Args(Json(args.to_string().into())))]);
     spec.name = Some(report.title().into());
-    spec.parent = report.job;
+    spec.parent = report.job.filter(|_| report.schedule.is_none());
     spec.priority = Some(PRIORITY);
     (spec.environment, spec.submitted_by) = (environment, submitted_by);
     spec.forced_user = own.and_then(|_| report.forced_user.clone());

@@ -42,7 +42,7 @@ pub struct FailureReport {
     pub submitted_by: Option<Box<str>>,
     /// The size of the spec that was read.
     pub spec_bytes: usize,
-    schedule: Option<Arc<str>>,
+    pub schedule: Option<Arc<str>>,
     name: Option<Box<str>>,
     command: Option<String>,
     reason: String,
@@ -57,9 +57,15 @@ impl FailureReport {
             FailureNotice::Job(id) => Self::from_job(state, rows, *id),
             FailureNotice::Slot { schedule, why, .. } => Self::from_slot(state, rows, schedule, why.to_string()),
             FailureNotice::Run { schedule, at, job } => {
-                // The job can belong to another user, so the report has only its ID.
                 let time = raftq_calendar::format_utc(*at).unwrap_or_default();
-                Self::from_slot(state, rows, schedule, format!("job {job} failed in the run of {time}"))
+                let report = Self::from_slot(state, rows, schedule, format!("job {job} failed in the run of {time}"))?;
+
+                // The report of another user's job has only its ID.
+                let owner = state.batch_owner(report.submitted_by.as_deref());
+                let failed = Self::from_job(state, rows, *job);
+                let own = failed.filter(|failed| state.batch_owner(failed.submitted_by.as_deref()) == owner);
+                let (error_line, output) = own.map(|failed| (failed.error_line, failed.output)).unwrap_or_default();
+                Some(Self { job: Some(*job), error_line, output, ..report })
             }
             FailureNotice::RejectedSlot { schedule, slot, refusal, .. } => {
                 Self::from_slot(state, rows, schedule, format!("slot {slot} got no job: {refusal}"))
@@ -116,8 +122,8 @@ impl FailureReport {
     /// The name of the notification job.
     pub fn title(&self) -> String {
         match (self.job, &self.schedule) {
-            (Some(id), _) => format!("failure of job {id}"),
-            (None, Some(schedule)) => format!("failure of schedule {schedule}").chars().take(60).collect(),
+            (_, Some(schedule)) => format!("failure of schedule {schedule}").chars().take(60).collect(),
+            (Some(id), None) => format!("failure of job {id}"),
             (None, None) => "failure".to_owned(),
         }
     }
@@ -127,7 +133,7 @@ impl FailureReport {
     pub fn headline(&self) -> String {
         let name = self.name.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
         let subject = match (self.job, &self.schedule) {
-            (None, Some(schedule)) => format!("schedule {schedule}"),
+            (_, Some(schedule)) => format!("schedule {schedule}"),
             (job, _) => format!("job {}{name}", job.unwrap_or_default()),
         };
         limits::truncate_text(&format!("{subject}: {}", self.reason), limits::TEXT_BYTES_MAX).into()

@@ -2,7 +2,11 @@
 
 use std::{fmt, str::FromStr, sync::Arc};
 
-use raftq_api::{JobDetails, ResultPage, ResultRecord, full::Field, raw_value};
+use raftq_api::{
+    JobDetails,
+    full::{Field, ResultPage, ResultRecord},
+    raw_value,
+};
 use raftq_core::{
     query::batches::ResultMembers,
     rows::{RowReader, TypedRows, batches::read_memberships, keys},
@@ -104,7 +108,8 @@ impl<'a> ResultReader<'a> {
             };
             stopped_after.map(|after| ResultCursor { source, after })
         });
-        ResultPage { next: next.map(|cursor| cursor.to_string()), ..self.page }
+        self.page.next = next.map(|cursor| cursor.to_string());
+        self.page
     }
 
     /// Returns whether the job fit into the page.
@@ -114,8 +119,8 @@ impl<'a> ResultReader<'a> {
         // A job that has continued has no result of its own, so it is a deleted input if its latest job is gone.
         value.take_if(|parts| parts.job.continued_as().is_some());
 
-        let record = value.take_if(|parts| self.is_visible(&*rows, parts)).map(|parts| describe(&*rows, parts));
-        self.push(record.unwrap_or_else(|| ResultRecord { id, ..ResultRecord::default() }))
+        let record = value.take_if(|parts| self.is_visible(&*rows, parts)).map(|parts| describe(&*rows, parts, None));
+        self.push(record.unwrap_or_else(|| raftq_api::ResultRecord { id, ..Default::default() }.into()))
     }
 
     /// Returns the last member that was examined, if the page is full.
@@ -141,7 +146,7 @@ impl<'a> ResultReader<'a> {
                 let is_hidden = parts.take_if(|parts| !self.is_visible(&*jobs.rows, parts)).is_some();
 
                 let group = self.dependent.map(|_| name.to_string());
-                let record = parts.map(|parts| ResultRecord { group, ..describe(&*jobs.rows, parts) });
+                let record = parts.map(|parts| describe(&*jobs.rows, parts, group));
                 if self.examined > EXAMINED_MAX || record.is_some_and(|record| !self.push(record)) {
                     return Some(after);
                 }
@@ -189,27 +194,31 @@ impl<'a> ResultReader<'a> {
     }
 
     fn push(&mut self, record: ResultRecord) -> bool {
-        let bytes = record.result.as_ref().map_or(0, |result| result.get().len());
+        let bytes = record.result.iter().chain(&record.params).map(|json| json.get().len()).sum::<usize>();
         let fits = self.budget.try_add((bytes + 2 * record.error.as_ref().map_or(0, String::len)) as u64);
         self.page.results.extend(fits.then_some(record));
         fits
     }
 }
 
-fn describe(rows: &dyn RowReader, mut parts: JobDetails) -> ResultRecord {
+fn describe(rows: &dyn RowReader, mut parts: JobDetails, group: Option<String>) -> ResultRecord {
     read::load_fields(rows, &mut parts, &[Field::Ops]);
     let (job, has_failed) = (&parts.job, parts.job.has_failed());
     let stored = parts.results.get(&(job.current() as u32)).filter(|_| job.status() == Status::Success);
     let summary = has_failed.then(|| parts.error_summary()).flatten();
-    ResultRecord {
+
+    let mut record = ResultRecord::from(raftq_api::ResultRecord {
         id: job.id,
         name: parts.spec.as_ref().and_then(|spec| spec.name.clone()),
-        group: None,
+        group,
         state: Some(job.state().into()),
         status: Some(job.status().into()),
         result: stored.and_then(|stored| raw_value(stored.result.as_ref()?)),
         fail_reason: parts.last_attempt().filter(|_| has_failed).and_then(|attempt| attempt.fail_reason.clone()),
         error: summary.clone(),
         summary,
-    }
+    });
+    record.index = parts.spec.as_ref().and_then(|spec| spec.index);
+    record.params = parts.spec.as_ref().and_then(|spec| raw_value(spec.params.as_ref()?));
+    record
 }

@@ -1,6 +1,6 @@
 //! Warns if a submission with `once` keeps a job whose inputs have changed (docs/reference/jobs.md, Replaced jobs).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use raftq_core::{
     State,
@@ -9,6 +9,7 @@ use raftq_core::{
 };
 use raftq_raft::StateView;
 use raftq_types::{
+    batch::{BatchNames, resolve_position},
     ids::JobId,
     job::{Job, JobRef, Origin, Spec},
 };
@@ -25,7 +26,7 @@ pub struct SubmittedLines {
 impl SubmittedLines {
     /// Examines the lines at these positions, which have found existing jobs. Call this on a blocking thread.
     pub fn warning(&self, view: &StateView, scope: Option<&ReadScope>, reused: &[usize]) -> Option<String> {
-        let names = self.ids_by_name();
+        let names = self.names();
         let mut stale = Vec::new();
         for &position in reused {
             let (Some(spec), Some(id)) = (&self.specs[position], self.ids[position]) else { continue };
@@ -35,7 +36,11 @@ impl SubmittedLines {
                 continue;
             }
 
-            let inputs: Vec<JobRef> = spec.awaited().filter_map(|on| self.resolve(position, on, &names)).collect();
+            let resolve = |on: &JobRef| match on {
+                JobRef::Group(_) => Some(on.clone()),
+                _ => self.job_of(position, on, &names).map(JobRef::Id),
+            };
+            let inputs: Vec<JobRef> = spec.awaited().filter_map(resolve).collect();
             if view.with_state(|reading| is_stale(reading.state(), &**reading.rows(), &details.job, spec, &inputs)) {
                 stale.push(id);
             }
@@ -48,21 +53,18 @@ impl SubmittedLines {
         };
         Some(format!(
             "the inputs of {jobs} have changed, but a unique key runs only once; to repeat a job whenever its inputs \
-             change, omit the unique key, or submit it in a table or a file with --key"
+             change, name it with --key instead"
         ))
     }
 
-    fn ids_by_name(&self) -> BTreeMap<&str, JobId> {
-        let lines = self.specs.iter().zip(&self.ids).rev();
-        lines.filter_map(|(spec, id)| Some((spec.as_ref()?.batch_name.as_deref()?, (*id)?))).collect()
+    pub fn names(&self) -> BatchNames<'_> {
+        let lines = self.specs.iter().enumerate().rev();
+        lines.filter_map(|(position, spec)| Some((spec.as_ref()?.batch_name.as_deref()?, position))).collect()
     }
 
-    fn resolve(&self, position: usize, on: &JobRef, names: &BTreeMap<&str, JobId>) -> Option<JobRef> {
-        match on {
-            JobRef::Id(_) | JobRef::Group(_) => Some(on.clone()),
-            JobRef::Back(distance) => self.ids[position.checked_sub(*distance as usize)?].map(JobRef::Id),
-            JobRef::Named(name) => names.get(&**name).copied().map(JobRef::Id),
-        }
+    /// Returns the job that a dependency of the line at this position means.
+    pub fn job_of(&self, position: usize, on: &JobRef, names: &BatchNames) -> Option<JobId> {
+        if let JobRef::Id(id) = on { Some(*id) } else { self.ids[resolve_position(on, position, names)?] }
     }
 }
 

@@ -8,11 +8,17 @@ use std::{
     sync::Arc,
 };
 
-use raftq_api::{endpoints::RowVersion, full::Field, json::big_numbers};
+use raftq_api::{
+    full::{Field, PlanRequest},
+    json::big_numbers,
+};
 
-use super::{TableJobs, compare, jobs::RowIdentity, json_rows};
+use super::{TableJobs, jobs::RowIdentity, json_rows};
 use crate::{
-    commands::submit::repair::{Repair, is_unsuccessful},
+    commands::submit::{
+        plan::{compare, version_of},
+        repair::{Repair, is_unsuccessful},
+    },
     context::CliContext,
     error::CliError,
     requests::{job_json::JobJson, legacy},
@@ -55,9 +61,9 @@ impl TableJobs {
             return Ok(());
         }
 
-        let versions: Vec<_> =
-            missing.iter().map(|row| RowVersion { key: row.key.clone(), ..RowVersion::default() }).collect();
-        for (row, plan) in missing.into_iter().zip(compare(context, group, &versions).await?.rows) {
+        let versions: Vec<_> = missing.iter().map(|row| version_of(row.key.clone())).collect();
+        let plans = compare(context, group, &versions, PlanRequest::default()).await?.rows;
+        for (row, plan) in missing.into_iter().zip(plans) {
             row.owner = match plan.table.as_deref() {
                 Some(table) if self.source.as_deref() == Some(table) => RowOwner::ThisTable,
                 None if plan.shared != Some(true) => RowOwner::Unknown,

@@ -9,9 +9,12 @@ use raftq_api::{Inherited, JobId, Spec, command_key, inherited, text_digest, who
 use raftq_types::job::Json;
 use serde_json::{json, value::RawValue};
 
-use super::{Cell, CellValue, KeyArgs, Row, Table};
+use super::{Cell, CellValue, Row, Table};
 use crate::{
-    commands::submit::legacy_keys::{LegacyKeys, legacy_digest},
+    commands::submit::{
+        keyed::KeyArgs,
+        legacy_keys::{LegacyKeys, legacy_digest},
+    },
     context::CliContext,
     error::CliError,
     parse::input::InputFile,
@@ -39,7 +42,7 @@ pub struct TableJobs {
     pub(super) keyed: Vec<KeyedRow>,
     requests: Vec<RowRequest>,
     /// `--cwd`, if it has a placeholder. The template's absolute path also contains text that the user did not write.
-    varying_directory: Option<String>,
+    pub varying_directory: Option<String>,
     /// Present if the jobs get unique keys.
     keys: Option<KeyContext>,
     /// The rows whose jobs have keys from an earlier release.
@@ -55,7 +58,6 @@ pub(super) struct RowIdentity {
 
 pub(super) struct KeyedRow {
     pub unique: Arc<str>,
-    pub revision: String,
     /// The member that has already done this revision's work. The row is then not sent.
     pub finished_job: Option<JobId>,
 }
@@ -152,11 +154,6 @@ impl TableJobs {
     /// Returns the job of a row that does not have to be sent.
     pub fn finished_job(&self, position: usize) -> Option<JobId> {
         self.keyed.get(position)?.finished_job
-    }
-
-    /// Returns the revisions of the keyed rows that have to be sent.
-    pub fn revisions(&self) -> Vec<&str> {
-        self.keyed.iter().filter(|row| row.finished_job.is_none()).map(|row| row.revision.as_str()).collect()
     }
 
     /// Identifies what all rows run. Like a derived unique key, it excludes settings such as limits and priority.

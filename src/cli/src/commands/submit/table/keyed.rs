@@ -1,49 +1,28 @@
-//! `--key`: derives each row's identity and revision (docs/reference/tables.md, Keyed tables).
+//! `--key`: derives each row's identity, revision and index (docs/reference/tables.md, Keys).
 //!
 //! A revision covers all of a row's values, because the command can read any of them from its environment. It does not
 //! depend on the row's spec, so the spec of an unchanged row is never built.
 
 use std::collections::{BTreeSet, HashMap};
 
-use raftq_api::{endpoints::RowVersion, text_digest};
+use futures::TryStreamExt;
+use raftq_api::{
+    endpoints::{JobListQuery, RowAction},
+    full::{Field, JobRecord},
+    text_digest,
+};
 
-use super::TableJobs;
-use crate::{error::CliError, spec_args::placeholders};
-
-#[derive(Clone, Debug, Default, clap::Args)]
-pub struct KeyArgs {
-    /// Identify the table's rows by these columns, such as `sample,lane`. An unchanged row keeps its job, and a changed
-    /// row replaces the group's job with the same key. With --file, `--key as` identifies jobs by their names.
-    /// Implies --once [default: none]
-    #[arg(
-        help_heading = "Multiple jobs",
-        long,
-        value_name = "COLUMNS",
-        value_delimiter = ',',
-        requires = "many",
-        conflicts_with_all = ["commands", "array", "on_conflict", "debounce", "until_start"]
-    )]
-    pub key: Vec<String>,
-    /// Treat the table as complete: remove the group's other rows from the batch, and stop their jobs
-    // clap waives a requirement that conflicts with another flag, so the conflicts of --key are repeated here.
-    #[arg(
-        help_heading = "Multiple jobs",
-        long,
-        requires = "key",
-        conflicts_with_all = ["file", "commands", "array", "on_conflict", "debounce", "until_start"]
-    )]
-    pub prune: bool,
-}
-
-impl KeyArgs {
-    pub fn is_keyed(&self) -> bool {
-        !self.key.is_empty()
-    }
-}
+use super::{TableJobs, jobs::KeyedRow, json_rows};
+use crate::{
+    commands::submit::keyed::KeyedPlan,
+    context::{CliContext, running_job},
+    error::CliError,
+    spec_args::placeholders,
+};
 
 impl TableJobs {
     /// Fails unless these columns identify every row.
-    pub(super) fn keyed_versions(&self, key: &[String]) -> Result<Vec<RowVersion>, CliError> {
+    pub fn keys_and_revisions(&self, key: &[String]) -> Result<Vec<(String, String)>, CliError> {
         let key: BTreeSet<&str> = key.iter().map(|name| name.trim()).collect();
         let columns = &self.table.columns;
         if let Some(name) = key.iter().find(|name| columns.iter().all(|column| column != **name)) {
@@ -62,8 +41,7 @@ impl TableJobs {
                 return Err(invalid("the row's key is empty"));
             }
 
-            let revision = Some(text_digest(&(&command, &values)));
-            versions.push(RowVersion { key: text_digest(&identity).into(), revision, ..RowVersion::default() });
+            versions.push((text_digest(&identity), text_digest(&(&command, &values))));
             if let Some(first) = lines.insert(identity, row.line) {
                 return Err(invalid(&format!(
                     "line {first} has the same key, so remove a row or add a column to --key"
@@ -71,5 +49,55 @@ impl TableJobs {
             }
         }
         Ok(versions)
+    }
+
+    /// Gives the rows their keys and indexes, and decides which of them need not be sent.
+    pub async fn follow(&mut self, context: &CliContext, plan: &KeyedPlan, new_batch: bool) -> Result<(), CliError> {
+        // A new row gets an index that no job of the group has had, so that it overwrites no other row's files.
+        let mut highest = match plan.highest_index_of_run {
+            None if plan.rows.iter().any(|row| row.index.is_none()) => self.highest_index(context).await?,
+            highest => highest.unwrap_or(0),
+        };
+        for (identity, row) in self.identities.iter_mut().zip(&plan.rows) {
+            highest = i64::saturating_add(highest, i64::from(row.index.is_none()));
+            identity.index = row.index.unwrap_or(highest).unsigned_abs();
+        }
+
+        // The comparison covers neither `depends`, nor other groups, nor the batches that a running job passes on.
+        let spec = &self.template.spec;
+        let continues_batch = !new_batch && plan.new_batches.is_empty();
+        let can_skip = continues_batch && spec.depends.is_empty() && spec.groups.len() == 1 && running_job().is_none();
+        for (position, row) in plan.rows.iter().enumerate() {
+            // The first row is always sent, so that the batch stays open for the script's next submission.
+            let is_done = can_skip && position > 0 && row.action == RowAction::Keep && row.finished && row.member;
+            self.keyed.push(KeyedRow { unique: row.unique.clone(), finished_job: row.id.filter(|_| is_done) });
+        }
+        Ok(())
+    }
+
+    /// Returns the columns in which a row differs from the parameters of its earlier job.
+    pub fn changed_columns(&self, position: usize, params: &str) -> Vec<String> {
+        let Ok(earlier) = json_rows::parse(params) else { return Vec::new() };
+        let old = earlier.rows.first().map(|row| earlier.values(row)).unwrap_or_default();
+        let new = self.table.values(&self.table.rows[position]);
+
+        let columns: BTreeSet<&str> = old.keys().chain(new.keys()).copied().collect();
+        columns.into_iter().filter(|column| old.get(column) != new.get(column)).map(str::to_owned).collect()
+    }
+
+    async fn highest_index(&self, context: &CliContext) -> Result<i64, CliError> {
+        let query = JobListQuery {
+            group: self.template.spec.groups.first().map(ToString::to_string),
+            archived: Some(true),
+            fields: Some(Field::join(&[Field::Id, Field::Index])),
+            ..JobListQuery::default()
+        };
+
+        let mut highest = 0;
+        let mut pages = Box::pin(context.list_jobs::<JobRecord>(query));
+        while let Some(page) = pages.try_next().await? {
+            highest = page.iter().filter_map(|job| job.index).fold(highest, i64::max);
+        }
+        Ok(highest)
     }
 }

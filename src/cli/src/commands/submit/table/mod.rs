@@ -1,9 +1,9 @@
 //! `--table`: one job per row of a CSV, TSV or JSON Lines file (docs/reference/tables.md).
 //!
 //! This module decodes the file, and `delimited` or `json_rows` parses it. `non_data` rejects rows that are not
-//! meant as jobs, and `jobs` turns a row into a spec. `plan` compares the table with a previous submission, whose rows
-//! `keyed` identifies with `--key`, and `earlier` without. The whole table is held in memory, so a mistake in any row
-//! stops the submission before it starts.
+//! meant as jobs, and `jobs` turns a row into a spec. `keyed` identifies the rows with `--key`. Without it, `plan` compares
+//! the table with a previous submission, whose rows `earlier` recognizes. The whole table is held in memory, so a mistake
+//! in any row stops the submission before it starts.
 
 mod delimited;
 mod earlier;
@@ -17,11 +17,7 @@ use std::path::Path;
 
 use raftq_common::{encoding, small_file};
 
-pub use self::{
-    jobs::TableJobs,
-    keyed::KeyArgs,
-    plan::{TablePlan, TargetBatch, action_taken, compare, describe},
-};
+pub use self::{jobs::TableJobs, plan::TablePlan};
 use super::json_splitter::SyntaxError;
 use crate::{error::CliError, parse::input::InputFile};
 

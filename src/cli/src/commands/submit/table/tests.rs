@@ -236,7 +236,7 @@ fn use_key_that_does_not_identify_each_row_fails() {
         ("sample,n\nA,1\n,2\n", "line 3: the row's key is empty"),
         ("sample,n\nA,1\nB,2\nA,3\n", "line 4: line 2 has the same key"),
     ] {
-        let failure = jobs(text, "-- ./run").keyed_versions(&["sample".to_owned()]).expect_err(part);
+        let failure = jobs(text, "-- ./run").keys_and_revisions(&["sample".to_owned()]).expect_err(part);
         assert!(failure.to_string().contains(part), "{failure}");
     }
 }

@@ -8,7 +8,8 @@ use std::{
 use raftq_api::{ErrorBody, Patch, RerunJobsResponse, RerunResult, SubmitResult, full::RerunJobsRequest};
 use raftq_core::{
     DryRun, State,
-    rows::{Row, RowKey, RowReader},
+    query::revisions,
+    rows::{Row, RowKey, RowReader, batches::read_memberships},
 };
 use raftq_raft::StateView;
 use raftq_types::{
@@ -108,13 +109,23 @@ pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> 
 }
 
 impl Originals {
-    /// Different jobs of one chain share a copy, but a job that is listed twice runs twice.
+    /// Different jobs of one chain share a copy, but a job that is listed twice runs twice. A member's copy submits its
+    /// children again, so they share that copy too.
     fn find(call: &ApiRequest, view: &StateView, requested: &[JobId]) -> Self {
+        let firsts: Vec<JobId> = requested.iter().map(|id| first_of_chain(call, view, *id)).collect();
+        let mut sources: BTreeMap<JobId, JobId> = firsts.iter().map(|id| (*id, *id)).collect();
+        if call.http.node.feature_level().rules().descendants_follow_parents {
+            // A parent has a lower ID, so its own source is known by now.
+            for id in firsts.iter().copied().collect::<BTreeSet<_>>() {
+                let source = parent_in_batch(call, view, id).and_then(|parent| sources.get(&parent).copied());
+                sources.extend(source.map(|source| (id, source)));
+            }
+        }
+
         let mut originals = Self::default();
         let mut first_requests: BTreeMap<JobId, (JobId, usize)> = BTreeMap::new();
-
-        for &id in requested {
-            let original = first_of_chain(call, view, id);
+        for (&id, first) in requested.iter().zip(&firsts) {
+            let original = sources[first];
             let next_position = originals.ids.len();
             let (first_id, shared_position) = *first_requests.entry(original).or_insert((id, next_position));
 
@@ -125,6 +136,16 @@ impl Originals {
         }
         originals
     }
+}
+
+/// Returns the job from which a child has inherited its place in a batch.
+fn parent_in_batch(call: &ApiRequest, view: &StateView, id: JobId) -> Option<JobId> {
+    let found = find(call, view, id, &[]).ok()?;
+    let places = read_memberships(&*found.rows, id);
+    if !places.iter().any(|place| place.is_counted() && place.inherited_rank.is_some()) {
+        return None;
+    }
+    read::stored_spec(&*found.rows, id)?.parent.map(|parent| first_job(view, parent))
 }
 
 async fn submit(call: &ApiRequest, command: Command) -> Result<(u64, Vec<CopyResult>), ApiError> {
@@ -175,7 +196,7 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usiz
 
         // A job that fails these checks stays in the set, so that its dependents are rejected instead of losing an input.
         let original = original.and_then(|spec| check_copy_can_start(view, id, &spec, &selected).map(|()| spec));
-        originals.insert(id, original.and_then(|spec| check_key_is_free(call, view, &spec).map(|()| spec)));
+        originals.insert(id, original.and_then(|spec| check_key_is_free(call, view, id, &spec).map(|()| spec)));
     }
     let (positions, mut jobs, mut named) = (set.order(ids), Vec::new(), BTreeSet::new());
     for id in positions.iter().map(|at| ids[*at]) {
@@ -297,9 +318,12 @@ fn check_copy_can_start(view: &StateView, id: JobId, spec: &Spec, selected: &BTr
 
 /// Rejects a copy whose unique key is taken. The core would instead let the copy's dependents wait for the key's holder.
 /// A holder outside the token's scope is left to the core, which does not reveal that job.
-fn check_key_is_free(call: &ApiRequest, view: &StateView, spec: &Spec) -> Result<(), Refusal> {
+fn check_key_is_free(call: &ApiRequest, view: &StateView, original: JobId, spec: &Spec) -> Result<(), Refusal> {
     let Some(key) = &spec.unique else { return Ok(()) };
-    let holder = |state: &State| state.job(state.job_with_unique_key(key)?).map(|job| job.id);
+    let holder = |state: &State| {
+        let job = state.job(state.job_with_unique_key(key)?)?;
+        (!revisions::rerun_replaces(job, original, spec, state.rules())).then_some(job.id)
+    };
     let holder = read::query_state(view, holder).value.filter(|id| find(call, view, *id, &[]).is_ok());
     holder.map_or(Ok(()), |id| Err(key_is_taken(id)))
 }

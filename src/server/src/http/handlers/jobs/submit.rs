@@ -38,8 +38,9 @@ async fn decode(call: &ApiRequest) -> Result<Submission, ApiError> {
     let parent = headers::parent_job(&call.headers)?;
     let mut submission = call.decode_with(move |body| Ok(decode_submission(body, &submitter)?)).await?;
 
+    let counts_all_jobs = call.http.node.feature_level().rules().runs_own_jobs;
     for spec in submission.jobs.iter_mut().flatten() {
-        if parent.is_some() && (!spec.groups.is_empty() || spec.names_a_group()) {
+        if parent.is_some() && (counts_all_jobs || !spec.groups.is_empty() || spec.names_a_group()) {
             Arc::make_mut(spec).origin = parent.map(Origin::RunningJob);
         }
         // Unique keys compare jobs as they are stored.

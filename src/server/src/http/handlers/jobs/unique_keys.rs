@@ -25,7 +25,6 @@ use raftq_types::{
 };
 
 use crate::{
-    collect_map::CollectMap,
     http::{
         error::ApiError,
         request::{ApiRequest, run_blocking},
@@ -204,21 +203,15 @@ pub async fn report_differences(
         return;
     }
     let Ok(view) = call.command_view(Consistency::Local, index, call.context.deadline).await else { return };
+    let lines = SubmittedLines { specs, ids };
     let (scope, redaction) = (call.read_scope(), call.redaction());
     let compared = run_blocking(move || {
         let live =
             |state: &State| existing.iter().map(|(.., id)| read::read_live_job(state, *id, &[])).collect::<Vec<_>>();
         let snapshot = read::query_and_pin(&view, live);
         let rows = &*snapshot.rows;
-        let named =
-            specs.iter().zip(&ids).rev().filter_map(|(spec, id)| Some((spec.as_ref()?.batch_name.as_deref()?, (*id)?)));
-        let named: BTreeMap<&str, JobId> = named.collect_map();
-        let id_of = |at: usize, on: &JobRef| match on {
-            JobRef::Id(id) => Some(*id),
-            JobRef::Back(distance) => ids[at.checked_sub(*distance as usize)?],
-            JobRef::Named(name) => named.get(&**name).copied(),
-            JobRef::Group(_) => None,
-        };
+        let names = lines.names();
+        let id_of = |at: usize, on: &JobRef| lines.job_of(at, on, &names);
         let compared = existing.into_iter().zip(snapshot.value).filter_map(|((at, mut new, id), parts)| {
             // A short job can finish between the submission and this read.
             let has_just_finished = |parts: &JobDetails| parts.job.version.0 >= index;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use raftq_api::{
     GroupListResponse, GroupResetResponse, GroupView, Nothing, ReplaceMembersRequest, ReplaceMembersResponse,
     StartBatchRequest, StartBatchResponse, WAIT_MS_MAX,
-    endpoints::{GroupListQuery, GroupQuery, PlanRequest},
-    full::PlanResponse,
+    endpoints::{GroupListQuery, GroupQuery},
+    full::{PlanRequest, PlanResponse},
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
@@ -33,7 +33,7 @@ use crate::{
     views::{
         groups::{GroupFilter, GroupReader},
         jobs::read::{AtIndex, query_state},
-        table_plan::TablePlanner,
+        plan::{Planner, Submitter},
     },
 };
 
@@ -117,17 +117,13 @@ pub async fn plan_rows(
     limits::check_name("name", &name)?;
     limits::check_count("rows", request.rows.len(), limits::JOBS_PER_REQUEST_MAX)?;
     request.rows.iter().try_for_each(|row| limits::check_name("key", &row.key))?;
+    limits::check_count("dependents_of", request.dependents_of.len(), limits::JOBS_PER_REQUEST_MAX)?;
+    limits::check_count("pruned_groups", request.pruned_groups.len(), limits::JOBS_PER_REQUEST_MAX)?;
 
     let sender = headers::parent_job(&call.headers)?;
     let view = call.view().await?;
-    let planner = TablePlanner {
-        group: name.into(),
-        user: call.context.principal.clone(),
-        sender,
-        scope: call.read_scope(),
-        rules: call.http.node.feature_level().rules(),
-    };
-    let plan = call.run_reader(view, move |view| Ok(planner.plan(view, request.rows))).await?;
+    let submitter = Submitter { user: call.context.principal.clone(), sender, scope: call.read_scope() };
+    let plan = call.run_reader(view, move |view| Ok(Planner::new(view, submitter, name.into()).plan(request))).await?;
     Ok(JsonResponse::json(&plan.value).at_index(plan.index))
 }
 

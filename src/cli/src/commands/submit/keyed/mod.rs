@@ -1,0 +1,307 @@
+//! `--key` and `--prune`, for a table, a pipeline or a single job (docs/reference/tables.md, Keys).
+//!
+//! `list` describes each of the three as rows with keys and revisions, which the cluster compares with their jobs. This
+//! module removes the jobs that are left over, `directories` notices another project's jobs, and `report` explains the
+//! plan.
+
+mod directories;
+mod list;
+mod report;
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, HashSet},
+    sync::Arc,
+};
+
+use raftq_api::{
+    ErrorBody, JobId, Release,
+    endpoints::{ExistingJob, KeyKind, RowAction},
+    full::{PlanRequest, PlanResponse, RowPlan},
+};
+
+pub use self::list::{KeyedList, Purpose};
+use super::{
+    legacy_plan,
+    plan::{Actions, compare},
+    repair::Repair,
+};
+use crate::{
+    context::{CliContext, running_job},
+    error::CliError,
+    requests::{batches, legacy},
+};
+
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct KeyArgs {
+    /// Name the work within its group, so that submitting it again runs only what has changed or failed. Takes a
+    /// table's identifying columns, such as `sample,lane`, `as` for the jobs of --file, or any name for a single job.
+    /// Implies --once [default: none]
+    #[arg(
+        help_heading = "Deduplication",
+        long,
+        value_name = "KEY",
+        value_delimiter = ',',
+        conflicts_with_all = ["commands", "array", "unique", "on_conflict", "debounce", "until_start"]
+    )]
+    pub key: Vec<String>,
+    /// Treat the submission as complete: remove the group's other rows or named jobs from the batch, and stop them
+    // clap waives a requirement that conflicts with another flag, so the conflicts of --key are repeated here.
+    #[arg(
+        help_heading = "Deduplication",
+        long,
+        requires = "key",
+        conflicts_with_all = ["commands", "array", "unique", "on_conflict", "debounce", "until_start"]
+    )]
+    pub prune: bool,
+}
+
+pub struct KeyedPlan {
+    list: KeyedList,
+    prunes: bool,
+    pub actions: Actions,
+    pub rows: Vec<RowPlan>,
+    /// The groups that need a new batch, because the current one was reset or would count deleted jobs.
+    pub new_batches: BTreeSet<Arc<str>>,
+    /// The highest index in the batch, if that batch belongs to a run of a schedule.
+    pub highest_index_of_run: Option<i64>,
+    /// The members that the submission lacks, by the group that lists them.
+    leftovers: BTreeMap<Arc<str>, Vec<ExistingJob>>,
+    /// The number of deleted members that each batch still counts.
+    deleted: BTreeMap<Arc<str>, u64>,
+    /// The jobs that have yet to leave each group.
+    removals: BTreeMap<Arc<str>, Vec<u64>>,
+}
+
+impl KeyArgs {
+    pub fn is_keyed(&self) -> bool {
+        !self.key.is_empty()
+    }
+}
+
+impl KeyedPlan {
+    /// Compares the list with its groups. Changes nothing in the cluster. `new_batch` is the flag of that name.
+    pub async fn read(
+        context: &CliContext,
+        list: KeyedList,
+        keys: &KeyArgs,
+        new_batch: bool,
+    ) -> Result<Self, CliError> {
+        let rules = legacy::cluster_rules(context).await?;
+        if !rules.keyed_rows {
+            let message = legacy::upgrade_message("use --key", Release(14));
+            return Err(CliError::Rejected(ErrorBody::new("invalid", message)));
+        }
+
+        let mut plan = Self {
+            list,
+            prunes: keys.prune,
+            actions: Actions::default(),
+            rows: Vec::new(),
+            new_batches: BTreeSet::new(),
+            highest_index_of_run: None,
+            leftovers: BTreeMap::new(),
+            deleted: BTreeMap::new(),
+            removals: BTreeMap::new(),
+        };
+        let Some(first_group) = plan.list.groups.first().cloned() else { return Ok(plan) };
+        let mut request = plan.request();
+        let mut first = compare(context, &first_group, &plan.list.versions, request.clone()).await?;
+        plan.rows = std::mem::take(&mut first.rows);
+
+        if new_batch {
+            request.changed_groups.clone_from(&plan.list.groups);
+        } else {
+            plan.find_leftovers(context, &first).await?;
+            request.changed_groups.extend(plan.new_batches.iter().cloned());
+        }
+        if plan.prunes && !rules.keyed_work_converges {
+            plan.leftovers.iter().try_for_each(|(group, jobs)| legacy_plan::check_prune(group, &plan.rows, jobs))?;
+        }
+
+        // Only now is it known which inputs the submission takes away.
+        request.pruned_groups.extend(plan.removals.keys().cloned().chain(plan.regrouped().into_keys()));
+        let changes_groups = !request.changed_groups.is_empty() || !request.pruned_groups.is_empty();
+        if changes_groups && plan.list.purpose == Purpose::DryRun {
+            plan.rows = compare(context, &first_group, &plan.list.versions, request).await?.rows;
+        }
+
+        for (number, row) in plan.list.numbers.iter().zip(&plan.rows) {
+            plan.actions.push(*number, row.action);
+        }
+        Ok(plan)
+    }
+
+    /// Returns the unique key and the revision with which to submit a line.
+    pub fn key_of(&self, position: usize) -> (Arc<str>, String) {
+        (self.rows[position].unique.clone(), self.list.versions[position].revision.clone().unwrap_or_default())
+    }
+
+    /// Makes the changes that precede the submission. Returns false if the user declines.
+    pub async fn begin(&mut self, context: &CliContext) -> Result<bool, CliError> {
+        if !self.take_over(context).await? {
+            return Ok(false);
+        }
+
+        for (group, ids) in self.regrouped() {
+            removal(&ids, Vec::new()).apply(context, &group, &[]).await?;
+        }
+
+        // Members can be removed only while their batch is current.
+        for group in self.new_batches.clone() {
+            self.prune(context, &group, &[]).await?;
+            batches::start(context, &group).await?;
+        }
+        Ok(true)
+    }
+
+    /// Returns the positions of the lines that must begin a request, because a group is pruned just before them.
+    pub fn request_starts(&self) -> BTreeSet<usize> {
+        self.removals.keys().filter_map(|group| self.list.first_callbacks.get(group).copied()).collect()
+    }
+
+    /// Prunes the groups for which a line before position `end` waits. `ids` has the jobs of the lines so far.
+    ///
+    /// Pruning any earlier would release a waiting callback before the corrected jobs exist, and any later would let a
+    /// new callback start with the removed jobs.
+    pub async fn prune_before(&mut self, context: &CliContext, end: usize, ids: &[u64]) -> Result<(), CliError> {
+        let is_due = |group: &&Arc<str>| self.list.first_callbacks.get(*group).is_some_and(|first| *first < end);
+        for group in self.removals.keys().filter(is_due).cloned().collect::<Vec<_>>() {
+            self.prune(context, &group, ids).await?;
+        }
+        Ok(())
+    }
+
+    /// Prunes the other groups. `ids` has the job of each line.
+    pub async fn finish(&mut self, context: &CliContext, ids: &[u64]) -> Result<(), CliError> {
+        while let Some(group) = self.removals.keys().next().cloned() {
+            self.prune(context, &group, ids).await?;
+        }
+        Ok(())
+    }
+
+    fn request(&self) -> PlanRequest {
+        let mut request = PlanRequest::default();
+        request.kind = Some(self.list.kind);
+        request
+    }
+
+    /// `first` has the facts about the batch of the first group.
+    async fn find_leftovers(&mut self, context: &CliContext, first: &PlanResponse) -> Result<(), CliError> {
+        let is_table = self.list.kind == KeyKind::Table;
+        let is_complete = is_table && self.rows.iter().filter(|row| row.member).count() as u64 == first.members;
+        let groups = if is_table { &self.list.groups[..1] } else { &self.list.groups[..] }.to_vec();
+
+        for group in groups {
+            let batch = if is_complete { first.clone() } else { self.list_members(context, &group).await? };
+            if is_table && batch.in_run == Some(true) {
+                let indexes = batch.listed.iter().map(|job| job.index).chain(self.rows.iter().map(|row| row.index));
+                self.highest_index_of_run = Some(indexes.flatten().max().unwrap_or(0));
+            }
+
+            // A single job often shares its group with a table, whose rows a new batch would leave behind.
+            let is_home = self.list.first_groups.contains(&group);
+            let drops_deleted = self.prunes && batch.deleted > 0 && is_home && self.list.kind != KeyKind::Job;
+            if is_table && (batch.reset || drops_deleted) {
+                self.new_batches.extend(self.list.groups.iter().cloned());
+            } else if drops_deleted {
+                self.new_batches.insert(group.clone());
+            } else if batch.deleted > 0 && is_home && !batch.reset {
+                self.deleted.insert(group.clone(), batch.deleted);
+            }
+
+            if self.prunes || !batch.reset {
+                self.add_leftovers(group, batch.listed, is_home);
+            }
+        }
+        Ok(())
+    }
+
+    async fn list_members(&self, context: &CliContext, group: &str) -> Result<PlanResponse, CliError> {
+        let mut listed = Vec::new();
+        let mut request = self.request();
+        request.list_after = Some(JobId(0));
+        loop {
+            let mut page = compare(context, group, &[], request.clone()).await?;
+            listed.append(&mut page.listed);
+            request.list_after = page.next;
+            if page.next.is_none() {
+                page.listed = listed;
+                return Ok(page);
+            }
+        }
+    }
+
+    fn add_leftovers(&mut self, group: Arc<str>, mut members: Vec<ExistingJob>, is_home: bool) {
+        // Other pipelines can share a further group, so only a job that has moved away is left over there.
+        let keys: HashSet<&str> = self.rows.iter().map(|row| &*row.unique).collect();
+        let names: HashSet<&str> = self.list.versions.iter().filter_map(|row| row.name.as_deref()).collect();
+        members.retain(|job| {
+            job.unique.as_deref().is_none_or(|key| !keys.contains(key))
+                && (is_home || job.name.as_deref().is_some_and(|name| names.contains(name)))
+        });
+        if members.is_empty() {
+            return;
+        }
+
+        // The failures hold back a waiting callback, so they leave last. A job is stopped only after its dependents.
+        members.sort_by_key(|job| (job.unsuccessful, Reverse(job.id)));
+        for job in members.iter().filter(|_| self.prunes) {
+            let others = if self.list.kind == KeyKind::Table { &self.list.groups } else { &job.groups };
+            for group in others.iter().chain([&group]).collect::<BTreeSet<_>>() {
+                self.removals.entry(group.clone()).or_default().push(job.id.0);
+            }
+        }
+        self.leftovers.insert(group, members);
+    }
+
+    /// Returns the jobs that leave each group that their lines no longer name. Tables can share a row, which therefore
+    /// stays in the groups of each.
+    fn regrouped(&self) -> BTreeMap<Arc<str>, Vec<u64>> {
+        if self.prunes && self.list.kind != KeyKind::Table { self.former_members() } else { BTreeMap::new() }
+    }
+
+    fn former_members(&self) -> BTreeMap<Arc<str>, Vec<u64>> {
+        let mut members: BTreeMap<_, Vec<u64>> = BTreeMap::new();
+        for row in &self.rows {
+            for group in &row.former_groups {
+                members.entry(group.clone()).or_default().extend(row.id.map(|id| id.0));
+            }
+        }
+        members
+    }
+
+    async fn prune(&mut self, context: &CliContext, group: &Arc<str>, ids: &[u64]) -> Result<(), CliError> {
+        let Some(leaving) = self.removals.remove(group) else { return Ok(()) };
+
+        // Any new line can be the correction of a removed one, so the waiting callbacks must wait for it.
+        let is_submitted =
+            |position: &usize| *position < ids.len() && self.list.versions[*position].groups.contains(group);
+        let added = self.actions.positions(RowAction::Add).filter(is_submitted).collect();
+        let removed = removal(&leaving, added).apply(context, group, ids).await?;
+
+        // Only the current batch can lose members, and a later run of the schedule may have started another.
+        if running_job().is_some() && removed.len() < self.leftovers.get(group).map_or(0, Vec::len) {
+            let message =
+                format!("cannot prune group `{group}`: its batch has changed; repeat a scheduled run with a backfill");
+            return Err(CliError::Rejected(ErrorBody::new("conflict", message)));
+        }
+        Ok(())
+    }
+
+    /// Returns the leftovers that are removed, in the order of their IDs.
+    fn removed(&self) -> Vec<&ExistingJob> {
+        let leftovers = self.leftovers.values().flatten().filter(|_| self.prunes);
+        leftovers.map(|job| (job.id, job)).collect::<BTreeMap<_, _>>().into_values().collect()
+    }
+
+    /// Returns what the cluster has reported about the replaced and the removed jobs.
+    fn displaced(&self) -> Vec<&ExistingJob> {
+        let replaced = self.actions.positions(RowAction::Replace).filter_map(|at| self.rows[at].job.as_deref());
+        replaced.chain(self.removed()).collect()
+    }
+}
+
+fn removal(ids: &[u64], added: Vec<usize>) -> Repair {
+    Repair { replaced: ids.iter().map(|id| (*id, None)).collect(), added }
+}

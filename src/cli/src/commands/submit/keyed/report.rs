@@ -1,0 +1,110 @@
+//! Explains a plan: what runs again and why, what stops, and what is left over.
+
+use std::collections::BTreeMap;
+
+use raftq_api::endpoints::{KeyKind, ReplaceReason, RowAction};
+
+use super::{KeyedPlan, Purpose};
+use crate::{
+    commands::submit::{plan::cite, repair::list_ids, table::TableJobs},
+    context::CliContext,
+    output::format::pluralize,
+};
+
+/// The number of different reasons that a plan lists.
+const REASONS_MAX: usize = 5;
+const APPENDED_OUTPUT: &str = "--stdout is a log, so the earlier output stays in its file; write data with `>` instead";
+
+impl KeyedPlan {
+    pub fn report(&self, context: &CliContext, table: Option<&TableJobs>) {
+        let (label, noun, source) = match self.list.kind {
+            KeyKind::Table => ("rows", "line", "table"),
+            KeyKind::Pipeline => ("jobs", "line", "file"),
+            _ => ("jobs", "", "submission"),
+        };
+        let removed: Vec<u64> = self.removed().iter().map(|job| job.id.0).collect();
+        let mut notes = vec![format!("{label}: {}", self.actions.summary(noun, Some(&removed)))];
+
+        let mut reasons: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+        for position in self.actions.positions(RowAction::Replace) {
+            if let Some(reason) = self.reason(position, table) {
+                reasons.entry(reason).or_default().push(self.list.numbers[position]);
+            }
+        }
+        let mut reasons = Vec::from_iter(reasons);
+        reasons.sort_by_key(|(_, lines)| std::cmp::Reverse(lines.len()));
+        for (reason, lines) in reasons.iter().take(REASONS_MAX) {
+            notes.push(format!("replacing {}{}: {reason}", pluralize(lines.len() as u64, "job"), cite(noun, lines)));
+        }
+
+        let running: Vec<u64> = self.displaced().iter().filter(|job| job.running).map(|job| job.id.0).collect();
+        if !running.is_empty() {
+            notes.push(format!("stopping {} ({})", pluralize(running.len() as u64, "running job"), list_ids(&running)));
+        }
+        if self.list.appends_output && self.actions.positions(RowAction::Replace).next().is_some() {
+            notes.push(APPENDED_OUTPUT.to_owned());
+        }
+
+        // A submission has warned before it changed anything.
+        if self.list.purpose == Purpose::DryRun {
+            notes.extend(self.takeover().map(|takeover| takeover.warning));
+        }
+        notes.extend(self.leftover_notes(source));
+        notes.iter().for_each(|note| context.output.note(note));
+    }
+
+    /// Returns `None` if the cluster is too old to tell.
+    fn reason(&self, position: usize, table: Option<&TableJobs>) -> Option<String> {
+        let row = &self.rows[position];
+        let text = match (row.reason, row.job.as_deref()) {
+            (Some(ReplaceReason::Revision), Some(old)) => {
+                let columns =
+                    table.zip(old.params.as_deref()).map(|(table, old)| table.changed_columns(position, old.get()));
+                match columns.as_deref().unwrap_or_default() {
+                    [] if !self.list.environments.contains(&old.environment) => "the inherited environment has changed",
+                    [] => "the command, its variables or its directory have changed",
+                    [column] => return Some(format!("the column `{column}` has changed")),
+                    columns => return Some(format!("the columns `{}` have changed", columns.join("`, `"))),
+                }
+            }
+            (Some(ReplaceReason::Unsuccessful), _) => "the earlier job did not succeed",
+            _ if self.prunes && self.list.kind != KeyKind::Table && !row.former_groups.is_empty() => {
+                "the groups have changed"
+            }
+            (None, _) if row.action == RowAction::Replace => return None,
+            _ => "the inputs have changed",
+        };
+        Some(text.to_owned())
+    }
+
+    fn leftover_notes(&self, source: &str) -> Vec<String> {
+        let hint = format!("if the {source} is complete, submit it with --prune");
+        let mut notes = Vec::new();
+
+        for (group, jobs) in self.leftovers.iter().filter(|_| !self.prunes) {
+            let mut ids: Vec<u64> = jobs.iter().map(|job| job.id.0).collect();
+            ids.sort_unstable();
+            let count = pluralize(ids.len() as u64, "job");
+            notes.push(format!("group `{group}` has {count} that the {source} lacks ({}); {hint}", list_ids(&ids)));
+        }
+
+        let regrouped = self.regrouped();
+        for (group, ids) in self.former_members().iter().filter(|(group, _)| !regrouped.contains_key(*group)) {
+            let count = pluralize(ids.len() as u64, "job");
+            let remedy = match self.list.kind {
+                KeyKind::Table => format!("to empty it, run `raftq group new-batch {group}`"),
+                _ => hint.clone(),
+            };
+            notes.push(format!(
+                "group `{group}` keeps {count} of the {source} from an earlier submission ({}); {remedy}",
+                list_ids(ids)
+            ));
+        }
+
+        for (group, count) in &self.deleted {
+            let remedy = if self.list.kind == KeyKind::Job { "to start over, add --new-batch" } else { hint.as_str() };
+            notes.push(format!("group `{group}` still counts {}; {remedy}", pluralize(*count, "deleted job")));
+        }
+        notes
+    }
+}

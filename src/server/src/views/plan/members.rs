@@ -1,0 +1,67 @@
+//! Lists the jobs beyond its own rows that a submission can affect.
+
+use raftq_api::endpoints::{ExistingJob, KeyKind};
+use raftq_core::rows::{RowReader, batches::read_memberships};
+use raftq_types::{
+    ids::JobId,
+    job::{Job, Spec, Status},
+};
+
+use super::{Planner, ROWS_PER_LOCK, is_member};
+use crate::views::{jobs::read, stepwise::Stepwise};
+
+/// How many jobs of the group one page examines.
+const CANDIDATES_PER_PAGE: usize = 2000;
+
+impl Planner<'_> {
+    /// Returns a page of the batch's members of one kind, and the ID after which the next page begins.
+    pub(super) fn list_members(&self, kind: KeyKind, after: JobId) -> (Vec<ExistingJob>, Option<JobId>) {
+        let Some(batch) = &self.table.batch else { return (Vec::new(), None) };
+        let pinned = read::query_and_pin(self.view, |_| ()).rows;
+        let ids = self.table.listed.candidates_after(&*pinned, after, CANDIDATES_PER_PAGE);
+
+        let members = self.describe_each(&ids, |rows, job, spec| {
+            // A child leaves with its parent. A continuation has a parent too.
+            let is_child = spec.parent.is_some() && spec.revision.is_none() && job.chain().is_none();
+            !is_child
+                && KeyKind::of_member(spec.unique.as_deref(), spec.params.is_some()) == Some(kind)
+                && read_memberships(rows, job.id).iter().any(|place| place.batch == batch.id && is_member(place))
+        });
+        (members, ids.last().copied().filter(|_| ids.len() == CANDIDATES_PER_PAGE))
+    }
+
+    /// Returns the user's live jobs that depend on one of these jobs or on its batch.
+    pub(super) fn list_dependents(&self, inputs: &[JobId]) -> Vec<ExistingJob> {
+        let pinned = read::query_and_pin(self.view, |_| ()).rows;
+        let places = inputs.iter().flat_map(|id| read_memberships(&*pinned, *id));
+        let mut batches: Vec<_> = places.filter(|place| place.is_counted()).map(|place| place.batch).collect();
+        batches.sort_unstable();
+        batches.dedup();
+
+        let mut ids = self.view.select(batches, |state, _, batch| Some(state.readers_of_batch(batch))).concat();
+        ids.extend(self.view.select(inputs, |state, _, id| Some(state.readers_of_job(*id))).concat());
+        ids.sort_unstable();
+        ids.dedup();
+        self.describe_each(&ids, |_, job, spec| self.is_own(spec) && job.status() != Status::Canceling)
+    }
+
+    fn describe_each(
+        &self,
+        ids: &[JobId],
+        is_wanted: impl Fn(&dyn RowReader, &Job, &Spec) -> bool,
+    ) -> Vec<ExistingJob> {
+        let mut described = Vec::new();
+        for chunk in ids.chunks(ROWS_PER_LOCK) {
+            let jobs = read::read_jobs(self.view, chunk, &[]);
+            for mut details in jobs.value.into_iter().flatten() {
+                if let Some(spec) = read::stored_spec(&*jobs.rows, details.job.id)
+                    && is_wanted(&*jobs.rows, &details.job, &spec)
+                    && self.is_visible(&*jobs.rows, &mut details)
+                {
+                    described.push(self.describe(&details.job, &spec));
+                }
+            }
+        }
+        described
+    }
+}

@@ -1,0 +1,276 @@
+//! Compares the rows of a table, the lines of a list or a single job with the existing jobs (docs/reference/tables.md).
+//!
+//! This module derives each row's unique key, and compares the row with its job by the rules of
+//! [`raftq_core::query::revisions`]. `inputs` then adds the jobs that run again because of their inputs, and `members`
+//! lists the jobs that a submission could remove.
+
+mod inputs;
+mod members;
+
+use std::{cell::Cell, sync::Arc};
+
+use raftq_api::{
+    Inherited, JobDetails, command_directory,
+    endpoints::{self, ExistingJob, KeyKind, ReplaceReason, RowAction},
+    full::{PlanRequest, PlanResponse, RowPlan, RowVersion},
+    raw_value, revision_digest, text_digest,
+};
+use raftq_core::{
+    State,
+    query::{
+        declared_inputs::{LineIdentity, is_repeatable},
+        once,
+        revisions::{self, TableBatch},
+    },
+    rows::{
+        RowChanges, RowReader, TypedRows,
+        batches::{Membership, SHARED_OWNER, read_memberships},
+        keys,
+    },
+};
+use raftq_raft::StateView;
+use raftq_types::{
+    feature_level::Rules,
+    ids::JobId,
+    job::{Job, SourceTable, Spec, Status},
+};
+
+use super::{
+    jobs::read::{self, AtIndex},
+    read_scope::ReadScope,
+};
+
+/// How many rows are examined while the state is locked.
+const ROWS_PER_LOCK: usize = 256;
+
+/// Who asks for a plan.
+pub struct Submitter {
+    pub user: Arc<str>,
+    /// The running job that sends the request.
+    pub sender: Option<JobId>,
+    pub scope: Option<ReadScope>,
+}
+
+pub struct Planner<'a> {
+    view: &'a StateView,
+    submitter: Submitter,
+    group: Arc<str>,
+    table: TableBatch,
+    rules: &'static Rules,
+    /// The last environment that was read, and its digest. Most rows share theirs.
+    environment: Cell<(Option<u128>, Option<Inherited>)>,
+}
+
+/// The result of comparing one row with its job.
+struct ComparedRow {
+    plan: RowPlan,
+    /// Whether the row or its job has dependencies.
+    has_inputs: bool,
+    /// Whether the job still waits for a dependency.
+    is_blocked: bool,
+}
+
+impl<'a> Planner<'a> {
+    pub fn new(view: &'a StateView, submitter: Submitter, group: Arc<str>) -> Self {
+        let (table, rules) = view.with_state(|reading| {
+            let state = reading.state();
+            (state.table_batch(&**reading.rows(), &group, &submitter.user, submitter.sender), state.rules())
+        });
+        Self { view, submitter, group, table, rules, environment: Cell::default() }
+    }
+
+    pub fn plan(&self, mut request: PlanRequest) -> AtIndex<PlanResponse> {
+        let kind = request.kind.unwrap_or_default();
+        for version in request.rows.iter_mut().filter(|version| version.revision.is_some() && !version.is_unique_key) {
+            version.key = self.unique_key(kind, version);
+        }
+
+        let mut rows = Vec::with_capacity(request.rows.len());
+        for chunk in request.rows.chunks(ROWS_PER_LOCK) {
+            let holder = |state: &State, key: &str| state.job(state.job_with_unique_key(key)?).cloned();
+            let live = read::query_and_pin(self.view, |state| {
+                chunk.iter().map(|version| holder(state, &version.key)).collect::<Vec<_>>()
+            });
+            for (version, job) in chunk.iter().zip(live.value) {
+                rows.push(self.compare(&*live.rows, version, job).unwrap_or_else(|| new_row(version)));
+            }
+        }
+        self.compare_inputs(&request, &mut rows);
+
+        let batch = self.table.batch.as_ref();
+        let mut response = PlanResponse::default();
+        response.rows = rows.into_iter().map(|row| row.plan).collect();
+        response.members = self.table.members;
+        response.deleted = batch.map_or(0, |batch| batch.deleted);
+        response.reset = batch.is_some_and(|batch| batch.is_reset);
+        response.in_run = self.table.run.is_some().then_some(true);
+
+        if let Some(after) = request.list_after {
+            (response.listed, response.next) = self.list_members(kind, after);
+        }
+        response.dependents = self.list_dependents(&request.dependents_of);
+        AtIndex { index: self.view.min_index(), value: response }
+    }
+
+    /// Unique keys are global, whereas each user has separate rows in each group. So does each run of a schedule, or one
+    /// night's rows would replace those of another night, which would then report their outcome.
+    fn unique_key(&self, kind: KeyKind, version: &RowVersion) -> Arc<str> {
+        let TableBatch { owner, run, .. } = &self.table;
+        let row_key =
+            |group: &str, key: &str| format!("{}{}", KeyKind::Table.prefix(), text_digest(&(owner, run, group, key)));
+        let group = version.groups.first().unwrap_or(&self.group);
+        if kind == KeyKind::Table {
+            return row_key(group, &version.key).into();
+        }
+
+        // The CLI of 0.14.0 derives this form itself, but from all of a job's groups.
+        let name = version.name.as_deref().unwrap_or(&version.key);
+        let named_key = |groups: &[Arc<str>]| -> Arc<str> {
+            format!("{}{}", kind.prefix(), text_digest(&(row_key("as", "as"), groups, name))).into()
+        };
+        let key = named_key(std::slice::from_ref(group));
+        let released = (version.groups.len() > 1).then(|| named_key(&version.groups));
+        released.filter(|released| self.newest_job(released) > self.newest_job(&key)).unwrap_or(key)
+    }
+
+    fn newest_job(&self, key: &Arc<str>) -> Option<JobId> {
+        let live = read::query_and_pin(self.view, |state| state.job_with_unique_key(key));
+        live.value.or_else(|| revisions::last_finished(&RowChanges::default(), &*live.rows, key))
+    }
+
+    /// Returns `None` if the row has no current job that the reader can see.
+    fn compare(&self, rows: &dyn RowReader, version: &RowVersion, live: Option<Job>) -> Option<ComparedRow> {
+        let mut details = live.map(JobDetails::new).or_else(|| finished_job(rows, version))?;
+        if !self.is_visible(rows, &mut details) {
+            return None;
+        }
+
+        let job = &details.job;
+        let spec = read::stored_spec(rows, job.id)?;
+        let memberships = read_memberships(rows, job.id);
+        let finished = job.status().is_final();
+        let reason = match &version.revision {
+            Some(_) if revisions::is_displaced(job, &memberships) => return None,
+            None if finished && job.has_lost_place() => return None,
+            Some(revision) if spec.revision != Some(revision_digest(revision)) => Some(ReplaceReason::Revision),
+            None if !finished => None,
+            _ => (!revisions::is_reusable(job, &[])).then_some(ReplaceReason::Unsuccessful),
+        };
+        let action = match reason {
+            Some(_) => RowAction::Replace,
+            None if job.awaits_retry() && !job.is_in_doubt() => RowAction::Retry,
+            None => RowAction::Keep,
+        };
+
+        let batch = self.table.batch.as_ref().map(|batch| batch.id);
+        let mut plan = RowPlan::from(endpoints::RowPlan {
+            action,
+            unique: version.key.clone(),
+            id: Some(job.id),
+            index: spec.index,
+            finished,
+            member: memberships.iter().any(|place| Some(place.batch) == batch && is_member(place)),
+            repeatable: is_repeatable(job, LineIdentity::new(&version.key, version.revision.as_ref()), self.rules),
+        });
+        match &spec.table {
+            Some(SourceTable::Only(name)) => plan.table = Some(name.clone()),
+            Some(SourceTable::Several) => plan.shared = Some(true),
+            None => {}
+        }
+
+        plan.reason = reason;
+        plan.former_groups = self.former_groups(rows, version, &spec, &memberships);
+        if reason == Some(ReplaceReason::Revision) {
+            plan.job = Some(Box::new(self.describe_changed(rows, job, &spec)));
+        } else if job.lease().is_some() {
+            plan.job = Some(Box::new(self.describe(job, &spec)));
+        }
+
+        let has_inputs = !version.depends.is_empty() || spec.awaited().next().is_some() || job.chain().is_some();
+        Some(ComparedRow { plan, has_inputs, is_blocked: job.status() == Status::Blocked })
+    }
+
+    fn former_groups(
+        &self,
+        rows: &dyn RowReader,
+        version: &RowVersion,
+        spec: &Spec,
+        memberships: &[Membership],
+    ) -> Vec<Arc<str>> {
+        let is_named = |group: &Arc<str>| version.groups.contains(group);
+        if version.revision.is_none() || version.groups.is_empty() || spec.groups.iter().all(is_named) {
+            return Vec::new();
+        }
+
+        let places = memberships.iter().filter(|place| is_member(place));
+        let batches = places.filter_map(|place| rows.read(keys::Batch(place.batch)));
+        let current = batches.filter(|batch| !batch.is_replaced && batch.owner == self.table.owner);
+        current.map(|batch| batch.group).filter(|group| !is_named(group)).collect()
+    }
+
+    fn describe(&self, job: &Job, spec: &Spec) -> ExistingJob {
+        let mut existing = ExistingJob::default();
+        existing.id = job.id;
+        existing.unique.clone_from(&spec.unique);
+        existing.name.clone_from(&spec.batch_name);
+        existing.index = spec.index;
+        existing.groups = spec.groups.iter().cloned().collect();
+        existing.running = job.lease().is_some();
+        existing.unsuccessful = job.has_failed() || job.status() == Status::Canceled;
+        existing.directory = command_directory(spec).filter(|_| self.is_own(spec));
+        existing
+    }
+
+    /// Adds what the submitter needs to say which part of the row has changed.
+    fn describe_changed(&self, rows: &dyn RowReader, job: &Job, spec: &Spec) -> ExistingJob {
+        let mut existing = self.describe(job, spec);
+        existing.params = spec.params.as_ref().and_then(raw_value);
+
+        // A digest would let another user test guesses of the variables.
+        if spec.submitted_by.as_deref() == Some(&*self.submitter.user) {
+            if self.environment.get().0 != spec.environment {
+                self.environment.set((spec.environment, read::inherited_digest(rows, spec)));
+            }
+            existing.environment = self.environment.get().1.map(|digest| format!("{digest:032x}"));
+        }
+        existing
+    }
+
+    fn is_own(&self, spec: &Spec) -> bool {
+        *self.table.owner == *SHARED_OWNER || spec.submitted_by.as_deref() == Some(&*self.submitter.user)
+    }
+
+    fn is_visible(&self, rows: &dyn RowReader, details: &mut JobDetails) -> bool {
+        self.submitter.scope.as_ref().is_none_or(|scope| !scope.is_enforced() || scope.is_visible(rows, details))
+    }
+}
+
+fn is_member(place: &Membership) -> bool {
+    place.is_counted() && place.is_in_group()
+}
+
+/// Without a revision, an earlier success also counts, unless it has a successor.
+fn finished_job(rows: &dyn RowReader, version: &RowVersion) -> Option<JobDetails> {
+    let changes = RowChanges::default();
+    if version.revision.is_none()
+        && let Some(id) = once::find_succeeded(&changes, rows, &version.key)
+        && let Some(details) = read::read_finished_job(rows, id)
+        && !details.job.has_lost_place()
+    {
+        return Some(details);
+    }
+    read::read_finished_job(rows, revisions::last_finished(&changes, rows, &version.key)?)
+}
+
+fn new_row(version: &RowVersion) -> ComparedRow {
+    let plan = RowPlan::from(endpoints::RowPlan {
+        action: RowAction::Add,
+        unique: version.key.clone(),
+        id: None,
+        index: None,
+        finished: false,
+        member: false,
+        repeatable: false,
+    });
+    ComparedRow { plan, has_inputs: false, is_blocked: false }
+}
