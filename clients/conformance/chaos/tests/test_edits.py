@@ -36,8 +36,7 @@ def edit_pipeline(choices, versions):
 def run_through_outage(terminal, run, form, repair):
     outage = terminal.directory / "outage"
     outage.touch()
-    # A failed job keeps its unique key, so `rerun` cannot copy a job that was submitted with `--key`.
-    run(terminal, form, *(KEYED if repair == "retry" else []))
+    run(terminal, form, *KEYED)
     terminal.wait_until_idle()
     outage.unlink()
 
@@ -109,9 +108,9 @@ def test_pipeline_after_deletion_names_the_flag_that_completes_it(terminal, verd
     ids = [str(job["id"]) for job in terminal.api.pages("/v1/jobs", "jobs", group=terminal.name)]
     terminal.run("delete", *choices.sample(ids, choices.randint(1, len(ids))))
     run_pipeline(terminal, form, *KEYED)
-    assert "--new-batch" in terminal.last_notes, terminal.take_transcript()
+    assert "--prune" in terminal.last_notes, terminal.take_transcript()
 
-    run_pipeline(terminal, form, *KEYED, "--new-batch")
+    run_pipeline(terminal, form, *KEYED, "--prune")
     outcomes["in a new batch"] = outcome_of(terminal, form)
     terminal.run("results", "--group", terminal.name)
     verdict.compare(Promise.CONVERGENT_PIPELINES, outcomes, terminal.take_transcript())

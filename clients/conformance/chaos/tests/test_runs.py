@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 import shlex
 
 import pytest
@@ -60,7 +61,7 @@ def test_runs_have_one_outcome_through_repairs_and_deletion(node, terminal, verd
     states = {day: NIGHTS[night] for day, night in nights.items() if night != "missed"}
     reports = terminal.directory / "reports"
     reports.touch()
-    hook = f'echo "$RAFTQ_FAILED_REASON" >>{shlex.quote(str(reports))}'
+    hook = f'echo "$RAFTQ_FAILED_JOB: $RAFTQ_FAILED_REASON" >>{shlex.quote(str(reports))}'
     add_schedule(node, terminal, "--cron", "@daily", "--paused", "--on-failure-run", hook)
 
     def check(moment):
@@ -91,6 +92,7 @@ def test_runs_have_one_outcome_through_repairs_and_deletion(node, terminal, verd
 
     reported = [line.split()[-1] for line in reports.read_text().splitlines() if "in the run of" in line]
     assert reported == [f"1970-01-{days['bad'] + 1:02}T00:00:00Z"]
+    assert re.search(r"^(\d+): job \1 failed in the run of", reports.read_text(), re.MULTILINE)
 
 
 def test_postponed_run_keeps_its_slot_and_reports_reused_jobs(node, terminal):
@@ -120,6 +122,7 @@ def test_keyed_rows_replace_only_the_rows_of_their_own_night(node, terminal, ver
         shown = {run["slot_at"] // DAY_MS: run["state"] for run in schedule(node, terminal, "show")["runs"]}
         verdict.compare(Promise.RUN_OUTCOMES, {"expected": states, "shown": shown}, terminal.take_transcript())
         assert summary in terminal.last_notes
+    assert {job["index"] for job in terminal.api.pages("/v1/jobs", "jobs", group=terminal.name, fields="id,index")} == {1}
 
 
 @pytest.mark.parametrize("identity", [["--once"], ["--unique", "publish"]], ids=["replaced", "kept"])

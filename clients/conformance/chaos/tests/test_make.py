@@ -1,0 +1,142 @@
+"""A script that names its work and runs again after each edit leaves the files that GNU Make builds from scratch."""
+
+import copy
+import json
+import shlex
+import subprocess
+
+from chaos.harness.project import BAD, Names, Project
+from chaos.promises import Promise
+from runner.polling import until
+
+ROUNDS = 5
+ACTIVE = "queued,reserved,running,canceling"
+#: Its arguments are the target, the label, the number of dependencies, and the number and the group of the children.
+JOB_SCRIPT = r"""
+set -e
+echo "$1" >>runs
+case $2 in bad*) exit 1 ;; esac
+inputs=
+[ "$3" = 0 ] || inputs=$(raftq inputs)
+text="$1:$2:$(printf %s "$inputs" | sed -n 's/.*"result":"\([^"]*\)".*/\1\n/p' | grep . | sort | cksum)"
+echo "$text" >"$1"
+echo "\"$text\"" >"$RAFTQ_RESULT_FILE"
+for child in $(seq "${4:-0}"); do
+    echo "{\"groups\": [\"$5\"], \"argv\": [\"sh\", \"job.sh\", \"$1.$child.$2\", \"$2\", \"0\"]}" >>"$RAFTQ_JOBS_FILE"
+done
+"""
+
+
+def write_job_script(cluster, directory):
+    environment = cluster.client_environment(cluster.token_file("user", "submit"))
+    variables = [f"{name}={environment[name]}" for name in ("RAFTQ_SERVER", "RAFTQ_CA", "RAFTQ_TOKEN_FILE")]
+    function = f'raftq() {{ env {shlex.join([*variables, str(cluster.program)])} "$@"; }}'
+    (directory / "job.sh").write_text(function + JOB_SCRIPT)
+
+
+def run_script(terminal, project, choices):
+    for stage in project.stages:
+        command = stage.command()
+        flags = ["--prune", "--per-request", choices.choice(["1", "1000"])]
+        if "--file" not in command.arguments:
+            flags += ["--on-failure", choices.choice(["bury", "error"])]
+        terminal.run("submit", *flags, *command.arguments, stdin=command.stdin)
+
+
+def wait_for_none(terminal, statuses):
+    until(f"no job to be {statuses}", lambda: not terminal.api.pages("/v1/jobs", "jobs", status=statuses))
+
+
+def compare_with_make(terminal, project, verdict, directory):
+    directory.mkdir()
+    (directory / "Makefile").write_text(project.makefile())
+    subprocess.run(["make", "--silent"], cwd=directory, check=True)
+
+    targets = [rule.target for rule in project.rules()]
+    built = {target: (directory / target).read_text() for target in targets}
+    submitted = {target: path.read_text() for target in targets if (path := terminal.directory / target).exists()}
+    wrong = [target for target in targets if submitted.get(target) != built[target]]
+    verdict.compare(Promise.CONVERGENT_PIPELINES, {"expected": [], "files unlike Make's": wrong}, terminal.take_transcript())
+
+
+def test_script_after_edits_and_failures_equals_make(lifetime, verdict, repetitions, tmp_path):
+    user = lifetime.user
+    choices = lifetime.choices
+    names = Names(choices)
+    write_job_script(lifetime.cluster, user.directory)
+    project = Project.start(user.name, names)
+    history = []
+
+    for round_number in range(ROUNDS * repetitions):
+        # This version can fail, and the next edit can arrive while it runs.
+        history.append(copy.deepcopy(project))
+        for position in choices.sample(range(len(project.stages)), 3):
+            project.edit(names, position)
+        run_script(user, project, choices)
+
+        if choices.random() < 0.3:
+            wait_for_none(user, ACTIVE)
+            project = copy.deepcopy(choices.choice(history))
+            run_script(user, project, choices)
+        elif any(BAD in rule.label for rule in project.rules()) or choices.random() < 0.3:
+            for stage in project.stages:
+                stage.repair()
+            project.stages[0].version = names.fresh()
+            run_script(user, project, choices)
+
+        wait_for_none(user, f"{ACTIVE},blocked")
+        compare_with_make(user, project, verdict, tmp_path / f"make{round_number}")
+        (lifetime.age if round_number % ROUNDS == 1 else lifetime.archive_some_jobs)()
+
+    (user.directory / "runs").write_text("")
+    run_script(user, project, choices)
+    wait_for_none(user, f"{ACTIVE},blocked")
+    assert (user.directory / "runs").read_text() == "", user.take_transcript()
+
+
+def test_second_project_warns_and_cancels_the_first_ones_merge(terminal):
+    table = ["submit", "--group", terminal.name, "--queue", terminal.name, "--key", "s", "--prune", "--table", "-", "--", "true"]
+    mouse = terminal.directory
+    terminal.run(*table, stdin="s\nS1\nS2\n")
+    merge = terminal.run("submit", "--once", "--depends", f"group:{terminal.name}:success", "--", "true").strip()
+
+    terminal.start_over()
+    terminal.run(*table, stdin="s\nS1\n")
+
+    assert f"for {terminal.directory} replaces or removes 2 jobs of {mouse}" in terminal.last_notes, terminal.take_transcript()
+    assert terminal.run("list", merge, "-o", "status") == "canceled\n"
+
+
+def test_second_project_in_interactive_shell_asks_first(terminal):
+    job = ["submit", "--group", terminal.name, "--queue", terminal.name, "--key", "job", "--", "true"]
+    first = terminal.run(*job).strip()
+
+    terminal.start_over()
+    screen = terminal.answer_prompt("n", *job)
+
+    assert "nothing was changed" in screen
+    assert terminal.run("list", first, "-o", "status") == "queued\n"
+
+
+def test_plan_says_why_rows_are_replaced_and_which_are_running(terminal):
+    table = ["submit", "--group", terminal.name, "--queue", terminal.name, "--key", "s", "--table", "-"]
+    terminal.run(*table, "--", "true", stdin="s,date\na,1\nb,1\n")
+    [grant] = terminal.worker_api.call("POST", "/v1/claim", terminal.claim(1))["jobs"]
+
+    terminal.run(*table, "--dry-run", "--", "true", stdin="s,date\na,01\nb,01\n")
+    assert "replacing 2 jobs (lines 2, 3): the column `date` has changed" in terminal.last_notes
+    assert f"stopping 1 running job ({grant['job']['id']})" in terminal.last_notes
+
+    terminal.run(*table, "--dry-run", "--env-inherit", "--", "true", stdin="s,date\na,1\nb,1\n")
+    assert "the inherited environment has changed" in terminal.last_notes
+
+
+def test_results_with_params_identify_a_corrected_row(terminal):
+    for first_value in ("1", "3"):
+        table = ["--group", terminal.name, "--key", "s", "--wait", "--table", "-", "--", "true"]
+        terminal.run("submit", *table, stdin=f"s,n\na,{first_value}\nb,2\n")
+
+    results = [json.loads(line) for line in terminal.run("results", "--params", "--group", terminal.name).splitlines()]
+
+    assert [(result["index"], result["params"]) for result in results] == [(2, {"s": "b", "n": "2"}), (1, {"s": "a", "n": "3"})]
+    assert "params" not in terminal.run("results", "--group", terminal.name)
