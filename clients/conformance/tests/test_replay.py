@@ -136,9 +136,9 @@ def test_replay_sends_value_that_earlier_run_did_not_reach(scenario: Scenario) -
     for job_id in jobs:
         send_signal(scenario, job_id, "review")
     assert [worker.ok("stream", job=job_id)["values"] for job_id in jobs] == [
-        ["begin", "late", "end"],
+        ["begin", "begin", "late", "end"],
         ["begin", "late", "begin", "end"],
-        ["early", "late", "end"],
+        ["early", "end"],
     ]
 
 
@@ -200,6 +200,20 @@ def test_replay_after_worker_without_receipts_withholds_no_value(scenario: Scena
     send_signal(scenario, job_id, "approval")
     scenario.worker()
     assert values_until_end(scenario, job_id) == ["begin", "end"]
+
+
+@pytest.mark.only("python", "python-process", "typescript")
+def test_replay_repeats_no_value_whose_content_differs(scenario: Scenario) -> None:
+    def changing(label: str) -> Json:
+        return {"if": str(scenario.release_file), "then": [{"emit": f"{label} again"}], "else": [{"emit": label}]}
+
+    job_id = enqueue(scenario, changing("begin"), {"run": "draft"}, changing("drafted"), {"wait": "review"}, {"emit": "end"})
+    scenario.worker()
+    wait_until_suspended_at(scenario, job_id, "review")
+
+    scenario.release()
+    send_signal(scenario, job_id, "review")
+    assert values_until_end(scenario, job_id) == ["begin", "drafted", "end"]
 
 
 def test_workflow_that_released_worker_suspended_resumes(scenario: Scenario) -> None:

@@ -58,8 +58,8 @@ def test_continuation_keeps_choices_of_submitter_over_defaults_of_function(flows
         fields = flows.client.job(task.id).refresh().fields
         return [fields[name] for name in ("name", "retries", "lost_limit", "meta")]
 
-    flows.start(lambda: None).get(60)
     counter: Any = flows.define(count, retries=1)
+    flows.start(lambda: None)
     pending = counter.using(name="ann", retries=7, lost_limit=9, meta={"bank": "north"}).delay()
     assert pending.get(60) == ["ann", 7, 8, {"bank": "north"}]
 
@@ -72,12 +72,7 @@ def test_continuation_with_remove_leaves_no_job_of_its_chain(flows: Flows) -> No
 
     counter: Any = flows.define(count, remove=True)
     flows.start(count, remove=True)
-    eventually(
-        lambda: (
-            len(flows.effects) == 4
-            and not flows.client.request("GET", f"/v1/jobs?ids={','.join(map(str, flows.effects))}")["jobs"]
-        )
-    )
+    eventually(lambda: len(flows.effects) == 4 and not flows.client.request("GET", f"/v1/jobs?queue={flows.queue}")["jobs"])
 
 
 def test_run_that_suspends_emits_nothing_while_it_unwinds(flows: Flows) -> None:

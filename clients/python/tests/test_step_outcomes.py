@@ -460,8 +460,12 @@ def page(version: str, *steps: dict[str, Any]) -> list[dict[str, Any]]:
 
 def test_overtaken_read_does_not_undo_an_outcome() -> None:
     history = History()
-    history.apply(page("2", {"name": "wait", "status": "success", "order": 1}), None)
-    stale = page("1", {"name": "wait", "status": "waiting"}, {"name": "run", "status": "success", "order": 0})
+    history.apply(page("2", {"name": "wait", "type": "signal", "status": "success", "order": 1}), None)
+    stale = page(
+        "1",
+        {"name": "wait", "type": "signal", "status": "waiting"},
+        {"name": "run", "type": "run", "status": "success", "order": 0},
+    )
     history.apply(stale, None, {"run": [1]})
     (history.record("run") or {})["result"].append(2)
     assert sorted(history.orders()) == [(0, "run"), (1, "wait")]
@@ -470,7 +474,7 @@ def test_overtaken_read_does_not_undo_an_outcome() -> None:
 
 def test_cache_drops_least_recently_used_history() -> None:
     history = History()
-    history.apply(page("1", {"name": "run", "status": "success", "order": 0}), None)
+    history.apply(page("1", {"name": "run", "type": "run", "status": "success", "order": 0}), None)
     cache = HistoryCache(2 * history.size)
     for job_id in (1, 2, 1, 3):
         cache.put(job_id, history)

@@ -24,6 +24,8 @@ class Plot(NamedTuple):
 PLOTS = [
     Plot(sagas.canceled_saga, Promise.COMPENSATION, 6),
     Plot(sagas.failing_saga, Promise.COMPENSATION, 3),
+    Plot(sagas.redeployed_saga, Promise.COMPENSATION, 2),
+    Plot(sagas.nested_sagas, Promise.COMPENSATION, lists_jobs=True),
     Plot(signals.cart, Promise.ORDERED_SIGNALS, 2),
     Plot(signals.renamed_wait, Promise.ORDERED_SIGNALS),
     Plot(signals.batcher, Promise.NO_LOST_SIGNALS, lists_jobs=True),

@@ -62,7 +62,7 @@ class Program:
 def branches(story: Story) -> None:
     program = Program(story, ["run", "run", "flaky", "wait", "wait", "sleep", "sleep", "pause", "child", "deleted-child"])
     removed_by_deploy = {"if": story.gate("deploy"), "then": [], "else": [{"run": "obsolete"}]}
-    old_values = [{"emit": "old"}] * story.random.choice([0, 1, 1, 3])
+    old_values = [{"emit": "old"}] * story.random.choice([0, 2, 3])
     changed_by_deploy = {"if": story.gate("deploy"), "then": [{"emit": "new", "note": "new"}], "else": old_values}
     instructions = [changed_by_deploy, removed_by_deploy, *program.instructions]
     job = story.submit(story.spec(instructions, retries=1000, backoff={"base_ms": 700, "cap_ms": 700}))
@@ -182,7 +182,7 @@ def failed_child(story: Story) -> None:
 def _check_stream(story: Story, job: int, program: Program) -> None:
     values = story.emitted_values(job)
     for name in program.leaves:
-        # Clients without streams write log lines instead, which have no checksum.
+        # Clients without streams write log lines instead, which the cluster does not count.
         if story.language in STREAM_LANGUAGES or name not in program.concurrent_pauses:
             story.expect(Promise.COMPLETE_STREAMS, name in values, f"the stream of job {job} lacks {name}")
 

@@ -21,6 +21,8 @@ FAILING_STEPS: list[Json] = [
     {"all": "failing", "jobs": [{"kind": "echo", "queue": "default", "depends": [[UNKNOWN_JOB, ["success"]]]}]},
 ]
 UNSERVED_QUEUE = "unserved"
+#: A history with three such signals has several pages.
+LARGE_SIGNAL_BYTES = 1_500_000
 
 
 def failing_saga(story: Story) -> None:
@@ -48,6 +50,66 @@ def saga_with_full_history(story: Story) -> None:
     saga.release(last)
     saga.follow_compensation()
     saga.check()
+
+
+def redeployed_saga(story: Story) -> None:
+    """A deploy adds, removes or reorders the finished steps of a waiting saga, which is then canceled."""
+    steps: list[Json] = [{"run": f"book-{index}"} for index in range(3)]
+    after = story.random.sample(steps, story.random.randint(1, 3))
+    for index in range(story.random.randint(0, 2)):
+        added: list[Json] = [{"run": f"added-{index}"}, {"sleep": f"added-{index}", "ms": 1}]
+        after.insert(story.random.randint(0, len(after)), story.random.choice(added))
+    documents: list[Json] = [{"wait": f"document-{index}"} for index in range(3 if story.chance(0.15) else 0)]
+
+    def guarded(instructions: list[Json]) -> list[Json]:
+        """The refund covers everything after the last booking."""
+        start = 1 + max(index for index, step in enumerate(instructions) if step in steps)
+        body = [*instructions[start:], {"wait": "approval"}]
+        return [*instructions[:start], {"try": body, "undo": [{"run": "refund", "compensation": True}]}]
+
+    program: list[Json] = [*documents, {"if": story.gate("deploy"), "then": guarded(after), "else": guarded(steps)}]
+    job = story.submit(story.spec(program, kind="compensating_workflow"))
+    for document in documents:
+        story.signal(job, document["wait"], "x" * LARGE_SIGNAL_BYTES)
+    story.until("the saga to wait", lambda: "approval" in story.steps(job) or story.job(job)["status"] in FINAL_STATUSES)
+    story.suspends(job)
+    story.excuse_losses(job)
+
+    story.open("deploy")
+    story.request("POST", f"/v1/jobs/{job}/cancel", {})
+    status = story.finished(job)["status"]
+    story.excuse_losses(job)
+    refund = story.steps(job).get("refund", {}).get("status")
+    story.expect(
+        Promise.COMPENSATION, (status, refund) == ("canceled", "success"), f"the saga is {status}, and its refund {refund}"
+    )
+
+
+def nested_sagas(story: Story) -> None:
+    """Each saga is the child of the previous one, and the outermost is canceled while the innermost waits."""
+    depth = story.random.randint(2, 3)
+    stage: Json = {"wait": "approval"}
+    for level in range(depth):
+        undo = {"run": "undo", "hold": story.gate(f"undo-{level}"), "compensation": True}
+        program: list[Json] = [{"run": "book"}, {"try": [stage], "undo": [undo]}]
+        spec = story.spec(program, kind="compensating_workflow", unique=f"{story.key}-{level}")
+        stage = {"all": "child", "jobs": [spec]}
+    root = story.submit(spec)
+
+    story.until("the innermost saga to be submitted", lambda: story.find_jobs(unique=f"{story.key}-0"))
+    jobs = [story.find_jobs(unique=f"{story.key}-{level}")[0]["id"] for level in range(depth)]
+    story.until("the innermost saga to wait", lambda: "approval" in story.steps(jobs[0]))
+    story.request("POST", f"/v1/jobs/{root}/cancel", {})
+
+    for level, job in enumerate(jobs):
+        has_begun = story.reaches(job, "step", name="undo")
+        story.excuse_losses(job)
+        story.expect(Promise.COMPENSATION, has_begun, f"saga {job} did not compensate")
+        story.hesitate(0.3)
+        early = [parent for parent in jobs[level + 1 :] if story.events(parent, "caught")]
+        story.expect(Promise.COMPENSATION, not early, f"the sagas {early} compensated before their descendant {job}")
+        story.open(f"undo-{level}")
+    story.finished(root)
 
 
 def canceled_saga(story: Story) -> None:
