@@ -22,7 +22,7 @@ export interface StoredChild {
   job: StoredJob;
   /** False for a job that a unique key found, which is never canceled or retried with the parent. */
   isOwned: boolean;
-  outcome?: Omit<WireResult, "id">;
+  outcome?: Omit<WireResult, "id" | "index">;
 }
 
 interface StoredStep {
