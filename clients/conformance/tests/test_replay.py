@@ -203,6 +203,19 @@ def test_replay_after_worker_without_receipts_withholds_no_value(scenario: Scena
 
 
 @pytest.mark.only("python", "python-process", "typescript")
+def test_replay_sends_new_value_although_removed_step_leaves_count_equal(scenario: Scenario) -> None:
+    before: list[Json] = [{"emit": "old"}, {"emit": "old"}, {"run": "removed"}]
+    deploy = {"if": str(scenario.release_file), "then": [{"emit": "new"}], "else": before}
+    job_id = enqueue(scenario, deploy, {"emit": "moved"}, {"run": "kept"}, {"wait": "review"}, {"emit": "end"})
+    scenario.worker(pending_work_ms=100)
+    wait_until_suspended_at(scenario, job_id, "review")
+
+    scenario.release()
+    send_signal(scenario, job_id, "review")
+    assert values_until_end(scenario, job_id) == ["old", "old", "moved", "new", "moved", "end"]
+
+
+@pytest.mark.only("python", "python-process", "typescript")
 def test_replay_repeats_no_value_whose_content_differs(scenario: Scenario) -> None:
     def changing(label: str) -> Json:
         return {"if": str(scenario.release_file), "then": [{"emit": f"{label} again"}], "else": [{"emit": label}]}

@@ -93,11 +93,11 @@ def test_continuation_applies_stated_option_even_if_it_is_the_default(terminal):
     assert (after["retries"], after["lost_limit"]) == (0, 9)
 
 
-def test_failures_of_first_job_include_its_continuation(terminal):
+def test_failures_of_first_job_include_its_continuation(node, terminal):
     (first,) = terminal.api.submit([account(terminal)])
     continue_as(terminal, first, account(terminal))
     send(terminal, finish(claim(terminal), outcome="failure", fail_reason="error", error="overdrawn"))
-    assert "overdrawn" in terminal.run("failures", str(first), exit_codes=(0, 1))
+    assert "overdrawn" in node.administer("failures", str(first))
 
 
 def test_signal_with_spec_during_compensation_starts_successor(terminal):

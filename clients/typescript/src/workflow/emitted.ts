@@ -61,8 +61,11 @@ export class EmittedValues {
     const isSettled = raced.size === 0 && held.every(({ after }) => after <= this.#settledPlace);
     if (isSettled && this.count === this.#settledCount) return;
 
+    // Values can have moved between places, so an equal count at one place proves nothing if the total has changed.
+    const total = [...this.#counts].reduce((sum, [after, count]) => sum + (after <= this.#settledPlace ? count : 0), 0);
+    const hasShifted = this.#settledCount > 0 && this.#settledPlace <= this.#place && total !== this.#settledCount;
     for (const { after, number, json } of held) {
-      const count = raced.has(after) ? undefined : this.#counts.get(after);
+      const count = hasShifted || raced.has(after) ? undefined : this.#counts.get(after);
       this.#sendAt(json, { after, number, count, uncertain: count === undefined || after > this.#settledPlace });
     }
   }

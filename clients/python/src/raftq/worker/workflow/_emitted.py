@@ -60,8 +60,11 @@ class EmittedValues:
             if self.count == self._settled_count and not raced and all(place <= self._settled_place for place, _, _ in held):
                 return
 
+            # Values can have moved between places, so an equal count at one place proves nothing if the total has changed.
+            total = sum(count for place, count in self._counts.items() if place <= self._settled_place) if held else 0
+            has_shifted = 0 <= self._settled_place <= self._place and total != self._settled_count
             for place, number, value in held:
-                count = None if place in raced else self._counts[place]
+                count = None if has_shifted or place in raced else self._counts[place]
                 uncertain = count is None or place > self._settled_place
                 self._send_at(value, {"after": place, "number": number, "count": count, "uncertain": uncertain})
 
