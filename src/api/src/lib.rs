@@ -24,6 +24,7 @@
 //! - `json` decodes and validates JSON.
 //! - `openapi`, which only tests compile, generates `openapi.json` from the table and the doc comments.
 //! - `releases` names the release that added a feature.
+//! - `long_commands` has a warning that both the node and the CLI give.
 //! - `inferred_facts` interprets the reports of older workers.
 
 mod compat;
@@ -33,6 +34,8 @@ mod error;
 mod filter;
 mod inferred_facts;
 pub mod json;
+#[doc(hidden)]
+pub mod long_commands;
 mod messages;
 #[cfg(test)]
 mod openapi;

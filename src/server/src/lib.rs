@@ -16,5 +16,3 @@ mod metrics;
 pub mod node;
 mod views;
 mod waiters;
-
-pub use views::long_commands;

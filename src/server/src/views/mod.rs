@@ -15,7 +15,6 @@ pub mod groups;
 pub mod health;
 pub mod jobs;
 pub mod joined_workers;
-pub mod long_commands;
 pub mod plan;
 pub mod queues;
 pub mod read_scope;

@@ -7,8 +7,8 @@ use raftq_api::{
     ApiFeature, JobId, JobStatus, PoolView,
     endpoints::{EditRequest, ShowCluster, ShowPool},
     full::{BulkAnswer, Field},
+    long_commands,
 };
-use raftq_server::long_commands;
 use raftq_types::{job::is_command, settings::Pool};
 use serde_json::{Map, Value};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{JobSpec, Spec, full::ScheduleView, hidden, hide_values};
+use raftq_api::{JobSpec, Spec, full::ScheduleView, hidden, hide_values, long_commands};
 use raftq_core::rows::{RowReader, TypedRows, keys};
 use raftq_raft::{PinnedRows, StateView};
 use raftq_types::{
@@ -16,7 +16,6 @@ use crate::{
     history::History,
     views::{
         jobs::read::{AtIndex, WithRows, query_and_pin},
-        long_commands,
         read_scope::ReadScope,
         redaction::Redaction,
     },

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftq_api::{
     Nothing, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse, ScheduleSpec,
-    endpoints::ScheduleQuery, full::ScheduleView, write_environment,
+    endpoints::ScheduleQuery, full::ScheduleView, long_commands, write_environment,
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
@@ -29,7 +29,6 @@ use crate::{
     },
     views::{
         cluster::clock_skew,
-        long_commands,
         queues::{
             schedule_runs::add_recent_runs,
             schedules::{self, ScheduleWithRows},

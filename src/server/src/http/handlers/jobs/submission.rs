@@ -2,17 +2,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{Submission, SubmitResult, full::SubmitAnswer, status_of};
+use raftq_api::{Submission, SubmitResult, full::SubmitAnswer, long_commands, status_of};
 use raftq_raft::{CommittedResponse, Consistency};
 use raftq_types::{applied::CommandResponse, command::Command, job::Spec, refusal::Refusal};
 
 use super::{environments::inline_environments, limit_differences::RequestedLimits, unique_keys};
-use crate::{
-    http::{
-        error::ApiError,
-        request::{ApiRequest, response::JsonResponse},
-    },
-    views::long_commands,
+use crate::http::{
+    error::ApiError,
+    request::{ApiRequest, response::JsonResponse},
 };
 
 /// Enough for the JSON of an accepted job's result.
