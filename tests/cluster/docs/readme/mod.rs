@@ -109,7 +109,7 @@ fn check_terminal_output(examples: &[Example]) {
 fn failure_examples_have_documented_outcomes() {
     let cluster = Cluster::of_one();
     let examples: Vec<Example> = console_blocks("docs/guides/failed-jobs.md", "").into_iter().flatten().collect();
-    assert!(examples.len() > 10, "{} are left", examples.len());
+    assert!(examples.len() >= 15, "{} are left", examples.len());
     for example in examples {
         let printed = run_example(&cluster, &example.command).stdout;
         let (_, echoed) = example.command.split_once("echo '").unwrap_or_default();
