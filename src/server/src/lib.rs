@@ -6,7 +6,6 @@
 //! - `leader` has the tasks that run only on the leader, including the built-in worker pool.
 //! - `metrics` and `history` report the current and past activity of the node and the queue.
 
-mod collect_map;
 pub mod config;
 mod history;
 pub mod http;

@@ -21,29 +21,42 @@ pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
                  --shell line"
             ))
         }
-        ErrorKind::InvalidSubcommand => match error.get(ContextKind::InvalidSubcommand)? {
-            ContextValue::String(word) => {
-                missing_verb_hint(words).or_else(|| foreign_command_hint(word, args_after_command(word, words)?))
-            }
-            _ => None,
-        },
-        ErrorKind::UnknownArgument => match error.get(ContextKind::InvalidArg)? {
-            ContextValue::String(word) if !word.starts_with('-') => job_status_hint(word, words).or_else(|| command_before_dashes(word, words)),
-            ContextValue::String(_) if words.first().is_some_and(|word| word == "kill") => Some(
-                "`raftq kill ID...` takes no signal: it sends SIGTERM, and SIGKILL after 5 s; run it again to kill immediately"
-                    .into(),
-            ),
-            ContextValue::String(flag) => unknown_flag_hint(flag, error, words)
-                .or_else(|| concurrency_hint(flag, words))
-                .or_else(|| field_flag_hint(flag, words)),
-            _ => None,
-        },
-        ErrorKind::ValueValidation => match error.get(ContextKind::InvalidValue)? {
-            ContextValue::String(word) => missing_verb_hint(words).or_else(|| priority_order_hint(word, words)),
-            _ => None,
-        },
+        ErrorKind::InvalidSubcommand => {
+            let word = context_text(error, ContextKind::InvalidSubcommand)?;
+            missing_verb_hint(words).or_else(|| foreign_command_hint(word, args_after_command(word, words)?))
+        }
+        ErrorKind::UnknownArgument => unknown_argument_hint(error, words),
+        ErrorKind::ValueValidation => {
+            let word = context_text(error, ContextKind::InvalidValue)?;
+            missing_verb_hint(words).or_else(|| priority_order_hint(word, words))
+        }
         _ => None,
     }
+}
+
+/// Returns the word of the command line that the error is about.
+fn context_text(error: &clap::Error, kind: ContextKind) -> Option<&str> {
+    match error.get(kind)? {
+        ContextValue::String(word) => Some(word.as_str()),
+        _ => None,
+    }
+}
+
+fn unknown_argument_hint(error: &clap::Error, words: &[OsString]) -> Option<String> {
+    let argument = context_text(error, ContextKind::InvalidArg)?;
+    if !argument.starts_with('-') {
+        return job_status_hint(argument, words).or_else(|| command_before_dashes(argument, words));
+    }
+    if words.first().is_some_and(|word| word == "kill") {
+        return Some(
+            "`raftq kill ID...` takes no signal: it sends SIGTERM, and SIGKILL after 5 s; run it again to kill \
+             immediately"
+                .into(),
+        );
+    }
+    unknown_flag_hint(argument, error, words)
+        .or_else(|| concurrency_hint(argument, words))
+        .or_else(|| field_flag_hint(argument, words))
 }
 
 /// Commands of other tools that have no single counterpart here, or one with a different name.
@@ -96,7 +109,8 @@ fn missing_verb_hint(words: &[OsString]) -> Option<String> {
 
 /// Returns the arguments after `word` if `word` is the top-level command, unlike `stop` in `raftq cluster stop`.
 fn args_after_command<'w>(word: &str, words: &'w [OsString]) -> Option<&'w [OsString]> {
-    let (at, tree) = (words.iter().position(|one| one.to_str() == Some(word))?, Cli::command());
+    let at = words.iter().position(|one| one.to_str() == Some(word))?;
+    let tree = Cli::command();
     let is_first = words[..at].iter().all(|one| tree.find_subcommand(one).is_none());
     is_first.then(|| &words[at + 1..])
 }
@@ -298,20 +312,22 @@ const NEWER_FLAGS: &[&str] = &[
 pub fn trailing_flags(words: &[OsString], at: usize) -> (Vec<String>, Vec<String>) {
     let tree = Cli::command();
     let submit = tree.find_subcommand("submit").expect("it exists");
-    let known = |word: &str| {
+    let find_flag = |word: &str| {
         let name = word.strip_prefix("--")?.split('=').next().filter(|name| !NEWER_FLAGS.contains(name))?;
-        submit.get_arguments().chain(tree.get_arguments()).find(|one| one.get_long() == Some(name))
+        submit.get_arguments().chain(tree.get_arguments()).find(|flag| flag.get_long() == Some(name))
     };
-    let (mut flags, mut command) = (Vec::new(), Vec::new());
-    let mut behind = words[at..].iter().map(|word| word.to_string_lossy().into_owned());
-    while let Some(word) = behind.next() {
-        match known(&word) {
+
+    let mut flags = Vec::new();
+    let mut command = Vec::new();
+    let mut rest = words[at..].iter().map(|word| word.to_string_lossy().into_owned());
+    while let Some(word) = rest.next() {
+        match find_flag(&word) {
             Some(flag) => {
-                let has_value_behind = flag.get_action().takes_values() && !word.contains('=');
+                let has_separate_value = flag.get_action().takes_values() && !word.contains('=');
                 flags.push(word);
-                flags.extend(behind.by_ref().take(has_value_behind.into()));
+                flags.extend(rest.by_ref().take(has_separate_value.into()));
             }
-            None if word == "--" => command.extend(std::iter::once(word).chain(behind.by_ref())),
+            None if word == "--" => command.extend(std::iter::once(word).chain(rest.by_ref())),
             None => command.push(word),
         }
     }

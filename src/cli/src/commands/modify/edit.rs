@@ -52,6 +52,7 @@ impl EditArgs {
             self.select.selection.ids.extend(ids);
             self.job.command.clear();
         }
+
         let mut fields = self.job.patch()?;
         // This flag set the tenant before other commands used it to select jobs.
         fields.extend(self.select.selection.tenant.take().map(|tenant| ("tenant".to_owned(), tenant.into())));
@@ -59,6 +60,7 @@ impl EditArgs {
         for (path, value) in self.set {
             set_field(&mut fields, &path, value).map_err(CliError::usage)?;
         }
+
         if fields.is_empty() && self.job.row_requests().is_empty() {
             return Err(CliError::usage(
                 "cannot edit jobs: no change is specified; pass a flag such as --retries 3, or --set FIELD=VALUE",
@@ -99,11 +101,13 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     let has_version = patch.contains_key("version");
     let action = JobAction::new(Operation::Edit(EditRequest(patch)), "edit", "edit --retries 3").with_change(change);
     target.check(&action)?;
+
     if row_patch.may_have_placeholders()
         && let Some(exit) = Box::pin(edit_rows(context, &target, &action, &row_patch)).await?
     {
         return Ok(exit);
     }
+
     let is_selection = target.selection.is_by_property() || target.dry_run;
     let is_one_job = !is_selection && target.selection.ids().len() == 1;
     let in_bulk = !has_version && !is_one_job && legacy::cluster_has(context, ApiFeature::BulkEdits).await?;
@@ -111,10 +115,12 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     if in_bulk && (target.dry_run || context.output.is_terminal() && !context.output.is_json()) {
         return Box::pin(apply(context, &target, &action)).await;
     }
+
     let target = target.for_change(context, &action).await?;
-    let ids = match is_selection {
-        true => resolve_selector::resolve_live_ids(context, &target.selection).await?,
-        false => target.selection.ids(),
+    let ids = if is_selection {
+        resolve_selector::resolve_live_ids(context, &target.selection).await?
+    } else {
+        target.selection.ids()
     };
     if target.dry_run || ids.is_empty() {
         let counts = BulkAnswer::from(raftq_api::BulkAnswer { matched: ids.len() as u64, ..Default::default() });
@@ -124,6 +130,7 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     if !target.confirm(context, &action, ids.len() as u64)? {
         return Ok(ExitKind::Failed);
     }
+
     if !in_bulk {
         return apply_individually(context, &ids, &action).await;
     }

@@ -65,7 +65,8 @@ async fn run_failure_hooks<Q: QueueHandle>(queue: &Q) {
 
 /// The oldest notices, with the job for each.
 fn next_batch(state: &State, rows: &dyn RowReader) -> Vec<Notification> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     for (&id, notice) in state.notices().iter().take(CHUNK) {
         let report = FailureReport::read(state, rows, notice);
         bytes += report.as_ref().map_or(0, |report| report.spec_bytes);
@@ -87,37 +88,39 @@ fn next_batch(state: &State, rows: &dyn RowReader) -> Vec<Notification> {
 fn notification_job(state: &State, report: &FailureReport) -> Option<Spec> {
     let queue = report.queue.clone().unwrap_or_else(|| QUEUE_DEFAULT.into());
     // A user who cannot submit to this queue must not be able to run a command there through a failing job.
-    let own = report.rule.command().filter(|command| {
+    let own_command = report.rule.command().filter(|command| {
         command.trim().is_empty() || state.access().can_submit(report.submitted_by.as_deref(), &queue)
     });
-    let command = own.or(state.failure_command()).filter(|command| !command.trim().is_empty())?;
+    let command = own_command.or(state.failure_command()).filter(|command| !command.trim().is_empty())?;
+
     let mut args =
         json!({ "shell": with_report_on_stdin(command), "env": report.variables(), "timeout_s": TIME_LIMIT_S });
-    let (mut environment, mut submitted_by) = (None, None);
-    if own.is_some() {
-        // The command was submitted with the job, so it runs in the same environment and directory.
-        environment = report.environment;
-        // Jobs that the command submits are authorized against the original submitter.
-        submitted_by.clone_from(&report.submitted_by);
+    if own_command.is_some() {
+        // The command was submitted with the job, so it runs in the same directory and as the same user.
         if let Some(directory) = &report.directory {
             args["cwd"] = directory.as_str().into();
         }
-        // The command also runs as the same user.
         if let Some(user) = &report.run_as {
             args["run_as"] = user.as_str().into();
         }
     }
+
     let kind = if args["run_as"].is_null() { KIND_EXEC } else { KIND_EXEC_AS };
     let mut spec = Spec::of_ops(vec![OpSpec::new(kind, Payload::Args(Json(args.to_string().into())))]);
     spec.name = Some(report.title().into());
     spec.parent = report.job.filter(|_| report.schedule.is_none());
     spec.priority = Some(PRIORITY);
-    (spec.environment, spec.submitted_by) = (environment, submitted_by);
-    spec.forced_user = own.and_then(|_| report.forced_user.clone());
     spec.reasons = vec![Reason { source: REASON_SOURCE.into(), text: report.headline().into(), at: WallMs(0) }];
     // A failed notification job must not trigger another notification.
     spec.policy.on_failure = FailureRule::BuryAndRun("".into());
     spec.queue = queue;
+
+    if own_command.is_some() {
+        spec.environment = report.environment;
+        // Jobs that the command submits are authorized against the original submitter.
+        spec.submitted_by.clone_from(&report.submitted_by);
+        spec.forced_user.clone_from(&report.forced_user);
+    }
     Some(spec)
 }
 

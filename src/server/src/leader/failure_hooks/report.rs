@@ -15,8 +15,6 @@ use raftq_types::{
 };
 use serde_json::Value;
 
-use crate::collect_map::CollectMap;
-
 /// The variable that holds the full report, which is also the command's standard input.
 pub const REPORT_VARIABLE: &str = "RAFTQ_FAILURE";
 /// The maximum amount of output in a report.
@@ -86,6 +84,7 @@ impl FailureReport {
         let error_line = attempt.as_deref().and_then(attempt_error_line);
         let error_line = error_line.map(|line| limits::truncate_text(&line, OUTPUT_BYTES_MAX).into_owned());
         let output = attempt.map(|attempt| output_tail(&attempt)).unwrap_or_default();
+
         // Released notification commands can match these words in `RAFTQ_FAILED_REASON`.
         let status = state.job(id).map_or("ended in error", |_| "buried");
         Some(Self {
@@ -167,7 +166,7 @@ impl FailureReport {
             ("RAFTQ_FAILED_OUTPUT", Some(self.output.clone())),
             (REPORT_VARIABLE, Some(self.text())),
         ];
-        own.into_iter().map(|(name, value)| (name, value.unwrap_or_default().replace('\0', "\u{fffd}"))).collect_map()
+        own.into_iter().map(|(name, value)| (name, value.unwrap_or_default().replace('\0', "\u{fffd}"))).collect()
     }
 }
 
