@@ -20,6 +20,9 @@ use crate::{context::CliContext, error::CliError};
 pub const PAGE_MAX: usize = 1000;
 /// The per-node timeout when querying several nodes. A slower node is treated as unreachable.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The extra time for one request of a dry run. A node predicts as many jobs as fit into a request, and the next request
+/// knows nothing of their effects. The default timeout must still leave time to try another node.
+const DRY_RUN_TIME: Duration = Duration::from_millis(4_500);
 
 impl CliContext {
     /// Streams the selected jobs in pages. Uses the maximum page size if the query has no `limit`.
@@ -40,7 +43,10 @@ impl CliContext {
     pub fn bulk(&self, request: BulkRequest) -> impl Stream<Item = Result<BulkAnswer, CliError>> {
         stream::try_unfold(Some(request), move |request| async move {
             let Some(request) = request else { return Ok(None) };
-            let response = self.request(ChangeJobs).body(&request).send_as().await;
+            let extra_time = if request.dry_run { DRY_RUN_TIME } else { Duration::ZERO };
+            let call = self.request(ChangeJobs).body(&request).map_call(|call| call.waiting(extra_time));
+
+            let response = call.send_as().await;
             let response: BulkAnswer = response.map_err(legacy::explain_missing_selector)?;
             let next = response.next.clone().map(|after| BulkRequest { after: Some(after), ..request });
             Ok::<_, CliError>(Some((response, next)))
