@@ -139,9 +139,13 @@ func (w *workflow) run() (r *workflowRun, extraPatience time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.isDetached = r.endCause == nil
-	if r.isDetached && outcome.Action == "finish" && r.hasSkippedCompensation() {
+	isOwnOutcome, isSuccess := r.isDetached && outcome.Action == "finish", outcome.Outcome == "success"
+	if isOwnOutcome && r.hasSkippedCompensation(isSuccess) {
 		// A retry must replay the cancellation.
 		outcome, r.failedSteps = permanentFailureCall(r.unreachedError()), nil
+	} else if warning := r.skippedStepsWarning(isSuccess); isOwnOutcome && warning != "" {
+		w.attempt.task.endReplay()
+		w.attempt.task.Logf("%s", warning)
 	}
 	r.end(errHandlerReturned, outcome)
 	if r.outcome.Outcome == "success" || r.outcome.Cause == releaseSnoozed || r.endCause == ErrSuspended {
@@ -170,8 +174,8 @@ func (w *workflow) newRun() *workflowRun {
 	for position, stored := range outcomes {
 		r.positions[stored.Name] = position
 	}
-	if w.finalRun != nil || slices.ContainsFunc(outcomes, (*storedStep).isCancellation) {
-		r.catchUpState = newCatchUpState(outcomes, w.attempt.replay)
+	if w.finalRun != nil || slices.ContainsFunc(outcomes, (*storedStep).hasFailed) {
+		r.catchUpState = newCatchUpState(outcomes, w.attempt.replay, w.finalRun != nil)
 	}
 	r.nextPosition = len(r.positions)
 	r.sequencer = stepSequencer{replayed: make([]bool, len(r.positions)), isLive: len(r.positions) == 0}

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 
 from runner.messages import Json
 from runner.scenario import FINAL_STATUSES
@@ -77,6 +78,17 @@ def redeployed_saga(story: Story) -> None:
 
     story.open("deploy")
     story.request("POST", f"/v1/jobs/{job}/cancel", {})
+    view = story.finished(job)
+    story.excuse_losses(job)
+
+    # A new step could follow a removed wait, so it must not start before the handler has called every booking.
+    additions = [index for index, step in enumerate(after) if step not in steps]
+    if additions and additions[0] < len(steps):
+        error = str(view["ops"][0]["history"][-1]["error"]) if view["status"] == "buried" else ""
+        story.expect(Promise.COMPENSATION, "cannot compensate" in error, f"the saga is {view['status']}: {error}")
+        Path(story.gate("deploy")).unlink()
+        story.request("POST", f"/v1/jobs/{job}/retry", {})
+
     status = story.finished(job)["status"]
     story.excuse_losses(job)
     refund = story.steps(job).get("refund", {}).get("status")

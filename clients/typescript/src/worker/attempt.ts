@@ -357,10 +357,14 @@ export class Attempt implements ActiveJob {
   async #concludeRun(run: WorkflowRun, handlerOutcome: Outcome): Promise<Outcome> {
     const { interruption } = run;
     const isFinish = interruption ? interruption.continuation !== undefined : handlerOutcome.type !== "release";
-    if (isFinish && run.finalRun.hasSkippedCompensation) {
+    const isSuccess = interruption !== undefined || handlerOutcome.type === "success";
+    if (isFinish && run.finalRun.hasSkippedCompensation(isSuccess)) {
       run.end();
       return this.#toFailure(run.finalRun.failure());
     }
+    const warning = isFinish && run.finalRun.warning(isSuccess);
+    if (warning) this.#send({ type: "log", slot: this.#slot, text: warning });
+
     if (interruption?.continuation) return this.#concludeContinuation(run, interruption.continuation);
     if (!interruption) run.replay.end();
     else if (!isCausedByRunEnd(this.failureCause)) run.suspension.onLateProgress();

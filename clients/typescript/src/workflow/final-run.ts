@@ -2,7 +2,8 @@
  * Decides which steps receive the cause of a final run, which must not arrive before the replay has caught up.
  *
  * After a deploy, the first step without an outcome can precede the steps that the handler must undo. While the replay
- * is behind, such steps are held. Once the handler is blocked on them, the new ones run, and the others fail.
+ * is behind, such steps are held, as they are before a stored cancellation. A new step looks the same whether it
+ * precedes the history or follows a removed wait, so it never starts in a canceled job.
  */
 
 import type { Grant } from "../wire.js";
@@ -25,7 +26,9 @@ export interface HeldStep {
 export class FinalRun {
   /** Set until the handler has received the failure of one of the steps in `#failing`. */
   cause: Grant["job"]["final_run"];
-  hasReachedLandmark = false;
+  #hasReachedInterruption = false;
+  #hasReceivedCancellation = false;
+  readonly #isFinal: boolean;
   readonly #failing = new Set<string>();
   #held: HeldStep[] = [];
   readonly #interrupted: readonly string[] | undefined;
@@ -34,26 +37,40 @@ export class FinalRun {
   readonly #last: string[];
   /** The uncalled steps among that one and the interrupted steps, which show where the earlier runs stopped. */
   readonly #landmarks: Set<string>;
+  /** The steps that have a stored cancellation, until the handler calls one of them. */
+  #cancellations: string[];
+  readonly #failures: string[];
   /** The step with the cancellation, until the handler calls another. */
   #unanswered: PendingStep | undefined;
 
   constructor({ job, replay }: Grant, history: StepHistory) {
     this.cause = job.final_run;
+    this.#isFinal = Boolean(job.final_run);
     this.#interrupted = replay?.interrupted;
     const steps = [...history.steps.values()];
+    this.#cancellations = steps.filter((step) => step.isCancellation).map((step) => step.name);
+    this.#failures = steps.filter((step) => step.hasFailed).map((step) => step.name);
     // A sleep or a signal that no handler has received has had no effect.
-    const outcomes = (this.cause || steps.some((step) => step.isCancellation) ? steps : [])
+    const outcomes = (this.cause || this.#failures.length > 0 ? steps : [])
       .filter((step) => !step.isOpen && !step.isCancellation)
       .filter(({ type, order }) => type === "run" || type === "children" || order < (replay?.received ?? Infinity))
       .sort((a, b) => a.order - b.order)
       .map((step) => step.name);
     this.#unreached = new Set(outcomes);
     this.#last = outcomes.slice(-1);
-    this.#landmarks = new Set([...this.#last, ...(this.#interrupted ?? [])]);
+    this.#landmarks = new Set(this.cause ? [...this.#last, ...(this.#interrupted ?? [])] : []);
+  }
+
+  get #awaitsCancellation(): boolean {
+    return this.#cancellations.length > 0;
   }
 
   get isBehind(): boolean {
-    return this.#unreached.size > 0 && this.#landmarks.size > 0;
+    return this.#awaitsCancellation || (this.#unreached.size > 0 && this.#landmarks.size > 0);
+  }
+
+  get canSkipRemovedSteps(): boolean {
+    return this.#hasReachedInterruption && !this.#awaitsCancellation;
   }
 
   get heldCount(): number {
@@ -61,24 +78,38 @@ export class FinalRun {
     return this.#held.length;
   }
 
-  get hasSkippedCompensation(): boolean {
+  hasSkippedCompensation(isSuccess: boolean): boolean {
+    if (this.#awaitsCancellation) return isSuccess;
     return this.#unanswered?.isAwaited === true && this.#last.some((name) => this.#unreached.has(name));
+  }
+
+  /** Names the skipped steps of a handler that has ended. Only its author knows whether they had to be undone. */
+  warning(isSuccess: boolean): string | undefined {
+    const hasSkippedFailure = isSuccess && this.#failures.some((name) => this.#unreached.has(name));
+    if (this.#unreached.size === 0 || !(this.#hasReceivedCancellation || hasSkippedFailure)) return undefined;
+    return `the handler ended without calling the finished steps ${listSteps([...this.#unreached])}; check their effects`;
   }
 
   /** A compensation must still run, unless its own code may have used up the job's attempts. */
   appliesTo({ type }: PendingStep, { compensation }: StepOptions): boolean {
+    if (this.#awaitsCancellation && !compensation) return true;
     return this.cause !== undefined && !(compensation && (type !== "run" || this.cause.reason === "canceled"));
   }
 
   onCalled(name: string): void {
     this.#unreached.delete(name);
-    if (this.#landmarks.delete(name)) this.hasReachedLandmark = true;
+    this.#landmarks.delete(name);
+    if (this.#interrupted?.includes(name)) this.#hasReachedInterruption = true;
+    if (this.#cancellations.includes(name)) this.#cancellations = [];
     this.#unanswered = undefined;
   }
 
   onDelivered({ step, outcome }: Delivery): void {
     if (!("error" in outcome)) return;
-    if (outcome.error instanceof StepCanceledError) this.#unanswered = step;
+    if (outcome.error instanceof StepCanceledError) {
+      this.#hasReceivedCancellation = true;
+      this.#unanswered = step;
+    }
     // A wait can end in the usual way just before its failure is recorded.
     if (this.#failing.has(step.name) && outcome.error.reason === this.cause?.reason) this.cause = undefined;
   }
@@ -89,6 +120,7 @@ export class FinalRun {
 
   /** Removes and returns the held steps that a deploy has added. A wait for a signal never counts: it might never end. */
   takeAddedSteps(): HeldStep[] {
+    if (this.cause?.reason === "canceled" || this.#awaitsCancellation) return [];
     const isAdded = ({ step: { name, type }, options }: HeldStep): boolean =>
       this.#interrupted
         ? type !== "signal" && !this.#interrupted.includes(name)
@@ -96,6 +128,11 @@ export class FinalRun {
     const added = this.#held.filter(isAdded);
     this.#held = this.#held.filter((held) => !isAdded(held));
     return added;
+  }
+
+  /** Removes and returns the steps that were held only until the handler had called its stored cancellation. */
+  takeDelayedSteps(): HeldStep[] {
+    return this.#isFinal ? [] : this.#held.splice(0);
   }
 
   /** Ends the wait for the stored steps, and returns the failures of the held steps. */
@@ -110,7 +147,7 @@ export class FinalRun {
   }
 
   failure(): PermanentError {
-    const cause = `the handler has not reached the finished steps ${listSteps([...this.#unreached])}`;
+    const cause = `the handler has not reached the finished steps ${listSteps([...this.#cancellations, ...this.#unreached])}`;
     return new PermanentError(`cannot compensate: ${cause}; deploy code that calls them, and retry the job`);
   }
 }

@@ -504,20 +504,20 @@ export class WorkflowRun {
       if (checkAt !== undefined) this.#scheduler.wakeUpAt(checkAt);
       if (checkAt !== undefined) return true;
 
-      const added = finalRun.takeAddedSteps();
-      added.forEach((held) => this.#beginAddedStep(held));
+      for (const held of finalRun.takeAddedSteps()) this.#beginHeldStep(held, { compensation: true });
       if (this.#scheduler.pending.size > finalRun.heldCount) return false;
-      if (!finalRun.hasReachedLandmark) this.#interrupt({ cause: finalRun.failure() });
+      if (!finalRun.canSkipRemovedSteps) this.#interrupt({ cause: finalRun.failure() });
     }
+    if (!this.#hasEnded) finalRun.takeDelayedSteps().forEach((held) => this.#beginHeldStep(held, {}));
     if (!this.#hasEnded) this.#newWaits.push(...finalRun.failHeldSteps());
     return false;
   }
 
-  /** The step leads to the compensation, so it gets the same retries and the same protection. */
-  #beginAddedStep({ step, options, begin }: HeldStep): void {
-    this.#receipts?.compensations.add(step.name);
+  /** An added step leads to the compensation, so `marks` gives it the same retries and the same protection. */
+  #beginHeldStep({ step, options, begin }: HeldStep, marks: StepOptions): void {
+    if (marks.compensation) this.#receipts?.compensations.add(step.name);
     try {
-      if (!this.history.steps.has(step.name)) begin(step, { ...options, compensation: true });
+      if (!this.history.steps.has(step.name)) begin(step, { ...options, ...marks });
     } catch (error) {
       this.#failPermanently(step.name, error);
     }

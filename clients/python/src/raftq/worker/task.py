@@ -460,7 +460,7 @@ class Task(TaskUpdates):
         """Encodes a `finish` or `bury` call."""
         outcome = fields.get("outcome")
         if outcome is not None and self._workflow is not None:
-            self._workflow.review_outcome()
+            self._workflow.review_outcome(is_success=outcome == "success")
 
         # Without a receipt, all signals count as read. A task that reports for a dead child process can't rule out any steps.
         if self.has_receipts and (outcome == "failure" or (outcome == "success" and self._is_workflow)):

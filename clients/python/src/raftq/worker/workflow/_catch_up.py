@@ -1,7 +1,8 @@
 """Keeps the cause of a final run from arriving before the replay has caught up with the earlier runs.
 
 After a deploy, the first step without an outcome can precede the steps that the handler must undo. While the replay is behind,
-such steps are held. Once the handler is blocked on them, the new ones run, and the others fail. Callers hold the run's lock.
+such steps are held, as they are before a stored cancellation. A new step looks the same whether it precedes the history or
+follows a removed wait, so it never starts in a canceled job. Callers hold the run's lock.
 """
 
 from __future__ import annotations
@@ -18,8 +19,9 @@ NAMED_STEPS_MAX = 10
 
 
 class CatchUp:
-    def __init__(self, history: History, replay: Fields) -> None:
-        """`replay` is that field of the grant."""
+    def __init__(self, history: History, replay: Fields, cause: Fields | None) -> None:
+        """`replay` is that field of the grant, and `cause` is its `final_run`."""
+        self._is_canceled = cause is not None and cause["reason"] == "canceled"
         self._interrupted: list[str] | None = replay.get("interrupted")
         received = replay.get("received", math.inf)
         # A sleep or a signal that no handler has received has had no effect.
@@ -33,36 +35,64 @@ class CatchUp:
         self._unreached = dict.fromkeys(outcomes)
         self._last = outcomes[-1:]
         #: The uncalled steps among that one and the interrupted steps, which show where the earlier runs stopped.
-        self._landmarks = {*self._last, *(self._interrupted or ())}
-        self.has_reached_landmark = False
-        #: Whether the handler has called no step since it received its cancellation.
-        self.is_cancellation_unanswered = False
+        self._landmarks = set() if cause is None else {*self._last, *(self._interrupted or ())}
+        self._has_reached_interruption = False
+        #: The steps that have a stored cancellation, until the handler calls one of them.
+        self._cancellations = [name for name, step in history.outcomes() if step.is_cancellation]
+        self._failures = {name for name, step in history.outcomes() if step.has_failed}
+        #: Whether the handler has received its cancellation, and whether it has called no step since.
+        self._has_received_cancellation = False
+        self._is_cancellation_unanswered = False
+
+    @property
+    def awaits_cancellation(self) -> bool:
+        return bool(self._cancellations)
 
     @property
     def is_behind(self) -> bool:
-        return bool(self._unreached and self._landmarks)
+        return self.awaits_cancellation or bool(self._unreached and self._landmarks)
 
     @property
-    def has_skipped_compensation(self) -> bool:
-        return self.is_cancellation_unanswered and any(name in self._unreached for name in self._last)
+    def can_skip_removed_steps(self) -> bool:
+        return self._has_reached_interruption and not self.awaits_cancellation
+
+    def has_skipped_compensation(self, *, is_success: bool) -> bool:
+        if self.awaits_cancellation:
+            return is_success
+        return self._is_cancellation_unanswered and any(name in self._unreached for name in self._last)
+
+    def take_warning(self, *, is_success: bool) -> str | None:
+        """Names the skipped steps of a handler that has ended. Only its author knows whether they had to be undone."""
+        skipped, self._unreached = self._unreached, {}
+        if skipped and (self._has_received_cancellation or (is_success and not self._failures.isdisjoint(skipped))):
+            return f"the handler ended without calling the finished steps {list_steps(skipped)}; check their effects"
+        return None
 
     def on_called(self, name: str) -> None:
         self._unreached.pop(name, None)
-        self.has_reached_landmark |= name in self._landmarks
+        self._has_reached_interruption |= name in (self._interrupted or ())
         self._landmarks.discard(name)
-        self.is_cancellation_unanswered = False
+        self._is_cancellation_unanswered = False
+        if name in self._cancellations:
+            self._cancellations.clear()
+
+    def on_delivered(self, step: Step) -> None:
+        if step.is_canceled:
+            self._has_received_cancellation = self._is_cancellation_unanswered = True
 
     def skip_removed_steps(self) -> None:
         self._landmarks.clear()
 
-    def is_added(self, step: Step) -> bool:
-        """Returns whether a deploy has added the step. A wait for a signal never counts, because it might never end."""
+    def can_start(self, step: Step) -> bool:
+        """Returns whether a held step is new and can run. A wait for a signal never can, because it might never end."""
+        if self._is_canceled or self.awaits_cancellation:
+            return False
         if self._interrupted is None:
             return step.type == "run" and step.options.retries is None
         return step.type != "signal" and step.name not in self._interrupted
 
     def failure(self) -> Fail:
-        cause = f"the handler has not reached the finished steps {list_steps(self._unreached)}"
+        cause = f"the handler has not reached the finished steps {list_steps([*self._cancellations, *self._unreached])}"
         return Fail(INVALID_STEP, f"cannot compensate: {cause}; deploy code that calls them, and retry the job", retryable=False)
 
 

@@ -185,7 +185,7 @@ class RunRules(ABC):
             self.task.tell(name, text)
         self._held_updates.clear()
 
-    def review_outcome(self) -> None:  # noqa: B027
+    def review_outcome(self, *, is_success: bool) -> None:  # noqa: B027
         """Replaces the handler's outcome if the handler has had no chance to compensate."""
 
     def receipt_for(self, outcome: str) -> Fields:

@@ -49,7 +49,7 @@ class RunState(RunRules):
         self.emitted = task._emitted_values  # noqa: SLF001  A task can emit values before it has a run.
         self._replay: Fields = task.claimed.get("replay") or {}
         self.receipt = Receipt(self._replay, task.held_since, self.emitted)
-        self._catch_up = CatchUp(self.history, {})
+        self._catch_up = CatchUp(self.history, {}, None)
         self.outbox = Outbox(self)
         self.suspender = Suspender(self)
         self.slot = RunSlot(self)
@@ -59,7 +59,7 @@ class RunState(RunRules):
         #: The calls that `advance` has not finished with, and the calls that have an outcome.
         self.unstarted: set[Call] = set()
         self.ready: set[Call] = set()
-        #: The calls of a final run that neither start nor fail until the replay has caught up.
+        #: The calls that neither start nor fail until the replay has caught up.
         self.held: set[Call] = set()
         #: The steps whose code is running, and the waits that are open in the cluster.
         self.executing: set[Step] = set()
@@ -118,7 +118,8 @@ class RunState(RunRules):
             self.hand_back()
             return False
 
-        if call.is_final and self._catch_up.is_behind:
+        precedes_cancellation = self._catch_up.awaits_cancellation and not all(step.options.compensation for step in call.live)
+        if precedes_cancellation or (call.is_final and self._catch_up.is_behind):
             self.unstarted.discard(call)
             self.held.add(call)
             return False
@@ -144,28 +145,32 @@ class RunState(RunRules):
 
     def resolve_held_calls(self) -> bool:
         """Decides what becomes of the held calls of a handler that can do nothing else. Returns false if they must wait."""
-        if added := {call for call in self.held if all(map(self._catch_up.is_added, call.live))}:
+        if added := {call for call in self.held if all(map(self._catch_up.can_start, call.live))}:
             # These steps lead to the compensation, so they get the same retries and the same protection.
             for call in added:
                 call.is_final = False
                 for step in call.live:
                     step.options = step.options._replace(compensation=True)
             self._release(added)
-        elif not all(call.is_final for call, _ in self.calls.values()):
+        elif not all(call.is_final or call in self.held for call, _ in self.calls.values()):
             return False
-        elif self._catch_up.has_reached_landmark:
+        elif self._catch_up.can_skip_removed_steps:
             self._catch_up.skip_removed_steps()
             self._release(self.held)
         else:
             self.end(self._catch_up.failure())
         return True
 
-    def review_outcome(self) -> None:
+    def review_outcome(self, *, is_success: bool) -> None:
         with self.changed:
             is_own_outcome = self.ending is None or self.is_closed or isinstance(self.ending, Continued)
-            if is_own_outcome and self._catch_up.has_skipped_compensation:
+            if not is_own_outcome:
+                return
+            if self._catch_up.has_skipped_compensation(is_success=is_success):
                 self.ending, self.decides_outcome, self.is_closed = self._catch_up.failure(), True, False
                 self.failed_steps = []  # A retry must replay the cancellation.
+            elif warning := self._catch_up.take_warning(is_success=is_success):
+                self.task.log_always(warning)
 
     def hand_back(self) -> None:
         """Ends the run at a step boundary, and returns the job to its queue."""
@@ -226,7 +231,7 @@ class RunState(RunRules):
             if call.is_final and self._final_cause is not None and (winner.record or {}).get("error") is not None:
                 self._final_cause = None
             self.receipt.on_delivered(winner)
-            self._catch_up.is_cancellation_unanswered |= winner.is_canceled
+            self._catch_up.on_delivered(winner)
             self._retire(call, winner)
         return winner, self.result_of(winner)
 
@@ -284,7 +289,7 @@ class RunState(RunRules):
 
             backoffs = [(math.inf, name) for name in self.receipt.delayed_steps]
             self.position = ReplayPosition([*self.history.orders(), *backoffs], self._replay.get("received", math.inf))
-            self._catch_up = CatchUp(self.history, self._replay)
+            self._catch_up = CatchUp(self.history, self._replay, self._final_cause)
             self.receipt.on_loaded(self.history)
             self._is_loaded = True
 

@@ -1,7 +1,8 @@
 //! Keeps the cause of a final run from arriving before the replay has caught up with the earlier runs.
 //!
 //! After a deploy, the first step without an outcome can precede the steps that the handler must undo. While the replay
-//! is behind, such steps are held. Once the handler is blocked on them, the new ones run, and the others fail.
+//! is behind, such steps are held, as they are before a stored cancellation. A new step looks the same whether it
+//! precedes the history or follows a removed wait, so it never starts in a canceled job.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -9,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use raftq_api::{LeaseItem, StepRecord, StepSpec, StepType};
+use raftq_api::{LeaseItem, StepRecord, StepSpec, StepStatus, StepType};
 
 use super::{Phase, REASON_CANCELED, Run};
 use crate::Failure;
@@ -23,16 +24,25 @@ pub(super) struct CatchUp {
     last: Option<Arc<str>>,
     /// The uncalled steps among that one and the interrupted steps, which show where the earlier runs stopped.
     landmarks: HashSet<Arc<str>>,
-    has_reached_landmark: bool,
+    interrupted: HashSet<Arc<str>>,
+    has_reached_interruption: bool,
+    /// The steps that have a stored cancellation, until the handler calls one of them.
+    cancellations: BTreeSet<Arc<str>>,
+    failures: BTreeSet<Arc<str>>,
     /// The steps that neither start nor fail yet, with the definitions of new waits.
     held: Vec<(Arc<str>, Option<StepSpec>)>,
+    has_received_cancellation: bool,
     /// Whether the handler has called no step since it received its cancellation.
-    pub is_cancellation_unanswered: bool,
+    is_cancellation_unanswered: bool,
 }
 
 impl CatchUp {
+    pub fn awaits_cancellation(&self) -> bool {
+        !self.cancellations.is_empty()
+    }
+
     pub fn is_behind(&self) -> bool {
-        !self.unreached.is_empty() && !self.landmarks.is_empty()
+        self.awaits_cancellation() || (!self.unreached.is_empty() && !self.landmarks.is_empty())
     }
 
     pub fn is_holding(&self) -> bool {
@@ -41,21 +51,44 @@ impl CatchUp {
 
     pub fn note_call(&mut self, name: &str) {
         self.unreached.remove(name);
-        self.has_reached_landmark |= self.landmarks.remove(name);
+        self.landmarks.remove(name);
+        self.has_reached_interruption |= self.interrupted.contains(name);
         self.is_cancellation_unanswered = false;
+        if self.cancellations.contains(name) {
+            self.cancellations.clear();
+        }
+    }
+
+    pub fn note_failure(&mut self, reason: Option<&str>) {
+        if reason == Some(REASON_CANCELED) {
+            self.has_received_cancellation = true;
+            self.is_cancellation_unanswered = true;
+        }
     }
 
     pub fn hold(&mut self, name: &Arc<str>, new_wait: Option<StepSpec>) {
         self.held.push((Arc::clone(name), new_wait));
     }
 
+    fn has_skipped_compensation(&self, is_success: bool) -> bool {
+        if self.awaits_cancellation() {
+            return is_success;
+        }
+        self.is_cancellation_unanswered && self.last.as_ref().is_some_and(|last| self.unreached.contains(last))
+    }
+
+    fn list_unreached(&self) -> String {
+        let mut unreached = self.cancellations.iter().chain(&self.unreached);
+        let names: Vec<_> = unreached.by_ref().take(NAMED_STEPS_MAX).map(|name| format!("'{name}'")).collect();
+        let more = if unreached.next().is_some() { " and more" } else { "" };
+        format!("{}{more}", names.join(", "))
+    }
+
     fn failure(&self) -> Failure {
-        let names: Vec<_> = self.unreached.iter().take(NAMED_STEPS_MAX).map(|name| format!("'{name}'")).collect();
-        let more = if self.unreached.len() > names.len() { " and more" } else { "" };
         let message = format!(
-            "cannot compensate: the handler has not reached the finished steps {}{more}; deploy code that calls them, and \
+            "cannot compensate: the handler has not reached the finished steps {}; deploy code that calls them, and \
              retry the job",
-            names.join(", ")
+            self.list_unreached()
         );
         Failure::permanent(message).with_reason("invalid_step")
     }
@@ -63,8 +96,11 @@ impl CatchUp {
 
 impl Run {
     pub(super) fn find_landmarks(&mut self) {
-        let is_cancellation = |record: &StepRecord| record.reason.as_deref() == Some(REASON_CANCELED);
-        if self.settings.final_run.is_none() && !self.history.records().any(is_cancellation) {
+        let has_failed = |record: &StepRecord| matches!(record.status, StepStatus::Error | StepStatus::Timeout);
+        let is_cancellation =
+            |record: &StepRecord| has_failed(record) && record.reason.as_deref() == Some(REASON_CANCELED);
+        let is_final = self.settings.final_run.is_some();
+        if !is_final && !self.history.records().any(has_failed) {
             return;
         }
 
@@ -79,37 +115,50 @@ impl Run {
         let outcomes = || self.history.records().filter(counts);
         let last = outcomes().max_by_key(|record| record.order).map(|record| Arc::clone(&record.name));
         let interrupted = replay.and_then(|replay| replay.interrupted.clone()).unwrap_or_default();
+        let failures = || self.history.records().filter(|record| has_failed(record));
         self.catch_up = CatchUp {
             unreached: outcomes().map(|record| Arc::clone(&record.name)).collect(),
-            landmarks: interrupted.into_iter().chain(last.clone()).collect(),
+            landmarks: interrupted.iter().chain(&last).filter(|_| is_final).cloned().collect(),
+            interrupted: interrupted.into_iter().collect(),
+            cancellations: failures()
+                .filter(|record| is_cancellation(record))
+                .map(|record| Arc::clone(&record.name))
+                .collect(),
+            failures: failures().map(|record| Arc::clone(&record.name)).collect(),
             last,
             ..CatchUp::default()
         };
     }
 
-    /// Lets the held steps fail if the replay has caught up in the meantime.
+    /// Lets the held steps fail or start if the replay has caught up in the meantime.
     pub(super) fn release_held_steps(&mut self) {
         if self.catch_up.is_behind() {
             return;
         }
-        for (name, _) in self.take_held_steps() {
-            self.queue_held_step(name);
+        for (name, new_wait) in self.take_held_steps() {
+            if self.open.get(&name).is_some_and(|step| step.is_final_failure) {
+                self.queue_held_step(name);
+            } else {
+                self.start_held_step(name, new_wait);
+            }
         }
     }
 
     /// Decides what becomes of the held steps of a handler that can do nothing else. Returns false if they must wait.
     pub(super) fn resolve_held_steps(&mut self) -> bool {
         let (new, interrupted): (Vec<_>, Vec<_>) =
-            self.take_held_steps().into_iter().partition(|(name, _)| self.is_added_step(name));
+            self.take_held_steps().into_iter().partition(|(name, _)| self.can_start_early(name));
         self.catch_up.held = interrupted;
 
-        let is_working = |name: &Arc<str>| self.open.get(name).is_some_and(|step| !step.is_final_failure);
+        let is_held = |name: &Arc<str>| self.catch_up.held.iter().any(|(held, _)| held == name);
+        let is_working =
+            |name: &Arc<str>| self.open.get(name).is_some_and(|step| !step.is_final_failure && !is_held(name));
         if new.is_empty() && self.waiting.iter().any(is_working) {
             return false;
         }
         if !new.is_empty() {
             new.into_iter().for_each(|(name, new_wait)| self.start_added_step(name, new_wait));
-        } else if self.catch_up.has_reached_landmark {
+        } else if self.catch_up.has_reached_interruption && !self.catch_up.awaits_cancellation() {
             // A deploy has removed the remaining steps.
             self.catch_up.landmarks.clear();
         } else if self.catch_up.is_holding() {
@@ -119,15 +168,32 @@ impl Run {
         true
     }
 
-    /// Returns the failure that replaces the end of a handler that its cancellation has reached too early.
-    pub(super) fn skipped_compensation(&mut self) -> Option<LeaseItem> {
-        let catch_up = &mut self.catch_up;
-        let is_last_unreached = catch_up.last.as_ref().is_some_and(|last| catch_up.unreached.contains(last));
-        if !(mem::take(&mut catch_up.is_cancellation_unanswered) && is_last_unreached) {
+    /// Names the skipped steps of a handler that has ended. Only its author knows whether they had to be undone.
+    pub fn skipped_steps_warning(&self, outcome: &LeaseItem) -> Option<String> {
+        let catch_up = &self.catch_up;
+        let is_success = outcome.outcome.as_deref() == Some(LeaseItem::SUCCESS);
+        let is_own_outcome = self.ending.is_none() && outcome.outcome.is_some();
+        if !is_own_outcome || catch_up.unreached.is_empty() || catch_up.has_skipped_compensation(is_success) {
+            return None;
+        }
+
+        let has_skipped_failure = is_success && !catch_up.failures.is_disjoint(&catch_up.unreached);
+        (catch_up.has_received_cancellation || has_skipped_failure).then(|| {
+            format!(
+                "the handler ended without calling the finished steps {}; check their effects",
+                catch_up.list_unreached()
+            )
+        })
+    }
+
+    /// Returns the failure that replaces the end of a handler that its cancellation has reached too early, or not at all.
+    pub(super) fn skipped_compensation(&mut self, outcome: &LeaseItem) -> Option<LeaseItem> {
+        if !self.catch_up.has_skipped_compensation(outcome.outcome.as_deref() == Some(LeaseItem::SUCCESS)) {
             return None;
         }
 
         // A retry must replay the cancellation.
+        self.catch_up.is_cancellation_unanswered = false;
         self.failed_steps.clear();
         Some(self.catch_up.failure().to_lease_call(None))
     }
@@ -139,8 +205,13 @@ impl Run {
         held
     }
 
-    /// A wait for a signal never counts, because it could postpone the final run forever.
-    fn is_added_step(&self, name: &Arc<str>) -> bool {
+    /// Returns whether a held step is new and can run. A wait for a signal never can, because it might never end.
+    fn can_start_early(&self, name: &Arc<str>) -> bool {
+        let is_canceled = self.settings.final_run.as_ref().is_some_and(|cause| &*cause.reason == REASON_CANCELED);
+        if is_canceled || self.catch_up.awaits_cancellation() {
+            return false;
+        }
+
         let Some(step) = self.open.get(name) else { return false };
         match self.settings.replay.as_ref().and_then(|replay| replay.interrupted.as_ref()) {
             Some(interrupted) => step.shape.step_type != StepType::Signal && !interrupted.contains(name),
@@ -154,6 +225,10 @@ impl Run {
         if let Some(step) = self.open.get_mut(&name) {
             step.is_final_failure = false;
         }
+        self.start_held_step(name, new_wait);
+    }
+
+    fn start_held_step(&mut self, name: Arc<str>, new_wait: Option<StepSpec>) {
         match new_wait {
             Some(wait) => self.outbox.hold_wait(wait),
             None if self.is_stored(&name) => {}

@@ -304,6 +304,9 @@ impl Run {
         let sleep_end = retry_due.or_else(|| suspension::sleep_end(stored, call.new_wait.as_ref()));
         let is_final_failure = order.is_none() && self.has_final_failure_for(&call);
         self.catch_up.note_call(name);
+        // A step in backoff has already started, and holding it would skip its delay.
+        let precedes_cancellation =
+            self.catch_up.awaits_cancellation() && !call.options.is_compensation && retry_due.is_none();
         if call.options.is_compensation {
             self.compensations.insert(Arc::clone(name));
         }
@@ -323,7 +326,7 @@ impl Run {
                 Phase::Abandoned(order)
             }
             Some((stored, order)) => Phase::Decided(order, stored.outcome()),
-            None if is_final_failure && self.catch_up.is_behind() => {
+            None if precedes_cancellation || (is_final_failure && self.catch_up.is_behind()) => {
                 self.catch_up.hold(name, call.new_wait);
                 self.waiting.insert(Arc::clone(name));
                 Phase::Waiting
@@ -406,7 +409,7 @@ impl Run {
                         // A wait can fail by itself before the cluster receives the final run's failure for it.
                         let cause = self.settings.final_run.as_ref().map(|cause| &*cause.reason);
                         self.has_received_final_failure |= step.is_final_failure && error.reason() == cause;
-                        self.catch_up.is_cancellation_unanswered |= error.reason() == Some(REASON_CANCELED);
+                        self.catch_up.note_failure(error.reason());
                         self.failed_steps.push(Arc::clone(name));
                     }
                     self.note_delivery(name, order, &outcome);
@@ -469,7 +472,7 @@ impl Run {
     /// Returns the attempt's last lease call, given the call for the handler's outcome.
     pub fn conclude(&mut self, outcome: LeaseItem) -> LeaseItem {
         let is_own_outcome = self.ending.is_none() && outcome.outcome.is_some();
-        let replacement = if is_own_outcome { self.skipped_compensation() } else { None };
+        let replacement = if is_own_outcome { self.skipped_compensation(&outcome) } else { None };
         let mut call = self.ending.as_mut().and_then(|ending| ending.call.take()).or(replacement).unwrap_or(outcome);
         if call.fail_reason.is_some() {
             call.failed_steps = mem::take(&mut self.failed_steps);
