@@ -1,6 +1,7 @@
 /** Gives each value that a run emits outside steps its place, by which the cluster recognizes those of earlier runs. */
 
 import type { WireReplay } from "../wire.js";
+import type { StepHistory } from "./history.js";
 
 export class EmittedValues {
   count = 0;
@@ -16,6 +17,10 @@ export class EmittedValues {
   #isSettled: boolean;
   #unsettled = new Set<number>();
   #hasRaced = false;
+  /** Up to this place, an earlier run had work left that could emit more values. */
+  readonly #unfinishedPlace: number;
+  /** The order of the first code step whose outcome no receipt covers, until the handler receives it. */
+  #awaitedOrder: number | undefined;
 
   constructor(
     private readonly replay: WireReplay,
@@ -25,10 +30,19 @@ export class EmittedValues {
     this.#settledCount = replay.emitted ?? 0;
     this.#isSettled = this.#settledCount > 0;
     this.#settledPlace = this.#isSettled ? (replay.received ?? 0) : -1;
+    this.#unfinishedPlace = replay.emitted === 0 ? (replay.received ?? -1) : -1;
+  }
+
+  onLoaded(history: StepHistory): void {
+    for (const { type, status, order } of history.steps.values()) {
+      const isUncovered = type === "run" && status !== "abandoned" && order >= (this.replay.received ?? 0);
+      if (isUncovered && order < (this.#awaitedOrder ?? Infinity)) this.#awaitedOrder = order;
+    }
   }
 
   onDelivered(order: number): void {
     if (order < 0) return;
+    if (order === this.#awaitedOrder) this.#awaitedOrder = undefined;
     this.#place = order + 1;
     this.#isSettled &&= this.#place <= this.#settledPlace;
   }
@@ -58,14 +72,17 @@ export class EmittedValues {
     const held = this.#held.splice(0);
     const raced = this.#hasRaced ? this.#unsettled : new Set();
     this.#unsettled = new Set();
-    const isSettled = raced.size === 0 && held.every(({ after }) => after <= this.#settledPlace);
+    // If the awaited step was removed, later values take the place before it, and no count shows which of them are new.
+    const hasSkippedStep = this.#awaitedOrder !== undefined;
+    const isSettled = !hasSkippedStep && raced.size === 0 && held.every(({ after }) => after <= this.#settledPlace);
     if (isSettled && this.count === this.#settledCount) return;
 
     // Values can have moved between places, so an equal count at one place proves nothing if the total has changed.
     const total = [...this.#counts].reduce((sum, [after, count]) => sum + (after <= this.#settledPlace ? count : 0), 0);
     const hasShifted = this.#settledCount > 0 && this.#settledPlace <= this.#place && total !== this.#settledCount;
     for (const { after, number, json } of held) {
-      const count = hasShifted || raced.has(after) ? undefined : this.#counts.get(after);
+      const isAmbiguous = hasShifted || hasSkippedStep || raced.has(after) || after <= this.#unfinishedPlace;
+      const count = isAmbiguous ? undefined : this.#counts.get(after);
       this.#sendAt(json, { after, number, count, uncertain: count === undefined || after > this.#settledPlace });
     }
   }

@@ -94,6 +94,7 @@ export class WorkflowRun {
     const { replay } = host.grant;
     this.#hasStepOutcomes = host.grant.job.step_outcomes === true;
     this.finalRun = new FinalRun(host.grant, history);
+    host.emitted?.onLoaded(history);
     this.#recorder = new StepRecorder(host, history);
     this.#follower = new WaitFollower(history, host.readReplay, (pages) => this.#onPolled(pages));
     this.replay = new ReplayProgress(history, replay);

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Callable
 
 from ..._wire.request import to_json
+from .history import History
 from .step import Fields
 
 
@@ -29,9 +30,21 @@ class EmittedValues:
         self._is_settled = self._settled_place >= 0
         self._unsettled: set[int] = set()
         self._has_raced = False
+        self._received: int = replay.get("received", 0)
+        #: Up to this place, an earlier run had work left that could emit more values.
+        self._unfinished_place = self._received if replay.get("emitted") == 0 else -1
+        #: The order of the first code step whose outcome no receipt covers, until the handler receives it.
+        self._awaited_order: float | None = None
+
+    def on_loaded(self, history: History) -> None:
+        uncovered = ((name, step) for name, step in history.outcomes() if step.type == "run" and step.order >= self._received)
+        orders = (step.order for name, step in uncovered if (history.record(name) or {}).get("status") != "abandoned")
+        self._awaited_order = next(orders, None)
 
     def on_delivered(self, order: int) -> None:
         with self._lock:
+            if order == self._awaited_order:
+                self._awaited_order = None
             self._place = order + 1
             self._is_settled &= self._place <= self._settled_place
 
@@ -57,14 +70,18 @@ class EmittedValues:
             held, self._held = self._held, []
             raced = self._unsettled if self._has_raced else set()
             self._unsettled = set()
-            if self.count == self._settled_count and not raced and all(place <= self._settled_place for place, _, _ in held):
+            # If the awaited step was removed, later values take the place before it, and no count shows which of them are new.
+            has_skipped_step = self._awaited_order is not None
+            is_settled = not has_skipped_step and not raced and all(place <= self._settled_place for place, _, _ in held)
+            if is_settled and self.count == self._settled_count:
                 return
 
             # Values can have moved between places, so an equal count at one place proves nothing if the total has changed.
             total = sum(count for place, count in self._counts.items() if place <= self._settled_place) if held else 0
             has_shifted = 0 <= self._settled_place <= self._place and total != self._settled_count
             for place, number, value in held:
-                count = None if has_shifted or place in raced else self._counts[place]
+                is_ambiguous = has_shifted or has_skipped_step or place in raced or place <= self._unfinished_place
+                count = None if is_ambiguous else self._counts[place]
                 uncertain = count is None or place > self._settled_place
                 self._send_at(value, {"after": place, "number": number, "count": count, "uncertain": uncertain})
 

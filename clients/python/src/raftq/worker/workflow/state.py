@@ -291,6 +291,7 @@ class RunState(RunRules):
             self.position = ReplayPosition([*self.history.orders(), *backoffs], self._replay.get("received", math.inf))
             self._catch_up = CatchUp(self.history, self._replay, self._final_cause)
             self.receipt.on_loaded(self.history)
+            self.emitted.on_loaded(self.history)
             self._is_loaded = True
 
     def require_outcomes(self, name: object, feature: str) -> None:
