@@ -3,7 +3,6 @@
 import { brand } from "../brand.js";
 import { isError, RaftqError } from "../errors.js";
 import type { JobOutcome } from "../results.js";
-import type { Outcome } from "../worker/protocol.js";
 
 /** Bounds the work for an error whose causes form a cycle. */
 const MAX_CAUSE_DEPTH = 10;
@@ -130,12 +129,4 @@ function summarize({ timedOut, error, children = [] }: StepFailure): string {
 
 function firstLine(text: string): string {
   return text.split("\n", 1)[0] ?? "";
-}
-
-/** Why a run ended before its handler did. On its own, `cause` is treated as an error from the handler. */
-export interface Interruption {
-  cause?: unknown;
-  outcome?: Outcome;
-  /** The spec of the job that takes over. */
-  continuation?: Promise<string>;
 }

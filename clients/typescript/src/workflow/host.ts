@@ -3,7 +3,7 @@
 import type { JobRequest } from "../definition.js";
 import type { Grant } from "../wire.js";
 import type { JobAbortedError } from "../worker/outcomes.js";
-import type { StepCall } from "../worker/protocol.js";
+import type { Outcome, StepCall } from "../worker/protocol.js";
 import type { Slots } from "../worker/slots.js";
 import type { EmittedValues } from "./emitted.js";
 import type { ReplayReader } from "./follower.js";
@@ -49,4 +49,12 @@ export interface WorkflowHost {
   warn(message: string): void;
   /** Stops waiting for the handler. */
   abandonHandler(): void;
+}
+
+/** Why a run ended before its handler did. On its own, `cause` is treated as an error from the handler. */
+export interface Interruption {
+  cause?: unknown;
+  outcome?: Outcome;
+  /** The spec of the job that takes over. */
+  continuation?: Promise<string>;
 }

@@ -30,11 +30,11 @@ import {
   MAX_CHILDREN,
   takeCall,
 } from "./encode.js";
-import { abandonedError, type Interruption, RunEndedError } from "./errors.js";
+import { abandonedError, RunEndedError } from "./errors.js";
 import { type Begin, FinalRun, type HeldStep } from "./final-run.js";
 import { WaitFollower } from "./follower.js";
 import type { StepHistory, StoredStep } from "./history.js";
-import type { WorkflowHost } from "./host.js";
+import type { Interruption, WorkflowHost } from "./host.js";
 import { needsStepOutcomes } from "./legacy.js";
 import { SlotLoan } from "./lending.js";
 import type { StepPromise } from "./promises.js";
