@@ -23,20 +23,10 @@ struct Layout {
     disk_bytes: u64,
     other_file_bytes: u64,
     job_bytes: u64,
-    /// What may remain of deleted jobs. Their index rows are left to RocksDB's own compactions, so many small jobs leave
-    /// more than a few large ones.
-    leftover_bytes: u64,
 }
 
-const SMALLEST: Layout =
-    Layout { nodes: 1, disk_bytes: 900 * MB, other_file_bytes: 0, job_bytes: 200_000, leftover_bytes: 4 * MB };
-const STANDARD: Layout = Layout {
-    nodes: 1,
-    disk_bytes: 4_200 * MB,
-    other_file_bytes: 2_400 * MB,
-    job_bytes: 20_000,
-    leftover_bytes: 12 * MB,
-};
+const SMALLEST: Layout = Layout { nodes: 1, disk_bytes: 900 * MB, other_file_bytes: 0, job_bytes: 200_000 };
+const STANDARD: Layout = Layout { nodes: 1, disk_bytes: 4_200 * MB, other_file_bytes: 2_400 * MB, job_bytes: 20_000 };
 
 struct Site {
     cluster: Cluster,
@@ -118,7 +108,7 @@ impl Site {
     /// Whether every store is about as large as its jobs. A node tolerates some garbage while it has room.
     fn is_compact(&self) -> bool {
         self.assert_no_node_exited();
-        let allowed_bytes = self.jobs() * self.layout.job_bytes * 5 / 4 + self.layout.leftover_bytes;
+        let allowed_bytes = self.jobs() * self.layout.job_bytes * 5 / 4 + 4 * MB;
         self.disks.iter().all(|disk| table_bytes(&disk.path().join("state")) < allowed_bytes)
     }
 
