@@ -33,7 +33,7 @@ fn each_way_of_sharing_outside_the_harness_is_reported() {
     ] {
         assert!(problem_in(test_file, line).is_some(), "{line}");
     }
-    for line in ["use crate::harness::{Cluster, World};", "use std::fs::{self, File};", "// See `super::batches`."] {
+    for line in ["use crate::harness::{Cluster, Session};", "use std::fs::{self, File};", "// See `super::batches`."] {
         assert_eq!(problem_in(test_file, line), None, "{line}");
     }
     assert!(problem_in("tests/cluster/harness/node.rs", "use crate::jobs::leases::start;").is_some());

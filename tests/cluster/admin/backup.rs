@@ -12,7 +12,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, CliOutput, Cluster, Node, Process, World, eventually, raftq, raftq_ok};
+use crate::harness::{Call, CliOutput, Cluster, Node, Process, Session, eventually, raftq, raftq_ok};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -36,57 +36,57 @@ fn restore_with_configuration_files_from_after_a_replacement_succeeds() {
 #[test]
 fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
     let old = Cluster::start();
-    let world = World::new(&old, "q");
-    let jobs = history(&world);
-    let held = world.claim_with(json!({"start": true, "lease_ms": 60_000, "queues": ["held"]})).remove(0);
-    let before: Vec<Value> = jobs.iter().map(|id| seen(&world, *id)).collect();
+    let session = Session::new(&old, "q");
+    let jobs = history(&session);
+    let held = session.claim_with(json!({"start": true, "lease_ms": 60_000, "queues": ["held"]})).remove(0);
+    let before: Vec<Value> = jobs.iter().map(|id| seen(&session, *id)).collect();
     let file = old.directory().join("queue.raftq");
     under_load(&old, || raftq_ok(&old, &["cluster", "backup", "--out", text(&file)]));
     let holds = verified(&old, &file);
-    let totals = world.get("/v1/stats").ok()["totals"].clone();
-    let token = world.get("/v1/drain").index.expect("every answer says its index");
+    let totals = session.get("/v1/stats").ok()["totals"].clone();
+    let token = session.get("/v1/drain").index.expect("every answer says its index");
     old.kill_all();
 
     let new = start_uninitialized_nodes();
     damaged_files_are_refused(&new, &file);
     let restored: Value = raftq_ok(&new, &["--json", "cluster", "restore", text(&file)]).json();
     new.settle();
-    let world = World::new(&new, "q");
+    let session = Session::new(&new, "q");
     assert_eq!((&restored["leases_ended"], &restored["paused"]), (&json!(1), &json!(true)), "{restored}");
     assert_eq!(restored["backup"]["cluster"], holds["cluster"]);
     assert_ne!(restored["cluster"], holds["cluster"]);
     for (id, before) in jobs.iter().zip(before) {
-        assert_eq!(seen(&world, *id), before);
+        assert_eq!(seen(&session, *id), before);
     }
-    let restored_totals = world.get("/v1/stats").ok()["totals"].clone();
+    let restored_totals = session.get("/v1/stats").ok()["totals"].clone();
     for total in ["success", "error", "canceled", "archived"] {
         assert_eq!(restored_totals[total], totals[total], "{total}");
     }
 
     // Workers and event subscribers of the old cluster receive errors for their leases and positions.
-    world.lease_refused(held.item("touch", json!({})), "not_claimed");
-    world.call(Call::get("/v1/drain").header("raftq-min-index", token.clone())).refused(410, "gone");
+    session.lease_refused(held.item("touch", json!({})), "not_claimed");
+    session.call(Call::get("/v1/drain").header("raftq-min-index", token.clone())).refused(410, "gone");
     let (_, index) = token.rsplit_once('.').expect("CLUSTER.N");
     for old in [format!("{index}.0"), "0.0".to_owned()] {
-        let gone = world.get(&format!("/v1/events?from={old}"));
+        let gone = session.get(&format!("/v1/events?from={old}"));
         gone.refused(410, "gone");
         assert!(gone.body["error"]["details"]["oldest"].is_string(), "{}", gone.text);
     }
 
     // No job runs until the operator resumes the queues.
-    assert!(world.claim_with(json!({"queues": ["held"]})).is_empty(), "all queues are paused");
+    assert!(session.claim_with(json!({"queues": ["held"]})).is_empty(), "all queues are paused");
     raftq_ok(&new, &["resume", "--all"]);
     let again =
-        world.claim_with(json!({"queues": ["held"], "start": true})).pop().expect("the lost job is queued again");
+        session.claim_with(json!({"queues": ["held"], "start": true})).pop().expect("the lost job is queued again");
     assert_eq!(again.job, held.job);
     assert!(again.lease > held.lease + 1_000_000_000);
-    let next = world.submit(&world.task(1));
+    let next = session.submit(&session.task(1));
     assert_eq!(next, restored["last_job"].as_u64().expect("a number") + 1);
     assert!(next > holds["last_job"].as_u64().expect("a number") + 1_000_000_000);
 
     // The restored cluster works like any other.
     new.kill_leader();
-    assert_eq!(world.submit(&world.task(1)), next + 1);
+    assert_eq!(session.submit(&session.task(1)), next + 1);
     new.heal();
     raftq_ok(&new, &["cluster", "verify"]);
     let refused = raftq(&new, &["cluster", "restore", text(&file)]);
@@ -97,11 +97,11 @@ fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
 #[test]
 fn promise_05_and_07_hold_from_the_index_of_the_backup() {
     let old = Cluster::of_one();
-    let world = World::new(&old, "q");
-    world.submit_each(&vec![world.task(1); 2]);
-    let keyed = Call::post("/v1/jobs", &world.task(1)).header("idempotency-key", "mine/4");
-    let first = world.call(keyed.clone()).ok();
-    world.put("/v1/drain", &json!({"drained": true, "reason": "moving"})).ok();
+    let session = Session::new(&old, "q");
+    session.submit_each(&vec![session.task(1); 2]);
+    let keyed = Call::post("/v1/jobs", &session.task(1)).header("idempotency-key", "mine/4");
+    let first = session.call(keyed.clone()).ok();
+    session.put("/v1/drain", &json!({"drained": true, "reason": "moving"})).ok();
     let file = old.directory().join("queue.raftq");
     raftq_ok(&old, &["cluster", "backup", "--out", text(&file)]);
     let twice = raftq(&old, &["cluster", "backup", "--out", text(&file)]);
@@ -114,14 +114,14 @@ fn promise_05_and_07_hold_from_the_index_of_the_backup() {
     assert_says(&below, &["after_job 2", "3"]);
     raftq_ok(&new, &["cluster", "restore", text(&file), "--after-job", "40", "--resume"]);
     new.settle();
-    let world = World::new(&new, "q");
-    let drained = world.get("/v1/drain").ok();
+    let session = Session::new(&new, "q");
+    let drained = session.get("/v1/drain").ok();
     assert_eq!((&drained["drained"], &drained["reason"]), (&json!(true), &json!("moving")));
-    assert_eq!(world.call(keyed).ok(), first, "what was acknowledged before the backup is not done again");
-    world.call(Call::post("/v1/jobs", &world.task(1))).refused(503, "drained");
-    world.put("/v1/drain", &json!({"drained": false})).ok();
-    assert_eq!(world.submit(&world.task(1)), 41);
-    assert_eq!(world.claim().expect("nothing is paused").job, 1);
+    assert_eq!(session.call(keyed).ok(), first, "what was acknowledged before the backup is not done again");
+    session.call(Call::post("/v1/jobs", &session.task(1))).refused(503, "drained");
+    session.put("/v1/drain", &json!({"drained": false})).ok();
+    assert_eq!(session.submit(&session.task(1)), 41);
+    assert_eq!(session.claim().expect("nothing is paused").job, 1);
 }
 
 #[test]
@@ -150,8 +150,8 @@ fn restore_with_unreachable_or_initialized_member_is_rejected() {
 #[test]
 fn backup_from_minority_requires_local_flag() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
-    world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    session.submit(&session.task(1));
     raftq_ok(&cluster, &["cluster", "verify"]);
     let alone = cluster.followers()[0];
     cluster.nodes.iter().filter(|node| node.id != alone.id).for_each(Node::kill);
@@ -168,9 +168,9 @@ fn backup_from_minority_requires_local_flag() {
 #[test]
 fn crash_during_restore_leaves_node_uninitialized_or_restored() {
     let old = Cluster::of_one();
-    let world = World::new(&old, "q");
+    let session = Session::new(&old, "q");
     for _ in 0..4 {
-        world.submit_each(&vec![world.task(1); 1000]);
+        session.submit_each(&vec![session.task(1); 1000]);
     }
     let file = old.directory().join("queue.raftq");
     raftq_ok(&old, &["cluster", "backup", "--out", text(&file)]);
@@ -198,9 +198,9 @@ fn killed_when(file: &Path, far_enough: impl Fn(&Node) -> bool) {
         raftq_ok(&cluster, &["cluster", "restore", text(file), "--resume"]);
     }
     cluster.settle();
-    let world = World::new(&cluster, "q");
-    assert_eq!(world.get("/v1/stats").ok()["live_jobs"], 4000);
-    assert!(world.submit(&world.task(1)) > 1_000_000_000);
+    let session = Session::new(&cluster, "q");
+    assert_eq!(session.get("/v1/stats").ok()["live_jobs"], 4000);
+    assert!(session.submit(&session.task(1)) > 1_000_000_000);
 }
 
 #[test]
@@ -255,34 +255,36 @@ fn backup_is_recorded_only_after_copy_succeeds() {
 }
 
 /// Submits jobs in many different states that remain stable.
-fn history(world: &World) -> Vec<u64> {
-    let done = world.submit(&json!({"shell": "echo out; echo err >&2; echo ::raftq log a line of it", "name": "done"}));
-    world.wait_status(done, "success");
-    let archived = world.submit(&json!({"shell": "true", "groups": ["old"]}));
-    world.wait_status(archived, "success");
-    world.verb(archived, "archive", json!({}));
-    let failed = world.submit(&json!({"shell": "echo why; exit 3", "on_failure": "error"}));
-    world.wait_status(failed, "error");
-    let buried = world.submit(&json!({"argv": ["false"]}));
-    world.wait_status(buried, "buried");
-    let canceled = world.submit(&world.task(1));
-    world.verb(canceled, "cancel", json!({}));
-    let delayed = world.submit(&world.task_with(1, json!({"delay_ms": 3_600_000})));
-    let waiting = world.submit(&world.task_with(2, json!({"priority": -3, "unique": "once", "meta": {"kept": true}})));
-    let blocked = world.submit(&json!({"queue": "q", "ops": [{"kind": "task", "depends": [[waiting, []]]}]}));
-    world.submit(&json!({"queue": "held", "ops": [{"kind": "task"}]}));
+fn history(session: &Session) -> Vec<u64> {
+    let done =
+        session.submit(&json!({"shell": "echo out; echo err >&2; echo ::raftq log a line of it", "name": "done"}));
+    session.wait_status(done, "success");
+    let archived = session.submit(&json!({"shell": "true", "groups": ["old"]}));
+    session.wait_status(archived, "success");
+    session.verb(archived, "archive", json!({}));
+    let failed = session.submit(&json!({"shell": "echo why; exit 3", "on_failure": "error"}));
+    session.wait_status(failed, "error");
+    let buried = session.submit(&json!({"argv": ["false"]}));
+    session.wait_status(buried, "buried");
+    let canceled = session.submit(&session.task(1));
+    session.verb(canceled, "cancel", json!({}));
+    let delayed = session.submit(&session.task_with(1, json!({"delay_ms": 3_600_000})));
+    let waiting =
+        session.submit(&session.task_with(2, json!({"priority": -3, "unique": "once", "meta": {"kept": true}})));
+    let blocked = session.submit(&json!({"queue": "q", "ops": [{"kind": "task", "depends": [[waiting, []]]}]}));
+    session.submit(&json!({"queue": "held", "ops": [{"kind": "task"}]}));
     vec![done, archived, failed, buried, canceled, delayed, waiting, blocked]
 }
 
 /// Returns everything that the API shows for a job, except why and until when the job waits. A restore pauses all
 /// queues, and delays do not advance while no cluster runs.
-fn seen(world: &World, id: u64) -> Value {
-    let mut job = world.job(id);
+fn seen(session: &Session, id: u64) -> Value {
+    let mut job = session.job(id);
     job.as_object_mut()
         .expect("a job")
         .retain(|field, _| !["held_by", "wait_reasons", "ready_at"].contains(&field.as_str()));
-    let log = world.get(&format!("/v1/jobs/{id}/log")).ok();
-    let output = world.get(&format!("/v1/jobs/{id}/output")).ok();
+    let log = session.get(&format!("/v1/jobs/{id}/log")).ok();
+    let output = session.get(&format!("/v1/jobs/{id}/output")).ok();
     json!({ "job": job, "log": log, "output": output })
 }
 
@@ -292,9 +294,9 @@ fn under_load<T>(cluster: &Cluster, mut act: impl FnMut() -> T) -> T {
     thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
-                let world = World::new(cluster, "load");
+                let session = Session::new(cluster, "load");
                 while !stop.load(Ordering::Relaxed) {
-                    world.submit_each(&vec![world.task(1); 50]);
+                    session.submit_each(&vec![session.task(1); 50]);
                 }
             });
         }

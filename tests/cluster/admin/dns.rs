@@ -3,7 +3,7 @@
 
 use std::{fmt::Write, fs, net::Ipv4Addr, time::Duration};
 
-use crate::harness::{Call, Cluster, Node, SETTLE, World, eventually, stays};
+use crate::harness::{Call, Cluster, Node, SETTLE, Session, eventually, stays};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 
@@ -50,9 +50,9 @@ fn members_with_swapped_addresses_reconnect_after_dns_update() {
     cluster.nodes.iter().for_each(|node| node.knows_hosts(NAMES.into_iter().zip(old)));
     cluster.start_all();
     cluster.settle();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task(1));
-    drop(world);
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
+    drop(session);
 
     cluster.kill_all();
     let new = [old[1], old[2], old[0]];
@@ -72,7 +72,7 @@ fn members_with_swapped_addresses_reconnect_after_dns_update() {
     });
     cluster.nodes.iter().for_each(|node| node.knows_hosts(NAMES.into_iter().zip(new)));
     cluster.settle();
-    assert_eq!(World::new(&cluster, "q").status(id), "queued");
+    assert_eq!(Session::new(&cluster, "q").status(id), "queued");
     cluster.wait_for_equal_hashes(SETTLE);
 }
 

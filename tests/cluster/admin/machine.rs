@@ -20,7 +20,7 @@ use nix::{
 };
 use serde_json::json;
 
-use crate::harness::{Call, Cluster, Node, Process, SETTLE, World, eventually, metrics::metric_or_zero};
+use crate::harness::{Call, Cluster, Node, Process, SETTLE, Session, eventually, metrics::metric_or_zero};
 
 /// One node logs to a full disk. The other nodes log to pipes whose readers close after the first few bytes.
 #[test]
@@ -110,9 +110,9 @@ fn idle_connections_do_not_exhaust_file_descriptors() {
     let ports = cluster.nodes.iter().flat_map(|node| [&node.api, &node.peer]);
     let connect = |address: &String| TcpStream::connect(address).expect("the port listens");
     let idle: Vec<TcpStream> = ports.flat_map(|port| (0..IDLE).map(move |_| connect(port))).collect();
-    let world = World::new(&cluster, "q");
-    let large = json!({"queue": world.queue, "kind": "task", "body": "x".repeat(900_000)});
-    let ids: Vec<u64> = (0..40).map(|_| world.submit(&large)).collect();
+    let session = Session::new(&cluster, "q");
+    let large = json!({"queue": session.queue, "kind": "task", "body": "x".repeat(900_000)});
+    let ids: Vec<u64> = (0..40).map(|_| session.submit(&large)).collect();
     assert!(ids.is_sorted() && cluster.nodes.iter().all(|node| node.exited().is_none()));
     cluster.wait_for_equal_hashes(SETTLE);
     drop(idle);

@@ -4,7 +4,9 @@ use std::{fs, path::Path, thread, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cli, Cluster, Fault, Node, Process, World, docs::examples::run_example, eventually, stays};
+use crate::harness::{
+    Call, Cli, Cluster, Fault, Node, Process, Session, docs::examples::run_example, eventually, stays,
+};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -112,7 +114,7 @@ fn stall_of_sole_voter_does_not_stop_commands() {
 #[test]
 fn remove_member_needed_for_majority_is_rejected() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let (down, other) = (cluster.followers()[0].id, cluster.followers()[1].id);
     let leader = cluster.leader().id;
     cluster.node(down).kill();
@@ -120,11 +122,11 @@ fn remove_member_needed_for_majority_is_rejected() {
         let (code, message) = run_without_timeout(&cluster, &["cluster", "remove", &id.to_string()]);
         let expect = format!("without node {id}, only node {} of the remaining two responds", leader + other - id);
         assert!(code == Some(1) && message.contains(&expect), "{code:?}: {message}");
-        world.submit(&world.task(1));
+        session.submit(&session.task(1));
     }
     let (code, message) = Process::stderr(&cluster, &["cluster", "remove", &down.to_string()]);
     assert_eq!(code, Some(0), "{message}");
-    world.submit(&world.task(1));
+    session.submit(&session.task(1));
 
     // The message must suggest only what is possible: with two voters, neither can be removed while the other is down.
     cluster.node(other).kill();
@@ -175,7 +177,7 @@ fn start_wiped_initial_member_does_not_bootstrap_second_cluster() {
     let (_, hint) = log.rsplit_once("expect node 1 with disk ").expect("the log names the missing node");
     assert!(hint.contains("raftq cluster replace 1 NEW_ID --peer"), "{hint}");
     assert!(log.contains(id.as_str().expect("an id")), "it does not name the cluster");
-    World::new(&cluster, "q").submit(&json!({"body": "on"}));
+    Session::new(&cluster, "q").submit(&json!({"body": "on"}));
 
     // A node that joined later gets the same error, even from a member that has no leader.
     let late = cluster.node(3);
@@ -203,9 +205,9 @@ fn server_list_with_two_clusters_prints_warning() {
 #[test]
 fn stop_all_nodes_lets_running_jobs_finish() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&json!({"sleep": 4, "rerun_on_loss": false}));
-    world.wait_status(id, "running");
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&json!({"sleep": 4, "rerun_on_loss": false}));
+    session.wait_status(id, "running");
     thread::scope(|scope| {
         for node in &cluster.nodes {
             scope.spawn(|| assert!(node.terminate(SOON).success(), "{}", node.log()));
@@ -215,28 +217,28 @@ fn stop_all_nodes_lets_running_jobs_finish() {
         assert!(!node.log().contains("without the leader's permission"), "{}", node.log());
     }
     cluster.heal();
-    let job = world.job(id);
+    let job = session.job(id);
     assert_eq!((&job["status"], &job["attempts"], &job["lost"]), (&json!("success"), &json!(1), &json!(0)), "{job}");
 }
 
 #[test]
 fn stop_follower_not_needed_for_majority_does_not_wait_for_jobs() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let end = cluster.directory().join("end");
     let line = format!("until test -e {}; do sleep 0.05; done", end.display());
-    let id = world.submit(&json!({"shell": line, "rerun_on_loss": false}));
-    world.wait_status(id, "running");
+    let id = session.submit(&json!({"shell": line, "rerun_on_loss": false}));
+    session.wait_status(id, "running");
     let leader = cluster.leader().id;
     for node in cluster.nodes.iter().filter(|node| node.id != leader) {
         assert!(node.terminate(SOON).success());
         // If the follower waited for the leader, the leader would interrupt the blocked job first.
-        assert_eq!(world.status(id), "running", "{}", node.log());
+        assert_eq!(session.status(id), "running", "{}", node.log());
         node.start();
         cluster.settle();
     }
     fs::write(end, "").expect("writable");
-    let job = world.wait_status(id, "success");
+    let job = session.wait_status(id, "success");
     assert_eq!((&job["attempts"], &job["lost"]), (&json!(1), &json!(0)), "{job}");
 }
 
@@ -302,13 +304,13 @@ fn add_moved_member_updates_its_address() {
     cluster.wait_ready(node);
     // The leader can't commit anything without the moved node.
     cluster.node(other).kill();
-    World::new(&cluster, "q").submit(&json!({"body": "on"}));
+    Session::new(&cluster, "q").submit(&json!({"body": "on"}));
 }
 
 #[test]
 fn verify_with_member_down_compares_the_rest_and_reports_it() {
     let cluster = Cluster::start();
-    World::new(&cluster, "q").submit(&json!({"body": "on"}));
+    Session::new(&cluster, "q").submit(&json!({"body": "on"}));
     let down = cluster.followers()[0];
     down.kill();
     let (code, message) = run_without_timeout(&cluster, &["cluster", "verify"]);
@@ -336,14 +338,14 @@ fn lagging_follower_is_not_ready() {
 #[test]
 fn remove_leader_lets_running_jobs_finish() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&json!({"sleep": 3, "rerun_on_loss": false}));
-    world.wait_status(id, "running");
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&json!({"sleep": 3, "rerun_on_loss": false}));
+    session.wait_status(id, "running");
     let leader = cluster.leader();
     let (code, message) = Process::stderr(&cluster, &["cluster", "remove", &leader.id.to_string()]);
     assert!(code == Some(0) && message.contains("running jobs on the leader have"), "{code:?}: {message}");
     assert_eq!(leader.wait_exit(SOON).code(), Some(0));
-    let job = world.wait_status(id, "success");
+    let job = session.wait_status(id, "success");
     assert_eq!((&job["attempts"], &job["lost"]), (&json!(1), &json!(0)), "{job}");
 }
 

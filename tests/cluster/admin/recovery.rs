@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cluster, Process, SETTLE, World, eventually, raftq};
+use crate::harness::{Call, Cluster, Process, SETTLE, Session, eventually, raftq};
 
 #[test]
 fn recover_after_restart_keeps_jobs_and_stops_returning_members() {
@@ -13,8 +13,8 @@ fn recover_after_restart_keeps_jobs_and_stops_returning_members() {
     assert_eq!(code, Some(1), "{stderr}");
     assert!(stderr.contains("cannot recover"), "{stderr}");
 
-    let world = World::new(&cluster, "q");
-    let jobs = world.submit_each(&vec![world.task(1); 3]);
+    let session = Session::new(&cluster, "q");
+    let jobs = session.submit_each(&vec![session.task(1); 3]);
     let survivor = cluster.node(1);
     cluster.client_of(survivor).get("/v1/stats").ok();
     let old = cluster.status(survivor)["cluster"].clone();
@@ -32,7 +32,7 @@ fn recover_after_restart_keeps_jobs_and_stops_returning_members() {
     assert_ne!(recovered["cluster"], old);
     let index = cluster.client_of(survivor).get("/v1/drain").index.expect("every response has an index");
     assert!(index.starts_with(recovered["cluster"].as_str().expect("text")), "{index}");
-    jobs.iter().for_each(|id| assert_eq!(world.status(*id), "queued"));
+    jobs.iter().for_each(|id| assert_eq!(session.status(*id), "queued"));
 
     let returning = [cluster.node(2), cluster.node(3)];
     returning.iter().for_each(|node| node.start_with(&[]));
@@ -49,7 +49,7 @@ fn recover_after_restart_keeps_jobs_and_stops_returning_members() {
     let (code, stderr) = Process::stderr(&cluster, &add);
     assert_eq!(code, Some(0), "{stderr}");
     cluster.settle();
-    assert_eq!(world.submit(&world.task(1)), recovered["last_job"].as_u64().expect("a number") + 1);
+    assert_eq!(session.submit(&session.task(1)), recovered["last_job"].as_u64().expect("a number") + 1);
 }
 
 #[test]
@@ -86,16 +86,16 @@ fn recover_on(cluster: &Cluster, survivor: u64) -> Value {
 #[test]
 fn recover_with_live_worker_runs_each_job_once() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "remote");
+    let session = Session::new(&cluster, "remote");
     let (starts, go) = (cluster.directory().join("starts"), cluster.directory().join("go"));
     let line =
         format!("echo started >> {}; until test -e {}; do sleep 0.05; done; echo done", starts.display(), go.display());
     let jobs =
-        [true, false].map(|rerun| world.submit(&json!({"queue": "remote", "shell": line, "rerun_on_loss": rerun})));
+        [true, false].map(|rerun| session.submit(&json!({"queue": "remote", "shell": line, "rerun_on_loss": rerun})));
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "4"]);
     let start_count = || fs::read_to_string(&starts).unwrap_or_default().lines().count();
     eventually("both jobs run", SETTLE, || (start_count() == 2).then_some(()));
-    let other = World::new(&cluster, "scripted");
+    let other = Session::new(&cluster, "scripted");
     other.submit_each(&vec![other.task(1); 2]);
     let remaining_node = other.take();
     let survivor = cluster.followers()[0];
@@ -106,15 +106,15 @@ fn recover_with_live_worker_runs_each_job_once() {
     assert_eq!(recovered["leases_ended"], 0);
     assert_eq!(Process::stderr(&cluster, &["resume", "--all"]).0, Some(0));
     // The worker has free slots, so it would have taken a requeued job before this one.
-    world.wait_status(world.submit(&json!({"queue": "remote", "shell": "true"})), "success");
-    jobs.iter().for_each(|id| assert_eq!(world.status(*id), "running"));
+    session.wait_status(session.submit(&json!({"queue": "remote", "shell": "true"})), "success");
+    jobs.iter().for_each(|id| assert_eq!(session.status(*id), "running"));
     let new = other.take();
     assert!(new.job != remaining_node.job && new.lease > remaining_node.lease + 1_000_000_000, "{new:?}");
     other.succeed(&remaining_node, json!(null));
 
     fs::write(go, "").expect("written");
     for id in jobs {
-        let job = world.wait_status(id, "success");
+        let job = session.wait_status(id, "success");
         assert_eq!(job["ops"][0]["attempts"], 1, "{job}");
         assert_eq!(Process::output(&cluster, &["logs", &id.to_string()]).1, "done\n");
     }
@@ -124,12 +124,12 @@ fn recover_with_live_worker_runs_each_job_once() {
 #[test]
 fn recover_on_leader_with_long_pool_timeout_does_not_overlap_pool_commands() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "default");
-    eventually("the pool has its settings", SETTLE, || (world.get("/v1/pool").ok()["size"] == 2).then_some(()));
-    world.put("/v1/policy", &json!({"pool_timeout_ms": 20_000})).ok();
+    let session = Session::new(&cluster, "default");
+    eventually("the pool has its settings", SETTLE, || (session.get("/v1/pool").ok()["size"] == 2).then_some(()));
+    session.put("/v1/policy", &json!({"pool_timeout_ms": 20_000})).ok();
     let [lock, log, go] = ["lock", "log", "go"].map(|name| cluster.directory().join(name).display().to_string());
     let run = format!("echo started >> {log}; until test -e {go}; do sleep 0.05; done");
-    let id = world.submit(
+    let id = session.submit(
         &json!({"shell": format!("flock -n -E 9 {lock} sh -c '{run}'; test $? != 9 || echo overlap >> {log}")}),
     );
     let logged = || fs::read_to_string(&log).unwrap_or_default();
@@ -137,9 +137,9 @@ fn recover_on_leader_with_long_pool_timeout_does_not_overlap_pool_commands() {
 
     recover_on(&cluster, cluster.leader().id);
     assert_eq!(Process::stderr(&cluster, &["resume", "--all"]).0, Some(0));
-    world.wait_status(world.submit(&json!({"shell": "true"})), "success");
+    session.wait_status(session.submit(&json!({"shell": "true"})), "success");
     fs::write(go, "").expect("written");
-    eventually("the job succeeds", SETTLE * 2, || (world.status(id) == "success").then_some(()));
+    eventually("the job succeeds", SETTLE * 2, || (session.status(id) == "success").then_some(()));
     assert!(!logged().contains("overlap"), "{}", logged());
 }
 
@@ -167,8 +167,8 @@ fn superseded_members_stay_fenced_until_overridden() {
     former.iter().for_each(|node| node.start());
     cluster.settle();
     assert_eq!(cluster.status(former[0])["cluster"], old);
-    let world = World::new(&cluster, "q");
-    assert_eq!(world.submit(&world.task(1)), 1);
+    let session = Session::new(&cluster, "q");
+    assert_eq!(session.submit(&session.task(1)), 1);
 
     // The override lasts only until they meet the survivor again.
     cluster.node(1).start();

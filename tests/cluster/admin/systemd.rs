@@ -8,7 +8,7 @@ use nix::{
 };
 use serde_json::json;
 
-use crate::harness::{BINARY, Cluster, Node, Process, SETTLE, World, eventually};
+use crate::harness::{BINARY, Cluster, Node, Process, SETTLE, Session, eventually};
 
 /// A notification socket like the one that systemd passes to a `Type=notify` service.
 struct Manager {
@@ -68,11 +68,11 @@ fn worker_notifies_systemd_of_readiness_and_outages() {
     let manager = Manager::listen(&cluster);
     let worker = manager.start(&cluster, &["worker", "--queue", "etl"]);
     manager.hear(&["READY=1"]);
-    let world = World::new(&cluster, "etl");
+    let session = Session::new(&cluster, "etl");
     let end = cluster.directory().join("end");
     let line = format!("echo ::raftq log begun; until test -e {}; do sleep 0.05; done", end.display());
-    let log = format!("/v1/jobs/{}/log", world.submit(&json!({"queue": "etl", "shell": line})));
-    eventually("the worker has told of it", SETTLE, || world.get(&log).ok()["log"][0].is_object().then_some(()));
+    let log = format!("/v1/jobs/{}/log", session.submit(&json!({"queue": "etl", "shell": line})));
+    eventually("the worker has told of it", SETTLE, || session.get(&log).ok()["log"][0].is_object().then_some(()));
     cluster.kill_all();
     // A report times out sooner than a claim, so let the job finish.
     fs::write(end, "").expect("writable");

@@ -10,7 +10,7 @@ use std::{
 use serde_json::{Value, json};
 use ureq::http::Method;
 
-use crate::harness::{Call, Cli, CliOutput, Cluster, Node, World, eventually};
+use crate::harness::{Call, Cli, CliOutput, Cluster, Node, Session, eventually};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -92,8 +92,8 @@ fn start_with_data_of_another_node_fails() {
 #[test]
 fn start_with_data_of_another_cluster_fails_and_changes_nothing() {
     let (cluster, other) = (Cluster::start(), Cluster::start());
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
     let first = cluster.node(1);
     let own = cluster.status(first)["cluster"].clone();
     let theirs = other.status(other.node(1))["cluster"].clone();
@@ -107,7 +107,7 @@ fn start_with_data_of_another_cluster_fails_and_changes_nothing() {
     let (own, theirs) = (own.as_str().expect("formed"), theirs.as_str().expect("formed"));
     let directory = mine.display().to_string();
     assert_says(&first.log(), &[&directory, own, theirs, &cluster.node(2).peer, "[[member]]", "cluster replace"]);
-    assert_eq!(world.status(id), "queued", "the others go on");
+    assert_eq!(session.status(id), "queued", "the others go on");
     // Both directories are unmodified, so each still works in its own cluster.
     fs::rename(&mine, other.node(1).data_dir()).expect("moved back");
     fs::rename(&moved_dir, &mine).expect("moved back");
@@ -164,8 +164,8 @@ fn unreadable_store_stops_its_node_and_nothing_is_deleted() {
 #[test]
 fn start_with_newer_store_format_fails_and_changes_nothing() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
     let node = cluster.followers()[0];
     node.kill();
     for (store, change_format) in [("log", change_log_format as ChangeFormat), ("state/00000001", change_state_format)]
@@ -179,20 +179,20 @@ fn start_with_newer_store_format_fails_and_changes_nothing() {
         assert_eq!(original, today + 8, "what is not of this version was changed");
     }
     cluster.heal();
-    assert_eq!(world.status(id), "queued");
+    assert_eq!(session.status(id), "queued");
 }
 
 #[test]
 fn invalid_requests_get_specific_errors_and_change_nothing() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task(1));
-    let version = world.job(id)["version"].clone();
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
+    let version = session.job(id)["version"].clone();
     let json = ("content-type", "application/json");
     let post = |body: &[u8]| Call::new(Method::POST, "/v1/jobs").raw(body.to_vec()).header(json.0, json.1);
     let oversized = format!("{{\"jobs\": [{{\"body\": \"{}\"}}]}}", "x".repeat(17 << 20));
     let lone = |field: &str, value: Value| {
-        let mut spec = world.task(1);
+        let mut spec = session.task(1);
         spec[field] = value;
         Call::post("/v1/jobs", &json!({"jobs": [spec]}))
     };
@@ -216,7 +216,7 @@ fn invalid_requests_get_specific_errors_and_change_nothing() {
         ("a foreign host", Call::get("/v1/jobs").header("host", "evil.example"), 403, "forbidden", ""),
         ("a foreign origin", post(b"{}").header("origin", "http://evil.example"), 403, "forbidden", ""),
     ] {
-        let answer = world.client.call(call);
+        let answer = session.client.call(call);
         assert_eq!(answer.status, status, "{what}: {}", answer.text);
         assert!(code.is_empty() || answer.code() == code, "{what}: {}", answer.text);
         assert!(answer.text.contains(says), "{what} is not named: {}", answer.text);
@@ -230,13 +230,13 @@ fn invalid_requests_get_specific_errors_and_change_nothing() {
         ("on_failure", json!("panic")),
         ("meta", json!(17)),
     ] {
-        let result = world.client.call(lone(field, value)).body["results"][0].clone();
+        let result = session.client.call(lone(field, value)).body["results"][0].clone();
         assert_eq!(result["error"]["code"], "invalid", "{field}: {result}");
         assert!(result.to_string().contains(field), "{field} is not named: {result}");
     }
-    assert_eq!(world.client.list("queue=q").len(), 1);
-    assert_eq!(world.job(id)["version"], version);
-    assert_eq!(world.submit(&world.task(1)), id + 1, "a refused request used up an id");
+    assert_eq!(session.client.list("queue=q").len(), 1);
+    assert_eq!(session.job(id)["version"], version);
+    assert_eq!(session.submit(&session.task(1)), id + 1, "a refused request used up an id");
 }
 
 #[test]

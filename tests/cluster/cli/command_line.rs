@@ -5,7 +5,7 @@ use std::{process::Command, time::Duration};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{CliOutput, Cluster, Process, World, bash, bash_ok, eventually, raftq};
+use crate::harness::{CliOutput, Cluster, Process, Session, bash, bash_ok, eventually, raftq};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -23,14 +23,14 @@ fn assert_says(output: &CliOutput, words: &str) {
 #[test]
 fn interrupt_wait_reports_that_job_is_still_active() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     for (name, arguments) in [
         ("wait", &["submit", "--wait", "--", "sleep", "600"][..]),
         ("follow", &["submit", "--follow", "--", "sleep", "600"]),
         ("run", &["run", "--", "sleep", "600"]),
     ] {
         let waiting = Process::start(&cluster, name, arguments);
-        let running = eventually("the command runs", SOON, || world.client.list("status=running").pop());
+        let running = eventually("the command runs", SOON, || session.client.list("status=running").pop());
         let id = running["id"].as_u64().expect("an id");
         waiting.await_handler(Signal::SIGINT);
         // The process must die from the signal instead of exiting, so that a shell reports 130 and aborts its script.
@@ -40,7 +40,7 @@ fn interrupt_wait_reports_that_job_is_still_active() {
             printed.contains(&format!("raftq: job {id} is still active; to stop it: raftq cancel --kill {id}\n")),
             "{printed}"
         );
-        assert_eq!(world.status(id), "running");
+        assert_eq!(session.status(id), "running");
         let also = Process::start(&cluster, "also", &["wait", &id.to_string(), "987"]);
         eventually("it waits", SOON, || {
             std::fs::read_to_string(cluster.directory().join("also.log")).ok()?.contains("987").then_some(())
@@ -48,8 +48,8 @@ fn interrupt_wait_reports_that_job_is_still_active() {
         assert_eq!(also.end_with(Signal::SIGINT, SOON), None);
         let printed = std::fs::read_to_string(cluster.directory().join("also.log")).expect("a log");
         assert!(printed.contains(&format!("raftq: job {id} is still active;")), "{printed}");
-        world.verb(id, "cancel", json!({"kill": true}));
-        world.wait_status(id, "canceled");
+        session.verb(id, "cancel", json!({"kill": true}));
+        session.wait_status(id, "canceled");
     }
 }
 
@@ -151,10 +151,10 @@ fn idle_worker_on_exit_reports_delayed_jobs() {
 #[test]
 fn why_reports_buried_dependency() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    let blocker = world.submit(&world.task(1));
-    let id = world.submit(&world.task_with(1, json!({"depends": [[blocker, ["success"]]]})));
-    world.verb(blocker, "bury", json!({}));
+    let session = Session::new(&cluster, "q");
+    let blocker = session.submit(&session.task(1));
+    let id = session.submit(&session.task_with(1, json!({"depends": [[blocker, ["success"]]]})));
+    session.verb(blocker, "bury", json!({}));
     let output = raftq(&cluster, &["why", &id.to_string()]);
     assert_eq!(output.stdout, format!("blocked: waits for job {blocker}\n"));
     assert_says(&output, &format!("job {blocker}, which has failed or is on hold: `raftq retry {blocker}` runs it"));
@@ -163,11 +163,11 @@ fn why_reports_buried_dependency() {
 #[test]
 fn kick_reports_skipped_jobs() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    let ids = [(); 3].map(|()| world.submit(&world.task_with(1, json!({"groups": ["night"]}))));
-    world.fail(&world.take(), "invalid_exit");
-    world.verb(ids[1], "cancel", json!({}));
-    world.verb(ids[2], "cancel", json!({}));
+    let session = Session::new(&cluster, "q");
+    let ids = [(); 3].map(|()| session.submit(&session.task_with(1, json!({"groups": ["night"]}))));
+    session.fail(&session.take(), "invalid_exit");
+    session.verb(ids[1], "cancel", json!({}));
+    session.verb(ids[2], "cancel", json!({}));
     let output = raftq(&cluster, &["kick", "-g", "night"]);
     assert!(output.code == 0 && output.stdout.starts_with("matched\t1\n"), "{}", output.stdout);
     assert_says(

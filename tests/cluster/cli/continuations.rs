@@ -3,31 +3,31 @@
 use serde_json::json;
 
 use crate::harness::{
-    Cluster, World, bash,
+    Cluster, Session, bash,
     views::{assert_view, piped, piped_with_note},
     workflows::claim_with_outcomes,
 };
 
 /// Job 1 emits a value and continues as job 2, which does the same. Job 3 is ready to run.
-fn continue_twice(cluster: &Cluster) -> World<'_> {
-    let world = World::new(cluster, "q");
-    world.submit(&world.task_with(1, json!({"unique": "counter", "name": "tally"})));
+fn continue_twice(cluster: &Cluster) -> Session<'_> {
+    let session = Session::new(cluster, "q");
+    session.submit(&session.task_with(1, json!({"unique": "counter", "name": "tally"})));
     for value in ["first", "second"] {
-        let held = claim_with_outcomes(&world);
-        world.lease_ok(held.item("touch", json!({"log": [{"value": value}]})));
-        let spec = world.task_with(1, json!({"on_failure": "bury"}));
-        world.lease_ok(held.item("finish", json!({"outcome": "success", "continue_as": spec, "receipt": {}})));
+        let held = claim_with_outcomes(&session);
+        session.lease_ok(held.item("touch", json!({"log": [{"value": value}]})));
+        let spec = session.task_with(1, json!({"on_failure": "bury"}));
+        session.lease_ok(held.item("finish", json!({"outcome": "success", "continue_as": spec, "receipt": {}})));
     }
-    world
+    session
 }
 
 #[test]
 fn wait_and_watch_continued_job_report_the_last_continuation() {
     let cluster = Cluster::of_one();
-    let world = continue_twice(&cluster);
-    world.fail(&claim_with_outcomes(&world), "exception");
-    world.submit(&world.task(1));
-    world.succeed(&world.take(), json!(1));
+    let session = continue_twice(&cluster);
+    session.fail(&claim_with_outcomes(&session), "exception");
+    session.submit(&session.task(1));
+    session.succeed(&session.take(), json!(1));
 
     for (ids, rows) in [("1", "3\tburied\t1\n"), ("1 4", "4\tsuccess\t-\n3\tburied\t1\n")] {
         let waited = bash(&cluster, &format!("raftq wait {ids}"));
@@ -44,7 +44,7 @@ fn wait_and_watch_continued_job_report_the_last_continuation() {
 #[test]
 fn signal_and_cancel_continued_job_name_the_recipient() {
     let cluster = Cluster::of_one();
-    let world = continue_twice(&cluster);
+    let session = continue_twice(&cluster);
     assert_view(&cluster, "show 1", &["continued", "Continued as", "raftq show 3\n"]);
     assert_view(&cluster, "why 1", &["continued as job 2"]);
     assert!(piped(&cluster, "show 1").contains("continued_as\t2\n"));
@@ -53,7 +53,7 @@ fn signal_and_cancel_continued_job_name_the_recipient() {
     assert!(bash(&cluster, "raftq results -q q").stderr.contains("no result for 1 of 1 job"));
 
     assert_view(&cluster, "signal 1 add", &["Sent signal add to job 3 (waiting)."]);
-    world.fail(&claim_with_outcomes(&world), "exception");
+    session.fail(&claim_with_outcomes(&session), "exception");
     assert_eq!(piped_with_note(&cluster, "signal 1 add", "job 3 has failed"), "3\tburied\n");
     assert_eq!(piped_with_note(&cluster, "signal --unique counter add", "job 3 has failed"), "3\n");
     assert_view(&cluster, "show 3", &["Unread: 3 signals add."]);
@@ -66,14 +66,14 @@ fn signal_and_cancel_continued_job_name_the_recipient() {
 #[test]
 fn rerun_continued_workflow_by_any_name_starts_once_from_its_first_job() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    world.submit(&json!({"queue": "q", "kind": "task", "args": "first page", "groups": ["import"]}));
+    let session = Session::new(&cluster, "q");
+    session.submit(&json!({"queue": "q", "kind": "task", "args": "first page", "groups": ["import"]}));
     let continuation = json!({"queue": "q", "kind": "task", "args": "last page"});
 
     for selection in ["-g import", "-q q --state succeeded", "6"] {
         let finish = json!({"outcome": "success", "continue_as": continuation, "receipt": {}});
-        world.lease_ok(claim_with_outcomes(&world).item("finish", finish));
-        world.succeed(&claim_with_outcomes(&world), json!(1));
+        session.lease_ok(claim_with_outcomes(&session).item("finish", finish));
+        session.succeed(&claim_with_outcomes(&session), json!(1));
 
         let copies = piped(&cluster, &format!("rerun {selection}"));
 
@@ -85,16 +85,16 @@ fn rerun_continued_workflow_by_any_name_starts_once_from_its_first_job() {
 #[test]
 fn change_first_job_of_chain_changes_the_last() {
     let cluster = Cluster::of_one();
-    let world = continue_twice(&cluster);
+    let session = continue_twice(&cluster);
     let note = "job 1 has continued as job 3";
 
     assert_eq!(piped_with_note(&cluster, "hold 1", note), "1\tburied\n");
     assert_eq!(piped_with_note(&cluster, "unhold 1", note), "1\tqueued\n");
     assert!(piped(&cluster, "priority --name tally --to high").contains("\nchanged\t1\n"));
     piped_with_note(&cluster, "edit 1 --set comment=edited", note);
-    assert_eq!(world.job(3)["comment"], "edited");
+    assert_eq!(session.job(3)["comment"], "edited");
 
-    world.fail(&claim_with_outcomes(&world), "exception");
+    session.fail(&claim_with_outcomes(&session), "exception");
     assert!(piped(&cluster, "retry -q q --state succeeded").contains("changed\t0\n"));
     assert!(piped(&cluster, "retry 1 2 --dry-run").contains("would_change\t1\n"));
     assert_eq!(piped_with_note(&cluster, "retry 1", note), "1\tqueued\n");
@@ -103,29 +103,29 @@ fn change_first_job_of_chain_changes_the_last() {
 #[test]
 fn delete_first_job_of_chain_reports_that_the_workflow_goes_on() {
     let cluster = Cluster::of_one();
-    let world = continue_twice(&cluster);
+    let session = continue_twice(&cluster);
 
     piped_with_note(&cluster, "delete -q q --state succeeded --dry-run", "leaves 1 workflow going on");
     assert!(!piped(&cluster, "delete -q q --dry-run --json").contains("continued_workflows"));
     piped_with_note(&cluster, "delete 1", "the workflow of job 1 goes on as job 3");
-    assert_eq!(world.status(3), "queued");
+    assert_eq!(session.status(3), "queued");
 
     piped_with_note(&cluster, "cancel 1", "job 1 has continued as job 3");
-    assert_eq!(world.status(3), "canceled");
+    assert_eq!(session.status(3), "canceled");
 }
 
 #[test]
 fn read_chain_without_its_middle_reaches_the_last_job_and_reports_the_gap() {
     let cluster = Cluster::of_one();
-    let world = continue_twice(&cluster);
-    world.succeed(&claim_with_outcomes(&world), json!("total"));
+    let session = continue_twice(&cluster);
+    session.succeed(&claim_with_outcomes(&session), json!("total"));
     piped(&cluster, "delete 2");
 
     assert_eq!(piped(&cluster, "result 1"), "\"total\"\n");
     assert_eq!(piped_with_note(&cluster, "wait 1", "continues as job 3"), "3\tsuccess\t-\n");
     piped_with_note(&cluster, "watch 1", "job 2 was deleted");
 
-    let page = world.get("/v1/jobs/1/stream").ok();
+    let page = session.get("/v1/jobs/1/stream").ok();
     assert_eq!(page["events"][0]["value"], "first");
     assert_eq!(page["events"][1]["type"], "gap");
     assert_eq!(page["successor"], 3);

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cli, CliOutput, Cluster, World};
+use crate::harness::{Cli, CliOutput, Cluster, Session};
 
 struct Typed {
     line: &'static str,
@@ -94,22 +94,22 @@ fn lay_out(directory: &Path) {
     fs::write(directory.join("utf16.jsonl"), utf16).expect("written");
 }
 
-fn ids(world: &World) -> Vec<Value> {
-    let answer = world.get("/v1/jobs?fields=id&limit=1000").ok();
+fn ids(session: &Session) -> Vec<Value> {
+    let answer = session.get("/v1/jobs?fields=id&limit=1000").ok();
     answer["jobs"].as_array().cloned().unwrap_or_default()
 }
 
 #[test]
 fn submit_handles_files_pipes_and_flags() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let directory = tempfile::tempdir().expect("a directory");
     lay_out(directory.path());
     let mut wrong = Vec::new();
-    let mut before = ids(&world).len();
+    let mut before = ids(&session).len();
     for Typed { line, code, jobs, says } in TABLE {
         let CliOutput { code: ended, stderr: printed, .. } = run(&cluster, directory.path(), line);
-        let after = ids(&world).len();
+        let after = ids(&session).len();
         if ended != *code || after - before != *jobs || !printed.contains(says) {
             wrong.push(format!("{line}\n  exit {ended}, {} jobs: {printed}", after - before));
         }
@@ -121,7 +121,7 @@ fn submit_handles_files_pipes_and_flags() {
 #[test]
 fn submit_records_working_directory() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let directory = tempfile::tempdir().expect("a directory");
     let (release, current) = (directory.path().join("release-1"), directory.path().join("current"));
     fs::create_dir(&release).expect("made");
@@ -129,7 +129,7 @@ fn submit_records_working_directory() {
     fs::write(release.join("jobs.json"), r#"{"queue": "hold", "argv": ["./work"]}"#).expect("written");
     let line = "cd current && raftq submit --file jobs.json && raftq submit -q hold --unique-command -- ./work";
     assert_eq!(run(&cluster, directory.path(), line).code, 0);
-    let args = |id: u64| world.job(id)["ops"][0]["args"].clone();
+    let args = |id: u64| session.job(id)["ops"][0]["args"].clone();
     // The job stores the path of the symlink and not its target.
     let place = current.to_str().expect("text");
     assert_eq!(args(1), json!({"argv": ["./work"], "env": {"RAFTQ_SUBMIT_DIR": place}}));

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cluster, Process, World, raftq_ok};
+use crate::harness::{Call, Cluster, Process, Session, raftq_ok};
 
 const DIGITS: &str = "123456789012345678901234567890";
 
@@ -40,7 +40,7 @@ fn edit_with_set_converts_value_to_field_type() {
     let set =
         ["edit", &id, "--set", "name=2026", "--set", "env.PORT=8080", "--set", "groups=night", "--set", "retries=2"];
     printed(&cluster, &set);
-    let job = World::new(&cluster, "q").job(id.parse().expect("an id"));
+    let job = Session::new(&cluster, "q").job(id.parse().expect("an id"));
     assert_eq!((&job["name"], &job["groups"], &job["retries"]), (&json!("2026"), &json!(["night"]), &json!(2)));
     assert_eq!(job["ops"][0]["args"]["env"], json!({ "PORT": "8080" }));
 }
@@ -48,15 +48,15 @@ fn edit_with_set_converts_value_to_field_type() {
 #[test]
 fn run_at_in_seconds_is_converted_to_milliseconds() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let soon = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs() + 3600;
     let typed = printed(&cluster, &["submit", "--run-at", &soon.to_string(), "--", "true"]).parse().expect("an id");
-    let sent = world.submit(&json!({ "queue": "q", "sleep": 1, "run_at_ms": soon }));
+    let sent = session.submit(&json!({ "queue": "q", "sleep": 1, "run_at_ms": soon }));
     for id in [typed, sent] {
-        let job = world.job(id);
+        let job = session.job(id);
         assert_eq!((&job["status"], &job["ready_at"]), (&json!("delayed"), &json!(soon * 1000)), "{job}");
     }
-    assert_eq!(world.status(world.submit(&json!({ "queue": "q", "sleep": 1, "run_at_ms": 0 }))), "queued");
+    assert_eq!(session.status(session.submit(&json!({ "queue": "q", "sleep": 1, "run_at_ms": 0 }))), "queued");
 }
 
 #[test]
@@ -82,21 +82,21 @@ fn errors_refer_to_flags_and_values_as_typed() {
 #[test]
 fn invalid_lease_item_does_not_fail_the_batch() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    let ids = [world.submit(&world.task(1)), world.submit(&world.task(1))];
-    let claim = json!({ "worker": { "id": "w" }, "queues": [world.queue], "max": 2.0, "start": true, "kinds": null });
-    let claimed = world.post("/v1/claim", &claim).ok();
+    let session = Session::new(&cluster, "q");
+    let ids = [session.submit(&session.task(1)), session.submit(&session.task(1))];
+    let claim = json!({ "worker": { "id": "w" }, "queues": [session.queue], "max": 2.0, "start": true, "kinds": null });
+    let claimed = session.post("/v1/claim", &claim).ok();
     let lease = |at: usize| claimed["jobs"][at]["lease"].clone();
     let finish =
         |at: usize| json!({ "job": ids[at], "lease": lease(at), "do": "finish", "outcome": "success", "jobs": [] });
     let wrong = json!({ "job": ids[1], "lease": lease(1), "do": "touch", "colour": 1 });
-    let answer = world.call(Call::post("/v1/leases", &json!({ "items": [wrong, finish(0)] }))).ok();
+    let answer = session.call(Call::post("/v1/leases", &json!({ "items": [wrong, finish(0)] }))).ok();
     assert_eq!(
         (&answer["results"][0]["error"]["code"], &answer["results"][1]["ok"]),
         (&json!("invalid"), &json!(true))
     );
-    assert_eq!(world.job(ids[0])["ops"][0]["result"], json!({ "jobs": [] }));
-    assert_eq!(world.status(ids[1]), "running");
+    assert_eq!(session.job(ids[0])["ops"][0]["result"], json!({ "jobs": [] }));
+    assert_eq!(session.status(ids[1]), "running");
 }
 
 #[test]

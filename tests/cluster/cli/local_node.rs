@@ -4,7 +4,7 @@ use std::fs;
 
 use nix::sys::signal::Signal;
 
-use crate::harness::{Cluster, Process, SETTLE, World, eventually, raftq_ok};
+use crate::harness::{Cluster, Process, SETTLE, Session, eventually, raftq_ok};
 
 /// Starts a node at the addresses that `cluster` reserved for it. Its output goes to `NAME.log`.
 fn start(cluster: &Cluster, id: u64, name: &str) -> Process {
@@ -25,8 +25,8 @@ fn printed(cluster: &Cluster, name: &str, text: &str) -> String {
 #[test]
 fn restore_into_new_local_node_succeeds() {
     let old = Cluster::of_one();
-    let world = World::new(&old, "q");
-    let job = world.submit(&world.task(1));
+    let session = Session::new(&old, "q");
+    let job = session.submit(&session.task(1));
     let file = old.directory().join("queue.raftq").display().to_string();
     raftq_ok(&old, &["cluster", "backup", "--out", &file]);
 
@@ -37,7 +37,7 @@ fn restore_into_new_local_node_succeeds() {
     assert_eq!(node.end_with(Signal::SIGTERM, SETTLE), Some(0));
     let _node = start(&new, 1, "second");
     printed(&new, "second", "All queues are paused");
-    assert_eq!(World::new(&new, "q").status(job), "queued");
+    assert_eq!(Session::new(&new, "q").status(job), "queued");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::harness::{
-    Cluster, RELEASE_0_14, World, bash, released_program,
+    Cluster, RELEASE_0_14, Session, bash, released_program,
     views::{piped, piped_with_note},
 };
 
@@ -15,8 +15,8 @@ fn declined(cluster: &Cluster, arguments: &str) -> String {
 #[test]
 fn confirm_change_states_the_selection_and_the_values() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    world.submit_each(&[world.task(1), world.task(1), world.task(1)]);
+    let session = Session::new(&cluster, "q");
+    session.submit_each(&[session.task(1), session.task(1), session.task(1)]);
 
     let edit = declined(&cluster, "edit -q q --tenant acme");
     assert!(edit.contains("set tenant=acme on 3 jobs (queue q)? [y/N]"), "{edit}");
@@ -29,8 +29,8 @@ fn confirm_change_states_the_selection_and_the_values() {
 #[test]
 fn select_by_period_covers_the_jobs_that_a_list_shows() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    session.submit(&session.task(1));
 
     for (period, count) in [("--until 7d", 0), ("--since 7d", 1)] {
         assert_eq!(piped(&cluster, &format!("list {period}")).lines().count(), count);
@@ -44,8 +44,8 @@ fn select_by_period_covers_the_jobs_that_a_list_shows() {
 #[test]
 fn select_queue_reports_the_skipped_jobs_and_their_flag() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    world.submit_each(&[world.task(1), world.task(1), world.task(1)]);
+    let session = Session::new(&cluster, "q");
+    session.submit_each(&[session.task(1), session.task(1), session.task(1)]);
     piped(&cluster, "cancel 1 2");
     piped(&cluster, "archive 1");
 
@@ -67,10 +67,10 @@ fn select_queue_reports_the_skipped_jobs_and_their_flag() {
 fn retry_chain_of_dependents_across_chunks_matches_its_dry_run() {
     const JOBS: usize = 1_100;
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    let mut specs = vec![world.task(1)];
+    let session = Session::new(&cluster, "q");
+    let mut specs = vec![session.task(1)];
     specs.resize(JOBS, json!({"queue": "q", "kind": "task", "depends": [[-1, ["success"]]]}));
-    world.submit_all(&specs);
+    session.submit_all(&specs);
     piped_with_note(&cluster, "cancel 1", "also cancels");
 
     let without_first =
@@ -86,8 +86,8 @@ fn retry_chain_of_dependents_across_chunks_matches_its_dry_run() {
 #[test]
 fn resume_all_names_the_queues_that_stay_paused() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    session.submit(&session.task(1));
     piped(&cluster, "pause q");
     piped(&cluster, "pause --all");
 

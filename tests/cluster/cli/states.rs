@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Cluster, SETTLE, World, bash, eventually,
+    Cluster, SETTLE, Session, bash, eventually,
     views::{assert_view, on_terminal, on_terminal_of_width, piped},
     workflows::{claim_workflow, suspend_workflow},
 };
@@ -14,9 +14,9 @@ fn await_view(cluster: &Cluster, arguments: &str, fragment: &str) -> String {
     eventually(fragment, SETTLE, || Some(on_terminal(cluster, arguments)).filter(|view| view.contains(fragment)))
 }
 
-fn fail_with(world: &World, error: &str) {
+fn fail_with(session: &Session, error: &str) {
     let finish = json!({ "outcome": "failure", "fail_reason": "ValueError", "error": error });
-    world.lease_ok(world.take().item("finish", finish));
+    session.lease_ok(session.take().item("finish", finish));
 }
 
 fn retried_in_an_hour() -> Value {
@@ -24,16 +24,16 @@ fn retried_in_an_hour() -> Value {
 }
 
 /// In queue `q`, job 1 has failed, job 2 is retrying, job 3 is scheduled, job 4 is on hold and job 5 is waiting.
-fn submit_one_job_per_state(cluster: &Cluster) -> World<'_> {
-    let world = World::new(cluster, "q");
-    world.submit(&world.task(1));
-    fail_with(&world, "ValueError: no address");
-    world.submit(&world.task_with(1, retried_in_an_hour()));
-    fail_with(&world, "ValueError: try later");
-    world.submit_each(&vec![world.task_with(1, json!({ "delay_ms": 172_800_000 })); 2]);
+fn submit_one_job_per_state(cluster: &Cluster) -> Session<'_> {
+    let session = Session::new(cluster, "q");
+    session.submit(&session.task(1));
+    fail_with(&session, "ValueError: no address");
+    session.submit(&session.task_with(1, retried_in_an_hour()));
+    fail_with(&session, "ValueError: try later");
+    session.submit_each(&vec![session.task_with(1, json!({ "delay_ms": 172_800_000 })); 2]);
     piped(cluster, "hold 4");
-    world.submit(&world.task(1));
-    world
+    session.submit(&session.task(1));
+    session
 }
 
 #[test]
@@ -89,9 +89,9 @@ fn failures_of_pipeline_list_the_cause_before_its_dependents() {
 #[test]
 fn check_status_while_every_attempt_fails_reports_the_error() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "hooks");
-    world.submit_each(&vec![world.task_with(1, retried_in_an_hour()); 40]);
-    (0..40).for_each(|_| fail_with(&world, "503 Service Unavailable"));
+    let session = Session::new(&cluster, "hooks");
+    session.submit_each(&vec![session.task_with(1, retried_in_an_hour()); 40]);
+    (0..40).for_each(|_| fail_with(&session, "503 Service Unavailable"));
 
     assert_view(&cluster, "failures -q hooks", &["RETRYING BLOCKS", "\n40 - ", "503 Service Unavailable"]);
     assert_view(&cluster, "failures -q other", &["No failed jobs match."]);
@@ -112,15 +112,15 @@ fn check_status_while_every_attempt_fails_reports_the_error() {
 #[test]
 fn inspect_application_job_shows_title_arguments_log_and_error() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "mail");
+    let session = Session::new(&cluster, "mail");
     let args = json!({ "function": "tasks:send_mail", "args": ["ann", "x".repeat(500)] });
     let spec = json!({ "queue": "mail", "name": "tasks:send_mail", "kind": "python", "args": args, "tenant": "acme" });
-    world.submit_each(&[spec, world.task(1)]);
-    let held = world.take();
-    world.lease_ok(held.item("touch", json!({ "log": [{ "type": "message", "text": "connecting" }] })));
+    session.submit_each(&[spec, session.task(1)]);
+    let held = session.take();
+    session.lease_ok(held.item("touch", json!({ "log": [{ "type": "message", "text": "connecting" }] })));
     let error = "Traceback:\nValueError: no address";
-    world.lease_ok(held.item("finish", json!({ "outcome": "failure", "fail_reason": "ValueError", "error": error })));
-    world.succeed(&world.take(), json!({ "sent": [1] }));
+    session.lease_ok(held.item("finish", json!({ "outcome": "failure", "fail_reason": "ValueError", "error": error })));
+    session.succeed(&session.take(), json!({ "sent": [1] }));
 
     let list = on_terminal(&cluster, "list");
     assert!(list.contains("1 failed send_mail(\"ann\", ") && list.matches("ValueError").count() == 1, "{list}");
@@ -138,12 +138,12 @@ fn inspect_application_job_shows_title_arguments_log_and_error() {
 #[test]
 fn work_with_sweep_needs_no_job_ids() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let row = |index: u64, lr: &str| json!({ "groups": ["sweep"], "index": index, "params": { "lr": lr } });
-    world.submit_each(&[row(10, "-0.5"), row(20, "=A1"), row(30, "9")].map(|row| world.task_with(1, row)));
-    world.succeed(&world.take(), json!({ "loss": -2, "note": "@cmd" }));
-    world.succeed(&world.take(), json!({ "loss": 1 }));
-    fail_with(&world, "ValueError: diverged");
+    session.submit_each(&[row(10, "-0.5"), row(20, "=A1"), row(30, "9")].map(|row| session.task_with(1, row)));
+    session.succeed(&session.take(), json!({ "loss": -2, "note": "@cmd" }));
+    session.succeed(&session.take(), json!({ "loss": 1 }));
+    fail_with(&session, "ValueError: diverged");
 
     assert!(on_terminal_of_width(&cluster, 80, "list").contains("3 failed sweep[30] lr=9 "));
     assert_view(&cluster, "show --index 30", &["Name sweep[30]\n", "Parameters lr=9\n"]);
@@ -165,26 +165,26 @@ fn work_with_sweep_needs_no_job_ids() {
 #[test]
 fn pause_gpu_or_host_is_shown_among_the_workers() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let gpus = json!({ "named_resources": { "gpu": [1, 1] }, "gpu_ids": ["a", "b"] });
     let mut entry = gpus.clone();
     (entry["host"], entry["ttl_ms"]) = (json!("rack7"), json!(600_000));
-    world.put("/v1/workers/tester", &entry).ok();
-    world.put("/v1/workers/second", &json!({ "host": "rack7", "ttl_ms": 600_000 })).ok();
+    session.put("/v1/workers/tester", &entry).ok();
+    session.put("/v1/workers/second", &json!({ "host": "rack7", "ttl_ms": 600_000 })).ok();
 
     assert_view(&cluster, "pause --worker rack7 --gpus a --wait", &["Paused GPU a of worker tester."]);
     assert_eq!(bash(&cluster, "raftq pause --worker rack7 --gpus c").code, 2);
-    world.submit(&world.task_with(1, json!({ "resources": { "gpu": 1 } })));
-    let held = world.claim_with(gpus).pop().expect("one GPU is in service");
+    session.submit(&session.task_with(1, json!({ "resources": { "gpu": 1 } })));
+    let held = session.claim_with(gpus).pop().expect("one GPU is in service");
     assert_view(&cluster, "workers", &["1/2 busy, 1 paused", "tester a paused -\ntester b busy 1\n"]);
-    world.lease_ok(held.item("start", json!({})));
-    world.succeed(&held, json!(null));
+    session.lease_ok(held.item("start", json!({})));
+    session.succeed(&held, json!(null));
     assert_view(&cluster, "show 1", &[", GPU b"]);
     piped(&cluster, "resume --worker tester --gpus a");
     assert_eq!(piped(&cluster, "workers --gpus"), "tester\ta\tidle\t-\t0\ntester\tb\tidle\t-\t0\n");
 
     assert_view(&cluster, "pause --worker rack7", &["Paused worker second.", "Paused worker tester."]);
-    world.put("/v1/workers/second", &json!({ "ttl_ms": 1000 })).ok();
+    session.put("/v1/workers/second", &json!({ "ttl_ms": 1000 })).ok();
     await_view(&cluster, "workers", "second paused, offline\n");
 }
 
@@ -205,14 +205,14 @@ fn add_queue_to_pool_runs_its_jobs_and_tables_keep_values_whole() {
 #[test]
 fn cancel_workflow_without_kill_names_the_running_child() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    session.submit(&session.task(1));
     suspend_workflow(
-        &world,
-        &claim_workflow(&world),
-        &json!([{ "name": "parts", "type": "children", "jobs": [world.task(1)] }]),
+        &session,
+        &claim_workflow(&session),
+        &json!([{ "name": "parts", "type": "children", "jobs": [session.task(1)] }]),
     );
-    world.take();
+    session.take();
 
     // The progress counter uses escape sequences if standard error is the terminal.
     let note = "1 child job keeps running; to stop it, run `raftq cancel --kill 2`";

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::harness::{Cluster, World, bash, bash_ok, jobs::listed_statuses};
+use crate::harness::{Cluster, Session, bash, bash_ok, jobs::listed_statuses};
 
 #[test]
 fn submit_with_debounce_replaces_the_waiting_job() {
@@ -53,16 +53,16 @@ fn submit_changed_script_warns_about_the_waiting_job() {
 #[test]
 fn pause_worker_with_wait_lets_only_its_running_job_finish() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    world.put("/v1/workers/tester", &json!({ "kind": "runner", "ttl_ms": 3_600_000 })).ok();
-    let ids = [(); 2].map(|()| world.submit(&world.task(1)));
-    let running = world.take();
+    let session = Session::new(&cluster, "q");
+    session.put("/v1/workers/tester", &json!({ "kind": "runner", "ttl_ms": 3_600_000 })).ok();
+    let ids = [(); 2].map(|()| session.submit(&session.task(1)));
+    let running = session.take();
 
     assert_eq!(bash(&cluster, "raftq pause --worker tester --wait --timeout 2s").code, 6);
-    world.succeed(&running, json!({}));
+    session.succeed(&running, json!({}));
     bash_ok(&cluster, "raftq pause --worker tester --wait");
-    assert!(world.claim_with(json!({})).is_empty());
+    assert!(session.claim_with(json!({})).is_empty());
 
     bash_ok(&cluster, "raftq resume --worker tester");
-    assert_eq!(world.take().job, ids[1]);
+    assert_eq!(session.take().job, ids[1]);
 }

@@ -3,44 +3,45 @@
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Call, Cluster, Held, World, bash,
+    Call, Cluster, Held, Session, bash,
     views::{assert_view, piped, piped_with_note},
     workflows::{claim_with_outcomes, suspend_workflow},
 };
 
 /// Starts an order that has been charged, and that compensates if it is canceled.
-fn start_order(world: &World) -> Held {
-    world.submit(&world.task_with(1, json!({"retries": 1, "on_failure": "bury", "backoff": {"base_ms": 3_600_000}})));
-    let order = claim_with_outcomes(world);
+fn start_order(session: &Session) -> Held {
+    session
+        .submit(&session.task_with(1, json!({"retries": 1, "on_failure": "bury", "backoff": {"base_ms": 3_600_000}})));
+    let order = claim_with_outcomes(session);
     let charge = json!({"steps": [{"name": "charge", "type": "run"}], "compensate_on_cancel": true, "receipt": {}});
-    world.lease_ok(order.item("record", charge));
+    session.lease_ok(order.item("record", charge));
     order
 }
 
 /// Runs an order whose child fails, so that the order refunds and fails too.
-fn refund_order(world: &World) {
-    let order = start_order(world);
-    let pack = json!({"name": "pack", "type": "children", "jobs": [world.task(1)]});
-    world.lease_ok(order.item("record", json!({"steps": [pack], "receipt": {}})));
+fn refund_order(session: &Session) {
+    let order = start_order(session);
+    let pack = json!({"name": "pack", "type": "children", "jobs": [session.task(1)]});
+    session.lease_ok(order.item("record", json!({"steps": [pack], "receipt": {}})));
     let failure = json!({"outcome": "failure", "fail_reason": "exception", "retryable": false,
                          "error": "a frame\n".repeat(50), "summary": "out of boxes"});
-    world.lease_ok(world.take().item("finish", failure));
-    world.lease_ok(order.item("record", json!({"steps": [{"name": "refund", "type": "run"}], "receipt": {}})));
-    fail_permanently(world, &order);
+    session.lease_ok(session.take().item("finish", failure));
+    session.lease_ok(order.item("record", json!({"steps": [{"name": "refund", "type": "run"}], "receipt": {}})));
+    fail_permanently(session, &order);
 }
 
-fn fail_permanently(world: &World, order: &Held) {
+fn fail_permanently(session: &Session, order: &Held) {
     let failure = json!({"outcome": "failure", "fail_reason": "step_failed", "retryable": false, "receipt": {}});
-    world.lease_ok(order.item("finish", failure));
+    session.lease_ok(order.item("finish", failure));
 }
 
 #[test]
 fn retry_by_selection_skips_child_whose_parent_received_its_failure() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    refund_order(&world);
+    let session = Session::new(&cluster, "q");
+    refund_order(&session);
 
-    let failures = world.get("/v1/failures").ok();
+    let failures = session.get("/v1/failures").ok();
     let examples: Vec<&Value> =
         failures["groups"].as_array().into_iter().flatten().map(|group| &group["example"]).collect();
     assert_eq!(examples, [1]);
@@ -49,15 +50,15 @@ fn retry_by_selection_skips_child_whose_parent_received_its_failure() {
 
     piped_with_note(&cluster, "retry --state failed", "skipped 1 child job whose failure");
     piped(&cluster, "kick --state failed");
-    assert_eq!([1, 2].map(|id| world.status(id)), ["queued", "error"]);
+    assert_eq!([1, 2].map(|id| session.status(id)), ["queued", "error"]);
     assert_eq!(piped(&cluster, "retry 2"), "2\tqueued\n");
 }
 
 #[test]
 fn inspect_refunded_order_offers_every_step_with_what_it_discards() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    refund_order(&world);
+    let session = Session::new(&cluster, "q");
+    refund_order(&session);
 
     let offers = "raftq retry 1 --from charge charge, pack, refund\n\
                   raftq retry 1 --from pack pack, refund\n\
@@ -65,7 +66,7 @@ fn inspect_refunded_order_offers_every_step_with_what_it_discards() {
     assert_view(&cluster, "show 1", &["then raftq retry 1 --from STEP\n", offers, "out of boxes"]);
     assert_view(&cluster, "why 1", &["--from STEP", "charge, pack, refund\n"]);
     piped_with_note(&cluster, "retry 1 --from pack --dry-run", "without undoing them: pack, refund\n");
-    assert_eq!(world.status(1), "buried");
+    assert_eq!(session.status(1), "buried");
 
     for command in ["why 1", "show 1", "failures", "retry --failed --dry-run"] {
         let stdout = piped_with_note(&cluster, command, "only replays the stored failure of step pack");
@@ -77,11 +78,11 @@ fn inspect_refunded_order_offers_every_step_with_what_it_discards() {
 #[test]
 fn retry_from_step_by_selection_restarts_only_failed_workflows() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    (0..3).for_each(|_| refund_order(&world));
+    let session = Session::new(&cluster, "q");
+    (0..3).for_each(|_| refund_order(&session));
     piped(&cluster, "hold 5");
-    let retrying = start_order(&world);
-    world.lease_ok(retrying.item("finish", json!({"outcome": "failure", "fail_reason": "exception"})));
+    let retrying = start_order(&session);
+    session.lease_ok(retrying.item("finish", json!({"outcome": "failure", "fail_reason": "exception"})));
 
     assert!(
         piped_with_note(&cluster, "retry -q q --from charge --dry-run", "any refunds").contains("would_change\t2\n")
@@ -94,34 +95,34 @@ fn retry_from_step_by_selection_restarts_only_failed_workflows() {
     assert_eq!(bash(&cluster, "raftq retry --from charge").code, 2);
 
     assert!(piped_with_note(&cluster, "retry -q q --from charge", "skipped 1 job on hold").contains("\nchanged\t2\n"));
-    let charges =
-        [1, 3, 5, retrying.job].map(|id| world.get(&format!("/v1/jobs/{id}/steps")).ok()["steps"][0]["status"].take());
+    let charges = [1, 3, 5, retrying.job]
+        .map(|id| session.get(&format!("/v1/jobs/{id}/steps")).ok()["steps"][0]["status"].take());
     assert_eq!(charges, ["reopened", "reopened", "success", "success"]);
 }
 
 #[test]
 fn repeat_bulk_restart_with_same_key_restarts_nothing_twice() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    refund_order(&world);
+    let session = Session::new(&cluster, "q");
+    refund_order(&session);
     let request = json!({"do": "retry", "from_step": "charge", "select": {"queue": "q"}});
     let restart = Call::post("/v1/jobs/bulk", &request).header("idempotency-key", "repair/1");
     let send = || cluster.client().once(&cluster.node(1).api, &restart).expect("the node responds").ok();
 
     let first = send();
     assert_eq!(first["changed"], 1);
-    fail_permanently(&world, &claim_with_outcomes(&world));
+    fail_permanently(&session, &claim_with_outcomes(&session));
 
     assert_eq!(send(), first);
-    assert_eq!(world.status(1), "buried");
+    assert_eq!(session.status(1), "buried");
 }
 
 #[test]
 fn delete_started_workflow_warns_in_dry_run_and_prompt() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    world.lease_ok(start_order(&world).item("suspend", json!({"steps": [{"name": "approval", "type": "signal"}]})));
-    world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    session.lease_ok(start_order(&session).item("suspend", json!({"steps": [{"name": "approval", "type": "signal"}]})));
+    session.submit(&session.task(1));
     let warning = "would delete 1 started workflow without";
 
     assert!(piped_with_note(&cluster, "delete -q q --state waiting --dry-run", warning).contains("would_change\t2\n"));
@@ -131,30 +132,30 @@ fn delete_started_workflow_warns_in_dry_run_and_prompt() {
 
     let declined = bash(&cluster, "echo n | script -qec 'exec raftq delete 1' /dev/null").stdout;
     assert!(declined.contains(warning) && declined.contains("delete 1 job? [y/N]"), "{declined}");
-    world.get("/v1/jobs/1").ok();
+    session.get("/v1/jobs/1").ok();
 }
 
 #[test]
 fn cancel_running_workflow_explains_each_stage() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    let order = start_order(&world);
+    let session = Session::new(&cluster, "q");
+    let order = start_order(&session);
 
     assert!(piped(&cluster, "cancel 1 --dry-run").contains("would_change\t1\n"));
     assert_eq!(piped_with_note(&cluster, "cancel 1", "finishes its running steps first"), "1\trunning\n");
     piped_with_note(&cluster, "cancel 1", "already being canceled");
     assert_view(&cluster, "why 1", &["once its running steps have finished"]);
 
-    world.lease_ok(order.item("suspend", json!({"resume": true, "receipt": {}})));
-    let final_run = claim_with_outcomes(&world);
+    session.lease_ok(order.item("suspend", json!({"resume": true, "receipt": {}})));
+    let final_run = claim_with_outcomes(&session);
     let steps = json!([
         {"name": "ship", "type": "run", "error": "canceled", "reason": "canceled"},
         {"name": "refund", "type": "run", "error": "the bank is closed"},
     ]);
-    world.lease_ok(final_run.item("record", json!({"steps": steps, "receipt": {"canceled": true}})));
+    session.lease_ok(final_run.item("record", json!({"steps": steps, "receipt": {"canceled": true}})));
     let failure = json!({"outcome": "failure", "fail_reason": "step_failed", "retryable": false,
                          "failed_steps": ["refund"], "receipt": {"canceled": true}});
-    world.lease_ok(final_run.item("finish", failure));
+    session.lease_ok(final_run.item("finish", failure));
 
     assert_view(&cluster, "why 1", &["its compensation has failed", "continue the compensation with `raftq retry 1`"]);
     assert_view(&cluster, "show 1", &["its compensation has failed"]);
@@ -162,7 +163,7 @@ fn cancel_running_workflow_explains_each_stage() {
     assert!(piped(&cluster, "cancel 1 --dry-run").contains("would_change\t0\n"));
     for command in ["cancel 1", "cancel --kill 1", "cancel --state failed"] {
         piped_with_note(&cluster, command, "give it up with `raftq cancel --force 1`");
-        assert_eq!(world.status(1), "buried", "{command}");
+        assert_eq!(session.status(1), "buried", "{command}");
     }
     assert_eq!(piped(&cluster, "cancel --force 1"), "1\tcanceled\n");
 }
@@ -170,26 +171,26 @@ fn cancel_running_workflow_explains_each_stage() {
 #[test]
 fn explain_waiting_workflow_lists_unread_signals_and_open_waits() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let approval = json!([{"name": "approval", "type": "signal"}]);
-    world.submit(&world.task(1));
-    suspend_workflow(&world, &claim_with_outcomes(&world), &approval);
+    session.submit(&session.task(1));
+    suspend_workflow(&session, &claim_with_outcomes(&session), &approval);
     piped(&cluster, "signal 1 aproval");
     assert_view(&cluster, "why 1", &["unread signals: aproval (1)"]);
 
-    let order = start_order(&world);
-    world.lease_ok(order.item("record", json!({"steps": approval, "receipt": {}})));
+    let order = start_order(&session);
+    session.lease_ok(order.item("record", json!({"steps": approval, "receipt": {}})));
     let failure = json!({"outcome": "failure", "fail_reason": "exception", "receipt": {"retrying": ["ship"]}});
-    world.lease_ok(order.item("finish", failure));
+    session.lease_ok(order.item("finish", failure));
     assert_view(&cluster, "why 2", &["resumes sooner if one of its waits ends: approval"]);
 }
 
 #[test]
 fn cancel_parent_warns_that_retry_undoes_no_compensation() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    let pack = json!([{"name": "pack", "type": "children", "jobs": [world.task(1)]}]);
-    suspend_workflow(&world, &start_order(&world), &pack);
+    let session = Session::new(&cluster, "q");
+    let pack = json!([{"name": "pack", "type": "children", "jobs": [session.task(1)]}]);
+    suspend_workflow(&session, &start_order(&session), &pack);
 
     piped_with_note(&cluster, "cancel 1", "neither stops nor undoes a workflow's compensation");
 }

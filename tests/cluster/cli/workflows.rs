@@ -3,27 +3,27 @@
 use serde_json::{Value, json};
 
 use crate::harness::{
-    BINARY, Cluster, World, bash,
+    BINARY, Cluster, Session, bash,
     views::{assert_view, piped},
     workflows::{claim_with_outcomes, claim_workflow, suspend_workflow},
 };
 
 /// Suspends job 1. Of its children, job 2 has succeeded, job 3 has failed, job 4 is on hold and job 5 is running.
-fn start_workflow(cluster: &Cluster) -> World<'_> {
-    let world = World::new(cluster, "q");
-    world.submit(&json!({"queue": "q", "kind": "album", "args": 1, "unique": "album"}));
+fn start_workflow(cluster: &Cluster) -> Session<'_> {
+    let session = Session::new(cluster, "q");
+    session.submit(&json!({"queue": "q", "kind": "album", "args": 1, "unique": "album"}));
     let steps = json!([
         {"name": "list", "type": "run", "result": ["a.jpg"], "wall_ms": 1500},
-        {"name": "resize", "type": "children", "jobs": vec![world.task(1); 4]},
+        {"name": "resize", "type": "children", "jobs": vec![session.task(1); 4]},
         {"name": "cool-off", "type": "sleep", "ms": 18_000_000},
         {"name": "review", "type": "signal", "signal": "approval", "timeout_ms": 86_400_000},
     ]);
-    suspend_workflow(&world, &claim_workflow(&world), &steps);
-    world.succeed(&world.take(), json!(640));
-    world.fail(&world.take(), "exception");
+    suspend_workflow(&session, &claim_workflow(&session), &steps);
+    session.succeed(&session.take(), json!(640));
+    session.fail(&session.take(), "exception");
     piped(cluster, "hold 4");
-    world.take();
-    world
+    session.take();
+    session
 }
 
 #[track_caller]
@@ -69,14 +69,14 @@ fn inspect_suspended_workflow_shows_waits_steps_and_stuck_child() {
 #[test]
 fn signal_with_key_is_delivered_once_and_rejects_plain_text() {
     let cluster = Cluster::of_one();
-    let world = start_workflow(&cluster);
+    let session = start_workflow(&cluster);
     let invalid = bash(&cluster, "raftq signal 1 approval yes");
     assert_eq!(invalid.code, 2);
     assert_contains(&invalid.stderr, &["--text yes"]);
     assert_contains(&bash(&cluster, "raftq signal 1 aproval -1").stderr, &["waiting for signal approval"]);
     assert_eq!(piped(&cluster, "signal 1 approval '[12345678901234567890123]' --key k"), "1\tqueued\n");
     assert_eq!(piped(&cluster, "signal 1 approval --text no --key k"), "1\tqueued (unchanged)\n");
-    assert_contains(&world.get("/v1/jobs/1/steps").text, &[r#""result":[12345678901234567890123]"#]);
+    assert_contains(&session.get("/v1/jobs/1/steps").text, &[r#""result":[12345678901234567890123]"#]);
     assert_view(&cluster, "why 1", &["only a worker whose client supports workflows"]);
     assert_eq!([2, 99].map(|id| bash(&cluster, &format!("raftq signal {id} approval")).code), [1, 1]);
 }
@@ -84,31 +84,31 @@ fn signal_with_key_is_delivered_once_and_rejects_plain_text() {
 #[test]
 fn recover_workflow_with_signal_by_key_retry_from_step_and_forced_cancel() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     assert_contains(
         &bash(&cluster, "raftq signal --unique order paid").stderr,
         &["no unfinished job has the unique key"],
     );
     let send = r#"signal --unique order paid -1 --or-submit '{"queue": "q", "kind": "order"}'"#;
     assert_eq!([piped(&cluster, send), piped(&cluster, send)], ["1\n", "1\n"]);
-    let held = claim_with_outcomes(&world);
+    let held = claim_with_outcomes(&session);
     let steps = json!([
         {"name": "charge", "type": "run", "result": {"$raftq": "typed", "value": ["x".repeat(300)]}},
         {"name": "card", "type": "run", "abandoned": true},
         {"name": "ship", "type": "run", "error": "no label"},
     ]);
     let report = json!({"steps": steps, "running": [{"name": "alert"}], "compensate_on_cancel": true});
-    world.lease_ok(held.item("record", report));
-    world.lease_ok(held.item("touch", json!({"log": [{"text": "charged"}, {"value": [7]}]})));
+    session.lease_ok(held.item("record", report));
+    session.lease_ok(held.item("touch", json!({"log": [{"text": "charged"}, {"value": [7]}]})));
     assert_view(&cluster, "show 1", &["card run abandoned", "alert run running", "2 signals paid"]);
     assert_contains(&piped(&cluster, "show 1"), &["success, 0ms, [\"xxx", "step\talert: run, running\n"]);
     assert_contains(&piped(&cluster, "show 1 --steps"), &[&"x".repeat(300)]);
-    world.lease_ok(held.item("suspend", json!({"steps": [{"name": "alert", "type": "run"}]})));
+    session.lease_ok(held.item("suspend", json!({"steps": [{"name": "alert", "type": "run"}]})));
     assert_contains(&bash(&cluster, "raftq logs 1").stderr, &["  charged\n", "  [7]\n"]);
 
     let fail = || {
         let failure = json!({"outcome": "failure", "fail_reason": "step_failed", "retryable": false});
-        world.lease_ok(claim_with_outcomes(&world).item("finish", failure));
+        session.lease_ok(claim_with_outcomes(&session).item("finish", failure));
     };
     let advice = "raftq retry 1 --from STEP";
     fail();
@@ -131,8 +131,8 @@ fn recover_workflow_with_signal_by_key_retry_from_step_and_forced_cancel() {
 #[test]
 fn results_read_all_pages_and_report_missing_results() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    world.submit_each(&vec![world.task_with(1, json!({"groups": ["many"]})); 1001]);
+    let session = Session::new(&cluster, "q");
+    session.submit_each(&vec![session.task_with(1, json!({"groups": ["many"]})); 1001]);
     let unfinished = bash(&cluster, "raftq results -g many");
     assert_eq!((unfinished.code, unfinished.stdout.lines().count()), (1, 1001));
     assert_contains(&unfinished.stderr, &["no result for 1001 of 1001 jobs"]);
@@ -155,14 +155,14 @@ fn results_read_all_pages_and_report_missing_results() {
 #[test]
 fn cancel_in_any_form_counts_the_workflows_that_do_not_compensate() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let debit = json!([{"name": "debit", "type": "run", "result": 1}]);
     for compensates in [false, false, true, false, false, true] {
-        world.submit(&world.task(1));
+        session.submit(&session.task(1));
         let record = json!({"steps": debit, "compensate_on_cancel": compensates});
-        world.lease_ok(claim_with_outcomes(&world).item("record", record));
+        session.lease_ok(claim_with_outcomes(&session).item("record", record));
     }
-    world.submit(&world.task(1));
+    session.submit(&session.task(1));
 
     for (arguments, note) in [
         ("-q q --dry-run", "would stop 4 started workflows"),

@@ -9,7 +9,7 @@ use std::{
 use serde_json::json;
 
 use crate::harness::{
-    BINARY, Call, Cluster, Node, Process, RELEASE_0_11, SETTLE, SmallDisk, World, eventually, released_program, stays,
+    BINARY, Call, Cluster, Node, Process, RELEASE_0_11, SETTLE, Session, SmallDisk, eventually, released_program, stays,
 };
 
 const THIS_VERSION: &str = BINARY;
@@ -36,9 +36,9 @@ fn with_node_3_behind(others_run: &Path, node_3_runs: &Path) -> (Cluster, SmallD
 }
 
 fn outgrow_the_log(cluster: &Cluster) {
-    let world = World::new(cluster, "q");
+    let session = Session::new(cluster, "q");
     let job = json!({"queue": "q", "kind": "task", "body": "x".repeat(JOB_BYTES as usize)});
-    (0..JOBS).for_each(|_| _ = world.submit(&job));
+    (0..JOBS).for_each(|_| _ = session.submit(&job));
     for node in cluster.nodes.iter().filter(|node| node.is_running()) {
         let client = cluster.client_of(node);
         client.get("/v1/stats").ok();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Process, World, eventually, jobs::scheduled_times, stays};
+use crate::harness::{Cluster, Process, Session, eventually, jobs::scheduled_times, stays};
 
 const SOON: Duration = Duration::from_secs(30);
 const HOUR_MS: i64 = 3_600_000;
@@ -23,40 +23,40 @@ fn wait_for_level_2(cluster: &Cluster) {
 }
 
 /// Waits for `more` additional scheduled runs, and returns the scheduled time of the latest run.
-fn last_slot(world: &World, more: u64) -> u64 {
-    let submitted = || world.get("/v1/schedules/tick").ok()["submitted"].as_u64().expect("a count");
+fn last_slot(session: &Session, more: u64) -> u64 {
+    let submitted = || session.get("/v1/schedules/tick").ok()["submitted"].as_u64().expect("a count");
     let before = submitted();
     eventually("slots are taken", SOON, || (submitted() >= before + more).then_some(()));
-    world.get("/v1/schedules/tick").ok()["last"]["slot_at"].as_u64().expect("a time")
+    session.get("/v1/schedules/tick").ok()["last"]["slot_at"].as_u64().expect("a time")
 }
 
 #[test]
 fn schedule_after_clocks_were_a_day_ahead_continues() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     wait_for_level_2(&cluster);
-    world.put("/v1/schedules/tick", &json!({"every_ms": 1_000, "spec": world.task(1)})).ok();
-    let right = last_slot(&world, 2);
+    session.put("/v1/schedules/tick", &json!({"every_ms": 1_000, "spec": session.task(1)})).ok();
+    let right = last_slot(&session, 2);
     set_clocks(&cluster, 24 * HOUR_MS);
-    let ahead = last_slot(&world, 2);
+    let ahead = last_slot(&session, 2);
     assert!(ahead > right + 23 * HOUR_MS.unsigned_abs(), "the clocks are not ahead: {right}, {ahead}");
     set_clocks(&cluster, 0);
-    let right_again = last_slot(&world, 2);
+    let right_again = last_slot(&session, 2);
     assert!(right < right_again && right_again < right + HOUR_MS.unsigned_abs(), "{right}, {right_again}");
 }
 
 #[test]
 fn schedule_after_clock_correction_repeats_no_run() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     wait_for_level_2(&cluster);
     set_clocks(&cluster, 12_000);
-    world.put("/v1/schedules/tick", &json!({"every_ms": 1_000, "spec": world.task(1)})).ok();
-    let ahead = last_slot(&world, 3);
+    session.put("/v1/schedules/tick", &json!({"every_ms": 1_000, "spec": session.task(1)})).ok();
+    let ahead = last_slot(&session, 3);
     set_clocks(&cluster, 0);
-    assert!(last_slot(&world, 1) < ahead, "it goes on before the clocks have caught up");
-    eventually("the clocks have caught up", SOON * 2, || (last_slot(&world, 1) > ahead + 1_000).then_some(()));
-    let mut slots = scheduled_times(&world, "tick");
+    assert!(last_slot(&session, 1) < ahead, "it goes on before the clocks have caught up");
+    eventually("the clocks have caught up", SOON * 2, || (last_slot(&session, 1) > ahead + 1_000).then_some(()));
+    let mut slots = scheduled_times(&session, "tick");
     let taken = slots.len();
     slots.sort();
     slots.dedup();
@@ -66,7 +66,7 @@ fn schedule_after_clock_correction_repeats_no_run() {
 #[test]
 fn timed_job_with_leader_clock_ahead_stays_delayed() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     wait_for_level_2(&cluster);
     let wrong = cluster.followers()[0];
     wrong.kill();
@@ -74,15 +74,15 @@ fn timed_job_with_leader_clock_ahead_stays_delayed() {
     wrong.start();
     cluster.wait_ready(wrong);
     eventually("the one with the wrong clock leads", SOON, || {
-        world.post("/v1/cluster/transfer", &json!({"to": wrong.id, "now": true}));
+        session.post("/v1/cluster/transfer", &json!({"to": wrong.id, "now": true}));
         (cluster.leader().id == wrong.id).then_some(())
     });
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970");
     let in_half_an_hour = u64::try_from(now.as_millis()).expect("a time") + 30 * 60_000;
-    let at = |at_ms: u64| world.submit(&json!({"queue": world.queue, "run_at_ms": at_ms, "sleep": 0}));
+    let at = |at_ms: u64| session.submit(&json!({"queue": session.queue, "run_at_ms": at_ms, "sleep": 0}));
     let (later, at_once) = (at(in_half_an_hour), at(0));
-    assert_ne!(world.status(at_once), "delayed");
-    stays("it is held", Duration::from_secs(3), || world.status(later) == "delayed");
+    assert_ne!(session.status(at_once), "delayed");
+    stays("it is held", Duration::from_secs(3), || session.status(later) == "delayed");
 
     let logged = |line: &str, part: &str| {
         let words: Vec<&str> = line.split(' ').collect();
@@ -90,14 +90,14 @@ fn timed_job_with_leader_clock_ahead_stays_delayed() {
     };
     let problem = format!("the wall clock of node {} is 36", wrong.id);
     logged("cluster status", &problem);
-    world.put("/v1/schedules/tick", &json!({"every_ms": 1_000, "spec": world.task(1)})).ok();
+    session.put("/v1/schedules/tick", &json!({"every_ms": 1_000, "spec": session.task(1)})).ok();
     logged("schedule show tick", "wall clock");
 
     // A leader with a correct clock starts the jobs that are due.
     let due = at(in_half_an_hour - 31 * 60_000);
     wrong.kill();
-    eventually("what is due runs", SOON, || (world.status(due) != "delayed").then_some(()));
-    assert_eq!(world.status(later), "delayed");
+    eventually("what is due runs", SOON, || (session.status(due) != "delayed").then_some(()));
+    assert_eq!(session.status(later), "delayed");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::{
 
 use serde_json::json;
 
-use crate::harness::{Call, Cluster, Process, World, eventually, raftq_ok};
+use crate::harness::{Call, Cluster, Process, Session, eventually, raftq_ok};
 
 const SOON: Duration = Duration::from_secs(20);
 /// Lengths of a truncated MANIFEST, which RocksDB accepts as complete. With the shorter file RocksDB finds no rows, and
@@ -21,8 +21,8 @@ const MANIFEST_BYTES: [u64; 2] = [1_000, 400];
 /// Returns a single-node cluster that was restored from a backup. Its log starts at the backup's last index.
 fn restored() -> Cluster {
     let old = Cluster::of_one();
-    let world = World::new(&old, "q");
-    world.submit_each(&vec![world.task(1); 3]);
+    let session = Session::new(&old, "q");
+    session.submit_each(&vec![session.task(1); 3]);
     let file = old.directory().join("queue.raftq");
     let file = file.to_str().expect("text");
     raftq_ok(&old, &["cluster", "backup", "--out", file]);
@@ -97,8 +97,8 @@ fn delete_data_of_running_followers_stops_them() {
 #[test]
 fn backup_from_corrupt_node_stops_it_and_uses_the_next_node() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
-    world.submit_each(&vec![world.task(1); 100]);
+    let session = Session::new(&cluster, "q");
+    session.submit_each(&vec![session.task(1); 100]);
     let node = cluster.node(1);
     let client = cluster.client_of(node);
     // The read waits until this node has applied the jobs, so that the flush includes them.

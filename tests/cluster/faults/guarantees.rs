@@ -12,7 +12,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Client, Cluster, Held, Node, Oracle, World, eventually, stays};
+use crate::harness::{Call, Client, Cluster, Held, Node, Oracle, Session, eventually, stays};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -37,18 +37,18 @@ fn promise_01_acknowledged_writes_survive_crash_of_all_nodes() {
 #[test]
 fn promise_02_ids_increase_across_failovers() {
     let cluster = Cluster::builder().runtime_threads(4).start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let mut ids = Vec::new();
     for _ in 0..3 {
-        ids.extend(world.submit_each(&vec![world.task(1); 5]));
-        world.try_verb(ids[ids.len() - 1], "cancel", json!({})).ok();
-        world.client.delete(&format!("/v1/jobs/{}", ids[ids.len() - 1])).ok();
+        ids.extend(session.submit_each(&vec![session.task(1); 5]));
+        session.try_verb(ids[ids.len() - 1], "cancel", json!({})).ok();
+        session.client.delete(&format!("/v1/jobs/{}", ids[ids.len() - 1])).ok();
         cluster.kill_leader();
         cluster.heal();
     }
     cluster.kill_all();
     cluster.heal();
-    ids.push(world.submit(&world.task(1)));
+    ids.push(session.submit(&session.task(1)));
     assert!(ids.is_sorted_by(|a, b| a < b), "{ids:?}");
 }
 
@@ -57,18 +57,18 @@ fn promise_02_ids_increase_across_failovers() {
 fn promise_03_concurrent_claims_never_share_an_op() {
     const JOBS: usize = 400;
     let cluster = Cluster::builder().runtime_threads(4).start();
-    let world = World::new(&cluster, "q");
-    world.submit_each(&vec![world.task(1); JOBS]);
+    let session = Session::new(&cluster, "q");
+    session.submit_each(&vec![session.task(1); JOBS]);
     let grants: Mutex<Vec<Held>> = Mutex::default();
     thread::scope(|scope| {
         for worker in 0..4 {
             let (grants, cluster) = (&grants, &cluster);
             scope.spawn(move || {
-                let world = World::new(cluster, "q");
+                let session = Session::new(cluster, "q");
                 loop {
                     let body =
                         json!({"worker": {"id": format!("w{worker}"), "host": "h", "pid": 1}, "max": 3, "start": true});
-                    let claimed = world.claim_with(body);
+                    let claimed = session.claim_with(body);
                     if claimed.is_empty() {
                         return;
                     }
@@ -84,8 +84,8 @@ fn promise_03_concurrent_claims_never_share_an_op() {
     assert_eq!((grants.len(), jobs.len(), leases.len()), (JOBS, JOBS, JOBS), "a job or a lease was given twice");
     for held in grants.iter().step_by(20) {
         let stale = Held { lease: held.lease + 1_000_000, ..held.clone() };
-        world.lease_refused(stale.item("finish", json!({"outcome": "success"})), "stale_lease");
-        world.touch(held);
+        session.lease_refused(stale.item("finish", json!({"outcome": "success"})), "stale_lease");
+        session.touch(held);
     }
 }
 
@@ -94,14 +94,14 @@ fn promise_03_concurrent_claims_never_share_an_op() {
 fn promise_04_canceled_jobs_never_start() {
     const JOBS: usize = 100;
     let cluster = Cluster::builder().runtime_threads(4).start();
-    let world = World::new(&cluster, "q");
-    let ids = world.submit_each(&vec![world.task(1); JOBS]);
+    let session = Session::new(&cluster, "q");
+    let ids = session.submit_each(&vec![session.task(1); JOBS]);
     let started: Mutex<BTreeSet<u64>> = Mutex::default();
     let canceled: Vec<u64> = thread::scope(|scope| {
         scope.spawn(|| {
-            let world = World::new(&cluster, "q");
-            while let Some(held) = world.claim() {
-                if world.lease(held.item("start", json!({})))["ok"] == true {
+            let session = Session::new(&cluster, "q");
+            while let Some(held) = session.claim() {
+                if session.lease(held.item("start", json!({})))["ok"] == true {
                     started.lock().expect("only this thread adds").insert(held.job);
                 }
             }
@@ -119,7 +119,7 @@ fn promise_04_canceled_jobs_never_start() {
     assert!(!canceled.is_empty(), "nothing was canceled: nothing was tested");
     let started = started.into_inner().expect("the claimer has ended");
     for id in canceled {
-        let job = world.job(id);
+        let job = session.job(id);
         assert_eq!((&job["status"], &job["attempts"]), (&json!("canceled"), &json!(0)), "{job}");
         assert!(!started.contains(&id), "job {id} was started after its cancel");
     }
@@ -151,10 +151,10 @@ fn promise_05_drain_persists_across_failovers() {
 #[test]
 fn promise_06_read_on_any_node_returns_acknowledged_writes() {
     let cluster = Cluster::builder().runtime_threads(4).start();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
     for priority in 1..=60 {
-        world.verb(id, "priority", json!({"priority": priority}));
+        session.verb(id, "priority", json!({"priority": priority}));
         for node in cluster.nodes.iter().filter(|node| node.is_running()) {
             let seen = cluster.client_of(node).get(&format!("/v1/jobs/{id}")).ok()["priority"].clone();
             assert_eq!(seen, priority, "node {} read the past", node.id);
@@ -164,7 +164,7 @@ fn promise_06_read_on_any_node_returns_acknowledged_writes() {
         }
     }
     let local = Call::get(&format!("/v1/jobs/{id}")).header("raftq-consistency", "local");
-    assert!(world.client.call(local).index.is_some_and(|index| index.contains('.')));
+    assert!(session.client.call(local).index.is_some_and(|index| index.contains('.')));
 }
 
 /// P7: a write that is retried with the same idempotency key is applied once and returns the original response, even
@@ -172,31 +172,31 @@ fn promise_06_read_on_any_node_returns_acknowledged_writes() {
 #[test]
 fn promise_07_retry_with_same_key_is_applied_once() {
     let cluster = Cluster::builder().runtime_threads(4).start();
-    let world = World::new(&cluster, "q");
-    let submit = Call::post("/v1/jobs", &world.task(1)).header("idempotency-key", "mine/0");
+    let session = Session::new(&cluster, "q");
+    let submit = Call::post("/v1/jobs", &session.task(1)).header("idempotency-key", "mine/0");
     let refused = Call::post("/v1/jobs", &json!({"queue": "q", "ops": []})).header("idempotency-key", "mine/1");
-    let first = world.client.call(submit.clone()).ok();
-    let refusal = world.client.call(refused.clone()).body;
+    let first = session.client.call(submit.clone()).ok();
+    let refusal = session.client.call(refused.clone()).body;
     for node in &cluster.nodes {
         assert_eq!(cluster.client_of(node).call(submit.clone()).ok(), first);
     }
     cluster.kill_leader();
-    assert_eq!(world.client.call(submit).ok(), first);
-    assert_eq!(world.client.call(refused).body, refusal);
-    let other = Call::post("/v1/jobs", &world.task(2)).header("idempotency-key", "mine/0");
-    world.client.call(other).refused(409, "conflict");
-    assert_eq!(world.client.list("queue=q").len(), 1);
+    assert_eq!(session.client.call(submit).ok(), first);
+    assert_eq!(session.client.call(refused).body, refusal);
+    let other = Call::post("/v1/jobs", &session.task(2)).header("idempotency-key", "mine/0");
+    session.client.call(other).refused(409, "conflict");
+    assert_eq!(session.client.list("queue=q").len(), 1);
 }
 
 /// P8: finished jobs stay readable, archived or not.
 #[test]
 fn promise_08_finished_jobs_stay_readable() {
     let cluster = Cluster::builder().runtime_threads(4).start();
-    let world = World::new(&cluster, "q");
-    let ids = world.submit_each(&vec![world.task(1); 4]);
-    ids.iter().for_each(|id| world.succeed(&world.take(), json!({"of": id})));
-    ids[..2].iter().for_each(|id| drop(world.verb(*id, "archive", json!({}))));
-    let read = || ids.iter().map(|id| world.job(*id)).collect::<Vec<_>>();
+    let session = Session::new(&cluster, "q");
+    let ids = session.submit_each(&vec![session.task(1); 4]);
+    ids.iter().for_each(|id| session.succeed(&session.take(), json!({"of": id})));
+    ids[..2].iter().for_each(|id| drop(session.verb(*id, "archive", json!({}))));
+    let read = || ids.iter().map(|id| session.job(*id)).collect::<Vec<_>>();
     let before = read();
     cluster.kill_leader();
     assert_eq!(read(), before);
@@ -217,9 +217,9 @@ fn promise_09_replicas_agree() {
         cluster.kill_leader();
         cluster.heal();
     });
-    let world = World::new(&cluster, "others");
-    world.submit_each(&vec![world.task(1); 20]);
-    (0..20).for_each(|_| world.succeed(&world.take(), json!(null)));
+    let session = Session::new(&cluster, "others");
+    session.submit_each(&vec![session.task(1); 20]);
+    (0..20).for_each(|_| session.succeed(&session.take(), json!(null)));
     cluster.wait_for_equal_hashes(SOON);
 }
 
@@ -228,11 +228,11 @@ fn promise_09_replicas_agree() {
 fn promise_10_leases_and_delays_never_expire_early() {
     const GRANTED: Duration = Duration::from_secs(4);
     let cluster = Cluster::builder().runtime_threads(4).start();
-    let world = World::new(&cluster, "q");
-    let held_id = world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    let held_id = session.submit(&session.task(1));
     let began = Instant::now();
-    let held = world.claim_with(json!({"start": true, "lease_ms": GRANTED.as_millis() as u64})).remove(0);
-    let delayed = world.submit(&world.task_with(1, json!({"delay_ms": GRANTED.as_millis() as u64})));
+    let held = session.claim_with(json!({"start": true, "lease_ms": GRANTED.as_millis() as u64})).remove(0);
+    let delayed = session.submit(&session.task_with(1, json!({"delay_ms": GRANTED.as_millis() as u64})));
     assert_eq!(held.job, held_id);
 
     // The stall and the failover both happen before the lease and the delay expire.
@@ -243,7 +243,7 @@ fn promise_10_leases_and_delays_never_expire_early() {
     let mut fired = BTreeMap::new();
     while fired.len() < 2 {
         assert!(began.elapsed() < SOON * 2, "{fired:?}");
-        for held in world.claim_with(json!({"wait_ms": 500})) {
+        for held in session.claim_with(json!({"wait_ms": 500})) {
             fired.insert(held.job, began.elapsed());
         }
     }
@@ -256,13 +256,13 @@ fn promise_10_leases_and_delays_never_expire_early() {
 #[test]
 fn promise_11_request_to_minority_fails_with_typed_error() {
     let cluster = Cluster::builder().runtime_threads(4).start();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
     let alone = cluster.leader();
     cluster.nodes.iter().filter(|node| node.id != alone.id).for_each(Node::pause);
     let calls = [
-        Call::post("/v1/jobs", &world.task(1)),
-        Call::post("/v1/claim", &world.claim_body(json!({"wait_ms": 60_000}))),
+        Call::post("/v1/jobs", &session.task(1)),
+        Call::post("/v1/claim", &session.claim_body(json!({"wait_ms": 60_000}))),
         Call::post(&format!("/v1/jobs/{id}/cancel"), &json!({})),
         Call::put("/v1/drain", &json!({"drained": true})),
         Call::post("/v1/cluster/transfer", &json!({"now": true})),
@@ -273,8 +273,8 @@ fn promise_11_request_to_minority_fails_with_typed_error() {
         // The leader detects that it has lost the majority during the first request.
         let timeout = if place == 0 { "1500" } else { "500" };
         // The client waits only as long as the server's default timeout, so a response shows that the header applies.
-        let call = world.client.keyed(call).header("raftq-timeout-ms", timeout).within(Duration::from_secs(10));
-        let answer = world.client.once(&alone.api, &call).unwrap_or_else(|error| panic!("{call:?}: {error:?}"));
+        let call = session.client.keyed(call).header("raftq-timeout-ms", timeout).within(Duration::from_secs(10));
+        let answer = session.client.once(&alone.api, &call).unwrap_or_else(|error| panic!("{call:?}: {error:?}"));
         let typed = ["no_leader", "outcome_unknown", "timeout"].contains(&answer.code());
         assert!(typed, "{call:?}: {} {}", answer.status, answer.text);
         assert!(answer.text.len() < 300, "nothing of the inside: {}", answer.text);
@@ -287,18 +287,18 @@ fn promise_11_request_to_minority_fails_with_typed_error() {
 #[test]
 fn promise_12_jobs_of_crashed_leader_are_rerun() {
     let cluster = Cluster::builder().pool_size(4).start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let runs = cluster.directory().join("runs");
     let script = format!("echo $RAFTQ_JOB_ID >> {}; [ $RAFTQ_ATTEMPT -gt 1 ] || sleep 300", runs.display());
     // The leases outlast the test, so only the leader change can requeue the jobs.
-    let ids = world.submit_each(&vec![json!({"shell": script, "rerun_on_loss": true, "lease_ms": 3_600_000}); 4]);
+    let ids = session.submit_each(&vec![json!({"shell": script, "rerun_on_loss": true, "lease_ms": 3_600_000}); 4]);
     for id in &ids {
-        world.wait_status(*id, "running");
+        session.wait_status(*id, "running");
     }
     let dead = cluster.kill_leader();
     let client = cluster.client_without(dead);
     for id in ids {
-        let job = world.wait_status(id, "success");
+        let job = session.wait_status(id, "success");
         assert_eq!((&job["attempts"], &job["lost"]), (&json!(2), &json!(1)), "{job}");
     }
     assert_eq!(client.list("queue=default&status=running"), Vec::<Value>::new());

@@ -4,7 +4,7 @@ use std::{fs, thread, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Client, Cluster, Fault, Node, SETTLE, World, eventually, stays};
+use crate::harness::{Call, Client, Cluster, Fault, Node, SETTLE, Session, eventually, stays};
 
 /// A command in the pool that runs until the test releases it. An interruption would bury its job.
 struct LongCommand<'a> {
@@ -18,7 +18,7 @@ impl<'a> LongCommand<'a> {
     fn start(cluster: &'a Cluster) -> Self {
         let directory = cluster.directory();
         let script = format!("cd {}; echo $$ > pid; until test -f release; do sleep 0.1; done", directory.display());
-        let id = World::new(cluster, "q").submit(&json!({ "shell": script, "rerun_on_loss": false }));
+        let id = Session::new(cluster, "q").submit(&json!({ "shell": script, "rerun_on_loss": false }));
         let written = || fs::read_to_string(directory.join("pid")).ok()?.strip_suffix('\n').map(str::to_owned);
         let pid = eventually("the command runs", SETTLE, written);
         Self { cluster, id, pid, term: cluster.status(cluster.leader())["term"].clone() }
@@ -30,7 +30,7 @@ impl<'a> LongCommand<'a> {
 
     fn assert_undisturbed(self) {
         fs::write(self.cluster.directory().join("release"), "").expect("writable");
-        let job = World::new(self.cluster, "q").wait_status(self.id, "success");
+        let job = Session::new(self.cluster, "q").wait_status(self.id, "success");
         assert_eq!(job["attempts"], 1, "{job}");
         assert_eq!(self.cluster.status(self.cluster.leader())["term"], self.term, "there was an election");
     }

@@ -5,7 +5,7 @@ use std::{fs, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Fault, Held, Process, World, eventually};
+use crate::harness::{Cluster, Fault, Held, Process, Session, eventually};
 
 const SOON: Duration = Duration::from_secs(60);
 const LOW: Fault = Fault::LittleSpace(256 << 20);
@@ -21,17 +21,17 @@ fn fill(cluster: &Cluster, fault: Fault, space: &str, meanwhile: impl Fn()) {
     });
 }
 
-fn take(world: &World, lease_ms: u64) -> Held {
-    world.claim_with(json!({"start": true, "lease_ms": lease_ms})).pop().expect("a job is queued")
+fn take(session: &Session, lease_ms: u64) -> Held {
+    session.claim_with(json!({"start": true, "lease_ms": lease_ms})).pop().expect("a job is queued")
 }
 
 /// Renews the lease of `canary` once, and calls `meanwhile` until it has expired. Any shorter lease that is still held
 /// afterward must have been renewed.
-fn outlast_lease(world: &World, canary: &Held, meanwhile: impl Fn()) {
-    world.touch(canary);
+fn outlast_lease(session: &Session, canary: &Held, meanwhile: impl Fn()) {
+    session.touch(canary);
     eventually("a lease without renewals expires", SOON, || {
         meanwhile();
-        (world.status(canary.job) == "queued").then_some(())
+        (session.status(canary.job) == "queued").then_some(())
     });
 }
 
@@ -42,15 +42,15 @@ fn assert_ran_once(job: &Value) {
 #[test]
 fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
     let cluster = Cluster::failing();
-    let world = World::new(&cluster, "q");
-    world.submit_each(&vec![world.task(1); 4]);
-    world.submit(&json!({"queue": world.queue, "kind": "task", "timeout_s": 3, "grace_s": 600}));
-    let canary = take(&world, LEASE_MS + 1_000);
-    let [running, small, large, timed] = [(); 4].map(|()| take(&world, LEASE_MS));
-    let queued = world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    session.submit_each(&vec![session.task(1); 4]);
+    session.submit(&json!({"queue": session.queue, "kind": "task", "timeout_s": 3, "grace_s": 600}));
+    let canary = take(&session, LEASE_MS + 1_000);
+    let [running, small, large, timed] = [(); 4].map(|()| take(&session, LEASE_MS));
+    let queued = session.submit(&session.task(1));
     fill(&cluster, FULL, "full", || {
         for held in [&canary, &running, &small, &large, &timed] {
-            world.touch(held);
+            session.touch(held);
         }
     });
     let success = |held: &Held, result: Value| held.item("finish", json!({"outcome": "success", "result": result}));
@@ -58,41 +58,41 @@ fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
     let large_finish = success(&large, json!("x".repeat(100_000)));
     let value = timed.item("touch", json!({"log": [{"value": 7}], "log_seq": 1}));
 
-    outlast_lease(&world, &canary, || {
+    outlast_lease(&session, &canary, || {
         let finishes = json!([success(&small, json!(1)), value, success(&timed, json!(2))]);
         for items in [json!([touch, large_finish]), finishes] {
-            world.post("/v1/leases", &json!({"items": items})).refused(507, "no_space");
+            session.post("/v1/leases", &json!({"items": items})).refused(507, "no_space");
         }
     });
-    assert_eq!([&running, &small, &large].map(|held| world.status(held.job)), ["running"; 3]);
+    assert_eq!([&running, &small, &large].map(|held| session.status(held.job)), ["running"; 3]);
     // A lease that has exceeded its time limit would not last until there is room.
-    assert_eq!(world.status(timed.job), "success");
-    let log = world.get(&format!("/v1/jobs/{}/log", timed.job)).ok();
+    assert_eq!(session.status(timed.job), "success");
+    let log = session.get(&format!("/v1/jobs/{}/log", timed.job)).ok();
     assert_eq!(log["log"][0]["text"], "7", "{log}");
 
-    let mixed = json!({"items": [touch, success(&small, json!(1))], "claim": world.claim_body(json!({}))});
-    let answer = world.post("/v1/leases", &mixed).ok();
+    let mixed = json!({"items": [touch, success(&small, json!(1))], "claim": session.claim_body(json!({}))});
+    let answer = session.post("/v1/leases", &mixed).ok();
     assert_eq!((&answer["results"][0]["ok"], &answer["results"][1]["ok"]), (&json!(true), &json!(true)), "{answer}");
     assert_eq!(answer["jobs"], json!([]));
-    world.verb(queued, "bury", json!({}));
+    session.verb(queued, "bury", json!({}));
 
     cluster.nodes.iter().for_each(|node| node.mend(FULL));
     let held_back = json!({"items": [large_finish, success(&timed, json!(2)), success(&running, json!(3))]});
     let answer = eventually("there is room again", SOON, || {
-        Some(world.post("/v1/leases", &held_back)).filter(|answer| answer.status == 200)
+        Some(session.post("/v1/leases", &held_back)).filter(|answer| answer.status == 200)
     });
     assert!(answer.body["results"].as_array().expect("a list").iter().all(|result| result["ok"] == true));
-    [running, small, large, timed].iter().for_each(|held| assert_ran_once(&world.wait_status(held.job, "success")));
+    [running, small, large, timed].iter().for_each(|held| assert_ran_once(&session.wait_status(held.job, "success")));
 }
 
 #[test]
 fn full_disk_costs_remote_worker_no_job() {
     let cluster = Cluster::failing();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let directory = cluster.directory();
     let command = |line: &str| {
         let shell = format!("cd {}; echo >> started; {line}", directory.display());
-        world.submit(&json!({"queue": "remote", "shell": shell, "lease_ms": LEASE_MS, "rerun_on_loss": false}))
+        session.submit(&json!({"queue": "remote", "shell": shell, "lease_ms": LEASE_MS, "rerun_on_loss": false}))
     };
     let until_full = "until test -e full; do sleep 0.05; done";
     let submits_child = format!(r#"{until_full}; echo '{{"queue": "children", "sleep": 0}}' > $RAFTQ_JOBS_FILE"#);
@@ -105,50 +105,50 @@ fn full_disk_costs_remote_worker_no_job() {
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "4"]);
     let started = || fs::read_to_string(directory.join("started")).map_or(0, |text| text.lines().count());
     eventually("the commands run", SOON, || (started() == jobs.len()).then_some(()));
-    world.submit(&world.task(1));
-    let canary = take(&world, LEASE_MS + 2_000);
-    fill(&cluster, FULL, "full", || drop(world.touch(&canary)));
+    session.submit(&session.task(1));
+    let canary = take(&session, LEASE_MS + 2_000);
+    fill(&cluster, FULL, "full", || drop(session.touch(&canary)));
 
     fs::write(directory.join("full"), "").expect("writable");
-    outlast_lease(&world, &canary, || ());
-    assert_eq!(world.client.list("queue=children").len(), 0);
+    outlast_lease(&session, &canary, || ());
+    assert_eq!(session.client.list("queue=children").len(), 0);
 
     cluster.kill_leader();
     cluster.nodes.iter().for_each(|node| node.mend(FULL));
     fs::write(directory.join("room"), "").expect("writable");
-    jobs.into_iter().for_each(|id| assert_ran_once(&world.wait_status(id, "success")));
-    assert_eq!((started(), world.client.list("queue=children").len()), (jobs.len(), 2));
+    jobs.into_iter().for_each(|id| assert_ran_once(&session.wait_status(id, "success")));
+    assert_eq!((started(), session.client.list("queue=children").len()), (jobs.len(), 2));
 }
 
 #[test]
 fn low_disk_rejects_child_jobs_and_lets_other_work_finish() {
     let cluster = Cluster::failing();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let go = cluster.directory().join("go");
     let done = cluster.directory().join("done");
     let child = r#"echo '{"queue": "children", "sleep": 0}' > $RAFTQ_JOBS_FILE"#;
     let shell = format!("until test -e {}; do sleep 0.05; done; {child}; touch {}", go.display(), done.display());
-    let parent = world.submit(&json!({"shell": shell}));
-    let later = world.submit_each(&vec![json!({"shell": "true", "delay_ms": 3_600_000}); 3]);
-    world.submit(&world.task(1));
-    let workflow = world.claim_with(json!({"start": true, "steps": true})).pop().expect("a job is queued");
+    let parent = session.submit(&json!({"shell": shell}));
+    let later = session.submit_each(&vec![json!({"shell": "true", "delay_ms": 3_600_000}); 3]);
+    session.submit(&session.task(1));
+    let workflow = session.claim_with(json!({"start": true, "steps": true})).pop().expect("a job is queued");
     fill(&cluster, LOW, "low", || ());
 
     let record = |step: Value| json!({"items": [workflow.item("record", json!({"steps": [step]}))]});
-    let children = record(json!({"name": "fan-out", "type": "children", "jobs": [world.task(1)]}));
-    world.post("/v1/leases", &children).refused(507, "no_space");
-    let answer = world.post("/v1/leases", &record(json!({"name": "small", "type": "run", "result": 1}))).ok();
+    let children = record(json!({"name": "fan-out", "type": "children", "jobs": [session.task(1)]}));
+    session.post("/v1/leases", &children).refused(507, "no_space");
+    let answer = session.post("/v1/leases", &record(json!({"name": "small", "type": "run", "result": 1}))).ok();
     assert_eq!(answer["results"][0]["ok"], true, "{answer}");
 
     fs::write(&go, "").expect("writable");
     eventually("the parent's command exits", SOON, || done.exists().then_some(()));
     for id in later {
-        world.verb(id, "kick", json!({}));
-        world.wait_status(id, "success");
+        session.verb(id, "kick", json!({}));
+        session.wait_status(id, "success");
     }
-    assert_eq!(world.status(parent), "running");
+    assert_eq!(session.status(parent), "running");
 
     cluster.nodes.iter().for_each(|node| node.mend(LOW));
-    assert_ran_once(&world.wait_status(parent, "success"));
-    assert_eq!(world.post("/v1/leases", &children).ok()["results"][0]["ok"], true);
+    assert_ran_once(&session.wait_status(parent, "success"));
+    assert_eq!(session.post("/v1/leases", &children).ok()["results"][0]["ok"], true);
 }

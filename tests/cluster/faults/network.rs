@@ -10,30 +10,30 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cluster, Node, Oracle, Process, World, eventually, metrics::metric_or_zero, raftq};
+use crate::harness::{Call, Cluster, Node, Oracle, Process, Session, eventually, metrics::metric_or_zero, raftq};
 
 const SOON: Duration = Duration::from_secs(20);
 
 #[test]
 fn restart_after_crash_of_all_nodes_preserves_state() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
-    let success = world.submit(&world.task(2));
-    world.succeed(&world.take(), json!({"kept": true}));
-    world.succeed(&world.take(), json!(null));
-    let buried = world.submit(&world.task(1));
-    world.fail(&world.take(), "exit_nonzero");
-    let running = world.submit(&world.task(1));
-    let held = world.claim_with(json!({"start": true, "lease_ms": 60_000})).remove(0);
-    let reserved = world.submit(&world.task(1));
-    let waiting = world.claim().expect("the reserved one");
-    let delayed = world.submit(&world.task_with(1, json!({"delay_ms": 3_600_000})));
-    let queued = world.submit(&world.task_with(1, json!({"priority": -3, "name": "kept"})));
+    let session = Session::new(&cluster, "q");
+    let success = session.submit(&session.task(2));
+    session.succeed(&session.take(), json!({"kept": true}));
+    session.succeed(&session.take(), json!(null));
+    let buried = session.submit(&session.task(1));
+    session.fail(&session.take(), "exit_nonzero");
+    let running = session.submit(&session.task(1));
+    let held = session.claim_with(json!({"start": true, "lease_ms": 60_000})).remove(0);
+    let reserved = session.submit(&session.task(1));
+    let waiting = session.claim().expect("the reserved one");
+    let delayed = session.submit(&session.task_with(1, json!({"delay_ms": 3_600_000})));
+    let queued = session.submit(&session.task_with(1, json!({"priority": -3, "name": "kept"})));
     let ids = [success, buried, running, reserved, delayed, queued];
     // The cluster clock stops while there is no leader. The wall-clock times `ready_at`, `until` and `heard_at`
     // therefore shift by the duration of the outage.
     let job = |id: u64| {
-        let mut job = world.job(id);
+        let mut job = session.job(id);
         for op in job["ops"].as_array_mut().expect("ops") {
             op.as_object_mut().expect("an op").remove("heard_at");
         }
@@ -53,51 +53,51 @@ fn restart_after_crash_of_all_nodes_preserves_state() {
         assert_eq!(after, before);
         assert!(later >= ready_at, "no delay is shorter than granted: {later:?}, {ready_at:?}");
     }
-    world.touch(&held);
-    world.start(&waiting);
-    assert_eq!(world.submit(&world.task(1)), queued + 1, "ids go on where they were");
+    session.touch(&held);
+    session.start(&waiting);
+    assert_eq!(session.submit(&session.task(1)), queued + 1, "ids go on where they were");
 }
 
 #[test]
 fn restart_after_graceful_shutdown_preserves_jobs() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
-    let ids = world.submit_each(&vec![world.task(1); 50]);
+    let session = Session::new(&cluster, "q");
+    let ids = session.submit_each(&vec![session.task(1); 50]);
     for node in &cluster.nodes {
         let status = node.terminate(SOON);
         assert!(status.success(), "node {} ended with {status}", node.id);
     }
     cluster.heal();
-    assert_eq!(world.client.list("queue=q").len(), ids.len());
+    assert_eq!(session.client.list("queue=q").len(), ids.len());
 }
 
 #[test]
 fn transfer_leadership_waits_for_jobs_unless_now_is_set() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     for now in [&[][..], &["--now"]] {
         // With `--now`, the job must still be running when the transfer starts, however late that is.
         let line = if now.is_empty() { "sleep 2" } else { "sleep 300" };
-        let id = world.submit(&json!({"shell": line, "queue": "default"}));
-        world.wait_status(id, "running");
+        let id = session.submit(&json!({"shell": line, "queue": "default"}));
+        session.wait_status(id, "running");
         let answer = raftq(&cluster, &[&["--json", "cluster", "transfer"], now].concat()).json();
         let interrupted = if now.is_empty() { json!([]) } else { json!([id]) };
         assert_eq!(answer["interrupted"], interrupted, "{answer}");
-        assert_eq!(world.status(id) == "success", now.is_empty());
+        assert_eq!(session.status(id) == "success", now.is_empty());
     }
 }
 
 #[test]
 fn restart_of_lagging_follower_installs_snapshot_with_equal_hash() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let behind = cluster.followers()[0];
     behind.kill();
     // Submit 100,000 ops in batches of 1,000. Their size exceeds what the log retains after a snapshot.
-    let task = json!({"queue": world.queue, "kind": "task", "body": "x".repeat(1000)});
+    let task = json!({"queue": session.queue, "kind": "task", "body": "x".repeat(1000)});
     let submit = Call::post("/v1/jobs", &json!({"jobs": vec![task; 1000]}));
     for _ in 0..100 {
-        world.call(submit.clone()).ok();
+        session.call(submit.clone()).ok();
     }
     // On a busy machine, either node can be the leader by the time the follower returns.
     for node in cluster.nodes.iter().filter(|node| node.id != behind.id) {
@@ -120,9 +120,9 @@ fn restart_of_wiped_node_never_votes_and_needs_new_id() {
     const WIPED: u64 = 1;
     const FRESH: u64 = 4;
     let mut cluster = Cluster::start();
-    let world = World::new(&cluster, "others");
+    let session = Session::new(&cluster, "others");
     let oracle = Oracle::new("q");
-    let acknowledged: Vec<u64> = (0..20).filter_map(|_| oracle.submit(&world.client)).collect();
+    let acknowledged: Vec<u64> = (0..20).filter_map(|_| oracle.submit(&session.client)).collect();
     assert!(!acknowledged.is_empty());
     let wiped = cluster.node(WIPED);
     wiped.kill();
@@ -137,16 +137,16 @@ fn restart_of_wiped_node_never_votes_and_needs_new_id() {
     assert_ne!(down, WIPED, "a wiped node leads");
     cluster.node(down).kill();
     for node in cluster.nodes.iter().filter(|node| node.id != down) {
-        let call = world.client.keyed(Call::post("/v1/jobs", &world.task(1)).header("raftq-timeout-ms", "2000"));
-        let answer = world.client.once(&node.api, &call);
+        let call = session.client.keyed(Call::post("/v1/jobs", &session.task(1)).header("raftq-timeout-ms", "2000"));
+        let answer = session.client.once(&node.api, &call);
         assert!(answer.as_ref().map_or(true, |answer| answer.status >= 300), "a wiped node voted: {answer:?}");
     }
     cluster.node(down).start();
     cluster.wait_ready(cluster.node(down));
-    oracle.check(&world.client);
+    oracle.check(&session.client);
 
     wiped.kill();
-    drop(world);
+    drop(session);
     cluster.recruit(FRESH, WIPED);
     let fresh = cluster.node(FRESH);
     fresh.start();
@@ -156,9 +156,9 @@ fn restart_of_wiped_node_never_votes_and_needs_new_id() {
     cluster.client().call(Call::post("/v1/cluster/members", &member).within(SOON)).ok();
     cluster.wait_ready(fresh);
     cluster.node(down).kill();
-    let world = World::new(&cluster, "others");
-    world.submit(&world.task(1));
-    oracle.check(&world.client);
+    let session = Session::new(&cluster, "others");
+    session.submit(&session.task(1));
+    oracle.check(&session.client);
 }
 
 #[test]
@@ -201,8 +201,8 @@ fn request_to_minority_is_rejected_unless_local_read() {
 
 fn alone_refuses(survivor: impl Fn(&Cluster) -> u64) {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
     eventually("all nodes have it", SOON, || {
         let has =
             |node: &Node| cluster.client_of(node).once(&node.api, &local(id)).is_ok_and(|answer| answer.status == 200);
@@ -213,7 +213,7 @@ fn alone_refuses(survivor: impl Fn(&Cluster) -> u64) {
 
     let client = cluster.client_of(alone);
     for (call, codes) in [
-        (Call::post("/v1/jobs", &world.task(1)), ["no_leader", "outcome_unknown"]),
+        (Call::post("/v1/jobs", &session.task(1)), ["no_leader", "outcome_unknown"]),
         (Call::get(&format!("/v1/jobs/{id}")), ["no_leader", "timeout"]),
     ] {
         // The client waits only as long as the server's default timeout, so a response shows that the header applies.
@@ -235,7 +235,7 @@ fn rolling_restart_under_load_fails_no_request() {
     let cluster = Cluster::start();
     let oracle = Oracle::new("q");
     let stop = AtomicBool::new(false);
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
@@ -245,17 +245,17 @@ fn rolling_restart_under_load_fails_no_request() {
                 }
             });
         }
-        let long = world.submit(&json!({"sleep": 3}));
+        let long = session.submit(&json!({"sleep": 3}));
         for node in &cluster.nodes {
             assert!(node.terminate(SOON).success());
             node.start();
             cluster.settle();
         }
-        let job = world.wait_status(long, "success");
+        let job = session.wait_status(long, "success");
         assert_eq!((&job["lost"], &job["attempts"]), (&json!(0), &json!(1)), "a long job was not waited for");
         stop.store(true, Ordering::Relaxed);
     });
-    oracle.check(&world.client);
+    oracle.check(&session.client);
     cluster.wait_for_equal_hashes(SOON);
 }
 

@@ -4,14 +4,14 @@ use std::{fs, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cluster, Fault, World, eventually, stays};
+use crate::harness::{Call, Cluster, Fault, Session, eventually, stays};
 
 const SOON: Duration = Duration::from_secs(30);
 
 #[test]
 fn partitioned_leader_rejects_requests_and_kills_commands_before_rerun() {
     let cluster = Cluster::builder().wired().start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let directory = cluster.directory();
     // Each run records any surviving processes of earlier runs, then waits until the file `end` exists.
     let script = format!(
@@ -20,13 +20,13 @@ fn partitioned_leader_rejects_requests_and_kills_commands_before_rerun() {
          until test -f end; do sleep 0.05; done; kill $(jobs -p)",
         directory.display()
     );
-    let id = world.submit(&json!({"shell": script}));
+    let id = session.submit(&json!({"shell": script}));
     let runs = || fs::read_to_string(directory.join("runs")).map_or(0, |text| text.lines().count());
     eventually("the command runs", SOON, || (runs() == 1).then_some(()));
 
     let old = cluster.leader();
     cluster.nodes.iter().filter(|node| node.id != old.id).for_each(|node| cluster.wires.cut(old.id, node.id));
-    let write = world.client.keyed(Call::post("/v1/jobs", &world.task(1)).header("raftq-timeout-ms", "2000"));
+    let write = session.client.keyed(Call::post("/v1/jobs", &session.task(1)).header("raftq-timeout-ms", "2000"));
     let read = Call::get(&format!("/v1/jobs/{id}")).header("raftq-timeout-ms", "2000");
     for (call, codes) in [(&write, ["no_leader", "outcome_unknown"]), (&read, ["no_leader", "timeout"])] {
         let answer = cluster.client_of(old).once(&old.api, &call.clone().within(SOON)).expect("it can be reached");
@@ -40,23 +40,23 @@ fn partitioned_leader_rejects_requests_and_kills_commands_before_rerun() {
     cluster.wires.mend();
     fs::write(directory.join("end"), "").expect("writable");
     cluster.settle();
-    let job = world.wait_status(id, "success");
+    let job = session.wait_status(id, "success");
     assert_eq!((&job["lost"], runs()), (&json!(1), 2), "{job}");
-    assert_eq!(world.client.call(write).ok()["results"][0]["id"], submitted, "one key, one job");
+    assert_eq!(session.client.call(write).ok()["results"][0]["id"], submitted, "one key, one job");
     cluster.wait_for_equal_hashes(SOON);
 }
 
 #[test]
 fn partition_between_leader_and_one_follower_causes_no_election() {
     let cluster = Cluster::builder().wired().start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let leader = cluster.leader();
     let term = cluster.status(leader)["term"].clone();
     let deaf = cluster.followers()[0];
     cluster.wires.cut(leader.id, deaf.id);
     let client = cluster.client_of(leader);
     stays("the leader leads on", Duration::from_secs(4), || {
-        client.post("/v1/jobs", &world.task(1)).ok();
+        client.post("/v1/jobs", &session.task(1)).ok();
         cluster.leader().id == leader.id
     });
     assert_eq!(cluster.status(leader)["term"], term, "somebody was elected");
@@ -68,13 +68,13 @@ fn partition_between_leader_and_one_follower_causes_no_election() {
 #[test]
 fn leader_with_hung_disk_steps_down_and_rejoins() {
     let cluster = Cluster::failing();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
     let hung = cluster.leader();
     hung.fail(Fault::HungDisk);
     let others = cluster.client_without(hung.id);
     // The other two nodes form a majority, so the leader keeps serving for a while before another node takes over.
-    let write = others.keyed(Call::post("/v1/jobs", &world.task(1)));
+    let write = others.keyed(Call::post("/v1/jobs", &session.task(1)));
     let answer = eventually("writes go on", SOON, || others.attempt(&write).ok().filter(|answer| answer.status == 200));
     let later = answer.ok()["results"][0]["id"].as_u64().expect("accepted");
     assert_eq!(later, id + 1, "the write was taken twice");
@@ -89,18 +89,18 @@ fn leader_with_hung_disk_steps_down_and_rejoins() {
 #[test]
 fn node_with_full_disk_exits_with_error_and_recovers() {
     let cluster = Cluster::failing();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
     let full = cluster.leader();
     full.fail(Fault::FullDisk);
     let others = cluster.client_without(full.id);
-    let write = others.keyed(Call::post("/v1/jobs", &world.task(1)));
+    let write = others.keyed(Call::post("/v1/jobs", &session.task(1)));
     eventually("writes go on", SOON, || others.attempt(&write).ok().filter(|answer| answer.status == 200));
     assert_eq!(full.wait_exit(SOON).code(), Some(1), "{}", full.log());
     assert!(full.log().contains("no space is left"), "it does not say why");
     full.mend(Fault::FullDisk);
     cluster.heal();
-    assert_eq!(world.status(id), "queued");
+    assert_eq!(session.status(id), "queued");
     cluster.wait_for_equal_hashes(SOON);
 }
 
@@ -109,9 +109,9 @@ fn low_space_on_majority_rejects_writes_until_space_is_freed() {
     const LOW: Fault = Fault::LittleSpace(256 << 20);
     const FULL: Fault = Fault::LittleSpace(64 << 20);
     let cluster = Cluster::failing();
-    let world = World::new(&cluster, "q");
-    world.submit_each(&vec![world.task(1); 2]);
-    let (first, second) = (world.take(), world.take());
+    let session = Session::new(&cluster, "q");
+    session.submit_each(&vec![session.task(1); 2]);
+    let (first, second) = (session.take(), session.take());
     let refusal = |call: &dyn Fn() -> Value| {
         eventually("the watermark is noticed", SOON, || {
             Some(call()).filter(|answer| answer["error"]["code"] == "no_space")
@@ -120,28 +120,30 @@ fn low_space_on_majority_rejects_writes_until_space_is_freed() {
 
     cluster.nodes[0].fail(LOW);
     stays("one small disk refuses nobody", Duration::from_secs(2), || {
-        world.post("/v1/jobs", &world.task(1)).status == 200
+        session.post("/v1/jobs", &session.task(1)).status == 200
     });
     cluster.nodes[1].fail(LOW);
-    let refused = refusal(&|| world.post("/v1/jobs", &world.task(1)).body);
+    let refused = refusal(&|| session.post("/v1/jobs", &session.task(1)).body);
     let message = refused["error"]["message"].as_str().expect("a message");
     for id in [cluster.nodes[0].id, cluster.nodes[1].id] {
         assert!(message.contains(&format!("node {id} has 256 MB free and needs 512 MB")), "{message}");
     }
     let status = cluster.status(cluster.leader());
     assert_eq!((&status["space"], &status["members"][0]["disk_free_mb"]), (&json!("low"), &json!(256)), "{status}");
-    world.succeed(&first, json!(null));
+    session.succeed(&first, json!(null));
 
     cluster.nodes.iter().take(2).for_each(|node| node.fail(FULL));
     let finish = json!({"items": [second.item("finish", json!({"outcome": "success"}))]});
     eventually("the disks are full", SOON, || (cluster.status(cluster.leader())["space"] == "full").then_some(()));
-    world.touch(&second);
-    world.post("/v1/leases", &finish).refused(507, "no_space");
-    let waiting = world.client.list("queue=q&status=queued");
-    world.verb(waiting[0]["id"].as_u64().expect("an id"), "cancel", json!({}));
+    session.touch(&second);
+    session.post("/v1/leases", &finish).refused(507, "no_space");
+    let waiting = session.client.list("queue=q&status=queued");
+    session.verb(waiting[0]["id"].as_u64().expect("an id"), "cancel", json!({}));
 
     cluster.nodes.iter().take(2).for_each(|node| node.mend(FULL));
-    eventually("there is room again", SOON, || (world.post("/v1/jobs", &world.task(1)).status == 200).then_some(()));
-    world.post("/v1/leases", &finish).ok();
-    assert_eq!(world.status(second.job), "success");
+    eventually("there is room again", SOON, || {
+        (session.post("/v1/jobs", &session.task(1)).status == 200).then_some(())
+    });
+    session.post("/v1/leases", &finish).ok();
+    assert_eq!(session.status(second.job), "success");
 }

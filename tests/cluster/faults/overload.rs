@@ -8,7 +8,7 @@ use std::{
 
 use serde_json::json;
 
-use crate::harness::{Call, Client, Cluster, Fault, SETTLE, World, eventually};
+use crate::harness::{Call, Client, Cluster, Fault, SETTLE, Session, eventually};
 
 const SUBMITTERS: usize = 16;
 /// One such job fills an entry, so slow disks limit the cluster to a few jobs per second.
@@ -74,34 +74,34 @@ fn under_overload(cluster: &Cluster, scenario: impl FnOnce(&Outcomes)) {
 #[test]
 fn running_job_outlasts_overload_and_failover() {
     let cluster = Cluster::failing();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task(1));
-    let held = world.take();
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
+    let held = session.take();
     under_overload(&cluster, |outcomes| {
         eventually("the health check reports the overload", SETTLE, || {
-            world.touch(&held);
-            world.get("/v1/health").text.contains(r#""code":"overloaded""#).then_some(())
+            session.touch(&held);
+            session.get("/v1/health").text.contains(r#""code":"overloaded""#).then_some(())
         });
         cluster.kill_leader();
         outcomes.wait_for_overload();
-        world.succeed(&held, json!(null));
+        session.succeed(&held, json!(null));
     });
-    assert_eq!(world.job(id)["ops"][0]["attempts"], 1);
+    assert_eq!(session.job(id)["ops"][0]["attempts"], 1);
 }
 
 #[test]
 fn graceful_stop_cancellation_and_retention_complete_under_overload() {
     let cluster = Cluster::failing();
-    let world = World::new(&cluster, "q");
-    world.put("/v1/policy", &json!({"archive_after_ms": 1000, "delete_after_ms": 1000})).ok();
-    let id = world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    session.put("/v1/policy", &json!({"archive_after_ms": 1000, "delete_after_ms": 1000})).ok();
+    let id = session.submit(&session.task(1));
     under_overload(&cluster, |outcomes| {
         let leader = cluster.leader();
         assert!(leader.terminate(2 * SETTLE).success(), "{}", leader.log());
         outcomes.wait_for_overload();
-        world.verb(id, "cancel", json!({}));
+        session.verb(id, "cancel", json!({}));
         eventually("retention deletes the canceled job", SETTLE, || {
-            (world.get(&format!("/v1/jobs/{id}")).status == 404).then_some(())
+            (session.get(&format!("/v1/jobs/{id}")).status == 404).then_some(())
         });
     });
 }
@@ -109,12 +109,12 @@ fn graceful_stop_cancellation_and_retention_complete_under_overload() {
 #[test]
 fn second_user_submits_and_runs_a_job_during_a_flood() {
     let cluster = Cluster::failing();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     under_overload(&cluster, |_| {
-        cluster.client().call(Call::post("/v1/jobs", &world.task(1)).header("raftq-user", "bystander")).ok();
-        world.succeed(&world.take(), json!(null));
+        cluster.client().call(Call::post("/v1/jobs", &session.task(1)).header("raftq-user", "bystander")).ok();
+        session.succeed(&session.take(), json!(null));
     });
-    let jobs = world.get("/v1/jobs?queue=q&fields=status,submitted_by").ok();
+    let jobs = session.get("/v1/jobs?queue=q&fields=status,submitted_by").ok();
     assert_eq!(
         (&jobs["jobs"][0]["status"], &jobs["jobs"][0]["submitted_by"]),
         (&json!("success"), &json!("bystander"))

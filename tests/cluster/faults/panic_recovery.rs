@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::harness::{Cluster, SETTLE, World, eventually, metrics::metric_or_zero};
+use crate::harness::{Cluster, SETTLE, Session, eventually, metrics::metric_or_zero};
 
 /// The version that makes debug builds panic on changes to jobs in the queue `panics`.
 const VERSION: &str = "1+panics";
@@ -20,7 +20,7 @@ fn request_that_panics_on_all_nodes_is_rejected_without_crash() {
         eventually("the nodes know that they run the same version", SETTLE, has_logged);
     }
 
-    let (bad, good) = (World::new(&cluster, "panics"), World::new(&cluster, "other"));
+    let (bad, good) = (Session::new(&cluster, "panics"), Session::new(&cluster, "other"));
     let (stuck, free) = (bad.submit(&bad.task(1)), good.submit(&good.task(1)));
     let pids = || cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>();
     let before = pids();

@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::json;
 
-use crate::harness::{Call, Cluster, Left, Node, Oracle, Process, World, eventually};
+use crate::harness::{Call, Cluster, Left, Node, Oracle, Process, Session, eventually};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -68,8 +68,8 @@ fn restart_after_power_failure_during_first_start_succeeds() {
         eventually("so much is synced", SOON, || (node.synced() >= synced || is_ready()).then_some(()));
         node.lose_power(left(round));
         cluster.heal();
-        let world = World::new(&cluster, "q");
-        assert_eq!(world.submit(&world.task(1)), 1, "after {synced} syncs");
+        let session = Session::new(&cluster, "q");
+        assert_eq!(session.submit(&session.task(1)), 1, "after {synced} syncs");
         node.kill();
         node.wipe();
     }
@@ -79,8 +79,8 @@ fn restart_after_power_failure_during_first_start_succeeds() {
 #[test]
 fn restored_cluster_survives_a_power_failure_of_all_nodes() {
     let old = Cluster::of_one();
-    let world = World::new(&old, "q");
-    let job = world.submit(&world.task(1));
+    let session = Session::new(&old, "q");
+    let job = session.submit(&session.task(1));
     let file = old.directory().join("queue.raftq");
     let file = file.to_str().expect("a path of these tests is UTF-8");
     assert_eq!(Process::output(&old, &["cluster", "backup", "--out", file]).0, Some(0));
@@ -91,11 +91,11 @@ fn restored_cluster_survives_a_power_failure_of_all_nodes() {
         new.nodes.iter().for_each(|node| node.start_with(&[]));
         new.nodes.iter().for_each(|node| assert_eq!(new.status(node)["role"], "pristine"));
         assert_eq!(Process::output(&new, &["cluster", "restore", file, "--resume"]).0, Some(0));
-        let later = World::new(&new, "q").submit(&world.task(1));
+        let later = Session::new(&new, "q").submit(&session.task(1));
         new.kill_all();
         new.nodes.iter().for_each(|node| node.lose_power(left(round)));
         new.heal();
-        let world = World::new(&new, "q");
-        assert_eq!((world.status(job), world.status(later)), ("queued".to_owned(), "queued".to_owned()));
+        let session = Session::new(&new, "q");
+        assert_eq!((session.status(job), session.status(later)), ("queued".to_owned(), "queued".to_owned()));
     }
 }

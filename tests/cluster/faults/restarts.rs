@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::harness::{
-    Call, Cluster, LATEST_RELEASE, LATEST_RELEASE_LEVEL, Node, Process, RELEASE_0_11, SETTLE, World, eventually,
+    Call, Cluster, LATEST_RELEASE, LATEST_RELEASE_LEVEL, Node, Process, RELEASE_0_11, SETTLE, Session, eventually,
     released_program,
 };
 
@@ -60,8 +60,8 @@ impl LogTail {
 fn submit_to_majority_and_crash(cluster: &Cluster) -> (u64, [&Node; 3]) {
     let (leader, followers) = (cluster.leader(), cluster.followers());
     followers[1].kill();
-    let world = World::new(cluster, "q");
-    let job = world.submit(&world.task(1));
+    let session = Session::new(cluster, "q");
+    let job = session.submit(&session.task(1));
     cluster.kill_all();
     (job, [leader, followers[0], followers[1]])
 }
@@ -69,9 +69,9 @@ fn submit_to_majority_and_crash(cluster: &Cluster) -> (u64, [&Node; 3]) {
 #[test]
 fn backup_of_node_that_restarted_alone_has_every_committed_job() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     for _ in 0..5 {
-        world.submit_each(&vec![world.task(1); 100]);
+        session.submit_each(&vec![session.task(1); 100]);
     }
     // A linearizable read waits until the node knows that the jobs are committed.
     cluster.nodes.iter().for_each(|node| drop(cluster.client_of(node).get("/v1/stats").ok()));
@@ -101,9 +101,9 @@ fn start_with_damaged_last_record_fails_and_loses_no_acknowledged_write() {
     assert_eq!(damaged.wait_exit(SETTLE).code(), Some(2), "{}", damaged.log());
     assert!(damaged.log().contains("`A file is corrupt`"), "{}", damaged.log());
     leader.start();
-    let world = World::new(&cluster, "q");
-    assert_eq!(world.status(job), "queued");
-    assert_eq!(world.submit(&world.task(1)), job + 1);
+    let session = Session::new(&cluster, "q");
+    assert_eq!(session.status(job), "queued");
+    assert_eq!(session.submit(&session.task(1)), job + 1);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn start_with_torn_write_elects_a_leader_while_another_node_is_down() {
     LogTail::of(torn).tear_next_record();
     behind.start();
     torn.start();
-    assert_eq!(World::new(&cluster, "q").status(job), "queued");
+    assert_eq!(Session::new(&cluster, "q").status(job), "queued");
     assert!(torn.log().contains("skipping the last log record"), "{}", torn.log());
 }
 
@@ -131,12 +131,12 @@ fn rollback_after_kill_to_0_11_opens_the_log() {
 fn alternate_with_release(release: &str, level: u32) {
     let Some(released) = released_program(release) else { return };
     let cluster = Cluster::builder().nodes(1).lay_out();
-    let (node, world) = (cluster.node(1), World::new(&cluster, "q"));
+    let (node, session) = (cluster.node(1), Session::new(&cluster, "q"));
     for (job, program) in (1..).zip([Some(&released), None, Some(&released), None]) {
         node.runs(program.map(PathBuf::as_path));
         node.start_with(&["--init-if-new", "--feature-level-max", &level.to_string()]);
         cluster.settle();
-        assert_eq!(world.submit(&world.task(1)), job);
+        assert_eq!(session.submit(&session.task(1)), job);
         node.kill();
     }
     assert!(!node.log().contains("skipping the last log record"), "{}", node.log());

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::{Call, Cluster, Fault, Node, World};
+use crate::harness::{Call, Cluster, Fault, Node, Session};
 
 const WRITES: usize = 40;
 /// A leader transfers leadership if its disk stalls for longer than this. `outages.rs` tests that case.
@@ -22,12 +22,12 @@ fn term(cluster: &Cluster, node: &Node) -> u64 {
 #[test]
 fn slow_disk_on_one_node_causes_no_election() {
     let cluster = Cluster::failing();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let (nodes, before) = two_of(&cluster);
     for node in nodes {
         let slow = Fault::SlowDisk(150);
         node.fail(slow);
-        (0..WRITES).for_each(|_| _ = world.submit(&world.task(1)));
+        (0..WRITES).for_each(|_| _ = session.submit(&session.task(1)));
         node.mend(slow);
         assert_eq!(
             term(&cluster, nodes[0]),
@@ -41,14 +41,14 @@ fn slow_disk_on_one_node_causes_no_election() {
 #[test]
 fn blocked_sync_on_one_node_delays_no_response() {
     let cluster = Cluster::failing();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let (nodes, before) = two_of(&cluster);
     for node in nodes {
         let began = Instant::now();
         node.fail(Fault::HungDisk);
         // The sync stays blocked until all of these writes have been acknowledged.
         for _ in 0..WRITES / 4 {
-            let write = world.client.keyed(Call::post("/v1/jobs", &world.task(1)));
+            let write = session.client.keyed(Call::post("/v1/jobs", &session.task(1)));
             cluster.client_of(nodes[0]).once(&nodes[0].api, &write).expect("an answer").ok();
         }
         node.mend(Fault::HungDisk);

@@ -10,7 +10,7 @@ use std::{
 use super::{
     cluster::{Cluster, SETTLE},
     node::Node,
-    world::World,
+    session::Session,
 };
 
 pub(super) const SOURCE: &str = include_str!("faults.c");
@@ -64,14 +64,14 @@ impl Cluster {
     /// Kills a follower and corrupts its data directory with `spoil`. Asserts that the follower fails to restart and
     /// that the cluster remains available.
     pub fn spoil_one(&self, spoil: impl FnOnce(&Path)) -> &Node {
-        let world = World::new(self, "q");
-        let id = world.submit(&world.task(1));
+        let session = Session::new(self, "q");
+        let id = session.submit(&session.task(1));
         let node = self.followers()[0];
         node.kill();
         spoil(&node.data_dir());
         node.start();
         assert!(!node.wait_exit(SETTLE).success(), "it started with a spoilt store");
-        assert_eq!(world.status(id), "queued", "the others go on");
+        assert_eq!(session.status(id), "queued", "the others go on");
         node
     }
 

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::{
     cli::{bash, bash_ok},
     cluster::Cluster,
-    world::World,
+    session::Session,
 };
 
 /// Starts a cluster in which job 1 failed, job 2 is delayed and job 3 is on hold. All jobs are in the group `night`.
@@ -25,8 +25,8 @@ pub fn listed_statuses(cluster: &Cluster) -> String {
 }
 
 /// Returns the scheduled time of each job that the schedule submitted, in job order.
-pub fn scheduled_times(world: &World, name: &str) -> Vec<String> {
-    let jobs = world.client.list(&format!("queue={}&fields=id,reasons&archived=true", world.queue));
+pub fn scheduled_times(session: &Session, name: &str) -> Vec<String> {
+    let jobs = session.client.list(&format!("queue={}&fields=id,reasons&archived=true", session.queue));
     let slot = |job: &Value| {
         let text =
             job["reasons"].as_array().and_then(|reasons| reasons.last()).and_then(|reason| reason["text"].as_str());

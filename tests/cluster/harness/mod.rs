@@ -1,7 +1,7 @@
 //! Runs real nodes, and clients that share no code with the nodes.
 //!
 //! ```text
-//!   World (one pass of a scenario) ──► Client (HTTP, keys, redirects) ──► Node (child process)
+//!   Session (one pass of a scenario) ──► Client (HTTP, keys, redirects) ──► Node (child process)
 //!     │ kills the leader halfway           │ response or unknown            │ kill -9, SIGSTOP, SIGTERM, wipe
 //!     ▼                                    ▼                                ▼
 //!   Cluster (directory, configs, logs)   Oracle (expected jobs)           the raftq binary
@@ -27,13 +27,13 @@ mod oracle;
 mod power;
 mod process;
 mod releases;
+mod session;
 mod skip;
 mod small_disk;
 mod socket_owner;
 mod wait;
 mod wires;
 mod worker;
-mod world;
 
 pub mod autoscaler;
 pub mod devices;
@@ -68,8 +68,8 @@ pub use releases::{
     LATEST_RELEASE, LATEST_RELEASE_LEVEL, RELEASE_0_11, RELEASE_0_12, RELEASE_0_13, RELEASE_0_14, cache_directory,
     released_program,
 };
+pub use session::{Session, scenario, scenarios};
 pub use skip::{Tier, skip, skip_unless_root};
 pub use small_disk::{SmallDisk, table_bytes};
 pub use wait::{eventually, stays, within};
 pub use worker::Held;
-pub use world::{World, scenario, scenarios};

@@ -15,9 +15,9 @@ use super::{
     client::Call,
     cluster::{Cluster, SETTLE},
     process::Process,
+    session::Session,
     upgrade::{released_cluster, restart_with},
     wait::eventually,
-    world::World,
 };
 
 /// The number of workload rounds between hash comparisons, which is enough to cover every way of finishing a lease.
@@ -45,12 +45,12 @@ pub fn rolling_upgrade(release: &str) {
             let rounds = &rounds;
             let pause = &pause;
             scope.spawn(move || {
-                let world = World::new(cluster, "load");
+                let session = Session::new(cluster, "load");
                 while !stop.load(Ordering::Relaxed) {
                     // The lock is poisoned if a comparison has failed.
                     let Ok(_unpaused) = pause.read() else { return };
                     let round = rounds.fetch_add(1, Ordering::Relaxed);
-                    send_every_request(&world, &format!("{thread}-{round}"));
+                    send_every_request(&session, &format!("{thread}-{round}"));
                 }
             });
         }
@@ -90,27 +90,27 @@ impl Drop for StopOnDrop<'_> {
 
 /// Sends every kind of request that 0ea4714 supports, including values near its limits. The hashes differ if this
 /// version responds differently to any request before the upgrade completes.
-fn send_every_request(world: &World, name: &str) {
+fn send_every_request(session: &Session, name: &str) {
     let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as u64;
-    let ids = world.submit_each(&[
-        world.task_with(2, json!({"name": name, "groups": ["a", "b"], "retries": 1, "backoff": {"base_ms": 1}})),
-        world.task_with(1, json!({"run_at_ms": wall_ms - 5, "priority": -1})),
-        world.task_with(1, json!({"run_at_ms": wall_ms + 200})),
-        world.task_with(1, json!({"delay_ms": 100, "unique": name, "meta": {"n": 1}})),
-        world.task_with(1, json!({"depends": [[-4, ["success", "error", "canceled"]]]})),
+    let ids = session.submit_each(&[
+        session.task_with(2, json!({"name": name, "groups": ["a", "b"], "retries": 1, "backoff": {"base_ms": 1}})),
+        session.task_with(1, json!({"run_at_ms": wall_ms - 5, "priority": -1})),
+        session.task_with(1, json!({"run_at_ms": wall_ms + 200})),
+        session.task_with(1, json!({"delay_ms": 100, "unique": name, "meta": {"n": 1}})),
+        session.task_with(1, json!({"depends": [[-4, ["success", "error", "canceled"]]]})),
         json!({"queue": "run", "shell": "echo ::raftq log one; echo '::raftq progress 0.5 half'; echo '{}' > $RAFTQ_RESULT_FILE"}),
         json!({"queue": "run", "shell": "echo '{\"sleep\": 0}' > $RAFTQ_JOBS_FILE; kill -15 $$", "on_failure": "error"}),
     ]);
     // Two threads share the queue, so the other thread may have finished these jobs. Rejections are therefore
     // acceptable.
-    let call = |path: &str, body: Value| world.call(Call::post(path, &body)).body;
-    for held in world.claim_with(json!({"max": 3, "start": true})) {
+    let call = |path: &str, body: Value| session.call(Call::post(path, &body)).body;
+    for held in session.claim_with(json!({"max": 3, "start": true})) {
         let long = "x".repeat(4096);
         let touch = json!({"log": [{"type": "message", "text": long}], "log_seq": 1, "progress": {"fraction": 0.5},
                            "checkpoint": "half"});
         call("/v1/leases", json!({"items": [held.item("touch", touch)]}));
         let finish = match held.job % 4 {
-            0 => json!({"outcome": "success", "result": [1], "jobs": [world.task(1), {"nonsense": 1}]}),
+            0 => json!({"outcome": "success", "result": [1], "jobs": [session.task(1), {"nonsense": 1}]}),
             1 => json!({"outcome": "failure", "fail_reason": "start_failed", "retryable": true}),
             2 => json!({"outcome": "failure", "fail_reason": "lost_contact", "error": long}),
             _ => json!({"outcome": "success", "jobs": []}),
@@ -121,24 +121,24 @@ fn send_every_request(world: &World, name: &str) {
     call(&format!("/v1/jobs/{}/bury", ids[4]), json!({"reason": "for a moment"}));
     call(&format!("/v1/jobs/{}/kick", ids[4]), json!({}));
     call(&format!("/v1/jobs/{}/archive", ids[2]), json!({}));
-    world.put("/v1/schedules/often", &json!({"every_ms": 1_000, "spec": world.task(1)}));
-    world.put("/v1/schedules/cron", &json!({"cron": "* * * * *", "spec": world.task(1), "overlap": "skip"}));
+    session.put("/v1/schedules/often", &json!({"every_ms": 1_000, "spec": session.task(1)}));
+    session.put("/v1/schedules/cron", &json!({"cron": "* * * * *", "spec": session.task(1), "overlap": "skip"}));
 }
 
 /// Asserts that all remaining jobs can be finished after the load stops.
 fn assert_all_jobs_finish(cluster: &Cluster) {
-    let world = World::new(cluster, "load");
-    world.client.delete("/v1/schedules/often");
-    world.client.delete("/v1/schedules/cron");
+    let session = Session::new(cluster, "load");
+    session.client.delete("/v1/schedules/often");
+    session.client.delete("/v1/schedules/cron");
     eventually("all jobs of the load have ended", LEASE + SETTLE, || {
         // Skip the 30-second retry backoff.
         Process::output(cluster, &["kick", "--queue", "load", "--status", "delayed"]);
-        let claimed = world.claim_with(json!({"max": 500, "start": true}));
+        let claimed = session.claim_with(json!({"max": 500, "start": true}));
         let items: Vec<Value> = claimed.iter().map(|held| held.item("finish", json!({"outcome": "success"}))).collect();
         if !items.is_empty() {
-            world.post("/v1/leases", &json!({"items": items})).ok();
+            session.post("/v1/leases", &json!({"items": items})).ok();
         }
-        let left = world.client.list("queue=load&status=queued,delayed,running,reserved,blocked&fields=id,status");
+        let left = session.client.list("queue=load&status=queued,delayed,running,reserved,blocked&fields=id,status");
         left.is_empty().then_some(())
     });
 }

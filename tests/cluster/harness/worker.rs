@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{
     client::{ATTEMPT, Call},
-    world::{World, merged},
+    session::{Session, merged},
 };
 
 /// A claimed job and its lease.
@@ -39,7 +39,7 @@ impl Held {
     }
 }
 
-impl World<'_> {
+impl Session<'_> {
     /// Builds a claim for this pass's queue, with the additional fields in `more`.
     pub fn claim_body(&self, more: Value) -> Value {
         let worker = json!({"id": "tester", "host": "localhost", "pid": 1});

@@ -2,31 +2,31 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Client, Cluster, Held, Process, SETTLE, World, eventually, views::on_terminal_of_width};
+use crate::harness::{Call, Client, Cluster, Held, Process, SETTLE, Session, eventually, views::on_terminal_of_width};
 
 const ERROR: &str = "503 Service Unavailable";
 
 /// Submits jobs that wait an hour for a retry.
-fn submit(world: &World, name: &str, count: usize) {
+fn submit(session: &Session, name: &str, count: usize) {
     let backoff = json!({ "base_ms": 3_600_000, "cap_ms": 3_600_000 });
-    world.submit_each(&vec![world.task_with(1, json!({ "name": name, "retries": 10, "backoff": backoff })); count]);
+    session.submit_each(&vec![session.task_with(1, json!({ "name": name, "retries": 10, "backoff": backoff })); count]);
 }
 
 /// Runs the next `count` jobs with the same report.
-fn finish(world: &World, count: usize, report: &Value) {
-    let leases = world.claim_with(json!({ "start": true, "max": count }));
+fn finish(session: &Session, count: usize, report: &Value) {
+    let leases = session.claim_with(json!({ "start": true, "max": count }));
     assert_eq!(leases.len(), count);
     let items: Vec<Value> = leases.iter().map(|lease| lease.item("finish", report.clone())).collect();
-    world.post("/v1/leases", &json!({ "items": items })).ok();
+    session.post("/v1/leases", &json!({ "items": items })).ok();
 }
 
-fn succeed(world: &World, count: usize) {
-    finish(world, count, &json!({ "outcome": "success", "wall_ms": 250 }));
+fn succeed(session: &Session, count: usize) {
+    finish(session, count, &json!({ "outcome": "success", "wall_ms": 250 }));
 }
 
-fn fail(world: &World, count: usize) {
+fn fail(session: &Session, count: usize) {
     finish(
-        world,
+        session,
         count,
         &json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "error": ERROR, "wall_ms": 9000 }),
     );
@@ -70,10 +70,10 @@ fn assert_view(cluster: &Cluster, arguments: &str, fragments: &[&str]) {
 #[test]
 fn outage_across_failover_and_restart_is_reported_and_counted_once() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "mail");
-    submit(&world, "send", 40);
-    submit(&world, "late", 25);
-    fail(&world, 40);
+    let session = Session::new(&cluster, "mail");
+    submit(&session, "send", 40);
+    submit(&session, "late", 25);
+    fail(&session, 40);
     let warning = format!("In queue mail, 40 jobs of task are retrying: {ERROR}");
     let agree = |expected: &Value, warnings: &[&str]| {
         for node in cluster.nodes.iter().filter(|node| node.is_running()) {
@@ -85,10 +85,10 @@ fn outage_across_failover_and_restart_is_reported_and_counted_once() {
     agree(&outage, &[&warning]);
 
     // A warning must not take a node out of a load balancer, or fail a script.
-    assert_eq!(world.get("/readyz").status, 200);
+    assert_eq!(session.get("/readyz").status, 200);
     let (code, status) = Process::output(&cluster, &["--json", "status"]);
     assert!(code == Some(0) && status.contains(ERROR), "{status}");
-    let metrics = world.get("/metrics").text;
+    let metrics = session.get("/metrics").text;
     for sample in [
         format!("raftq_queue_failing{{queue=\"mail\",error=\"{ERROR}\"}} 1\n").as_str(),
         "raftq_attempts_total{queue=\"mail\",name=\"send\",outcome=\"failed\"} 40\n",
@@ -116,14 +116,14 @@ fn outage_across_failover_and_restart_is_reported_and_counted_once() {
     agree(&outage, &[&warning]);
 
     // These jobs are older than every process, so their names come from their specs.
-    succeed(&world, 25);
+    succeed(&session, 25);
     agree(&json!([["send", 0, 40], ["late", 25, 0]]), &[]);
 }
 
 #[test]
 fn health_on_node_without_a_record_still_reports_the_outage() {
     let cluster = Cluster::of_one();
-    let (mail, flaky) = (World::new(&cluster, "mail"), World::new(&cluster, "flaky"));
+    let (mail, flaky) = (Session::new(&cluster, "mail"), Session::new(&cluster, "flaky"));
     submit(&mail, "send", 5);
     fail(&mail, 5);
     submit(&flaky, "send", 33);
@@ -150,9 +150,9 @@ fn health_on_node_without_a_record_still_reports_the_outage() {
 #[test]
 fn activity_on_node_with_a_gap_is_filled_from_other_members() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "mail");
-    submit(&world, "send", 3);
-    succeed(&world, 3);
+    let session = Session::new(&cluster, "mail");
+    submit(&session, "send", 3);
+    succeed(&session, 3);
     let node = cluster.followers()[0];
     let client = cluster.client_of(node);
     await_counts(&client, "mail", &json!([["send", 3, 0]]));
@@ -171,16 +171,16 @@ fn activity_on_node_with_a_gap_is_filled_from_other_members() {
 #[test]
 fn stats_of_a_queue_show_percentiles_by_name() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "mail");
-    submit(&world, "send", 4);
-    succeed(&world, 4);
-    submit(&world, "bounce", 1);
-    fail(&world, 1);
-    let activity = await_counts(&world.client, "mail", &json!([["send", 4, 0], ["bounce", 0, 1]]));
+    let session = Session::new(&cluster, "mail");
+    submit(&session, "send", 4);
+    succeed(&session, 4);
+    submit(&session, "bounce", 1);
+    fail(&session, 1);
+    let activity = await_counts(&session.client, "mail", &json!([["send", 4, 0], ["bounce", 0, 1]]));
     assert_eq!(activity["total"]["summary"]["run_ms"]["p99"], 9000);
-    assert_eq!(world.get("/v1/stats/activity?by=queue&range=week").ok()["names"][0]["name"], "mail");
+    assert_eq!(session.get("/v1/stats/activity?by=queue&range=week").ok()["names"][0]["name"], "mail");
     for query in ["range=year", "by=tenant", "queue=a%20b"] {
-        world.get(&format!("/v1/stats/activity?{query}")).refused(400, "invalid");
+        session.get(&format!("/v1/stats/activity?{query}")).refused(400, "invalid");
     }
 
     assert_view(&cluster, "stats -q mail", &["4 succeeded, 1 failed (20.0%)", "250ms 250ms 250ms bounce - 1"]);
@@ -195,32 +195,32 @@ fn stats_of_a_queue_show_percentiles_by_name() {
 #[test]
 fn health_with_jobs_that_fail_on_one_gpu_names_it_until_it_is_paused() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "train");
+    let session = Session::new(&cluster, "train");
     let (supply, ids) = (json!({ "gpu": [1, 1] }), json!(["0", "1"]));
-    world.put("/v1/workers/tester", &json!({ "ttl_ms": 600_000, "named_resources": supply, "gpu_ids": ids })).ok();
+    session.put("/v1/workers/tester", &json!({ "ttl_ms": 600_000, "named_resources": supply, "gpu_ids": ids })).ok();
     let claim = || -> Held {
         let claim = json!({ "start": true, "wait_ms": 10_000, "named_resources": supply, "gpu_ids": ids });
-        world.claim_with(claim).pop().expect("a GPU is free")
+        session.claim_with(claim).pop().expect("a GPU is free")
     };
     let spec = json!({ "resources": { "gpu": 1 }, "retries": 1, "backoff": { "base_ms": 0, "cap_ms": 0 } });
     for _ in 0..2 {
-        assert_eq!(warnings(&world.client, "gpu_suspected"), [""; 0]);
-        world.submit(&world.task_with(1, spec.clone()));
+        assert_eq!(warnings(&session.client, "gpu_suspected"), [""; 0]);
+        session.submit(&session.task_with(1, spec.clone()));
         let first = claim();
         assert_eq!(first.raw["job"]["gpus"], json!(["0"]));
-        world.fail(&first, "exit_nonzero");
-        world.succeed(&claim(), json!(null));
+        session.fail(&first, "exit_nonzero");
+        session.succeed(&claim(), json!(null));
     }
     let warning = "GPU 0 of worker tester may be faulty: 2 jobs failed on it and then succeeded elsewhere. Take it \
                    out of service with `raftq pause --worker tester --gpus 0`.";
-    assert_eq!(warnings(&world.client, "gpu_suspected"), [warning]);
-    assert!(world.get("/metrics").text.contains("raftq_gpu_suspected{worker=\"tester\",gpu=\"0\"} 1\n"));
-    world.post("/v1/workers/tester/pause", &json!({ "gpus": ["0"] })).ok();
-    assert_eq!(warnings(&world.client, "gpu_suspected"), [""; 0]);
+    assert_eq!(warnings(&session.client, "gpu_suspected"), [warning]);
+    assert!(session.get("/metrics").text.contains("raftq_gpu_suspected{worker=\"tester\",gpu=\"0\"} 1\n"));
+    session.post("/v1/workers/tester/pause", &json!({ "gpus": ["0"] })).ok();
+    assert_eq!(warnings(&session.client, "gpu_suspected"), [""; 0]);
 
-    world.submit(&world.task_with(1, spec));
-    assert_eq!(warnings(&world.client, "gpus_paused"), [""; 0]);
-    let blocked = world.submit(&world.task_with(1, json!({ "resources": { "gpu": 2 } })));
-    let warnings = warnings(&world.client, "gpus_paused");
+    session.submit(&session.task_with(1, spec));
+    assert_eq!(warnings(&session.client, "gpus_paused"), [""; 0]);
+    let blocked = session.submit(&session.task_with(1, json!({ "resources": { "gpu": 2 } })));
+    let warnings = warnings(&session.client, "gpus_paused");
     assert!(warnings.concat().starts_with(&format!("Job {blocked} in queue")), "{warnings:?}");
 }

@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cluster, Held, SETTLE, World, eventually};
+use crate::harness::{Call, Cluster, Held, SETTLE, Session, eventually};
 
 const JOBS: usize = 4_000;
 
-/// Claims all jobs of the world's queue.
-fn claim_all(world: &World) -> Vec<Held> {
-    let claim = || world.claim_with(json!({"start": true, "steps": true, "max": 1000, "lease_ms": 600_000}));
+/// Claims all jobs of the session's queue.
+fn claim_all(session: &Session) -> Vec<Held> {
+    let claim = || session.claim_with(json!({"start": true, "steps": true, "max": 1000, "lease_ms": 600_000}));
     (0..JOBS / 1_000).flat_map(|_| claim()).collect()
 }
 
@@ -22,8 +22,8 @@ fn assert_all_ok(response: &Value) {
 fn one_result_reaches_thousands_of_workflows_through_a_failover() {
     let cluster = Cluster::start();
     cluster.wait_for_newest_level();
-    let parents = World::new(&cluster, "parents");
-    let children = World::new(&cluster, "children");
+    let parents = Session::new(&cluster, "parents");
+    let children = Session::new(&cluster, "children");
     let ids = parents.submit_each(&vec![parents.task(1); JOBS]);
     let child = children.task_with(1, json!({"unique": "catalog"}));
     let wait = json!({"steps": [{"name": "catalog", "type": "children", "jobs": [child]}]});
@@ -46,15 +46,15 @@ fn one_result_reaches_thousands_of_workflows_through_a_failover() {
 fn split_request_receives_one_complete_response_with_or_without_a_key() {
     let cluster = Cluster::of_one();
     for has_key in [false, true] {
-        let world = World::new(&cluster, &format!("key-{has_key}"));
-        let ids = world.submit_each(&vec![world.task_with(1, json!({"name": "row", "groups": ["table"]})); JOBS]);
+        let session = Session::new(&cluster, &format!("key-{has_key}"));
+        let ids = session.submit_each(&vec![session.task_with(1, json!({"name": "row", "groups": ["table"]})); JOBS]);
         let finish = |held: &Held| held.item("finish", json!({"outcome": "success"}));
-        let items: Vec<Value> = claim_all(&world).iter().map(finish).collect();
+        let items: Vec<Value> = claim_all(&session).iter().map(finish).collect();
         let request = Call::post("/v1/leases", &json!({"items": items})).within(SETTLE);
-        let request = if has_key { world.client.keyed(request) } else { request };
+        let request = if has_key { session.client.keyed(request) } else { request };
 
-        assert_all_ok(&world.client.attempt(&request).expect("the node responds").ok());
-        let [first, last] = [ids[0], ids[JOBS - 1]].map(|id| world.job(id));
+        assert_all_ok(&session.client.attempt(&request).expect("the node responds").ok());
+        let [first, last] = [ids[0], ids[JOBS - 1]].map(|id| session.job(id));
         assert_eq!(last["status"], "success");
         assert_ne!(first["version"], last["version"], "the request takes more than one entry");
     }

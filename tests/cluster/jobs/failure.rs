@@ -8,46 +8,50 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Process, World, eventually, scenario};
+use crate::harness::{Cluster, Process, Session, eventually, scenario};
 
 /// A command's parent is the supervisor, whose parent is the node or worker.
 const KILL_THE_WORKER: &str = "kill -9 $(sed -n 's/^PPid:[[:space:]]*//p' /proc/$PPID/status)";
 
 #[test]
 fn failure_after_last_retry_buries_job_until_kicked() {
-    scenario(|world| {
+    scenario(|session| {
         let backoff = json!({"base_ms": 100, "cap_ms": 200});
-        let id = world.submit(&world.task_with(1, json!({"retries": 2, "backoff": backoff})));
+        let id = session.submit(&session.task_with(1, json!({"retries": 2, "backoff": backoff})));
         for (left, attempt, after) in [(2, 1, "delayed"), (1, 2, "delayed"), (0, 3, "buried")] {
-            assert_eq!(world.job(id)["retries_left"], left);
-            let held = world.claim_with(json!({"start": true, "wait_ms": 5000})).pop().expect("the job comes back");
+            assert_eq!(session.job(id)["retries_left"], left);
+            let held = session.claim_with(json!({"start": true, "wait_ms": 5000})).pop().expect("the job comes back");
             let before_failure = Instant::now();
-            world.fail(&held, "exit_nonzero");
-            let job = world.job(id);
+            session.fail(&held, "exit_nonzero");
+            let job = session.job(id);
             assert_eq!(job["attempts"], attempt);
             // The backoff can expire before the read, after a failover or on a slow machine.
-            let can_be_due = world.is_disturbed() || before_failure.elapsed() >= Duration::from_millis(100);
+            let can_be_due = session.is_disturbed() || before_failure.elapsed() >= Duration::from_millis(100);
             if !(after == "delayed" && can_be_due && job["status"] == "queued") {
                 assert_eq!(job["status"], after);
             }
         }
-        world.verb(id, "kick", json!({}));
-        let job = world.job(id);
+        session.verb(id, "kick", json!({}));
+        let job = session.job(id);
         assert_eq!((&job["status"], &job["attempts"], &job["retries_left"]), (&json!("queued"), &json!(3), &json!(2)));
-        let second = world.try_verb(id, "kick", json!({}));
-        assert_eq!(world.job(id)["version"], job["version"], "a second kick of a queued job did something: {second:?}");
-        world.succeed(&world.take(), json!(null));
+        let second = session.try_verb(id, "kick", json!({}));
+        assert_eq!(
+            session.job(id)["version"],
+            job["version"],
+            "a second kick of a queued job did something: {second:?}"
+        );
+        session.succeed(&session.take(), json!(null));
     });
 }
 
 #[test]
 fn release_of_running_job_uses_no_retry() {
-    scenario(|world| {
-        let id = world.submit(&world.task_with(1, json!({"retries": 2})));
+    scenario(|session| {
+        let id = session.submit(&session.task_with(1, json!({"retries": 2})));
         for _ in 0..10 {
-            world.release(&world.claim().expect("it comes back at once"));
+            session.release(&session.claim().expect("it comes back at once"));
         }
-        let job = world.job(id);
+        let job = session.job(id);
         assert_eq!((&job["status"], &job["retries_left"], &job["attempts"]), (&json!("queued"), &json!(2), &json!(0)));
     });
 }
@@ -55,7 +59,7 @@ fn release_of_running_job_uses_no_retry() {
 #[test]
 fn failure_with_permanent_exit_code_buries_without_retry() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     for (command, code, reason) in [
         ("exit 126", 126, "not_executable"),
         ("exit 127", 127, "not_found"),
@@ -63,8 +67,8 @@ fn failure_with_permanent_exit_code_buries_without_retry() {
         ("true | false | true", 1, "exit_nonzero"),
     ] {
         let retries = if matches!(code, 126 | 127) { 5 } else { 0 };
-        let id = world.submit(&json!({"shell": command, "retries": retries}));
-        let job = world.wait_status(id, "buried");
+        let id = session.submit(&json!({"shell": command, "retries": retries}));
+        let job = session.wait_status(id, "buried");
         let attempt = last_attempt(&job);
         assert_eq!(
             (&attempt["fail_reason"], &attempt["exit_code"]),
@@ -78,10 +82,10 @@ fn failure_with_permanent_exit_code_buries_without_retry() {
 #[test]
 fn start_in_missing_directory_buries_without_an_attempt() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let missing = cluster.directory().join("missing");
-    let id = world.submit(&json!({"argv": ["true"], "cwd": missing, "retries": 5}));
-    let job = world.wait_status(id, "buried");
+    let id = session.submit(&json!({"argv": ["true"], "cwd": missing, "retries": 5}));
+    let job = session.wait_status(id, "buried");
     assert_eq!(job["attempts"], 0);
     assert!(job.to_string().contains("cwd_missing"), "{job}");
 }
@@ -90,7 +94,7 @@ fn start_in_missing_directory_buries_without_an_attempt() {
 #[test]
 fn job_with_missing_program_runs_on_another_worker() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "remote");
+    let session = Session::new(&cluster, "remote");
     let tools = cluster.directory().join("tools");
     fs::create_dir(&tools).expect("a new directory");
     fs::write(tools.join("tool"), "#!/bin/sh\nsleep 0.1\n").expect("a program");
@@ -100,90 +104,90 @@ fn job_with_missing_program_runs_on_another_worker() {
     let path = format!("{}:/usr/bin:/bin", tools.display());
     let _good = Process::start_with(&cluster, "good", &[("PATH", &path)], &arguments);
     eventually("both workers and the pool are known", Duration::from_secs(20), || {
-        let known = world.get("/v1/workers").ok();
+        let known = session.get("/v1/workers").ok();
         (known["workers"].as_array().map(Vec::len) == Some(3)).then_some(())
     });
     let spec = |at: u32| json!({"queue": "remote", "argv": ["tool"], "retries": 0, "rerun_on_loss": at % 2 == 1});
-    let jobs = world.submit_each(&(0..60).map(spec).collect::<Vec<_>>());
-    let nobody = world.submit(&json!({"queue": "remote", "argv": ["no-such-tool"], "retries": 5}));
+    let jobs = session.submit_each(&(0..60).map(spec).collect::<Vec<_>>());
+    let nobody = session.submit(&json!({"queue": "remote", "argv": ["no-such-tool"], "retries": 5}));
     for id in jobs {
-        world.wait_status(id, "success");
+        session.wait_status(id, "success");
     }
-    let job = world.wait_status(nobody, "buried");
+    let job = session.wait_status(nobody, "buried");
     assert_eq!(last_attempt(&job)["fail_reason"], "not_found", "{job}");
 }
 
 #[test]
 fn worker_loss_beyond_limit_buries_job() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    let deadly = world.submit(&world.task_with(1, json!({"lost_limit": 3, "retries": 7})));
-    let innocent = world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    let deadly = session.submit(&session.task_with(1, json!({"lost_limit": 3, "retries": 7})));
+    let innocent = session.submit(&session.task(1));
     for lost in 0..4 {
         let held =
-            world.claim_with(json!({"start": true, "lease_ms": 100, "wait_ms": 5000})).pop().expect("it comes back");
-        assert_eq!((held.job, world.job(deadly)["attempts"].clone()), (deadly, json!(lost + 1)));
+            session.claim_with(json!({"start": true, "lease_ms": 100, "wait_ms": 5000})).pop().expect("it comes back");
+        assert_eq!((held.job, session.job(deadly)["attempts"].clone()), (deadly, json!(lost + 1)));
         eventually("the loss is noticed", Duration::from_secs(10), || {
-            (world.job(deadly)["lost"] == lost + 1).then_some(())
+            (session.job(deadly)["lost"] == lost + 1).then_some(())
         });
     }
-    let job = world.job(deadly);
+    let job = session.job(deadly);
     assert_eq!((&job["status"], &job["attempts"], &job["retries_left"]), (&json!("buried"), &json!(4), &json!(7)));
     assert!(job.to_string().contains("lost_contact"), "{job}");
-    assert_eq!(world.take().job, innocent, "other jobs are unharmed");
+    assert_eq!(session.take().job, innocent, "other jobs are unharmed");
 }
 
 #[test]
 fn command_that_kills_leader_is_buried_and_others_finish() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let runs = cluster.directory().join("runs");
     // The other job runs concurrently, and must not be lost on every attempt.
     let script = format!("echo run >> {}; sleep 1; {KILL_THE_WORKER}; sleep 300", runs.display());
-    let deadly = world.submit(&json!({"shell": script, "lost_limit": 3}));
-    let innocent = world.submit(&json!({"shell": "echo done", "priority": 1, "keep_output": true}));
+    let deadly = session.submit(&json!({"shell": script, "lost_limit": 3}));
+    let innocent = session.submit(&json!({"shell": "echo done", "priority": 1, "keep_output": true}));
     let job = eventually("it is buried", Duration::from_secs(90), || {
         for node in cluster.nodes.iter().filter(|node| node.exited().is_some()) {
             node.wait_exit(Duration::ZERO);
             node.start();
         }
-        let job = world.job(deadly);
+        let job = session.job(deadly);
         (job["status"] == "buried").then_some(job)
     });
     assert_eq!((&job["lost"], &job["attempts"]), (&json!(4), &json!(4)), "{job}");
     assert!(job.to_string().contains("lost_contact"), "{job}");
     assert_eq!(fs::read_to_string(runs).expect("it ran").lines().count(), 4);
-    world.wait_status(innocent, "success");
+    session.wait_status(innocent, "success");
 }
 
 #[test]
 fn command_that_kills_its_remote_worker_each_time_is_buried() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "remote");
+    let session = Session::new(&cluster, "remote");
     let deadly =
-        world.submit(&json!({"queue": "remote", "shell": format!("{KILL_THE_WORKER}; sleep 300"), "lost_limit": 3}));
-    let innocent = world.submit(&json!({"queue": "remote", "shell": "true", "priority": 1}));
+        session.submit(&json!({"queue": "remote", "shell": format!("{KILL_THE_WORKER}; sleep 300"), "lost_limit": 3}));
+    let innocent = session.submit(&json!({"queue": "remote", "shell": "true", "priority": 1}));
     for lost in 1..=4 {
         let arguments = ["worker", "--queue", "remote", "--slots", "1", "--lease", "1s"];
         let _worker = Process::start(&cluster, &format!("worker{lost}"), &arguments);
         eventually("the loss is noticed", Duration::from_secs(20), || {
-            (world.job(deadly)["lost"] == lost).then_some(())
+            (session.job(deadly)["lost"] == lost).then_some(())
         });
     }
-    let job = world.wait_status(deadly, "buried");
+    let job = session.wait_status(deadly, "buried");
     assert_eq!(job["attempts"], 4);
     assert!(job.to_string().contains("lost_contact"), "{job}");
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
-    world.wait_status(innocent, "success");
+    session.wait_status(innocent, "success");
 }
 
 #[test]
 fn finish_with_long_output_keeps_head_and_tail() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let script = "for n in $(seq 60); do for i in $(seq 130); do printf %s $n; done; echo p; done; exit 1";
-    let id = world.submit(&json!({"shell": script}));
-    let job = world.wait_status(id, "buried");
+    let id = session.submit(&json!({"shell": script}));
+    let job = session.wait_status(id, "buried");
     let whole: String = (1..=60).map(|n| n.to_string().repeat(130) + "p\n").collect();
     assert_eq!(whole.len(), 14_550);
     let expected = format!("{}\n... omitting 6358 bytes ...\n{}", &whole[..4096], &whole[whole.len() - 4096..]);
@@ -193,18 +197,18 @@ fn finish_with_long_output_keeps_head_and_tail() {
 #[test]
 fn job_without_rerun_starts_once_despite_leader_crash() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let starts = cluster.directory().join("starts");
     for (on_failure, ends) in [("bury", "buried"), ("error", "error")] {
         fs::write(&starts, "").expect("writable");
         let script = format!("echo started >> {}; sleep 300", starts.display());
         let spec = json!({"shell": script, "rerun_on_loss": false, "retries": 3, "on_failure": on_failure});
-        let id = world.submit(&spec);
+        let id = session.submit(&spec);
         eventually("the command runs", Duration::from_secs(10), || {
             (!fs::read_to_string(&starts).expect("readable").is_empty()).then_some(())
         });
         cluster.kill_leader();
-        let job = world.wait_status(id, ends);
+        let job = session.wait_status(id, ends);
         assert!(job.to_string().contains("lost_contact"), "{job}");
         assert_eq!(fs::read_to_string(&starts).expect("readable"), "started\n");
         cluster.heal();
@@ -222,12 +226,12 @@ fn last_attempt(job: &Value) -> Value {
 #[test]
 fn checkpoint_and_progress_just_before_exit_are_stored() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let line =
         "cat $RAFTQ_CHECKPOINT_FILE && exit; echo '::raftq progress 0.4 half'; echo 7 > $RAFTQ_CHECKPOINT_FILE; exit 1";
     let backoff = json!({"base_ms": 100, "cap_ms": 100});
-    let id = world.submit(&json!({"shell": line, "retries": 1, "backoff": backoff}));
-    let job = world.wait_status(id, "success");
+    let id = session.submit(&json!({"shell": line, "retries": 1, "backoff": backoff}));
+    let job = session.wait_status(id, "success");
     assert_eq!(last_attempt(&job)["stdout"], "7\n", "{job}");
     assert_eq!(job["progress"], json!({"fraction": 0.4, "text": "half"}));
 }

@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Held, Process, World, eventually, raftq_ok, stays};
+use crate::harness::{Cluster, Held, Process, Session, eventually, raftq_ok, stays};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -23,7 +23,7 @@ fn failure_hook_receives_job_and_cause() {
         assert!(notifications.contains(part), "no {part} in {notifications}");
     }
     fs::remove_file(&heard).expect("it was there");
-    let telling = World::new(&cluster, "default").get("/v1/jobs/2").ok()["ops"][0]["args"].clone();
+    let telling = Session::new(&cluster, "default").get("/v1/jobs/2").ok()["ops"][0]["args"].clone();
     assert_eq!(telling["timeout_s"], 300, "a command that never ends would take a slot for each failure: {telling}");
     raftq_ok(&cluster, &["submit", "--on-failure-run", "", "--shell", "exit 4"]);
     let own = format!("echo $RAFTQ_FAILED_REASON in $PWD > {}; exit 1", heard.display());
@@ -44,18 +44,18 @@ fn failure_hook_receives_job_and_cause() {
 #[test]
 fn failure_hook_runs_once_per_failure_across_failovers() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "told");
+    let session = Session::new(&cluster, "told");
     eventually("the cluster knows such commands", SOON, || {
         (Process::output(&cluster, &["policy", "--on-failure", "true"]).0 == Some(0)).then_some(())
     });
-    let ids: Vec<u64> = (0..30).map(|_| world.submit(&json!({"queue": "told", "sleep": 0}))).collect();
+    let ids: Vec<u64> = (0..30).map(|_| session.submit(&json!({"queue": "told", "sleep": 0}))).collect();
     for some in ids.chunks(10) {
         let claim = json!({"worker": {"id": "tester"}, "ids": some, "start": true});
-        let claimed = world.post("/v1/claim", &claim).ok();
+        let claimed = session.post("/v1/claim", &claim).ok();
         let failure = json!({"outcome": "failure", "fail_reason": "odd", "retryable": false});
         let held = claimed["jobs"].as_array().expect("a list").iter().map(Held::read);
         let items: Vec<Value> = held.map(|held| held.item("finish", failure.clone())).collect();
-        world.post("/v1/leases", &json!({"items": items})).ok();
+        session.post("/v1/leases", &json!({"items": items})).ok();
         let killed = cluster.kill_leader();
         cluster.node(killed).start();
         cluster.settle();

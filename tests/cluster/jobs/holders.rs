@@ -4,97 +4,97 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Held, Process, World, scenario};
+use crate::harness::{Cluster, Held, Process, Session, scenario};
 
-fn is_gone(world: &World, id: u64) -> bool {
-    world.get(&format!("/v1/jobs/{id}")).code() == "not_found"
+fn is_gone(session: &Session, id: u64) -> bool {
+    session.get(&format!("/v1/jobs/{id}")).code() == "not_found"
 }
 
 /// Claims the given jobs, even if they are delayed, buried or paused.
-fn claim_any(world: &World, ids: &[u64]) -> Vec<Value> {
+fn claim_any(session: &Session, ids: &[u64]) -> Vec<Value> {
     let claim = json!({"worker": {"id": "tester"}, "ids": ids, "any_state": true, "start": true});
-    world.post("/v1/claim", &claim).ok()["jobs"].as_array().expect("an answer for each").clone()
+    session.post("/v1/claim", &claim).ok()["jobs"].as_array().expect("an answer for each").clone()
 }
 
 #[test]
 fn finish_with_remove_deletes_the_job_once_its_dependent_has_ended() {
-    scenario(|world| {
-        world.cluster.wait_for_newest_level();
-        let id = world.submit(&world.task(1));
-        let next = world.submit(&world.task_with(1, json!({"depends": [[id, ["success"]]]})));
-        let held = world.take();
+    scenario(|session| {
+        session.cluster.wait_for_newest_level();
+        let id = session.submit(&session.task(1));
+        let next = session.submit(&session.task_with(1, json!({"depends": [[id, ["success"]]]})));
+        let held = session.take();
         let finish = held.item("finish", json!({"outcome": "success", "result": 1, "remove": true}));
-        world.lease_ok(finish.clone());
-        assert_eq!(world.job(id)["ops"][0]["result"], 1);
+        session.lease_ok(finish.clone());
+        assert_eq!(session.job(id)["ops"][0]["result"], 1);
 
-        let dependent = world.take();
+        let dependent = session.take();
         assert_eq!(dependent.job, next);
-        world.lease_ok(dependent.item("finish", json!({"outcome": "success"})));
-        assert!(is_gone(world, id));
-        world.lease_ok(finish);
+        session.lease_ok(dependent.item("finish", json!({"outcome": "success"})));
+        assert!(is_gone(session, id));
+        session.lease_ok(finish);
     });
 }
 
 #[test]
 fn release_and_bury_set_the_priority_and_are_counted() {
-    scenario(|world| {
-        world.cluster.wait_for_newest_level();
-        let ids = world.submit_each(&vec![world.task(1); 2]);
-        let held = world.take();
-        world.lease_ok(held.item("release", json!({"priority": "low"})));
-        assert_eq!(world.take().job, ids[1], "the released job is less urgent now");
-        let held = world.take();
-        world.lease_ok(held.item("bury", json!({"priority": -7, "reason": "odd"})));
-        let job = world.job(ids[0]);
+    scenario(|session| {
+        session.cluster.wait_for_newest_level();
+        let ids = session.submit_each(&vec![session.task(1); 2]);
+        let held = session.take();
+        session.lease_ok(held.item("release", json!({"priority": "low"})));
+        assert_eq!(session.take().job, ids[1], "the released job is less urgent now");
+        let held = session.take();
+        session.lease_ok(held.item("bury", json!({"priority": -7, "reason": "odd"})));
+        let job = session.job(ids[0]);
         assert_eq!((&job["status"], &job["priority"]), (&json!("buried"), &json!(-7)));
         assert_eq!((&job["releases"], &job["buries"], &job["kicks"]), (&json!(1), &json!(1), &Value::Null), "{job}");
-        world.verb(ids[0], "kick", json!({}));
-        assert_eq!(world.job(ids[0])["kicks"], 1);
+        session.verb(ids[0], "kick", json!({}));
+        assert_eq!(session.job(ids[0])["kicks"], 1);
         let refused = json!({"items": [held.item("finish", json!({"outcome": "success", "priority": 1}))]});
-        world.post("/v1/leases", &refused).refused(400, "invalid");
+        session.post("/v1/leases", &refused).refused(400, "invalid");
     });
 }
 
 #[test]
 fn claim_by_id_with_any_state_takes_unready_jobs() {
-    scenario(|world| {
-        world.cluster.wait_for_newest_level();
+    scenario(|session| {
+        session.cluster.wait_for_newest_level();
         let ids = [
-            world.submit(&world.task_with(1, json!({"delay_ms": 3_600_000}))),
-            world.submit(&world.task(1)),
-            world.submit(&world.task(1)),
+            session.submit(&session.task_with(1, json!({"delay_ms": 3_600_000}))),
+            session.submit(&session.task(1)),
+            session.submit(&session.task(1)),
         ];
-        world.verb(ids[1], "bury", json!({}));
-        let queue = format!("/v1/queues/{}", world.queue);
-        world.put(&queue, &json!({"paused": true})).ok();
+        session.verb(ids[1], "bury", json!({}));
+        let queue = format!("/v1/queues/{}", session.queue);
+        session.put(&queue, &json!({"paused": true})).ok();
         let plain = json!({"worker": {"id": "tester"}, "ids": ids});
-        let refused = world.post("/v1/claim", &plain).ok();
+        let refused = session.post("/v1/claim", &plain).ok();
         assert!(refused["jobs"].as_array().expect("a list").iter().all(|job| job["ok"] == false), "{refused}");
-        for claimed in claim_any(world, &ids) {
-            world.succeed(&Held::read(&claimed), json!(1));
+        for claimed in claim_any(session, &ids) {
+            session.succeed(&Held::read(&claimed), json!(1));
         }
-        world.put(&queue, &json!({"paused": false})).ok();
-        let without_ids = json!({"worker": {"id": "tester"}, "queues": [world.queue], "any_state": true});
-        world.post("/v1/claim", &without_ids).refused(400, "invalid");
+        session.put(&queue, &json!({"paused": false})).ok();
+        let without_ids = json!({"worker": {"id": "tester"}, "queues": [session.queue], "any_state": true});
+        session.post("/v1/claim", &without_ids).refused(400, "invalid");
     });
 }
 
 #[test]
 fn timed_pause_expires_automatically() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    world.submit(&world.task(1));
-    assert_eq!(Process::output(&cluster, &["pause", &world.queue, "--for", "1h"]).0, Some(0));
-    assert!(world.claim().is_none());
-    let listed = world.get("/v1/queues").ok();
-    let queue = listed["queues"].as_array().expect("a list").iter().find(|queue| queue["name"] == *world.queue);
+    let session = Session::new(&cluster, "q");
+    session.submit(&session.task(1));
+    assert_eq!(Process::output(&cluster, &["pause", &session.queue, "--for", "1h"]).0, Some(0));
+    assert!(session.claim().is_none());
+    let listed = session.get("/v1/queues").ok();
+    let queue = listed["queues"].as_array().expect("a list").iter().find(|queue| queue["name"] == *session.queue);
     assert!(queue.is_some_and(|queue| queue["paused"] == true && queue["until"].is_u64()), "{listed}");
     // A second pause would not shorten the first, so the queue is resumed in between.
-    world.put(&format!("/v1/queues/{}", world.queue), &json!({"paused": false})).ok();
+    session.put(&format!("/v1/queues/{}", session.queue), &json!({"paused": false})).ok();
     let before_pause = Instant::now();
-    assert_eq!(Process::output(&cluster, &["pause", &world.queue, "--for", "2s"]).0, Some(0));
+    assert_eq!(Process::output(&cluster, &["pause", &session.queue, "--for", "2s"]).0, Some(0));
     // The waiting claim wakes when the pause expires.
-    assert_eq!(world.claim_with(json!({"wait_ms": 20_000})).len(), 1);
+    assert_eq!(session.claim_with(json!({"wait_ms": 20_000})).len(), 1);
     assert!(before_pause.elapsed() >= Duration::from_secs(1), "the pause did not delay the claim");
-    assert_eq!(Process::output(&cluster, &["pause", &world.queue, "--for", "0s"]).0, Some(2));
+    assert_eq!(Process::output(&cluster, &["pause", &session.queue, "--for", "0s"]).0, Some(2));
 }

@@ -4,40 +4,40 @@ use std::{fs, path::Path, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Fault, Process, World, eventually, process_table::is_alive, scenario, stays};
+use crate::harness::{Cluster, Fault, Process, Session, eventually, process_table::is_alive, scenario, stays};
 
 const EVERY_VERB: [&str; 5] = ["start", "touch", "finish", "release", "bury"];
 
 #[test]
 fn call_with_unknown_lease_is_rejected_and_changes_nothing() {
-    scenario(|world| {
-        let id = world.submit(&world.task(1));
+    scenario(|session| {
+        let id = session.submit(&session.task(1));
         for verb in EVERY_VERB {
-            world.lease_refused(made_up(id, verb), "not_claimed");
+            session.lease_refused(made_up(id, verb), "not_claimed");
         }
-        assert_eq!(world.status(id), "queued");
+        assert_eq!(session.status(id), "queued");
 
-        let held = world.take();
-        let version = world.job(id)["version"].clone();
+        let held = session.take();
+        let version = session.job(id)["version"].clone();
         for verb in EVERY_VERB {
-            let error = world.lease_refused(made_up(id, verb), "stale_lease");
+            let error = session.lease_refused(made_up(id, verb), "stale_lease");
             assert_eq!(error["details"]["owner"], "tester", "{error}");
         }
-        assert_eq!((world.status(id), &world.job(id)["version"]), ("running".into(), &version));
+        assert_eq!((session.status(id), &session.job(id)["version"]), ("running".into(), &version));
 
         let finish = held.item("finish", json!({"outcome": "success", "result": 1}));
-        world.lease_ok(finish.clone());
-        world.lease_ok(finish);
-        world.lease_refused(made_up(id, "finish"), "not_claimed");
+        session.lease_ok(finish.clone());
+        session.lease_ok(finish);
+        session.lease_refused(made_up(id, "finish"), "not_claimed");
     });
 }
 
 /// The items of a request are applied in order, and each item sees the effects of the previous items.
 #[test]
 fn lease_batch_returns_result_for_each_item() {
-    scenario(|world| {
-        let ids = world.submit_each(&vec![world.task(1); 4]);
-        let held = world.claim_with(json!({"max": 4}));
+    scenario(|session| {
+        let ids = session.submit_each(&vec![session.task(1); 4]);
+        let held = session.claim_with(json!({"max": 4}));
         let [first, second, third, fourth] = &held[..] else { panic!("four were there: {held:?}") };
         let line = json!({"log": [{"text": "half"}], "log_seq": 1, "progress": 0.5});
         let success = json!({"outcome": "success", "result": 3});
@@ -59,7 +59,7 @@ fn lease_batch_returns_result_for_each_item() {
             (second.item("finish", success), "ok"),
         ];
         let items: Vec<&Value> = calls.iter().map(|(item, _)| item).collect();
-        let answer = world.post("/v1/leases", &json!({"items": items, "claim": world.claim_body(json!({}))})).ok();
+        let answer = session.post("/v1/leases", &json!({"items": items, "claim": session.claim_body(json!({}))})).ok();
         let results = answer["results"].as_array().expect("a result for each");
         assert_eq!(results.len(), calls.len(), "{answer}");
         for ((item, expected), result) in calls.iter().zip(results) {
@@ -68,48 +68,48 @@ fn lease_batch_returns_result_for_each_item() {
         }
         // The claim is applied after the items, so it finds the job that was released.
         assert_eq!(answer["jobs"][0]["job"]["id"], fourth.job, "{answer}");
-        let statuses: Vec<String> = ids.iter().map(|id| world.status(*id)).collect();
+        let statuses: Vec<String> = ids.iter().map(|id| session.status(*id)).collect();
         assert_eq!(statuses, ["running", "success", "success", "reserved"]);
-        let (running, log) = (world.job(first.job), world.get(&format!("/v1/jobs/{}/log", first.job)).ok());
+        let (running, log) = (session.job(first.job), session.get(&format!("/v1/jobs/{}/log", first.job)).ok());
         assert_eq!((&running["ops"][0]["host"], &running["ops"][0]["pid"]), (&json!("h"), &json!(7)), "{running}");
         assert_eq!((&running["attempts"], log["log"].as_array().map(Vec::len)), (&json!(1), Some(1)), "{log}");
-        world.succeed(first, json!(1));
+        session.succeed(first, json!(1));
     });
 }
 
 #[test]
 fn attempt_of_worker_without_host_has_no_location() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task_with(1, json!({"retries": 1})));
-    let held = world.claim_with(json!({"worker": {"id": "shy"}, "start": true})).pop().expect("there is a job");
-    let op = world.job(id)["ops"][0].clone();
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task_with(1, json!({"retries": 1})));
+    let held = session.claim_with(json!({"worker": {"id": "shy"}, "start": true})).pop().expect("there is a job");
+    let op = session.job(id)["ops"][0].clone();
     assert_eq!((&op["worker"], &op["host"], &op["pid"]), (&json!("shy"), &Value::Null, &Value::Null), "{op}");
-    world.fail(&held, "some");
-    let attempt = world.job(id)["ops"][0]["history"][0].clone();
+    session.fail(&held, "some");
+    let attempt = session.job(id)["ops"][0]["history"][0].clone();
     assert_eq!((&attempt["host"], &attempt["pid"]), (&Value::Null, &Value::Null), "{attempt}");
 }
 
 #[test]
 fn lease_expiry_passes_job_to_next_worker() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     for second in ["other", "tester"] {
-        let id = world.submit(&world.task(1));
-        let silent = claim_as(&world, "tester", json!({"lease_ms": 100, "start": true}));
+        let id = session.submit(&session.task(1));
+        let silent = claim_as(&session, "tester", json!({"lease_ms": 100, "start": true}));
         // If the expiry is late, it ends the claim of the same worker, which then has to claim again.
         let worker = json!({"id": second, "host": "localhost", "pid": 1});
-        let claim = || world.claim_with(json!({"worker": worker, "wait_ms": 20_000, "start": true})).pop();
+        let claim = || session.claim_with(json!({"worker": worker, "wait_ms": 20_000, "start": true})).pop();
         let next = claim().or_else(|| (second == "tester").then(claim).flatten()).expect("the job is requeued");
         assert_eq!((silent.job, silent.lease_ms, next.job), (id, 100, id));
         assert!(next.lease > silent.lease, "lease numbers rise");
         for verb in EVERY_VERB {
             let finish = silent.item(verb, outcome(verb));
-            world.lease_refused(finish, "stale_lease");
+            session.lease_refused(finish, "stale_lease");
         }
-        assert_eq!(world.status(id), "running");
-        world.succeed(&next, json!("by the second"));
-        let job = world.job(id);
+        assert_eq!(session.status(id), "running");
+        session.succeed(&next, json!("by the second"));
+        let job = session.job(id);
         assert_eq!((&job["status"], &job["ops"][0]["result"]), (&json!("success"), &json!("by the second")));
     }
 }
@@ -118,20 +118,20 @@ fn lease_expiry_passes_job_to_next_worker() {
 fn failover_with_active_leases_preserves_them() {
     const LEASES: usize = 1000;
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
-    world.submit_each(&vec![world.task(1); LEASES]);
-    let held = world.claim_with(json!({"max": LEASES, "start": true, "lease_ms": 30_000}));
+    let session = Session::new(&cluster, "q");
+    session.submit_each(&vec![session.task(1); LEASES]);
+    let held = session.claim_with(json!({"max": LEASES, "start": true, "lease_ms": 30_000}));
     assert_eq!(held.len(), LEASES);
-    world.submit(&world.task(1));
-    let dead = claim_as(&world, "dead", json!({"start": true, "lease_ms": 2000}));
+    session.submit(&session.task(1));
+    let dead = claim_as(&session, "dead", json!({"start": true, "lease_ms": 2000}));
 
     cluster.kill_leader();
     let touches: Vec<Value> = held.iter().map(|held| held.item("touch", json!({}))).collect();
-    let answer = world.post("/v1/leases", &json!({"items": touches})).ok();
+    let answer = session.post("/v1/leases", &json!({"items": touches})).ok();
     let refused: Vec<&Value> =
         answer["results"].as_array().expect("results").iter().filter(|r| r["ok"] != true).collect();
     assert!(refused.is_empty(), "{} of {LEASES} leases ended early, such as {}", refused.len(), refused[0]);
-    assert_eq!(world.wait_status(dead.job, "queued")["lost"], 1, "a dead worker is noticed");
+    assert_eq!(session.wait_status(dead.job, "queued")["lost"], 1, "a dead worker is noticed");
 }
 
 #[test]
@@ -139,25 +139,25 @@ fn leader_clock_jump_expires_no_lease() {
     const LEASES: usize = 1000;
     const YEAR_S: u64 = 365 * 24 * 3600;
     let cluster = Cluster::failing();
-    let world = World::new(&cluster, "q");
-    world.submit_each(&vec![world.task(1); LEASES]);
-    let held = world.claim_with(json!({"max": LEASES, "start": true, "lease_ms": 20_000}));
+    let session = Session::new(&cluster, "q");
+    session.submit_each(&vec![session.task(1); LEASES]);
+    let held = session.claim_with(json!({"max": LEASES, "start": true, "lease_ms": 20_000}));
     assert_eq!(held.len(), LEASES);
-    let before = world.job(held[0].job)["received_at"].as_u64().expect("a time");
-    world.submit(&world.task(1));
-    let dead = claim_as(&world, "dead", json!({"start": true, "lease_ms": 1000}));
+    let before = session.job(held[0].job)["received_at"].as_u64().expect("a time");
+    session.submit(&session.task(1));
+    let dead = claim_as(&session, "dead", json!({"start": true, "lease_ms": 1000}));
 
     cluster.leader().fail(Fault::ClockAhead(YEAR_S));
     eventually("the jump is noticed", Duration::from_secs(10), || {
         cluster.status(cluster.leader())["clock_problem"].as_str().map(drop)
     });
-    let later = world.submit(&world.task(1));
-    let after = world.job(later)["received_at"].as_u64().expect("a time");
+    let later = session.submit(&session.task(1));
+    let after = session.job(later)["received_at"].as_u64().expect("a time");
     assert!(after < before + YEAR_S, "jobs are stamped with the wrong time: {before}, {after}");
-    let lost = world.wait_status(dead.job, "queued")["lost"].clone();
+    let lost = session.wait_status(dead.job, "queued")["lost"].clone();
     assert_eq!(lost, 1, "a dead worker is noticed");
     let touches: Vec<Value> = held.iter().map(|held| held.item("touch", json!({}))).collect();
-    let answer = world.post("/v1/leases", &json!({"items": touches})).ok();
+    let answer = session.post("/v1/leases", &json!({"items": touches})).ok();
     let results = answer["results"].as_array().expect("results");
     assert!(results.iter().all(|result| result["ok"] == true), "a lease ended early: {answer}");
 }
@@ -165,29 +165,29 @@ fn leader_clock_jump_expires_no_lease() {
 #[test]
 fn worker_stopped_past_its_lease_kills_its_command() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "remote");
+    let session = Session::new(&cluster, "remote");
     let pids = cluster.directory().join("pids");
     let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1", "--lease", "1s"]);
     let script = format!("echo $$ >> {}; sleep 300", pids.display());
-    let id = world.submit(&json!({"queue": "remote", "shell": script}));
+    let id = session.submit(&json!({"queue": "remote", "shell": script}));
     let pid = eventually("the worker runs the command", Duration::from_secs(20), || lines(&pids).pop());
 
     worker.pause();
-    let held = claim_as(&world, "tester", json!({"wait_ms": 10_000, "start": true}));
+    let held = claim_as(&session, "tester", json!({"wait_ms": 10_000, "start": true}));
     assert_eq!(held.job, id);
     worker.resume();
     eventually("the command is dead", Duration::from_secs(10), || (!is_alive(&pid)).then_some(()));
     stays("the report of the late worker changes nothing", Duration::from_millis(500), || {
-        world.status(id) == "running"
+        session.status(id) == "running"
     });
-    world.succeed(&held, json!(null));
-    assert_eq!(world.job(id)["lost"], 1);
+    session.succeed(&held, json!(null));
+    assert_eq!(session.job(id)["lost"], 1);
 }
 
 #[test]
 fn commands_of_frozen_leader_are_killed_before_rerun() {
     let cluster = Cluster::builder().pool_size(2).start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let directory = cluster.directory().display();
     // Each run first checks for surviving processes of earlier runs. The run then records its own processes: the shell,
     // a pipeline, and a child that left the process group.
@@ -196,8 +196,8 @@ fn commands_of_frozen_leader_are_killed_before_rerun() {
          (sleep 300 | cat) & setsid sleep 300 & sleep 300 & echo $$ $(jobs -p) >> pids; echo $RAFTQ_LEASE >> leases; \
          if [ $RAFTQ_ATTEMPT -gt 1 ]; then exit 0; fi; sleep 300"
     );
-    let id = world.submit(&json!({"shell": script, "lost_limit": 10}));
-    world.wait_status(id, "running");
+    let id = session.submit(&json!({"shell": script, "lost_limit": 10}));
+    session.wait_status(id, "running");
     eventually("the command runs", Duration::from_secs(10), || lines(&cluster.directory().join("leases")).pop());
 
     let frozen = cluster.leader();
@@ -213,7 +213,7 @@ fn commands_of_frozen_leader_are_killed_before_rerun() {
     assert_eq!(done["lost"], 1, "{done}");
     assert_eq!(lines(&cluster.directory().join("overlap")), Vec::<String>::new(), "two runs overlapped");
     cluster.settle();
-    stays("the old leader changes nothing", Duration::from_secs(1), || world.status(id) == "success");
+    stays("the old leader changes nothing", Duration::from_secs(1), || session.status(id) == "success");
     assert_eq!(lines(&cluster.directory().join("leases")).len(), 2);
 }
 
@@ -229,10 +229,10 @@ fn outcome(verb: &str) -> Value {
 }
 
 #[track_caller]
-fn claim_as(world: &World, worker: &str, more: Value) -> crate::harness::Held {
+fn claim_as(session: &Session, worker: &str, more: Value) -> crate::harness::Held {
     let mut body = json!({"worker": {"id": worker, "host": "localhost", "pid": 1}});
     body.as_object_mut().expect("an object").extend(more.as_object().expect("an object").clone());
-    world.claim_with(body).pop().expect("there is something to claim")
+    session.claim_with(body).pop().expect("there is something to claim")
 }
 
 fn lines(path: &Path) -> Vec<String> {

@@ -27,22 +27,22 @@ fn resubmit_list_runs_only_unsuccessful_jobs() {
 
 #[test]
 fn job_waits_for_the_earlier_jobs_of_a_group() {
-    scenario(|world| {
-        world.cluster.wait_for_newest_level();
-        let group = format!("night-{}", world.queue);
-        let members = world.submit_each(&vec![world.task_with(1, json!({"groups": [group]})); 3]);
-        let waits = ["submit", "-q", &world.queue, "-d", &format!("group:{group}"), "--kind", "task"];
-        let id: u64 = Process::output(world.cluster, &waits).1.trim().parse().expect("an id");
-        let later = world.submit(&world.task_with(1, json!({"groups": [group]})));
-        let job = world.job(id);
+    scenario(|session| {
+        session.cluster.wait_for_newest_level();
+        let group = format!("night-{}", session.queue);
+        let members = session.submit_each(&vec![session.task_with(1, json!({"groups": [group]})); 3]);
+        let waits = ["submit", "-q", &session.queue, "-d", &format!("group:{group}"), "--kind", "task"];
+        let id: u64 = Process::output(session.cluster, &waits).1.trim().parse().expect("an id");
+        let later = session.submit(&session.task_with(1, json!({"groups": [group]})));
+        let job = session.job(id);
         assert_eq!(job["held_by"], json!([format!("waits for earlier jobs of group {group}")]), "{job}");
-        world.succeed(&world.take(), json!(1));
-        world.verb(members[1], "cancel", json!({}));
-        assert_eq!(world.status(id), "blocked");
-        world.succeed(&world.take(), json!(1));
-        assert_eq!((world.status(id), world.status(later)), ("queued".into(), "queued".into()));
-        let accepting = |status: &str| world.task_with(1, json!({"depends": [[format!("group:{group}"), [status]]]}));
-        assert_eq!(world.status(world.submit(&accepting("success"))), "blocked");
-        world.post("/v1/jobs", &accepting("running")).refused(400, "invalid");
+        session.succeed(&session.take(), json!(1));
+        session.verb(members[1], "cancel", json!({}));
+        assert_eq!(session.status(id), "blocked");
+        session.succeed(&session.take(), json!(1));
+        assert_eq!((session.status(id), session.status(later)), ("queued".into(), "queued".into()));
+        let accepting = |status: &str| session.task_with(1, json!({"depends": [[format!("group:{group}"), [status]]]}));
+        assert_eq!(session.status(session.submit(&accepting("success"))), "blocked");
+        session.post("/v1/jobs", &accepting("running")).refused(400, "invalid");
     });
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use raftq_types::feature_level::FeatureLevel;
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Held, SETTLE, World, eventually};
+use crate::harness::{Cluster, Held, SETTLE, Session, eventually};
 
 const QUEUE: &str = "mail";
 const TENANTS: usize = 10_000;
@@ -46,20 +46,20 @@ impl Tenant {
 #[test]
 fn mailer_with_failover_limits_every_tenant_and_starves_none() {
     let cluster = Cluster::builder().pool_size(0).start();
-    let world = World::new(&cluster, QUEUE);
+    let session = Session::new(&cluster, QUEUE);
     eventually("the cluster has the newest feature level", SETTLE, || {
         (cluster.status(cluster.leader())["feature_level"] == FeatureLevel::NEWEST.0).then_some(())
     });
-    world.put(&format!("/v1/queues/{QUEUE}"), &json!({"fair": true})).ok();
+    session.put(&format!("/v1/queues/{QUEUE}"), &json!({"fair": true})).ok();
     let tenants: Vec<Tenant> = (0..TENANTS).map(Tenant::new).collect();
     let specs: Vec<Value> = tenants.iter().flat_map(Tenant::specs).collect();
     for batch in specs.chunks(SUBMIT_BATCH) {
-        world.submit_each(batch);
+        session.submit_each(batch);
     }
 
-    let mut order = send_mail(&world, TENANTS / 2);
+    let mut order = send_mail(&session, TENANTS / 2);
     cluster.kill_leader();
-    order.extend(send_mail(&world, tenants.iter().map(|tenant| tenant.sent).sum::<usize>() - order.len()));
+    order.extend(send_mail(&session, tenants.iter().map(|tenant| tenant.sent).sum::<usize>() - order.len()));
 
     let mut first_round = order[..TENANTS].to_vec();
     first_round.sort();
@@ -77,7 +77,7 @@ fn mailer_with_failover_limits_every_tenant_and_starves_none() {
 }
 
 /// Claims and finishes this many jobs. Returns their tenants in the order of the grants.
-fn send_mail(world: &World, jobs: usize) -> Vec<String> {
+fn send_mail(session: &Session, jobs: usize) -> Vec<String> {
     let mut tenants = Vec::new();
     while tenants.len() < jobs {
         let claim = json!({
@@ -85,12 +85,12 @@ fn send_mail(world: &World, jobs: usize) -> Vec<String> {
             "start": true, "lease_ms": 600_000, "wait_ms": 2_000,
         });
         let granted: Vec<Held> = eventually("a rate allows another message", Duration::from_secs(60), || {
-            let response = world.post("/v1/claim", &claim).ok();
+            let response = session.post("/v1/claim", &claim).ok();
             let granted = response["jobs"].as_array().expect("a claim returns a list");
             (!granted.is_empty()).then(|| granted.iter().map(Held::read).collect())
         });
         let items: Vec<Value> = granted.iter().map(|held| held.item("finish", json!({"outcome": "success"}))).collect();
-        world.post("/v1/leases", &json!({"items": items})).ok();
+        session.post("/v1/leases", &json!({"items": items})).ok();
         tenants.extend(granted.iter().map(|held| tenant_of(&held.raw["job"])));
     }
     tenants

@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Process, SETTLE, World, eventually, scenario, scenarios};
+use crate::harness::{Cluster, Process, SETTLE, Session, eventually, scenario, scenarios};
 
 #[test]
 fn ops_with_and_without_failover_run_in_order() {
@@ -16,82 +16,82 @@ fn ops_with_and_without_failover_run_in_order() {
     ]);
 }
 
-fn op_transitions_determine_job_status(world: &World) {
-    let job = || world.submit(&world.task(10));
+fn op_transitions_determine_job_status(session: &Session) {
+    let job = || session.submit(&session.task(10));
 
     let id = job();
-    assert_eq!(world.status(id), "queued");
+    assert_eq!(session.status(id), "queued");
 
-    let held = world.claim().expect("the job");
-    assert_eq!(world.status(id), "reserved");
-    world.start(&held);
-    world.succeed(&held, json!(0));
-    let held = world.take();
-    assert_eq!((held.op, world.status(id)), (1, "running".into()));
-    world.succeed(&held, json!(1));
-    let held = world.claim().expect("the third op");
-    assert_eq!((held.op, world.status(id)), (2, "reserved".into()));
-    world.start(&held);
-    world.verb(id, "cancel", json!({"kill": true}));
-    assert_eq!(world.status(id), "canceling");
-    world.release(&held);
-    assert_eq!(world.status(id), "canceled");
-
-    let id = job();
-    world.verb(id, "cancel", json!({}));
-    assert_eq!((world.status(id), world.op_statuses(id)), ("canceled".into(), vec!["canceled".to_owned(); 10]));
+    let held = session.claim().expect("the job");
+    assert_eq!(session.status(id), "reserved");
+    session.start(&held);
+    session.succeed(&held, json!(0));
+    let held = session.take();
+    assert_eq!((held.op, session.status(id)), (1, "running".into()));
+    session.succeed(&held, json!(1));
+    let held = session.claim().expect("the third op");
+    assert_eq!((held.op, session.status(id)), (2, "reserved".into()));
+    session.start(&held);
+    session.verb(id, "cancel", json!({"kill": true}));
+    assert_eq!(session.status(id), "canceling");
+    session.release(&held);
+    assert_eq!(session.status(id), "canceled");
 
     let id = job();
-    (0..4).for_each(|op| world.succeed(&world.take(), json!(op)));
-    world.fail(&world.take(), "exit_nonzero");
+    session.verb(id, "cancel", json!({}));
+    assert_eq!((session.status(id), session.op_statuses(id)), ("canceled".into(), vec!["canceled".to_owned(); 10]));
+
+    let id = job();
+    (0..4).for_each(|op| session.succeed(&session.take(), json!(op)));
+    session.fail(&session.take(), "exit_nonzero");
     assert_eq!(
-        (world.status(id), &world.op_statuses(id)[3..5]),
+        (session.status(id), &session.op_statuses(id)[3..5]),
         ("error".into(), &["success".into(), "error".into()][..])
     );
 
     let id = job();
-    (0..10).for_each(|op| world.succeed(&world.take(), json!(op)));
-    assert_eq!((world.status(id), world.op_statuses(id)), ("success".into(), vec!["success".to_owned(); 10]));
+    (0..10).for_each(|op| session.succeed(&session.take(), json!(op)));
+    assert_eq!((session.status(id), session.op_statuses(id)), ("success".into(), vec!["success".to_owned(); 10]));
 }
 
 #[test]
 fn attempt_records_pid_of_command() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let file = cluster.directory().join("pid");
-    let id = world
+    let id = session
         .submit(&json!({"shell": format!("echo $$ > {0}; while test -f {0}; do sleep 0.05; done", file.display())}));
     let running = eventually("the job says which process it is", Duration::from_secs(20), || {
         let pid: u64 = fs::read_to_string(&file).ok()?.trim().parse().ok()?;
-        (world.job(id)["ops"][0]["pid"] == pid).then_some(pid)
+        (session.job(id)["ops"][0]["pid"] == pid).then_some(pid)
     });
     fs::remove_file(&file).expect("it was read");
-    let job = world.wait_status(id, "success");
+    let job = session.wait_status(id, "success");
     assert_eq!(job["ops"][0]["history"][0]["pid"], running, "{job}");
 
-    let short = world.submit(&json!({"shell": "echo $$", "keep_output": true}));
-    let job = world.wait_status(short, "success");
+    let short = session.submit(&json!({"shell": "echo $$", "keep_output": true}));
+    let job = session.wait_status(short, "success");
     let attempt = &job["ops"][0]["history"][0];
     assert_eq!(attempt["pid"].to_string(), attempt["stdout"].as_str().unwrap_or("").trim(), "{job}");
 }
 
 #[test]
 fn job_with_several_ops_runs_each_once_in_order() {
-    scenario(|world| {
+    scenario(|session| {
         for ops in [1, 3, 10, 100] {
-            let id = world.submit(&world.task(ops));
+            let id = session.submit(&session.task(ops));
             for op in 0..ops {
-                let held = world.take();
+                let held = session.take();
                 assert_eq!((held.job, held.op), (id, op as u64));
-                world.succeed(&held, json!({"op": op}));
+                session.succeed(&held, json!({"op": op}));
                 if op == 0 && ops > 1 {
-                    let job = world.job(id);
+                    let job = session.job(id);
                     assert_eq!(job["status"], "queued");
                     assert!(job["started_at"].is_u64() && job["ended_at"].is_null(), "between two ops: {job}");
                 }
             }
-            assert!(world.claim().is_none(), "an op is run a second time");
-            let job = world.job(id);
+            assert!(session.claim().is_none(), "an op is run a second time");
+            let job = session.job(id);
             assert_eq!(job["status"], "success");
             assert!(job["ended_at"].is_u64(), "ended without a time: {job}");
             assert_eq!(results(&job), (0..ops).map(|op| json!({"op": op})).collect::<Vec<_>>());
@@ -99,14 +99,14 @@ fn job_with_several_ops_runs_each_once_in_order() {
     });
 }
 
-fn failure_of_op_fails_later_ops_without_starting_them(world: &World) {
+fn failure_of_op_fails_later_ops_without_starting_them(session: &Session) {
     for (ops, failing) in [(1, 0), (5, 2), (10, 9)] {
-        let id = world.submit(&world.task_with(ops, json!({"on_failure": "error"})));
-        (0..failing).for_each(|op| world.succeed(&world.take(), json!(op)));
-        world.fail(&world.take(), "exit_nonzero");
-        assert!(world.claim().is_none(), "an op behind the failed one was started");
+        let id = session.submit(&session.task_with(ops, json!({"on_failure": "error"})));
+        (0..failing).for_each(|op| session.succeed(&session.take(), json!(op)));
+        session.fail(&session.take(), "exit_nonzero");
+        assert!(session.claim().is_none(), "an op behind the failed one was started");
 
-        let job = world.job(id);
+        let job = session.job(id);
         assert_eq!(job["status"], "error");
         for (index, op) in job["ops"].as_array().expect("ops").iter().enumerate() {
             let expected = if index < failing { "success" } else { "error" };
@@ -120,54 +120,54 @@ fn failure_of_op_fails_later_ops_without_starting_them(world: &World) {
     }
 }
 
-fn log_across_ops_has_consecutive_serials(world: &World) {
-    let id = world.submit(&world.task(5));
+fn log_across_ops_has_consecutive_serials(session: &Session) {
+    let id = session.submit(&session.task(5));
     for op in 0..5 {
-        let held = world.take();
+        let held = session.take();
         let lines = match op {
             1 => vec!["one", "two", "three"],
             4 => vec!["four", "five"],
             _ => vec![],
         };
         let log: Vec<Value> = lines.iter().map(|text| json!({"type": "message", "text": text})).collect();
-        world.lease_ok(held.item("touch", json!({"log": log, "log_seq": 0})));
-        world.succeed(&held, json!(null));
+        session.lease_ok(held.item("touch", json!({"log": log, "log_seq": 0})));
+        session.succeed(&held, json!(null));
     }
-    assert_eq!(log_serials(world, id, 0), [1, 2, 3, 4, 5]);
-    assert_eq!(log_serials(world, id, 3), [4, 5]);
-    assert_eq!(log_serials(world, id, 5), [0; 0]);
+    assert_eq!(log_serials(session, id, 0), [1, 2, 3, 4, 5]);
+    assert_eq!(log_serials(session, id, 3), [4, 5]);
+    assert_eq!(log_serials(session, id, 5), [0; 0]);
 }
 
-fn priority_change_between_ops_applies_to_next_claim(world: &World) {
-    let id = world.submit(&world.task(3));
+fn priority_change_between_ops_applies_to_next_claim(session: &Session) {
+    let id = session.submit(&session.task(3));
     let mut ran_at = Vec::new();
     for change in [Some(-10), Some(5), None] {
-        let held = world.take();
+        let held = session.take();
         ran_at.push(held.raw["job"]["priority"].as_i64().expect("a claim tells the priority"));
-        world.succeed(&held, json!(null));
+        session.succeed(&held, json!(null));
         if let Some(priority) = change {
-            world.verb(id, "priority", json!({"priority": priority}));
+            session.verb(id, "priority", json!({"priority": priority}));
         }
     }
     assert_eq!(ran_at, [0, -10, 5]);
-    assert_eq!(world.job(id)["priority"], 0, "no unfinished op is left");
+    assert_eq!(session.job(id)["priority"], 0, "no unfinished op is left");
 }
 
 #[test]
 fn leader_change_between_ops_runs_remaining_ops() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     for done in [1, 4, 9] {
-        let id = world.submit(&world.task(10));
-        (0..done).for_each(|op| world.succeed(&world.take(), json!(op)));
+        let id = session.submit(&session.task(10));
+        (0..done).for_each(|op| session.succeed(&session.take(), json!(op)));
         cluster.kill_leader();
         for op in done..10 {
-            let held = world.take();
+            let held = session.take();
             assert_eq!(held.op, op);
-            world.succeed(&held, json!(op));
+            session.succeed(&held, json!(op));
         }
-        assert!(world.claim().is_none());
-        assert_eq!(results(&world.job(id)), (0..10).map(|op| json!(op)).collect::<Vec<_>>());
+        assert!(session.claim().is_none());
+        assert_eq!(results(&session.job(id)), (0..10).map(|op| json!(op)).collect::<Vec<_>>());
         cluster.heal();
     }
 }
@@ -176,7 +176,7 @@ fn leader_change_between_ops_runs_remaining_ops() {
 #[test]
 fn command_receives_results_of_previous_ops() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
     let child = r#"{"queue": "children", "kind": "task"}"#;
     let ops = json!([
@@ -186,8 +186,8 @@ fn command_receives_results_of_previous_ops() {
         {"shell": "cp $RAFTQ_RESULTS_FILE $RAFTQ_RESULT_FILE"},
     ]);
     for queue in ["default", "remote"] {
-        let id = world.submit(&json!({"queue": queue, "ops": ops}));
-        let mut results = results(&world.wait_status(id, "success"));
+        let id = session.submit(&json!({"queue": queue, "ops": ops}));
+        let mut results = results(&session.wait_status(id, "success"));
         let last_result = results.pop().expect("the last op has a result");
         assert_eq!(last_result, Value::Array(results.clone()), "{queue}");
         assert_eq!((&results[0], &results[1], &results[2]["jobs"][0][0]), (&json!(7), &Value::Null, &json!(true)));
@@ -199,33 +199,33 @@ fn finish_with_child_jobs_submits_them() {
     let cluster = Cluster::of_one();
     // At older feature levels, an invalid line does not reject the other lines.
     cluster.wait_for_newest_level();
-    let world = World::new(&cluster, "children");
+    let session = Session::new(&cluster, "children");
     let child = r#"{"queue": "children", "ops": [{"kind": "task"}]}"#;
     let bad = r#"{"queue": "children", "ops": []}"#;
-    let before = |world: &World| world.client.list("queue=children").len();
+    let before = |session: &Session| session.client.list("queue=children").len();
     for lines in [vec![], vec![child], vec![child, child]] {
-        let before = before(&world);
-        let job = world.wait_status(world.submit(&leaves_jobs(&cluster, &lines)), "success");
+        let before = before(&session);
+        let job = session.wait_status(session.submit(&leaves_jobs(&cluster, &lines)), "success");
         let jobs = job["ops"][0]["result"]["jobs"].as_array().cloned().unwrap_or_default();
         assert_eq!(jobs.len(), lines.len(), "{job}");
         assert!(jobs.iter().all(|job| job[0] == true && job[1].is_u64()), "{job}");
         assert_eq!(
-            world.client.list("queue=children").len(),
+            session.client.list("queue=children").len(),
             before + lines.len(),
             "they come with the parent's finish"
         );
     }
     // An invalid line is a bug in the command. Submitting the other lines would hide the bug.
-    let none_more = before(&world);
-    let job = world.wait_status(world.submit(&leaves_jobs(&cluster, &[child, bad, child])), "buried");
+    let none_more = before(&session);
+    let job = session.wait_status(session.submit(&leaves_jobs(&cluster, &[child, bad, child])), "buried");
     assert_eq!(job["fail_reason"], "invalid_exit", "{job}");
     assert!(job["ops"][0]["history"][0]["error"].as_str().is_some_and(|text| text.contains("jobs[1].ops")), "{job}");
-    assert_eq!(before(&world), none_more);
+    assert_eq!(before(&session), none_more);
     // A command that fails submits no jobs.
-    let before = world.client.list("queue=children").len();
-    let id = world.submit(&json!({"shell": format!("echo '{child}' > $RAFTQ_JOBS_FILE; exit 1")}));
-    world.wait_status(id, "buried");
-    assert_eq!(world.client.list("queue=children").len(), before);
+    let before = session.client.list("queue=children").len();
+    let id = session.submit(&json!({"shell": format!("echo '{child}' > $RAFTQ_JOBS_FILE; exit 1")}));
+    session.wait_status(id, "buried");
+    assert_eq!(session.client.list("queue=children").len(), before);
 }
 
 /// Returns the spec of a command that writes `lines` to its jobs file.
@@ -238,7 +238,7 @@ fn leaves_jobs(cluster: &Cluster, lines: &[&str]) -> Value {
 #[test]
 fn child_jobs_during_drain_are_submitted_afterward() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "children");
+    let session = Session::new(&cluster, "children");
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote"]);
     let child = r#"{"queue": "children", "ops": [{"kind": "task"}]}"#;
     for queue in ["default", "remote"] {
@@ -249,18 +249,18 @@ fn child_jobs_during_drain_are_submitted_afterward() {
             gate(&cluster, queue),
             parent["shell"].as_str().expect("a text")
         ));
-        let (before, id) = (world.client.list("queue=children").len(), world.submit(&parent));
-        world.wait_status(id, "running");
-        world.put("/v1/drain", &json!({"drained": true})).ok();
+        let (before, id) = (session.client.list("queue=children").len(), session.submit(&parent));
+        session.wait_status(id, "running");
+        session.put("/v1/drain", &json!({"drained": true})).ok();
         fs::write(gate(&cluster, queue), "").expect("writable");
         let (code, stderr) = Process::stderr(&cluster, &["wait", &id.to_string()]);
         assert_eq!(code, Some(0), "{stderr}");
         assert!(stderr.contains("2 child jobs were not submitted yet"), "{stderr}");
-        assert_eq!(world.client.list("queue=children").len(), before);
+        assert_eq!(session.client.list("queue=children").len(), before);
         cluster.kill_leader();
         cluster.heal();
-        world.put("/v1/drain", &json!({"drained": false})).ok();
-        let count = || (world.client.list("queue=children").len() == before + 2).then_some(());
+        session.put("/v1/drain", &json!({"drained": false})).ok();
+        let count = || (session.client.list("queue=children").len() == before + 2).then_some(());
         eventually("they are submitted", SETTLE, count);
         let (code, stderr) = Process::stderr(&cluster, &["wait", &id.to_string()]);
         assert!(code == Some(0) && stderr.contains(": submitted jobs"), "{stderr}");
@@ -276,22 +276,24 @@ fn results(job: &Value) -> Vec<Value> {
 }
 
 /// Returns the serial numbers of the log lines after `after`, once two consecutive reads agree.
-fn log_serials(world: &World, id: u64, after: u64) -> Vec<u64> {
+fn log_serials(session: &Session, id: u64, after: u64) -> Vec<u64> {
     let path = format!("/v1/jobs/{id}/log?after={after}");
     let read = |answer: Value| -> Vec<u64> {
         let lines = answer["log"].as_array().unwrap_or_else(|| panic!("no log in {answer}")).clone();
         lines.iter().map(|line| line["serial"].as_u64().expect("a line has a serial")).collect()
     };
-    let first = read(world.get(&path).ok());
+    let first = read(session.get(&path).ok());
     let limit = Duration::from_secs(10);
-    eventually("all nodes tell the same log", limit, || (read(world.get(&path).ok()) == first).then_some(first.clone()))
+    eventually("all nodes tell the same log", limit, || {
+        (read(session.get(&path).ok()) == first).then_some(first.clone())
+    })
 }
 
 #[test]
 fn watch_prints_output_of_every_op_and_attempt() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&json!({"retries": 1, "backoff": {"base_ms": 1}, "ops": [
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&json!({"retries": 1, "backoff": {"base_ms": 1}, "ops": [
         {"shell": "echo ::raftq log told; echo first; sleep 1"},
         {"shell": "echo try $RAFTQ_ATTEMPT; exit 3"},
         {"shell": "echo never"},
@@ -306,18 +308,18 @@ fn watch_prints_output_of_every_op_and_attempt() {
     assert_eq!(Process::output(&cluster, &["show", &id_text, "--output"]).1, "try 2\n");
     let (_, listed) = Process::output(&cluster, &["list", "--similar", "1", "-o", "id,exit_code,fail_reason"]);
     assert_eq!(listed, format!("{id}\t3\texit_nonzero\t1\n"));
-    let job = world.job(id);
+    let job = session.job(id);
     assert_eq!((&job["exit_code"], &job["fail_reason"]), (&json!(3), &json!("exit_nonzero")), "{job}");
 
-    let running = world.submit(&json!({"shell": "echo begun; sleep 60"})).to_string();
+    let running = session.submit(&json!({"shell": "echo begun; sleep 60"})).to_string();
     let shown = || Process::output(&cluster, &["show", &running, "--output"]).1;
     eventually("output of what runs is shown", Duration::from_secs(20), || (shown() == "begun\n").then_some(()));
     assert_eq!(Process::output(&cluster, &["cancel", &running, "--kill"]).0, Some(0));
 
-    let edited = world.submit(&world.task(1));
+    let edited = session.submit(&session.task(1));
     let set = ["edit", &edited.to_string(), "--set", "needs.ram_mb=500", "--set", "needs.cores=0.5"];
     assert_eq!(Process::output(&cluster, &set).0, Some(0));
-    let needs = world.job(edited)["needs"].clone();
+    let needs = session.job(edited)["needs"].clone();
     assert_eq!((&needs["ram_mb"], &needs["cores"]), (&json!(500), &json!(0.5)), "{needs}");
 }
 

@@ -7,78 +7,78 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cluster, Process, World, eventually, metrics::metric_or_zero, stays};
+use crate::harness::{Call, Cluster, Process, Session, eventually, metrics::metric_or_zero, stays};
 
 #[test]
 fn drain_rejects_submissions_and_lets_jobs_finish() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
-    let ids = world.submit_each(&vec![world.task(1); 4]);
-    let drained = world.put("/v1/drain", &json!({"drained": true, "reason": "move"})).ok();
+    let session = Session::new(&cluster, "q");
+    let ids = session.submit_each(&vec![session.task(1); 4]);
+    let drained = session.put("/v1/drain", &json!({"drained": true, "reason": "move"})).ok();
     assert_eq!((&drained["drained"], &drained["reason"]), (&json!(true), &json!("move")));
-    world.put("/v1/drain", &json!({"drained": true, "reason": "move"})).ok();
+    session.put("/v1/drain", &json!({"drained": true, "reason": "move"})).ok();
 
     let refused_everywhere = || {
         for node in cluster.nodes.iter().filter(|node| node.is_running()) {
             let client = cluster.client_of(node);
-            client.post("/v1/jobs", &json!({"jobs": [world.task(1)]})).refused(503, "drained");
-            client.post("/v1/jobs", &world.task(1)).refused(503, "drained");
+            client.post("/v1/jobs", &json!({"jobs": [session.task(1)]})).refused(503, "drained");
+            client.post("/v1/jobs", &session.task(1)).refused(503, "drained");
         }
     };
     refused_everywhere();
     cluster.kill_leader();
     refused_everywhere();
-    assert_eq!(world.get("/v1/drain").ok()["drained"], true);
+    assert_eq!(session.get("/v1/drain").ok()["drained"], true);
 
-    let held = world.take();
-    let with_child = json!({"outcome": "success", "jobs": [world.task(1)]});
-    let atomic = json!({"outcome": "success", "jobs": [world.task(1)], "atomic_children": true});
-    assert_eq!(world.lease(held.item("finish", atomic))["ok"], false, "an atomic finish brought jobs along");
-    world.lease_ok(held.item("finish", with_child));
-    let job = world.job(held.job);
+    let held = session.take();
+    let with_child = json!({"outcome": "success", "jobs": [session.task(1)]});
+    let atomic = json!({"outcome": "success", "jobs": [session.task(1)], "atomic_children": true});
+    assert_eq!(session.lease(held.item("finish", atomic))["ok"], false, "an atomic finish brought jobs along");
+    session.lease_ok(held.item("finish", with_child));
+    let job = session.job(held.job);
     assert_eq!(
         (&job["status"], &job["ops"][0]["result"]["jobs"][0][1]["code"]),
         (&json!("success"), &json!("drained"))
     );
-    world.verb(ids[1], "cancel", json!({}));
-    world.verb(ids[1], "archive", json!({}));
+    session.verb(ids[1], "cancel", json!({}));
+    session.verb(ids[1], "archive", json!({}));
 
     for _ in 0..2 {
-        assert_eq!(world.put("/v1/drain", &json!({"drained": false})).ok()["drained"], false);
+        assert_eq!(session.put("/v1/drain", &json!({"drained": false})).ok()["drained"], false);
     }
-    world.submit(&world.task(1));
+    session.submit(&session.task(1));
 }
 
 #[test]
 fn drain_and_pause_wait_for_jobs_until_timeout() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let drain = |timeout| Process::output(&cluster, &["drain", "on", "--wait", "--timeout", timeout]).0;
-    let running = world.submit(&json!({"queue": "default", "shell": "sleep 300"}));
-    world.wait_status(running, "running");
+    let running = session.submit(&json!({"queue": "default", "shell": "sleep 300"}));
+    session.wait_status(running, "running");
     let pause = |timeout| Process::output(&cluster, &["pause", "default", "--wait", "--timeout", timeout]).0;
     assert_eq!(pause("1s"), Some(6), "a pause waits for what runs");
-    let held = world.submit(&world.task(1));
+    let held = session.submit(&session.task(1));
     assert_eq!(drain("1s"), Some(6), "a job waits, and that is told in time");
-    world.verb(running, "cancel", json!({"kill": true}));
-    world.wait_status(running, "canceled");
+    session.verb(running, "cancel", json!({"kill": true}));
+    session.wait_status(running, "canceled");
     assert_eq!(pause("20s"), Some(0));
-    world.verb(held, "bury", json!({}));
+    session.verb(held, "bury", json!({}));
     assert_eq!(drain("20s"), Some(0), "a buried one is waited for by nobody");
-    world.client.post("/v1/jobs", &world.task(1)).refused(503, "drained");
+    session.client.post("/v1/jobs", &session.task(1)).refused(503, "drained");
 }
 
 #[test]
 fn quiesce_and_drain_report_unserved_jobs() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "default");
-    let id = world.submit(&world.task(1));
+    let session = Session::new(&cluster, "default");
+    let id = session.submit(&session.task(1));
     for wait in [&["pool", "quiesce"][..], &["drain", "on", "--wait"]] {
         let (code, stderr) = Process::stderr(&cluster, &[wait, &["--timeout", "2s"]].concat());
         assert_eq!(code, Some(6), "{wait:?}: {stderr}");
         assert!(stderr.contains(&format!("job {id} is waiting: no known worker serves")), "{stderr}");
     }
-    world.verb(id, "cancel", json!({}));
+    session.verb(id, "cancel", json!({}));
     let (code, stderr) = Process::stderr(&cluster, &["pool", "quiesce", "--timeout", "20s"]);
     assert_eq!((code, stderr.as_str()), (Some(0), ""));
 }
@@ -86,72 +86,72 @@ fn quiesce_and_drain_report_unserved_jobs() {
 #[test]
 fn pool_respects_size_and_active_flag() {
     let cluster = Cluster::builder().nodes(1).pool_size(3).start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let sleeps = |count: usize| vec![json!({"sleep": 0.01}); count];
     for count in [10, 1, 1, 10] {
-        for id in world.submit_each(&sleeps(count)) {
-            world.wait_status(id, "success");
+        for id in session.submit_each(&sleeps(count)) {
+            session.wait_status(id, "success");
         }
     }
 
-    world.put("/v1/pool", &json!({"size": 1})).ok();
-    let ids = world.submit_each(&sleeps(99));
-    world.wait_status(ids[98], "success");
-    let starts: Vec<u64> = ids.iter().map(|id| world.job(*id)["started_at"].as_u64().expect("it ran")).collect();
+    session.put("/v1/pool", &json!({"size": 1})).ok();
+    let ids = session.submit_each(&sleeps(99));
+    session.wait_status(ids[98], "success");
+    let starts: Vec<u64> = ids.iter().map(|id| session.job(*id)["started_at"].as_u64().expect("it ran")).collect();
     assert!(starts.is_sorted(), "a pool of one did not go in order");
 
-    world.put("/v1/pool", &json!({"active": false})).ok();
-    let ids = world.submit_each(&sleeps(15));
+    session.put("/v1/pool", &json!({"active": false})).ok();
+    let ids = session.submit_each(&sleeps(15));
     stays("an inactive pool runs nothing", Duration::from_millis(500), || {
-        world.client.list("queue=default&status=queued").len() == 15
+        session.client.list("queue=default&status=queued").len() == 15
     });
-    world.put("/v1/pool", &json!({"active": true})).ok();
+    session.put("/v1/pool", &json!({"active": true})).ok();
     for id in ids {
-        world.wait_status(id, "success");
+        session.wait_status(id, "success");
     }
 }
 
 #[test]
 fn wait_returns_when_job_changes() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task(1));
-    let version = world.job(id)["version"].clone();
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
+    let version = session.job(id)["version"].clone();
     let wait = |timeout: u64| format!("/v1/jobs/{id}/wait?since={version}&timeout_ms={timeout}");
 
     let began = Instant::now();
-    assert_eq!(world.get(&wait(100)).ok()["unchanged"], true);
+    assert_eq!(session.get(&wait(100)).ok()["unchanged"], true);
     assert!(began.elapsed() >= Duration::from_millis(100), "answered before its time");
-    assert_eq!(world.get(&wait(0)).ok()["unchanged"], true);
+    assert_eq!(session.get(&wait(0)).ok()["unchanged"], true);
 
     // A change to the job completes a wait on any node.
     for node in &cluster.nodes {
-        let version = world.job(id)["version"].clone();
+        let version = session.job(id)["version"].clone();
         let call = Call::get(&format!("/v1/jobs/{id}/wait?since={version}&timeout_ms=10000"));
         thread::scope(|scope| {
             let client = cluster.client_of(node);
             let waiting = scope.spawn(move || client.call(call.within(Duration::from_secs(15))).ok());
             stays("the wait waits", Duration::from_millis(200), || !waiting.is_finished());
-            world.verb(id, "priority", json!({"priority": node.id}));
+            session.verb(id, "priority", json!({"priority": node.id}));
             let changed = waiting.join().expect("answered");
             assert_eq!(changed["job"]["priority"], node.id, "{changed}");
         });
     }
 
-    world.succeed(&world.take(), json!(null));
-    let version = world.job(id)["version"].clone();
-    let answer = world.get(&format!("/v1/jobs/{id}/wait?since={version}&timeout_ms=10000")).ok();
+    session.succeed(&session.take(), json!(null));
+    let version = session.job(id)["version"].clone();
+    let answer = session.get(&format!("/v1/jobs/{id}/wait?since={version}&timeout_ms=10000")).ok();
     assert_eq!(answer["job"]["status"], "success", "a final job answers at once");
-    world.get("/v1/jobs/987654321/wait?timeout_ms=100").refused(404, "not_found");
+    session.get("/v1/jobs/987654321/wait?timeout_ms=100").refused(404, "not_found");
 }
 
 #[test]
 fn many_waits_during_failover_see_the_change() {
     const WAITS: usize = 400;
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task(1));
-    let version = world.job(id)["version"].clone();
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
+    let version = session.job(id)["version"].clone();
     let path = format!("/v1/jobs/{id}/wait?since={version}&timeout_ms=60000");
     let waiting = || {
         let running = cluster.nodes.iter().filter(|node| node.is_running());
@@ -169,7 +169,7 @@ fn many_waits_during_failover_see_the_change() {
         cluster.kill_leader();
         // The clients of the killed node have retried on the other nodes.
         eventually("all wait again", Duration::from_secs(30), || (waiting() == WAITS).then_some(()));
-        world.verb(id, "priority", json!({"priority": -5}));
+        session.verb(id, "priority", json!({"priority": -5}));
         for wait in waits {
             let answer = wait.join().expect("it was answered");
             assert_eq!(answer["job"]["priority"], -5, "{answer}");
@@ -180,20 +180,20 @@ fn many_waits_during_failover_see_the_change() {
 #[test]
 fn leader_change_during_wait_loses_no_log_line() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task(1));
-    let held = world.take();
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
+    let held = session.take();
     let mut seen: Vec<String> = Vec::new();
     for round in 0..4 {
         let lines = [format!("{round} a"), format!("{round} b")];
         let log: Vec<Value> = lines.iter().map(|text| json!({"type": "message", "text": text})).collect();
-        world.lease_ok(held.item("touch", json!({"log": log, "log_seq": round * 2})));
+        session.lease_ok(held.item("touch", json!({"log": log, "log_seq": round * 2})));
         if round == 1 {
             cluster.kill_leader();
         }
         eventually("the lines are told", Duration::from_secs(20), || {
             let path = format!("/v1/jobs/{id}/wait?since=999999999999&log_serial={}&timeout_ms=1000", seen.len());
-            let answer = world.get(&path).ok();
+            let answer = session.get(&path).ok();
             let news = answer["log"].as_array().cloned().unwrap_or_default();
             seen.extend(news.iter().map(|line| line["text"].as_str().expect("a line has text").to_owned()));
             (seen.len() >= 2 * (round + 1)).then_some(())

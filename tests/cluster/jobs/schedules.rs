@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use ureq::http::Method;
 
-use crate::harness::{Call, Cluster, Process, World, eventually, jobs::scheduled_times, stays};
+use crate::harness::{Call, Cluster, Process, Session, eventually, jobs::scheduled_times, stays};
 
 const SOON: Duration = Duration::from_secs(30);
 const EVERY_MS: u64 = 1_000;
@@ -14,10 +14,10 @@ const EVERY_MS: u64 = 1_000;
 #[test]
 fn schedule_submits_each_run_once_across_failovers() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
-    let definition = json!({"every_ms": EVERY_MS, "spec": world.task(1)});
-    let made = world.put("/v1/schedules/tick", &definition).ok();
-    let submitted = || world.get("/v1/schedules/tick").ok()["submitted"].as_u64().expect("a count");
+    let session = Session::new(&cluster, "q");
+    let definition = json!({"every_ms": EVERY_MS, "spec": session.task(1)});
+    let made = session.put("/v1/schedules/tick", &definition).ok();
+    let submitted = || session.get("/v1/schedules/tick").ok()["submitted"].as_u64().expect("a count");
     for round in 1..=3 {
         let before = submitted();
         eventually("slots are taken", SOON, || (submitted() >= before + 2).then_some(()));
@@ -25,9 +25,9 @@ fn schedule_submits_each_run_once_across_failovers() {
         eventually(&format!("a slot is taken after kill {round}"), SOON, || (submitted() > before + 2).then_some(()));
         cluster.heal();
     }
-    let paused = world.post("/v1/schedules/tick/pause", &json!({})).ok();
+    let paused = session.post("/v1/schedules/tick/pause", &json!({})).ok();
     let taken = paused["submitted"].as_u64().expect("a count");
-    let slots = scheduled_times(&world, "tick");
+    let slots = scheduled_times(&session, "tick");
     assert_eq!(slots.len() as u64, taken, "as many jobs as slots: {slots:?}");
     assert!(slots.is_sorted() && slots.windows(2).all(|pair| pair[0] != pair[1]), "each slot once: {slots:?}");
     let last = &paused["last"];
@@ -38,12 +38,12 @@ fn schedule_submits_each_run_once_across_failovers() {
     cluster.kill_all();
     cluster.heal();
     let without_seen = |mut schedule: Value| (schedule["recent_jobs"].take(), schedule);
-    let (seen, restarted) = without_seen(world.get("/v1/schedules/tick").ok());
+    let (seen, restarted) = without_seen(session.get("/v1/schedules/tick").ok());
     // Each node reports only the recent jobs that it observed, and the current leader may have been down for some of
     // them.
     assert_eq!(seen.as_array().and_then(|jobs| jobs.last()), Some(&paused["last_job"]));
     assert_eq!(restarted, without_seen(paused.clone()).1);
-    let resumed = world.post("/v1/schedules/tick/resume", &json!({})).ok();
+    let resumed = session.post("/v1/schedules/tick/resume", &json!({})).ok();
     assert_eq!(resumed["last"], paused["last"]);
     eventually("it goes on", SOON, || (submitted() > taken).then_some(()));
 }
@@ -51,27 +51,27 @@ fn schedule_submits_each_run_once_across_failovers() {
 #[test]
 fn schedule_with_wrong_leader_clock_is_suspended() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let wrong = cluster.followers()[0];
     wrong.kill();
     wrong.wall_clock_off_by(365 * 24 * 3_600_000);
     wrong.start();
     cluster.wait_ready(wrong);
-    world.put("/v1/schedules/tick", &json!({"every_ms": EVERY_MS, "spec": world.task(1)})).ok();
-    let submitted = || world.get("/v1/schedules/tick").ok()["submitted"].as_u64().expect("a count");
+    session.put("/v1/schedules/tick", &json!({"every_ms": EVERY_MS, "spec": session.task(1)})).ok();
+    let submitted = || session.get("/v1/schedules/tick").ok()["submitted"].as_u64().expect("a count");
     eventually("a slot is taken", SOON, || (submitted() > 0).then_some(()));
 
     eventually("the one with the wrong clock leads", SOON, || {
-        world.post("/v1/cluster/transfer", &json!({"to": wrong.id, "now": true}));
+        session.post("/v1/cluster/transfer", &json!({"to": wrong.id, "now": true}));
         (cluster.leader().id == wrong.id).then_some(())
     });
     let held = submitted();
     stays("no slot is taken", Duration::from_secs(3), || submitted() == held);
     wrong.kill();
     eventually("slots are taken again", SOON, || (submitted() > held).then_some(()));
-    assert!(scheduled_times(&world, "tick").is_sorted(), "none of them is a year ahead");
-    let next = world.get("/v1/schedules/tick").ok()["next_at"].as_u64().expect("a time");
-    let last = world.get("/v1/schedules/tick").ok()["last"]["slot_at"].as_u64().expect("a time");
+    assert!(scheduled_times(&session, "tick").is_sorted(), "none of them is a year ahead");
+    let next = session.get("/v1/schedules/tick").ok()["next_at"].as_u64().expect("a time");
+    let last = session.get("/v1/schedules/tick").ok()["last"]["slot_at"].as_u64().expect("a time");
     assert!(next <= last + 60_000, "the schedule goes on a year later");
 }
 
@@ -107,18 +107,18 @@ fn schedule_commands_manage_full_lifecycle() {
 #[test]
 fn claim_scheduled_job_reports_its_slot_even_after_an_edit() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "reports");
+    let session = Session::new(&cluster, "reports");
     eventually("the cluster has the newest feature level", SOON, || {
         let status = cluster.status(cluster.leader());
         (status["feature_level"] == status["feature_level_known"]).then_some(())
     });
     let definition = json!({"every_ms": 1_000, "overlap": "allow", "spec": {"queue": "reports", "sleep": 0}});
-    world.put("/v1/schedules/report", &definition).ok();
-    eventually("the schedule has submitted a job", SOON, || (world.get("/v1/jobs/1").status == 200).then_some(()));
-    world.post("/v1/schedules/report/pause", &json!({})).ok();
-    let schedule = world.get("/v1/schedules/report").ok();
+    session.put("/v1/schedules/report", &definition).ok();
+    eventually("the schedule has submitted a job", SOON, || (session.get("/v1/jobs/1").status == 200).then_some(()));
+    session.post("/v1/schedules/report/pause", &json!({})).ok();
+    let schedule = session.get("/v1/schedules/report").ok();
     let id = schedule["last"]["job"].as_u64().unwrap_or_else(|| panic!("no last job in {schedule}"));
-    world.call(Call::new(Method::PATCH, &format!("/v1/jobs/{id}")).json(&json!({"name": "edited"}))).ok();
-    let claimed = world.post("/v1/claim", &json!({"worker": {"id": "tester"}, "ids": [id]})).ok();
+    session.call(Call::new(Method::PATCH, &format!("/v1/jobs/{id}")).json(&json!({"name": "edited"}))).ok();
+    let claimed = session.post("/v1/claim", &json!({"worker": {"id": "tester"}, "ids": [id]})).ok();
     assert_eq!(claimed["jobs"][0]["job"]["scheduled_at"], schedule["last"]["slot_at"]);
 }

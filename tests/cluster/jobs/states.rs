@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Call, Cluster, Held, World, bash_ok, tokens::create_admin_token};
+use crate::harness::{Answer, Call, Cluster, Held, Session, bash_ok, tokens::create_admin_token};
 
 const STATES: [&str; 8] = ["waiting", "scheduled", "retrying", "running", "succeeded", "failed", "on_hold", "canceled"];
 const QUEUES: [&str; 2] = ["mail", "reports"];
@@ -39,15 +39,15 @@ fn paths() -> Vec<(&'static str, Value, &'static str)> {
 
 /// A client of a cluster, with or without a token.
 struct User<'a> {
-    world: &'a World<'a>,
+    session: &'a Session<'a>,
     token: Option<String>,
 }
 
 impl User<'_> {
     fn call(&self, call: Call) -> Answer {
         match &self.token {
-            Some(token) => self.world.call(call.header("authorization", format!("Bearer {token}"))),
-            None => self.world.call(call),
+            Some(token) => self.session.call(call.header("authorization", format!("Bearer {token}"))),
+            None => self.session.call(call),
         }
     }
 
@@ -131,8 +131,8 @@ fn start_with_tokens() -> (Cluster, [String; 2]) {
 #[test]
 fn count_list_and_dry_run_of_each_state_select_the_same_jobs() {
     let (cluster, tokens) = start_with_tokens();
-    let world = World::new(&cluster, "unused");
-    let [admin, mailer] = tokens.map(|token| User { world: &world, token: Some(token) });
+    let session = Session::new(&cluster, "unused");
+    let [admin, mailer] = tokens.map(|token| User { session: &session, token: Some(token) });
     let seed = rand::random();
     println!("seed {seed}");
     let (mut random, paths) = (StdRng::seed_from_u64(seed), paths());
@@ -186,8 +186,8 @@ fn count_list_and_dry_run_of_each_state_select_the_same_jobs() {
 #[test]
 fn failures_group_by_standard_output_and_include_retrying_jobs_on_request() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "unused");
-    let user = User { world: &world, token: None };
+    let session = Session::new(&cluster, "unused");
+    let user = User { session: &session, token: None };
     let fail = |spec: Value| user.create(json!({"queue": "mail"}), &spec, "start fail");
     let blocker = fail(json!({}));
     user.create(json!({}), &json!({"depends": [[blocker, ["success"]]]}), "");
@@ -219,14 +219,14 @@ fn failures_group_by_standard_output_and_include_retrying_jobs_on_request() {
     for select in [json!({"index": "10-50:10"}), json!({"filter": "params.lr < 0.01 or index = 0"})] {
         assert_eq!(report(select), std::slice::from_ref(&tests));
     }
-    assert!(world.job(other)["run_ms"].is_u64(), "the worker reported no duration");
+    assert!(session.job(other)["run_ms"].is_u64(), "the worker reported no duration");
 }
 
 #[test]
 fn graph_connects_finished_jobs_and_groups_within_the_token_scope() {
     let (cluster, tokens) = start_with_tokens();
-    let world = World::new(&cluster, "unused");
-    let [admin, mailer] = tokens.map(|token| User { world: &world, token: Some(token) });
+    let session = Session::new(&cluster, "unused");
+    let [admin, mailer] = tokens.map(|token| User { session: &session, token: Some(token) });
     let add = |spec: Value, actions: &str| admin.create(json!({"queue": "mail"}), &spec, actions);
     let root = add(json!({}), "start succeed archive");
     let member = json!({"groups": ["stage"], "depends": [[root, ["success"]]]});
@@ -261,24 +261,24 @@ fn graph_connects_finished_jobs_and_groups_within_the_token_scope() {
 #[test]
 fn bulk_edit_repeated_after_failover_changes_each_job_once() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "before");
-    let user = User { world: &world, token: None };
+    let session = Session::new(&cluster, "before");
+    let user = User { session: &session, token: None };
     let running = user.create(json!({"queue": "before"}), &json!({}), "start");
-    let ids = world.submit_each(&vec![json!({"queue": "before", "kind": "task", "args": {"keep": 1}}); 300]);
+    let ids = session.submit_each(&vec![json!({"queue": "before", "kind": "task", "args": {"keep": 1}}); 300]);
     let body = r#"{"do": "edit", "set": {"queue": "after", "args": {"n": 123456789012345678901234567890}},
                    "select": {"queue": "before"}, "limit": 201}"#;
     let call = Call::post("/v1/jobs/bulk", &json!({})).raw(body.into());
-    let call = world.client.keyed(call);
-    let first = world.call(call.clone()).ok();
+    let call = session.client.keyed(call);
+    let first = session.call(call.clone()).ok();
     assert_eq!(json!([first["changed"], first["refused"], first["refusals"][0]["id"]]), json!([200, 1, running]));
     cluster.kill_leader();
-    assert_eq!(world.call(call).ok(), first);
-    let edited = world.get("/v1/jobs?queue=after&limit=1000&fields=id,version,title").ok()["jobs"].clone();
+    assert_eq!(session.call(call).ok(), first);
+    let edited = session.get("/v1/jobs?queue=after&limit=1000&fields=id,version,title").ok()["jobs"].clone();
     assert_eq!(numbers(&edited, "id"), ids[..200]);
     assert_eq!(edited[0]["title"], "task(keep=1, n=123456789012345678901234567890)");
 
     let edit =
-        |set: Value, select: Value| world.post("/v1/jobs/bulk", &json!({"do": "edit", "set": set, "select": select}));
+        |set: Value, select: Value| session.post("/v1/jobs/bulk", &json!({"do": "edit", "set": set, "select": select}));
     let named = edit(json!({"queue": "after"}), json!({"ids": [ids[0], ids[299], 1_000_000]})).ok();
     let results = named["results"].as_array().expect("results").iter();
     let outcomes: Vec<_> = results.map(|result| json!([result["changed"], result["error"]["code"]])).collect();

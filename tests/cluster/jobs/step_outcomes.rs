@@ -4,7 +4,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cluster, Held, SETTLE, World, eventually, scenarios, workflows::claim_with_outcomes};
+use crate::harness::{Call, Cluster, Held, SETTLE, Session, eventually, scenarios, workflows::claim_with_outcomes};
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_else(|| panic!("expected text: {value}"))
@@ -24,8 +24,8 @@ fn replay_path(held: &Held, query: &str) -> String {
     format!("/v1/jobs/{}/replay?lease={}&{query}", held.job, held.lease)
 }
 
-fn record(world: &World, held: &Held, fields: Value) -> Value {
-    world.lease_ok(held.item("record", fields))
+fn record(session: &Session, held: &Held, fields: Value) -> Value {
+    session.lease_ok(held.item("record", fields))
 }
 
 #[test]
@@ -33,62 +33,62 @@ fn promise_13_outcomes_and_streams_survive_a_leader_kill() {
     scenarios(&[("changes", read_changes), ("final", compensate_in_final_run), ("stream", resume_stream)]);
 }
 
-fn read_changes(world: &World) {
-    let id = world.submit(&world.task_with(1, json!({"unique": world.task(1)["queue"]})));
-    let held = claim_with_outcomes(world);
+fn read_changes(session: &Session) {
+    let id = session.submit(&session.task_with(1, json!({"unique": session.task(1)["queue"]})));
+    let held = claim_with_outcomes(session);
     let steps = json!([{"name": "big", "type": "run", "result": "x".repeat(20_000)}, {"name": "a", "type": "signal"}]);
-    let page = record(world, &held, json!({"steps": steps}))["steps"].take();
+    let page = record(session, &held, json!({"steps": steps}))["steps"].take();
     assert_eq!(column(&page["steps"], "status"), json!(["success", "waiting"]));
     assert_eq!(page["steps"][0]["result"], Value::Null, "the worker has its own result");
-    world.lease_ok(held.item("suspend", json!({"since": page["version"]})));
-    assert_eq!(world.status(id), "blocked");
+    session.lease_ok(held.item("suspend", json!({"since": page["version"]})));
+    assert_eq!(session.status(id), "blocked");
 
-    let signal = json!({"unique": world.task(1)["queue"], "name": "a", "value": 7});
+    let signal = json!({"unique": session.task(1)["queue"], "name": "a", "value": 7});
     let recipient = json!({"id": id, "created": false, "changed": true, "state": "waiting", "stream_after": 0});
-    assert_eq!(world.post("/v1/signals", &signal).ok(), recipient);
-    let held = claim_with_outcomes(world);
+    assert_eq!(session.post("/v1/signals", &signal).ok(), recipient);
+    let held = claim_with_outcomes(session);
     let granted = &held.raw["job"]["steps"];
     assert_eq!(granted["steps"], json!([]));
-    let changes = world.get(&replay_path(&held, &format!("since={}", text(&page["version"])))).ok();
+    let changes = session.get(&replay_path(&held, &format!("since={}", text(&page["version"])))).ok();
     assert_eq!((column(&changes["steps"], "result"), &changes["reset"]), (json!([7]), &Value::Null));
-    let whole = world.get(&replay_path(&held, &format!("after={}", text(&granted["next"])))).ok();
+    let whole = session.get(&replay_path(&held, &format!("after={}", text(&granted["next"])))).ok();
     assert_eq!((column(&whole["steps"], "name"), &whole["version"]), (json!(["big", "a"]), &changes["version"]));
-    let foreign = world.get(&replay_path(&held, "since=0-0-1")).ok();
+    let foreign = session.get(&replay_path(&held, "since=0-0-1")).ok();
     assert_eq!((column(&foreign["steps"], "name"), &foreign["reset"]), (json!(["big", "a"]), &json!(true)));
-    world.succeed(&held, json!(1));
+    session.succeed(&held, json!(1));
 }
 
-fn compensate_in_final_run(world: &World) {
-    let id = world.submit(&world.task_with(1, json!({"retries": 0})));
-    let held = claim_with_outcomes(world);
+fn compensate_in_final_run(session: &Session) {
+    let id = session.submit(&session.task_with(1, json!({"retries": 0})));
+    let held = claim_with_outcomes(session);
     assert_eq!(held.raw["job"]["last_attempt"], true);
-    record(world, &held, json!({"running": [{"name": "ship"}], "reached": 0}));
-    world.lease_ok(held.item("finish", json!({"outcome": "failure", "fail_reason": "time", "error": "too slow"})));
-    let held = claim_with_outcomes(world);
+    record(session, &held, json!({"running": [{"name": "ship"}], "reached": 0}));
+    session.lease_ok(held.item("finish", json!({"outcome": "failure", "fail_reason": "time", "error": "too slow"})));
+    let held = claim_with_outcomes(session);
     assert_eq!(held.raw["job"]["final_run"], json!({"reason": "time", "error": "too slow"}));
-    world.fail(&held, "exception");
-    assert_eq!(world.job(id)["fail_reason"], "time", "the job fails with the original cause");
+    session.fail(&held, "exception");
+    assert_eq!(session.job(id)["fail_reason"], "time", "the job fails with the original cause");
 
-    world.verb(id, "retry", json!({}));
-    let held = claim_with_outcomes(world);
+    session.verb(id, "retry", json!({}));
+    let held = claim_with_outcomes(session);
     let error =
         json!({"name": "ship", "type": "sleep", "error": "E: no", "error_type": "E", "reason": "r", "data": [1]});
-    let stored = record(world, &held, json!({"steps": [error]}))["steps"]["steps"][0].take();
+    let stored = record(session, &held, json!({"steps": [error]}))["steps"]["steps"][0].take();
     assert!(error.as_object().into_iter().flatten().all(|(field, value)| stored[field] == *value), "{stored}");
-    world.succeed(&held, json!(1));
+    session.succeed(&held, json!(1));
 }
 
-fn resume_stream(world: &World) {
-    let id = world.submit(&world.task_with(1, json!({"retries": 1})));
-    let held = world.take();
+fn resume_stream(session: &Session) {
+    let id = session.submit(&session.task_with(1, json!({"retries": 1})));
+    let held = session.take();
     let log = json!([{"value": 1, "step": "a"}, {"text": "half"}, {"value": null}]);
-    world.lease_ok(held.item("touch", json!({"log": log, "log_seq": 1})));
-    let first = world.get(&format!("/v1/jobs/{id}/stream?limit=1")).ok();
+    session.lease_ok(held.item("touch", json!({"log": log, "log_seq": 1})));
+    let first = session.get(&format!("/v1/jobs/{id}/stream?limit=1")).ok();
     assert_eq!(first["events"], json!([{"id": 1, "type": "value", "value": 1, "step": "a"}]));
-    world.lease_ok(held.item("touch", json!({"log": log, "log_seq": 1})));
-    world.lease_ok(held.item("finish", json!({"outcome": "failure", "fail_reason": "exception", "delay_ms": 0})));
-    world.lease_ok(world.take().item("finish", json!({"outcome": "success", "log": [{"value": 2}]})));
-    let rest = world.get(&format!("/v1/jobs/{id}/stream?after={}", first["next"])).ok();
+    session.lease_ok(held.item("touch", json!({"log": log, "log_seq": 1})));
+    session.lease_ok(held.item("finish", json!({"outcome": "failure", "fail_reason": "exception", "delay_ms": 0})));
+    session.lease_ok(session.take().item("finish", json!({"outcome": "success", "log": [{"value": 2}]})));
+    let rest = session.get(&format!("/v1/jobs/{id}/stream?after={}", first["next"])).ok();
     let events = json!([
         {"id": 3, "type": "value", "value": null},
         {"id": 4, "type": "retry", "attempt": 2},
@@ -96,7 +96,7 @@ fn resume_stream(world: &World) {
     ]);
     assert_eq!(rest, json!({"events": events, "next": 5, "done": true, "status": "success", "state": "succeeded"}));
     let browser = Call::get(&format!("/v1/jobs/{id}/stream")).header("accept", "text/event-stream");
-    let sent = world.call(browser.header("last-event-id", "4")).text;
+    let sent = session.call(browser.header("last-event-id", "4")).text;
     assert!(sent.starts_with("id: 5\nevent: value\ndata: {\"id\":5,") && sent.contains("\n\nevent: done\n"), "{sent}");
 }
 
@@ -116,24 +116,24 @@ fn poll_during(cluster: &Cluster, path: &str, change: impl FnOnce()) -> Value {
 #[test]
 fn wait_for_changes_returns_for_own_job_or_contended_queue() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task(1));
-    let held = claim_with_outcomes(&world);
-    let opened = record(&world, &held, json!({"steps": [{"name": "a", "type": "signal"}]}));
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
+    let held = claim_with_outcomes(&session);
+    let opened = record(&session, &held, json!({"steps": [{"name": "a", "type": "signal"}]}));
     let follow = |page: &Value| replay_path(&held, &format!("since={}&yield_to=q", text(&page["version"])));
 
-    let signal = || drop(world.post(&format!("/v1/jobs/{id}/signals"), &json!({"name": "a"})).ok());
+    let signal = || drop(session.post(&format!("/v1/jobs/{id}/signals"), &json!({"name": "a"})).ok());
     let ended = poll_during(&cluster, &follow(&opened["steps"]), signal);
     assert_eq!(column(&ended["steps"], "status"), json!(["success"]));
-    let contended = poll_during(&cluster, &follow(&ended), || assert_eq!(world.submit(&world.task(1)), id + 1));
+    let contended = poll_during(&cluster, &follow(&ended), || assert_eq!(session.submit(&session.task(1)), id + 1));
     assert_eq!((&contended["contended"], &contended["version"]), (&json!(true), &ended["version"]));
 
-    let emit = || drop(world.lease_ok(held.item("touch", json!({"log": [{"value": "a"}]}))));
+    let emit = || drop(session.lease_ok(held.item("touch", json!({"log": [{"value": "a"}]}))));
     assert_eq!(poll_during(&cluster, &format!("/v1/jobs/{id}/stream?after=0"), emit)["events"][0]["value"], "a");
 
     let finish = || {
-        world.take();
-        world.succeed(&held, json!(1));
+        session.take();
+        session.succeed(&held, json!(1));
     };
     let finished = poll_during(&cluster, &format!("/v1/jobs?ids={id},{}&status=success", id + 1), finish);
     assert_eq!(column(&finished["jobs"], "id"), json!([id]));
@@ -142,26 +142,26 @@ fn wait_for_changes_returns_for_own_job_or_contended_queue() {
 #[test]
 fn read_history_in_pages_describes_the_moment_of_its_first_page() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    let id = world.submit(&world.task(1));
-    let held = claim_with_outcomes(&world);
-    let start = record(&world, &held, json!({"running": []}))["steps"]["version"].take();
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
+    let held = claim_with_outcomes(&session);
+    let start = record(&session, &held, json!({"running": []}))["steps"]["version"].take();
     let mut steps: Vec<Value> = (0..1_000).map(|number| json!({"name": number.to_string(), "type": "run"})).collect();
     steps.push(json!({"name": "late", "type": "signal"}));
-    steps.push(json!({"name": "parts", "type": "children", "jobs": [world.task(1)]}));
-    record(&world, &held, json!({"steps": steps}));
-    world.succeed(&world.take(), json!("part"));
+    steps.push(json!({"name": "parts", "type": "children", "jobs": [session.task(1)]}));
+    record(&session, &held, json!({"steps": steps}));
+    session.succeed(&session.take(), json!("part"));
 
     let since = format!("since={}", text(&start));
-    let firsts = [since.as_str(), ""].map(|since| (since, world.get(&replay_path(&held, since)).ok()));
-    world.post(&format!("/v1/jobs/{id}/signals"), &json!({"name": "late"})).ok();
+    let firsts = [since.as_str(), ""].map(|since| (since, session.get(&replay_path(&held, since)).ok()));
+    session.post(&format!("/v1/jobs/{id}/signals"), &json!({"name": "late"})).ok();
     for (since, first) in firsts {
         assert_eq!(first["version"], Value::Null);
-        let last = world.get(&replay_path(&held, &format!("after={}&{since}", text(&first["next"])))).ok();
+        let last = session.get(&replay_path(&held, &format!("after={}&{since}", text(&first["next"])))).ok();
         assert_eq!(column(&last["children"], "result"), json!(["part"]), "{last}");
         let has_late_outcome = |step: &Value| step["name"] == "late" && step["status"] != "waiting";
         assert!(!last["steps"].as_array().into_iter().flatten().any(has_late_outcome), "{last}");
-        let next = world.get(&replay_path(&held, &format!("since={}", text(&last["version"])))).ok();
+        let next = session.get(&replay_path(&held, &format!("since={}", text(&last["version"])))).ok();
         assert_eq!(column(&next["steps"], "name"), json!(["late"]));
     }
 }

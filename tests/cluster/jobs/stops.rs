@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Held, SETTLE, World, eventually, scenarios};
+use crate::harness::{Call, Held, SETTLE, Session, eventually, scenarios};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -18,76 +18,76 @@ fn worker_contract_holds_through_failover() {
 }
 
 /// Each pass has its own worker, so that it sees only its own stop requests.
-fn claim(world: &World, mut more: Value) -> Vec<Held> {
-    (more["worker"], more["start"]) = (json!({"id": world.queue}), json!(true));
-    world.claim_with(more)
+fn claim(session: &Session, mut more: Value) -> Vec<Held> {
+    (more["worker"], more["start"]) = (json!({"id": session.queue}), json!(true));
+    session.claim_with(more)
 }
 
-fn stops(world: &World, since: &Value) -> Value {
-    world.call(Call::get(&format!("/v1/workers/{}/stops?since={since}&wait_ms=500", world.queue))).ok()
+fn stops(session: &Session, since: &Value) -> Value {
+    session.call(Call::get(&format!("/v1/workers/{}/stops?since={since}&wait_ms=500", session.queue))).ok()
 }
 
-fn cancellation_reaches_a_long_lease(world: &World) {
-    let id = world.submit(&world.task(1));
-    let held = claim(world, json!({"lease_ms": HOUR_MS})).remove(0);
+fn cancellation_reaches_a_long_lease(session: &Session) {
+    let id = session.submit(&session.task(1));
+    let held = claim(session, json!({"lease_ms": HOUR_MS})).remove(0);
     let mut version = json!(0);
-    assert_eq!(stops(world, &version), json!({"version": 0, "stops": []}));
+    assert_eq!(stops(session, &version), json!({"version": 0, "stops": []}));
     for cancel in ["term", "kill"] {
-        world.verb(id, "cancel", json!({"kill": true}));
-        let list = stops(world, &version);
+        session.verb(id, "cancel", json!({"kill": true}));
+        let list = stops(session, &version);
         assert_eq!(list["stops"], json!([{"job": id, "lease": held.lease, "stop": "canceled", "cancel": cancel}]));
         assert_ne!(list["version"], version);
         version = list["version"].clone();
     }
-    world.lease_ok(held.item("release", json!({"cause": "interrupted"})));
-    assert_eq!((world.status(id), &stops(world, &version)["version"]), ("canceled".into(), &json!(0)));
+    session.lease_ok(held.item("release", json!({"cause": "interrupted"})));
+    assert_eq!((session.status(id), &stops(session, &version)["version"]), ("canceled".into(), &json!(0)));
 }
 
-fn hold_and_cancel_wait_for_a_recalled_job(world: &World) {
-    world.submit_each(&vec![world.task(1); 4]);
-    let held = claim(world, json!({"max": 4, "prefetch": 3}));
+fn hold_and_cancel_wait_for_a_recalled_job(session: &Session) {
+    session.submit_each(&vec![session.task(1); 4]);
+    let held = claim(session, json!({"max": 4, "prefetch": 3}));
     let [_, to_hold, to_cancel, begun] = &held[..] else { panic!("expected four grants: {held:?}") };
     for (held, verb) in [(to_hold, "bury"), (to_cancel, "cancel"), (begun, "cancel")] {
-        world.verb(held.job, verb, json!({}));
-        assert_eq!(world.status(held.job), "running");
+        session.verb(held.job, verb, json!({}));
+        assert_eq!(session.status(held.job), "running");
     }
     let recall = |held: &Held| json!({"job": held.job, "lease": held.lease, "stop": "recall", "cancel": "none"});
-    assert_eq!(stops(world, &json!(0))["stops"], json!([recall(to_hold), recall(to_cancel), recall(begun)]));
-    world.lease_ok(to_hold.item("release", json!({"cause": "unstarted"})));
-    world.lease_ok(to_cancel.item("release", json!({"cause": "unstarted"})));
-    world.succeed(begun, json!(null));
-    assert_eq!([to_hold, to_cancel, begun].map(|held| world.status(held.job)), ["buried", "canceled", "success"]);
-    assert_eq!(world.job(to_hold.job)["ops"][0]["attempts"], 0);
+    assert_eq!(stops(session, &json!(0))["stops"], json!([recall(to_hold), recall(to_cancel), recall(begun)]));
+    session.lease_ok(to_hold.item("release", json!({"cause": "unstarted"})));
+    session.lease_ok(to_cancel.item("release", json!({"cause": "unstarted"})));
+    session.succeed(begun, json!(null));
+    assert_eq!([to_hold, to_cancel, begun].map(|held| session.status(held.job)), ["buried", "canceled", "success"]);
+    assert_eq!(session.job(to_hold.job)["ops"][0]["attempts"], 0);
 }
 
-fn only_an_interruption_fails_an_at_most_once_job(world: &World) {
-    let id = world.submit(&world.task_with(1, json!({"rerun_on_loss": false, "on_failure": "bury"})));
+fn only_an_interruption_fails_an_at_most_once_job(session: &Session) {
+    let id = session.submit(&session.task_with(1, json!({"rerun_on_loss": false, "on_failure": "bury"})));
     for (cause, status, attempts) in
         [("unstarted", "queued", 0), ("snoozed", "queued", 1), ("interrupted", "buried", 2)]
     {
-        world.lease_ok(claim(world, json!({})).remove(0).item("release", json!({"cause": cause})));
-        let job = world.job(id);
+        session.lease_ok(claim(session, json!({})).remove(0).item("release", json!({"cause": cause})));
+        let job = session.job(id);
         assert_eq!((&job["status"], &job["ops"][0]["attempts"]), (&json!(status), &json!(attempts)), "{cause}");
     }
 }
 
-fn eviction_of_an_instance_spares_its_namesake(world: &World) {
-    let ids = world.submit_each(&vec![world.task(1); 3]);
+fn eviction_of_an_instance_spares_its_namesake(session: &Session) {
+    let ids = session.submit_each(&vec![session.task(1); 3]);
     for instance in [json!(7), json!(8), Value::Null] {
-        world.claim_with(json!({"worker": {"id": world.queue, "instance": instance}, "start": true}));
+        session.claim_with(json!({"worker": {"id": session.queue, "instance": instance}, "start": true}));
     }
-    let evicted = world.post(&format!("/v1/workers/{}/evict", world.queue), &json!({"instance": 7})).ok();
+    let evicted = session.post(&format!("/v1/workers/{}/evict", session.queue), &json!({"instance": 7})).ok();
     assert_eq!(evicted["lost"], json!([ids[0]]));
-    assert_eq!([0, 1, 2].map(|at| world.status(ids[at])), ["queued", "running", "running"]);
+    assert_eq!([0, 1, 2].map(|at| session.status(ids[at])), ["queued", "running", "running"]);
 }
 
-fn hung_job_times_out_instead_of_being_lost(world: &World) {
-    let id = world.submit(&json!({"queue": world.queue, "kind": "mail", "timeout_s": 0.05, "grace_s": 0.05}));
-    let held = claim(world, json!({"lease_ms": 5_000})).remove(0);
+fn hung_job_times_out_instead_of_being_lost(session: &Session) {
+    let id = session.submit(&json!({"queue": session.queue, "kind": "mail", "timeout_s": 0.05, "grace_s": 0.05}));
+    let held = claim(session, json!({"lease_ms": 5_000})).remove(0);
     assert_eq!((&held.raw["op"]["timeout_ms"], &held.raw["job"]["grace_ms"]), (&json!(50), &json!(50)));
     let mut told = Value::Null;
     let rejected = eventually("a renewal is rejected", SETTLE, || {
-        let result = world.lease(held.item("touch", json!({})));
+        let result = session.lease(held.item("touch", json!({})));
         if result["ok"] == true {
             told = result;
             return None;
@@ -96,6 +96,6 @@ fn hung_job_times_out_instead_of_being_lost(world: &World) {
     });
     assert_eq!((&told["cancel"], &told["stop"]), (&json!("term"), &json!("timeout")));
     assert_eq!(rejected["error"]["details"]["cause"], "grace_expired", "{rejected}");
-    let job = world.wait_status(id, "buried");
+    let job = session.wait_status(id, "buried");
     assert_eq!((&job["fail_reason"], &job["ops"][0]["lost"]), (&json!("time"), &json!(0)));
 }

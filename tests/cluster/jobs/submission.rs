@@ -10,16 +10,16 @@ use std::{
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Call, Client, Cluster, Process, SETTLE, World, eventually, metrics::metric_or_zero, scenario, scenarios,
+    Call, Client, Cluster, Process, SETTLE, Session, eventually, metrics::metric_or_zero, scenario, scenarios,
 };
 
 #[test]
 fn submit_without_ops_is_invalid_and_uses_no_id() {
-    scenario(|world| {
-        let before = world.submit(&world.task(1));
-        let refused = world.submit_all(&[json!({"queue": world.queue, "ops": []})]);
+    scenario(|session| {
+        let before = session.submit(&session.task(1));
+        let refused = session.submit_all(&[json!({"queue": session.queue, "ops": []})]);
         assert_error(&refused[0], "invalid", "ops");
-        assert_eq!(world.submit(&world.task(1)), before + 1);
+        assert_eq!(session.submit(&session.task(1)), before + 1);
     });
 }
 
@@ -33,24 +33,24 @@ fn submit_with_and_without_failover_preserves_keys_and_order() {
     ]);
 }
 
-fn submit_empty_batch_returns_empty_results(world: &World) {
-    assert_eq!(world.submit_all(&[]), Vec::<Value>::new());
+fn submit_empty_batch_returns_empty_results(session: &Session) {
+    assert_eq!(session.submit_all(&[]), Vec::<Value>::new());
 }
 
 #[test]
 fn submit_with_invalid_job_rejects_batch_only_if_atomic() {
-    scenario(|world| {
-        let batch = [world.task(1), world.task_with(1, json!({"lease_ms": 1})), world.task(1)];
-        let results = world.submit_all(&batch);
+    scenario(|session| {
+        let batch = [session.task(1), session.task_with(1, json!({"lease_ms": 1})), session.task(1)];
+        let results = session.submit_all(&batch);
         let first = results[0]["id"].as_u64().expect("the first is accepted");
         assert_error(&results[1], "invalid", "lease_ms");
         assert_eq!(results[2]["id"], first + 1);
 
-        let refused = world.post("/v1/jobs", &json!({"jobs": batch, "atomic": true})).ok();
+        let refused = session.post("/v1/jobs", &json!({"jobs": batch, "atomic": true})).ok();
         assert_error(&refused["results"][0], "aborted", "");
         assert_error(&refused["results"][1], "invalid", "lease_ms");
         assert_error(&refused["results"][2], "aborted", "");
-        assert_eq!(world.submit(&world.task(1)), first + 2, "an atomic batch that was refused used up ids");
+        assert_eq!(session.submit(&session.task(1)), first + 2, "an atomic batch that was refused used up ids");
     });
 }
 
@@ -90,15 +90,15 @@ fn submit_during_failover_loses_and_duplicates_nothing() {
     assert_eq!(acknowledged, listed.into_iter().collect());
 }
 
-fn submit_with_taken_unique_key_returns_existing_job(world: &World) {
-    let key = |n: usize| world.task_with(1, json!({"unique": format!("{}-{n}", world.queue)}));
+fn submit_with_taken_unique_key_returns_existing_job(session: &Session) {
+    let key = |n: usize| session.task_with(1, json!({"unique": format!("{}-{n}", session.queue)}));
     let specs: Vec<Value> = (0..10).map(key).collect();
-    let ids = world.submit_each(&specs);
-    let again = world.submit_all(&specs);
+    let ids = session.submit_each(&specs);
+    let again = session.submit_all(&specs);
     for (result, id) in again.iter().zip(&ids) {
         assert_eq!((&result["existed"], &result["id"]), (&json!(true), &json!(id)));
     }
-    assert_eq!(world.client.list(&format!("queue={}", world.queue)).len(), 10);
+    assert_eq!(session.client.list(&format!("queue={}", session.queue)).len(), 10);
 }
 
 #[test]
@@ -119,52 +119,53 @@ fn submit_concurrently_with_unique_keys_creates_each_job_once() {
     assert_eq!(cluster.client().list("queue=q").len(), 500);
 }
 
-fn claim_orders_by_priority_then_submission(world: &World) {
+fn claim_orders_by_priority_then_submission(session: &Session) {
     let priority = |n: i64| match n {
         4 => -7,
         7 => -4,
         n => -n,
     };
-    let spec = |n: i64| world.task_with(1, json!({"name": format!("c{n}"), "priority": priority(n)}));
-    world.submit_each(&(0..10).map(spec).collect::<Vec<_>>());
-    let claimed: Vec<String> =
-        (0..10).map(|_| world.claim().expect("ten jobs").raw["job"]["name"].as_str().expect("named").into()).collect();
+    let spec = |n: i64| session.task_with(1, json!({"name": format!("c{n}"), "priority": priority(n)}));
+    session.submit_each(&(0..10).map(spec).collect::<Vec<_>>());
+    let claimed: Vec<String> = (0..10)
+        .map(|_| session.claim().expect("ten jobs").raw["job"]["name"].as_str().expect("named").into())
+        .collect();
     assert_eq!(claimed, ["c9", "c8", "c4", "c6", "c5", "c7", "c3", "c2", "c1", "c0"]);
-    assert!(world.claim_with(json!({"wait_ms": 50})).is_empty());
+    assert!(session.claim_with(json!({"wait_ms": 50})).is_empty());
 }
 
-fn claim_after_release_preserves_submission_order(world: &World) {
-    let ids = world.submit_each(&vec![world.task(1); 1000]);
+fn claim_after_release_preserves_submission_order(session: &Session) {
+    let ids = session.submit_each(&vec![session.task(1); 1000]);
     let mut claimed = Vec::new();
     while claimed.len() < ids.len() {
-        let some = world.claim_with(json!({"max": 100}));
+        let some = session.claim_with(json!({"max": 100}));
         assert!(!some.is_empty(), "only {} of {} could be claimed", claimed.len(), ids.len());
         claimed.extend(some);
     }
     assert_eq!(claimed.iter().map(|held| held.job).collect::<Vec<_>>(), ids);
-    world.release(&claimed[0]);
-    assert_eq!(world.claim().expect("the released one").job, ids[0]);
+    session.release(&claimed[0]);
+    assert_eq!(session.claim().expect("the released one").job, ids[0]);
 }
 
 #[test]
 fn submit_with_waiting_claim_wakes_it() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let follower = cluster.followers()[0];
     for node in [cluster.leader(), follower] {
         // The wait outlasts the polling deadline, so only the submission can wake the claim.
-        let claim = Call::post("/v1/claim", &world.claim_body(json!({"wait_ms": 60_000})));
+        let claim = Call::post("/v1/claim", &session.claim_body(json!({"wait_ms": 60_000})));
         let claim = claim.within(Duration::from_secs(70));
         thread::scope(|scope| {
             let client = cluster.client_of(node);
             let waiting = scope.spawn(move || client.call(claim).ok());
             let is_waiting = || metric_or_zero(&cluster, cluster.leader(), "raftq_waiting_claims") == 1;
             eventually("the claim waits", SETTLE, || is_waiting().then_some(()));
-            let id = world.submit(&world.task(1));
+            let id = session.submit(&session.task(1));
             eventually("the submission wakes the claim", SETTLE, || waiting.is_finished().then_some(()));
             let answer = waiting.join().expect("the claim was answered");
             assert_eq!(answer["jobs"][0]["job"]["id"], id);
-            assert!(world.claim().is_none(), "somebody else could claim it too");
+            assert!(session.claim().is_none(), "somebody else could claim it too");
         });
     }
 }
@@ -184,15 +185,15 @@ fn assert_error(result: &Value, code: &str, field: &str) {
 #[test]
 fn why_for_delayed_job_prints_due_time() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let at_ms = 1_900_000_000_000u64;
     let [later, delayed] = [json!({"run_at_ms": at_ms}), json!({"delay_ms": 3_600_000})]
-        .map(|when| world.submit(&world.task_with(1, when)));
-    let job = world.job(delayed);
+        .map(|when| session.submit(&session.task_with(1, when)));
+    let job = session.job(delayed);
     let due = job["ready_at"].as_u64().unwrap_or_else(|| panic!("no time: {job}"));
     let received = job["received_at"].as_u64().expect("a time");
     assert!((received + 3_590_000..received + 3_610_000).contains(&due), "{job}");
-    assert_eq!(world.get(&format!("/v1/jobs/{later}/why")).ok()["ready_at"], at_ms);
+    assert_eq!(session.get(&format!("/v1/jobs/{later}/why")).ok()["ready_at"], at_ms);
     let why = Process::output_with(&cluster, &[("TZ", "UTC")], &["why", &later.to_string()]).1;
     assert_eq!(why, "delayed: its time has not come; due 2030-03-17 17:46:40\n");
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Answer, Call, Cluster, Held, SETTLE, World, bash, eventually, scenario,
+    Answer, Call, Cluster, Held, SETTLE, Session, bash, eventually, scenario,
     tokens::create_admin_token,
     workflows::{claim_workflow, suspend_workflow},
 };
@@ -15,7 +15,7 @@ fn items(page: &Value, list: &str) -> Vec<Value> {
 #[test]
 fn replay_with_ten_thousand_children_takes_at_most_twenty_requests() {
     let cluster = Cluster::of_one();
-    let (parents, children) = (World::new(&cluster, "parents"), World::new(&cluster, "children"));
+    let (parents, children) = (Session::new(&cluster, "parents"), Session::new(&cluster, "children"));
     let parent = parents.submit(&parents.task(1));
     let jobs = vec![children.task(1); 10_000];
     suspend_workflow(&parents, &claim_workflow(&parents), &json!([{"name": "all", "type": "children", "jobs": jobs}]));
@@ -46,23 +46,23 @@ fn replay_with_ten_thousand_children_takes_at_most_twenty_requests() {
 
 #[test]
 fn promise_13_steps_and_waits_survive_a_leader_kill() {
-    scenario(|world| {
-        let parent = world.submit(&world.task(1));
-        let held = claim_workflow(world);
-        world.lease_ok(held.item("record", json!({"steps": [{"name": "pay", "type": "run", "result": 1}]})));
+    scenario(|session| {
+        let parent = session.submit(&session.task(1));
+        let held = claim_workflow(session);
+        session.lease_ok(held.item("record", json!({"steps": [{"name": "pay", "type": "run", "result": 1}]})));
         let waits = json!([
             {"name": "pay", "type": "run", "result": 2},
-            {"name": "ship", "type": "children", "jobs": [world.task(1)]},
+            {"name": "ship", "type": "children", "jobs": [session.task(1)]},
             {"name": "approval", "type": "signal"},
         ]);
-        suspend_workflow(world, &held, &waits);
+        suspend_workflow(session, &held, &waits);
         // The leader is killed about here.
-        suspend_workflow(world, &held, &waits);
-        assert_eq!(world.status(parent), "blocked");
-        world.succeed(&world.take(), json!("shipped"));
-        assert!(world.claim().is_none(), "the child was submitted once, and this worker cannot replay steps");
-        world.post(&format!("/v1/jobs/{parent}/signals"), &json!({"name": "approval", "value": true})).ok();
-        let replay = &claim_workflow(world).raw["job"]["steps"];
+        suspend_workflow(session, &held, &waits);
+        assert_eq!(session.status(parent), "blocked");
+        session.succeed(&session.take(), json!("shipped"));
+        assert!(session.claim().is_none(), "the child was submitted once, and this worker cannot replay steps");
+        session.post(&format!("/v1/jobs/{parent}/signals"), &json!({"name": "approval", "value": true})).ok();
+        let replay = &claim_workflow(session).raw["job"]["steps"];
         let results = [&replay["steps"][0], &replay["children"][0], &replay["steps"][2]].map(|entry| &entry["result"]);
         assert_eq!(results, [&json!(1), &json!("shipped"), &json!(true)], "{replay}");
     });
@@ -71,17 +71,17 @@ fn promise_13_steps_and_waits_survive_a_leader_kill() {
 #[test]
 fn promise_05_drain_accepts_only_the_children_of_steps() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    let parent = world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    let parent = session.submit(&session.task(1));
     assert_eq!(bash(&cluster, "raftq drain on").code, 0);
     suspend_workflow(
-        &world,
-        &claim_workflow(&world),
-        &json!([{"name": "ship", "type": "children", "jobs": [world.task(1)]}]),
+        &session,
+        &claim_workflow(&session),
+        &json!([{"name": "ship", "type": "children", "jobs": [session.task(1)]}]),
     );
-    world.post("/v1/jobs", &world.task(1)).refused(503, "drained");
-    world.succeed(&world.take(), json!(1));
-    assert_eq!(claim_workflow(&world).job, parent);
+    session.post("/v1/jobs", &session.task(1)).refused(503, "drained");
+    session.succeed(&session.take(), json!(1));
+    assert_eq!(claim_workflow(&session).job, parent);
 }
 
 /// A user of a cluster that requires tokens.
@@ -216,14 +216,14 @@ fn workflow_requests_below_level_12_are_rejected() {
     cluster.node(1).start_with(&["--init-if-new", "--feature-level-max", "11"]);
     cluster.settle();
     eventually("level 11 is active", SETTLE, || (cluster.status(cluster.node(1))["feature_level"] == 11).then_some(()));
-    let world = World::new(&cluster, "q");
-    assert_eq!(world.post("/v1/claim", &world.claim_body(json!({}))).ok()["capabilities"]["steps"], false);
-    let id = world.submit(&world.task(1));
-    let record = world.take().item("record", json!({"steps": [{"name": "pay", "type": "run"}]}));
+    let session = Session::new(&cluster, "q");
+    assert_eq!(session.post("/v1/claim", &session.claim_body(json!({}))).ok()["capabilities"]["steps"], false);
+    let id = session.submit(&session.task(1));
+    let record = session.take().item("record", json!({"steps": [{"name": "pay", "type": "run"}]}));
     for (path, body) in [
         ("/v1/leases".to_owned(), json!({"items": [record]})),
         (format!("/v1/jobs/{id}/signals"), json!({"name": "go"})),
     ] {
-        world.post(&path, &body).refused(429, "busy");
+        session.post(&path, &body).refused(429, "busy");
     }
 }

@@ -10,7 +10,7 @@ use std::{
 use serde_json::json;
 
 use crate::harness::{
-    Answer, Call, Cluster, Left, Node, SETTLE, World, eventually, raftq_ok, tokens::create_admin_token,
+    Answer, Call, Cluster, Left, Node, SETTLE, Session, eventually, raftq_ok, tokens::create_admin_token,
 };
 
 struct Token {
@@ -108,8 +108,8 @@ fn read_from_lagging_follower_is_authorized_against_the_current_state() {
     let (leader, follower) = (cluster.leader(), cluster.followers()[0]);
     let valid = Token::parse(&fs::read_to_string(create_admin_token(&cluster, leader)).expect("the token was saved"));
     let revoked = Token::parse(&administer(&cluster, leader, &["token", "create", "old", "--role", "admin"]));
-    let world = World::new(&cluster, "q");
-    world.submit(&world.task(1));
+    let session = Session::new(&cluster, "q");
+    session.submit(&session.task(1));
     cluster.client_of(follower).get("/v1/jobs").ok();
 
     cluster.nodes.iter().filter(|node| node.id != follower.id).for_each(|node| cluster.wires.cut(node.id, follower.id));

@@ -13,7 +13,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Process, World, eventually, responses::compare_responses};
+use crate::harness::{Cluster, Process, Session, eventually, responses::compare_responses};
 
 /// The member address in the stored data.
 const HOST: &str = "127.0.0.31";
@@ -57,7 +57,7 @@ impl Release {
     }
 
     /// Returns the response fields that were removed or changed since the recording.
-    fn differences(&self, world: &World) -> Vec<String> {
+    fn differences(&self, session: &Session) -> Vec<String> {
         let answers = self.answers.as_object().expect("by name");
         let mut found = Vec::new();
         for (name, then) in answers {
@@ -67,17 +67,22 @@ impl Release {
                         compare_responses(
                             &format!("job {id}"),
                             then,
-                            &world.get(&format!("/v1/jobs/{id}")).ok(),
+                            &session.get(&format!("/v1/jobs/{id}")).ok(),
                             &mut found,
                         );
                     }
                 }
                 "cluster" => {}
-                "limits" => compare_responses(name, then, &world.get("/v1/limits/db").ok(), &mut found),
+                "limits" => compare_responses(name, then, &session.get("/v1/limits/db").ok(), &mut found),
                 log if log.starts_with("log") => {
-                    compare_responses(name, then, &world.get(&format!("/v1/jobs/{}/log", &log[3..])).ok(), &mut found);
+                    compare_responses(
+                        name,
+                        then,
+                        &session.get(&format!("/v1/jobs/{}/log", &log[3..])).ok(),
+                        &mut found,
+                    );
                 }
-                name => compare_responses(name, then, &world.get(&format!("/v1/{name}")).ok(), &mut found),
+                name => compare_responses(name, then, &session.get(&format!("/v1/{name}")).ok(), &mut found),
             }
         }
         found
@@ -114,30 +119,30 @@ fn open_data_of_each_release_preserves_state() {
         }
         cluster.start_all();
         cluster.settle();
-        let world = World::new(&cluster, "q");
+        let session = Session::new(&cluster, "q");
         let status = cluster.status(cluster.leader());
         assert_eq!(status["cluster"], release.answers["cluster"]["cluster"], "{}", release.name);
         // Only the pool's registration may differ.
         let differences: Vec<_> =
-            release.differences(&world).into_iter().filter(|what| !is_of_another_leader(what)).collect();
+            release.differences(&session).into_iter().filter(|what| !is_of_another_leader(what)).collect();
         assert!(differences.is_empty(), "{}:\n{}", release.name, differences.join("\n"));
 
         // The cluster must continue the stored work, run a new job and survive a failover.
-        world.put("/v1/drain", &json!({"drained": false})).ok();
+        session.put("/v1/drain", &json!({"drained": false})).ok();
         if release.feature_level() >= 12 {
-            assert_same_gpus(&release, &world);
-            resume_workflow(&release, &world);
-            finish_open_batch(&release, &world);
+            assert_same_gpus(&release, &session);
+            resume_workflow(&release, &session);
+            finish_open_batch(&release, &session);
         }
         if release.feature_level() >= 13 {
-            resume_entity(&release, &world);
-            finish_compensation(&release, &world);
+            resume_entity(&release, &session);
+            finish_compensation(&release, &session);
         }
         if release.feature_level() >= 14 {
-            continue_work_of_level_14(&release, &world);
+            continue_work_of_level_14(&release, &session);
         }
-        let next = world.submit(&json!({"shell": "echo 1"}));
-        world.wait_status(next, "success");
+        let next = session.submit(&json!({"shell": "echo 1"}));
+        session.wait_status(next, "success");
         assert!(next > last_job(&release), "{next} was given before");
         cluster.kill_leader();
         cluster.heal();
@@ -152,7 +157,7 @@ fn is_of_another_leader(difference: &str) -> bool {
 }
 
 /// Compares the one registration that has GPUs, which [`is_of_another_leader`] would excuse.
-fn assert_same_gpus(release: &Release, world: &World) {
+fn assert_same_gpus(release: &Release, session: &Session) {
     let gpus = |list: &Value| {
         let mut workers = list["workers"].as_array().expect("a list").iter();
         workers.find(|worker| worker["id"] == "gpus").expect("the worker is registered")["gpus"].clone()
@@ -161,27 +166,27 @@ fn assert_same_gpus(release: &Release, world: &World) {
     compare_responses(
         "gpus",
         &gpus(&release.answers["workers"]),
-        &gpus(&world.get("/v1/workers").ok()),
+        &gpus(&session.get("/v1/workers").ok()),
         &mut differences,
     );
     assert!(differences.is_empty(), "{}: {differences:#?}", release.name);
 }
 
 /// Runs the suspended workflow of `scripts/dev/store-release` to its end.
-fn resume_workflow(release: &Release, world: &World) {
+fn resume_workflow(release: &Release, session: &Session) {
     let id = release.job_named("order");
-    let signal = |body: Value| world.post(&format!("/v1/jobs/{id}/signals"), &body).ok();
+    let signal = |body: Value| session.post(&format!("/v1/jobs/{id}/signals"), &body).ok();
     // The stored signal has this key, so the job must ignore the new value.
     signal(json!({"name": "address", "key": "first", "value": "duplicate"}));
-    assert_eq!(world.status(id), "blocked");
-    report(world, &claim(world, "parts"), json!({"do": "finish", "outcome": "success", "result": "second"}));
-    world.wait_status(id, "queued");
+    assert_eq!(session.status(id), "blocked");
+    report(session, &claim(session, "parts"), json!({"do": "finish", "outcome": "success", "result": "second"}));
+    session.wait_status(id, "queued");
     signal(json!({"name": "approval", "value": true}));
 
     let waits =
         json!([{"name": "address", "type": "signal"}, {"name": "again", "type": "signal", "signal": "address"}]);
-    report(world, &claim(world, "flow"), json!({"do": "suspend", "steps": waits}));
-    let grant = claim(world, "flow");
+    report(session, &claim(session, "flow"), json!({"do": "suspend", "steps": waits}));
+    let grant = claim(session, "flow");
     let expected = json!({
         "steps": [
             {"name": "list", "status": "success", "result": ["a", "b"]},
@@ -197,126 +202,129 @@ fn resume_workflow(release: &Release, world: &World) {
     let mut differences = Vec::new();
     compare_responses("replay", &expected, &grant["job"]["steps"], &mut differences);
     assert!(differences.is_empty(), "{}: {differences:#?}", release.name);
-    report(world, &grant, json!({"do": "finish", "outcome": "success"}));
-    world.wait_status(id, "success");
+    report(session, &grant, json!({"do": "finish", "outcome": "success"}));
+    session.wait_status(id, "success");
 }
 
 /// Resumes the workflow with stored signals, which must precede a new signal of the same name.
-fn resume_entity(release: &Release, world: &World) {
+fn resume_entity(release: &Release, session: &Session) {
     let id = release.job_named("cart");
     for name in ["item", "checkout"] {
-        assert_eq!(world.post("/v1/signals", &json!({"unique": "cart", "name": name, "value": "new"})).ok()["id"], id);
+        assert_eq!(
+            session.post("/v1/signals", &json!({"unique": "cart", "name": name, "value": "new"})).ok()["id"],
+            id
+        );
     }
 
-    let grant = claim_with_outcomes(world, "carts");
+    let grant = claim_with_outcomes(session, "carts");
     assert_eq!(grant["job"]["steps"]["children"][0]["result"], "x".repeat(2000));
     for (number, signal) in ["item", "item", "item", "coupon"].into_iter().enumerate() {
         let wait = json!({"name": format!("wait {number}"), "type": "signal", "signal": signal});
-        report(world, &grant, json!({"do": "record", "steps": [wait]}));
+        report(session, &grant, json!({"do": "record", "steps": [wait]}));
     }
 
-    let history = world.get(&format!("/v1/jobs/{id}/steps")).ok();
+    let history = session.get(&format!("/v1/jobs/{id}/steps")).ok();
     let results = column(&history["steps"], "result");
     assert_eq!(results, json!([null, null, "new", 0, 2, "new", 1]), "{}: {history}", release.name);
-    report(world, &grant, json!({"do": "finish", "outcome": "success"}));
-    world.wait_status(id, "success");
+    report(session, &grant, json!({"do": "finish", "outcome": "success"}));
+    session.wait_status(id, "success");
 }
 
 /// Performs the final run of the workflow that was canceled before the upgrade.
-fn finish_compensation(release: &Release, world: &World) {
-    let grant = claim_with_outcomes(world, "refunds");
+fn finish_compensation(release: &Release, session: &Session) {
+    let grant = claim_with_outcomes(session, "refunds");
     assert_eq!(grant["job"]["final_run"]["reason"], "canceled", "{}: {grant}", release.name);
 
     let failure = json!({"name": "ship", "type": "run", "error": "canceled", "reason": "canceled"});
-    report(world, &grant, json!({"do": "record", "steps": [failure, {"name": "refund", "type": "run"}]}));
-    report(world, &grant, json!({"do": "finish", "outcome": "success"}));
-    world.wait_status(release.job_named("refund"), "canceled");
+    report(session, &grant, json!({"do": "record", "steps": [failure, {"name": "refund", "type": "run"}]}));
+    report(session, &grant, json!({"do": "finish", "outcome": "success"}));
+    session.wait_status(release.job_named("refund"), "canceled");
 }
 
 /// Finishes the last member of the open batch. The batch must still fail, although its failed member was deleted.
-fn finish_open_batch(release: &Release, world: &World) {
-    report(world, &claim(world, "members"), json!({"do": "finish", "outcome": "success"}));
-    world.wait_status(release.job_named("open-error"), "queued");
-    world.wait_status(release.job_named("open-success"), "canceled");
-    assert_eq!(world.get("/v1/groups/open").ok()["outcome"], "error");
+fn finish_open_batch(release: &Release, session: &Session) {
+    report(session, &claim(session, "members"), json!({"do": "finish", "outcome": "success"}));
+    session.wait_status(release.job_named("open-error"), "queued");
+    session.wait_status(release.job_named("open-success"), "canceled");
+    assert_eq!(session.get("/v1/groups/open").ok()["outcome"], "error");
 }
 
-fn continue_work_of_level_14(release: &Release, world: &World) {
-    resubmit_keyed_commands(release, world);
-    finish_corrected_row(release, world);
-    resume_continuation(release, world);
-    assert_step_backoff(world);
-    finish_schedule_run(world);
+fn continue_work_of_level_14(release: &Release, session: &Session) {
+    resubmit_keyed_commands(release, session);
+    finish_corrected_row(release, session);
+    resume_continuation(release, session);
+    assert_step_backoff(session);
+    finish_schedule_run(session);
 }
 
 /// Submits the table of the released CLI again. Other keys or revisions would run its rows twice.
-fn resubmit_keyed_commands(release: &Release, world: &World) {
+fn resubmit_keyed_commands(release: &Release, session: &Session) {
     let table = release.directory.join("lanes.csv");
     fs::write(&table, "lane,depth\na,1\nb,2\n").expect("a file can be written");
     let mut arguments = vec!["submit", "--queue", "lanes", "--group", "lanes", "--name", "lane-{lane}", "--cwd", "/"];
     arguments.extend(["--key", "lane", "--table", table.to_str().expect("text"), "--", "echo", "{depth}"]);
 
-    let (code, stdout) = Process::output(world.cluster, &arguments);
+    let (code, stdout) = Process::output(session.cluster, &arguments);
 
     assert_eq!(code, Some(0), "{stdout}");
     assert_eq!(stdout, format!("{}\n{}\n", release.job_named("lane-a"), release.job_named("lane-b")));
 }
 
 /// Finishes the replacement of a keyed row, which the old job's dependent and the batch must both follow.
-fn finish_corrected_row(release: &Release, world: &World) {
+fn finish_corrected_row(release: &Release, session: &Session) {
     let rows = json!([{"key": "a", "revision": "1"}, {"key": "b", "revision": "1"}]);
-    let plan = world.post("/v1/groups/samples/plan", &json!({"rows": rows})).ok();
+    let plan = session.post("/v1/groups/samples/plan", &json!({"rows": rows})).ok();
     assert_eq!(plan["rows"][0]["action"], "keep");
     assert_eq!(plan["rows"][0]["id"], release.job_named("sample-a1"));
     assert_eq!(plan["rows"][1]["action"], "replace");
     assert_eq!(plan["rows"][1]["id"], release.job_named("sample-b2"));
 
-    report(world, &claim(world, "samples"), json!({"do": "finish", "outcome": "success", "result": 30}));
-    world.wait_status(release.job_named("plot"), "queued");
-    let page = world.get("/v1/groups/samples/results").ok();
+    report(session, &claim(session, "samples"), json!({"do": "finish", "outcome": "success", "result": 30}));
+    session.wait_status(release.job_named("plot"), "queued");
+    let page = session.get("/v1/groups/samples/results").ok();
     assert_eq!(column(&page["results"], "result"), json!([10, 30]));
 
     // The stored callback succeeded before the correction, so it must run again.
     let depends = json!([["group:samples", ["success"]]]);
     let merge = json!({"queue": "merges", "kind": "task", "body": "a day", "unique": "merge", "depends": depends});
-    let response = world.post("/v1/jobs", &json!({"jobs": [merge], "once": true, "revisions": ["1"]})).ok();
+    let response = session.post("/v1/jobs", &json!({"jobs": [merge], "once": true, "revisions": ["1"]})).ok();
     assert_eq!(response["results"][0]["outcome"], "created");
 }
 
 /// Finishes a workflow that has continued twice. Its first ID must still reach the mailbox, which knows the key "0".
-fn resume_continuation(release: &Release, world: &World) {
+fn resume_continuation(release: &Release, session: &Session) {
     let signals = format!("/v1/jobs/{}/signals", release.job_named("account-0"));
     for (name, key) in [("deposit", "0"), ("deposit", "4"), ("close", "5")] {
-        world.post(&signals, &json!({"name": name, "key": key, "value": key})).ok();
+        session.post(&signals, &json!({"name": name, "key": key, "value": key})).ok();
     }
 
     let id = release.job_named("account-2");
-    let grant = claim_with_outcomes(world, "accounts");
+    let grant = claim_with_outcomes(session, "accounts");
     assert_eq!(grant["job"]["id"], id);
     assert_eq!(grant["replay"]["emitted"], 1);
     assert_eq!(grant["replay"]["checksum"], 7);
 
     let waits = ["stored", "new"].map(|name| json!({"name": name, "type": "signal", "signal": "deposit"}));
-    report(world, &grant, json!({"do": "record", "steps": waits, "receipt": {}}));
-    let history = world.get(&format!("/v1/jobs/{id}/steps")).ok();
+    report(session, &grant, json!({"do": "record", "steps": waits, "receipt": {}}));
+    let history = session.get(&format!("/v1/jobs/{id}/steps")).ok();
     assert_eq!(column(&history["steps"], "result"), json!([2, "5", 3, "4"]));
 
     let receipt = json!({"received": 4, "read": ["deposit", "close", "stored", "new"]});
-    report(world, &grant, json!({"do": "finish", "outcome": "success", "receipt": receipt}));
-    world.wait_status(release.job_named("statement"), "queued");
+    report(session, &grant, json!({"do": "finish", "outcome": "success", "receipt": receipt}));
+    session.wait_status(release.job_named("statement"), "queued");
 }
 
-fn assert_step_backoff(world: &World) {
-    let grant = claim_with_outcomes(world, "shipments");
+fn assert_step_backoff(session: &Session) {
+    let grant = claim_with_outcomes(session, "shipments");
     assert_eq!(grant["replay"]["backoffs"][0]["name"], "ship");
     assert_eq!(grant["replay"]["backoffs"][0]["failures"], 1);
 }
 
 /// Finishes the batch of the last of three runs. Only the schedule still knows the outcome of the first run's job.
-fn finish_schedule_run(world: &World) {
-    report(world, &claim(world, "loads"), json!({"do": "finish", "outcome": "success"}));
+fn finish_schedule_run(session: &Session) {
+    report(session, &claim(session, "loads"), json!({"do": "finish", "outcome": "success"}));
 
-    let schedule = world.get("/v1/schedules/loads").ok();
+    let schedule = session.get("/v1/schedules/loads").ok();
     assert_eq!(column(&schedule["runs"], "state"), json!(["succeeded", "failed", "succeeded"]));
 }
 
@@ -327,29 +335,29 @@ fn column(list: &Value, field: &str) -> Value {
 
 /// Claims the next job of a queue, and returns its grant.
 #[track_caller]
-fn claim(world: &World, queue: &str) -> Value {
-    claim_with_feature(world, queue, "steps")
+fn claim(session: &Session, queue: &str) -> Value {
+    claim_with_feature(session, queue, "steps")
 }
 
 #[track_caller]
-fn claim_with_outcomes(world: &World, queue: &str) -> Value {
-    claim_with_feature(world, queue, "step_outcomes")
+fn claim_with_outcomes(session: &Session, queue: &str) -> Value {
+    claim_with_feature(session, queue, "step_outcomes")
 }
 
 #[track_caller]
-fn claim_with_feature(world: &World, queue: &str, feature: &str) -> Value {
+fn claim_with_feature(session: &Session, queue: &str, feature: &str) -> Value {
     let mut request = json!({"worker": {"id": "tester"}, "queues": [queue], "max": 1, "start": true, "steps": true});
     request[feature] = true.into();
-    let grant = world.post("/v1/claim", &request).ok()["jobs"][0].clone();
+    let grant = session.post("/v1/claim", &request).ok()["jobs"][0].clone();
     assert!(grant["lease"].is_u64(), "no job is ready in {queue}");
     grant
 }
 
 #[track_caller]
-fn report(world: &World, grant: &Value, mut item: Value) {
+fn report(session: &Session, grant: &Value, mut item: Value) {
     item["job"] = grant["job"]["id"].clone();
     item["lease"] = grant["lease"].clone();
-    let response = world.post("/v1/leases", &json!({"items": [item]})).ok();
+    let response = session.post("/v1/leases", &json!({"items": [item]})).ok();
     assert_eq!(response["results"][0]["ok"], true, "{response}");
 }
 
@@ -374,23 +382,23 @@ fn restore_backup_of_each_release_preserves_state() {
         };
         eventually("the nodes take the backup", crate::harness::SETTLE, restore);
         cluster.settle();
-        let world = World::new(&cluster, "q");
-        let differences = release.differences(&world);
+        let session = Session::new(&cluster, "q");
+        let differences = release.differences(&session);
         let unexplained: Vec<_> = differences.iter().filter(|what| !follows_from_a_restore(&release, what)).collect();
         assert!(unexplained.is_empty(), "{}:\n{unexplained:#?}", release.name);
         if release.feature_level() >= 12 {
-            world.put("/v1/drain", &json!({"drained": false})).ok();
+            session.put("/v1/drain", &json!({"drained": false})).ok();
             let (code, stdout) = Process::output(&cluster, &["resume", "--all"]);
             assert_eq!(code, Some(0), "{stdout}");
-            resume_workflow(&release, &world);
-            finish_open_batch(&release, &world);
+            resume_workflow(&release, &session);
+            finish_open_batch(&release, &session);
         }
         if release.feature_level() >= 13 {
-            resume_entity(&release, &world);
-            finish_compensation(&release, &world);
+            resume_entity(&release, &session);
+            finish_compensation(&release, &session);
         }
         if release.feature_level() >= 14 {
-            continue_work_of_level_14(&release, &world);
+            continue_work_of_level_14(&release, &session);
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use std::{fs, path::Path, process::Command};
 
-use crate::harness::{Cluster, Process, World};
+use crate::harness::{Cluster, Process, Session};
 
 /// The member address in the stored data.
 const HOST: &str = "127.0.0.142";
@@ -27,8 +27,8 @@ fn start_with_data_that_crashed_a_release_succeeds() {
 
         node.start();
         cluster.settle();
-        let world = World::new(&cluster, "later");
-        let next = world.submit(&world.task(1));
+        let session = Session::new(&cluster, "later");
+        let next = session.submit(&session.task(1));
         let name = archive.file_name().to_string_lossy().into_owned();
         assert_eq!(name.split('.').nth(1), Some(&*format!("next-id-{next}")), "{name}");
         let (code, stdout) = Process::output(&cluster, &["cluster", "verify"]);

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Cluster, RELEASE_0_12, RELEASE_0_13, RELEASE_0_14, SETTLE, World, eventually, released_program,
+    Cluster, RELEASE_0_12, RELEASE_0_13, RELEASE_0_14, SETTLE, Session, eventually, released_program,
     upgrade::restart_with,
     workflows::{claim_with_outcomes, claim_workflow, suspend_workflow},
 };
@@ -29,26 +29,26 @@ fn resume_workflows_that_0_12_suspended_works_with_both_kinds_of_claims() {
         (cluster.client().post("/v1/claim", &claim).ok()["capabilities"][name] == true).then_some(())
     };
     eventually("the release supports steps", SETTLE, || has_capability("steps"));
-    let worlds = ["older", "newer"].map(|queue| World::new(&cluster, queue));
-    let signal = |world: &World, id: u64, name: &str| {
-        world.post(&format!("/v1/jobs/{id}/signals"), &json!({"name": name, "value": name})).ok();
+    let sessions = ["older", "newer"].map(|queue| Session::new(&cluster, queue));
+    let signal = |session: &Session, id: u64, name: &str| {
+        session.post(&format!("/v1/jobs/{id}/signals"), &json!({"name": name, "value": name})).ok();
     };
-    let ids = worlds.each_ref().map(|world| {
-        let id = world.submit(&world.task(1));
+    let ids = sessions.each_ref().map(|session| {
+        let id = session.submit(&session.task(1));
         let steps = json!([
             {"name": "approval", "type": "signal"},
             {"name": "charge", "type": "run", "result": 1},
             {"name": "review", "type": "signal"},
         ]);
-        suspend_workflow(world, &claim_workflow(world), &steps);
-        signal(world, id, "stored");
+        suspend_workflow(session, &claim_workflow(session), &steps);
+        signal(session, id, "stored");
         id
     });
 
     restart_with(&cluster, node, None);
     eventually("the level rises", SETTLE, || has_capability("step_outcomes"));
     let replayed = json!([["charge", 1], ["approval", "approval"]]);
-    let [older, newer] = &worlds;
+    let [older, newer] = &sessions;
 
     signal(older, ids[0], "approval");
     let held = claim_workflow(older);
@@ -92,29 +92,29 @@ fn resume_continuation_that_0_14_suspended_keeps_its_receipt_and_mailbox() {
     cluster.settle();
     cluster.wait_for_newest_level();
 
-    let world = World::new(&cluster, "q");
-    let first = world.submit(&world.task(1));
-    (0..3).for_each(|number| send_item(&world, first, number));
-    let finish = json!({"outcome": "success", "continue_as": world.task(1), "receipt": {}});
-    world.lease_ok(claim_with_outcomes(&world).item("finish", finish));
+    let session = Session::new(&cluster, "q");
+    let first = session.submit(&session.task(1));
+    (0..3).for_each(|number| send_item(&session, first, number));
+    let finish = json!({"outcome": "success", "continue_as": session.task(1), "receipt": {}});
+    session.lease_ok(claim_with_outcomes(&session).item("finish", finish));
 
     // The handler receives only the first of two signals that have ended its waits.
-    let held = claim_with_outcomes(&world);
-    world.lease_ok(held.item("record", json!({"steps": [item_wait(0), item_wait(1)], "receipt": {}})));
+    let held = claim_with_outcomes(&session);
+    session.lease_ok(held.item("record", json!({"steps": [item_wait(0), item_wait(1)], "receipt": {}})));
     let receipt = json!({"received": 1, "read": ["item 0"]});
-    world.lease_ok(held.item("suspend", json!({"resume": true, "receipt": receipt})));
+    session.lease_ok(held.item("suspend", json!({"resume": true, "receipt": receipt})));
 
     restart_with(&cluster, node, None);
     cluster.wait_for_newest_level();
-    (2..4).for_each(|number| send_item(&world, first, number));
+    (2..4).for_each(|number| send_item(&session, first, number));
 
-    let held = claim_with_outcomes(&world);
+    let held = claim_with_outcomes(&session);
     assert_eq!(held.raw["replay"]["received"], 1);
     assert_eq!(held.raw["replay"]["unread"], json!(["item 1"]));
 
-    let finish = json!({"outcome": "success", "continue_as": world.task(1), "receipt": receipt});
-    world.lease_ok(held.item("finish", finish));
-    assert_eq!(read_items(&world, json!({"receipt": {}})), json!([["item 1", 1], ["item 2", 2], ["item 3", 3]]));
+    let finish = json!({"outcome": "success", "continue_as": session.task(1), "receipt": receipt});
+    session.lease_ok(held.item("finish", finish));
+    assert_eq!(read_items(&session, json!({"receipt": {}})), json!([["item 1", 1], ["item 2", 2], ["item 3", 3]]));
 }
 
 fn assert_signals_survive_upgrade(release: &str) {
@@ -127,21 +127,21 @@ fn assert_signals_survive_upgrade(release: &str) {
     cluster.wait_for_newest_level();
 
     // The first signal ends the open wait, and the others are stored.
-    let worlds = ["older", "newer", "continued"].map(|queue| World::new(&cluster, queue));
-    let ids = worlds.each_ref().map(|world| {
-        let id = world.submit(&world.task(1));
-        suspend_workflow(world, &claim_with_outcomes(world), &json!([item_wait(0)]));
-        (0..3).for_each(|number| send_item(world, id, number));
+    let sessions = ["older", "newer", "continued"].map(|queue| Session::new(&cluster, queue));
+    let ids = sessions.each_ref().map(|session| {
+        let id = session.submit(&session.task(1));
+        suspend_workflow(session, &claim_with_outcomes(session), &json!([item_wait(0)]));
+        (0..3).for_each(|number| send_item(session, id, number));
         id
     });
 
     restart_with(&cluster, node, None);
     cluster.wait_for_newest_level();
-    for (world, id) in worlds.iter().zip(ids) {
+    for (session, id) in sessions.iter().zip(ids) {
         // The job still knows the key of signal 2.
-        (2..4).for_each(|number| send_item(world, id, number));
+        (2..4).for_each(|number| send_item(session, id, number));
     }
-    let [older, newer, continued] = &worlds;
+    let [older, newer, continued] = &sessions;
     let all = [0, 1, 2, 3].map(|number| json!([format!("item {number}"), number]));
 
     assert_eq!(read_items(older, json!({})), json!(all));
@@ -157,15 +157,15 @@ fn item_wait(number: u32) -> Value {
     json!({"name": format!("item {number}"), "type": "signal", "signal": "item"})
 }
 
-fn send_item(world: &World, id: u64, number: u32) {
+fn send_item(session: &Session, id: u64, number: u32) {
     let signal = json!({"name": "item", "value": number, "key": number.to_string()});
-    world.post(&format!("/v1/jobs/{id}/signals"), &signal).ok();
+    session.post(&format!("/v1/jobs/{id}/signals"), &signal).ok();
 }
 
 /// Resumes a job, opens one wait more than it has signals with the fields of `call`, and returns all outcomes.
-fn read_items(world: &World, mut call: Value) -> Value {
-    let held = claim_with_outcomes(world);
+fn read_items(session: &Session, mut call: Value) -> Value {
+    let held = claim_with_outcomes(session);
     call["steps"] = (1..5).map(item_wait).collect();
-    world.lease_ok(held.item("record", call));
-    outcomes(&world.get(&format!("/v1/jobs/{}/replay?lease={}", held.job, held.lease)).ok())
+    session.lease_ok(held.item("record", call));
+    outcomes(&session.get(&format!("/v1/jobs/{}/replay?lease={}", held.job, held.lease)).ok())
 }

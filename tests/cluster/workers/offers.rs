@@ -5,7 +5,7 @@ use std::{fs, time::Duration};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use crate::harness::{Cluster, Process, SETTLE, World, eventually};
+use crate::harness::{Cluster, Process, SETTLE, Session, eventually};
 
 /// A stale offer would hold each job back for its full wait of 20 s, which adds up to far more than this deadline.
 const ALL_JOBS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -13,12 +13,12 @@ const ALL_JOBS_TIMEOUT: Duration = Duration::from_secs(60);
 #[test]
 fn worker_offers_freed_memory_without_waiting_for_open_claim() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let line = "echo start $RAFTQ_JOB_ID >> order; sleep 0.3; echo end $RAFTQ_JOB_ID >> order";
     let spec = json!({"queue": "remote", "shell": line, "cwd": cluster.directory(), "needs": {"ram_mb": 6144}});
-    let ids = world.submit_each(&vec![spec; 8]);
+    let ids = session.submit_each(&vec![spec; 8]);
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "4", "--ram", "8G"]);
-    eventually("the last job succeeds", ALL_JOBS_TIMEOUT, || (world.status(ids[7]) == "success").then_some(()));
+    eventually("the last job succeeds", ALL_JOBS_TIMEOUT, || (session.status(ids[7]) == "success").then_some(()));
     let expected: Vec<String> = ids.iter().flat_map(|id| [format!("start {id}"), format!("end {id}")]).collect();
     let order = fs::read_to_string(cluster.directory().join("order")).expect("readable");
     assert_eq!(order.lines().collect::<Vec<_>>(), expected);
@@ -27,14 +27,14 @@ fn worker_offers_freed_memory_without_waiting_for_open_claim() {
 #[test]
 fn job_that_arrives_late_in_an_offer_runs_as_first_attempt() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--lease", "4s"]);
     for rerun_on_loss in [true, false] {
         // The delay outlasts the lease, which must therefore count from the end of the wait.
-        let id = world.submit(&json!({
+        let id = session.submit(&json!({
             "queue": "remote", "shell": "test $RAFTQ_ATTEMPT = 1", "delay_ms": 4500, "rerun_on_loss": rerun_on_loss,
         }));
-        let job = world.wait_status(id, "success");
+        let job = session.wait_status(id, "success");
         assert_eq!((&job["attempts"], &job["lost"]), (&json!(1), &json!(0)), "{job}");
     }
 }
@@ -42,23 +42,23 @@ fn job_that_arrives_late_in_an_offer_runs_as_first_attempt() {
 #[test]
 fn stop_worker_while_job_is_granted_fails_no_unstarted_job() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let spec = json!({"queue": "remote", "shell": "true", "rerun_on_loss": false});
     let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
     // A job that takes a slot of an open offer is reserved, even while the worker is frozen.
     let id = eventually("a frozen worker is granted a job", SETTLE, || {
-        world.wait_status(world.submit(&spec), "success");
+        session.wait_status(session.submit(&spec), "success");
         worker.pause();
-        let id = world.submit(&spec);
-        if world.status(id) == "reserved" {
+        let id = session.submit(&spec);
+        if session.status(id) == "reserved" {
             return Some(id);
         }
         worker.resume();
-        world.wait_status(id, "success");
+        session.wait_status(id, "success");
         None
     });
     worker.terminate();
     assert_eq!(worker.end_with(Signal::SIGCONT, SETTLE), Some(0));
-    let job = world.job(id);
+    let job = session.job(id);
     assert_eq!((&job["status"], &job["attempts"], &job["lost"]), (&json!("queued"), &json!(0), &json!(0)), "{job}");
 }

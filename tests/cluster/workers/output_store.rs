@@ -6,7 +6,7 @@ use nix::sys::statvfs::statvfs;
 use serde_json::json;
 
 use crate::harness::{
-    Call, Cluster, Fault, Node, Process, World, eventually,
+    Call, Cluster, Fault, Node, Process, Session, eventually,
     metrics::metric,
     output::{assert_same_text, output_directory, seq_output, stored_bytes, wait_for_output_copy},
     upgrade::{released_cluster, restart_with},
@@ -34,15 +34,15 @@ fn little_space(cluster: &Cluster) -> Fault {
 #[test]
 fn running_stream_on_a_disk_that_fills_up_stops_growing() {
     let cluster = Cluster::failing();
-    let world = World::new(&cluster, "default");
+    let session = Session::new(&cluster, "default");
     let line = "seq 5000; until test -e go; do sleep 0.05; done; seq 2000000";
-    let id = world.submit(&json!({ "shell": line, "cwd": cluster.directory() }));
+    let id = session.submit(&json!({ "shell": line, "cwd": cluster.directory() }));
     let leader = cluster.leader();
     let length = seq_output(5000).len() as u64;
     eventually("the first lines are stored", SOON, || (stored_bytes(leader, 1) == length).then_some(()));
     leader.fail(little_space(&cluster));
     fs::write(cluster.directory().join("go"), "").expect("written");
-    world.wait_status(id, "success");
+    session.wait_status(id, "success");
     let lost = Some(seq_output(2_000_000).len() as u64);
     eventually("the rest is dropped", SOON, || {
         (metric(&cluster, leader, "raftq_output_lost_bytes_total") == lost).then_some(())
@@ -89,12 +89,12 @@ fn deleted_second_copy_is_recreated() {
 #[test]
 fn graceful_stop_copies_output_that_finishes_during_it() {
     let cluster = Cluster::start();
-    let (world, leader) = (World::new(&cluster, "default"), cluster.leader());
+    let (session, leader) = (Session::new(&cluster, "default"), cluster.leader());
     let line = format!(
         "touch started; until grep -q 'stopping gracefully' {}; do sleep 0.05; done; seq {LINES}",
         leader.log_path().display()
     );
-    world.submit(&json!({ "shell": line, "cwd": cluster.directory() }));
+    session.submit(&json!({ "shell": line, "cwd": cluster.directory() }));
     eventually("the command starts", SOON, || cluster.directory().join("started").exists().then_some(()));
     assert!(leader.terminate(SOON).success());
     // The remaining members can already have replaced the copy on the stopped node.
@@ -135,7 +135,7 @@ fn usage_after_restart_and_deletion_is_accurate() {
 fn job_with_many_retries_retains_the_files_of_ten_attempts() {
     let cluster = Cluster::of_one();
     let spec = json!({ "shell": "seq 5000; exit 1", "retries": 24, "backoff": { "base_ms": 1, "cap_ms": 1 } });
-    let id = World::new(&cluster, "default").submit(&spec).to_string();
+    let id = Session::new(&cluster, "default").submit(&spec).to_string();
     Process::output(&cluster, &["wait", &id]);
     let count = || fs::read_dir(output_directory(cluster.node(1))).map_or(0, Iterator::count);
     eventually("ten files remain", SOON, || (count() == 10).then_some(()));

@@ -9,7 +9,7 @@ use nix::sys::{signal::Signal, statvfs::statvfs};
 use serde_json::json;
 
 use crate::harness::{
-    Cluster, Fault, LATEST_RELEASE, Node, Process, World, bash, compile_library, eventually,
+    Cluster, Fault, LATEST_RELEASE, Node, Process, Session, bash, compile_library, eventually,
     output::{assert_same_text, output_directory, seq_output, stored_bytes, wait_for_output_copy},
     upgrade::{released_cluster, restart_with},
 };
@@ -43,9 +43,9 @@ fn follow_fast_command_prints_and_stores_every_line() {
 fn logs_with_missing_output_reports_unreachable_member() {
     let cluster = Cluster::start();
     assert_eq!(Process::output(&cluster, &["submit", "--wait", "--shell", "seq 200000"]).0, Some(0));
-    let world = World::new(&cluster, "q");
-    world.submit(&world.task(1));
-    world.succeed(&world.take(), json!(1));
+    let session = Session::new(&cluster, "q");
+    session.submit(&session.task(1));
+    session.succeed(&session.take(), json!(1));
 
     let holder = wait_for_output_copy(&cluster);
     let runner = cluster.leader();
@@ -67,13 +67,13 @@ fn logs_with_missing_output_reports_unreachable_member() {
 #[test]
 fn low_disk_space_drops_output_without_failing_commands() {
     let cluster = Cluster::failing();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let disk = statvfs(cluster.directory()).expect("the directory is there");
     // Output is stored while 1 GiB is free, or a quarter of a small disk. Jobs are accepted down to half of that.
     let reserve = (1_u64 << 30).min(disk.blocks() * disk.fragment_size() / 4);
     let little = Fault::LittleSpace(reserve / 3 * 2);
     let has_notice = || {
-        let problems = world.get("/v1/health").ok()["problems"].clone();
+        let problems = session.get("/v1/health").ok()["problems"].clone();
         problems.as_array().expect("a list").iter().any(|problem| problem["code"] == "output")
     };
     let expected = seq_output(200_000);
@@ -81,7 +81,7 @@ fn low_disk_space_drops_output_without_failing_commands() {
 
     cluster.nodes.iter().for_each(|node| node.fail(little));
     assert_eq!(run(), Some(0));
-    let log = world.get("/v1/jobs/1/log").ok().to_string();
+    let log = session.get("/v1/jobs/1/log").ok().to_string();
     assert!(log.contains("cannot store part of the output: the disk has less than"), "{log}");
     assert!(!output_directory(cluster.leader()).exists(), "it was kept");
     eventually("health tells it", SOON, || has_notice().then_some(()));
@@ -96,11 +96,11 @@ fn low_disk_space_drops_output_without_failing_commands() {
 #[test]
 fn watch_attempts_with_same_number_prints_them_in_order() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "remote");
+    let session = Session::new(&cluster, "remote");
     let worker = Process::start(&cluster, "worker", &["worker", "-q", "remote", "--slots", "1"]);
     let line = "if mkdir begun; then seq 20000; sleep 1000; else seq 30000 90000; fi";
     let spec = json!({ "queue": "remote", "shell": line, "cwd": cluster.directory(), "lease_ms": 60_000 });
-    let id = world.submit(&spec).to_string();
+    let id = session.submit(&spec).to_string();
     let watch = Process::start(&cluster, "watch", &["watch", &id]);
     let log = |name: &str| fs::read_to_string(cluster.directory().join(format!("{name}.log"))).expect("readable");
     eventually("the first attempt is printed", SOON, || log("watch").contains("\n1000\n").then_some(()));
@@ -110,7 +110,7 @@ fn watch_attempts_with_same_number_prints_them_in_order() {
 
     let next = Process::output(&cluster, &["worker", "-q", "remote", "--slots", "1", "--exit-when-idle"]);
     assert_eq!((next.0, watch.ended(SOON)), (Some(0), Some(0)));
-    assert_eq!(world.job(1)["attempts"], 1, "it was interrupted, and that does not count");
+    assert_eq!(session.job(1)["attempts"], 1, "it was interrupted, and that does not count");
     let second: String = (30_000..=90_000).map(|number| format!("{number}\n")).collect();
     // The log also contains notes between the output lines.
     let is_output = |line: &&str| line.bytes().all(|byte| byte.is_ascii_digit());
@@ -123,7 +123,7 @@ fn watch_attempts_with_same_number_prints_them_in_order() {
 fn watch_during_backoff_prints_retry_time() {
     let cluster = Cluster::of_one();
     let spec = json!({ "shell": "echo tried; exit 1", "retries": 1, "backoff": { "base_ms": 3_600_000, "cap_ms": 3_600_000 } });
-    let id = World::new(&cluster, "default").submit(&spec).to_string();
+    let id = Session::new(&cluster, "default").submit(&spec).to_string();
     let _watch = Process::start(&cluster, "watch", &["watch", &id]);
     let printed = || fs::read_to_string(cluster.directory().join("watch.log")).expect("readable");
     let expected = format!("job {id} is waiting until ");
@@ -133,14 +133,14 @@ fn watch_during_backoff_prints_retry_time() {
 #[test]
 fn worker_output_during_failover_is_complete() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "remote");
+    let session = Session::new(&cluster, "remote");
     let _worker = Process::start(&cluster, "worker", &["worker", "-q", "remote", "--slots", "1"]);
     let line = "for part in $(seq 0 19); do seq $((part * 5000 + 1)) $((part * 5000 + 5000)); sleep 0.2; done";
-    let id = world.submit(&json!({ "queue": "remote", "shell": line })).to_string();
+    let id = session.submit(&json!({ "queue": "remote", "shell": line })).to_string();
     let expected = seq_output(100_000);
     let followed = std::thread::scope(|scope| {
         let following = scope.spawn(|| Process::output(&cluster, &["watch", &id]));
-        eventually("it has begun", SOON, || (world.job(1)["status"] == "running").then_some(()));
+        eventually("it has begun", SOON, || (session.job(1)["status"] == "running").then_some(()));
         let old = cluster.kill_leader();
         cluster.node(old).start();
         following.join().expect("no panic")
@@ -197,10 +197,10 @@ fn partitioned_worker_buffers_output() {
     let worker = Process::start(&cluster, "worker", &["--server", &wire, "worker", "-q", "remote", "--slots", "1"]);
     cluster.wires.belongs(worker.pid(), WORKER);
 
-    let world = World::new(&cluster, "remote");
+    let session = Session::new(&cluster, "remote");
     let line = "for n in $(seq 0 29); do seq $((n * 10000 + 1)) $((n * 10000 + 10000)); touch part$n; sleep 0.2; done";
     let spec = json!({ "queue": "remote", "shell": line, "cwd": cluster.directory(), "lease_ms": 60_000 });
-    let id = world.submit(&spec);
+    let id = session.submit(&spec);
     let writes = |part: &str| {
         let file = cluster.directory().join(part);
         eventually(&format!("the command writes {part}"), SOON, || file.exists().then_some(()));
@@ -214,7 +214,7 @@ fn partitioned_worker_buffers_output() {
     writes("part23");
     node.start();
     cluster.wait_ready(node);
-    world.wait_status(id, "success");
+    session.wait_status(id, "success");
     let (_, text) = Process::output(&cluster, &["logs", &id.to_string()]);
     assert_same_text(&text, &seq_output(300_000), "logs");
 }
@@ -240,8 +240,8 @@ fn start_with_blocked_output_scan_becomes_ready() {
     node.start();
     eventually("the scan is blocked", SOON, || blocked.exists().then_some(()));
     cluster.wait_ready(node);
-    let world = World::new(&cluster, "q");
-    assert_eq!(world.status(world.submit(&world.task(1))), "queued");
+    let session = Session::new(&cluster, "q");
+    assert_eq!(session.status(session.submit(&session.task(1))), "queued");
 }
 
 #[test]
@@ -249,7 +249,7 @@ fn logs_with_filters_prints_selected_part() {
     let cluster = Cluster::of_one();
     let fails_once = "seq 5000; echo try $RAFTQ_ATTEMPT >&2; [ $RAFTQ_ATTEMPT = 2 ]";
     let spec = json!({ "retries": 1, "backoff": { "base_ms": 1 }, "ops": [{ "shell": fails_once }, { "shell": "echo last" }] });
-    let id = World::new(&cluster, "default").submit(&spec).to_string();
+    let id = Session::new(&cluster, "default").submit(&spec).to_string();
     assert_eq!(Process::output(&cluster, &["wait", &id]).0, Some(0));
     for follow in [&[][..], &["--follow"]] {
         for (flags, text) in [
@@ -276,7 +276,7 @@ fn remove_member_waits_for_output_copies_and_resumes_on_retry() {
     let cluster = Cluster::start();
     let gone = cluster.followers()[0];
     for job in [1, 2] {
-        World::new(&cluster, "q").submit(&json!({ "body": "x" }));
+        Session::new(&cluster, "q").submit(&json!({ "body": "x" }));
         let directory = gone.data_dir().join(format!("output/0/{job}"));
         fs::create_dir_all(&directory).expect("made");
         File::create(directory.join("1.stdout.0")).and_then(|file| file.set_len(60_000_000)).expect("made");
@@ -358,27 +358,27 @@ fn logs_of_interrupted_attempt_are_shown_until_next_attempt() {
 #[test]
 fn short_output_of_long_job_survives_worker_crash() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "far");
+    let session = Session::new(&cluster, "far");
     let worker = Process::start(&cluster, "worker", &["worker", "-q", "far", "--lease", "4s"]);
-    let id = world.submit(&json!({ "queue": "far", "shell": "seq 100; sleep 600", "rerun_on_loss": false }));
+    let id = session.submit(&json!({ "queue": "far", "shell": "seq 100; sleep 600", "rerun_on_loss": false }));
     let stored_files = || fs::read_dir(output_directory(cluster.node(1))).into_iter().flatten().flatten();
     let is_stored = || stored_files().any(|file| file.metadata().is_ok_and(|found| found.len() > 0));
     eventually("a node has it", SOON, || is_stored().then_some(()));
     worker.end_with(Signal::SIGKILL, SOON);
-    eventually("the job is lost", SOON, || (world.status(id) == "buried").then_some(()));
+    eventually("the job is lost", SOON, || (session.status(id) == "buried").then_some(()));
     assert_same_text(&Process::output(&cluster, &["logs", "1"]).1, &seq_output(100), "logs");
 }
 
 #[test]
 fn worker_that_loses_output_is_counted() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "far");
+    let session = Session::new(&cluster, "far");
     let scratch = cluster.directory().join("scratch-of-worker");
     fs::create_dir(&scratch).expect("made");
     let _worker =
         Process::start(&cluster, "worker", &["worker", "-q", "far", "--scratch-dir", scratch.to_str().expect("text")]);
     let line = r#"for own in */; do touch "$own/output"; done; seq 100000"#;
-    world.submit(&json!({ "queue": "far", "shell": line, "cwd": scratch }));
-    let is_counted = || world.get("/metrics").text.contains("raftq_workers_losing_output 1\n");
+    session.submit(&json!({ "queue": "far", "shell": line, "cwd": scratch }));
+    let is_counted = || session.get("/metrics").text.contains("raftq_workers_losing_output 1\n");
     eventually("the metrics tell it", SOON, || is_counted().then_some(()));
 }

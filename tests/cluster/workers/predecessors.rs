@@ -9,7 +9,7 @@ use std::{
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use crate::harness::{Cluster, Process, SETTLE, World, eventually, stays};
+use crate::harness::{Cluster, Process, SETTLE, Session, eventually, stays};
 
 fn start_worker(cluster: &Cluster, scratch: &Path, queue: &str) -> Process {
     let scratch = scratch.to_str().expect("UTF-8");
@@ -21,10 +21,10 @@ fn start_worker(cluster: &Cluster, scratch: &Path, queue: &str) -> Process {
 /// Starts a worker with a job whose lease outlasts the test. Also returns the worker's directory.
 fn start_busy_worker(cluster: &Cluster, scratch: &Path) -> (Process, u64, PathBuf) {
     let spec = json!({"queue": "first", "shell": "sleep 300", "lease_ms": 3_600_000});
-    let id = World::new(cluster, "q").submit(&spec);
+    let id = Session::new(cluster, "q").submit(&spec);
     let worker = start_worker(cluster, scratch, "first");
     let prefix = format!("raftq-worker-{}-", worker.pid());
-    World::new(cluster, "q").wait_status(id, "running");
+    Session::new(cluster, "q").wait_status(id, "running");
     let root = eventually("the instance is recorded", SETTLE, || {
         let mut entries = fs::read_dir(scratch).ok()?.flatten();
         let root = entries.find(|entry| entry.file_name().to_string_lossy().starts_with(&prefix))?.path();
@@ -36,10 +36,10 @@ fn start_busy_worker(cluster: &Cluster, scratch: &Path) -> (Process, u64, PathBu
 
 /// Checks that a second worker with the same name runs jobs without reporting job `id`.
 fn check_not_reported(cluster: &Cluster, scratch: &Path, id: u64) {
-    let world = World::new(cluster, "q");
+    let session = Session::new(cluster, "q");
     let _second = start_worker(cluster, scratch, "second");
-    world.wait_status(world.submit(&json!({"queue": "second", "sleep": 0})), "success");
-    stays("the job keeps its lease", Duration::from_secs(2), || world.status(id) == "running");
+    session.wait_status(session.submit(&json!({"queue": "second", "sleep": 0})), "success");
+    stays("the job keeps its lease", Duration::from_secs(2), || session.status(id) == "running");
 }
 
 #[test]
@@ -49,18 +49,18 @@ fn restarted_worker_reports_jobs_of_killed_worker_as_lost() {
     let (worker, id, root) = start_busy_worker(&cluster, &scratch);
     worker.end_with(Signal::SIGKILL, SETTLE);
     let _second = start_worker(&cluster, &scratch, "second");
-    assert_eq!(World::new(&cluster, "q").wait_status(id, "queued")["lost"], 1);
+    assert_eq!(Session::new(&cluster, "q").wait_status(id, "queued")["lost"], 1);
     eventually("the directory is removed", SETTLE, || (!root.exists()).then_some(()));
 }
 
 #[test]
 fn repeated_crashes_strand_no_short_job() {
     let cluster = Cluster::of_one();
-    let (world, scratch) = (World::new(&cluster, "q"), cluster.directory().join("scratch"));
+    let (session, scratch) = (Session::new(&cluster, "q"), cluster.directory().join("scratch"));
     let spec = json!({"queue": "short", "argv": ["true"], "lease_ms": 3_600_000, "lost_limit": 10});
-    let succeeded = || world.get("/v1/stats").ok()["totals"]["success"].as_u64().expect("a count");
+    let succeeded = || session.get("/v1/stats").ok()["totals"]["success"].as_u64().expect("a count");
     for round in 1..=3 {
-        world.submit_each(&vec![spec.clone(); 200]);
+        session.submit_each(&vec![spec.clone(); 200]);
         let worker = start_worker(&cluster, &scratch, "short");
         eventually("the worker is busy", SETTLE, || (succeeded() > 200 * round - 150).then_some(()));
         worker.end_with(Signal::SIGKILL, SETTLE);
@@ -110,7 +110,7 @@ fn restarted_worker_reports_jobs_from_before_reboot() {
     worker.end_with(Signal::SIGKILL, SETTLE);
     fs::write(root.join("lock"), "another boot").expect("writable");
     let _second = start_worker(&cluster, scratch.path(), "second");
-    assert_eq!(World::new(&cluster, "q").wait_status(id, "queued")["lost"], 1);
+    assert_eq!(Session::new(&cluster, "q").wait_status(id, "queued")["lost"], 1);
 }
 
 #[test]
@@ -122,5 +122,5 @@ fn worker_leaves_record_of_other_cluster_to_that_cluster() {
     worker.end_with(Signal::SIGKILL, SETTLE);
     check_not_reported(&other, &scratch, other_id);
     let _second = start_worker(&cluster, &scratch, "second");
-    assert_eq!(World::new(&cluster, "q").wait_status(id, "queued")["lost"], 1);
+    assert_eq!(Session::new(&cluster, "q").wait_status(id, "queued")["lost"], 1);
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Process, SETTLE, World, eventually};
+use crate::harness::{Cluster, Process, SETTLE, Session, eventually};
 
 fn start_worker(cluster: &Cluster) -> Process {
     Process::start(cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"])
@@ -17,12 +17,12 @@ fn short_job() -> Value {
 #[test]
 fn worker_with_one_slot_reports_several_short_jobs_in_one_entry() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let _worker = start_worker(&cluster);
     // On a busy machine, the jobs of one round might not be short enough.
     eventually("jobs finish in the same entry", SETTLE, || {
-        let ids = world.submit_each(&vec![short_job(); 60]);
-        let jobs: Vec<Value> = ids.iter().map(|id| world.wait_status(*id, "success")).collect();
+        let ids = session.submit_each(&vec![short_job(); 60]);
+        let jobs: Vec<Value> = ids.iter().map(|id| session.wait_status(*id, "success")).collect();
         assert!(jobs.iter().all(|job| job["attempts"] == 1 && job["lost"] == 0), "{jobs:?}");
         let entries: BTreeSet<String> = jobs.iter().map(|job| job["version"].to_string()).collect();
         (entries.len() < jobs.len()).then_some(())
@@ -32,16 +32,16 @@ fn worker_with_one_slot_reports_several_short_jobs_in_one_entry() {
 #[test]
 fn worker_releases_prefetched_job_that_waits_behind_long_job() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let _worker = start_worker(&cluster);
     let released = eventually("a job is prefetched and released", SETTLE, || {
         let long = json!({"queue": "remote", "sleep": 300});
-        let ids = world.submit_each(&[vec![short_job(); 60], vec![long, short_job()]].concat());
+        let ids = session.submit_each(&[vec![short_job(); 60], vec![long, short_job()]].concat());
         let (long, next) = (ids[60], ids[61]);
-        eventually("the long job starts", SETTLE, || (world.job(long)["lease_phase"] == "running").then_some(()));
-        let job = world.wait_status(next, "queued");
-        world.verb(long, "cancel", json!({"kill": true}));
-        world.wait_status(next, "success");
+        eventually("the long job starts", SETTLE, || (session.job(long)["lease_phase"] == "running").then_some(()));
+        let job = session.wait_status(next, "queued");
+        session.verb(long, "cancel", json!({"kill": true}));
+        session.wait_status(next, "success");
         (!job["ops"][0]["started_at"].is_null()).then_some(job)
     });
     assert_eq!((&released["attempts"], &released["lost"]), (&json!(0), &json!(0)), "{released}");
@@ -51,30 +51,30 @@ fn worker_releases_prefetched_job_that_waits_behind_long_job() {
 #[test]
 fn worker_stops_prefetching_while_reports_are_pending() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let parent = json!({"queue": "remote", "shell": r#"echo '{"queue": "children", "sleep": 0}' > $RAFTQ_JOBS_FILE"#});
-    world.submit_each(&vec![parent; 200]);
+    session.submit_each(&vec![parent; 200]);
     let _worker = start_worker(&cluster);
     eventually("all jobs have succeeded", 3 * SETTLE, || {
-        let stats = world.get("/v1/stats").ok();
+        let stats = session.get("/v1/stats").ok();
         // One slot prefetches at most 48 jobs, and each request reports the jobs of the previous claim.
         assert!(stats["live"]["running"].as_u64().expect("a count") <= 2 * 49, "{stats}");
         (stats["totals"]["success"] == 200).then_some(())
     });
-    assert_eq!(world.get("/v1/stats").ok()["live"]["queued"], 200);
+    assert_eq!(session.get("/v1/stats").ok()["live"]["queued"], 200);
 }
 
 #[test]
 fn claim_with_prefetch_grants_additional_jobs_until_their_start() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    let ids = world.submit_each(&vec![world.task(1); 4]);
-    let held = world.claim_with(json!({"max": 3, "prefetch": 2, "start": true}));
-    let phases = || ids.iter().map(|id| world.job(*id)["lease_phase"].clone()).collect::<Value>();
+    let session = Session::new(&cluster, "q");
+    let ids = session.submit_each(&vec![session.task(1); 4]);
+    let held = session.claim_with(json!({"max": 3, "prefetch": 2, "start": true}));
+    let phases = || ids.iter().map(|id| session.job(*id)["lease_phase"].clone()).collect::<Value>();
     assert_eq!(phases(), json!(["running", "prefetched", "prefetched", null]));
 
-    world.start(&held[1]);
-    assert_eq!(world.claim_with(json!({"max": 5, "prefetch": 5, "start": true})).len(), 1);
+    session.start(&held[1]);
+    assert_eq!(session.claim_with(json!({"max": 5, "prefetch": 5, "start": true})).len(), 1);
     assert_eq!(phases(), json!(["running", "running", "prefetched", "prefetched"]));
 }
 
@@ -83,23 +83,23 @@ fn claim_with_prefetch_below_level_11_grants_only_free_slots() {
     let cluster = Cluster::builder().nodes(1).lay_out();
     cluster.node(1).start_with(&["--init-if-new", "--feature-level-max", "10"]);
     cluster.settle();
-    let world = World::new(&cluster, "q");
-    world.submit_each(&vec![world.task(1); 4]);
-    let granted = [3, 2].map(|max| world.claim_with(json!({"max": max, "prefetch": 2, "start": true})).len());
+    let session = Session::new(&cluster, "q");
+    session.submit_each(&vec![session.task(1); 4]);
+    let granted = [3, 2].map(|max| session.claim_with(json!({"max": max, "prefetch": 2, "start": true})).len());
     assert_eq!(granted, [1, 0]);
 }
 
 #[test]
 fn claim_with_invalid_prefetch_is_rejected() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     for fields in [
         json!({"prefetch": 1}),
         json!({"prefetch": 1, "start": true, "wait_ms": 1}),
         json!({"prefetch": 1, "start": true, "queues": null, "ids": [1]}),
         json!({"prefetch": 2, "start": true}),
     ] {
-        let response = world.post("/v1/claim", &world.claim_body(fields.clone()));
+        let response = session.post("/v1/claim", &session.claim_body(fields.clone()));
         response.refused(400, "invalid");
         assert_eq!(response.body["error"]["details"]["field"], "prefetch", "{fields}");
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Cluster, Process, SETTLE, World,
+    Cluster, Process, SETTLE, Session,
     devices::{devices_of, finish_holding_job, holding_job},
     eventually,
 };
@@ -23,8 +23,8 @@ fn wait_for_file(path: &Path) {
 /// Checks how a worker with the GPUs 4 and 6 and eight slots assigns its devices.
 fn check_device_assignment(cluster: &Cluster, queue: &str) {
     cluster.wait_for_newest_level();
-    let world = World::new(cluster, "q");
-    let submit = |resources: Value| world.submit(&holding_job(cluster, queue, resources));
+    let session = Session::new(cluster, "q");
+    let submit = |resources: Value| session.submit(&holding_job(cluster, queue, resources));
     let running = [0.5, 0.5, 1.0].map(|gpus| submit(json!({"gpu": gpus})));
     assert_eq!(running.map(|id| devices_of(cluster, id)), ["4", "4", "6"]);
 
@@ -32,9 +32,9 @@ fn check_device_assignment(cluster: &Cluster, queue: &str) {
     assert_eq!(devices_of(cluster, plain), "");
     let both = submit(json!({"gpu": 2}));
     for id in running {
-        assert_eq!(world.status(both), "queued");
+        assert_eq!(session.status(both), "queued");
         finish_holding_job(cluster, id);
-        world.wait_status(id, "success");
+        session.wait_status(id, "success");
     }
     assert_eq!(devices_of(cluster, both), "4,6");
 }
@@ -60,38 +60,38 @@ fn pool_with_gpus_packs_fractions_within_its_devices() {
 #[test]
 fn cancel_gpu_job_withholds_its_device_until_the_command_exits() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let _worker = start_worker(&cluster, &["--gpus", "4", "--lease", "3s"]);
     let submit = |line: &str| {
-        world.submit(&json!({"queue": "gpu", "shell": line, "cwd": cluster.directory(), "resources": {"gpu": 1}}))
+        session.submit(&json!({"queue": "gpu", "shell": line, "cwd": cluster.directory(), "resources": {"gpu": 1}}))
     };
     let slow = submit("trap 'sleep 1; exit' TERM; echo $$ > pid; touch ready; while true; do sleep 0.02; done");
     wait_for_file(&cluster.directory().join("ready"));
     let next = submit("! kill -0 $(cat pid)");
     assert_eq!(Process::output(&cluster, &["cancel", "--kill", &slow.to_string()]).0, Some(0));
-    assert_eq!(world.wait_status(next, "success")["attempts"], 1);
+    assert_eq!(session.wait_status(next, "success")["attempts"], 1);
 }
 
 #[test]
 fn worker_with_amount_and_label_limits_only_the_amount() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let _worker = start_worker(&cluster, &["--resource", "io=2", "--resource", "avx512"]);
-    let submit = |resources: Value| world.submit(&holding_job(&cluster, "gpu", resources));
+    let submit = |resources: Value| session.submit(&holding_job(&cluster, "gpu", resources));
     let [first, second, third] = [(); 3].map(|()| submit(json!({"io": 1, "avx512": 1})));
     assert_eq!([first, second].map(|id| devices_of(&cluster, id)), ["4,6", "4,6"]);
-    assert_eq!(world.status(third), "queued");
+    assert_eq!(session.status(third), "queued");
     finish_holding_job(&cluster, first);
-    world.wait_status(third, "running");
+    session.wait_status(third, "running");
 }
 
 #[test]
 fn exit_when_idle_first_runs_jobs_that_waited_for_a_device() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    let ids = world.submit_each(&vec![json!({"queue": "gpu", "shell": "true", "resources": {"gpu": 1}}); 3]);
+    let session = Session::new(&cluster, "q");
+    let ids = session.submit_each(&vec![json!({"queue": "gpu", "shell": "true", "resources": {"gpu": 1}}); 3]);
     assert_eq!(start_worker(&cluster, &["--gpus", "4", "--exit-when-idle"]).ended(SETTLE), Some(0));
-    assert!(ids.iter().all(|id| world.status(*id) == "success"));
+    assert!(ids.iter().all(|id| session.status(*id) == "success"));
 }
 
 #[test]

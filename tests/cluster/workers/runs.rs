@@ -9,7 +9,7 @@ use nix::{
 };
 use serde_json::{Value, json};
 
-use crate::harness::{BINARY, Cluster, Fault, Process, World, eventually, stays};
+use crate::harness::{BINARY, Cluster, Fault, Process, Session, eventually, stays};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -31,9 +31,9 @@ fn runs(cluster: &Cluster, name: &str) -> usize {
 }
 
 /// Waits until a job's command has started, and returns its process group.
-fn group(world: &World, id: u64) -> Pid {
+fn group(session: &Session, id: u64) -> Pid {
     eventually("its process is known", SOON, || {
-        let pid = world.job(id)["ops"][0]["pid"].as_i64()?;
+        let pid = session.job(id)["ops"][0]["pid"].as_i64()?;
         let pid = Pid::from_raw(i32::try_from(pid).ok()?);
         // The job initially shows the PID of its worker.
         let is_command =
@@ -71,21 +71,21 @@ fn specs(cluster: &Cluster, queue: &str) -> [Value; 4] {
     ]
 }
 
-fn check_ends(cluster: &Cluster, world: &World, ids: &[u64]) {
+fn check_ends(cluster: &Cluster, session: &Session, ids: &[u64]) {
     for (id, name, expected) in [(ids[0], "plain", 2), (ids[1], "trap", 2), (ids[2], "deaf", 1)] {
-        let job = world.wait_status(id, "success");
+        let job = session.wait_status(id, "success");
         assert_eq!((runs(cluster, name), &job["lost"]), (expected, &json!(0)), "{name}: {job}");
     }
-    let job = world.wait_status(ids[3], "buried");
+    let job = session.wait_status(ids[3], "buried");
     assert_eq!(runs(cluster, "once"), 1, "nobody knows how far it came: {job}");
 }
 
 #[test]
 fn sigterm_to_node_and_commands_reruns_jobs() {
     let cluster = Cluster::builder().pool_size(4).start();
-    let world = World::new(&cluster, "q");
-    let ids = world.submit_each(&specs(&cluster, "default"));
-    let groups: Vec<Pid> = ids.iter().map(|id| group(&world, *id)).collect();
+    let session = Session::new(&cluster, "q");
+    let ids = session.submit_each(&specs(&cluster, "default"));
+    let groups: Vec<Pid> = ids.iter().map(|id| group(&session, *id)).collect();
     until_all_run(&cluster);
     let leader = cluster.leader();
     let node = pid(leader.pid().expect("it runs"));
@@ -96,22 +96,22 @@ fn sigterm_to_node_and_commands_reruns_jobs() {
     term(&commands);
     fs::write(cluster.directory().join("told"), "").expect("writable");
     leader.wait_exit(SOON);
-    check_ends(&cluster, &world, &ids);
+    check_ends(&cluster, &session, &ids);
 }
 
 #[test]
 fn sigterm_to_worker_and_commands_reruns_jobs() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let mut specs = specs(&cluster, "remote");
     // On SIGTERM, a worker stops its running commands instead of waiting for them.
     specs[2]["shell"] = json!(twice(&cluster, "deaf", "-", "true"));
-    let ids = world.submit_each(&specs);
+    let ids = session.submit_each(&specs);
     let arguments = ["worker", "--queue", "remote", "--slots", "4"];
     let worker = Process::start(&cluster, "worker", &arguments);
-    let groups: Vec<Pid> = [0, 1, 3].iter().map(|at| Pid::from_raw(-group(&world, ids[*at]).as_raw())).collect();
+    let groups: Vec<Pid> = [0, 1, 3].iter().map(|at| Pid::from_raw(-group(&session, ids[*at]).as_raw())).collect();
     until_all_run(&cluster);
-    world.wait_status(ids[2], "success");
+    session.wait_status(ids[2], "success");
     // Signal the worker first, as in the previous test. The worker also stops its commands, so some may have exited.
     worker.terminate();
     let log = cluster.directory().join("worker.log");
@@ -120,15 +120,15 @@ fn sigterm_to_worker_and_commands_reruns_jobs() {
     groups.iter().for_each(|group| _ = kill(*group, Signal::SIGTERM));
     assert_eq!(worker.ended(SOON), Some(0));
     let _next = Process::start(&cluster, "next", &arguments);
-    check_ends(&cluster, &world, &ids);
+    check_ends(&cluster, &session, &ids);
 }
 
 #[test]
 fn stalls_of_a_busy_leader_bury_no_job() {
     let cluster = Cluster::builder().pool_size(8).start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let specs = vec![json!({"argv": ["sleep", "0.02"]}); 500];
-    let ids = world.submit_each(&specs);
+    let ids = session.submit_each(&specs);
     for _ in 0..5 {
         let leader = cluster.leader();
         leader.pause();
@@ -137,36 +137,36 @@ fn stalls_of_a_busy_leader_bury_no_job() {
         std::thread::sleep(Duration::from_millis(300));
     }
     let count = |status: &str| {
-        let answer = world.get(&format!("/v1/jobs?status={status}&limit=1")).ok();
+        let answer = session.get(&format!("/v1/jobs?status={status}&limit=1")).ok();
         answer["jobs"].as_array().expect("a list").len()
     };
     eventually("all have ended", SOON * 4, || {
-        assert_eq!(count("buried"), 0, "{}", world.get("/v1/jobs?status=buried&limit=1&fields=id,ops").ok());
+        assert_eq!(count("buried"), 0, "{}", session.get("/v1/jobs?status=buried&limit=1&fields=id,ops").ok());
         (count("queued,reserved,running,delayed") == 0).then_some(())
     });
-    assert_eq!(world.status(ids[ids.len() - 1]), "success");
+    assert_eq!(session.status(ids[ids.len() - 1]), "success");
 }
 
 #[test]
 fn worker_keeps_commands_running_while_cluster_is_out_of_space() {
     const FULL: Fault = Fault::LittleSpace(64 << 20);
     let cluster = Cluster::failing();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let [go, end] = ["go", "end"].map(|name| cluster.directory().join(name));
     let until = |file: &Path| format!("until test -e {}; do sleep 0.05; done", file.display());
     let specs = [until(&go), until(&end)].map(|line| json!({"queue": "remote", "shell": line}));
-    let ids = world.submit_each(&specs);
+    let ids = session.submit_each(&specs);
     let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "3"]);
-    ids.iter().for_each(|id| drop(world.wait_status(*id, "running")));
+    ids.iter().for_each(|id| drop(session.wait_status(*id, "running")));
     cluster.nodes.iter().for_each(|node| node.fail(FULL));
     let is_full = || cluster.status(cluster.leader())["space"] == "full";
     eventually("the watermark is noticed", SOON, || is_full().then_some(()));
     fs::write(&go, "").expect("writable");
-    stays("its end is not taken", Duration::from_secs(3), || world.status(ids[0]) == "running");
+    stays("its end is not taken", Duration::from_secs(3), || session.status(ids[0]) == "running");
     cluster.nodes.iter().for_each(|node| node.mend(FULL));
     fs::write(&end, "").expect("writable");
     for id in ids {
-        let job = world.wait_status(id, "success");
+        let job = session.wait_status(id, "success");
         assert_eq!((&job["attempts"], &job["lost"]), (&json!(1), &json!(0)), "{job}");
     }
     assert_eq!(worker.end_with(Signal::SIGTERM, SOON), Some(0), "it works on");
@@ -175,54 +175,54 @@ fn worker_keeps_commands_running_while_cluster_is_out_of_space() {
 #[test]
 fn commands_reach_cluster_after_configured_node_crashes() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "q");
+    let session = Session::new(&cluster, "q");
     let given = cluster.followers()[0];
     let _worker = Process::start(&cluster, "worker", &["--server", &given.api, "worker", "--queue", "remote"]);
-    let own = |line: &str| world.submit(&json!({"queue": "remote", "shell": line, "keep_output": true}));
+    let own = |line: &str| session.submit(&json!({"queue": "remote", "shell": line, "keep_output": true}));
     let before = own("true");
-    world.wait_status(before, "success");
+    session.wait_status(before, "success");
     eventually("the worker knows the members", SOON, || {
-        let job = world.wait_status(own("echo $RAFTQ_SERVER"), "success");
+        let job = session.wait_status(own("echo $RAFTQ_SERVER"), "success");
         let known = job["ops"][0]["history"][0]["stdout"].to_string();
         cluster.nodes.iter().all(|node| known.contains(&node.api)).then_some(())
     });
     given.kill();
     let id = own(&format!("{BINARY} show $RAFTQ_JOB_ID"));
-    let job = world.wait_status(id, "success");
+    let job = session.wait_status(id, "success");
     assert_eq!(&job["attempts"], &json!(1), "{job}");
 }
 
 #[test]
 fn forget_worker_with_force_requeues_its_jobs() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "q");
-    let specs = [json!({}), json!({}), json!({"rerun_on_loss": false})].map(|more| world.task_with(1, more));
-    let ids = world.submit_each(&specs);
-    let held = world.claim_with(json!({"max": 3, "lease_ms": 3_600_000}));
-    world.start(&held[1]);
-    world.start(&held[2]);
+    let session = Session::new(&cluster, "q");
+    let specs = [json!({}), json!({}), json!({"rerun_on_loss": false})].map(|more| session.task_with(1, more));
+    let ids = session.submit_each(&specs);
+    let held = session.claim_with(json!({"max": 3, "lease_ms": 3_600_000}));
+    session.start(&held[1]);
+    session.start(&held[2]);
     let forget =
         |more: &[&str]| Process::output(&cluster, &[&["workers", "--forget", "tester", "--json"], more].concat());
-    world.put("/v1/workers/tester", &json!({"kind": "runner", "ttl_ms": 3_600_000})).ok();
+    session.put("/v1/workers/tester", &json!({"kind": "runner", "ttl_ms": 3_600_000})).ok();
     assert_eq!(forget(&[]).0, Some(1), "it may live");
-    assert_eq!(world.status(ids[1]), "running");
-    world.client.delete("/v1/workers/tester").ok();
-    assert_eq!(world.status(ids[1]), "running", "the call alone takes nothing");
+    assert_eq!(session.status(ids[1]), "running");
+    session.client.delete("/v1/workers/tester").ok();
+    assert_eq!(session.status(ids[1]), "running", "the call alone takes nothing");
 
-    world.put("/v1/workers/tester", &json!({"kind": "runner", "ttl_ms": 3_600_000})).ok();
+    session.put("/v1/workers/tester", &json!({"kind": "runner", "ttl_ms": 3_600_000})).ok();
     let (code, printed) = forget(&["--force"]);
     let printed: Value = serde_json::from_str(&printed).expect("JSON");
     assert_eq!((code, printed), (Some(0), json!({"id": "tester", "removed": true, "lost": ids})));
-    let statuses: Vec<String> = ids.iter().map(|id| world.status(*id)).collect();
+    let statuses: Vec<String> = ids.iter().map(|id| session.status(*id)).collect();
     assert_eq!(statuses, ["queued", "queued", "buried"]);
-    assert_eq!((&world.job(ids[0])["lost"], &world.job(ids[1])["lost"]), (&json!(0), &json!(1)));
+    assert_eq!((&session.job(ids[0])["lost"], &session.job(ids[1])["lost"]), (&json!(0), &json!(1)));
     assert_eq!(forget(&[]).0, Some(1), "there is none any more");
 
     // Registration is optional. This unregistered worker claims a job and renews its lease.
-    let held = world.take();
-    world.touch(&held);
-    assert_eq!((forget(&[]).0, world.status(held.job).as_str()), (Some(1), "running"));
-    assert_eq!((forget(&["--force"]).0, world.status(held.job).as_str()), (Some(0), "queued"));
+    let held = session.take();
+    session.touch(&held);
+    assert_eq!((forget(&[]).0, session.status(held.job).as_str()), (Some(1), "running"));
+    assert_eq!((forget(&["--force"]).0, session.status(held.job).as_str()), (Some(0), "queued"));
 }
 
 /// This happens when nodes share an environment file, or when a worker's unit file is copied.
@@ -239,27 +239,27 @@ fn shared_scratch_directory_isolates_files_of_each_process() {
         Process::start(&cluster, &format!("worker-{queue}"), &arguments)
     };
     let _one = worker("a");
-    let world = World::new(&cluster, "a");
+    let session = Session::new(&cluster, "a");
     // One job runs on the worker and the other in the leader's pool. Each writes its result and waits for the file
     // `go`.
     let jobs = ["a", "default"].map(|queue| {
         let write = format!("echo '{{\"of\": \"{queue}\"}}' > $RAFTQ_RESULT_FILE; touch wrote-{queue}");
         let script = format!("cd '{directory}'; {write}; until test -f go; do sleep 0.05; done");
-        (queue, world.submit(&json!({"queue": queue, "shell": script})))
+        (queue, session.submit(&json!({"queue": queue, "shell": script})))
     });
     let wrote = |queue: &str| cluster.directory().join(format!("wrote-{queue}")).exists();
     eventually("both have written", SOON, || jobs.iter().all(|(queue, _)| wrote(queue)).then_some(()));
 
     // Other processes start and stop with the same scratch directory while the jobs wait.
     let _other = worker("b");
-    let silent = world.submit(&json!({"queue": "b", "shell": "true"}));
-    assert_eq!(world.wait_status(silent, "success")["ops"][0]["result"], Value::Null);
+    let silent = session.submit(&json!({"queue": "b", "shell": "true"}));
+    assert_eq!(session.wait_status(silent, "success")["ops"][0]["result"], Value::Null);
     let follower = cluster.followers()[0];
     assert!(follower.terminate(SOON).success());
     follower.start();
     cluster.wait_ready(follower);
     fs::write(cluster.directory().join("go"), "").expect("writable");
     for (queue, id) in jobs {
-        assert_eq!(world.wait_status(id, "success")["ops"][0]["result"], json!({ "of": queue }));
+        assert_eq!(session.wait_status(id, "success")["ops"][0]["result"], json!({ "of": queue }));
     }
 }

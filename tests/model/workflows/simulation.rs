@@ -37,24 +37,24 @@ struct Simulation {
 #[test]
 fn run_workflows_under_interference_keeps_records_and_terminates() {
     for_each_seed(30, |seed| {
-        let mut world = Simulation {
+        let mut simulation = Simulation {
             replica: Replica::new(),
             random: StdRng::seed_from_u64(seed),
             successes: BTreeMap::new(),
             children: BTreeMap::new(),
         };
         let retention = PolicyChange { delete_after_ms: Some(Some(300_000)), ..PolicyChange::default() };
-        world.replica.accept(Command::Policy(retention));
-        world.replica.submit_all(vec![spec(); 4]);
+        simulation.replica.accept(Command::Policy(retention));
+        simulation.replica.submit_all(vec![spec(); 4]);
         for _ in 0..300 {
-            if world.random.random_bool(0.75) {
-                world.work(0.15);
+            if simulation.random.random_bool(0.75) {
+                simulation.work(0.15);
             } else {
-                world.interfere();
+                simulation.interfere();
             }
-            world.check();
+            simulation.check();
         }
-        world.finish();
+        simulation.finish();
     });
 }
 

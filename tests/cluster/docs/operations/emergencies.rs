@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Call, Cluster, Fault, Process, SETTLE, World,
+    Call, Cluster, Fault, Process, SETTLE, Session,
     docs::{
         examples::run_example,
         operations,
@@ -137,15 +137,15 @@ fn wrong_leader_clock_procedure_restores_timed_jobs() {
     let wrong = site.cluster.leader();
     wrong.fail(Fault::ClockAhead(HOUR_S));
     is_sent_to(&site, &status, "A clock is wrong");
-    let world = World::new(&site.cluster, "timed");
+    let session = Session::new(&site.cluster, "timed");
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970");
     let at = now.as_millis() as u64 + 1_000;
-    let due = world.submit(&world.task_with(1, json!({ "run_at_ms": at })));
+    let due = session.submit(&session.task_with(1, json!({ "run_at_ms": at })));
     traffic.goes_on();
 
     site.types(1, &transfer);
     assert_ne!(site.cluster.leader().id, wrong.id);
-    world.wait_status(due, "queued");
+    session.wait_status(due, "queued");
     traffic.goes_on();
     wrong.mend(Fault::ClockAhead(HOUR_S));
     traffic.ends(&site.cluster).fits(&[], once);
@@ -227,11 +227,11 @@ fn request_that_panics_on_two_versions_is_skipped_manually() {
     [(1, 1), (2, 1), (3, 2)].into_iter().for_each(|(id, version)| runs(id, version));
     cluster.start_all();
     cluster.settle();
-    let world = World::new(&cluster, "panics");
-    let stuck = world.submit(&world.task(1));
+    let session = Session::new(&cluster, "panics");
+    let stuck = session.submit(&session.task(1));
     let cancel = Call::post(&format!("/v1/jobs/{stuck}/cancel"), &json!({}));
     // The leader exits before it can respond.
-    assert!(world.client.attempt(&cancel).is_err());
+    assert!(session.client.attempt(&cancel).is_err());
     eventually("no majority is left", SETTLE, || {
         (cluster.nodes.iter().filter(|node| node.exited().is_some()).count() > 1).then_some(())
     });
@@ -251,13 +251,13 @@ fn request_that_panics_on_two_versions_is_skipped_manually() {
         }
     }
     cluster.heal();
-    assert_eq!(world.status(stuck), "queued", "nobody has canceled it");
+    assert_eq!(session.status(stuck), "queued", "nobody has canceled it");
     for node in &cluster.nodes {
         let agreed = || node.log().contains("all members run the same version").then_some(());
         eventually("the nodes know that they run the same version", SETTLE, agreed);
     }
     // With identical versions, the nodes skip such entries automatically.
-    assert!(world.claim().is_none());
+    assert!(session.claim().is_none());
     for (command, log_message) in [
         (status, format!("Postponed after an internal error: job {stuck}.")),
         (format!("{why} {stuck}"), "raftq itself fails on it, and tries again later".to_owned()),

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::harness::{
-    Cluster, Process, SETTLE, World,
+    Cluster, Process, SETTLE, Session,
     docs::{
         operations::commands,
         site::Site,
@@ -69,7 +69,7 @@ fn drain_and_pause_match_documented_table() {
     let [drain, open, pause_one, pause_all, resume_one, resume_all, quiesce, deactivate, activate] =
         commands("Drain and pause");
     let site = Site::new(Cluster::of_one());
-    let etl = World::new(&site.cluster, "etl");
+    let etl = Session::new(&site.cluster, "etl");
     let traffic = Traffic::of_lives(&site.cluster);
     let active = |queue: &str| etl.client.list(&format!("queue={queue}&status=running,reserved&fields=id")).len();
     let ended = |queue: &str| etl.client.list(&format!("queue={queue}&status=success&fields=id")).len();
@@ -110,8 +110,8 @@ fn monitoring_commands_succeed() {
     let [_warning, _exit_code, by_queue, by_name] = commands("Failing queues");
     let [table, json, verify] = commands("The cluster at a glance");
     let site = Site::without_worker(Cluster::of_one());
-    let world = World::new(&site.cluster, "q");
-    let why = why.replace("ID", &world.submit(&world.task(1)).to_string());
+    let session = Session::new(&site.cluster, "q");
+    let why = why.replace("ID", &session.submit(&session.task(1)).to_string());
     for typed in [&status, &health, &members, &why, &workers, &failed, &by_queue, &by_name, &table, &json, &verify] {
         site.types(1, typed);
     }

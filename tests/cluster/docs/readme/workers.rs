@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::harness::{
-    Cluster, Process, SETTLE, World,
+    Cluster, Process, SETTLE, Session,
     docs::examples::{Example, console_blocks, run_example},
     eventually,
 };
@@ -26,13 +26,13 @@ fn worker_examples_start_and_drain_a_worker() {
     let _worker = Process::start(&cluster, "worker", &start.split(' ').skip(1).collect::<Vec<_>>());
     eventually("the worker is listed", SETTLE, || printed_by(&cluster, list).contains("gpu-1").then_some(()));
 
-    let world = World::new(&cluster, "etl");
+    let session = Session::new(&cluster, "etl");
     let [pause, resume] = &first_block("### Pausing a worker")[..] else { panic!("expected 2 commands") };
     run_example(&cluster, &pause.command);
-    let id = world.submit(&json!({"queue": "etl", "sleep": 0}));
-    assert_eq!(world.status(id), "queued");
+    let id = session.submit(&json!({"queue": "etl", "sleep": 0}));
+    assert_eq!(session.status(id), "queued");
     run_example(&cluster, &resume.command);
-    world.wait_status(id, "success");
+    session.wait_status(id, "success");
 }
 
 #[test]

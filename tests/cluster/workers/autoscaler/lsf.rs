@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::symlink, path::PathBuf, time::Duration};
 use serde_json::json;
 
 use crate::harness::{
-    Cluster, Process, World,
+    Cluster, Process, Session,
     autoscaler::{revoke_autoscaler_lease, wait_explanation},
     eventually, stays,
 };
@@ -73,12 +73,12 @@ impl Drop for Lsf {
 #[test]
 fn autoscale_on_lsf_runs_jobs_and_cancels_surplus_workers() {
     let cluster = Cluster::of_one();
-    let (world, lsf) = (World::new(&cluster, "etl"), Lsf::new(&cluster, 1));
+    let (session, lsf) = (Session::new(&cluster, "etl"), Lsf::new(&cluster, 1));
     let _runners = lsf.runners(&cluster, "runners", &["--max", "3", "--", "-P", "lab"]);
-    let ids = world.submit_each(&vec![json!({"queue": "etl", "shell": "sleep 1", "needs": {"ram_mb": 2000}}); 5]);
+    let ids = session.submit_each(&vec![json!({"queue": "etl", "shell": "sleep 1", "needs": {"ram_mb": 2000}}); 5]);
     eventually("workers were submitted", SOON, || lsf.read("submitted").contains("[1-3]").then_some(()));
     for id in ids {
-        world.wait_status(id, "success");
+        session.wait_status(id, "success");
     }
     let submitted = lsf.read("submitted");
     for part in ["-n 1", "rusage[mem=2148]", "-W 720 -q normal", "-M 2148", "-P lab"] {
@@ -93,9 +93,9 @@ fn autoscale_on_lsf_runs_jobs_and_cancels_surplus_workers() {
 #[test]
 fn autoscale_on_lsf_requests_gpus_for_gpu_jobs() {
     let cluster = Cluster::of_one();
-    let (world, lsf) = (World::new(&cluster, "etl"), Lsf::new(&cluster, 0));
+    let (session, lsf) = (Session::new(&cluster, "etl"), Lsf::new(&cluster, 0));
     let _runners = lsf.runners(&cluster, "runners", &["--max", "1"]);
-    world.submit(&json!({"queue": "etl", "shell": "true", "resources": {"gpu": 2}}));
+    session.submit(&json!({"queue": "etl", "shell": "true", "resources": {"gpu": 2}}));
     let script =
         eventually("a worker is submitted", SOON, || Some(lsf.read("script")).filter(|text| text.contains("--name")));
     assert!(lsf.read("submitted").contains("-gpu num=2"), "{}", lsf.read("submitted"));
@@ -107,19 +107,19 @@ fn autoscale_on_lsf_requests_gpus_for_gpu_jobs() {
 #[test]
 fn autoscale_on_lsf_adapts_to_site_units_and_limits() {
     let cluster = Cluster::of_one();
-    let (world, lsf) = (World::new(&cluster, "etl"), Lsf::new(&cluster, 1));
+    let (session, lsf) = (Session::new(&cluster, "etl"), Lsf::new(&cluster, 1));
     lsf.write("unit", "GB");
     lsf.write("parameters", "    RESOURCE_RESERVE_PER_TASK = Y\n");
     let host = |name: &str, factor: &str| format!("{name} LINUX {name} {factor} 8 64G 4G Yes ()\n");
     lsf.write("hosts", &format!("HOST_NAME type\n{}{}", host("hostA", "10.0"), host("hostB", "20.0")));
     let _runners = lsf.runners(&cluster, "runners", &["--max", "1"]);
-    let id = world.submit(&json!({"queue": "etl", "shell": "sleep 600", "needs": {"cores": 4, "ram_mb": 4096}}));
-    world.wait_status(id, "running");
+    let id = session.submit(&json!({"queue": "etl", "shell": "sleep 600", "needs": {"cores": 4, "ram_mb": 4096}}));
+    session.wait_status(id, "running");
     let submitted = lsf.read("submitted");
     for part in ["select[mem>5] rusage[mem=2]", "-M 5", "-W 360/hostB"] {
         assert!(submitted.contains(part), "{part} is not in {submitted}");
     }
-    let op = || world.get(&format!("/v1/jobs/{id}")).ok()["ops"][0].clone();
+    let op = || session.get(&format!("/v1/jobs/{id}")).ok()["ops"][0].clone();
     let (before, entry) = (op(), lsf.entries().pop().expect("a worker runs"));
     let pid = fs::read_to_string(entry.join("pid")).expect("it runs").trim().parse().expect("a number");
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGUSR2).expect("it is there");
@@ -132,32 +132,34 @@ fn autoscale_on_lsf_adapts_to_site_units_and_limits() {
 #[test]
 fn autoscale_with_lsf_rejection_reports_the_cause() {
     let cluster = Cluster::of_one();
-    let (world, lsf) = (World::new(&cluster, "etl"), Lsf::new(&cluster, 4));
+    let (session, lsf) = (Session::new(&cluster, "etl"), Lsf::new(&cluster, 4));
     lsf.write("refuses", "");
     let _runners = lsf.runners(&cluster, "runners", &[]);
-    let id = world.submit(&json!({"queue": "etl", "shell": "true"}));
-    let large = world.submit(&json!({"queue": "etl", "shell": "true", "needs": {"ram_mb": 9000}}));
-    eventually("the user is told", SOON, || wait_explanation(&world, id).contains("Bad queue specified").then_some(()));
+    let id = session.submit(&json!({"queue": "etl", "shell": "true"}));
+    let large = session.submit(&json!({"queue": "etl", "shell": "true", "needs": {"ram_mb": 9000}}));
+    eventually("the user is told", SOON, || {
+        wait_explanation(&session, id).contains("Bad queue specified").then_some(())
+    });
     eventually("the size is named", SOON, || {
-        wait_explanation(&world, large).contains("the largest worker has 7.9 GB").then_some(())
+        wait_explanation(&session, large).contains("the largest worker has 7.9 GB").then_some(())
     });
     stays("it does not try all the time", Duration::from_secs(5), || lsf.read("submitted").lines().count() == 1);
     fs::remove_file(lsf.directory.join("refuses")).expect("it is there");
-    world.wait_status(id, "success");
+    session.wait_status(id, "success");
 }
 
 /// A killed autoscaler may or may not have submitted workers, so its successor must query LSF.
 #[test]
 fn autoscale_after_repeated_crashes_respects_max_workers() {
     let cluster = Cluster::of_one();
-    let (world, lsf) = (World::new(&cluster, "etl"), Lsf::new(&cluster, 2));
-    world.submit_each(&vec![json!({"queue": "etl", "shell": "sleep 300"}); 20]);
+    let (session, lsf) = (Session::new(&cluster, "etl"), Lsf::new(&cluster, 2));
+    session.submit_each(&vec![json!({"queue": "etl", "shell": "sleep 300"}); 20]);
     for round in 0..5 {
         let runners = lsf.runners(&cluster, &format!("runners-{round}"), &["--max", "4"]);
         eventually("it acts", SOON, || runners_logged(&cluster, round).then_some(()));
         std::thread::sleep(Duration::from_millis(40 * round));
         drop(runners);
-        revoke_autoscaler_lease(&cluster, &world);
+        revoke_autoscaler_lease(&cluster, &session);
     }
     let _runners = lsf.runners(&cluster, "runners", &["--max", "4"]);
     eventually("there are as many as may be", SOON, || (lsf.entries().len() == 4).then_some(()));

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Cluster, Process, World,
+    Cluster, Process, Session,
     autoscaler::{revoke_autoscaler_lease, started_workers},
     eventually,
     logs::wait_for_log,
@@ -29,43 +29,43 @@ fn jobs(shell: &str, count: usize) -> Vec<Value> {
 #[test]
 fn autoscale_locally_starts_workers_and_survives_failover() {
     let cluster = Cluster::start();
-    let world = World::new(&cluster, "etl");
+    let session = Session::new(&cluster, "etl");
     let runners = local(&cluster, "runners");
     wait_for_log(&cluster, "runners", "starting workers on demand");
-    assert_eq!(started_workers(&world), BTreeSet::new());
-    for id in world.submit_each(&jobs("sleep 0.1", 5)) {
-        world.wait_status(id, "success");
+    assert_eq!(started_workers(&session), BTreeSet::new());
+    for id in session.submit_each(&jobs("sleep 0.1", 5)) {
+        session.wait_status(id, "success");
     }
     cluster.kill_leader();
-    let ids = world.submit_each(&jobs("sleep 300", 4));
-    let running = || ids.iter().filter(|id| world.status(**id) == "running").count();
+    let ids = session.submit_each(&jobs("sleep 300", 4));
+    let running = || ids.iter().filter(|id| session.status(**id) == "running").count();
     eventually("a job runs under the next leader", SOON, || (running() > 0).then_some(()));
-    assert!(started_workers(&world).len() <= 2, "{:?}", started_workers(&world));
+    assert!(started_workers(&session).len() <= 2, "{:?}", started_workers(&session));
     assert_eq!(runners.end_with(Signal::SIGTERM, SOON), Some(0));
-    assert_eq!((running(), started_workers(&world)), (0, BTreeSet::new()), "its workers have given their jobs back");
+    assert_eq!((running(), started_workers(&session)), (0, BTreeSet::new()), "its workers have given their jobs back");
 }
 
 #[test]
 fn standby_autoscaler_takes_over_after_crash() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "etl");
+    let session = Session::new(&cluster, "etl");
     let first = local(&cluster, "first");
     wait_for_log(&cluster, "first", "starting workers on demand");
     let second = local(&cluster, "second");
     wait_for_log(&cluster, "second", "standing by");
-    let ids = world.submit_each(&jobs("sleep 300", 4));
-    eventually("a job runs", SOON, || ids.iter().any(|id| world.status(*id) == "running").then_some(()));
-    let before = started_workers(&world);
+    let ids = session.submit_each(&jobs("sleep 300", 4));
+    eventually("a job runs", SOON, || ids.iter().any(|id| session.status(*id) == "running").then_some(()));
+    let before = started_workers(&session);
 
     // Kill the first autoscaler. Its workers keep running and count toward the second autoscaler's limit.
     drop(first);
-    revoke_autoscaler_lease(&cluster, &world);
+    revoke_autoscaler_lease(&cluster, &session);
     wait_for_log(&cluster, "second", "starting workers on demand");
-    assert!(started_workers(&world).is_superset(&before));
+    assert!(started_workers(&session).is_superset(&before));
     eventually("two in all, if the machine has room for them", SOON, || {
         let machine = std::thread::available_parallelism().map_or(1, usize::from).min(2);
-        (started_workers(&world).len() == machine).then_some(())
+        (started_workers(&session).len() == machine).then_some(())
     });
     assert_eq!(second.end_with(Signal::SIGTERM, SOON), Some(0));
-    assert_eq!(started_workers(&world), BTreeSet::new());
+    assert_eq!(started_workers(&session), BTreeSet::new());
 }

@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 
 use crate::harness::{
-    Cluster, Process, World,
+    Cluster, Process, Session,
     autoscaler::{started_workers, wait_explanation},
     eventually,
 };
@@ -30,18 +30,20 @@ fn submissions(cluster: &Cluster) -> Vec<String> {
     fs::read_to_string(cluster.directory().join("submitted")).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
-fn wait_for_status(world: &World, job: u64, text: &str) {
-    eventually(&format!("the status has `{text}`"), SOON, || wait_explanation(world, job).contains(text).then_some(()));
+fn wait_for_status(session: &Session, job: u64, text: &str) {
+    eventually(&format!("the status has `{text}`"), SOON, || {
+        wait_explanation(session, job).contains(text).then_some(())
+    });
 }
 
 #[test]
 fn autoscale_with_shape_packs_jobs_and_keeps_cpu_workers_off_gpus() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "etl");
-    let ids = world.submit_each(&vec![json!({"queue": "etl", "shell": "true", "needs": {"cores": 1}}); 1000]);
-    world.submit_each(&vec![json!({"queue": "etl", "shell": "true", "resources": {"gpu": 0.25}}); 8]);
+    let session = Session::new(&cluster, "etl");
+    let ids = session.submit_each(&vec![json!({"queue": "etl", "shell": "true", "needs": {"cores": 1}}); 1000]);
+    session.submit_each(&vec![json!({"queue": "etl", "shell": "true", "resources": {"gpu": 0.25}}); 8]);
     let _runners = start_runners(&cluster, &["--shape", "cores=64,option=--exclusive", "--", "--gres=gpu:a100:1"]);
-    wait_for_status(&world, ids[0], "18 waiting for a machine");
+    wait_for_status(&session, ids[0], "18 waiting for a machine");
     let submitted = submissions(&cluster);
     let [cpu, gpu] = &submitted[..] else { panic!("{submitted:?}") };
     for (line, parts) in [
@@ -56,11 +58,11 @@ fn autoscale_with_shape_packs_jobs_and_keeps_cpu_workers_off_gpus() {
 #[test]
 fn autoscale_in_hidden_partition_with_time_limit_shortens_workers_and_respects_max() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "etl");
-    let ids = world.submit_each(&vec![json!({"queue": "etl", "shell": "true"}); 21]);
+    let session = Session::new(&cluster, "etl");
+    let ids = session.submit_each(&vec![json!({"queue": "etl", "shell": "true"}); 21]);
     let _runners = start_runners(&cluster, &["--max", "10", "--", "--partition=lab"]);
-    wait_for_status(&world, ids[0], "10 waiting for a machine (QOSGrpCpuLimit)");
-    wait_for_status(&world, ids[0], "at most 360 min in partition lab (QOSMaxWallDurationPerJobLimit)");
+    wait_for_status(&session, ids[0], "10 waiting for a machine (QOSGrpCpuLimit)");
+    wait_for_status(&session, ids[0], "at most 360 min in partition lab (QOSMaxWallDurationPerJobLimit)");
     let submitted = submissions(&cluster);
     assert!(
         matches!(&submitted[..], [long, short] if long.contains("--time=720 ") && short.contains("--time=360 ")),
@@ -72,16 +74,16 @@ fn autoscale_in_hidden_partition_with_time_limit_shortens_workers_and_respects_m
 #[test]
 fn autoscale_locally_with_shape_runs_jobs_together_after_setup() {
     let cluster = Cluster::of_one();
-    let world = World::new(&cluster, "etl");
+    let session = Session::new(&cluster, "etl");
     // Each job finishes only after the other has started.
     let script = "touch $A-$B-$RAFTQ_JOB_ID; until [ $(ls one-two-* | wc -l) = 2 ]; do sleep 0.02; done";
-    let ids = world.submit_each(&vec![json!({"queue": "etl", "shell": script, "cwd": cluster.directory()}); 2]);
+    let ids = session.submit_each(&vec![json!({"queue": "etl", "shell": script, "cwd": cluster.directory()}); 2]);
     let shape = "cores=1,slots=2,ram=256M,setup=export B=two";
     let flags = ["runners", "--via", "local", "-q", "etl", "--setup", "export A=one", "--shape", shape];
     let runners = Process::start(&cluster, "runners", &flags);
     for id in ids {
-        world.wait_status(id, "success");
+        session.wait_status(id, "success");
     }
-    eventually("one worker is registered", SOON, || (started_workers(&world).len() == 1).then_some(()));
+    eventually("one worker is registered", SOON, || (started_workers(&session).len() == 1).then_some(()));
     assert_eq!(runners.end_with(Signal::SIGTERM, SOON), Some(0));
 }

@@ -15,7 +15,7 @@ use nix::{
 };
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Process, Tier, World, autoscaler::wait_explanation, eventually, skip, stays};
+use crate::harness::{Cluster, Process, Session, Tier, autoscaler::wait_explanation, eventually, skip, stays};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -159,28 +159,28 @@ fn autoscale_on_slurm_runs_all_sizes_and_cancels_surplus_workers() {
         Ok(slurm) => slurm,
         Err(reason) => return skip(Tier::Release, &reason),
     };
-    let world = World::new(&cluster, "etl");
+    let session = Session::new(&cluster, "etl");
     let runners = slurm.runners(&cluster, &[], &["--max", "12"]);
 
-    let small = world.submit_each(&vec![job(json!({"time_s": 60})); 6]);
-    let wide = world.submit(&job(json!({"cores": 4, "ram_mb": 3000, "time_s": 60})));
-    let long = world.submit(&job(json!({"time_s": 36_000})));
-    let too_wide = world.submit(&job(json!({"cores": 9})));
+    let small = session.submit_each(&vec![job(json!({"time_s": 60})); 6]);
+    let wide = session.submit(&job(json!({"cores": 4, "ram_mb": 3000, "time_s": 60})));
+    let long = session.submit(&job(json!({"time_s": 36_000})));
+    let too_wide = session.submit(&job(json!({"cores": 9})));
     for id in small.into_iter().chain([wide, long]) {
-        world.wait_status(id, "success");
+        session.wait_status(id, "success");
     }
     let printed = eventually("why names the limit", SOON, || {
-        Some(wait_explanation(&world, too_wide)).filter(|why| why.contains("cores"))
+        Some(wait_explanation(&session, too_wide)).filter(|why| why.contains("cores"))
     });
     assert!(printed.contains("it needs 9 cores; the largest worker has 8"), "{printed}");
     assert!(slurm.states().len() <= 12);
 
     // These jobs exceed the nodes' capacity, so some workers stay pending. They are canceled when the demand
     // disappears.
-    let many = world.submit_each(&vec![job(json!({"cores": 8, "time_s": 1800})); 6]);
+    let many = session.submit_each(&vec![job(json!({"cores": 8, "time_s": 1800})); 6]);
     eventually("some wait", SOON, || slurm.states().iter().any(|state| state == "PD").then_some(()));
     for id in many {
-        world.verb(id, "cancel", json!({"kill": true}));
+        session.verb(id, "cancel", json!({"kill": true}));
     }
     eventually("they are withdrawn", SOON, || slurm.states().iter().all(|state| state != "PD").then_some(()));
     assert_eq!(runners.end_with(Signal::SIGTERM, SOON), Some(0));
@@ -199,11 +199,11 @@ fn autoscale_on_restricted_slurm_replaces_held_workers() {
         Ok(slurm) => slurm,
         Err(reason) => return skip(Tier::Release, &reason),
     };
-    let world = World::new(&cluster, "etl");
+    let session = Session::new(&cluster, "etl");
     let profile = [("SQUEUE_STATES", "RUNNING"), ("SINFO_PARTITION", "none"), ("SBATCH_WAIT", "1")];
     let _runners = slurm.runners(&cluster, &profile, &["--max", "7"]);
     let needs = json!({"cores": 8, "time_s": 1800});
-    let ids = world.submit_each(&vec![json!({"queue": "etl", "shell": "sleep 600", "needs": needs}); 20]);
+    let ids = session.submit_each(&vec![json!({"queue": "etl", "shell": "sleep 600", "needs": needs}); 20]);
     let count = |wanted: &str| slurm.states().iter().filter(|state| *state == wanted).count();
     eventually("two run, and the others wait", SOON, || (count("R") == 2 && count("PD") == 5).then_some(()));
     stays("there are never more", std::time::Duration::from_secs(4), || slurm.states().len() == 7);
@@ -211,7 +211,7 @@ fn autoscale_on_restricted_slurm_replaces_held_workers() {
     let waiting = slurm.output("squeue", &["-h", "-r", "-t", "PD", "-o", "%i"]);
     let held: Vec<&str> = waiting.split_whitespace().collect();
     held.iter().for_each(|id| drop(slurm.output("scontrol", &["hold", id])));
-    eventually("the user is told", SOON, || wait_explanation(&world, ids[19]).contains("JobHeld").then_some(()));
+    eventually("the user is told", SOON, || wait_explanation(&session, ids[19]).contains("JobHeld").then_some(()));
     eventually("others wait in their place", SOON, || {
         let waiting = slurm.output("squeue", &["-h", "-r", "-t", "PD", "-o", "%i %r"]);
         let is_new = |line: &str| !held.iter().any(|id| line.starts_with(&format!("{id} "))) && !line.contains("Held");
@@ -232,17 +232,17 @@ fn autoscale_on_slurm_fits_exact_requests_and_follows_work_per_worker() {
         Ok(slurm) => slurm,
         Err(reason) => return skip(Tier::Release, &reason),
     };
-    let world = World::new(&cluster, "etl");
+    let session = Session::new(&cluster, "etl");
     let _runners = slurm.runners(&cluster, &[], &["--work-per-worker", "0s"]);
     let long_job = |needs: Value| json!({"queue": "etl", "shell": "sleep 600", "needs": needs});
     // Rounded up, neither request would fit.
-    world.wait_status(world.submit(&long_job(json!({"ram_mb": 7500, "time_s": 1500}))), "running");
-    for id in world.submit_each(&vec![long_job(json!({"time_s": 300})); 4]) {
-        world.wait_status(id, "running");
+    session.wait_status(session.submit(&long_job(json!({"ram_mb": 7500, "time_s": 1500}))), "running");
+    for id in session.submit_each(&vec![long_job(json!({"time_s": 300})); 4]) {
+        session.wait_status(id, "running");
     }
 
-    let unserved = world.submit(&json!({"queue": "other", "shell": "true"}));
-    let why = world.get(&format!("/v1/jobs/{unserved}/why")).ok().to_string();
+    let unserved = session.submit(&json!({"queue": "other", "shell": "true"}));
+    let why = session.get(&format!("/v1/jobs/{unserved}/why")).ok().to_string();
     assert!(why.contains("no known worker serves"), "{why}");
 }
 
@@ -254,21 +254,21 @@ fn allocation_on_slurm_runs_jobs_by_priority_and_turn() {
             Ok(slurm) => slurm,
             Err(reason) => return skip(Tier::Release, &reason),
         };
-        let world = World::new(&cluster, "etl");
+        let session = Session::new(&cluster, "etl");
         assert_eq!(Process::output(&cluster, &["queue", "set", "etl", "--fair"]).0, Some(0));
         let submit = |tenant: &str, cores: u64, priority: i64| {
             let shell = format!("echo {tenant} >> order; until test -e go; do sleep 0.05; done");
             let needs = json!({"cores": cores});
             let directory = cluster.directory();
-            world.submit(&json!({"queue": "etl", "shell": shell, "cwd": directory, "tenant": tenant, "needs": needs, "priority": priority}))
+            session.submit(&json!({"queue": "etl", "shell": shell, "cwd": directory, "tenant": tenant, "needs": needs, "priority": priority}))
         };
         let mut ids = vec![submit("big", 2, 10), submit("big", 2, 10), submit("big", 2, 10)];
         let _runners = slurm.runners(&cluster, &[], &[flags, &["--max", "1"]].concat());
-        world.wait_status(ids[0], "running");
+        session.wait_status(ids[0], "running");
         ids.extend([submit("small", 1, 10), submit("small", 1, 10), submit("urgent", 1, -20)]);
         fs::write(cluster.directory().join("go"), "").expect("writable");
         for id in ids {
-            world.wait_status(id, "success");
+            session.wait_status(id, "success");
         }
         let order = fs::read_to_string(cluster.directory().join("order")).expect("the jobs have run");
         let order: Vec<&str> = order.lines().collect();
@@ -284,14 +284,14 @@ fn worker_on_slurm_learns_its_deadline_and_expiry_counts() {
         Ok(slurm) => slurm,
         Err(reason) => return skip(Tier::Release, &reason),
     };
-    let world = World::new(&cluster, "etl");
+    let session = Session::new(&cluster, "etl");
     // The autoscaler cannot know that the allocation shrinks to a minute, and no signal warns the worker.
     let shrink = "scontrol update JobId=$SLURM_JOB_ID TimeLimit=1";
     let _runners = slurm.runners(&cluster, &[], &["--setup", shrink, "--", "--signal=B:CONT@1"]);
-    let id = world.submit(&json!({"queue": "etl", "shell": "sleep 600"}));
+    let id = session.submit(&json!({"queue": "etl", "shell": "sleep 600"}));
     eventually("the job requests more time", 3 * SOON, || {
-        let demand = world.get("/v1/demand?exact=true&queues=etl").ok();
+        let demand = session.get("/v1/demand?exact=true&queues=etl").ok();
         (demand["demand"][0]["needs"]["time_s"].as_u64()? > 0).then_some(())
     });
-    assert_eq!(world.job(id)["ops"][0]["history"][0]["fail_reason"], "interrupted");
+    assert_eq!(session.job(id)["ops"][0]["history"][0]["fail_reason"], "interrupted");
 }

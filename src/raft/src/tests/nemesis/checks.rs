@@ -12,8 +12,8 @@ use raftq_types::{command::PolicyChange, job::Status};
 use super::{
     super::*,
     client::status,
+    cluster::NemesisCluster,
     timeouts::{HANG_TIMEOUT, TimeBudget, within},
-    world::NemesisCluster,
 };
 use crate::storage::{BROKEN, DiskFault};
 

@@ -2,9 +2,9 @@
 //! all nodes.
 //!
 //! ```text
-//!   seed ──► acts ──► operator ──► world: nodes, disks, links, clocks ◄── clients ──► history
-//!                        │                     ▲                                        │
-//!                        └──► checks ──────────┘                          judge ◄───────┘
+//!   seed ──► acts ──► operator ──► cluster: nodes, disks, links, clocks ◄── clients ──► history
+//!                        │                     ▲                                          │
+//!                        └──► checks ──────────┘                            judge ◄───────┘
 //! ```
 //!
 //! After each action, the test checks that a write commits if a majority is up, that no node stops unexpectedly, and
@@ -24,6 +24,7 @@
 mod action;
 mod checks;
 mod client;
+mod cluster;
 mod known;
 mod operator;
 mod outputs;
@@ -32,7 +33,6 @@ mod restarts;
 mod roles;
 mod summary;
 mod timeouts;
-mod world;
 
 use std::{
     cell::RefCell,
@@ -50,9 +50,9 @@ use tokio::{runtime::Handle, task::JoinSet};
 use self::{
     action::NemesisAction,
     client::{RandomClient, SharedState},
+    cluster::NemesisCluster,
     summary::RunSummary,
     timeouts::{wait_for_capacity, within, within_unless_overloaded},
-    world::NemesisCluster,
 };
 use super::*;
 
@@ -104,37 +104,37 @@ async fn run(setting: RunConfig, acts: &[NemesisAction]) -> Result<usize, String
     let RunConfig { seed, size, level, ends_dark, insists } = setting;
     let done = RefCell::new(format!("{size} nodes of feature level {level}"));
     let note = |what: &str| *done.borrow_mut() += &format!("\n{what}");
-    let (mut world, mut clients) = (NemesisCluster::bootstrapped(seed, size, level).await, JoinSet::new());
-    world.insists = insists;
-    let shared = world.shared.clone();
+    let (mut cluster, mut clients) = (NemesisCluster::bootstrapped(seed, size, level).await, JoinSet::new());
+    cluster.insists = insists;
+    let shared = cluster.shared.clone();
     let life = async {
-        world.check_invariants().await?;
-        world.set_retention().await?;
-        clients.spawn(propose_ticks(world.shared.clone()));
-        clients.spawn(roles::create_tokens(world.shared.clone()));
+        cluster.check_invariants().await?;
+        cluster.set_retention().await?;
+        clients.spawn(propose_ticks(cluster.shared.clone()));
+        clients.spawn(roles::create_tokens(cluster.shared.clone()));
         for number in 0..CLIENTS {
-            clients.spawn(RandomClient::new(seed, number, world.shared.clone()).run());
+            clients.spawn(RandomClient::new(seed, number, cluster.shared.clone()).run());
         }
         for act in acts {
             note(&format!("{act:?}"));
-            let came_of_it = world.perform(*act).await?;
+            let came_of_it = cluster.perform(*act).await?;
             note(&format!("    {came_of_it}"));
-            world.check_invariants().await?;
+            cluster.check_invariants().await?;
         }
         if ends_dark {
-            world.halt_all().await;
+            cluster.halt_all().await;
         }
         note("all nodes start");
-        world.recover().await?;
+        cluster.recover().await?;
         note("the clients end");
-        world.shared.is_over.store(true, Ordering::SeqCst);
+        cluster.shared.is_over.store(true, Ordering::SeqCst);
         while let Some(ended) = clients.join_next().await {
             ended.map_err(|error| format!("a client failed: {error}"))?;
         }
         note("all nodes are read");
-        world.record_final_state().await?;
-        world.check_outputs().await?;
-        let observations = world.shared.history.observations();
+        cluster.record_final_state().await?;
+        cluster.check_outputs().await?;
+        let observations = cluster.shared.history.observations();
         raftq_checker::check_guarantees(&observations).map(|()| observations.waits.len())
     };
     // On a permanently overloaded machine, no timeout ever expires, so report where the run hangs.
@@ -147,7 +147,7 @@ async fn run(setting: RunConfig, acts: &[NemesisAction]) -> Result<usize, String
         };
     clients.shutdown().await;
     // If a node hangs here, the failure is already known.
-    within(RUN_MAX, world.halt_all()).await;
+    within(RUN_MAX, cluster.halt_all()).await;
     let done = done.into_inner();
     if known::reverted_fix().is_some() {
         // This output helps to explain why an expected failure was not found.

@@ -10,8 +10,8 @@ use super::{
         *,
     },
     action::NemesisAction,
+    cluster::NemesisCluster,
     timeouts::{HANG_TIMEOUT, TimeBudget, within},
-    world::NemesisCluster,
 };
 use crate::storage::DiskFault;
 

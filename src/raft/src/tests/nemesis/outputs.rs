@@ -5,8 +5,8 @@ use raftq_types::ids::LeaseId;
 
 use super::{
     super::*,
+    cluster::NemesisCluster,
     timeouts::{TimeBudget, within},
-    world::NemesisCluster,
 };
 
 /// How long the act waits for the second copy. A copy that is cut short is part of the test.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use raftq_types::access::{AuthMode, TokenId};
 
-use super::{super::*, roles, world::NemesisCluster};
+use super::{super::*, cluster::NemesisCluster, roles};
 use crate::storage::{Journal, damage};
 
 /// How long a node has to apply a revocation. A node that is cut off never does.

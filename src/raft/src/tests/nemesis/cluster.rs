@@ -70,7 +70,7 @@ impl NemesisCluster {
     /// different addresses.
     pub async fn bootstrapped(seed: u64, size: u64, level: FeatureLevel) -> Self {
         let [low, high] = (seed as u16 ^ std::process::id() as u16).to_le_bytes();
-        let mut world = Self {
+        let mut cluster = Self {
             directory: TempDir::new().expect("temporary directory"),
             address: std::net::Ipv4Addr::new(127, 77, low, high),
             hosts: BTreeMap::new(),
@@ -82,23 +82,23 @@ impl NemesisCluster {
             insists: false,
             membership: ObservedMembership::default(),
         };
-        let founder = |id| InitialMember { id, api: format!("api{id}"), peer: world.peer(id) };
+        let founder = |id| InitialMember { id, api: format!("api{id}"), peer: cluster.peer(id) };
         let founders: Vec<_> = (1..=size).map(founder).collect();
         for id in 1..=size {
-            world.add_host(id, founders.clone(), level);
-            world.start(id).await.expect("a new node starts");
+            cluster.add_host(id, founders.clone(), level);
+            cluster.start(id).await.expect("a new node starts");
         }
-        let first = world.node(1).expect("it was started").clone();
+        let first = cluster.node(1).expect("it was started").clone();
         let mut budget = TimeBudget::new();
         // On a busy machine, a member may respond too late.
         while let Err(error) = first.bootstrap(InsecurePolicy::Reject).await {
             assert!(budget.pause().await, "no cluster is formed: {error}");
         }
         // A member that crashes before it learns of the cluster would restart as a new node.
-        while !world.running().all(|(_, node)| node.core().is_bootstrapped()) {
+        while !cluster.running().all(|(_, node)| node.core().is_bootstrapped()) {
             assert!(budget.pause().await, "a founder does not hear of its cluster");
         }
-        world
+        cluster
     }
 
     pub fn peer(&self, id: u64) -> String {

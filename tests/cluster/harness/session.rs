@@ -28,21 +28,22 @@ use super::{
 /// The deadline for an operation that is normally immediate, including time for an election.
 const SOON: Duration = Duration::from_secs(20);
 
-pub struct World<'a> {
+/// A client with a queue of its own, which checks every response.
+pub struct Session<'a> {
     pub cluster: &'a Cluster,
     pub client: Client,
     /// The queue of this pass. The scenario acts as its worker, and the pool does not serve the queue.
     pub queue: String,
     calls: Cell<u32>,
     /// In the second pass, the index of the middle call and the barrier at which the scenarios meet.
-    half_way: Option<(u32, &'a HalfWay)>,
+    failover: Option<(u32, &'a FailoverBarrier)>,
 }
 
 /// A scenario's name and body. The name appears in queue names and failure messages.
-pub type Scenario = (&'static str, fn(&World));
+pub type Scenario = (&'static str, fn(&Session));
 
 /// Runs both passes of `body` on a three-node cluster.
-pub fn scenario(body: fn(&World)) {
+pub fn scenario(body: fn(&Session)) {
     scenarios(&[("scenario", body)]);
 }
 
@@ -51,68 +52,68 @@ pub fn scenarios(all: &[Scenario]) {
     let cluster = Cluster::start();
     let count_calls = |(name, body): &Scenario| {
         println!("{name}");
-        let calm = World::new(&cluster, &format!("{name}-calm"));
+        let calm = Session::new(&cluster, &format!("{name}-calm"));
         body(&calm);
         calm.calls.get()
     };
     let calls: Vec<u32> = all.iter().map(count_calls).collect();
-    let half_way = HalfWay { to_come: AtomicUsize::new(all.len()), kill: Once::new() };
+    let failover = FailoverBarrier { pending: AtomicUsize::new(all.len()), kill: Once::new() };
     thread::scope(|scope| {
         for (&(name, body), calls) in all.iter().zip(calls) {
-            let (cluster, half_way) = (&cluster, &half_way);
-            let play = move || play_disturbed(cluster, name, body, calls / 2, half_way);
-            thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, play).expect("a thread can be started");
+            let (cluster, failover) = (&cluster, &failover);
+            let run = move || run_with_failover(cluster, name, body, calls / 2, failover);
+            thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, run).expect("a thread can be started");
         }
     });
 }
 
-fn play_disturbed(cluster: &Cluster, name: &str, body: fn(&World), middle: u32, half_way: &HalfWay) {
+fn run_with_failover(cluster: &Cluster, name: &str, body: fn(&Session), middle: u32, failover: &FailoverBarrier) {
     let queue = format!("{name}-disturbed");
-    let world = World { half_way: Some((middle, half_way)), ..World::new(cluster, &queue) };
-    let ended = catch_unwind(AssertUnwindSafe(|| body(&world)));
+    let session = Session { failover: Some((middle, failover)), ..Session::new(cluster, &queue) };
+    let ended = catch_unwind(AssertUnwindSafe(|| body(&session)));
     // The scenario exited before the barrier, so the other scenarios must not wait for it.
-    if world.calls.get() <= middle {
-        half_way.come();
+    if session.calls.get() <= middle {
+        failover.arrive();
     }
     ended.unwrap_or_else(|panic| resume_unwind(panic));
 }
 
 /// A barrier that kills the leader once all scenarios have arrived.
-struct HalfWay {
-    to_come: AtomicUsize,
+struct FailoverBarrier {
+    pending: AtomicUsize,
     kill: Once,
 }
 
-impl HalfWay {
-    fn come(&self) {
-        self.to_come.fetch_sub(1, Ordering::Relaxed);
+impl FailoverBarrier {
+    fn arrive(&self) {
+        self.pending.fetch_sub(1, Ordering::Relaxed);
     }
 
-    fn meet(&self, cluster: &Cluster) {
-        self.come();
-        let all_are_here = || (self.to_come.load(Ordering::Relaxed) == 0).then_some(());
-        eventually("all scenarios are half-way", SOON * 3, all_are_here);
+    fn wait(&self, cluster: &Cluster) {
+        self.arrive();
+        let all_have_arrived = || (self.pending.load(Ordering::Relaxed) == 0).then_some(());
+        eventually("all scenarios are halfway", SOON * 3, all_have_arrived);
         self.kill.call_once(|| cluster.leader().kill());
     }
 }
 
-impl<'a> World<'a> {
+impl<'a> Session<'a> {
     /// Creates a pass without a leader failure, for tests that inject their own faults.
     pub fn new(cluster: &'a Cluster, pass: &str) -> Self {
-        Self { cluster, client: cluster.client(), queue: pass.to_owned(), calls: Cell::new(0), half_way: None }
+        Self { cluster, client: cluster.client(), queue: pass.to_owned(), calls: Cell::new(0), failover: None }
     }
 
     /// Returns whether the leader is killed in this pass, in which case short timers can expire between calls.
     pub fn is_disturbed(&self) -> bool {
-        self.half_way.is_some()
+        self.failover.is_some()
     }
 
     #[track_caller]
     pub fn call(&self, call: Call) -> Answer {
         let count = self.calls.get();
         self.calls.set(count + 1);
-        if let Some((_, half_way)) = self.half_way.filter(|(middle, _)| *middle == count) {
-            half_way.meet(self.cluster);
+        if let Some((_, failover)) = self.failover.filter(|(middle, _)| *middle == count) {
+            failover.wait(self.cluster);
         }
         self.client.call(call)
     }
