@@ -1,4 +1,7 @@
-"""The conformance handlers as a command for `raftq worker`. The arguments are the job's kind and its `args` in JSON."""
+"""The conformance handlers as a command for `raftq worker`.
+
+The arguments are the job's kind and its `args` in JSON. The command starts with SIGTERM blocked.
+"""
 
 import json
 import os
@@ -27,7 +30,6 @@ def hold(path: str, *, ignore_signal: bool) -> None:
 
 def main() -> None:
     kind, args = sys.argv[1], json.loads(sys.argv[2])
-    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
     emit("started", attempt=int(os.environ["RAFTQ_ATTEMPT"]), lease=int(os.environ["RAFTQ_LEASE"]), pid=os.getpid())
     match kind:
         case "echo":

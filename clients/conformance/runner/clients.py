@@ -34,7 +34,8 @@ class Client:
         if self.name != "worker":
             return spec
         options = {name: value for name, value in spec.items() if name not in ("kind", "args")}
-        handler = [sys.executable, "-IS", str(self.directory / "handler.py")]
+        # A time limit can expire while the interpreter is still starting, so the signal must already be blocked by then.
+        handler = ["env", "--block-signal=TERM", sys.executable, "-IS", str(self.directory / "handler.py")]
         return options | {"argv": [*handler, spec["kind"], json.dumps(spec["args"])]}
 
 
