@@ -647,6 +647,7 @@ export type Grant = {
       wait_ms: number;
     }[];
     checksum?: number;
+    compensates_for?: string;
     compensations?: boolean;
     emitted?: number;
     inherits?: boolean;

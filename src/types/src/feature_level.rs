@@ -381,7 +381,7 @@ rules! {
         /// A run of a schedule counts every job that it submits, and replaces no job of another scheduled time.
         runs_own_jobs,
         /// A final run waits for the job's children, spares the waits that compensate, and knows which steps it
-        /// has interrupted.
+        /// has interrupted. The cluster also knows whether a workflow is undoing its steps.
         final_runs_follow_work,
         /// A workflow goes on as the same work: its continuations keep its options and its removal on success, and
         /// neither a cancellation nor a full mailbox strands a signal.

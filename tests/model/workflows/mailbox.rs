@@ -10,6 +10,7 @@ use raftq_types::{
     feature_level::FeatureLevel,
     ids::JobId,
     job::{JobState, Json, LEASE_MS_DEFAULT, OnConflict, Spec, Status},
+    limits,
     workflow::{NewSteps, Receipt, RunReport, Signal, Step, StepStatus, StepType},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -19,7 +20,9 @@ use crate::harness::{
     log::spec,
     random::{for_each_seed, pick},
     replica::Replica,
-    workflows::{abandon, continue_as, fail, json, run, succeed, together, wait_for, with_receipt, with_report},
+    workflows::{
+        abandon, continue_as, fail, json, run, signal, succeed, together, wait_for, with_receipt, with_report,
+    },
 };
 
 const KEY: &str = "cart";
@@ -103,6 +106,23 @@ fn abandon_waits_in_any_order_keeps_the_order_of_arrival() {
         let results: Vec<_> = replica.steps(id).into_iter().filter_map(|step| step.result).collect();
         assert_eq!(results, ["0", "1", "2"].map(json));
     }
+}
+
+#[test]
+fn signal_full_mailbox_is_accepted_only_while_awaited() {
+    let mut replica = Replica::new();
+    replica.checks_every_entry = false;
+    let id = replica.begin_with_outcomes(entity_spec());
+    replica.call(id, Suspend(wait_for("turn", "add", None)));
+    (0..limits::STEPS_MAX).for_each(|_| replica.accept(signal(id, "noise", "0", None)));
+
+    let mut is_delivered = |name| matches!(replica.run(signal(id, name, "1", None)), CommandResponse::Delivered(_));
+    assert!(!is_delivered("noise"));
+    assert!(is_delivered("add"));
+    assert!(!is_delivered("add"), "the wait has ended");
+
+    replica.end(id, continue_as(entity_spec()));
+    assert!(replica.job(id).continued_as().is_some());
 }
 
 fn entity_spec() -> Spec {

@@ -58,6 +58,9 @@ pub struct ReplayState {
     /// In a final run: the steps that were unfinished when it became due. Absent if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interrupted: Option<Vec<Arc<str>>>,
+    /// The failed step for which the handler is compensating. No other work can start until it has called that step.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compensates_for: Option<Arc<str>>,
     /// The highest place at which an earlier run can have emitted values. Absent if the job has no steps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_place: Option<u64>,
@@ -107,14 +110,16 @@ pub struct Receipt {
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
     #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
     pub held: Vec<Arc<str>>,
-    /// The stored waits that the handler has not called, for the same signals as the waits that this call opens.
+    /// The stored waits that the handler has not called, for the same signals as the waits that this call opens. For a
+    /// failure: the waits that return their signals.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
     #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
     pub withdrawn: Vec<Arc<str>>,
     /// Whether the handler has received a step's error with the reason `canceled`.
     #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     pub canceled: bool,
-    /// Whether a compensation step is running, which only a forced cancellation interrupts.
+    /// Whether a compensation step is running, which only a forced cancellation interrupts. For a failure: the
+    /// handler has passed on a step's error.
     #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     pub compensating: bool,
     /// For a failure: the steps whose errors have failed the attempt.

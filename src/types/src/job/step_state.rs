@@ -49,17 +49,20 @@ pub struct StepState {
     pub lost_final_runs: u32,
     pub run: RunFacts,
     /// The steps that were unfinished when the final run became due, unless they were too many. Requires feature level
-    /// 15, as does the following field.
+    /// 15, as do the following fields.
     pub interrupted: Option<Vec<Arc<str>>>,
     /// Whether a signal with a spec has arrived after the job's cancellation.
     pub has_late_signal: bool,
+    /// Whether the handler has begun to compensate, and has not moved on to other work since.
+    pub is_undoing: bool,
 }
 
 extended_layout!(StepState {
     generation, changes, has_outcome_worker, has_closed_steps, running, reached, [final_run], has_used_final_run,
     compensation
 } adds {
-    (received, emitted, backoffs, resumes_at, has_reserve, lost_final_runs, run), interrupted, has_late_signal
+    (received, emitted, backoffs, resumes_at, has_reserve, lost_final_runs, run), interrupted, has_late_signal,
+    is_undoing
 });
 
 /// What the cluster knows about the latest run. Each grant starts over.

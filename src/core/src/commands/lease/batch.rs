@@ -202,7 +202,7 @@ fn apply_action<'a>(
                 raised_by_handler,
                 receipt,
             };
-            receipt::acknowledge(context, target, receipt);
+            receipt::acknowledge_failure(context, target, &failure);
             failure::finish_with_failure(context, target, &failure, LeaseEnd::FinishedFailure);
         }
         LeaseAction::Release { delay_ms, reason } => {

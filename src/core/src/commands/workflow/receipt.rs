@@ -3,9 +3,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
+    command::FailureDetails,
     ids::JobId,
     job::Job,
-    workflow::{FinalRun, NewSteps, Receipt},
+    workflow::{FinalRun, NewStep, NewSteps, Receipt},
 };
 
 use super::{find_step, mailbox};
@@ -26,10 +27,33 @@ pub fn acknowledge(context: &mut ApplyContext, target: AuthorizedJob, receipt: O
     }
 }
 
+/// Like [`acknowledge`], for a failure. Its receipt decides where a retry continues.
+pub fn acknowledge_failure(context: &mut ApplyContext, target: AuthorizedJob, failure: &FailureDetails) {
+    acknowledge(context, target, failure.receipt);
+    let id = target.id();
+    let Some(receipt) = failure.receipt.filter(|_| context.state.rules().final_runs_follow_work) else { return };
+
+    // The handler has passed on a step's error after other steps, which have undone its work even if they have no mark.
+    let keeps_failure = context.state.live[&id].workflow().is_some_and(|workflow| workflow.failed_steps.is_empty());
+    if receipt.compensating && failure.raised_by_handler && keeps_failure {
+        context.change_silently(target, |job, _| job.update_step_state(|state| state.is_undoing = true));
+    }
+
+    // Renamed waits return their signals, so that the old waits receive them after a rollback.
+    let named = find_steps(context, id, &receipt.withdrawn).into_iter();
+    let waits: Vec<_> = named.filter(|wait| context.read_step(*wait).arrival.is_some()).collect();
+    if !waits.is_empty() {
+        let names = mailbox::withdraw(context, &waits);
+        mailbox::deliver(context, id, names);
+    }
+}
+
 /// Stores the facts of a `record` or `suspend` call, which can be the first to make its job a workflow.
-pub fn note_run(context: &mut ApplyContext, target: AuthorizedJob, receipt: &Receipt) {
+pub fn note_run(context: &mut ApplyContext, target: AuthorizedJob, new: &NewSteps, receipt: &Receipt) {
+    let is_undoing = is_undoing_after(context, &context.state.live[&target.id()], new, receipt);
     context.change_silently(target, |job, _| {
         let state = job.step_state_mut();
+        state.is_undoing = is_undoing;
         state.advance(receipt.received, receipt.emitted);
         state.run.sends_receipts = true;
         state.run.has_compensated |= receipt.compensating;
@@ -45,7 +69,8 @@ pub fn note_run(context: &mut ApplyContext, target: AuthorizedJob, receipt: &Rec
 /// Withdraws the waits that would take signals from the waits of this call.
 pub fn withdraw_replaced_waits(context: &mut ApplyContext, job: JobId, new: &NewSteps, receipt: &Receipt) {
     // A repeated call opens nothing, and must not withdraw a wait that the handler has called in the meantime.
-    if receipt.withdrawn.is_empty() || !opens_any_wait(context, job, new) {
+    let opens_wait = |step: &NewStep| step.action.opens_wait() && is_new(context, job, step);
+    if receipt.withdrawn.is_empty() || !new.steps.iter().any(opens_wait) {
         return;
     }
 
@@ -99,9 +124,24 @@ fn assume_receipt(context: &mut ApplyContext, target: AuthorizedJob) {
     }
 }
 
-fn opens_any_wait(context: &ApplyContext, job: JobId, new: &NewSteps) -> bool {
-    let mut waits = new.steps.iter().filter(|step| step.action.opens_wait());
-    waits.any(|step| find_step(context, job, &step.name).is_none_or(|id| context.read_step(id).status.is_void()))
+/// A compensation starts the undoing, and the next ordinary step shows that the handler has carried on.
+fn is_undoing_after(context: &ApplyContext, job: &Job, new: &NewSteps, receipt: &Receipt) -> bool {
+    let was_undoing = job.step_state().is_some_and(|state| state.is_undoing);
+    // Until a final run has recorded its cause, the steps that a deploy has added count as compensations.
+    if !context.state.rules().final_runs_follow_work || job.final_run().is_some() {
+        return was_undoing;
+    }
+    if receipt.compensating || !receipt.compensations.is_empty() {
+        return true;
+    }
+
+    // A compensation is announced before it starts, so the call after the announcement has its outcome.
+    let is_progress = |step: &NewStep| !step.action.is_abandonment() && is_new(context, job.id, step);
+    was_undoing && (job.run_facts().is_in_compensation_step || !new.steps.iter().any(is_progress))
+}
+
+fn is_new(context: &ApplyContext, job: JobId, step: &NewStep) -> bool {
+    find_step(context, job, &step.name).is_none_or(|id| context.read_step(id).status.is_void())
 }
 
 fn find_steps(context: &ApplyContext, job: JobId, names: &[Arc<str>]) -> BTreeSet<StepId> {

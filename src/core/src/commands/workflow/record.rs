@@ -55,7 +55,7 @@ pub fn record(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall)
 pub(super) fn apply_receipt(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall) {
     receipt::acknowledge(context, target, call.receipt);
     if let Some(receipt) = call.receipt {
-        receipt::note_run(context, target, receipt);
+        receipt::note_run(context, target, call.new, receipt);
         receipt::withdraw_replaced_waits(context, target.id(), call.new, receipt);
     }
 }

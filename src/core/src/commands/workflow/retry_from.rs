@@ -109,6 +109,7 @@ fn resume(context: &mut ApplyContext, target: AuthorizedJob, freed_bytes: u64) {
         job.update_step_state(|state| {
             state.final_run = None;
             state.has_used_final_run = false;
+            state.is_undoing = false;
         });
         if let Some(stream) = &mut job.extras_mut().stream {
             stream.repeats_steps = true;

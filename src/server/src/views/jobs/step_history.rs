@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, fmt, num::ParseIntError, ops::RangeInclusive, s
 use raftq_api::{FinalRunView, ReplayState, StepBackoff, StepPage, StepVersion, summary_line};
 use raftq_core::rows::{
     RowReader, TypedRows,
-    workflow::{StepId, read_change, read_step, scan_changes},
+    workflow::{StepId, read_change, read_step, scan_changes, scan_steps},
 };
 use raftq_raft::{Node, StateView};
 use raftq_types::{
@@ -88,6 +88,7 @@ impl HistoryReader {
         let last_place = places.map(|places| places.last).max(replay.received);
         replay.last_place = last_place.filter(|_| job.has_steps());
         replay.interrupted = job.step_state().and_then(|state| state.interrupted.clone());
+        replay.compensates_for = undone_failure(rows, job);
 
         for backoff in job.step_backoffs() {
             let wait_ms = backoff.until.0.saturating_sub(self.clocks.cluster.0);
@@ -220,6 +221,17 @@ fn visit_changes(
 /// Returns the waits whose signals no handler has received.
 pub fn unread_waits(rows: &dyn RowReader, job: &Job) -> impl Iterator<Item = Box<Step>> {
     job.unread_waits().filter_map(|position| read_step(rows, StepId { job: job.id, position }))
+}
+
+/// Returns the latest failed step of a workflow that is undoing its work.
+fn undone_failure(rows: &dyn RowReader, job: &Job) -> Option<Arc<str>> {
+    let workflow = job.workflow().filter(|_| job.step_state().is_some_and(|state| state.is_undoing))?;
+    let mut latest = None;
+    scan_steps(rows, StepId { job: job.id, position: workflow.first_step }, |_, step| {
+        latest = latest.take().max(step.status.is_failure().then_some((step.order, step.name)));
+        true
+    });
+    latest.map(|(_, name)| name)
 }
 
 pub fn describe_final_run(cause: &FinalRun) -> FinalRunView {
