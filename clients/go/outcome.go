@@ -118,6 +118,8 @@ type leaseCall struct {
 	Steps       []stepSpec `json:"steps,omitempty"`
 	FailedSteps []string   `json:"failed_steps,omitempty"`
 	workflowFields
+	// isStepError means that the handler has passed on the error of a step.
+	isStepError bool
 }
 
 type delayLimit struct {
@@ -180,7 +182,8 @@ func outcomeCall(ctx context.Context, result any, err error) leaseCall {
 		return leaseCall{Action: "finish", Outcome: "success", Result: encoded}
 	case isPermanent(ctx, err):
 		call := permanentFailureCall(err)
-		if errors.As(err, &stepErr) && stepErr.Reason == reasonTime {
+		call.isStepError = errors.As(err, &stepErr)
+		if call.isStepError && stepErr.Reason == reasonTime {
 			call.FailReason = reasonTime
 		}
 		return call

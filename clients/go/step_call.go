@@ -43,7 +43,7 @@ type stepCall struct {
 	hasTurn bool
 	// wake receives a value when one of the steps has changed its phase.
 	wake chan struct{}
-	// isReleased means that the call no longer waits for the replay to catch up.
+	// isReleased means that the call is no longer held.
 	isReleased bool
 }
 
@@ -306,7 +306,9 @@ func (c *stepCall) receive() (*step, *storedStep, error) {
 	if s.isFailedByFinalRun && stored.Error != "" {
 		r.finalRun = nil
 	}
-	r.isCancellationUnanswered = r.isCancellationUnanswered || stored.isCancellation()
+	if stored.isCancellation() {
+		r.receivedCancellations = append(r.receivedCancellations, s.Name)
+	}
 	r.failedSteps = append(r.failedSteps, s.Name)
 	return s, nil, newStepError(stored)
 }

@@ -11,8 +11,9 @@ const maxNamedSteps = 10
 // catchUpState keeps the cause of a final run from arriving before the replay has caught up with the earlier runs.
 //
 // After a deploy, the first step without an outcome can precede the steps that the handler must undo. While the replay is
-// behind, such steps are held, as they are before a stored cancellation. A new step looks the same whether it precedes the
-// history or follows a removed wait, so it never starts in a canceled job.
+// behind, such steps are held, as they are before the failure for which the handler is compensating. A new step looks the same
+// whether it precedes the history or follows a removed wait, so it never starts in a canceled job. A compensation is held until
+// the children of other steps have ended.
 type catchUpState struct {
 	// unreached has the stored outcomes whose steps the handler has not called, and last is the newest of all outcomes.
 	unreached map[string]bool
@@ -21,12 +22,10 @@ type catchUpState struct {
 	landmarks              map[string]bool
 	interrupted            []string
 	hasReachedInterruption bool
-	// cancellations has the steps with a stored cancellation, until the handler calls one of them.
-	cancellations  []string
-	storedFailures []string
-	held           []*stepCall
-	// isCancellationUnanswered means that the handler has called no step since it received its cancellation.
-	isCancellationUnanswered bool
+	// causes has the failed steps for which the handler is compensating, until it calls one of them.
+	causes                []string
+	receivedCancellations []string
+	held                  []*stepCall
 }
 
 func newCatchUpState(outcomes []*storedStep, replay *replayState, isFinal bool) catchUpState {
@@ -42,10 +41,11 @@ func newCatchUpState(outcomes []*storedStep, replay *replayState, isFinal bool) 
 			state.unreached[stored.Name], state.last = true, stored.Name
 		}
 		if stored.isCancellation() {
-			state.cancellations = append(state.cancellations, stored.Name)
-		} else if stored.hasFailed() {
-			state.storedFailures = append(state.storedFailures, stored.Name)
+			state.causes = append(state.causes, stored.Name)
 		}
+	}
+	if !state.awaitsCause() && replay.CompensatesFor != "" {
+		state.causes = []string{replay.CompensatesFor}
 	}
 	if !isFinal {
 		return state
@@ -58,63 +58,63 @@ func newCatchUpState(outcomes []*storedStep, replay *replayState, isFinal bool) 
 	return state
 }
 
-func (s *catchUpState) awaitsCancellation() bool { return len(s.cancellations) > 0 }
+func (s *catchUpState) awaitsCause() bool { return len(s.causes) > 0 }
 
 func (s *catchUpState) isBehind() bool {
-	return s.awaitsCancellation() || len(s.unreached) > 0 && len(s.landmarks) > 0
+	return s.awaitsCause() || len(s.unreached) > 0 && len(s.landmarks) > 0
 }
 
-func (s *catchUpState) hasSkippedCompensation(isSuccess bool) bool {
-	if s.awaitsCancellation() {
+// hasSkippedCompensation judges a handler that has ended. An uncalled step may have been removed, or moved behind the
+// cancellation, where nothing has undone it.
+func (s *catchUpState) hasSkippedCompensation(isSuccess bool, failedSteps []string) bool {
+	if s.awaitsCause() {
 		return isSuccess
 	}
-	return s.isCancellationUnanswered && s.unreached[s.last]
-}
-
-// skippedStepsWarning names the skipped steps of a handler that has ended. Only its author knows whether they had to be undone.
-func (r *workflowRun) skippedStepsWarning(isSuccess bool) string {
-	hasSkippedFailure := isSuccess && slices.ContainsFunc(r.storedFailures, func(name string) bool { return r.unreached[name] })
-	if len(r.unreached) > 0 && (r.hasReceivedCancellation || hasSkippedFailure) {
-		return fmt.Sprintf("raftq: the handler ended without calling the finished steps %s; check their effects", r.listUnreached())
-	}
-	return ""
+	isOwnFailure := func(name string) bool { return !slices.Contains(s.receivedCancellations, name) }
+	return len(s.unreached) > 0 && len(s.receivedCancellations) > 0 && (isSuccess || !slices.ContainsFunc(failedSteps, isOwnFailure))
 }
 
 func (s *catchUpState) noteCalled(name string) {
 	s.hasReachedInterruption = s.hasReachedInterruption || slices.Contains(s.interrupted, name)
-	if slices.Contains(s.cancellations, name) {
-		s.cancellations = nil
+	if slices.Contains(s.causes, name) {
+		s.causes = nil
 	}
 	delete(s.landmarks, name)
 	delete(s.unreached, name)
-	s.isCancellationUnanswered = false
 }
 
-func (s *catchUpState) listUnreached() string {
-	names := slices.Clone(s.cancellations)
+func (s *catchUpState) unreachedError() error {
+	names := slices.Clone(s.causes)
 	for name := range s.unreached {
 		names = append(names, name)
 	}
 	slices.Sort(names)
+	names = slices.Compact(names)
 
 	more := ""
 	if len(names) > maxNamedSteps {
 		names, more = names[:maxNamedSteps], fmt.Sprintf(" and %d more", len(names)-maxNamedSteps)
 	}
-	return fmt.Sprintf("%q%s", names, more)
-}
-
-func (s *catchUpState) unreachedError() error {
 	const hint = "deploy code that calls them, and retry the job"
-	return fmt.Errorf("cannot compensate: the handler has not reached the finished steps %s; %s", s.listUnreached(), hint)
+	return fmt.Errorf("cannot compensate: the handler has not reached the finished steps %q%s; %s", names, more, hint)
 }
 
 // The remaining methods require the run's mutex.
 
+func (r *workflowRun) isCanceled() bool {
+	return r.finalRun != nil && r.finalRun.Reason == reasonCanceled
+}
+
+// canSkipRemovedSteps never lets a cancellation precede the newest outcome, so that a rollback can still undo all steps in order.
+func (r *workflowRun) canSkipRemovedSteps() bool {
+	isEarly := r.isCanceled() && r.unreached[r.last]
+	return r.hasReachedInterruption && !r.awaitsCause() && !isEarly
+}
+
 // canStartEarly reports whether a held step is new and can run. A wait for a signal never can, because it might never end.
 func (s *step) canStartEarly() bool {
 	r := s.call.run
-	if r.awaitsCancellation() || r.finalRun != nil && r.finalRun.Reason == reasonCanceled {
+	if r.awaitsCause() || r.isCanceled() {
 		return false
 	}
 
@@ -132,7 +132,7 @@ func (r *workflowRun) advanceHeldCalls() bool {
 		return false
 	}
 	if !r.isBehind() {
-		return r.releaseHeldCalls(func(*stepCall) bool { return true })
+		return r.releaseHeldCalls((*stepCall).canBegin)
 	}
 	if !r.isBlocked() {
 		return true
@@ -148,9 +148,9 @@ func (r *workflowRun) advanceHeldCalls() bool {
 	case r.releaseHeldCalls((*stepCall).acceptIfAdded):
 	case len(r.undecided) > len(r.held):
 		return false
-	case r.hasReachedInterruption && !r.awaitsCancellation():
+	case r.canSkipRemovedSteps():
 		clear(r.landmarks) // A deploy has removed the remaining steps.
-		r.releaseHeldCalls(func(*stepCall) bool { return true })
+		r.releaseHeldCalls((*stepCall).canBegin)
 	default:
 		r.end(r.unreachedError(), permanentFailureCall(r.unreachedError()))
 	}
@@ -183,11 +183,25 @@ func (c *stepCall) acceptIfAdded() bool {
 	return true
 }
 
-// awaitCatchUp holds a call that would receive the cause of the final run too early, or start despite a stored cancellation.
+func (c *stepCall) canBegin() bool {
+	r := c.run
+	if slices.ContainsFunc(c.steps, (*step).receivesFinalFailure) {
+		return !r.isBehind()
+	}
+	if slices.ContainsFunc(c.steps, func(s *step) bool { return !s.isCompensation }) {
+		return !r.awaitsCause()
+	}
+
+	// These children might still do the work that the compensation would undo.
+	return !r.hasUndecidedStep(func(s *step, _ *storedStep) bool {
+		return s.Type == stepChildren && !s.isCompensation && !s.receivesFinalFailure()
+	})
+}
+
+// awaitCatchUp holds a call until it can begin.
 func (c *stepCall) awaitCatchUp() {
 	r := c.run
-	mustWait := func(s *step) bool { return s.receivesFinalFailure() || r.awaitsCancellation() && !s.isCompensation }
-	if !r.isBehind() || !slices.ContainsFunc(c.steps, mustWait) {
+	if c.canBegin() {
 		return
 	}
 

@@ -11,6 +11,8 @@ type replayState struct {
 	Backoffs []stepBackoff
 	// Interrupted lists the steps that were unfinished when the final run became due. It is nil if that is unknown.
 	Interrupted []string
+	// CompensatesFor is the failed step for which the handler is compensating.
+	CompensatesFor string `json:"compensates_for"`
 	// Compensations means that a wait can be a compensation.
 	Compensations bool
 }
@@ -103,6 +105,7 @@ func (r *workflowRun) finishReceipt() *receipt {
 	final := r.newReceipt(nil)
 	if final != nil && r.outcome.Outcome == "failure" {
 		final.Retrying, final.Resume, final.Backoff = r.retrying, r.canContinue, r.stepsInBackoff()
+		final.Compensating = r.outcome.isStepError
 	}
 	return final
 }

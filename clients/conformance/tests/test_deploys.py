@@ -2,6 +2,7 @@
 
 import pytest
 
+from runner.driver import Driver
 from runner.messages import Json
 from runner.scenario import Scenario
 from runner.workflows import (
@@ -18,81 +19,80 @@ from runner.workflows import (
 REFUND: Json = {"run": "refund", "compensation": True}
 RESERVE: Json = {"run": "reserve"}
 SHIP: Json = {"run": "ship"}
+CHARGE: Json = {"run": "charge"}
+APPROVAL: Json = {"try": [{"wait": "approval"}], "undo": [REFUND]}
+FAILING_AUDIT: Json = {"run": "audit", "fail": "permanent"}
 #: The handler refunds only what it knows it has charged.
-ORDER: list[Json] = [{"run": "charge"}, {"try": [{"wait": "approval"}], "undo": [REFUND]}]
+ORDER = [CHARGE, APPROVAL]
 
 
 def deploy(scenario: Scenario, before: list[Json], after: list[Json]) -> Json:
     return {"if": str(scenario.release_file), "then": after, "else": before}
 
 
-def last_error(job: Json) -> str:
-    return str(job["ops"][0]["history"][-1]["error"])
+def assert_failed_for(scenario: Scenario, job_id: int, step: str) -> None:
+    """Checks that the job fails because its handler has skipped this step."""
+    job = scenario.finished_job(job_id)
+    assert job["status"] == "buried", job
+    error = job["ops"][0]["history"][-1]["error"]
+    assert "has not reached" in error
+    assert step in error
 
 
-def skipped_steps(scenario: Scenario, job_id: int) -> list[str]:
-    warnings = "".join(line for line in log_lines(scenario, job_id) if "without calling the finished steps" in line)
-    return [name for name in ("audit", "reserve", "charge", "refund") if name in warnings]
+def retry(scenario: Scenario, job_id: int, **options: object) -> None:
+    scenario.cluster.request("POST", f"/v1/jobs/{job_id}/retry", options)
+
+
+def cancel_after_deploys(scenario: Scenario, deploys: list[list[Json]]) -> tuple[Driver, list[int]]:
+    """Lets an order wait for each of these programs, deploys the programs, and cancels the orders."""
+    jobs = [scenario.enqueue("compensating_workflow", [deploy(scenario, [RESERVE, *ORDER, SHIP], new)]) for new in deploys]
+    worker = scenario.worker(slots=len(jobs), pending_work_ms=100)
+    for job_id in jobs:
+        wait_until_suspended_at(scenario, job_id, "approval")
+
+    scenario.release()
+    for job_id in jobs:
+        scenario.cancel(job_id)
+    return worker, jobs
 
 
 def test_cancellation_after_deploy_arrives_after_finished_steps(scenario: Scenario) -> None:
-    deploys: dict[str, list[Json]] = {
-        "added": [{"run": "audit", "compensation": True}, RESERVE, *ORDER],
-        "added sleep": [{"sleep": "rest", "ms": 1, "compensation": True}, RESERVE, *ORDER],
-        "removed": ORDER,
-        "removed last": [RESERVE, ORDER[1]],
-        "reordered": [ORDER[0], RESERVE, ORDER[1]],
-        "moved behind the wait": [RESERVE, ORDER[1], ORDER[0]],
-    }
-    skipped = {"removed": ["reserve"], "removed last": ["charge"], "moved behind the wait": ["charge"]}
-    jobs = {
-        name: scenario.enqueue("compensating_workflow", [deploy(scenario, [RESERVE, *ORDER], new)])
-        for name, new in deploys.items()
-    }
-    worker = scenario.worker(slots=len(jobs), pending_work_ms=100)
-    for job_id in jobs.values():
-        wait_until_suspended_at(scenario, job_id, "approval")
+    deploys: list[list[Json]] = [
+        [{"run": "audit", "compensation": True}, RESERVE, *ORDER],
+        [{"sleep": "rest", "ms": 1, "compensation": True}, RESERVE, *ORDER],
+        [CHARGE, RESERVE, APPROVAL],
+        [RESERVE, CHARGE, {"try": [{"run": "added"}, {"wait": "approval"}], "undo": [REFUND]}],
+    ]
+    worker, jobs = cancel_after_deploys(scenario, deploys)
 
-    scenario.release()
-    for job_id in jobs.values():
-        scenario.cancel(job_id)
-    for name, job_id in jobs.items():
-        assert scenario.finished_job(job_id)["status"] == "canceled", name
-        assert [step for step in step_names(worker, job_id) if step != "audit"] == ["reserve", "charge", "refund"], name
-        assert skipped_steps(scenario, job_id) == skipped.get(name, []), name
+    for job_id in jobs:
+        assert scenario.finished_job(job_id)["status"] == "canceled"
+        assert [step for step in step_names(worker, job_id) if step != "audit"] == ["reserve", "charge", "refund"]
 
 
-def test_cancellation_that_cannot_reach_finished_steps_fails_until_rollback(scenario: Scenario) -> None:
-    deploys: dict[str, list[Json]] = {
-        "added": [{"run": "audit"}, RESERVE, *ORDER],
-        "added wait": [{"wait": "consent"}, RESERVE, *ORDER],
-        "reordered around a new wait": [ORDER[0], {"try": [{"wait": "consent"}, RESERVE], "undo": [REFUND]}, ORDER[1]],
-        "removed gate": [RESERVE, SHIP],
-        "removed everything before": [SHIP],
-    }
-    jobs = {
-        name: scenario.enqueue("compensating_workflow", [deploy(scenario, [RESERVE, *ORDER, SHIP], new)])
-        for name, new in deploys.items()
-    }
-    worker = scenario.worker(slots=len(jobs), pending_work_ms=100)
-    for job_id in jobs.values():
-        wait_until_suspended_at(scenario, job_id, "approval")
+def test_cancellation_that_misses_finished_steps_fails_until_rollback(scenario: Scenario) -> None:
+    #: Each program has the step that it misses, and says whether it can compensate for the others.
+    deploys: list[tuple[list[Json], str, bool]] = [
+        ([{"run": "audit"}, RESERVE, *ORDER], "charge", False),
+        ([{"wait": "consent"}, RESERVE, *ORDER], "charge", False),
+        ([CHARGE, {"try": [{"wait": "consent"}, RESERVE], "undo": [REFUND]}, APPROVAL], "reserve", False),
+        ([RESERVE, SHIP], "charge", False),
+        ([SHIP], "charge", False),
+        ([RESERVE, APPROVAL, CHARGE], "charge", False),
+        ([*ORDER, RESERVE], "reserve", True),
+    ]
+    worker, jobs = cancel_after_deploys(scenario, [program for program, _, _ in deploys])
 
-    scenario.release()
-    for job_id in jobs.values():
-        scenario.cancel(job_id)
-    for name, job_id in jobs.items():
-        job = scenario.finished_job(job_id)
-        assert job["status"] == "buried", name
-        assert "cannot compensate" in last_error(job), name
-        assert ("reserve" if name.startswith("reordered") else "charge") in last_error(job), name
+    for job_id, (_, missed, compensates) in zip(jobs, deploys, strict=True):
+        assert_failed_for(scenario, job_id, missed)
+        assert ("refund" in step_names(worker, job_id)) == compensates
 
     scenario.release_file.unlink()
-    for job_id in jobs.values():
-        scenario.cluster.request("POST", f"/v1/jobs/{job_id}/retry", {})
-    for name, job_id in jobs.items():
-        assert scenario.finished_job(job_id)["status"] == "canceled", name
-        assert step_names(worker, job_id) == ["reserve", "charge", "refund"], name
+    for job_id in jobs:
+        retry(scenario, job_id)
+    for job_id in jobs:
+        assert scenario.finished_job(job_id)["status"] == "canceled"
+        assert step_names(worker, job_id) == ["reserve", "charge", "refund"]
 
 
 def test_deploy_during_compensation_cannot_undo_cancellation(scenario: Scenario) -> None:
@@ -108,46 +108,96 @@ def test_deploy_during_compensation_cannot_undo_cancellation(scenario: Scenario)
     scenario.release()
     for job_id in jobs:
         send_signal(scenario, job_id, "confirmation")
-        job = scenario.finished_job(job_id)
-        assert job["status"] == "buried"
-        assert "approval" in last_error(job)
+        assert_failed_for(scenario, job_id, "approval")
 
     scenario.release_file.unlink()
     for job_id in jobs:
-        scenario.cluster.request("POST", f"/v1/jobs/{job_id}/retry", {})
+        retry(scenario, job_id)
         assert scenario.finished_job(job_id)["status"] == "canceled"
         assert step_names(worker, job_id) == ["reserve", "refund"]
 
 
-def test_job_that_skips_stored_failure_names_it(scenario: Scenario) -> None:
-    saga: list[Json] = [{"try": [{"run": "audit", "fail": "permanent"}], "undo": [REFUND]}]
-    job_id = enqueue(scenario, RESERVE, deploy(scenario, saga, [SHIP]))
-    scenario.worker(pending_work_ms=100)
-    assert scenario.finished_job(job_id)["status"] == "buried"
+def test_deploy_that_skips_undone_failure_fails_until_retry_from_step(scenario: Scenario) -> None:
+    confirmation: Json = {"wait": "confirmation", "compensation": True}
+    cases: list[tuple[list[Json], list[Json]]] = [
+        ([REFUND], [SHIP]),
+        ([REFUND], []),
+        ([{"run": "refund"}], [SHIP]),
+        ([REFUND, confirmation], [SHIP]),
+    ]
+    jobs = [enqueue(scenario, CHARGE, deploy(scenario, [{"try": [FAILING_AUDIT], "undo": undo}], new)) for undo, new in cases]
+    *failed, waiting = jobs
+    worker = scenario.worker(slots=len(jobs), pending_work_ms=100)
+    wait_until_suspended_at(scenario, waiting, "confirmation")
+    assert {scenario.finished_job(job_id)["status"] for job_id in failed} == {"buried"}
 
     scenario.release()
-    scenario.cluster.request("POST", f"/v1/jobs/{job_id}/retry", {})
-    result_of(scenario, job_id)
-    assert skipped_steps(scenario, job_id) == ["audit", "refund"]
+    send_signal(scenario, waiting, "confirmation")
+    for job_id in failed:
+        retry(scenario, job_id)
+    for job_id in jobs:
+        assert_failed_for(scenario, job_id, "audit")
+        assert step_names(worker, job_id) == ["charge", "audit", "refund"]
+
+    retry(scenario, waiting, from_step="charge")
+    result_of(scenario, waiting)
+    assert step_names(worker, waiting)[3:] == ["charge", "ship"]
+
+
+def test_deploy_after_handler_has_carried_on_from_failure_adds_and_removes_steps(scenario: Scenario) -> None:
+    caught = FAILING_AUDIT | {"catch": True}
+    programs: list[list[Json]] = [[caught], [caught, {"run": "fallback"}], [caught, REFUND]]
+    jobs = [enqueue(scenario, deploy(scenario, old, [RESERVE]), {"wait": "approval"}, SHIP) for old in programs]
+    worker = scenario.worker(slots=len(jobs), pending_work_ms=100)
+    for job_id in jobs:
+        wait_until_suspended_at(scenario, job_id, "approval")
+
+    scenario.release()
+    for job_id in jobs:
+        send_signal(scenario, job_id, "approval")
+        result_of(scenario, job_id)
+        assert step_names(worker, job_id)[-2:] == ["reserve", "ship"]
 
 
 @pytest.mark.only("python", "python-process", "typescript")
-def test_continuation_that_would_skip_received_signal_fails_until_rollback(scenario: Scenario) -> None:
-    turns: list[Json] = [{"wait": f"deposit-{turn}", "signal": "deposit"} for turn in range(2)]
-    job_id = enqueue(scenario, deploy(scenario, turns, turns[1:]), {"continue": []})
-    scenario.worker(pending_work_ms=100)
+@pytest.mark.parametrize("names", [["deposit-1"], ["renamed-0", "renamed-1"]], ids=["shortened", "renamed"])
+def test_continuation_that_would_skip_received_signal_fails_until_rollback(scenario: Scenario, names: list[str]) -> None:
+    def turns(names: list[str]) -> list[Json]:
+        return [{"wait": name, "signal": "deposit", "note": name} for name in names]
+
+    job_id = enqueue(scenario, deploy(scenario, turns(["deposit-0", "deposit-1"]), turns(names)), {"continue": turns(["next"])})
+    worker = scenario.worker(pending_work_ms=100)
     send_signal(scenario, job_id, "deposit", 1)
     wait_until_suspended_at(scenario, job_id, "deposit-1")
 
     scenario.release()
-    send_signal(scenario, job_id, "deposit", 2)
-    job = scenario.finished_job(job_id)
-    assert job["status"] == "buried"
-    assert "deposit-0" in last_error(job)
+    for amount in (2, 3):
+        send_signal(scenario, job_id, "deposit", amount)
+    assert_failed_for(scenario, job_id, "deposit-0")
 
     scenario.release_file.unlink()
-    scenario.cluster.request("POST", f"/v1/jobs/{job_id}/retry", {})
-    assert scenario.finished_job(job_id)["continued_as"]
+    retry(scenario, job_id)
+    assert worker.wait_for_event("noted", label="next")["value"] == 3
+    assert worker.events("noted", label="deposit-1")[-1]["value"] == 2
+
+
+def test_compensation_for_failure_waits_for_children_of_other_branch(scenario: Scenario) -> None:
+    payment = {"all": "payment", "jobs": [{"kind": "echo", "queue": f"{scenario.queue}-unserved", "args": 1}]}
+    job_id = enqueue(scenario, {"parallel": [[payment], [{"wait": "review"}, {"try": [FAILING_AUDIT], "undo": [REFUND]}]]})
+    worker = scenario.worker(pending_work_ms=100)
+    wait_until_suspended_at(scenario, job_id, "payment")
+
+    send_signal(scenario, job_id, "review")
+    worker.wait_for_event("caught", name="audit")
+    scenario.wait_for_job(job_id, "to stop running", lambda job: job["status"] in ("blocked", "buried"))
+    assert step_names(worker, job_id) == ["audit"]
+
+    claim = {"worker": {"id": scenario.queue}, "queues": [f"{scenario.queue}-unserved"], "start": True}
+    (grant,) = scenario.cluster.request("POST", "/v1/claim", claim)["jobs"]
+    finish = {"job": grant["job"]["id"], "lease": grant["lease"], "do": "finish", "outcome": "success"}
+    scenario.cluster.request("POST", "/v1/leases", {"items": [finish]})
+    assert scenario.finished_job(job_id)["status"] == "buried"
+    assert step_statuses(scenario, job_id)["refund"] == "success"
 
 
 def test_parent_compensates_after_its_child_with_any_type_of_step(scenario: Scenario) -> None:

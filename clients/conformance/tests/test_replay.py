@@ -229,6 +229,24 @@ def test_replay_repeats_no_value_whose_content_differs(scenario: Scenario) -> No
     assert values_until_end(scenario, job_id) == ["begin", "drafted", "end"]
 
 
+@pytest.mark.only("python", "python-process", "typescript")
+def test_replay_sends_value_that_takes_place_of_removed_value_and_wait(scenario: Scenario) -> None:
+    deploy = {"if": str(scenario.release_file), "then": [], "else": [{"emit": "old"}, {"wait": "review"}]}
+    job_id = enqueue(scenario, {"emit": "begin"}, {"run": "kept"}, deploy, {"emit": "end"})
+    worker = scenario.worker()
+    wait_until_suspended_at(scenario, job_id, "review")
+
+    scenario.release()
+    send_signal(scenario, job_id, "review")
+    assert worker.ok("stream", job=job_id)["values"] == ["begin", "old", "end"]
+
+
+@pytest.mark.only("python", "python-process", "typescript")
+def test_value_from_cleanup_after_continuation_precedes_those_of_new_job(scenario: Scenario) -> None:
+    job_id = enqueue(scenario, {"run": "draft"}, {"continue": [{"emit": "end"}], "swallow": True}, {"emit": "cleanup"})
+    assert scenario.worker().ok("stream", job=job_id)["values"] == ["cleanup", "end"]
+
+
 def test_workflow_that_released_worker_suspended_resumes(scenario: Scenario) -> None:
     job_id = enqueue(
         scenario, {"run": "charge"}, {"run": "pay", "catch": True}, {"wait": "approval"}, {"run": "ship", "result": 2}

@@ -203,7 +203,8 @@ export class Attempt implements ActiveJob {
     const { replay, job } = this.#grant;
     const isFinish = outcome.type !== "release" && outcome.type !== "suspension";
     if (!replay || !isFinish || !(job.steps || this.#run)) return outcome;
-    const receipt = this.#run?.finalReceipt(outcome.type === "failure" ? "failure" : "success") ?? {};
+    const isStepError = this.failureCause instanceof StepFailedError;
+    const receipt = this.#run?.finalReceipt(outcome.type === "failure" ? "failure" : "success", isStepError) ?? {};
     return Object.assign({}, outcome, { receipt });
   }
 
@@ -254,7 +255,8 @@ export class Attempt implements ActiveJob {
 
   /** Whether the caller is code outside steps that runs only because a step has ended the run. */
   get #isUnwinding(): boolean {
-    return this.#run?.interruption !== undefined && !this.#run.currentAction;
+    const interruption = this.#run?.interruption;
+    return interruption !== undefined && !interruption.continuation && !this.#run?.currentAction;
   }
 
   get #emittedValues(): EmittedValues | undefined {
@@ -358,12 +360,10 @@ export class Attempt implements ActiveJob {
     const { interruption } = run;
     const isFinish = interruption ? interruption.continuation !== undefined : handlerOutcome.type !== "release";
     const isSuccess = interruption !== undefined || handlerOutcome.type === "success";
-    if (isFinish && run.finalRun.hasSkippedCompensation(isSuccess)) {
+    if (isFinish && run.finalRun.hasSkippedCompensation(isSuccess, run.failedSteps)) {
       run.end();
       return this.#toFailure(run.finalRun.failure());
     }
-    const warning = isFinish && run.finalRun.warning(isSuccess);
-    if (warning) this.#send({ type: "log", slot: this.#slot, text: warning });
 
     if (interruption?.continuation) return this.#concludeContinuation(run, interruption.continuation);
     if (!interruption) run.replay.end();

@@ -21,6 +21,8 @@ export class EmittedValues {
   readonly #unfinishedPlace: number;
   /** The order of the first code step whose outcome no receipt covers, until the handler receives it. */
   #awaitedOrder: number | undefined;
+  /** The steps at which the earlier run stopped, until the handler calls one of them. */
+  readonly #lastSteps = new Set<string>();
 
   constructor(
     private readonly replay: WireReplay,
@@ -34,10 +36,15 @@ export class EmittedValues {
   }
 
   onLoaded(history: StepHistory): void {
-    for (const { type, status, order } of history.steps.values()) {
-      const isUncovered = type === "run" && status !== "abandoned" && order >= (this.replay.received ?? 0);
-      if (isUncovered && order < (this.#awaitedOrder ?? Infinity)) this.#awaitedOrder = order;
+    for (const { name, type, status, order } of history.steps.values()) {
+      if (order < (this.replay.received ?? 0)) continue;
+      this.#lastSteps.add(name);
+      if (type === "run" && status !== "abandoned") this.#awaitedOrder = Math.min(order, this.#awaitedOrder ?? order);
     }
+  }
+
+  onCalled(name: string): void {
+    if (this.#lastSteps.has(name)) this.#lastSteps.clear();
   }
 
   onDelivered(order: number): void {
@@ -70,18 +77,20 @@ export class EmittedValues {
   flush(): void {
     if (this.#held.length === 0) return;
     const held = this.#held.splice(0);
-    const raced = this.#hasRaced ? this.#unsettled : new Set();
+    const ambiguous = this.#hasRaced ? this.#unsettled : new Set<number>();
     this.#unsettled = new Set();
-    // If the awaited step was removed, later values take the place before it, and no count shows which of them are new.
+    // If a step was removed, later values take the place before it, and no count shows which of them are new.
     const hasSkippedStep = this.#awaitedOrder !== undefined;
-    const isSettled = !hasSkippedStep && raced.size === 0 && held.every(({ after }) => after <= this.#settledPlace);
+    if (this.#lastSteps.size > 0) ambiguous.add(this.replay.received ?? 0);
+    const isSettled =
+      !hasSkippedStep && held.every(({ after }) => after <= this.#settledPlace && !ambiguous.has(after));
     if (isSettled && this.count === this.#settledCount) return;
 
     // Values can have moved between places, so an equal count at one place proves nothing if the total has changed.
     const total = [...this.#counts].reduce((sum, [after, count]) => sum + (after <= this.#settledPlace ? count : 0), 0);
     const hasShifted = this.#settledCount > 0 && this.#settledPlace <= this.#place && total !== this.#settledCount;
     for (const { after, number, json } of held) {
-      const isAmbiguous = hasShifted || hasSkippedStep || raced.has(after) || after <= this.#unfinishedPlace;
+      const isAmbiguous = hasShifted || hasSkippedStep || ambiguous.has(after) || after <= this.#unfinishedPlace;
       const count = isAmbiguous ? undefined : this.#counts.get(after);
       this.#sendAt(json, { after, number, count, uncertain: count === undefined || after > this.#settledPlace });
     }

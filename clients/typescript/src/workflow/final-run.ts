@@ -2,8 +2,9 @@
  * Decides which steps receive the cause of a final run, which must not arrive before the replay has caught up.
  *
  * After a deploy, the first step without an outcome can precede the steps that the handler must undo. While the replay
- * is behind, such steps are held, as they are before a stored cancellation. A new step looks the same whether it
- * precedes the history or follows a removed wait, so it never starts in a canceled job.
+ * is behind, such steps are held, as they are before the failure for which the handler is compensating. A new step
+ * looks the same whether it precedes the history or follows a removed wait, so it never starts in a canceled job. A
+ * compensation is held until the children of other steps have ended.
  */
 
 import type { Grant } from "../wire.js";
@@ -21,14 +22,14 @@ export interface HeldStep {
   step: PendingStep;
   options: StepOptions;
   begin: Begin;
+  /** The cause that the step fails with, instead of beginning. */
+  cause: Grant["job"]["final_run"];
 }
 
 export class FinalRun {
   /** Set until the handler has received the failure of one of the steps in `#failing`. */
   cause: Grant["job"]["final_run"];
   #hasReachedInterruption = false;
-  #hasReceivedCancellation = false;
-  readonly #isFinal: boolean;
   readonly #failing = new Set<string>();
   #held: HeldStep[] = [];
   readonly #interrupted: readonly string[] | undefined;
@@ -37,21 +38,23 @@ export class FinalRun {
   readonly #last: string[];
   /** The uncalled steps among that one and the interrupted steps, which show where the earlier runs stopped. */
   readonly #landmarks: Set<string>;
-  /** The steps that have a stored cancellation, until the handler calls one of them. */
-  #cancellations: string[];
-  readonly #failures: string[];
-  /** The step with the cancellation, until the handler calls another. */
-  #unanswered: PendingStep | undefined;
+  /** The failed steps for which the handler is compensating, until it calls one of them. */
+  #causes: string[];
+  readonly #canceledSteps: PendingStep[] = [];
+  /** The steps whose children might still do the work that a compensation would undo, until they have settled. */
+  readonly #childSteps = new Set<PendingStep>();
 
-  constructor({ job, replay }: Grant, history: StepHistory) {
+  constructor(
+    { job, replay }: Grant,
+    private readonly history: StepHistory,
+  ) {
     this.cause = job.final_run;
-    this.#isFinal = Boolean(job.final_run);
     this.#interrupted = replay?.interrupted;
     const steps = [...history.steps.values()];
-    this.#cancellations = steps.filter((step) => step.isCancellation).map((step) => step.name);
-    this.#failures = steps.filter((step) => step.hasFailed).map((step) => step.name);
+    this.#causes = steps.filter((step) => step.isCancellation).map((step) => step.name);
+    if (!this.#awaitsCause && replay?.compensates_for) this.#causes = [replay.compensates_for];
     // A sleep or a signal that no handler has received has had no effect.
-    const outcomes = (this.cause || this.#failures.length > 0 ? steps : [])
+    const outcomes = (this.cause || this.#awaitsCause ? steps : [])
       .filter((step) => !step.isOpen && !step.isCancellation)
       .filter(({ type, order }) => type === "run" || type === "children" || order < (replay?.received ?? Infinity))
       .sort((a, b) => a.order - b.order)
@@ -61,16 +64,18 @@ export class FinalRun {
     this.#landmarks = new Set(this.cause ? [...this.#last, ...(this.#interrupted ?? [])] : []);
   }
 
-  get #awaitsCancellation(): boolean {
-    return this.#cancellations.length > 0;
+  get #awaitsCause(): boolean {
+    return this.#causes.length > 0;
   }
 
   get isBehind(): boolean {
-    return this.#awaitsCancellation || (this.#unreached.size > 0 && this.#landmarks.size > 0);
+    return this.#awaitsCause || (this.#unreached.size > 0 && this.#landmarks.size > 0);
   }
 
+  /** A cancellation never precedes the newest outcome, so that a rollback can still undo all steps in order. */
   get canSkipRemovedSteps(): boolean {
-    return this.#hasReachedInterruption && !this.#awaitsCancellation;
+    const isEarly = this.cause?.reason === "canceled" && this.#last.some((name) => this.#unreached.has(name));
+    return this.#hasReachedInterruption && !this.#awaitsCause && !isEarly;
   }
 
   get heldCount(): number {
@@ -78,68 +83,59 @@ export class FinalRun {
     return this.#held.length;
   }
 
-  hasSkippedCompensation(isSuccess: boolean): boolean {
-    if (this.#awaitsCancellation) return isSuccess;
-    return this.#unanswered?.isAwaited === true && this.#last.some((name) => this.#unreached.has(name));
-  }
-
-  /** Names the skipped steps of a handler that has ended. Only its author knows whether they had to be undone. */
-  warning(isSuccess: boolean): string | undefined {
-    const hasSkippedFailure = isSuccess && this.#failures.some((name) => this.#unreached.has(name));
-    if (this.#unreached.size === 0 || !(this.#hasReceivedCancellation || hasSkippedFailure)) return undefined;
-    return `the handler ended without calling the finished steps ${listSteps([...this.#unreached])}; check their effects`;
-  }
-
-  /** A compensation must still run, unless its own code may have used up the job's attempts. */
-  appliesTo({ type }: PendingStep, { compensation }: StepOptions): boolean {
-    if (this.#awaitsCancellation && !compensation) return true;
-    return this.cause !== undefined && !(compensation && (type !== "run" || this.cause.reason === "canceled"));
+  /** An uncalled step may have been removed, or moved behind the cancellation, where nothing has undone it. */
+  hasSkippedCompensation(isSuccess: boolean, failedSteps: ReadonlySet<string>): boolean {
+    if (this.#awaitsCause) return isSuccess;
+    const hasOwnFailure = !isSuccess && [...failedSteps].some((name) => !this.history.steps.get(name)?.isCancellation);
+    return this.#unreached.size > 0 && this.#canceledSteps.some((step) => step.isAwaited) && !hasOwnFailure;
   }
 
   onCalled(name: string): void {
     this.#unreached.delete(name);
     this.#landmarks.delete(name);
     if (this.#interrupted?.includes(name)) this.#hasReachedInterruption = true;
-    if (this.#cancellations.includes(name)) this.#cancellations = [];
-    this.#unanswered = undefined;
+    if (this.#causes.includes(name)) this.#causes = [];
   }
 
   onDelivered({ step, outcome }: Delivery): void {
+    this.#childSteps.delete(step);
     if (!("error" in outcome)) return;
-    if (outcome.error instanceof StepCanceledError) {
-      this.#hasReceivedCancellation = true;
-      this.#unanswered = step;
-    }
+    if (outcome.error instanceof StepCanceledError) this.#canceledSteps.push(step);
     // A wait can end in the usual way just before its failure is recorded.
     if (this.#failing.has(step.name) && outcome.error.reason === this.cause?.reason) this.cause = undefined;
   }
 
-  hold(step: HeldStep): void {
-    this.#held.push(step);
+  /** Holds a step without an outcome, unless it can begin now. */
+  tryHold(step: PendingStep, options: StepOptions, begin: Begin): boolean {
+    // A compensation must still run, unless its own code may have used up the job's attempts.
+    const isSpared = options.compensation && (step.type !== "run" || this.cause?.reason === "canceled");
+    const held = { step, options, begin, cause: isSpared ? undefined : this.cause };
+    if (step.childCount > 0 && !options.compensation && !held.cause) this.#childSteps.add(step);
+
+    const isHeld = !this.#canBegin(held);
+    if (isHeld) this.#held.push(held);
+    return isHeld;
   }
 
   /** Removes and returns the held steps that a deploy has added. A wait for a signal never counts: it might never end. */
   takeAddedSteps(): HeldStep[] {
-    if (this.cause?.reason === "canceled" || this.#awaitsCancellation) return [];
+    if (this.cause?.reason === "canceled" || this.#awaitsCause) return [];
     const isAdded = ({ step: { name, type }, options }: HeldStep): boolean =>
       this.#interrupted
         ? type !== "signal" && !this.#interrupted.includes(name)
         : type === "run" && options.retries === undefined;
-    const added = this.#held.filter(isAdded);
-    this.#held = this.#held.filter((held) => !isAdded(held));
-    return added;
+    return this.#take(isAdded);
   }
 
-  /** Removes and returns the steps that were held only until the handler had called its stored cancellation. */
+  /** Removes and returns the held steps that can begin by now. */
   takeDelayedSteps(): HeldStep[] {
-    return this.#isFinal ? [] : this.#held.splice(0);
+    return this.#take((held) => this.#canBegin(held));
   }
 
   /** Ends the wait for the stored steps, and returns the failures of the held steps. */
   failHeldSteps(): EncodedStep[] {
-    const { cause } = this;
     this.#landmarks.clear();
-    return this.#held.splice(0).flatMap(({ step }) => {
+    return this.#take((held) => held.cause !== undefined).flatMap(({ step, cause }) => {
       this.#failing.add(step.name);
       const isPending = cause !== undefined && step.position === undefined;
       return isPending ? [encodeFailure(step, { error: cause.error, reason: cause.reason })] : [];
@@ -147,7 +143,21 @@ export class FinalRun {
   }
 
   failure(): PermanentError {
-    const cause = `the handler has not reached the finished steps ${listSteps([...this.#cancellations, ...this.#unreached])}`;
+    const names = listSteps([...new Set([...this.#causes, ...this.#unreached])]);
+    const cause = `the handler has not reached the finished steps ${names}`;
     return new PermanentError(`cannot compensate: ${cause}; deploy code that calls them, and retry the job`);
+  }
+
+  #canBegin({ options, cause }: HeldStep): boolean {
+    if (cause) return false;
+    if (!options.compensation) return !this.#awaitsCause;
+    for (const step of this.#childSteps) if (step.position === undefined) return false;
+    return true;
+  }
+
+  #take(isSelected: (held: HeldStep) => boolean): HeldStep[] {
+    const selected = this.#held.filter(isSelected);
+    this.#held = this.#held.filter((held) => !isSelected(held));
+    return selected;
   }
 }

@@ -17,7 +17,6 @@ export class StoredStep {
   readonly name: string;
   readonly type: StepType;
   readonly status: WireStep["status"];
-  readonly hasFailed: boolean;
   readonly isCancellation: boolean;
   readonly childCount: number;
   /** The name of the signal, if the step waits for one. */
@@ -37,8 +36,7 @@ export class StoredStep {
     this.name = step.name;
     this.type = step.type;
     this.status = step.status;
-    this.hasFailed = step.status === "error" || step.status === "timeout";
-    this.isCancellation = this.hasFailed && step.reason === "canceled";
+    this.isCancellation = step.status === "error" && step.reason === "canceled";
     this.childCount = step.children ?? 0;
     this.signal = step.signal ?? step.name;
     this.thrown = own?.thrown;

@@ -15,6 +15,8 @@ export class ReceiptTracker {
   readonly #unreachedWaits = new Set<string>();
   /** The waits whose signals an earlier run has consumed, until the handler calls them. */
   readonly skippedSignals = new Set<string>();
+  /** The waits that give their signals back if the attempt fails. */
+  readonly returnedWaits: string[] = [];
   /** The unread waits whose promises have their value. */
   readonly #deliveredWaits = new Set<PendingStep>();
   readonly #canceledSteps: PendingStep[] = [];
@@ -94,6 +96,16 @@ export class ReceiptTracker {
       this.history.withdraw(name);
     }
     return withdrawn;
+  }
+
+  /** Selects the waits that have taken the place of skipped waits, unless a later step may have acted on their signals. */
+  returnReplacedSignals(): void {
+    const outcomes = [...this.history.steps.values()].filter((step) => !step.isOpen).sort((a, b) => b.order - a.order);
+    const signals = new Set(outcomes.filter((step) => this.skippedSignals.has(step.name)).map((step) => step.signal));
+    for (const { name, type, signal } of outcomes) {
+      if (type === "run" || type === "children" || this.skippedSignals.has(name)) return;
+      if (type === "signal" && signals.has(signal)) this.returnedWaits.push(name);
+    }
   }
 
   /** An outcome counts as received only if the handler has awaited it. */

@@ -35,7 +35,7 @@ import { type Begin, FinalRun, type HeldStep } from "./final-run.js";
 import { WaitFollower } from "./follower.js";
 import type { StepHistory, StoredStep } from "./history.js";
 import type { Interruption, WorkflowHost } from "./host.js";
-import { needsStepOutcomes } from "./legacy.js";
+import { checkSupport, needsStepOutcomes } from "./legacy.js";
 import { SlotLoan } from "./lending.js";
 import type { StepPromise } from "./promises.js";
 import { parseEntrants, runRace } from "./race.js";
@@ -50,7 +50,6 @@ import { type BlockedAction, findLongDelays, SuspensionRule } from "./suspension
 /** A handler that catches errors in a loop never unwinds, so its steps eventually stop settling. */
 const MAX_CALLS_AFTER_END = 100;
 const DEFAULT_GRACE_MS = 5_000;
-const UNSUPPORTED = "the cluster does not support steps; upgrade all nodes, which raises the feature level to 12";
 
 export class WorkflowRun {
   interruption: Interruption | undefined;
@@ -183,6 +182,7 @@ export class WorkflowRun {
       if (this.#hasEnded) {
         this.suspension.onLateProgress();
       } else if (obstacle) {
+        this.#receipts?.returnReplacedSignals();
         this.#interrupt({ cause: new PermanentError(`cannot continue as a new job: ${obstacle}`) });
       } else {
         const { host } = this;
@@ -198,11 +198,12 @@ export class WorkflowRun {
     });
   }
 
-  /** Returns the receipt for the `finish` call. */
-  finalReceipt(outcome: "success" | "failure"): WireReceipt | undefined {
+  /** Returns the receipt for the `finish` call. `compensating` means that the handler has passed on a step's error. */
+  finalReceipt(outcome: "success" | "failure", compensating: boolean): WireReceipt | undefined {
     const receipt = this.#receipt([], this.#actions.announced);
     if (!receipt || outcome === "success") return receipt;
 
+    Object.assign(receipt, { compensating, withdrawn: this.#receipts?.returnedWaits });
     const { retrying, delayedNames: backoff } = this.#actions;
     if (!this.#interruptedSteps) return { ...receipt, backoff };
     const resume = this.#interruptedSteps.some((name) => !retrying.has(name)) || this.suspension.mightHaveWork;
@@ -298,6 +299,7 @@ export class WorkflowRun {
     checkCompensation(step.type, options, this.host.grant);
     if (options.compensation) this.#receipts?.compensations.add(step.name);
     this.finalRun.onCalled(step.name);
+    this.host.emitted?.onCalled(step.name);
     this.#scheduler.add(step);
     this.#receipts?.onCalled(step);
 
@@ -313,13 +315,11 @@ export class WorkflowRun {
     if (stored || this.#actions.remainingBackoffMs(step.name) > 0) this.replay.markReplayed(step.name);
     else this.replay.end();
 
-    if (this.finalRun.appliesTo(step, options)) this.finalRun.hold({ step, options, begin });
-    else if (!stored) begin(step, options);
+    if (!this.finalRun.tryHold(step, options, begin) && !stored) begin(step, options);
   }
 
   #register({ name, type, childCount }: PendingStep, outer: StepAction | undefined): StoredStep | undefined {
-    if (!this.host.supportsSteps) throw new Error(UNSUPPORTED);
-    if (this.host.compensatesOnCancel && !this.#hasStepOutcomes) throw needsStepOutcomes("compensateOnCancel");
+    checkSupport(this.host);
     if (outer) {
       outer.calledStep = true;
       throw new Error(`it was called inside the step "${outer.name}"; move it out of that step`);

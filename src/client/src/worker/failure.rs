@@ -154,11 +154,15 @@ impl Failure {
 
     /// Adds the original error of the failed step. The handler never sees that error, which is unavailable in a replay.
     pub(super) fn with_step_source(self, task: &Task) -> Self {
-        let first = self.source.as_deref().map(|error| error as &dyn Error);
-        let cause =
-            std::iter::successors(first, |&error| error.source()).find_map(<dyn Error>::downcast_ref::<StepCause>);
-        let original = cause.and_then(|cause| task.workflow().change(|run| run.take_original_error(&cause.step)));
+        let original = self.failed_step().and_then(|step| task.workflow().change(|run| run.take_original_error(step)));
         Self { step_source: original.and_then(|original| original.source), ..self }
+    }
+
+    /// Returns the step whose error the handler has passed on.
+    pub(super) fn failed_step(&self) -> Option<&str> {
+        let first = self.source.as_deref().map(|error| error as &dyn Error);
+        let mut chain = std::iter::successors(first, |&error| error.source());
+        chain.find_map(<dyn Error>::downcast_ref::<StepCause>).map(|cause| &*cause.step)
     }
 
     pub(super) fn from_panic(payload: Box<dyn Any + Send>) -> Self {

@@ -49,6 +49,9 @@ impl Next {
                 // The handler has had its chance to compensate. If a step has ended the attempt, its call replaces this one.
                 let is_own_error = task.interrupt().is_none() || failure.is_permanent();
                 call.raised_by_handler = task.has_step_outcomes() && call.fail_reason.is_some() && is_own_error;
+                if failure.failed_step().is_some() {
+                    task.workflow().change(|run| run.note_passed_on_failure());
+                }
                 if let Some(error) = call.error.as_deref() {
                     tracing::warn!(parent: &span, error, "job failed");
                 }

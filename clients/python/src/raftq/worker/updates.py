@@ -146,7 +146,7 @@ class TaskUpdates(WorkflowMethods):
     def _is_unwinding(self) -> bool:
         """Whether the caller is code outside steps that runs only because a step has ended the run."""
         run = self._workflow
-        return run is not None and run.ending is not None and not run.is_closed and run.origin_step is None
+        return run is not None and run.is_cut_short and run.origin_step is None
 
     def _emit_outside_steps(self, value: str) -> None:
         if self._is_unwinding:

@@ -1,8 +1,8 @@
 """Keeps the cause of a final run from arriving before the replay has caught up with the earlier runs.
 
 After a deploy, the first step without an outcome can precede the steps that the handler must undo. While the replay is behind,
-such steps are held, as they are before a stored cancellation. A new step looks the same whether it precedes the history or
-follows a removed wait, so it never starts in a canceled job. Callers hold the run's lock.
+such steps are held, as they are before the failure for which the handler is compensating. A new step looks the same whether it
+precedes the history or follows a removed wait, so it never starts in a canceled job. Callers hold the run's lock.
 """
 
 from __future__ import annotations
@@ -37,62 +37,57 @@ class CatchUp:
         #: The uncalled steps among that one and the interrupted steps, which show where the earlier runs stopped.
         self._landmarks = set() if cause is None else {*self._last, *(self._interrupted or ())}
         self._has_reached_interruption = False
-        #: The steps that have a stored cancellation, until the handler calls one of them.
-        self._cancellations = [name for name, step in history.outcomes() if step.is_cancellation]
-        self._failures = {name for name, step in history.outcomes() if step.has_failed}
-        #: Whether the handler has received its cancellation, and whether it has called no step since.
-        self._has_received_cancellation = False
-        self._is_cancellation_unanswered = False
+        #: The failed steps for which the handler is compensating, until it calls one of them.
+        self._causes = [name for name, step in history.outcomes() if step.is_cancellation]
+        if not self._causes and "compensates_for" in replay:
+            self._causes = [replay["compensates_for"]]
+        self._received_cancellations: set[str] = set()
 
     @property
-    def awaits_cancellation(self) -> bool:
-        return bool(self._cancellations)
+    def awaits_cause(self) -> bool:
+        return bool(self._causes)
 
     @property
     def is_behind(self) -> bool:
-        return self.awaits_cancellation or bool(self._unreached and self._landmarks)
+        return self.awaits_cause or bool(self._unreached and self._landmarks)
 
     @property
     def can_skip_removed_steps(self) -> bool:
-        return self._has_reached_interruption and not self.awaits_cancellation
+        """A cancellation never precedes the newest outcome, so that a rollback can still undo all steps in order."""
+        is_early = self._is_canceled and any(name in self._unreached for name in self._last)
+        return self._has_reached_interruption and not self.awaits_cause and not is_early
 
-    def has_skipped_compensation(self, *, is_success: bool) -> bool:
-        if self.awaits_cancellation:
+    def has_skipped_compensation(self, failed_steps: list[str], *, is_success: bool) -> bool:
+        """An uncalled step may have been removed, or moved behind the cancellation, where nothing has undone it."""
+        if self.awaits_cause:
             return is_success
-        return self._is_cancellation_unanswered and any(name in self._unreached for name in self._last)
-
-    def take_warning(self, *, is_success: bool) -> str | None:
-        """Names the skipped steps of a handler that has ended. Only its author knows whether they had to be undone."""
-        skipped, self._unreached = self._unreached, {}
-        if skipped and (self._has_received_cancellation or (is_success and not self._failures.isdisjoint(skipped))):
-            return f"the handler ended without calling the finished steps {list_steps(skipped)}; check their effects"
-        return None
+        has_own_failure = not is_success and not self._received_cancellations.issuperset(failed_steps)
+        return bool(self._unreached and self._received_cancellations) and not has_own_failure
 
     def on_called(self, name: str) -> None:
         self._unreached.pop(name, None)
         self._has_reached_interruption |= name in (self._interrupted or ())
         self._landmarks.discard(name)
-        self._is_cancellation_unanswered = False
-        if name in self._cancellations:
-            self._cancellations.clear()
+        if name in self._causes:
+            self._causes.clear()
 
     def on_delivered(self, step: Step) -> None:
         if step.is_canceled:
-            self._has_received_cancellation = self._is_cancellation_unanswered = True
+            self._received_cancellations.add(step.name)
 
     def skip_removed_steps(self) -> None:
         self._landmarks.clear()
 
     def can_start(self, step: Step) -> bool:
         """Returns whether a held step is new and can run. A wait for a signal never can, because it might never end."""
-        if self._is_canceled or self.awaits_cancellation:
+        if self._is_canceled or self.awaits_cause:
             return False
         if self._interrupted is None:
             return step.type == "run" and step.options.retries is None
         return step.type != "signal" and step.name not in self._interrupted
 
     def failure(self) -> Fail:
-        cause = f"the handler has not reached the finished steps {list_steps([*self._cancellations, *self._unreached])}"
+        cause = f"the handler has not reached the finished steps {list_steps(dict.fromkeys(self._causes) | self._unreached)}"
         return Fail(INVALID_STEP, f"cannot compensate: {cause}; deploy code that calls them, and retry the job", retryable=False)
 
 

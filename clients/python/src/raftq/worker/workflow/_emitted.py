@@ -35,11 +35,18 @@ class EmittedValues:
         self._unfinished_place = self._received if replay.get("emitted") == 0 else -1
         #: The order of the first code step whose outcome no receipt covers, until the handler receives it.
         self._awaited_order: float | None = None
+        #: The steps at which the earlier run stopped, until the handler calls one of them.
+        self._last_steps: set[str] = set()
 
     def on_loaded(self, history: History) -> None:
         uncovered = ((name, step) for name, step in history.outcomes() if step.type == "run" and step.order >= self._received)
         orders = (step.order for name, step in uncovered if (history.record(name) or {}).get("status") != "abandoned")
         self._awaited_order = next(orders, None)
+        self._last_steps = {name for order, name in history.orders() if order >= self._received}
+
+    def on_called(self, name: str) -> None:
+        if name in self._last_steps:
+            self._last_steps = set()
 
     def on_delivered(self, order: int) -> None:
         with self._lock:
@@ -68,11 +75,13 @@ class EmittedValues:
         """Sends the held values, unless they are all that an earlier run has sent."""
         with self._lock:
             held, self._held = self._held, []
-            raced = self._unsettled if self._has_raced else set()
+            ambiguous = self._unsettled if self._has_raced else set()
             self._unsettled = set()
-            # If the awaited step was removed, later values take the place before it, and no count shows which of them are new.
+            # If a step was removed, later values take the place before it, and no count shows which of them are new.
             has_skipped_step = self._awaited_order is not None
-            is_settled = not has_skipped_step and not raced and all(place <= self._settled_place for place, _, _ in held)
+            if self._last_steps:
+                ambiguous = ambiguous | {place for place, _, _ in held if place == self._received}
+            is_settled = not has_skipped_step and not ambiguous and all(place <= self._settled_place for place, _, _ in held)
             if is_settled and self.count == self._settled_count:
                 return
 
@@ -80,7 +89,7 @@ class EmittedValues:
             total = sum(count for place, count in self._counts.items() if place <= self._settled_place) if held else 0
             has_shifted = 0 <= self._settled_place <= self._place and total != self._settled_count
             for place, number, value in held:
-                is_ambiguous = has_shifted or has_skipped_step or place in raced or place <= self._unfinished_place
+                is_ambiguous = has_shifted or has_skipped_step or place in ambiguous or place <= self._unfinished_place
                 count = None if is_ambiguous else self._counts[place]
                 uncertain = count is None or place > self._settled_place
                 self._send_at(value, {"after": place, "number": number, "count": count, "uncertain": uncertain})

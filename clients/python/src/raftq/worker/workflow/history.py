@@ -21,7 +21,6 @@ class StoredStep(NamedTuple):
     #: Infinite while the step has no outcome.
     order: float
     type: str
-    has_failed: bool
     is_cancellation: bool
     #: The step's record as JSON, so that a handler that changes a result doesn't change the next replay.
     encoded: str
@@ -74,9 +73,8 @@ class History:
                 continue
             if own_results and name in own_results and record["status"] == "success":
                 record["result"] = own_results[name]
-            has_failed = record["status"] in ("error", "timeout")
-            is_cancellation = has_failed and record.get("reason") == "canceled"
-            self._steps[name] = StoredStep(order, record["type"], has_failed, is_cancellation, json.dumps(record))
+            is_cancellation = record["status"] == "error" and record.get("reason") == "canceled"
+            self._steps[name] = StoredStep(order, record["type"], is_cancellation, json.dumps(record))
             self.size += len(self._steps[name].encoded) + STEP_OVERHEAD_BYTES
             if known is None or known.order != order:
                 changed.append(record)

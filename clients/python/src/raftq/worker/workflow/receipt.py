@@ -31,6 +31,8 @@ class Receipt:
         self._read: set[str] = set()
         #: The signal names of the stored waits that are open or unread, and that the handler has not called.
         self._uncalled: dict[str, str] = {}
+        #: The waits that give their signals back if the attempt fails.
+        self._returned: list[str] = []
         self._is_canceled = False
         #: The called steps that are waiting for their backoff, and the steps whose errors fail this attempt.
         self._in_backoff: set[str] = set()
@@ -99,6 +101,15 @@ class Receipt:
             del self._uncalled[name]
         return withdrawn
 
+    def return_signals_after(self, skipped: list[Fields], history: History) -> None:
+        """Selects the waits that have taken the place of these, unless a later step may have acted on their signals."""
+        signals = {wait["signal"] for wait in skipped}
+        for name, step in reversed(history.outcomes()):
+            if step.type in ("run", "children") or name == skipped[-1]["name"]:
+                return
+            if (history.record(name) or {}).get("signal") in signals:
+                self._returned.append(name)
+
     def on_committed(self, receipt: Fields) -> None:
         self._read.difference_update(receipt.get("read", ()))
 
@@ -111,6 +122,7 @@ class Receipt:
     def suspension_fields(self, **more: object) -> Fields:
         return self.fields(backoff=sorted(self._in_backoff), **more)
 
-    def failure_fields(self) -> Fields:
+    def failure_fields(self, *, is_step_error: bool) -> Fields:
         resume = self._had_pending_work or bool(self._cut_short - self._retrying - self._in_backoff)
-        return self.suspension_fields(retrying=sorted(self._retrying), resume=resume)
+        retrying = sorted(self._retrying)
+        return self.suspension_fields(retrying=retrying, resume=resume, compensating=is_step_error, withdrawn=self._returned)

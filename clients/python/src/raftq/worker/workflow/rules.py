@@ -220,6 +220,11 @@ class RunRules(ABC):
         return self.ending is not None or self.task.ended
 
     @property
+    def is_cut_short(self) -> bool:
+        """Whether a step has ended the run before the handler has returned or continued as a new job."""
+        return self.ending is not None and not self.is_closed and not isinstance(self.ending, Continued)
+
+    @property
     def must_stop(self) -> bool:
         return self.task.stop.cause is not None or self.task.is_lost
 

@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from ..._transport.clock import now
+from ...errors import StepFailed
 from ..task import Interrupted, Task, _ms
 from . import blocking
 from ._catch_up import CatchUp, list_steps
@@ -59,7 +60,7 @@ class RunState(RunRules):
         #: The calls that `advance` has not finished with, and the calls that have an outcome.
         self.unstarted: set[Call] = set()
         self.ready: set[Call] = set()
-        #: The calls that neither start nor fail until the replay has caught up.
+        #: The calls that neither start nor fail until the replay has caught up, or until other children have ended.
         self.held: set[Call] = set()
         #: The steps whose code is running, and the waits that are open in the cluster.
         self.executing: set[Step] = set()
@@ -106,8 +107,7 @@ class RunState(RunRules):
                     self.end_replay()
                 self.unstarted.add(call)
             self.suspender.is_contended = False
-            if self.held and not self._catch_up.is_behind:
-                self._release(self.held)
+            self._review_held_calls()
         return call
 
     def advance(self, call: Call) -> bool:
@@ -118,8 +118,7 @@ class RunState(RunRules):
             self.hand_back()
             return False
 
-        precedes_cancellation = self._catch_up.awaits_cancellation and not all(step.options.compensation for step in call.live)
-        if precedes_cancellation or (call.is_final and self._catch_up.is_behind):
+        if not call.is_queued and self._must_hold(call):
             self.unstarted.discard(call)
             self.held.add(call)
             return False
@@ -163,14 +162,9 @@ class RunState(RunRules):
 
     def review_outcome(self, *, is_success: bool) -> None:
         with self.changed:
-            is_own_outcome = self.ending is None or self.is_closed or isinstance(self.ending, Continued)
-            if not is_own_outcome:
-                return
-            if self._catch_up.has_skipped_compensation(is_success=is_success):
+            if not self.is_cut_short and self._catch_up.has_skipped_compensation(self.failed_steps, is_success=is_success):
                 self.ending, self.decides_outcome, self.is_closed = self._catch_up.failure(), True, False
                 self.failed_steps = []  # A retry must replay the cancellation.
-            elif warning := self._catch_up.take_warning(is_success=is_success):
-                self.task.log_always(warning)
 
     def hand_back(self) -> None:
         """Ends the run at a step boundary, and returns the job to its queue."""
@@ -199,7 +193,9 @@ class RunState(RunRules):
 
     def receipt_for(self, outcome: str) -> Fields:
         with self.changed:
-            return self.receipt.fields() if outcome == "success" else self.receipt.failure_fields()
+            if outcome == "success":
+                return self.receipt.fields()
+            return self.receipt.failure_fields(is_step_error=isinstance(self.task.reporting.raised, StepFailed))
 
     def apply(self, pages: Sequence[Fields], since: str | None, own_results: Mapping[str, Any] | None = None) -> None:
         """Adds a read to the history, and passes new outcomes to their calls."""
@@ -267,6 +263,10 @@ class RunState(RunRules):
         return bool(self.executing) or self.outbox.is_busy
 
     @property
+    def is_catching_up(self) -> bool:
+        return bool(self.held) and self._catch_up.is_behind
+
+    @property
     def can_proceed(self) -> bool:
         """Whether a call has an outcome to deliver, or something to start."""
         return bool(self.ready) or not all(call.is_in_backoff for call in self.unstarted)
@@ -329,6 +329,7 @@ class RunState(RunRules):
         with self.changed:
             self.receipt.on_called(name)
             self._catch_up.on_called(name)
+            self.emitted.on_called(name)
             return self.history.record(name)
 
     def _prepare_continuation(self) -> None:
@@ -338,11 +339,13 @@ class RunState(RunRules):
             known = {*self._names, *self._replay.get("unread", ())}
             uncalled = [name for name, step in self.history.outcomes() if step.type == "signal" and name not in known]
             records = (self.history.record(name) or {} for name in uncalled)
-            skipped = [one["name"] for one in records if one["status"] == "success" and one["order"] <= self.position.last_order]
+            skipped = [one for one in records if one["status"] == "success" and one["order"] <= self.position.last_order]
+            if skipped:
+                self.receipt.return_signals_after(skipped, self.history)
+                names = list_steps([record["name"] for record in skipped])
+                hint = "deploy code that calls them, and retry the job"
+                raise ValueError(f"the handler has not reached the steps {names}, which have received signals; {hint}")
             children = [step for _, step in self.calls.values() if step.type == "children" and step.order == math.inf]
-        if skipped:
-            hint = "deploy code that calls them, and retry the job"
-            raise ValueError(f"the handler has not reached the steps {list_steps(skipped)}, which have received signals; {hint}")
 
         if stopped := [step.name for step in children if step.record is None or not step.options.compensation]:
             log.warning("job %s continues, which cancels the unfinished children of %s", self.task.id, list_steps(stopped))
@@ -356,6 +359,20 @@ class RunState(RunRules):
             return False
         is_canceled = self._final_cause["reason"] == "canceled"
         return not all(step.options.compensation and (is_canceled or step.type != "run") for step in call.live)
+
+    def _must_hold(self, call: Call) -> bool:
+        if call.is_final:
+            return self._catch_up.is_behind
+        if not all(step.options.compensation for step in call.live):
+            return self._catch_up.awaits_cause
+        # These children might still do the work that the compensation would undo.
+        others = (step for other, step in self.calls.values() if not (other.is_final or step.options.compensation))
+        return any(step.type == "children" and step.order == math.inf for step in others)
+
+    def _review_held_calls(self) -> None:
+        """Lets `advance` decide again."""
+        if self.held and not self._catch_up.is_behind:
+            self._release(self.held)
 
     def _release(self, calls: set[Call]) -> None:
         self.unstarted |= calls
@@ -416,6 +433,7 @@ class RunState(RunRules):
             self._stop_code(step)
             if is_alive and step.status != "abandoned" and step.order >= 0:
                 self.outbox.abandon(step, step.with_outcome({"abandoned": True, "wall_ms": _ms(now() - call.called_at)}))
+        self._review_held_calls()
 
     def _stop_code(self, step: Step) -> None:
         if step in self.executing and self.settle(step):

@@ -47,7 +47,7 @@ class Suspender:
         if not run.outbox.is_busy and (run.task.is_lost or now() >= run.task.stop.interrupt_at):
             run.end(Interrupted())
         is_blocked = not (run.is_over or run.is_busy or run.can_proceed)
-        if is_blocked and run.held:
+        if is_blocked and run.is_catching_up:
             if now() < run.pending_work_deadline and not run.task.link.is_stopping() and has_pending_work():
                 is_blocked = False
             elif run.resolve_held_calls():

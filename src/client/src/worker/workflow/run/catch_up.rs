@@ -1,8 +1,8 @@
-//! Keeps the cause of a final run from arriving before the replay has caught up with the earlier runs.
+//! Holds the steps that must neither start nor fail yet.
 //!
-//! After a deploy, the first step without an outcome can precede the steps that the handler must undo. While the replay
-//! is behind, such steps are held, as they are before a stored cancellation. A new step looks the same whether it
-//! precedes the history or follows a removed wait, so it never starts in a canceled job.
+//! After a deploy, a step without an outcome can precede the steps that the handler must undo, or the failure for which
+//! it is compensating. It is held until the replay has caught up. A new step looks the same whether it precedes the
+//! history or follows a removed wait, so it never starts in a canceled job. A compensation waits for open children.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -26,23 +26,20 @@ pub(super) struct CatchUp {
     landmarks: HashSet<Arc<str>>,
     interrupted: HashSet<Arc<str>>,
     has_reached_interruption: bool,
-    /// The steps that have a stored cancellation, until the handler calls one of them.
-    cancellations: BTreeSet<Arc<str>>,
-    failures: BTreeSet<Arc<str>>,
+    /// The failed steps for which the handler is compensating, until it calls one of them.
+    causes: BTreeSet<Arc<str>>,
     /// The steps that neither start nor fail yet, with the definitions of new waits.
     held: Vec<(Arc<str>, Option<StepSpec>)>,
-    has_received_cancellation: bool,
-    /// Whether the handler has called no step since it received its cancellation.
-    is_cancellation_unanswered: bool,
+    received_cancellations: HashSet<Arc<str>>,
 }
 
 impl CatchUp {
-    pub fn awaits_cancellation(&self) -> bool {
-        !self.cancellations.is_empty()
+    pub fn awaits_cause(&self) -> bool {
+        !self.causes.is_empty()
     }
 
     pub fn is_behind(&self) -> bool {
-        self.awaits_cancellation() || (!self.unreached.is_empty() && !self.landmarks.is_empty())
+        self.awaits_cause() || (!self.unreached.is_empty() && !self.landmarks.is_empty())
     }
 
     pub fn is_holding(&self) -> bool {
@@ -53,16 +50,14 @@ impl CatchUp {
         self.unreached.remove(name);
         self.landmarks.remove(name);
         self.has_reached_interruption |= self.interrupted.contains(name);
-        self.is_cancellation_unanswered = false;
-        if self.cancellations.contains(name) {
-            self.cancellations.clear();
+        if self.causes.contains(name) {
+            self.causes.clear();
         }
     }
 
-    pub fn note_failure(&mut self, reason: Option<&str>) {
+    pub fn note_failure(&mut self, name: &Arc<str>, reason: Option<&str>) {
         if reason == Some(REASON_CANCELED) {
-            self.has_received_cancellation = true;
-            self.is_cancellation_unanswered = true;
+            self.received_cancellations.insert(Arc::clone(name));
         }
     }
 
@@ -70,25 +65,24 @@ impl CatchUp {
         self.held.push((Arc::clone(name), new_wait));
     }
 
-    fn has_skipped_compensation(&self, is_success: bool) -> bool {
-        if self.awaits_cancellation() {
+    /// An uncalled step may have been removed, or moved behind the cancellation, where nothing has undone it.
+    fn has_skipped_compensation(&self, is_success: bool, failed_steps: &[Arc<str>]) -> bool {
+        if self.awaits_cause() {
             return is_success;
         }
-        self.is_cancellation_unanswered && self.last.as_ref().is_some_and(|last| self.unreached.contains(last))
-    }
-
-    fn list_unreached(&self) -> String {
-        let mut unreached = self.cancellations.iter().chain(&self.unreached);
-        let names: Vec<_> = unreached.by_ref().take(NAMED_STEPS_MAX).map(|name| format!("'{name}'")).collect();
-        let more = if unreached.next().is_some() { " and more" } else { "" };
-        format!("{}{more}", names.join(", "))
+        let has_own_failure =
+            !is_success && failed_steps.iter().any(|name| !self.received_cancellations.contains(name));
+        !self.unreached.is_empty() && !self.received_cancellations.is_empty() && !has_own_failure
     }
 
     fn failure(&self) -> Failure {
+        let mut unreached = self.causes.union(&self.unreached);
+        let names: Vec<_> = unreached.by_ref().take(NAMED_STEPS_MAX).map(|name| format!("'{name}'")).collect();
+        let more = if unreached.next().is_some() { " and more" } else { "" };
         let message = format!(
-            "cannot compensate: the handler has not reached the finished steps {}; deploy code that calls them, and \
-             retry the job",
-            self.list_unreached()
+            "cannot compensate: the handler has not reached the finished steps {}{more}; deploy code that calls them, \
+             and retry the job",
+            names.join(", ")
         );
         Failure::permanent(message).with_reason("invalid_step")
     }
@@ -96,15 +90,20 @@ impl CatchUp {
 
 impl Run {
     pub(super) fn find_landmarks(&mut self) {
-        let has_failed = |record: &StepRecord| matches!(record.status, StepStatus::Error | StepStatus::Timeout);
-        let is_cancellation =
-            |record: &StepRecord| has_failed(record) && record.reason.as_deref() == Some(REASON_CANCELED);
+        let is_cancellation = |record: &StepRecord| {
+            record.status == StepStatus::Error && record.reason.as_deref() == Some(REASON_CANCELED)
+        };
+        let replay = self.settings.replay.as_ref();
+        let cancellations = self.history.records().filter(|record| is_cancellation(record));
+        let mut causes: BTreeSet<_> = cancellations.map(|record| Arc::clone(&record.name)).collect();
+        if causes.is_empty() {
+            causes.extend(replay.and_then(|replay| replay.compensates_for.clone()));
+        }
         let is_final = self.settings.final_run.is_some();
-        if !is_final && !self.history.records().any(has_failed) {
+        if !is_final && causes.is_empty() {
             return;
         }
 
-        let replay = self.settings.replay.as_ref();
         let received = replay.and_then(|replay| replay.received).unwrap_or(u64::MAX);
         // A sleep or a signal that no handler has received has had no effect.
         let counts = |record: &&StepRecord| {
@@ -115,33 +114,38 @@ impl Run {
         let outcomes = || self.history.records().filter(counts);
         let last = outcomes().max_by_key(|record| record.order).map(|record| Arc::clone(&record.name));
         let interrupted = replay.and_then(|replay| replay.interrupted.clone()).unwrap_or_default();
-        let failures = || self.history.records().filter(|record| has_failed(record));
         self.catch_up = CatchUp {
             unreached: outcomes().map(|record| Arc::clone(&record.name)).collect(),
             landmarks: interrupted.iter().chain(&last).filter(|_| is_final).cloned().collect(),
             interrupted: interrupted.into_iter().collect(),
-            cancellations: failures()
-                .filter(|record| is_cancellation(record))
-                .map(|record| Arc::clone(&record.name))
-                .collect(),
-            failures: failures().map(|record| Arc::clone(&record.name)).collect(),
+            causes,
             last,
             ..CatchUp::default()
         };
     }
 
-    /// Lets the held steps fail or start if the replay has caught up in the meantime.
+    /// Lets the held steps fail or start if the reason for holding them has passed.
     pub(super) fn release_held_steps(&mut self) {
-        if self.catch_up.is_behind() {
+        if !self.catch_up.is_holding() || self.catch_up.is_behind() {
             return;
         }
+        let has_open_children = self.has_open_children();
         for (name, new_wait) in self.take_held_steps() {
             if self.open.get(&name).is_some_and(|step| step.is_final_failure) {
                 self.queue_held_step(name);
+            } else if has_open_children && self.compensations.contains(&name) {
+                self.catch_up.hold(&name, new_wait);
             } else {
                 self.start_held_step(name, new_wait);
             }
         }
+    }
+
+    /// Returns whether children might still do the work that a compensation would undo.
+    pub(super) fn has_open_children(&self) -> bool {
+        let unmarked = self.waiting.iter().filter(|name| !self.compensations.contains(*name));
+        let mut steps = unmarked.filter_map(|name| self.open.get(name));
+        steps.any(|step| step.shape.step_type == StepType::Children && !step.is_final_failure)
     }
 
     /// Decides what becomes of the held steps of a handler that can do nothing else. Returns false if they must wait.
@@ -158,8 +162,7 @@ impl Run {
         }
         if !new.is_empty() {
             new.into_iter().for_each(|(name, new_wait)| self.start_added_step(name, new_wait));
-        } else if self.catch_up.has_reached_interruption && !self.catch_up.awaits_cancellation() {
-            // A deploy has removed the remaining steps.
+        } else if self.can_skip_removed_steps() {
             self.catch_up.landmarks.clear();
         } else if self.catch_up.is_holding() {
             self.end(self.catch_up.failure(), None);
@@ -168,32 +171,14 @@ impl Run {
         true
     }
 
-    /// Names the skipped steps of a handler that has ended. Only its author knows whether they had to be undone.
-    pub fn skipped_steps_warning(&self, outcome: &LeaseItem) -> Option<String> {
-        let catch_up = &self.catch_up;
-        let is_success = outcome.outcome.as_deref() == Some(LeaseItem::SUCCESS);
-        let is_own_outcome = self.ending.is_none() && outcome.outcome.is_some();
-        if !is_own_outcome || catch_up.unreached.is_empty() || catch_up.has_skipped_compensation(is_success) {
-            return None;
-        }
-
-        let has_skipped_failure = is_success && !catch_up.failures.is_disjoint(&catch_up.unreached);
-        (catch_up.has_received_cancellation || has_skipped_failure).then(|| {
-            format!(
-                "the handler ended without calling the finished steps {}; check their effects",
-                catch_up.list_unreached()
-            )
-        })
-    }
-
-    /// Returns the failure that replaces the end of a handler that its cancellation has reached too early, or not at all.
+    /// Returns the failure that replaces the end of a handler that has skipped its compensation, or a part of it.
     pub(super) fn skipped_compensation(&mut self, outcome: &LeaseItem) -> Option<LeaseItem> {
-        if !self.catch_up.has_skipped_compensation(outcome.outcome.as_deref() == Some(LeaseItem::SUCCESS)) {
+        let is_success = outcome.outcome.as_deref() == Some(LeaseItem::SUCCESS);
+        if !self.catch_up.has_skipped_compensation(is_success, &self.failed_steps) {
             return None;
         }
 
         // A retry must replay the cancellation.
-        self.catch_up.is_cancellation_unanswered = false;
         self.failed_steps.clear();
         Some(self.catch_up.failure().to_lease_call(None))
     }
@@ -205,10 +190,20 @@ impl Run {
         held
     }
 
+    fn is_canceled(&self) -> bool {
+        self.settings.final_run.as_ref().is_some_and(|cause| &*cause.reason == REASON_CANCELED)
+    }
+
+    /// A cancellation never precedes the newest outcome, so that a rollback can still undo all steps in order.
+    fn can_skip_removed_steps(&self) -> bool {
+        let CatchUp { last, unreached, has_reached_interruption, .. } = &self.catch_up;
+        let is_early = self.is_canceled() && last.as_ref().is_some_and(|last| unreached.contains(last));
+        *has_reached_interruption && !self.catch_up.awaits_cause() && !is_early
+    }
+
     /// Returns whether a held step is new and can run. A wait for a signal never can, because it might never end.
     fn can_start_early(&self, name: &Arc<str>) -> bool {
-        let is_canceled = self.settings.final_run.as_ref().is_some_and(|cause| &*cause.reason == REASON_CANCELED);
-        if is_canceled || self.catch_up.awaits_cancellation() {
+        if self.is_canceled() || self.catch_up.awaits_cause() {
             return false;
         }
 

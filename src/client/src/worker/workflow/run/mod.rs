@@ -2,7 +2,7 @@
 //!
 //! This file decides which step goes next. [`recording`] exchanges steps with the cluster, and [`suspension`] decides
 //! when an idle handler gives up its slot. [`receipts`] and [`backoff`] add what feature level 14 needs, and
-//! [`catch_up`] finds the step that receives the cause of a final run.
+//! [`catch_up`] holds the steps that must not start or fail yet.
 
 mod backoff;
 mod catch_up;
@@ -304,9 +304,10 @@ impl Run {
         let sleep_end = retry_due.or_else(|| suspension::sleep_end(stored, call.new_wait.as_ref()));
         let is_final_failure = order.is_none() && self.has_final_failure_for(&call);
         self.catch_up.note_call(name);
+        let is_early =
+            if call.options.is_compensation { self.has_open_children() } else { self.catch_up.awaits_cause() };
         // A step in backoff has already started, and holding it would skip its delay.
-        let precedes_cancellation =
-            self.catch_up.awaits_cancellation() && !call.options.is_compensation && retry_due.is_none();
+        let is_held = if is_final_failure { self.catch_up.is_behind() } else { is_early && retry_due.is_none() };
         if call.options.is_compensation {
             self.compensations.insert(Arc::clone(name));
         }
@@ -326,7 +327,7 @@ impl Run {
                 Phase::Abandoned(order)
             }
             Some((stored, order)) => Phase::Decided(order, stored.outcome()),
-            None if precedes_cancellation || (is_final_failure && self.catch_up.is_behind()) => {
+            None if is_held => {
                 self.catch_up.hold(name, call.new_wait);
                 self.waiting.insert(Arc::clone(name));
                 Phase::Waiting
@@ -409,7 +410,7 @@ impl Run {
                         // A wait can fail by itself before the cluster receives the final run's failure for it.
                         let cause = self.settings.final_run.as_ref().map(|cause| &*cause.reason);
                         self.has_received_final_failure |= step.is_final_failure && error.reason() == cause;
-                        self.catch_up.note_failure(error.reason());
+                        self.catch_up.note_failure(name, error.reason());
                         self.failed_steps.push(Arc::clone(name));
                     }
                     self.note_delivery(name, order, &outcome);

@@ -34,6 +34,8 @@ pub(super) struct Receipts {
     pub has_withdrawn_waits: bool,
     has_history: bool,
     has_received_cancellation: bool,
+    /// The handler has ended with the error of a step.
+    has_passed_on_failure: bool,
     /// Prepared while the handler's steps still exist.
     suspension: Option<Receipt>,
 }
@@ -80,8 +82,13 @@ impl Run {
         let mut receipt = self.receipt(&[])?;
         if call.fail_reason.is_some() {
             self.backoffs.describe(&mut receipt);
+            receipt.compensating = self.receipts.has_passed_on_failure;
         }
         Some(receipt)
+    }
+
+    pub fn note_passed_on_failure(&mut self) {
+        self.receipts.has_passed_on_failure = true;
     }
 
     pub(super) fn prepare_suspension_receipt(&mut self, new_waits: &[StepSpec]) {

@@ -223,6 +223,7 @@ impl Run {
         let must_leave = self.is_stopping || interrupt.is_some();
         if !must_leave
             && self.catch_up.is_holding()
+            && self.catch_up.is_behind()
             && (self.awaits_other_work(other_work) || self.resolve_held_steps())
         {
             return;
