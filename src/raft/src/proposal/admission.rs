@@ -117,7 +117,7 @@ fn fit_on_full_disk(items: &[LeaseItem]) -> bool {
 }
 
 /// Returns the command without its token and conditions.
-fn inner_command(command: &Command) -> &Command {
+pub(super) fn inner_command(command: &Command) -> &Command {
     match command {
         Command::Chunk { command, .. }
         | Command::IfVersion { command, .. }

@@ -1,7 +1,8 @@
 //! Gathers the waiting requests into log entries, and proposes them.
 //!
-//! If the followers are close, one entry is in flight at a time. Otherwise entries overlap, and the leader's disk sets
-//! the pace: the requests that arrive during one sync form the next entry.
+//! If the followers are close, one entry is in flight at a time, and the next entry can wait briefly for its callers
+//! ([`super::group_commit`]). Otherwise entries overlap, and the leader's disk sets the pace: the requests that arrive
+//! during one sync form the next entry.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -76,6 +77,10 @@ impl Proposer {
             let overlaps = self.should_overlap_entries();
             let window = &self.core.in_flight;
             let slots = if overlaps { window.reserve_one().await } else { window.reserve_all().await };
+            if !overlaps {
+                self.queue.wait_for_group().await;
+            }
+
             let Some(term_clock) = self.term_clock().await else {
                 self.reject_all();
                 continue;
@@ -144,6 +149,9 @@ impl Proposer {
         let queue = Arc::clone(&self.queue);
         let (undecided, decided) = oneshot::channel();
         let callback = ProposalCallback::new(move |result| {
+            // A quick caller could otherwise be back in time to count as both answered and waiting.
+            queue.end_entry();
+
             // This comes before the slots are free, so that the next entry includes the postponed requests.
             queue.resume(send_responses(callers, encoded, result, &core));
             drop((slots, undecided));

@@ -7,7 +7,7 @@
 //!     └──────────── one answer each, or why there is none ◄───────── apply ◄── committed ◄───────────┘
 //! ```
 //!
-//! Batching needs no timer, because requests accumulate while the previous entry is being written. An entry is
+//! Requests accumulate while the previous entry is being written ([`crate::proposal::group_commit`]). An entry is
 //! written only in the leader term that it was stamped in, so a deposed leader's entry is never written. A request is
 //! passed to Raft again only if its entry has postponed it ([`crate::proposal::caller`]).
 //! A request without a response either was never proposed or has an unknown outcome. An
@@ -19,7 +19,11 @@ use futures::{
     FutureExt,
     future::{Either, ready},
 };
-use raftq_types::{applied::CommandResponse, codec, command::CommandRequest};
+use raftq_types::{
+    applied::CommandResponse,
+    codec,
+    command::{Command, CommandRequest},
+};
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, oneshot},
@@ -27,7 +31,13 @@ use tokio::{
 };
 
 use crate::{
-    proposal::{admission::Lane, caller::Caller, queue::ProposalQueue, renewal::renewal_for, stage::ProposalStage},
+    proposal::{
+        admission::{Lane, inner_command},
+        caller::Caller,
+        queue::ProposalQueue,
+        renewal::renewal_for,
+        stage::ProposalStage,
+    },
     status::KnownLeader,
 };
 
@@ -255,6 +265,16 @@ impl Proposal {
     /// Returns the encoded size, including the companions.
     pub fn bytes(&self) -> usize {
         self.encoded.len() + self.companions.iter().map(|companion| companion.0.bytes()).sum::<usize>()
+    }
+
+    /// Returns how many calls a client can have merged into the request, plus the companions.
+    pub fn calls(&self) -> usize {
+        let own = match inner_command(&self.request.command) {
+            Command::Submit { jobs, .. } => jobs.len(),
+            Command::Leases { items, .. } => items.len(),
+            _ => 1,
+        };
+        own.max(1) + self.companions.len()
     }
 
     /// Marks the request as proposed. Returns false if the caller is gone or its deadline has already passed.

@@ -3,6 +3,7 @@
 pub mod admission;
 pub mod batcher;
 mod caller;
+mod group_commit;
 pub mod handle;
 pub mod queue;
 pub mod renewal;

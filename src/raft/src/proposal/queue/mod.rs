@@ -14,11 +14,15 @@ use std::{
 };
 
 use raftq_types::command::CommandRequest;
-use tokio::{sync::Notify, time::Instant};
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout_at},
+};
 
 use self::turns::SubmissionTurns;
 use crate::proposal::{
     admission::Lane,
+    group_commit::GroupCommit,
     handle::{Proposal, ProposeError},
 };
 
@@ -62,6 +66,7 @@ struct Lanes {
     drain_rate: Option<DrainRate>,
     /// Whether the last entry left an oversized submission waiting.
     has_passed_oversized: bool,
+    group_commit: GroupCommit,
     is_closed: bool,
 }
 
@@ -95,15 +100,23 @@ impl ProposalQueue {
             return Err(ProposeError::Busy);
         }
 
+        // The proposer needs the first request of a group, to start its timer, and the last.
+        let now = Instant::now();
+        lanes.group_commit.arrive(now, proposal.calls());
+        let wakes_proposer = lanes.is_empty() || lanes.group_commit.deadline(now).is_none();
+
         match lane {
             Lane::Control | Lane::Renewal => lanes.control.push_back(proposal),
             Lane::Submission => {
                 lanes.submissions.push(proposal);
-                lanes.drain_rate.get_or_insert_with(|| DrainRate { since: Instant::now(), bytes: 0 });
+                lanes.drain_rate.get_or_insert(DrainRate { since: now, bytes: 0 });
             }
         }
         drop(lanes);
-        self.arrival.notify_one();
+
+        if wakes_proposer {
+            self.arrival.notify_one();
+        }
         Ok(())
     }
 
@@ -122,12 +135,13 @@ impl ProposalQueue {
             return;
         }
 
-        let (begun, not_begun): (Vec<_>, Vec<_>) = postponed.into_iter().partition(|request| request.has_begun);
         let mut lanes = self.lock();
         if lanes.is_closed {
             return;
         }
+        lanes.group_commit.arrive(Instant::now(), postponed.iter().map(|request| request.proposal.calls()).sum());
 
+        let (begun, not_begun): (Vec<_>, Vec<_>) = postponed.into_iter().partition(|request| request.has_begun);
         for Postponed { proposal, .. } in not_begun.into_iter().rev() {
             lanes.control.push_front(proposal);
         }
@@ -150,9 +164,23 @@ impl ProposalQueue {
 
     /// Returns once a request is waiting. Only the proposer may call this.
     pub async fn wait_for_request(&self) {
-        while self.is_empty() {
+        while self.lock().is_empty() {
             self.arrival.notified().await;
         }
+    }
+
+    /// Waits for the callers that the last entry has answered, if that pays. Only the proposer may call this.
+    pub async fn wait_for_group(&self) {
+        while let Some(deadline) = self.group_deadline() {
+            if timeout_at(deadline, self.arrival.notified()).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Records that the last entry is about to answer its callers.
+    pub fn end_entry(&self) {
+        self.lock().group_commit.end_entry(Instant::now());
     }
 
     /// Takes the requests for the next entry. Abandoned requests are dropped, and no request is taken twice.
@@ -161,6 +189,8 @@ impl ProposalQueue {
     /// that every claim in the entry can take their jobs, starting with the claims that were already waiting.
     pub fn take_entry(&self) -> Vec<Proposal> {
         let mut lanes = self.lock();
+        lanes.group_commit.begin_entry(Instant::now());
+
         let mut entry = Vec::new();
         let control = fill_entry(&mut entry, ENTRY_MAX, |_| lanes.control.pop_front());
         lanes.take_submissions(&mut entry, control);
@@ -179,6 +209,7 @@ impl ProposalQueue {
     pub fn take_all(&self) -> impl Iterator<Item = Proposal> + use<> {
         let mut lanes = self.lock();
         lanes.drain_rate = None;
+        lanes.group_commit = GroupCommit::default();
         let control = std::mem::take(&mut lanes.control);
         control.into_iter().chain(std::mem::take(&mut lanes.submissions).into_proposals())
     }
@@ -189,9 +220,8 @@ impl ProposalQueue {
         drop(self.take_all());
     }
 
-    fn is_empty(&self) -> bool {
-        let lanes = self.lock();
-        lanes.control.is_empty() && lanes.submissions.count() == 0
+    fn group_deadline(&self) -> Option<Instant> {
+        self.lock().group_commit.deadline(Instant::now())
     }
 
     fn lock(&self) -> MutexGuard<'_, Lanes> {
@@ -200,6 +230,10 @@ impl ProposalQueue {
 }
 
 impl Lanes {
+    fn is_empty(&self) -> bool {
+        self.control.is_empty() && self.submissions.count() == 0
+    }
+
     /// Adds submissions to an entry whose control requests have the size `control`.
     fn take_submissions(&mut self, entry: &mut Vec<Proposal>, control: Size) {
         let share = Size {
