@@ -1,7 +1,8 @@
 //! Merges concurrent calls to one route into batches, without a timer.
 //!
-//! A free sender lets the other ready tasks run once, and then sends all queued calls. Calls that arrive while all
-//! senders are busy wait for the next free sender. Batches therefore grow with the load, and a lone call is not delayed.
+//! A free sender lets the other ready tasks run until they add no more calls, and then sends all queued calls. Calls
+//! that arrive while all senders are busy wait for the next free sender. Batches therefore grow with the load, and a
+//! lone call is not delayed.
 //! A sender is a separate task, so a caller that gives up does not affect the rest of its batch.
 
 use std::{
@@ -18,6 +19,8 @@ use crate::{Client, ClientError, error::unexpected_response};
 /// The cluster pipelines writes, so a call need not wait for earlier batches to commit. Batches can overtake each
 /// other, so a caller that needs an order waits for each result before its next call.
 const SENDERS_MAX: usize = 8;
+/// Bounds the delay of a call while other calls keep arriving.
+const YIELDS_MAX: usize = 8;
 const ITEMS_MAX: usize = 1000;
 /// 8 MiB, minus an allowance for the separators and the other fields of the request.
 const BYTES_MAX: usize = (8 << 20) - (512 << 10);
@@ -162,9 +165,21 @@ impl<B: BatchRoute> Sender<B> {
     }
 
     async fn gather_batch(&mut self) -> Option<Vec<Entry<B::Attachment, B::Reply>>> {
-        // One response wakes many callers. Otherwise, the first of them would each occupy a sender with a single item.
-        tokio::task::yield_now().await;
+        // One log entry wakes many callers. If the first of them occupied all senders, the others would miss the next
+        // entry, for which the leader is waiting.
+        let mut queued = self.queued_calls();
+        for _ in 0..YIELDS_MAX {
+            tokio::task::yield_now().await;
+            let before = std::mem::replace(&mut queued, self.queued_calls());
+            if queued <= before {
+                break;
+            }
+        }
         self.next_batch()
+    }
+
+    fn queued_calls(&self) -> usize {
+        lock(&self.route.batcher().queue).entries.len()
     }
 
     fn next_batch(&mut self) -> Option<Vec<Entry<B::Attachment, B::Reply>>> {
