@@ -45,5 +45,15 @@ def compile_tools() -> Iterator[pathlib.Path]:
         yield tools
 
 
+@contextlib.contextmanager
+def slow_syncs(fsync_ms: float | None) -> Iterator[dict[str, str]]:
+    """Yields the environment variables that replace every fsync with a sleep. With `None`, the real disk is used."""
+    if fsync_ms is None:
+        yield {}
+        return
+    with compile_tools() as tools:
+        yield Delays(tools, 0, fsync_ms).slow_fsync_variables()
+
+
 def to_microseconds(milliseconds: float) -> str:
     return str(round(milliseconds * 1000))

@@ -76,13 +76,14 @@ def find_installations() -> list[Installation]:
 
 
 @contextlib.contextmanager
-def start_rabbitmq(installation: Installation) -> Iterator[RabbitMqCluster]:
+def start_rabbitmq(installation: Installation, disk_variables: Mapping[str, str]) -> Iterator[RabbitMqCluster]:
     """Runs the nodes without plugins, independently of any RabbitMQ service on the machine."""
     with temporary_directory() as directory, contextlib.ExitStack() as stack:
         cookie = directory / ".erlang.cookie"
         cookie.write_text(secrets.token_hex())
         cookie.chmod(0o400)
         variables = {
+            **disk_variables,
             "HOME": str(directory),
             # RabbitMQ's scripts run the first `erl` on the PATH.
             "PATH": os.pathsep.join([str(installation.erlang_programs), *os.get_exec_path()]),
