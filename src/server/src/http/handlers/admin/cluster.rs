@@ -133,7 +133,15 @@ pub async fn transfer(WithBody(call, request): WithBody<Transfer>) -> JsonResult
     let transferred = node.transfer_leadership(request.to, deadline).await;
     let interrupted = drain.map(|drain| drain.interrupted.clone()).unwrap_or_default();
 
-    let leader = check_membership_result(&call, transferred).await?;
+    // If the leadership has moved during the drain, a redirected request would not know about the interrupted jobs.
+    let leader = match transferred {
+        Err(MembershipError::NotLeader { leader: Some(leader) })
+            if !interrupted.is_empty() && request.to.is_none_or(|to| to == leader.id) =>
+        {
+            leader.id
+        }
+        transferred => check_membership_result(&call, transferred).await?,
+    };
     Ok(JsonResponse::json(&TransferResponse { interrupted, leader }))
 }
 
