@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
+    output::format::pluralize,
     parse::units,
     requests::legacy,
 };
@@ -53,6 +54,9 @@ pub async fn run(context: &CliContext, args: BackfillArgs) -> CliResult {
     request.dry_run = args.dry_run;
     request.missing = args.missing.then_some(true);
     note_time_zone(context, &args.name, request).await;
+    if !args.missing && rules.run_outcomes {
+        note_kept_work(context, &args.name, request).await;
+    }
 
     let response = context.request(BackfillSchedule(args.name)).body(&request).send().await?;
     if context.output.is_json() {
@@ -75,6 +79,24 @@ pub async fn run(context: &CliContext, args: BackfillArgs) -> CliResult {
         context.output.line(&id.to_string())?;
     }
     Ok(ExitKind::Ok)
+}
+
+/// Says that repeating a run does not repeat its named work, although the new run succeeds.
+async fn note_kept_work(context: &CliContext, name: &str, mut request: BackfillRequest) {
+    request.dry_run = true;
+    let Ok(all) = context.request(BackfillSchedule(name.to_owned())).body(&request).send().await else { return };
+
+    // The history may not reach back this far, in which case any of the runs can have succeeded.
+    request.missing = Some(true);
+    let missing = context.request(BackfillSchedule(name.to_owned())).body(&request).send().await;
+    let repeated = all.runs.len().saturating_sub(missing.map_or(0, |missing| missing.runs.len()));
+    if repeated > 0 {
+        context.output.note(&format!(
+            "this repeats {} that did not fail; unchanged jobs with --key or --once are kept and do not run again, so \
+             to redo them, change their command or use `raftq rerun`",
+            pluralize(repeated as u64, "run")
+        ));
+    }
 }
 
 /// Says how the range was read, because a date can mean another day in the schedule's time zone.
