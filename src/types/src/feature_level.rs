@@ -376,7 +376,8 @@ rules! {
         removal_spares_inputs,
         /// A resubmitted callback runs again exactly if its inputs have changed, and a failed keyed job can be rerun.
         keyed_work_converges,
-        /// A job's descendants leave a batch with it, and follow a keyed job into a new batch.
+        /// A job's descendants leave a batch with it, and follow a keyed job into a new batch. Every job belongs to the
+        /// keyed job and to the run from which it descends.
         descendants_follow_parents,
         /// A run of a schedule counts every job that it submits, and replaces no job of another scheduled time.
         runs_own_jobs,

@@ -40,6 +40,8 @@ pub struct JobHistory {
     pub replaced_by: Option<JobId>,
     pub place_taken_by: Option<JobId>,
     pub rerun_of: Option<JobId>,
+    /// The running job that has submitted this job.
+    pub sender: Option<JobId>,
 }
 
 impl<'a> Exchange<'a> {
@@ -86,6 +88,9 @@ impl History {
                 if let Some(Origin::Rerun(original)) = spec.origin {
                     self.job_mut(submitted.id, api).rerun_of.get_or_insert(original);
                     self.refresh_successors(api);
+                }
+                if let Some(Origin::RunningJob(sender)) = spec.origin {
+                    self.job_mut(submitted.id, api).sender.get_or_insert(sender);
                 }
                 if spec.revision.is_some() {
                     // A new revision cancels the jobs that it replaces.
@@ -154,6 +159,7 @@ impl History {
             replaced_by: None,
             place_taken_by: None,
             rerun_of: None,
+            sender: None,
         });
         if let Some((job, spec)) = api.job(id).zip(api.spec(id)) {
             history.spec = spec.clone();

@@ -25,7 +25,7 @@ super::messages! {
         pub pruned_groups: Vec<Arc<str>>,
         /// Requests a page of `listed`, after this ID.
         pub list_after: Option<JobId>,
-        /// Requests the `dependents` of these jobs.
+        /// Requests the `dependents` of these jobs. For a `pipeline`, a dependency on a group does not count.
         pub dependents_of: Vec<JobId>,
     }
 

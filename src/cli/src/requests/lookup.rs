@@ -137,7 +137,7 @@ async fn has_jobs(context: &CliContext, kind: NameKind, name: &str) -> Result<Op
     Ok(if page.jobs.is_empty() { page.next.is_none().then_some(false) } else { Some(true) })
 }
 
-async fn exists(context: &CliContext, kind: NameKind, name: &str) -> Result<bool, CliError> {
+pub async fn exists(context: &CliContext, kind: NameKind, name: &str) -> Result<bool, CliError> {
     // An unset shell variable gives an empty name, which cannot be part of a path.
     if name.is_empty() {
         return Ok(false);

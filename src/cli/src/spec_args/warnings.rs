@@ -85,6 +85,8 @@ pub struct References {
     /// The limit groups that the submission uses but does not create.
     pub limits: BTreeSet<Box<str>>,
     pub script: Option<Script>,
+    /// A script with `--key` runs again after its groups have finished, so only an unknown group is a mistake.
+    pub is_keyed: bool,
 }
 
 impl References {
@@ -116,7 +118,13 @@ impl References {
         if !groups.is_empty()
             && let Ok(job) = context.read_job(id, &[Field::Status, Field::WaitReasons]).await
         {
-            remarks.extend(group_warnings(&job, &groups));
+            for group in groups {
+                if !self.is_keyed
+                    || matches!(Box::pin(lookup::exists(context, NameKind::Group, group.0)).await, Ok(false))
+                {
+                    remarks.extend(group_warnings(&job, &[group]));
+                }
+            }
         }
 
         let awaited: BTreeMap<u64, FinalStatuses> = self.depends.iter().filter_map(dependency_job).collect();

@@ -13,11 +13,12 @@ use raftq_types::{
 
 use crate::{
     commands::{cancel, kick, run_job_unit},
-    context::ApplyContext,
+    context::{ApplyContext, batches::Displaced},
 };
 
 const REMOVED_REASON: &str = "its list was submitted again without this job";
 const PARENT_REMOVED_REASON: &str = "the job that submitted it was replaced or removed";
+const INPUTS_REMOVED_REASON: &str = "the job that submitted its inputs was replaced or removed, so submit it again";
 
 pub fn start(
     context: &mut ApplyContext,
@@ -64,8 +65,11 @@ pub fn replace(context: &mut ApplyContext, group: &Arc<str>, replacements: &[Mem
 /// Lets some descendants follow their parent, and cancels those that have left. Returns false if there is no such work.
 pub fn move_next_descendants(context: &mut ApplyContext) -> bool {
     let Some(removed) = context.move_next_descendants() else { return false };
-    for id in removed {
-        context.run_unit(|context| cancel_descendant(context, id));
+    for job in removed {
+        context.run_unit(|context| match job {
+            Displaced::Descendant(id) => cancel_descendant(context, id),
+            Displaced::Callback(id) => cancel::stop(context, id, INPUTS_REMOVED_REASON),
+        });
     }
     true
 }

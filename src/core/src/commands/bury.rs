@@ -59,7 +59,7 @@ fn bury_one(context: &mut ApplyContext, id: JobId, reason: Option<&str>) -> Resu
     Ok(context.brief(target.id(), action != HoldAction::Nothing))
 }
 
-fn suspend(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {
+pub(super) fn suspend(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {
     let suspension = if context.state.rules().holds { Suspension::OnHold } else { Suspension::Failed };
     let principal = context.principal.clone();
     context.change(target, |job, writer| {

@@ -114,7 +114,7 @@ impl State {
     }
 
     pub(crate) fn run_batch(&self, rows: &dyn RowReader, run: JobId, group: &Arc<str>, owner: &str) -> Option<Batch> {
-        let run = self.first_job_of_run(run);
+        let run = self.first_job_of_run(rows, run);
         self.changes.read(rows, keys::RunBatch(run, group.clone(), owner.into())).map(|batch| self.batch(rows, batch))
     }
 
@@ -159,6 +159,18 @@ impl State {
         let bound = self.bindings(rows, id).into_iter().filter(|(bound_group, _)| bound_group == group);
         let bound: Vec<Batch> = bound.map(|(_, batch)| self.batch(rows, batch)).collect();
         if bound.is_empty() { self.batches_for(rows, group, user) } else { bound }
+    }
+
+    /// Returns whether job `id` receives the jobs of other users in addition to the members of the user's own batch.
+    pub fn awaits_other_users(&self, rows: &dyn RowReader, group: &Arc<str>, id: JobId, user: &str) -> bool {
+        let owner = self.batch_owner(Some(user));
+        if owner == SHARED_OWNER {
+            return false;
+        }
+
+        let mut batches = self.awaited_batches(rows, group, id, Some(user));
+        batches.retain(|batch| batch.last_member.is_some() && *batch.owner != *SHARED_OWNER);
+        batches.len() > 1 && batches.iter().any(|batch| *batch.owner == *owner)
     }
 
     pub(crate) fn bindings(&self, rows: &dyn RowReader, id: JobId) -> Vec<(Arc<str>, BatchId)> {

@@ -41,6 +41,27 @@ impl State {
         Some([Status::Error, Status::Canceled].into_iter().find(has_member_with).unwrap_or(Status::Success))
     }
 
+    /// Returns the first failed jobs by which a callback is judged, or `None` if one of its jobs is running or ready.
+    pub(super) fn settled_failures(
+        &self,
+        rows: &dyn RowReader,
+        batch: BatchId,
+        callback: JobId,
+        limit: usize,
+    ) -> Option<Vec<JobId>> {
+        let index = &self.dependencies.batches;
+        if index.ranked_before(batch, Activity::Active, callback).any(|id| id != callback) {
+            return None;
+        }
+
+        let first = failure_key(batch, Status::Error, JobId(0), JobId(0));
+        let end = failure_key(batch, Status::Error, callback, JobId(0));
+        let mut ids = self.changes.scan_from(rows, first).before(end).map_first(limit, |key, _| key.3);
+        ids.extend(index.ranked_before(batch, Activity::Failed, callback).take(limit));
+        ids.retain(|id| *id != callback);
+        Some(ids)
+    }
+
     /// Returns the next callback of the batch that can receive its outcome.
     pub(crate) fn next_due_callback(&self, rows: &dyn RowReader, batch: BatchId) -> Option<DueCallback> {
         let index = &self.dependencies.batches;

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use raftq_types::{
     feature_level::Rules,
     ids::JobId,
-    job::{Job, JobRef, Spec, Status},
+    job::{Dependency, Job, JobRef, Spec, Status, dependency::group_dependencies},
     spec::derived_key::is_derived,
 };
 
@@ -21,6 +21,8 @@ use crate::{
 
 /// Usually, a callback has no later members at all, or one of them has already outdated it.
 const LATER_MEMBERS_EXAMINED_MAX: usize = 32;
+/// A script retries all failures of a batch, so the first ones stand for the rest.
+const FAILURES_EXAMINED_MAX: usize = 32;
 
 /// The dependencies of a resubmitted line.
 pub struct DeclaredInputs<'a> {
@@ -39,13 +41,19 @@ pub struct DeclaredInputs<'a> {
 pub enum LineIdentity {
     /// Only a key that the user wrote. Many dependencies merely set an order, and must not send an invoice twice.
     Key,
-    /// A derived key or a revision, together with the inputs.
+    /// A derived key, together with the inputs.
     WorkAndInputs,
+    /// The same with a revision. Such a line describes its job completely.
+    Revision,
 }
 
 impl LineIdentity {
     pub fn new<R>(key: &str, revision: Option<&R>) -> Self {
-        if revision.is_some() || is_derived(key) { Self::WorkAndInputs } else { Self::Key }
+        match revision {
+            Some(_) => Self::Revision,
+            None if is_derived(key) => Self::WorkAndInputs,
+            None => Self::Key,
+        }
     }
 
     pub fn of(line: &Spec) -> Self {
@@ -60,7 +68,7 @@ pub fn has_had_its_run(job: &Job, line: LineIdentity, rules: &Rules) -> bool {
 }
 
 /// Returns whether a change of inputs replaces this job. Only a user can release a hold, discard a workflow's steps or
-/// repeat a job whose outcome is unknown.
+/// repeat a job whose outcome is unknown. The successor of a keyed job takes over its hold.
 pub fn is_repeatable(job: &Job, line: LineIdentity, rules: &Rules) -> bool {
     if has_had_its_run(job, line, rules) {
         return false;
@@ -68,7 +76,16 @@ pub fn is_repeatable(job: &Job, line: LineIdentity, rules: &Rules) -> bool {
     if job.status().is_final() {
         return job.status() == Status::Success;
     }
-    !job.is_on_hold() && !job.has_steps() && !job.is_in_doubt()
+
+    let passes_hold_on = line == LineIdentity::Revision && rules.keyed_work_converges;
+    (passes_hold_on || !job.is_on_hold()) && !job.has_steps() && !job.is_in_doubt()
+}
+
+/// Returns the dependencies through which a job has received, and accepted, an outcome other than a success.
+pub fn received_failures(state: &State, rows: &dyn RowReader, id: JobId) -> Vec<Dependency> {
+    let mut deps = state.changes.read(rows, keys::Dependencies(id)).unwrap_or_default().into_vec();
+    deps.retain(|dep| dep.outcome.is_some_and(|outcome| outcome != Status::Success && dep.accepts(outcome)));
+    deps
 }
 
 impl DeclaredInputs<'_> {
@@ -95,9 +112,35 @@ impl DeclaredInputs<'_> {
             return true;
         }
 
-        self.inputs.iter().any(|on| match on {
+        let has_other_members = self.inputs.iter().any(|on| match on {
             JobRef::Group(group) => self.has_other_members(state, rows, group, first, &submitted.spec),
             _ => false,
+        });
+        has_other_members || self.has_retried_input(state, rows, job, &submitted.spec)
+    }
+
+    /// Returns whether a failure that the job has received is no longer its input's outcome. A retry keeps the input's ID,
+    /// so only the times can tell a second failure from the first.
+    fn has_retried_input(&self, state: &State, rows: &dyn RowReader, job: &Job, spec: &Spec) -> bool {
+        if !self.is_keyed || self.inputs.is_empty() || !state.rules().keyed_work_converges {
+            return false;
+        }
+
+        let first = job.first_of_chain();
+        let was_retried = |input: JobId| state.live_or_finished(rows, input).is_some_and(|it| !failed_before(&it, job));
+        let has_retried_member = |position: u32| {
+            let group = group_dependencies(spec).find(|(other, _)| *other == position).map(|(_, group)| group);
+            let batches = state.bindings(rows, first).into_iter().filter(|(bound, _)| Some(bound) == group.as_ref());
+            let failures: Option<Vec<Vec<JobId>>> =
+                batches.map(|(_, batch)| state.settled_failures(rows, batch, first, FAILURES_EXAMINED_MAX)).collect();
+            failures.map(|ids| ids.concat()).is_none_or(|ids| ids.is_empty() || ids.into_iter().any(was_retried))
+        };
+
+        // A job also waits for its predecessor, which is not an input.
+        let inputs = last_continuations(state, rows, &self.inputs);
+        received_failures(state, rows, first).iter().any(|dep| match dep.group_position() {
+            Some(position) => dep.outcome == Some(Status::Error) && has_retried_member(position),
+            None => inputs.contains(&JobRef::Id(dep.on)) && was_retried(dep.on),
         })
     }
 
@@ -139,6 +182,12 @@ impl DeclaredInputs<'_> {
         let (later, _) = state.later_members(rows, batch, id, LATER_MEMBERS_EXAMINED_MAX);
         later.into_iter().any(|(other, place)| place.role == BatchRole::Callback && place.rank(other) < rank)
     }
+}
+
+/// Returns whether the input has failed or was canceled, and did so before the job began.
+fn failed_before(input: &Job, job: &Job) -> bool {
+    let canceled_at = input.ended_at.time().filter(|_| input.status() == Status::Canceled);
+    input.failed_at().or(canceled_at).is_some_and(|at| job.started_at.time().is_none_or(|began| at <= began))
 }
 
 /// Replaces each job with its last continuation, because a chain of continuations counts as one input.

@@ -11,6 +11,7 @@ pub(crate) mod holders;
 pub mod jobs;
 mod joined_workers;
 pub mod limits;
+pub mod lineage;
 pub mod once;
 mod pool_view;
 pub mod queue_position;

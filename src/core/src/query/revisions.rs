@@ -16,7 +16,7 @@ use crate::{
     query::batches::ResultMembers,
     rows::{
         RowChanges, RowReader,
-        batches::{Batch, BatchId, Membership, Standing},
+        batches::{Batch, BatchId, Lineage, Membership, Standing},
         keys,
     },
     state::State,
@@ -75,13 +75,26 @@ pub fn last_finished(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc<st
 /// The batch that a user's table would continue.
 pub struct TableBatch {
     pub owner: Arc<str>,
-    /// Identifies the run of a schedule that submits the table. A backfill has the same text as the run that it repeats.
-    pub run: Option<String>,
+    /// The lineage that the table's jobs would have.
+    pub lineage: Lineage,
     pub batch: Option<Batch>,
     /// The number of the batch's members, including deleted ones.
     pub members: u64,
     /// Lists those members.
     pub listed: ResultMembers,
+}
+
+impl TableBatch {
+    /// Identifies the run and the keyed job that submit the table. A backfill has the same text as the run that it
+    /// repeats, and a keyed job has that of its predecessors.
+    pub fn key_scope(&self) -> Option<String> {
+        let run = self.lineage.run.as_ref().map(|run| match self.lineage.slot {
+            Some(slot) => format!("slot {} of {}", slot.0, run.schedule),
+            None => format!("job {}", run.job),
+        });
+        let Some(key) = self.lineage.owner_key() else { return run };
+        Some(format!("{} below {key}", run.unwrap_or_default()))
+    }
 }
 
 impl State {
@@ -99,14 +112,13 @@ impl State {
     /// `sender` is the running job that submits the table. A run of a schedule has its own batch.
     pub fn table_batch(&self, rows: &dyn RowReader, group: &Arc<str>, user: &str, sender: Option<JobId>) -> TableBatch {
         let owner: Arc<str> = self.batch_owner(Some(user)).into();
-        let run = sender.and_then(|id| {
-            let spec = self.changes.read(rows, keys::Spec(id))?.spec;
-            let schedule = spec.schedule.as_ref()?;
-            let first = self.first_job_of_run(id);
-            Some(spec.slot.map_or_else(|| format!("job {first}"), |slot| format!("slot {} of {schedule}", slot.0)))
-        });
-        let batch = match sender.filter(|_| run.is_some()) {
-            Some(run) => self.run_batch(rows, run, group, &owner),
+        let mut lineage = sender.map(|id| self.lineage_of_children(rows, id)).unwrap_or_default();
+        if sender.and_then(|id| self.job(id)).is_none_or(|job| job.lease().is_none()) {
+            lineage.owner = None;
+        }
+
+        let batch = match &lineage.run {
+            Some(run) => self.run_batch(rows, run.job, group, &owner),
             None => {
                 self.changes.read(rows, keys::CurrentBatch(group.clone(), owner.clone())).map(|id| self.batch(rows, id))
             }
@@ -114,7 +126,7 @@ impl State {
 
         let members = batch.as_ref().map_or(0, |batch| self.batch_counts(batch, |_| true).total());
         let listed = self.result_members(rows, group, batch.as_slice(), JobId(u64::MAX));
-        TableBatch { owner, run, batch, members, listed }
+        TableBatch { owner, lineage, batch, members, listed }
     }
 }
 

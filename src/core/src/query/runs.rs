@@ -66,9 +66,10 @@ impl State {
         runs
     }
 
-    /// Returns the job that identifies the run of a live job, which may be a continuation.
-    pub(crate) fn first_job_of_run(&self, id: JobId) -> JobId {
-        self.job(id).and_then(Job::chain).unwrap_or(id)
+    /// Returns the job that identifies the run of a live job, which may be a continuation or a descendant.
+    pub(crate) fn first_job_of_run(&self, rows: &dyn RowReader, id: JobId) -> JobId {
+        let first = self.job(id).and_then(Job::chain).unwrap_or(id);
+        self.lineage(rows, first).run.map_or(first, |run| run.job)
     }
 
     /// Describes the run that began with this job.

@@ -85,7 +85,7 @@ impl State {
         None
     }
 
-    fn live_or_finished(&self, rows: &dyn RowReader, id: JobId) -> Option<Cow<'_, Job>> {
+    pub(super) fn live_or_finished(&self, rows: &dyn RowReader, id: JobId) -> Option<Cow<'_, Job>> {
         self.job(id).map(Cow::Borrowed).or_else(|| Some(Cow::Owned(*self.changes.read_finished(rows, id)?.job)))
     }
 }

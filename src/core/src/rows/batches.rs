@@ -117,6 +117,33 @@ pub struct ScheduleRun {
     pub schedule: Arc<str>,
 }
 
+/// The work that a job belongs to, because other jobs have submitted it. Requires feature level 15.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lineage {
+    /// The run from which the job descends, at any depth, and that run's scheduled time.
+    pub run: Option<ScheduleRun>,
+    pub slot: Option<WallMs>,
+    pub owner: Option<KeyedAncestor>,
+}
+
+/// The nearest ancestor that has a revision. Its key is stored too, because retention can delete it first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyedAncestor {
+    pub job: JobId,
+    pub key: Arc<str>,
+}
+
+impl Lineage {
+    pub fn owner_key(&self) -> Option<&str> {
+        self.owner.as_ref().map(|owner| &*owner.key)
+    }
+
+    /// Returns whether job `id` is older than the owner, so that only a predecessor of the owner can have submitted it.
+    pub fn predates_owner(&self, id: JobId) -> bool {
+        self.owner.as_ref().is_some_and(|owner| id < owner.job)
+    }
+}
+
 impl Batch {
     pub fn is_idle(&self, now: WallMs) -> bool {
         now.0.saturating_sub(self.last_finished_at.0) >= limits::GROUP_IDLE_MS

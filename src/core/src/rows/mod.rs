@@ -186,6 +186,8 @@ pub enum Row {
     SignalKey(Arc<str>),
     RunHistory(Box<runs::RunHistory>),
     RunRecord(Box<runs::RunRecord>),
+    /// Requires feature level 15.
+    Lineage(Box<batches::Lineage>),
 }
 
 impl Row {

@@ -24,7 +24,7 @@ use raftq_types::{
 use crate::rows::{
     Counters, GroupTotals, KeyNameRecord, LimitGroup, LimitOwner, PriorityTurn, RetentionRecord, Row, SingleUseKey,
     StoredResponse, Turn, TypedKey, UpgradeProgress,
-    batches::{Batch, BatchFailure, BatchId, Membership, ScheduleRun},
+    batches::{Batch, BatchFailure, BatchId, Lineage, Membership, ScheduleRun},
     keys,
     mailbox::{QueuedSignal, SignalSlots},
     runs::{RunHistory, RunRecord},
@@ -85,6 +85,7 @@ values! {
     // Job IDs
     keys::MovingDependents, keys::OutdatedCallbacks, keys::CountedRunBatch, keys::DiscardedRuns => Count(u64);
     keys::Halting, keys::PlainJobsFrom, keys::MailboxOwner, keys::LatestContinuation => Count(u64);
+    keys::LineagesFrom => Count(u64);
 
     // Log indexes
     keys::LimitUsedAt => Count(u64);
@@ -145,6 +146,7 @@ values! {
     keys::DeclaredBatch => DeclaredBatch(Option<ScheduleRun>);
     keys::DueBatches, keys::HaltingBatches, keys::EndedReaders, keys::MovingParents => BatchIds(BTreeSet<u64>);
     keys::GroupTotals => GroupTotals(Box<GroupTotals>);
+    workflow::LineageKey => Lineage(Box<Lineage>);
 }
 
 marks! {
@@ -152,7 +154,7 @@ marks! {
     keys::RunOfSchedule, keys::WholeRunOverlap,
     keys::Fair, keys::SharedLimit,
     workflow::ReceivedKey, workflow::SharedResultUseKey,
-    workflow::DescendantKey, workflow::SharedDescendantKey,
+    workflow::DescendantKey, workflow::SharedDescendantKey, workflow::OwnedKey,
     keys::PausedWorker, keys::PausedDevice, keys::PausedHostGpu,
     keys::BatchExpiry, keys::Guest, keys::BatchReader, keys::RetainedInput, keys::DeferredRemoval,
 }

@@ -36,6 +36,8 @@ pub type PlaceKey = WorkflowKey<10>;
 pub type DescendantKey = WorkflowKey<20>;
 pub type SharedDescendantKey = WorkflowKey<21>;
 pub type NextDescendantKey = WorkflowKey<22>;
+pub type LineageKey = WorkflowKey<23>;
+pub type OwnedKey = WorkflowKey<24>;
 
 /// A step, by its position among the steps of its job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -153,6 +155,22 @@ pub(crate) fn shared_descendant_key(job: JobId) -> SharedDescendantKey {
 /// The key of the lowest ID among the descendants that have yet to follow their parent.
 pub(crate) fn next_descendant_key(parent: JobId) -> NextDescendantKey {
     NextDescendantKey { job: parent, id: 0 }
+}
+
+/// The key of a job's lineage. Only the first job of a chain of continuations has one.
+pub fn lineage_key(job: JobId) -> LineageKey {
+    LineageKey { job, id: 0 }
+}
+
+/// The key of a mark for a job whose lineage names this owner.
+pub(crate) fn owned_key(owner: JobId, job: JobId) -> OwnedKey {
+    OwnedKey { job: owner, id: job.0.into() }
+}
+
+impl OwnedKey {
+    pub(crate) fn owned_job(self) -> JobId {
+        JobId(self.id as u64)
+    }
 }
 
 pub fn read_step(rows: &dyn RowReader, id: StepId) -> Option<Box<Step>> {

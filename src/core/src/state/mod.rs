@@ -259,6 +259,7 @@ impl State {
                 | RowKey::Guest(..)
                 | RowKey::OutdatedCallbacks(_)
                 | RowKey::NextBatch(_)
+                | RowKey::LineagesFrom
                 | RowKey::RunHistory(_)
                 | RowKey::RunRecord(_)
                 | RowKey::RunOfSchedule(..)

@@ -4,9 +4,10 @@ use raftq_types::{
     command::{Command, MemberReplacement},
     feature_level::FeatureLevel,
     ids::JobId,
-    job::{FailureRule, Origin, Spec, Status},
+    job::{FailureRule, JobRef, Origin, Spec, StartTime, Status},
 };
 
+use super::nested_work::{keyed, keyed_after};
 use crate::harness::{
     batches::{GROUP, callback, member, resubmit, success_with},
     generate::StateView,
@@ -157,6 +158,63 @@ fn rerun_failed_row_replaces_it() {
         assert_eq!(copy != failed, is_new);
         assert_eq!(replica.results(None), [copy]);
         assert_eq!(resubmit(&mut replica, [buried.clone()]), [copy]);
+    }
+}
+
+#[test]
+fn add_row_while_callback_is_on_hold_replaces_it_and_keeps_the_hold() {
+    for (mut replica, is_new) in both_levels() {
+        let [_, held] = resubmit(&mut replica, [row("a", 1), merge(1)]);
+        replica.accept(Command::Bury { ids: vec![held], reason: None });
+
+        resubmit(&mut replica, [row("b", 1)]);
+        let [current] = resubmit(&mut replica, [merge(1)]);
+
+        assert_eq!(current != held, is_new);
+        assert!(replica.job(current).is_on_hold());
+    }
+}
+
+#[test]
+fn retry_failed_input_repeats_its_cleanup() {
+    for (by_group, timing) in [false, true].into_iter().flat_map(|by_group| (0..3).map(move |n| (by_group, n))) {
+        for (mut replica, is_new) in both_levels() {
+            let load = keyed(GROUP, "load", 1);
+            let [input] = resubmit(&mut replica, [load.clone()]);
+            let on = if by_group { JobRef::Group(GROUP.into()) } else { JobRef::Id(input) };
+            let cleanup = keyed_after(on, Status::Error);
+            let [first] = resubmit(&mut replica, [cleanup.clone()]);
+            replica.run_to_failure(input);
+            replica.run_to_success(first);
+            replica.advance(10);
+            assert_eq!(resubmit(&mut replica, [cleanup.clone()]), [first]);
+
+            // The input is retried by the cleanup's own list, or earlier, and can then have failed again.
+            if timing > 0 {
+                resubmit(&mut replica, [load.clone()]);
+            }
+            if timing > 1 {
+                replica.run_to_failure(input);
+            }
+            let second = if timing == 0 {
+                resubmit(&mut replica, [load, cleanup])[1]
+            } else {
+                resubmit(&mut replica, [cleanup])[0]
+            };
+
+            assert_eq!(second != first, is_new, "by group: {by_group}, timing: {timing}");
+        }
+    }
+}
+
+#[test]
+fn resubmit_delayed_row_without_delay_makes_it_ready() {
+    for (mut replica, is_new) in both_levels() {
+        let [id] = resubmit(&mut replica, [Spec { when: StartTime::Delay(60_000), ..row("a", 1) }]);
+
+        resubmit(&mut replica, [row("a", 1)]);
+
+        assert_eq!(replica.status(id) == Status::Queued, is_new);
     }
 }
 

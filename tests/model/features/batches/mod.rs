@@ -7,6 +7,7 @@ mod halting;
 mod inputs;
 mod keyed_work;
 mod members;
+mod nested_work;
 mod overlapping_lists;
 mod reruns;
 mod runs;

@@ -8,11 +8,12 @@ use raftq_types::{
     command::{Command, Definition, DueSlot, LeaseAction, ScheduleChange},
     feature_level::FeatureLevel,
     ids::{JobId, WallMs},
-    job::{JobRef, JobState, Origin, Spec, Status},
+    job::{JobRef, JobState, Spec, Status},
     limits::{RECENT_RUNS, RUNS_KEPT},
     schedule::{Missed, Overlap, Timing},
 };
 
+use super::nested_work::{from, keyed};
 use crate::harness::{
     batches::{GROUP, callback, member, resubmit, success_with},
     clients::{submit, two_users},
@@ -214,6 +215,27 @@ fn resubmit_callback_from_run_replaces_only_that_of_its_own_slot() {
     assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Canceled, Status::Blocked, Status::Blocked]);
 }
 
+#[test]
+fn fail_job_two_levels_below_a_run_fails_it_and_its_backfill() {
+    for (level, outcome) in [(FeatureLevel(14), JobState::Succeeded), (FeatureLevel::NEWEST, JobState::Failed)] {
+        let mut replica = Replica::at(level);
+        let run = start_run(&mut replica, "nightly");
+        let [stage] = resubmit(&mut replica, [from(run, keyed("stage", "stage", 1))]);
+        replica.call(run, success_with(Vec::new()));
+        replica.start(stage);
+        let load = replica.submit(from(stage, member()));
+        replica.call(stage, success_with(Vec::new()));
+
+        replica.run_to_failure(load);
+        assert_eq!(replica.state.schedule_run(&replica.rows, run).map(|run| run.state), Some(outcome));
+
+        let backfill = start_run(&mut replica, "nightly");
+        assert_eq!(resubmit(&mut replica, [from(backfill, keyed("stage", "stage", 1))]), [stage]);
+        replica.call(backfill, success_with(Vec::new()));
+        assert_eq!(replica.state.schedule_run(&replica.rows, backfill).map(|run| run.state), Some(outcome));
+    }
+}
+
 fn start_run(replica: &mut Replica, name: &str) -> JobId {
     start_run_at(replica, name, WallMs(0))
 }
@@ -237,8 +259,4 @@ fn start_run_at(replica: &mut Replica, name: &str, at: WallMs) -> JobId {
     assert_eq!(replica.spec(id).and_then(|spec| spec.slot), Some(at));
     replica.start(id);
     id
-}
-
-fn from(run: JobId, spec: Spec) -> Spec {
-    Spec { origin: Some(Origin::RunningJob(run)), ..spec }
 }

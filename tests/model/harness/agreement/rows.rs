@@ -79,6 +79,7 @@ fn may_be_left(model: &Model, key: &RowKey, row: &Row) -> bool {
             return model.jobs.contains_key(id);
         }
         RowKey::RunHistory(name) | RowKey::RunOfSchedule(name, _) => return model.schedules.contains_key(name),
+        RowKey::Workflow(id, ..) if matches!(row, Row::Lineage(_)) => return model.jobs.contains_key(id),
         RowKey::RunRecord(_) => return !model.schedules.is_empty(),
         RowKey::NotPlain(span) => {
             let exist = |bits| id_bitmap::ids(*span, bits).all(|id| model.jobs.contains_key(&id));

@@ -198,8 +198,12 @@ fn is_certainly_live(history: &History, id: JobId) -> bool {
     !job.status.is_final() && history.replacements(id).next().is_none()
 }
 
+/// Returns whether the job is a run of a schedule, or can belong to one.
 fn is_run(history: &History, id: JobId) -> bool {
-    history.jobs.get(&id).is_some_and(|job| job.spec.schedule.is_some())
+    history.jobs.get(&id).is_some_and(|job| {
+        let sources = [job.spec.parent, job.sender, job.rerun_of];
+        job.spec.schedule.is_some() || sources.into_iter().flatten().any(|other| other < id && is_run(history, other))
+    })
 }
 
 fn with_replacements(history: &History, id: JobId) -> BTreeSet<JobId> {

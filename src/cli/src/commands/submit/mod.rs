@@ -135,7 +135,8 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
     if keys.is_keyed() && args.file.is_none() && !args.spec.has_group() {
         return Err(CliError::usage("cannot use --key: keys belong to a group; add --group NAME"));
     }
-    let references = args.spec.references();
+    let mut references = args.spec.references();
+    references.is_keyed = keys.is_keyed();
     references.check_if_strict(context).await?;
     let queue = args.spec.queue();
     let spec_args = args.spec.with_command_key(conflict.needs_key());

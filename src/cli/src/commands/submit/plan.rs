@@ -4,7 +4,7 @@
 
 use raftq_api::{
     JobId, JobRef, SubmitOutcome, SubmitResult,
-    endpoints::{PlanRows, RowAction},
+    endpoints::{ExistingJob, KeyKind, PlanRows, RowAction},
     full::{PlanRequest, PlanResponse, RowPlan, RowVersion},
 };
 use raftq_types::{
@@ -134,6 +134,25 @@ pub async fn compare(
 pub async fn send(context: &CliContext, group: &str, request: &PlanRequest) -> Result<PlanResponse, CliError> {
     let request = context.request(PlanRows(group.to_owned())).body(request);
     request.map_call(|call| call.map_call(|call| call.sent_by_job(running_job()))).send().await
+}
+
+/// Returns the user's live jobs that depend on these jobs, in the order of their IDs.
+pub async fn read_dependents(
+    context: &CliContext,
+    group: &str,
+    ids: &[JobId],
+    kind: KeyKind,
+) -> Result<Vec<ExistingJob>, CliError> {
+    let mut dependents = Vec::new();
+    for ids in ids.chunks(ROWS_PER_REQUEST) {
+        let mut request = PlanRequest::default();
+        request.kind = Some(kind);
+        request.dependents_of = ids.to_vec();
+        dependents.extend(send(context, group, &request).await?.dependents);
+    }
+    dependents.sort_by_key(|job| job.id);
+    dependents.dedup_by_key(|job| job.id);
+    Ok(dependents)
 }
 
 /// Returns a row that looks up a unique key.

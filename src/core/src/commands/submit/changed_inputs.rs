@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use raftq_types::{
     command::BatchItem,
     ids::JobId,
-    job::{FinalStatuses, JobRef, Origin, Spec},
+    job::{FinalStatuses, JobRef, Origin, Spec, Status},
 };
 
 use crate::{
     context::view::RequestView,
     query::{
-        declared_inputs::{DeclaredInputs, LineIdentity, is_repeatable},
+        declared_inputs::{DeclaredInputs, LineIdentity, is_repeatable, received_failures},
         resubmitted_list::{self, LineOutcome, ResubmittedList},
     },
 };
@@ -50,11 +50,22 @@ fn extend_outdated(
 
     let list = ResubmittedList::of(jobs, lines);
     let mut changed = Vec::new();
+    let mut retried_groups = BTreeSet::new();
     for (position, spec) in list.specs() {
         let is_changed = match job_of(position) {
             Some(id) => {
                 let input_of = |on: &JobRef| job_of(list.resolve_position(position, on)?);
-                outdated.contains(&id) || has_other_inputs(view, id, spec, input_of)
+                let retries_input = spec.awaited().any(|on| match on {
+                    JobRef::Group(group) => retried_groups.contains(group),
+                    _ => input_of(on).is_some_and(|input| is_retried(view, input)),
+                });
+                if is_retried(view, id) {
+                    retried_groups.extend(spec.groups.iter().cloned());
+                }
+
+                outdated.contains(&id)
+                    || has_other_inputs(view, id, spec, input_of)
+                    || (retries_input && handles_failure(view, id, spec))
             }
             // A failure handler is canceled if nothing fails, so every submission creates it again. If that counted as a
             // change, the callbacks of its group would run again each time.
@@ -73,6 +84,18 @@ fn extend_outdated(
     };
     outdated
         .extend(list.with_transitive_dependents(changed, &links, true, gets_new_job).into_iter().filter_map(job_of));
+}
+
+/// Returns whether a list that finds this job retries it.
+fn is_retried(view: RequestView, id: JobId) -> bool {
+    view.live_job(id).is_some_and(|job| job.awaits_retry() && !job.is_in_doubt())
+}
+
+/// Returns whether the job of a keyed line was released by a failure.
+fn handles_failure(view: RequestView, id: JobId, line: &Spec) -> bool {
+    view.state.rules().keyed_work_converges
+        && line.revision.is_some()
+        && received_failures(view.state, view.rows, id).iter().any(|dep| dep.outcome == Some(Status::Error))
 }
 
 /// Compares the dependencies of a line with those of job `id`. `input_of` returns the existing job of another line.

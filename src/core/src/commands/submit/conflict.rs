@@ -179,7 +179,7 @@ fn replacement(context: &ApplyContext, holder: &Job, new: &Spec) -> Result<Spec,
 }
 
 /// Gives a waiting job a new spec whose start time is measured from now.
-fn update(context: &mut ApplyContext, id: JobId, spec: Spec) -> Result<(), Refusal> {
+pub(super) fn update(context: &mut ApplyContext, id: JobId, spec: Spec) -> Result<(), Refusal> {
     let old = context.spec(id).expect("a live job has a spec");
     if *old != spec {
         edit::edit_one(

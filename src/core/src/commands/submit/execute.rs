@@ -153,6 +153,7 @@ fn merge_groups(context: &mut ApplyContext, spec: &Spec, id: JobId) {
     context.adopt_descendant(id, spec);
     context.join_batches_by_key(id, spec);
     context.count_in_run(id, spec);
+    context.move_to_run(id, spec);
     context.join_next_batches(id, spec);
     context.reopen_batches(spec, spec.origin);
 }

@@ -10,6 +10,7 @@ use raftq_types::{
     spec::derived_key::is_derived,
 };
 
+use super::conflict;
 use crate::{
     commands::{cancel, edit},
     context::ApplyContext,
@@ -113,5 +114,18 @@ pub fn update_settings(context: &mut ApplyContext, id: JobId, new: &Spec) {
             edit::NeedsIntent::Inferred,
         )
         .ok();
+    }
+    update_start_time(context, id, new);
+}
+
+/// A keyed line describes its job completely. An unchanged delay keeps counting from the first submission.
+fn update_start_time(context: &mut ApplyContext, id: JobId, new: &Spec) {
+    let is_waiting = context.live_job(id).is_some_and(|job| !job.was_granted());
+    if !context.state.rules().keyed_work_converges || new.revision.is_none() || !is_waiting {
+        return;
+    }
+
+    if let Some(old) = context.spec(id).filter(|old| old.when != new.when) {
+        conflict::update(context, id, Spec { when: new.when, ..Spec::clone(&old) }).ok();
     }
 }

@@ -9,8 +9,8 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::cancel,
-    context::ApplyContext,
+    commands::{bury, cancel},
+    context::{ApplyContext, authorized_job::AuthorizedJob},
     query::{resubmitted_list, revisions},
 };
 
@@ -32,6 +32,7 @@ pub fn reruns_failure(context: &ApplyContext, holder: &Job, spec: &Spec) -> bool
 pub fn is_up_to_date(context: &ApplyContext, job: &Job, spec: &Spec) -> bool {
     context.spec(job.id).is_some_and(|stored| stored.revision == spec.revision)
         && revisions::is_reusable(job, &context.places_of(job.id))
+        && !context.predates_owner(job.id, spec.origin)
 }
 
 /// Returns the finished job that has done this revision's work. A live job with the key may still undo that work.
@@ -104,10 +105,23 @@ impl Predecessors {
 
     /// Call this after the successor was created.
     pub fn replace(self, context: &mut ApplyContext, successor: JobId) {
+        if self.0.iter().any(|id| passes_hold_on(context, *id, successor)) {
+            bury::suspend(context, AuthorizedJob::system(successor), Some("the job that it replaces was on hold"));
+        }
+
         for id in self.0 {
             context.pass_row_to(id, successor);
             context.hand_over_steps(id);
             cancel::stop(context, id, &resubmitted_list::replacement_reason(successor));
         }
     }
+}
+
+/// New inputs don't lift a hold. A new revision does, because it is the usual answer to a failure limit.
+fn passes_hold_on(context: &ApplyContext, id: JobId, successor: JobId) -> bool {
+    let revision_of = |id: JobId| context.spec(id).and_then(|spec| spec.revision);
+    context.state.rules().keyed_work_converges
+        && context.live_job(id).is_some_and(Job::is_on_hold)
+        && context.live_job(successor).is_some()
+        && revision_of(id) == revision_of(successor)
 }

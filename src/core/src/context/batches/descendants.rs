@@ -4,7 +4,7 @@
 //! Its results list the children of its finishes, and a [`DescendantKey`](workflow::DescendantKey) marks each other one.
 //! Their ranks cannot identify them, because siblings and successors have the same rank.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use raftq_types::{
     ids::JobId,
@@ -23,11 +23,19 @@ use crate::{
 /// How many children move between two checks of the budget. Each step reads the parent's results again.
 const CHILDREN_PER_STEP: usize = 64;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// A job that may have to be canceled because another job has lost its place.
+pub enum Displaced {
+    Descendant(JobId),
+    /// A waiting callback that would otherwise start without the jobs that have left its batch.
+    Callback(JobId),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ChildSource {
     /// A result also lists the unrelated jobs that unique keys have found.
     Result,
     Mark,
+    Owned,
 }
 
 impl ApplyContext<'_> {
@@ -50,7 +58,14 @@ impl ApplyContext<'_> {
 
         // A replaced job can submit children until it has stopped. Its successor may have adopted the earlier ones.
         let is_replaced = self.places_of(parent).iter().any(|place| place.standing == Standing::Replaced);
-        if is_replaced && self.state.dependencies.batches.moving_parents.pending.insert(parent.0) {
+        if is_replaced {
+            self.move_late_descendant(parent, id);
+        }
+    }
+
+    /// Lets a new job follow an ancestor whose earlier descendants may have moved already.
+    pub(super) fn move_late_descendant(&mut self, parent: JobId, id: JobId) {
+        if self.state.dependencies.batches.moving_parents.pending.insert(parent.0) {
             self.state.changes.put(workflow::next_descendant_key(parent), id.0);
         }
     }
@@ -85,8 +100,8 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Moves some children of one job, and returns those that have lost a place. Returns `None` if there is no work.
-    pub fn move_next_descendants(&mut self) -> Option<Vec<JobId>> {
+    /// Moves some children of one job, and returns the jobs that this displaces. Returns `None` if there is no work.
+    pub fn move_next_descendants(&mut self) -> Option<Vec<Displaced>> {
         let parent = JobId(*self.state.dependencies.batches.moving_parents.pending.first()?);
         let cursor = workflow::next_descendant_key(parent);
         let first = self.read(cursor);
@@ -102,8 +117,11 @@ impl ApplyContext<'_> {
 
         let mut removed = Vec::new();
         for (child, source) in children {
-            if source == ChildSource::Mark || self.spec(child).is_some_and(|spec| spec.parent == Some(parent)) {
-                removed.extend(self.run_unit(|context| context.follow_parent(parent, child)).flatten());
+            if source == ChildSource::Owned {
+                removed.extend(self.run_unit(|context| context.follow_owner(parent, child)).unwrap_or_default());
+            } else if source == ChildSource::Mark || self.spec(child).is_some_and(|spec| spec.parent == Some(parent)) {
+                let child = self.run_unit(|context| context.follow_parent(parent, child)).flatten();
+                removed.extend(child.map(Displaced::Descendant));
             }
         }
         Some(removed)
@@ -112,7 +130,7 @@ impl ApplyContext<'_> {
     /// Returns the children from `first` on, in order. There are more than one step's worth unless these are all.
     fn children_from(&self, parent: JobId, first: JobId) -> Vec<(JobId, ChildSource)> {
         let Some(found) = self.find_unchecked(parent) else { return Vec::new() };
-        let mut children = BTreeMap::new();
+        let mut children = BTreeSet::new();
 
         self.state.changes.scan_prefix(self.rows, keys::Result(parent, 0)).for_each(|_, result| {
             let ids = result.jobs.iter().filter_map(ChildResult::id).filter(|id| *id >= first);
@@ -122,18 +140,19 @@ impl ApplyContext<'_> {
         let first_mark = workflow::descendant_key(found.job().first_of_chain(), first);
         let marks = self.state.changes.scan_prefix(self.rows, first_mark);
         children.extend(marks.map_first(CHILDREN_PER_STEP + 1, |key, ()| (key.descendant(), ChildSource::Mark)));
+
+        if found.job().extras().unique.is_some() {
+            let first_mark = workflow::owned_key(found.job().first_of_chain(), first);
+            let marks = self.state.changes.scan_prefix(self.rows, first_mark);
+            children.extend(marks.map_first(CHILDREN_PER_STEP + 1, |key, ()| (key.owned_job(), ChildSource::Owned)));
+        }
         children.into_iter().collect()
     }
 
     /// Returns the job that does the child's work by now, if that job has lost a place.
     fn follow_parent(&mut self, parent: JobId, child: JobId) -> Option<JobId> {
-        let id = self.follow_continuations(self.state.holder_of_place(self.rows, child).unwrap_or(child));
+        let id = self.current_descendant(parent, child)?;
         let spec = self.spec(id)?;
-
-        // A job can submit its own successor.
-        if id == parent || self.state.holder_of_place(self.rows, parent) == Some(id) {
-            return None;
-        }
 
         let is_shared = self.read(workflow::shared_descendant_key(id)).is_some();
         let mut has_left = false;
@@ -155,6 +174,12 @@ impl ApplyContext<'_> {
             }
         }
         has_left.then_some(id)
+    }
+
+    /// Returns the job that does the child's work by now. A job can submit its own successor, which must not follow it.
+    pub(super) fn current_descendant(&self, parent: JobId, child: JobId) -> Option<JobId> {
+        let id = self.follow_continuations(self.state.holder_of_place(self.rows, child).unwrap_or(child));
+        (id != parent && self.state.holder_of_place(self.rows, parent) != Some(id)).then_some(id)
     }
 
     fn join_parent(&mut self, id: JobId, spec: &Spec, place: Membership) {

@@ -9,6 +9,7 @@
 //! | `runs` | Which batches a request or a run of a schedule starts |
 //! | `succession` | How a job takes the place of another job |
 //! | `descendants` | Which jobs follow a member into and out of a batch |
+//! | `lineage` | Which run and which keyed job a job belongs to, whatever its groups are |
 //! | `failed_keys` | Which failures a resubmission supersedes |
 //! | `finish` | What a job leaves behind when it finishes, and what a retry or a deletion changes about that |
 //! | `callbacks` | Which batches a dependency waits for |
@@ -26,6 +27,7 @@ mod finish;
 mod halt;
 mod inputs;
 mod join;
+mod lineage;
 mod next_batch;
 mod outdated_callbacks;
 mod reopen;
@@ -40,11 +42,12 @@ use std::{
 
 use raftq_types::{access::Role, ids::JobId};
 
+pub use self::descendants::Displaced;
 pub(super) use self::join::{Arrival, arrival, keep_lowest_ranks, role};
 use crate::{
     context::{ApplyContext, legacy::batch_members::InheritedPlaces},
     rows::{
-        batches::{Batch, BatchId, BatchRole, Membership, SHARED_OWNER},
+        batches::{Batch, BatchId, BatchRole, Lineage, Membership, SHARED_OWNER},
         keys,
     },
 };
@@ -74,6 +77,8 @@ pub struct BatchContext {
     run_batches: BTreeMap<Arc<str>, BatchId>,
     /// The last job that submitted jobs and its schedule, so that its spec is read only once.
     last_sender: Option<(JobId, Option<Arc<str>>)>,
+    /// The same for the lineage that it passes on.
+    last_lineage: Option<(JobId, Lineage)>,
 }
 
 impl ApplyContext<'_> {

@@ -78,6 +78,12 @@ impl ApplyContext<'_> {
         }
 
         let run = self.sending_run(origin)?;
+        let is_of_run =
+            |place: &Membership| self.read(keys::DeclaredBatch(place.batch)).flatten().as_ref() == Some(&run);
+        if self.inherit_from_parent(spec, origin).iter().any(is_of_run) {
+            return None;
+        }
+
         let owner = self.owner_of(spec);
         Some(Membership::new(self.open_run_batch(&run, &NO_GROUP.into(), &owner), BatchRole::Guest))
     }
@@ -143,7 +149,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    fn open_run_batch(&mut self, run: &ScheduleRun, group: &Arc<str>, owner: &Arc<str>) -> BatchId {
+    pub(super) fn open_run_batch(&mut self, run: &ScheduleRun, group: &Arc<str>, owner: &Arc<str>) -> BatchId {
         if let Some(batch) = self.state.run_batch(self.rows, run.job, group, owner) {
             return batch.id;
         }
@@ -179,20 +185,15 @@ impl ApplyContext<'_> {
         self.state.batch_owner(Some(spec.submitted_by.as_deref().unwrap_or(&self.principal))).into()
     }
 
-    /// Returns the run that submits a job, either as a child or while it is running.
+    /// Returns the run that submits a job, itself or through one of its descendants.
     pub(super) fn sending_run(&mut self, origin: Option<Origin>) -> Option<ScheduleRun> {
-        let job = match (self.batches.parent, origin) {
-            _ if !self.state.rules().runs_own_batches => return None,
-            (Some(Parent::Finishing(id) | Parent::Continuing(id) | Parent::Deferred(id) | Parent::Step(id)), _) => id,
-            (None, Some(Origin::RunningJob(id))) if self.live_job(id).is_some_and(|job| job.lease().is_some()) => id,
-            (None, _) => return None,
-        };
+        let job = self.sender(origin).filter(|_| self.state.rules().runs_own_batches)?;
         if self.batches.last_sender.as_ref().is_none_or(|(last, _)| *last != job) {
             let schedule = self.spec(job).and_then(|spec| spec.schedule.clone());
             self.batches.last_sender = Some((job, schedule));
         }
         let (_, schedule) = self.batches.last_sender.clone()?;
-        let schedule = schedule?;
+        let Some(schedule) = schedule else { return self.inherited_lineage(origin).run };
 
         // A run keeps the ID of its first job when it continues. The parent of deferred children has already finished.
         let chain = match self.live_job(job) {

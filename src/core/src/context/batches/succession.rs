@@ -135,7 +135,13 @@ impl ApplyContext<'_> {
         let joined = self.places_of(successor);
         let is_live = self.live_job(id).is_some();
 
-        for membership in self.places_of(id) {
+        // A job that keeps its places in earlier batches still takes the jobs of other groups with it.
+        let places = self.places_of(id);
+        if spec.revision.is_some() && places.iter().all(|place| place.standing != Standing::Replaced) {
+            self.move_descendants_of(id);
+        }
+
+        for membership in places {
             if membership.is_counted() && (is_live || joined.iter().any(|place| place.batch == membership.batch)) {
                 let place = self.give_up_place(id, membership, None);
                 self.take_place(successor, &spec, place);
@@ -231,7 +237,7 @@ impl ApplyContext<'_> {
         memberships.into_iter().map(|membership| self.give_up_place(job.id, membership, Some(successor))).collect()
     }
 
-    fn changeable_job(&self, id: JobId) -> Option<Job> {
+    pub(super) fn changeable_job(&self, id: JobId) -> Option<Job> {
         self.find_unchecked(id).map(|found| found.job().clone()).filter(|job| self.can_change_job(job))
     }
 

@@ -41,8 +41,9 @@ pub const UNSET_FIELDS: [&str; 35] = [
 ];
 
 /// These kinds of rows exist only while work exceeds the budget of an entry, after a retention period, in a full
-/// table, or at an older level.
-pub const UNWRITTEN_KINDS: [&str; 13] = [
+/// table, at an older level, or with keyed jobs.
+pub const UNWRITTEN_KINDS: [&str; 14] = [
+    "LineagesFrom",
     "LimitUsedAt",
     "DiscardedRuns",
     "MovingDependents",

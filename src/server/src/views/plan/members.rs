@@ -1,7 +1,10 @@
 //! Lists the jobs beyond its own rows that a submission can affect.
 
 use raftq_api::endpoints::{ExistingJob, KeyKind};
-use raftq_core::rows::{RowReader, batches::read_memberships};
+use raftq_core::{
+    query::lineage,
+    rows::{RowReader, batches::read_memberships},
+};
 use raftq_types::{
     ids::JobId,
     job::{Job, Spec, Status},
@@ -24,16 +27,18 @@ impl Planner<'_> {
             // A child leaves with its parent. A continuation has a parent too.
             let is_child = spec.parent.is_some() && spec.revision.is_none() && job.chain().is_none();
             !is_child
+                && lineage::is_in_scope(rows, job.first_of_chain(), &self.table.lineage)
                 && KeyKind::of_member(spec.unique.as_deref(), spec.params.is_some()) == Some(kind)
                 && read_memberships(rows, job.id).iter().any(|place| place.batch == batch.id && is_member(place))
         });
         (members, ids.last().copied().filter(|_| ids.len() == CANDIDATES_PER_PAGE))
     }
 
-    /// Returns the user's live jobs that depend on one of these jobs or on its batch.
-    pub(super) fn list_dependents(&self, inputs: &[JobId]) -> Vec<ExistingJob> {
+    /// Returns the user's live jobs that depend on one of these jobs or, except for a pipeline, on its batch.
+    pub(super) fn list_dependents(&self, inputs: &[JobId], kind: KeyKind) -> Vec<ExistingJob> {
         let pinned = read::query_and_pin(self.view, |_| ()).rows;
-        let places = inputs.iter().flat_map(|id| read_memberships(&*pinned, *id));
+        let members = inputs.iter().filter(|_| kind != KeyKind::Pipeline);
+        let places = members.flat_map(|id| read_memberships(&*pinned, *id));
         let mut batches: Vec<_> = places.filter(|place| place.is_counted()).map(|place| place.batch).collect();
         batches.sort_unstable();
         batches.dedup();

@@ -5,15 +5,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use raftq_api::{CancelRequest, JobId, endpoints::CancelJob, full::PlanRequest};
+use raftq_api::{
+    CancelRequest, JobId,
+    endpoints::{CancelJob, ExistingJob, KeyKind},
+};
 
 use super::KeyedPlan;
 use crate::{
-    commands::submit::{
-        plan::{ROWS_PER_REQUEST, send},
-        repair::list_ids,
-        table::TableJobs,
-    },
+    commands::submit::{plan::read_dependents, repair::list_ids, table::TableJobs},
     context::CliContext,
     error::CliError,
     output::{confirm, format::pluralize},
@@ -85,13 +84,20 @@ impl Project {
 }
 
 impl KeyedPlan {
+    /// Returns the directory of one of these jobs that does not belong to this project.
+    pub(super) fn other_directory<'a>(&self, jobs: &'a [ExistingJob]) -> Option<&'a str> {
+        let project = Project::new(Path::new(&current_directory()), &self.list.directories);
+        let directories: BTreeSet<&str> = jobs.iter().filter_map(|job| job.directory.as_deref()).collect();
+        directories.into_iter().find(|directory| !project.contains(Path::new(directory)))
+    }
+
     pub(super) fn takeover(&self) -> Option<Takeover> {
         let displaced = self.displaced();
         let mut directories: BTreeSet<PathBuf> =
             displaced.iter().filter_map(|job| job.directory.as_ref()).map(PathBuf::from).collect();
         directories.first()?;
 
-        let current = resolve_working_dir(None).map_or_else(|_| "/".to_owned(), |directory| directory.path);
+        let current = current_directory();
         let project = Project::new(Path::new(&current), &self.list.directories);
         directories.retain(|directory| !project.contains(directory));
 
@@ -146,18 +152,17 @@ impl Takeover {
                 && !self.project.contains(directory)
         };
 
-        let mut dependents = BTreeSet::new();
-        for ids in self.ids.iter().copied().collect::<Vec<_>>().chunks(ROWS_PER_REQUEST) {
-            let mut request = PlanRequest::default();
-            request.dependents_of = ids.to_vec();
-            for job in send(context, group, &request).await?.dependents {
-                if !self.ids.contains(&job.id) && job.directory.is_some_and(|path| is_theirs(Path::new(&path))) {
-                    dependents.insert(job.id.0);
-                }
-            }
-        }
-        Ok(dependents.into_iter().collect())
+        let ids: Vec<JobId> = self.ids.iter().copied().collect();
+        let mut dependents = read_dependents(context, group, &ids, KeyKind::Table).await?;
+        dependents.retain(|job| {
+            !self.ids.contains(&job.id) && job.directory.as_ref().is_some_and(|path| is_theirs(Path::new(path)))
+        });
+        Ok(dependents.iter().map(|job| job.id.0).collect())
     }
+}
+
+fn current_directory() -> String {
+    resolve_working_dir(None).map_or_else(|_| "/".to_owned(), |directory| directory.path)
 }
 
 /// Resolves links, because a project can be reached through several paths.

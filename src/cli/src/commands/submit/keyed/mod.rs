@@ -23,7 +23,7 @@ use raftq_api::{
 pub use self::list::{KeyedList, Purpose};
 use super::{
     legacy_plan,
-    plan::{Actions, compare},
+    plan::{Actions, compare, read_dependents},
     repair::Repair,
 };
 use crate::{
@@ -67,6 +67,8 @@ pub struct KeyedPlan {
     pub highest_index_of_run: Option<i64>,
     /// The members that the submission lacks, by the group that lists them.
     leftovers: BTreeMap<Arc<str>, Vec<ExistingJob>>,
+    /// The unfinished jobs of pipelines that depend on this file, in groups that it does not name.
+    stranded: Vec<ExistingJob>,
     /// The number of deleted members that each batch still counts.
     deleted: BTreeMap<Arc<str>, u64>,
     /// The jobs that have yet to leave each group.
@@ -101,6 +103,7 @@ impl KeyedPlan {
             new_batches: BTreeSet::new(),
             highest_index_of_run: None,
             leftovers: BTreeMap::new(),
+            stranded: Vec::new(),
             deleted: BTreeMap::new(),
             removals: BTreeMap::new(),
         };
@@ -117,6 +120,8 @@ impl KeyedPlan {
         }
         if plan.prunes && !rules.keyed_work_converges {
             plan.leftovers.iter().try_for_each(|(group, jobs)| legacy_plan::check_prune(group, &plan.rows, jobs))?;
+        } else if plan.prunes && plan.list.kind == KeyKind::Pipeline {
+            plan.stranded = plan.find_stranded(context, &first_group).await?;
         }
 
         // Only now is it known which inputs the submission takes away.
@@ -215,6 +220,19 @@ impl KeyedPlan {
             }
         }
         Ok(())
+    }
+
+    /// Only its groups identify a file, so these jobs can also belong to another file, and must not be removed.
+    async fn find_stranded(&self, context: &CliContext, group: &str) -> Result<Vec<ExistingJob>, CliError> {
+        let removed = self.leftovers.values().flatten().map(|job| job.id);
+        let ids: Vec<JobId> = self.rows.iter().filter_map(|row| row.id).chain(removed).collect();
+
+        let mut jobs = read_dependents(context, group, &ids, KeyKind::Pipeline).await?;
+        jobs.retain(|job| {
+            KeyKind::of_member(job.unique.as_deref(), false) == Some(KeyKind::Pipeline)
+                && job.groups.iter().all(|group| !self.list.groups.contains(group))
+        });
+        Ok(jobs)
     }
 
     async fn list_members(&self, context: &CliContext, group: &str) -> Result<PlanResponse, CliError> {

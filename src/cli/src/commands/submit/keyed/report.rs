@@ -85,7 +85,21 @@ impl KeyedPlan {
             let mut ids: Vec<u64> = jobs.iter().map(|job| job.id.0).collect();
             ids.sort_unstable();
             let count = pluralize(ids.len() as u64, "job");
-            notes.push(format!("group `{group}` has {count} that the {source} lacks ({}); {hint}", list_ids(&ids)));
+            let remedy = self.other_directory(jobs).map_or_else(
+                || hint.clone(),
+                |other| format!("the group's callbacks also receive the jobs of {other}, so if that is another project, use another group"),
+            );
+            notes.push(format!("group `{group}` has {count} that the {source} lacks ({}); {remedy}", list_ids(&ids)));
+        }
+
+        if !self.stranded.is_empty() {
+            let ids: Vec<u64> = self.stranded.iter().map(|job| job.id.0).collect();
+            notes.push(format!(
+                "--prune keeps {} in groups that the file does not name ({}); to stop a removed stage, use \
+                 `raftq cancel --kill`",
+                pluralize(ids.len() as u64, "unfinished dependent"),
+                list_ids(&ids)
+            ));
         }
 
         let regrouped = self.regrouped();

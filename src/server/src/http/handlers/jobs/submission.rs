@@ -1,10 +1,18 @@
 //! Proposes a submission and builds its response, at any feature level.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use raftq_api::{Submission, SubmitResult, full::SubmitAnswer, long_commands, status_of};
 use raftq_raft::{CommittedResponse, Consistency};
-use raftq_types::{applied::CommandResponse, command::Command, job::Spec, refusal::Refusal};
+use raftq_types::{
+    applied::CommandResponse,
+    command::Command,
+    job::{Spec, dependency::group_dependencies},
+    refusal::Refusal,
+};
 
 use super::{environments::inline_environments, limit_differences::RequestedLimits, unique_keys};
 use crate::http::{
@@ -14,6 +22,8 @@ use crate::http::{
 
 /// Enough for the JSON of an accepted job's result.
 const RESULT_BYTES: usize = 64;
+/// The number of awaited groups that are checked for the jobs of other users.
+const AWAITED_GROUPS_MAX: usize = 16;
 
 /// Builds the command for a submission.
 pub type CommandBuilder = fn(Submission) -> Command;
@@ -27,6 +37,8 @@ pub struct SubmittedJobs {
     pub keyed_specs: Vec<Option<Arc<Spec>>>,
     limits: RequestedLimits,
     long_command_queues: BTreeSet<Arc<str>>,
+    /// The position of the first job that depends on each group.
+    callbacks: BTreeMap<Arc<str>, usize>,
     is_single_job: bool,
     is_resubmission: bool,
 }
@@ -44,6 +56,7 @@ pub async fn propose(
     let limits = RequestedLimits::of(&submission);
     let long_command_queues =
         submission.jobs.iter().flatten().filter_map(|spec| long_commands::queue_of(spec)).collect();
+    let callbacks = first_callbacks(&submission);
 
     let committed = propose_or_inline(call, submission, build).await?;
     let CommandResponse::Submitted(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
@@ -54,6 +67,7 @@ pub async fn propose(
         keyed_specs,
         limits,
         long_command_queues,
+        callbacks,
         is_single_job,
         is_resubmission,
     })
@@ -63,8 +77,16 @@ impl SubmittedJobs {
     /// A rejected single job gets the error's HTTP status. A batch gets status 200, regardless of the results of the
     /// individual jobs.
     pub async fn into_response(self, call: &ApiRequest) -> JsonResponse<SubmitAnswer> {
-        let Self { index, mut results, keyed_specs, limits, long_command_queues, is_single_job, is_resubmission } =
-            self;
+        let Self {
+            index,
+            mut results,
+            keyed_specs,
+            limits,
+            long_command_queues,
+            callbacks,
+            is_single_job,
+            is_resubmission,
+        } = self;
         let mut warnings = Vec::new();
         if is_resubmission {
             warnings.extend(Box::pin(unique_keys::warn_of_stale_inputs(call, index, &keyed_specs, &results)).await);
@@ -78,6 +100,10 @@ impl SubmittedJobs {
         if !long_command_queues.is_empty() && results.iter().any(|result| result.ok) {
             warnings.extend(pool_warnings(call, index, &long_command_queues).await.unwrap_or_default());
         }
+        if !callbacks.is_empty() {
+            warnings
+                .extend(Box::pin(shared_group_warnings(call, index, &callbacks, &results)).await.unwrap_or_default());
+        }
         response.warnings = (!warnings.is_empty()).then_some(warnings);
 
         response.error = results.first().and_then(|result| result.error.clone()).filter(|_| is_single_job);
@@ -86,6 +112,41 @@ impl SubmittedJobs {
         response.results = results;
         JsonResponse::with_size_hint(&response, list_bytes).with_status_code(status).at_index(index)
     }
+}
+
+fn first_callbacks(submission: &Submission) -> BTreeMap<Arc<str>, usize> {
+    let mut callbacks = BTreeMap::new();
+    for (position, spec) in submission.jobs.iter().enumerate() {
+        for (_, group) in spec.iter().flat_map(|spec| group_dependencies(spec)) {
+            if callbacks.len() < AWAITED_GROUPS_MAX {
+                callbacks.entry(group).or_insert(position);
+            }
+        }
+    }
+    callbacks
+}
+
+/// Two operators can pick the same name for their groups, and each callback then receives the jobs of both.
+async fn shared_group_warnings(
+    call: &ApiRequest,
+    index: u64,
+    callbacks: &BTreeMap<Arc<str>, usize>,
+    results: &[SubmitResult],
+) -> Option<Vec<String>> {
+    let view = call.command_view(Consistency::Local, index, call.context.deadline).await.ok()?;
+    let user = &call.context.principal;
+
+    let mut warnings = Vec::new();
+    for (group, position) in callbacks {
+        let Some(id) = results.get(*position).and_then(|result| result.id) else { continue };
+        if view.with_state(|reading| reading.state().awaits_other_users(&**reading.rows(), group, id, user)) {
+            warnings.push(format!(
+                "job {id} also receives the jobs of another user in group `{group}`; if that is another project, use \
+                 another group"
+            ));
+        }
+    }
+    Some(warnings)
 }
 
 /// Read errors are ignored, because the jobs have already been submitted.

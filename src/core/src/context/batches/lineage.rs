@@ -1,0 +1,204 @@
+//! Stores the run and the keyed job that a job belongs to ([`crate::query::lineage`]), and lets the job follow that owner
+//! in the batches that the two don't share. Applies since feature level 15.
+
+use raftq_types::{
+    ids::JobId,
+    job::{Origin, Spec},
+    limits,
+};
+
+use super::{Displaced, Parent};
+use crate::{
+    context::ApplyContext,
+    rows::{
+        batches::{Batch, Lineage, Membership, Standing},
+        keys, workflow,
+    },
+};
+
+/// How many waiting callbacks are examined for each job that leaves a batch.
+const CALLBACKS_EXAMINED_MAX: usize = 16;
+
+impl ApplyContext<'_> {
+    /// Returns the job that submits the current job, either as a child or while it is running.
+    pub(super) fn sender(&self, origin: Option<Origin>) -> Option<JobId> {
+        match (self.batches.parent, origin) {
+            (Some(Parent::Finishing(id) | Parent::Continuing(id) | Parent::Deferred(id) | Parent::Step(id)), _) => {
+                Some(id)
+            }
+            (None, Some(Origin::RunningJob(id))) => self.live_job(id)?.lease().map(|_| id),
+            (None, _) => None,
+        }
+    }
+
+    /// Returns the lineage of the job that is being submitted.
+    pub(super) fn inherited_lineage(&mut self, origin: Option<Origin>) -> Lineage {
+        let Some(sender) = self.sender(origin).filter(|_| self.state.rules().descendants_follow_parents) else {
+            return Lineage::default();
+        };
+        if self.batches.last_lineage.as_ref().is_none_or(|(last, _)| *last != sender) {
+            self.batches.last_lineage = Some((sender, self.state.lineage_of_children(self.rows, sender)));
+        }
+        let lineage = self.batches.last_lineage.as_ref().map(|(_, lineage)| lineage.clone()).unwrap_or_default();
+
+        // Any token can name a running job, and must not decide the outcome of a run that it cannot reach.
+        let is_reachable = self.batches.parent.is_some()
+            || self.live_job(sender).is_some_and(|job| self.has_queue_access(&job.shape.queue));
+        if is_reachable { lineage } else { Lineage { run: None, slot: None, ..lineage } }
+    }
+
+    /// Returns whether job `id` did the work of a keyed job that the submitter, or its owner, has replaced.
+    pub fn predates_owner(&self, id: JobId, origin: Option<Origin>) -> bool {
+        let sender = self.sender(origin).filter(|_| self.state.rules().descendants_follow_parents);
+        sender.is_some_and(|sender| self.state.lineage_of_children(self.rows, sender).predates_owner(id))
+    }
+
+    /// Call this for every new job.
+    pub(super) fn record_lineage(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
+        if !self.state.rules().descendants_follow_parents || matches!(self.batches.parent, Some(Parent::Continuing(_)))
+        {
+            return;
+        }
+        if spec.revision.is_some() && self.read(keys::LineagesFrom).is_none() {
+            self.state.changes.put(keys::LineagesFrom, id.0);
+        }
+
+        let lineage = match origin {
+            Some(Origin::Rerun(original)) => {
+                let original = self.changeable_job(original);
+                original.map(|job| self.state.lineage(self.rows, job.first_of_chain())).unwrap_or_default()
+            }
+            _ => self.inherited_lineage(origin),
+        };
+
+        // A rerun is found through its original, and a workflow stops the children of its steps itself.
+        let follows_owner = match (self.batches.parent, origin) {
+            (None, Some(Origin::RunningJob(sender))) => self.can_submit_for(sender),
+            (parent, _) => matches!(parent, Some(Parent::Finishing(_) | Parent::Deferred(_))),
+        };
+        if let Some(owner) = lineage.owner.as_ref().filter(|_| follows_owner) {
+            self.mark_owned(owner.job, id);
+        }
+        if lineage != Lineage::default() {
+            self.put_lineage(id, lineage);
+        }
+    }
+
+    /// Call this when a submission has found keyed job `id`. A backfill takes it over with its descendants, because a
+    /// kept job does not submit them again.
+    pub fn move_to_run(&mut self, id: JobId, submitted: &Spec) {
+        if submitted.revision.is_none() {
+            return;
+        }
+        let Lineage { run: Some(run), slot, .. } = self.inherited_lineage(submitted.origin) else { return };
+        let Some(first) = self.changeable_job(id).map(|job| job.first_of_chain()) else { return };
+
+        let lineage = self.state.lineage(self.rows, first);
+        if lineage.run.as_ref().is_none_or(|earlier| earlier.job < run.job) {
+            self.put_lineage(first, Lineage { run: Some(run), slot, ..lineage });
+            self.move_descendants_of(id);
+        }
+    }
+
+    /// Lets a job leave its batches with its owner, or join the run that has taken its owner over.
+    pub(super) fn follow_owner(&mut self, owner: JobId, child: JobId) -> Vec<Displaced> {
+        let Some(id) = self.current_descendant(owner, child) else { return Vec::new() };
+        let (Some(first), Some(spec)) = (self.first_of_chain(id), self.spec(id)) else { return Vec::new() };
+
+        // The job's successor can belong to the owner's successor.
+        let lineage = self.state.lineage(self.rows, first);
+        let first_of_owner = self.first_of_chain(owner).unwrap_or(owner);
+        if lineage.owner.as_ref().is_none_or(|stored| stored.job != first_of_owner) {
+            return Vec::new();
+        }
+
+        // Other submitters can rely on a job that has a unique key without a revision.
+        if self.is_abandoned(owner) {
+            let is_shared = spec.unique.is_some() && spec.revision.is_none();
+            return if is_shared { Vec::new() } else { self.leave_with_owner(owner, id, &spec) };
+        }
+
+        let Lineage { run, slot, .. } = self.state.lineage(self.rows, first_of_owner);
+        if run != lineage.run {
+            let lineage = Lineage { run, slot, ..lineage };
+            self.join_repeating_run(id, &spec, &lineage);
+            self.put_lineage(first, lineage);
+            self.move_descendants_of(id);
+        }
+        Vec::new()
+    }
+
+    fn leave_with_owner(&mut self, owner: JobId, id: JobId, spec: &Spec) -> Vec<Displaced> {
+        let owner_places = self.places_of(owner);
+        let is_live = self.live_job(id).is_some();
+
+        let mut displaced = vec![Displaced::Descendant(id)];
+        for place in self.places_of(id) {
+            // As with a replaced row, an earlier batch keeps its finished jobs.
+            if !place.is_counted() || (!is_live && self.batch(place.batch).is_replaced) {
+                continue;
+            }
+            self.give_up_place(id, place, None);
+
+            // In the owner's own batches, its successor holds the callbacks back.
+            if owner_places.iter().all(|other| other.batch != place.batch) {
+                displaced.extend(self.keyed_callbacks(place, id, spec).into_iter().map(Displaced::Callback));
+            }
+        }
+        displaced
+    }
+
+    /// Returns the keyed jobs of the same user that wait for this member. Their script submits them again.
+    fn keyed_callbacks(&self, place: Membership, id: JobId, member: &Spec) -> Vec<JobId> {
+        let later = JobId(place.rank(id).0 + 1)..=JobId(u64::MAX);
+        let waiting = self.state.dependencies.batches.callbacks(place.batch, later).take(CALLBACKS_EXAMINED_MAX);
+        let is_keyed = |callback: &JobId| {
+            self.spec(*callback).is_some_and(|spec| spec.revision.is_some() && spec.submitted_by == member.submitted_by)
+        };
+        waiting.map(|(callback, _)| callback).filter(is_keyed).collect()
+    }
+
+    fn join_repeating_run(&mut self, id: JobId, spec: &Spec, lineage: &Lineage) {
+        let Some(run) = &lineage.run else { return };
+        for place in self.places_of(id) {
+            let has_room = self.batch_memberships(id).len() < limits::INHERITED_BATCHES_MAX;
+            if place.is_counted() && has_room && self.is_repeated_by(place.batch, run) {
+                let Batch { group, owner, .. } = self.batch(place.batch);
+                let batch = self.open_run_batch(run, &group, &owner);
+                self.take_place(id, spec, Membership { batch, ..place });
+            }
+        }
+    }
+
+    /// Returns whether the job was replaced, or pruned from every group that still counted it.
+    fn is_abandoned(&self, id: JobId) -> bool {
+        let places = self.places_of(id);
+        let is_current = |place: &Membership| place.is_counted() && !self.batch(place.batch).is_replaced;
+        self.find_unchecked(id).is_some_and(|found| found.job().has_lost_place())
+            || (places.iter().any(|place| place.standing == Standing::Replaced) && !places.iter().any(is_current))
+    }
+
+    fn mark_owned(&mut self, owner: JobId, id: JobId) {
+        if self.find_unchecked(owner).is_none() {
+            return;
+        }
+        self.state.changes.mark(workflow::owned_key(owner, id));
+
+        let latest = self.follow_continuations(owner);
+        if self.is_abandoned(latest) {
+            self.move_late_descendant(latest, id);
+        }
+    }
+
+    fn put_lineage(&mut self, id: JobId, lineage: Lineage) {
+        self.state.changes.put(workflow::lineage_key(id), Box::new(lineage));
+        self.batches.last_lineage.take_if(|(sender, _)| *sender >= id);
+
+        // Retention deletes a plain job without looking for such rows.
+        self.list_as_not_plain(id);
+    }
+
+    fn first_of_chain(&self, id: JobId) -> Option<JobId> {
+        self.find_unchecked(id).map(|found| found.job().first_of_chain())
+    }
+}
