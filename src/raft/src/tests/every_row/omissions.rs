@@ -2,7 +2,7 @@
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
-pub const UNSET_FIELDS: [&str; 35] = [
+pub const UNSET_FIELDS: [&str; 37] = [
     ".Batch.finished.fair.error",
     ".Batch.legacy",
     ".Batch.owner",
@@ -23,6 +23,8 @@ pub const UNSET_FIELDS: [&str; 35] = [
     ".Job.wait.Facts[].reservation",
     ".LearnedProportionally[].cores_milli",
     ".LearnedProportionally[].disk_mb",
+    ".Lineage.owner",
+    ".Lineage.slot",
     ".QueueRetention.unindexed_span",
     ".RunHistory.unknown_through",
     ".RunRecord.deleted_as",
