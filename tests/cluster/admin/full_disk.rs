@@ -5,8 +5,8 @@ use std::{collections::VecDeque, path::Path, process::Command, time::Duration};
 use serde_json::json;
 
 use crate::harness::{
-    BINARY, Cluster, RELEASE_0_14, SETTLE, SmallDisk, eventually, raftq, raftq_ok, released_program, table_bytes,
-    within,
+    BINARY, Cluster, RELEASE_0_14, SETTLE, SmallDisk, eventually, raftq, raftq_ok, released_program,
+    response_table_bytes, table_bytes, within,
 };
 
 const MB: u64 = 1 << 20;
@@ -109,7 +109,11 @@ impl Site {
     fn is_compact(&self) -> bool {
         self.assert_no_node_exited();
         let allowed_bytes = self.jobs() * self.layout.job_bytes * 5 / 4 + 4 * MB;
-        self.disks.iter().all(|disk| table_bytes(&disk.path().join("state")) < allowed_bytes)
+
+        // The responses to the test's requests are live data until their idempotency keys expire, even without the jobs.
+        let mut states = self.disks.iter().map(|disk| disk.path().join("state"));
+        states
+            .all(|state| response_table_bytes(&state).is_some_and(|bytes| table_bytes(&state) < allowed_bytes + bytes))
     }
 
     #[track_caller]

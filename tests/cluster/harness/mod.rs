@@ -70,6 +70,6 @@ pub use releases::{
 };
 pub use session::{Session, scenario, scenarios};
 pub use skip::{Tier, skip, skip_unless_root};
-pub use small_disk::{SmallDisk, table_bytes};
+pub use small_disk::{SmallDisk, response_table_bytes, table_bytes};
 pub use wait::{eventually, stays, within};
 pub use worker::Held;

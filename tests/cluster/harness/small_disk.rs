@@ -110,3 +110,19 @@ pub fn table_bytes(directory: &Path) -> u64 {
     }
     bytes
 }
+
+/// Returns the size of the table files that hold idempotency keys and their responses, or `None` if a compaction
+/// interferes with reading the stores below `state`.
+pub fn response_table_bytes(state: &Path) -> Option<u64> {
+    let mut options = rocksdb::Options::default();
+    options.set_compression_type(rocksdb::DBCompressionType::None);
+
+    let mut bytes = 0;
+    let paths = fs::read_dir(state).expect("readable").map(|entry| entry.expect("readable").path());
+    for path in paths.filter(|path| path.is_dir()) {
+        let store =
+            rocksdb::DB::open_cf_with_opts_for_read_only(&options, path, [("keys", options.clone())], false).ok()?;
+        bytes += store.property_int_value_cf(store.cf_handle("keys")?, "rocksdb.total-sst-files-size").ok()??;
+    }
+    Some(bytes)
+}
