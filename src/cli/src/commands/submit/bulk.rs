@@ -247,9 +247,10 @@ async fn start_new_batches(
 /// A run without jobs needs its batch too, or it would report the previous run's outcome.
 async fn start_empty_batches(context: &CliContext, options: &BulkOptions) -> Result<(), CliError> {
     for group in options.jobs.template().into_iter().flat_map(|template| &template.spec.groups) {
-        match options.new_batch {
-            true => start(context, group).await?,
-            false => start_for_run(context, group).await?,
+        if options.new_batch {
+            start(context, group).await?;
+        } else {
+            start_for_run(context, group).await?;
         }
     }
     Ok(())

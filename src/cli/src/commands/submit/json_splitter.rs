@@ -101,11 +101,14 @@ impl JsonSplitter {
             if let Some(failed) = &self.failed {
                 return Err(failed.clone());
             }
-            match self.read_line()? {
-                true if self.may_be_complete() => self.take_values(false),
-                true => {}
-                false if self.open.trim().is_empty() => return Ok(None),
-                false => self.take_values(true),
+            if self.read_line()? {
+                if self.may_be_complete() {
+                    self.take_values(false);
+                }
+            } else if self.open.trim().is_empty() {
+                return Ok(None);
+            } else {
+                self.take_values(true);
             }
         }
     }

@@ -187,9 +187,10 @@ fn match_source(record: &StringRecord, mut source: &str) -> Option<Vec<Field>> {
     let mut fields = Vec::with_capacity(record.len());
     for text in record {
         let is_quoted = source.starts_with('"');
-        let rest = match is_quoted {
-            true => source.strip_prefix(&format!("\"{}\"", text.replace('"', "\"\"")))?,
-            false => source.strip_prefix(text)?,
+        let rest = if is_quoted {
+            source.strip_prefix(&format!("\"{}\"", text.replace('"', "\"\"")))?
+        } else {
+            source.strip_prefix(text)?
         };
         source = rest.get(1..).unwrap_or_default();
         fields.push(Field { text: text.to_owned(), is_quoted });

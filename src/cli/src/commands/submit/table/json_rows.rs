@@ -23,11 +23,12 @@ pub fn parse(text: &str) -> Result<Table, SyntaxError> {
         line: error.line() as u64,
         what: format!("invalid JSON: {}", explain_json(&text, &error).what),
     };
-    let objects: Vec<&RawValue> = match text.trim_start().starts_with('[') {
-        true => serde_json::from_str(&text),
-        false => serde_json::Deserializer::from_str(&text).into_iter().collect(),
-    }
-    .map_err(invalid)?;
+    let objects: serde_json::Result<Vec<&RawValue>> = if text.trim_start().starts_with('[') {
+        serde_json::from_str(&text)
+    } else {
+        serde_json::Deserializer::from_str(&text).into_iter().collect()
+    };
+    let objects = objects.map_err(invalid)?;
     let (mut table, mut columns, mut lines) = (Table::default(), HashMap::new(), LineCounter::new(text.as_bytes()));
     for object in objects {
         let line = lines.line_at(object.get().as_ptr().addr() - text.as_ptr().addr());
