@@ -74,9 +74,10 @@ fn build_signal(
 async fn send_by_key(context: &CliContext, request: &UniqueSignalRequest) -> CliResult {
     let response = context.request(SignalByKey).body(request).send_as().await;
     let response: Decoded<UniqueSignalResponse> = response.map_err(|failure| {
-        match failure.rejection().is_some_and(|error| error.details.contains_key("cause")) {
-            true => failure,
-            false => legacy::explain_missing_route(failure, "signal by unique key", ApiFeature::StepOutcomes),
+        if failure.rejection().is_some_and(|error| error.details.contains_key("cause")) {
+            failure
+        } else {
+            legacy::explain_missing_route(failure, "signal by unique key", ApiFeature::StepOutcomes)
         }
     })?;
     let id = response.id;
@@ -109,10 +110,12 @@ async fn send_by_id(context: &CliContext, id: u64, request: SignalRequest) -> Cl
     if context.output.is_json() {
         context.output.json(&response.raw)?;
     } else if context.output.is_terminal() {
-        context.output.line(&match response.changed {
-            true => describe_delivery(name, id, response.state.as_ref()),
-            false => format!("Job {id} has already received a signal with the key {key}."),
-        })?;
+        let message = if response.changed {
+            describe_delivery(name, id, response.state.as_ref())
+        } else {
+            format!("Job {id} has already received a signal with the key {key}.")
+        };
+        context.output.line(&message)?;
     } else {
         let unchanged = if response.changed { "" } else { " (unchanged)" };
         context.output.rows(&[], &[vec![id.to_string(), format!("{}{unchanged}", status.name())]])?;
@@ -153,12 +156,15 @@ fn parse_value(value: &str) -> Result<Box<RawValue>, String> {
         let json = input::read_text(path)?;
         return serde_json::from_str(&json).map_err(|error| format!("invalid JSON in {path}: {error}"));
     }
-    serde_json::from_str(value).map_err(|error| match value.trim_start().starts_with(['{', '[', '"']) {
-        true => format!("invalid JSON value '{value}': {error}"),
-        false => format!(
-            "invalid value '{value}': expected JSON, such as true or 3; to send text, use --text {}",
-            format_command_line([value])
-        ),
+    serde_json::from_str(value).map_err(|error| {
+        if value.trim_start().starts_with(['{', '[', '"']) {
+            format!("invalid JSON value '{value}': {error}")
+        } else {
+            format!(
+                "invalid value '{value}': expected JSON, such as true or 3; to send text, use --text {}",
+                format_command_line([value])
+            )
+        }
     })
 }
 

@@ -231,9 +231,10 @@ pub fn print_counts(
         context.output.record(&counts.map(|(name, count)| (name, count.to_string())).collect::<Vec<_>>())?;
         note_predicted_rejections(context, total);
     }
-    match target.dry_run {
-        true => note_dependents_at_risk(context, &total.dependents),
-        false => note_canceled_dependents(context, &total.dependents),
+    if target.dry_run {
+        note_dependents_at_risk(context, &total.dependents);
+    } else {
+        note_canceled_dependents(context, &total.dependents);
     }
 
     for note in skipped_jobs::describe(SkippedJobs::of_bulk(total), action.prompt) {

@@ -79,10 +79,12 @@ async fn reset(context: &CliContext, name: &str) -> Result<(), CliError> {
 
 async fn show(context: &CliContext, name: &str) -> Result<(), CliError> {
     let group = context.request(ShowGroup(name.to_owned())).send_decoded().await?;
-    match context.output.is_terminal() {
-        true => context.output.details(&view::describe(&group, context.output.render_context().now))?,
-        false if context.output.is_json() => context.output.json(&group.raw)?,
-        false => context.output.rows(&[], &[piped_row(&group)])?,
+    if context.output.is_terminal() {
+        context.output.details(&view::describe(&group, context.output.render_context().now))?;
+    } else if context.output.is_json() {
+        context.output.json(&group.raw)?;
+    } else {
+        context.output.rows(&[], &[piped_row(&group)])?;
     }
     Ok(())
 }

@@ -56,9 +56,10 @@ impl<'a> ListPrinter<'a> {
         if let Some(export) = &mut self.export {
             return jobs.iter().try_for_each(|job| export.push(job));
         }
-        match output.is_terminal() {
-            true => self.buffered.append(&mut jobs),
-            false => self.print_rows(&jobs)?,
+        if output.is_terminal() {
+            self.buffered.append(&mut jobs);
+        } else {
+            self.print_rows(&jobs)?;
         }
         Ok(())
     }

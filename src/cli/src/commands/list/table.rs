@@ -261,9 +261,10 @@ fn details(job: &JobJson, now: u64) -> Option<String> {
 
 /// Formats the duration of the last or current attempt, optionally followed by `of` and the time limit.
 fn run_time(job: &JobRecord, now: u64, with_limit: bool) -> Option<String> {
-    let ms = match job.status.is_executing() {
-        true => now.saturating_sub(job.run_started_at.or(job.started_at)?),
-        false => job.run_ms?,
+    let ms = if job.status.is_executing() {
+        now.saturating_sub(job.run_started_at.or(job.started_at)?)
+    } else {
+        job.run_ms?
     };
     let maximum = job.timeout_s.as_ref().and_then(serde_json::Number::as_f64).filter(|_| with_limit);
     let maximum = maximum.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());

@@ -52,9 +52,10 @@ pub async fn wait_for_group(context: &CliContext, name: &str, selection: &Select
         context.output.note(&format!("all jobs in group {name} were deleted"));
         return Ok(ExitKind::Failed);
     };
-    match context.output.is_terminal() {
-        true => context.output.line(&describe_totals(&group))?,
-        false => context.output.note(&describe_totals(&group)),
+    if context.output.is_terminal() {
+        context.output.line(&describe_totals(&group))?;
+    } else {
+        context.output.note(&describe_totals(&group));
     }
     Ok(ExitKind::ok_if(group.outcome == Some(StatusName(Status::Success))))
 }
