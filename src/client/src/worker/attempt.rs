@@ -47,10 +47,12 @@ pub(super) async fn run(session: Arc<Session>, mut grant: Grant, slot: Slot, gra
 }
 
 fn run_settings(session: &Session, grant: &Grant) -> RunSettings {
-    let protocol = match grant.job.step_outcomes {
-        true => Protocol::StepOutcomes,
-        false if session.capabilities().steps => Protocol::Legacy,
-        false => Protocol::NoSteps,
+    let protocol = if grant.job.step_outcomes {
+        Protocol::StepOutcomes
+    } else if session.capabilities().steps {
+        Protocol::Legacy
+    } else {
+        Protocol::NoSteps
     };
     RunSettings {
         protocol,

@@ -301,9 +301,12 @@ impl<'a> Step<'a> {
 
     fn fail_attempt(&self, failure: Failure) {
         let interrupt = self.task.interrupt();
-        self.task.workflow().change(|run| match self.is_open {
-            true => run.fail_step(&self.name, failure, interrupt),
-            false => run.end(failure, interrupt),
+        self.task.workflow().change(|run| {
+            if self.is_open {
+                run.fail_step(&self.name, failure, interrupt);
+            } else {
+                run.end(failure, interrupt);
+            }
         });
     }
 
