@@ -142,9 +142,10 @@ fn job_summary(
         retries: Some(parts.job.policy.retries),
         scheduled_at: Some(scheduled_at(rows, &parts.job, spec)),
         grace_ms: parts.job.policy.grace_ms,
-        steps: match step_outcomes {
-            true => history.read_for_grant(rows, &parts.job),
-            false => steps::granted_steps(rows, &parts.job),
+        steps: if step_outcomes {
+            history.read_for_grant(rows, &parts.job)
+        } else {
+            steps::granted_steps(rows, &parts.job)
         },
         step_outcomes,
         last_attempt: step_outcomes && parts.job.is_last_attempt(),

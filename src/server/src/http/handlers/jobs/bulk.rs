@@ -105,11 +105,13 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
     }
 
     let is_named = selection.named.is_some();
-    let cursor_format = match is_named {
-        true => StoredCursorFormat::Opaque,
+    let cursor_format = if is_named {
+        StoredCursorFormat::Opaque
+    } else if cursor.takes_waiters_first {
         // The first attempt may have ascended, just before the feature level was raised.
-        false if cursor.takes_waiters_first => StoredCursorFormat::Flagged,
-        false => StoredCursorFormat::for_selection(call.http.node.feature_level()),
+        StoredCursorFormat::Flagged
+    } else {
+        StoredCursorFormat::for_selection(call.http.node.feature_level())
     };
     let bulk = BulkCall { call: &call, request: &request, per_job, selection, cursor, cursor_format, proposals: 0 };
     let BulkOutcome { index, answer, mut results, .. } = bulk.run().await?;

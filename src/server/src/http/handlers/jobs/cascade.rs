@@ -68,9 +68,10 @@ impl Cascade {
 
 async fn read_dependents(call: &ApiRequest, ids: Vec<JobId>, how: CancelHow) -> Result<Vec<JobId>, ApiError> {
     // The leader's state already contains every acknowledged write, so a cancel needs no extra round trip.
-    let view = match call.http.is_leader() {
-        true => call.view_at(Consistency::Local, 0, call.context.deadline).await?,
-        false => call.view().await?,
+    let view = if call.http.is_leader() {
+        call.view_at(Consistency::Local, 0, call.context.deadline).await?
+    } else {
+        call.view().await?
     };
     let redaction = call.redaction();
     call.run_reader(view, move |view| Ok(canceled_with(view, &ids, how, &redaction))).await

@@ -72,9 +72,10 @@ pub(super) fn editable_job(view: &StateView, scope: Option<&ReadScope>, id: JobI
 }
 
 pub(super) fn edit_command(id: JobId, edit: JobEdit, patch: &Patch, level: FeatureLevel) -> Command {
-    match patch.names_needs() && level.rules().explicit_needs_edits {
-        true => Command::EditNeeds { id, edit: Box::new(edit) },
-        false => Command::Edit { id, edit: Box::new(edit) },
+    if patch.names_needs() && level.rules().explicit_needs_edits {
+        Command::EditNeeds { id, edit: Box::new(edit) }
+    } else {
+        Command::Edit { id, edit: Box::new(edit) }
     }
 }
 

@@ -86,12 +86,11 @@ pub fn parse_fields(names: &str) -> Result<Vec<Field>, ApiError> {
         }
     }
 
-    match fields.is_empty() {
-        true => {
-            Err(ApiError::invalid("fields", "expected at least one field; omit the parameter for the default fields"))
-        }
-        false => Ok(fields),
+    if fields.is_empty() {
+        let message = "expected at least one field; omit the parameter for the default fields";
+        return Err(ApiError::invalid("fields", message));
     }
+    Ok(fields)
 }
 
 pub async fn log(

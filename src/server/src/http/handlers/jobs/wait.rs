@@ -88,10 +88,10 @@ fn poll_job(
     projection: &JobProjection,
 ) -> Result<PollResult, ApiError> {
     let result = find(call, view, id, &projection.fields)?;
-    Ok(match has_changed(params, &result.value.job) {
-        true => PollResult::Changed(response(params, result.index, &*result.rows, result.value, projection)),
-        false => PollResult::Unchanged { index: result.index },
-    })
+    if !has_changed(params, &result.value.job) {
+        return Ok(PollResult::Unchanged { index: result.index });
+    }
+    Ok(PollResult::Changed(response(params, result.index, &*result.rows, result.value, projection)))
 }
 
 fn has_changed(params: &WaitQuery, job: &Job) -> bool {

@@ -77,11 +77,10 @@ fn describe_workflow(parts: &JobDetails) -> Vec<String> {
     if job.is_compensating() {
         let id = job.id;
         let is_stopping = |cause: &WaitCause| matches!(cause, WaitCause::Children { .. });
-        let plan = match job.final_run().is_some() && parts.wait_reasons.iter().any(|reason| is_stopping(&reason.cause))
-        {
-            true => "compensates once its children have ended",
-            false => "runs its compensation first",
-        };
+        let waits_for_children =
+            job.final_run().is_some() && parts.wait_reasons.iter().any(|reason| is_stopping(&reason.cause));
+        let plan =
+            if waits_for_children { "compensates once its children have ended" } else { "runs its compensation first" };
         return vec![format!("the job was canceled, and {plan}; skip that with `raftq cancel --force {id}`")];
     }
     if let Some(cause) = job.final_run().map(describe_final_run) {
