@@ -18,21 +18,6 @@ fn documented_error_codes_match_the_api() {
     compare("docs/reference/errors.md, Errors", known, listed);
 }
 
-/// An error code that is missing from `CODES` would be sent with status 500.
-#[test]
-fn error_codes_in_source_are_registered() {
-    let known: BTreeSet<_> = raftq_api::CODES.iter().map(|(code, _)| *code).collect();
-    let mut used = strings_after("src/server/src/http", "ApiError::new(");
-    used.extend(strings_after("src/server/src/http/error.rs", "Self::new("));
-    used.extend(strings_after("src/server/src", "ErrorBody::new("));
-    used.extend(
-        strings_after("src/types/src/refusal/mod.rs", "=>").into_iter().filter(|texts| !texts[0].contains(' ')),
-    );
-    assert!(used.len() > 30, "{used:?}");
-    let unknown: Vec<_> = used.iter().filter(|texts| !known.contains(texts[0].as_str())).collect();
-    assert!(unknown.is_empty(), "{unknown:?}");
-}
-
 #[test]
 fn documented_failure_reasons_match_the_code() {
     let rows = table("docs/reference/worker-protocol.md", "Reasons");

@@ -13,7 +13,7 @@ from . import configuration
 from .markdown import parse_table_row, table_row
 from .repository import ROOT, SourceError, read
 
-ERROR_CODES_SOURCE = "src/api/src/error.rs"
+ERROR_CODES_SOURCE = "src/types/src/error_code.rs"
 METRICS_SOURCES = "src/server/src"
 ERROR_CODE = re.compile(r'\("(\w+)", (\d{3})\)')
 # The help text is either a literal or a variable.
@@ -43,8 +43,8 @@ def pages(binary: Path) -> dict[Path, str]:
 
 
 def error_codes() -> list[Row]:
-    constant = read(ERROR_CODES_SOURCE).partition("pub const CODES")[2].partition("\n];")[0]
-    return [Row([f"`{code}`", status], ["", ""]) for code, status in ERROR_CODE.findall(constant)]
+    table = read(ERROR_CODES_SOURCE).partition("\nerror_codes! {")[2].partition("\n}")[0]
+    return [Row([f"`{code}`", status], ["", ""]) for code, status in ERROR_CODE.findall(table)]
 
 
 def metrics() -> list[Row]:

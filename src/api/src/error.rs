@@ -4,7 +4,10 @@ mod cause;
 
 use std::borrow::Cow;
 
-use raftq_types::refusal::{Refusal, legacy};
+use raftq_types::{
+    error_code::ErrorCode,
+    refusal::{Refusal, legacy},
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -113,37 +116,7 @@ fn details(refusal: &Refusal) -> Value {
 }
 
 /// Every public error code with its HTTP status (docs/reference/errors.md, Errors).
-pub const CODES: [(&str, u16); 29] = [
-    ("not_leader", 307),
-    ("invalid", 400),
-    ("unauthorized", 401),
-    ("forbidden", 403),
-    ("not_found", 404),
-    ("method_not_allowed", 405),
-    ("conflict", 409),
-    ("stale_lease", 409),
-    ("not_claimed", 409),
-    ("claimed", 409),
-    ("not_cancelable", 409),
-    ("canceling", 409),
-    ("finished", 409),
-    ("not_final", 409),
-    ("key_expired", 409),
-    ("aborted", 409),
-    ("gone", 410),
-    ("too_large", 413),
-    ("unsupported_media_type", 415),
-    ("tls_required", 426),
-    ("queue_full", 429),
-    ("busy", 429),
-    ("internal", 500),
-    ("drained", 503),
-    ("no_leader", 503),
-    ("unavailable", 503),
-    ("timeout", 504),
-    ("outcome_unknown", 504),
-    ("no_space", 507),
-];
+pub const CODES: [(&str, u16); 29] = ErrorCode::STATUSES;
 
 /// Returns the HTTP status for a code. Clients use this too, because they branch on codes and only report statuses.
 pub fn status_of(code: &str) -> u16 {

@@ -11,6 +11,7 @@ pub mod codec;
 pub mod command;
 pub mod cycles;
 pub mod demand;
+pub mod error_code;
 pub mod fail_reason;
 pub mod feature_level;
 pub mod grants;

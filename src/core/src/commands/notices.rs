@@ -5,6 +5,7 @@ use std::sync::Arc;
 use raftq_types::{
     applied::CommandResponse,
     command::{Notification, PolicyChange},
+    error_code::ErrorCode,
     job::Spec,
     limits,
 };
@@ -62,5 +63,5 @@ fn try_submit(context: &mut ApplyContext, job: &Arc<Spec>) -> bool {
     let submit =
         |context: &mut ApplyContext| submit::submit_batch(context, &[Ok(job)], submit::Atomicity::PerJob).remove(0);
     let result = context.with_permissions_of(submitter.as_deref(), submit);
-    !result.is_err_and(|refusal| matches!(refusal.code(), "queue_full" | "busy"))
+    !result.is_err_and(|refusal| matches!(refusal.error_code(), ErrorCode::QueueFull | ErrorCode::Busy))
 }

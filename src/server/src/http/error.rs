@@ -7,7 +7,7 @@ use axum::{
 };
 use raftq_api::{ErrorBody, ErrorEnvelope, LeaderView, status_of};
 use raftq_raft::LeaderInfo;
-use raftq_types::refusal::Refusal;
+use raftq_types::{error_code::ErrorCode, refusal::Refusal};
 
 use super::request::response::JsonResponse;
 
@@ -31,8 +31,8 @@ pub enum ApiError {
 }
 
 impl ApiError {
-    pub fn new(code: &'static str, message: impl Into<String>) -> Self {
-        Self::Http(ErrorBody::new(code, message))
+    pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self::Http(ErrorBody::new(code.as_str(), message))
     }
 
     pub fn invalid(field: &str, message: &str) -> Self {
@@ -41,21 +41,25 @@ impl ApiError {
 
     pub fn no_leader() -> Self {
         Self::new(
-            "no_leader",
+            ErrorCode::NoLeader,
             "the cluster has no leader that a majority can reach; nothing was changed, so you can retry",
         )
     }
 
     pub fn busy() -> Self {
-        Self::Http(ErrorBody::new("busy", "too many requests are pending; retry shortly").with("cause", "overloaded"))
+        let error = ErrorBody::new(ErrorCode::Busy.as_str(), "too many requests are pending; retry shortly");
+        Self::Http(error.with("cause", "overloaded"))
     }
 
     pub fn outcome_unknown() -> Self {
-        Self::new("outcome_unknown", "the outcome of the request is unknown; retry with the same idempotency key")
+        Self::new(
+            ErrorCode::OutcomeUnknown,
+            "the outcome of the request is unknown; retry with the same idempotency key",
+        )
     }
 
     pub fn timeout() -> Self {
-        Self::new("timeout", "the request timed out; retry, or allow more time with raftq-timeout-ms")
+        Self::new(ErrorCode::Timeout, "the request timed out; retry, or allow more time with raftq-timeout-ms")
     }
 
     /// The state machine returned a result that belongs to a different command type. This is a bug in raftq, and the
@@ -67,7 +71,7 @@ impl ApiError {
 
     /// An error whose details the client does not need. The caller must have logged them.
     pub fn internal() -> Self {
-        Self::new("internal", "internal error; see this node's log")
+        Self::new(ErrorCode::Internal, "internal error; see this node's log")
     }
 }
 
@@ -90,7 +94,7 @@ impl IntoResponse for ApiError {
 
 fn error_response(body: ErrorBody) -> Response {
     let status = status_of(&body.code);
-    let is_transient = matches!(&*body.code, "no_leader" | "unavailable");
+    let is_transient = matches!(ErrorCode::parse(&body.code), Some(ErrorCode::NoLeader | ErrorCode::Unavailable));
     let mut response = JsonResponse::json(&ErrorEnvelope { error: body }).with_status_code(status).into_response();
     if status == StatusCode::UNAUTHORIZED.as_u16() {
         response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(CHALLENGE));
@@ -105,7 +109,7 @@ fn redirect_response(leader: &LeaderInfo, scheme: &str, path: &str) -> Response 
     let Ok(location) = HeaderValue::from_str(&format!("{scheme}://{}{path}", leader.api)) else {
         return ApiError::internal().into_response();
     };
-    let body = ErrorBody::new("not_leader", "another node is the leader; send the request there")
+    let body = ErrorBody::new(ErrorCode::NotLeader.as_str(), "another node is the leader; send the request there")
         .with("leader", serde_json::json!(LeaderView { id: leader.id, api: leader.api.clone() }));
     let mut response =
         JsonResponse::json(&ErrorEnvelope { error: body }).with_status(StatusCode::TEMPORARY_REDIRECT).into_response();

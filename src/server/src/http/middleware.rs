@@ -34,7 +34,7 @@ use hyper::{
     service::Service,
 };
 use hyper_util::service::TowerToHyperService;
-use raftq_types::access::AuthMode;
+use raftq_types::{access::AuthMode, error_code::ErrorCode};
 use tokio::time::Instant;
 
 use super::{
@@ -288,7 +288,7 @@ fn check_origin(http: &HttpState, uri: &Uri, version: Version, headers: &HeaderM
              host to `names` in the node's configuration",
             raftq_types::limits::truncate_for_quote(unknown)
         );
-        return Err(ApiError::new("forbidden", message));
+        return Err(ApiError::new(ErrorCode::Forbidden, message));
     }
 
     match headers.get(header::ORIGIN).map(|origin| origin.to_str().unwrap_or_default()) {
@@ -298,7 +298,7 @@ fn check_origin(http: &HttpState, uri: &Uri, version: Version, headers: &HeaderM
         {
             Ok(())
         }
-        Some(_) => Err(ApiError::new("forbidden", "cross-origin requests to this API are not allowed")),
+        Some(_) => Err(ApiError::new(ErrorCode::Forbidden, "cross-origin requests to this API are not allowed")),
     }
 }
 

@@ -10,6 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use raftq_api::endpoints::{self as api, Endpoint};
+use raftq_types::error_code::ErrorCode;
 
 use super::{
     HttpState,
@@ -197,12 +198,12 @@ fn fast_routes() -> GuardedRouter {
 }
 
 async fn unknown_path() -> ApiError {
-    ApiError::new("not_found", format!("no such route; {} lists all routes", api::ShowContract::ROUTE.path))
+    ApiError::new(ErrorCode::NotFound, format!("no such route; {} lists all routes", api::ShowContract::ROUTE.path))
 }
 
 async fn wrong_method(method: Method) -> Response {
     ApiError::new(
-        "method_not_allowed",
+        ErrorCode::MethodNotAllowed,
         format!("this route does not support {method}; the Allow header lists its methods"),
     )
     .into_response()

@@ -12,7 +12,7 @@ use raftq_api::ErrorBody;
 use raftq_common::{net::local_users::LocalUsers, tls::TlsPorts};
 use raftq_core::rows::has_initial_settings;
 use raftq_raft::{Consistency, LeaderInfo, Leadership, Node, RaftRole, ReadError, StateView};
-use raftq_types::access::AuthMode;
+use raftq_types::{access::AuthMode, error_code::ErrorCode};
 use tokio::{
     net::{TcpStream, UnixListener},
     sync::watch,
@@ -200,7 +200,7 @@ impl HttpState {
     ) -> Result<Principal, ApiError> {
         // This comes first, because the token of another cluster's client is no failed login.
         if context.min_index.as_ref().is_some_and(|index| index.cluster != self.cluster_id()) {
-            return Err(ApiError::new("gone", "raftq-min-index is of another cluster; ask without it"));
+            return Err(ApiError::new(ErrorCode::Gone, "raftq-min-index is of another cluster; ask without it"));
         }
         if self.must_wait_for_level(context) {
             Box::pin(self.node.wait_for_initial_level(context.deadline)).await;
@@ -318,7 +318,7 @@ impl HttpState {
             ReadError::NoLeader => self.no_leader_error(),
             ReadError::NoResponse | ReadError::Behind { .. } => ApiError::timeout(),
             ReadError::Busy => ApiError::busy(),
-            ReadError::Stopped => ApiError::new("no_leader", "this node stops; ask another"),
+            ReadError::Stopped => ApiError::new(ErrorCode::NoLeader, "this node stops; ask another"),
         }
     }
 
@@ -338,7 +338,8 @@ impl HttpState {
     pub fn no_leader_error(&self) -> ApiError {
         match self.node.problem() {
             Some(problem) => ApiError::Http(
-                ErrorBody::new("no_leader", format!("this node has no leader: {problem}")).with("problem", problem),
+                ErrorBody::new(ErrorCode::NoLeader.as_str(), format!("this node has no leader: {problem}"))
+                    .with("problem", problem),
             ),
             None => ApiError::no_leader(),
         }

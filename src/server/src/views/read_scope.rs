@@ -6,6 +6,7 @@ use raftq_api::{ErrorBody, JobDetails, full::Field};
 use raftq_core::rows::RowReader;
 use raftq_types::{
     access::{Role, Token},
+    error_code::ErrorCode,
     ids::JobId,
 };
 
@@ -68,6 +69,6 @@ impl ReadScope {
     /// Returns the error for a missing or hidden job. The two cases are indistinguishable.
     pub fn not_found_error(&self, id: JobId) -> ErrorBody {
         let hidden = if self.only_own { "it belongs to another user" } else { "this token has no access to its queue" };
-        ErrorBody::new("not_found", format!("there is no job {id}, or {hidden}")).with("id", id.0)
+        ErrorBody::new(ErrorCode::NotFound.as_str(), format!("there is no job {id}, or {hidden}")).with("id", id.0)
     }
 }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     access::{Role, Roles},
+    error_code::ErrorCode,
     feature_level::FeatureLevel,
     ids::{JobId, WallMs},
 };
@@ -58,11 +59,11 @@ impl Denial {
         }
     }
 
-    pub fn code(&self) -> &'static str {
+    pub fn error_code(&self) -> ErrorCode {
         match self {
-            Self::Anonymous | Self::Unknown | Self::Expired { .. } | Self::Revoked { .. } => "unauthorized",
-            Self::Role { .. } | Self::Queue { .. } | Self::OtherSubmitter { .. } => "forbidden",
-            Self::OtherHolder => "stale_lease",
+            Self::Anonymous | Self::Unknown | Self::Expired { .. } | Self::Revoked { .. } => ErrorCode::Unauthorized,
+            Self::Role { .. } | Self::Queue { .. } | Self::OtherSubmitter { .. } => ErrorCode::Forbidden,
+            Self::OtherHolder => ErrorCode::StaleLease,
         }
     }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    error_code::ErrorCode,
     ids::JobId,
     job::{FinalStatuses, Status},
 };
@@ -331,23 +332,23 @@ pub enum BatchLabel {
 }
 
 impl StateCause {
-    pub(super) fn code(&self) -> &'static str {
+    pub(super) fn error_code(&self) -> ErrorCode {
         match self {
             Self::SpecTooLarge { .. }
             | Self::JobTooLarge { .. }
             | Self::TooManySteps { .. }
             | Self::TooManySignals { .. }
-            | Self::WorkflowTooLarge { .. } => "too_large",
-            Self::NoBatch { .. } | Self::NoStep { .. } | Self::NoUniqueJob { .. } => "not_found",
+            | Self::WorkflowTooLarge { .. } => ErrorCode::TooLarge,
+            Self::NoBatch { .. } | Self::NoStep { .. } | Self::NoUniqueJob { .. } => ErrorCode::NotFound,
             Self::DependentsPending
             | Self::BudgetSpent
             | Self::NodeIsBehind
             | Self::LimitReached { .. }
             | Self::TooManyIdempotencyNames
             | Self::TooManyEnvironments
-            | Self::NeedsUpgrade { .. } => "busy",
-            Self::GraceExpired => "stale_lease",
-            _ => "conflict",
+            | Self::NeedsUpgrade { .. } => ErrorCode::Busy,
+            Self::GraceExpired => ErrorCode::StaleLease,
+            _ => ErrorCode::Conflict,
         }
     }
 }

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     access::denial::{ALL_QUEUES, Denial},
+    error_code::ErrorCode,
     feature_level::Rules,
     ids::JobId,
     job::{FinalStatuses, Status},
@@ -27,9 +28,9 @@ pub(super) fn downgrade(refusal: &Refusal, rules: &Rules) -> Option<Refusal> {
         Refusal::Claim { status, cause } => Refusal::NotClaimable { status: *status, why: cause.to_text().into() },
         Refusal::State(cause) => {
             let message = cause.to_text().into();
-            match cause.code() {
-                "too_large" => Refusal::TooLarge { message },
-                "busy" => Refusal::Busy { message },
+            match cause.error_code() {
+                ErrorCode::TooLarge => Refusal::TooLarge { message },
+                ErrorCode::Busy => Refusal::Busy { message },
                 _ => Refusal::Conflict { message },
             }
         }
@@ -45,7 +46,9 @@ pub fn upgrade(refusal: &Refusal) -> Option<Refusal> {
             Some(Refusal::Claim { status: *status, cause: ClaimCause::from_text(why)? })
         }
         Refusal::Conflict { message } | Refusal::TooLarge { message } | Refusal::Busy { message } => {
-            StateCause::from_text(message).filter(|cause| cause.code() == refusal.code()).map(Refusal::State)
+            StateCause::from_text(message)
+                .filter(|cause| cause.error_code() == refusal.error_code())
+                .map(Refusal::State)
         }
         _ => None,
     }

@@ -19,7 +19,7 @@ pub use self::{
     cause::{BatchLabel, Bound, ClaimCause, ClusterLimit, Constraint, Cycle, FieldCause, StateCause, Syntax},
     wording::{ALL_MEMBERS_UPGRADED, needs_upgrade_message},
 };
-use crate::{access::denial::Denial, feature_level::Rules, ids::JobId, job::Status, text};
+use crate::{access::denial::Denial, error_code::ErrorCode, feature_level::Rules, ids::JobId, job::Status, text};
 
 /// The maximum size of a string that derives from client input.
 const TEXT_BYTES_MAX: usize = 1_000;
@@ -198,37 +198,41 @@ impl Refusal {
         }
     }
 
-    /// The public code (docs/reference/errors.md, Errors).
+    /// The name of the public code (docs/reference/errors.md, Errors).
     pub fn code(&self) -> &'static str {
+        self.error_code().as_str()
+    }
+
+    pub fn error_code(&self) -> ErrorCode {
         match self {
-            Refusal::Invalid { .. } | Refusal::Field { .. } => "invalid",
-            Refusal::State(cause) => cause.code(),
-            Refusal::Aborted => "aborted",
+            Refusal::Invalid { .. } | Refusal::Field { .. } => ErrorCode::Invalid,
+            Refusal::State(cause) => cause.error_code(),
+            Refusal::Aborted => ErrorCode::Aborted,
             Refusal::NotFound { .. }
             | Refusal::NoSchedule { .. }
             | Refusal::NoResourceGroup { .. }
             | Refusal::NoWorker { .. }
             | Refusal::NoQueue { .. }
-            | Refusal::NoToken { .. } => "not_found",
+            | Refusal::NoToken { .. } => ErrorCode::NotFound,
             Refusal::Conflict { .. }
             | Refusal::Changed { .. }
             | Refusal::InUse { .. }
             | Refusal::WorkerAlive { .. }
             | Refusal::NotClaimable { .. }
-            | Refusal::Claim { .. } => "conflict",
-            Refusal::StaleLease { .. } => "stale_lease",
-            Refusal::NotClaimed { .. } => "not_claimed",
-            Refusal::Claimed { .. } => "claimed",
-            Refusal::NotCancelable { .. } => "not_cancelable",
-            Refusal::Canceling => "canceling",
-            Refusal::Finished { .. } => "finished",
-            Refusal::NotFinal { .. } => "not_final",
-            Refusal::KeyExpired { .. } => "key_expired",
-            Refusal::TooLarge { .. } => "too_large",
-            Refusal::QueueFull { .. } => "queue_full",
-            Refusal::Busy { .. } | Refusal::EnvironmentGone => "busy",
-            Refusal::Drained { .. } => "drained",
-            Refusal::Denied(denial) => denial.code(),
+            | Refusal::Claim { .. } => ErrorCode::Conflict,
+            Refusal::StaleLease { .. } => ErrorCode::StaleLease,
+            Refusal::NotClaimed { .. } => ErrorCode::NotClaimed,
+            Refusal::Claimed { .. } => ErrorCode::Claimed,
+            Refusal::NotCancelable { .. } => ErrorCode::NotCancelable,
+            Refusal::Canceling => ErrorCode::Canceling,
+            Refusal::Finished { .. } => ErrorCode::Finished,
+            Refusal::NotFinal { .. } => ErrorCode::NotFinal,
+            Refusal::KeyExpired { .. } => ErrorCode::KeyExpired,
+            Refusal::TooLarge { .. } => ErrorCode::TooLarge,
+            Refusal::QueueFull { .. } => ErrorCode::QueueFull,
+            Refusal::Busy { .. } | Refusal::EnvironmentGone => ErrorCode::Busy,
+            Refusal::Drained { .. } => ErrorCode::Drained,
+            Refusal::Denied(denial) => denial.error_code(),
         }
     }
 }

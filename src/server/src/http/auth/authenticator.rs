@@ -19,6 +19,7 @@ use raftq_types::{
         permissions::{AccessAction, check_action},
     },
     applied::ObservedDenial,
+    error_code::ErrorCode,
     ids::WallMs,
     refusal::Refusal,
 };
@@ -143,7 +144,8 @@ impl Authenticator {
             // The token may be in an entry that this node lacks, and a rejection would make its client give up.
             Err(_) if self.access().mode == AuthMode::Require && request.permission != Permission::Public => {
                 let problem = "this node does not know the token, and has not caught up with a leader";
-                let error = ErrorBody::new("no_leader", format!("{problem}; retry")).with("problem", problem);
+                let error =
+                    ErrorBody::new(ErrorCode::NoLeader.as_str(), format!("{problem}; retry")).with("problem", problem);
                 return self.admit(credentials, request).unwrap_or(Err(ApiError::Http(error)));
             }
             Err(_) => {}
@@ -357,6 +359,6 @@ impl From<AuthError> for ApiError {
             AuthError::ExpiredOrRevoked { message, .. } => message.clone(),
             AuthError::Denied(denial) => return Self::Rejected(Refusal::Denied(denial.clone())),
         };
-        Self::Http(ErrorBody::new("unauthorized", message).with("reason", error.reason()))
+        Self::Http(ErrorBody::new(ErrorCode::Unauthorized.as_str(), message).with("reason", error.reason()))
     }
 }

@@ -17,6 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use raftq_api::endpoints::{Endpoint, InitCluster, Recover, Restore, ShowCluster};
 use raftq_core::rows::has_initial_settings;
+use raftq_types::error_code::ErrorCode;
 
 use super::Permission;
 use crate::http::{HttpState, conn::disconnect::DisconnectWatcher, error::ApiError, request::headers::RequestOptions};
@@ -73,7 +74,7 @@ impl HttpState {
                 return Ok(());
             }
         }
-        Err(ApiError::new("forbidden", INIT_LOCALLY_MESSAGE))
+        Err(ApiError::new(ErrorCode::Forbidden, INIT_LOCALLY_MESSAGE))
     }
 
     /// Rejects requests that are not allowed while the cluster is being initialized.
@@ -96,7 +97,7 @@ impl HttpState {
                 if context.credentials.secret().is_none() || path(context) == ShowCluster::ROUTE.path => {}
             _ if is_bootstrap_request(context) => {}
             _ if requires_tokens && self.node.cluster().is_some() => {
-                return Err(ApiError::new("no_leader", NOT_READY_MESSAGE));
+                return Err(ApiError::new(ErrorCode::NoLeader, NOT_READY_MESSAGE));
             }
             _ if requires_tokens => return Err(self.no_leader_error()),
             Permission::AnyToken | Permission::Action(_) => {}

@@ -8,6 +8,7 @@ use raftq_api::{
     endpoints::{Endpoint, IsAlive, IsReady},
 };
 use raftq_common::net::local_users::LocalUsers;
+use raftq_types::error_code::ErrorCode;
 
 use crate::http::{HttpState, conn::client_connection::ClientConnection, error::ApiError};
 
@@ -31,6 +32,6 @@ impl HttpState {
             "this node is private: {rejection}. To share it, {hint}, or require tokens with `raftq auth require`. \
              Admitted users can run commands as the node's user"
         );
-        Err(ApiError::Http(ErrorBody::new("forbidden", message).with("reason", "local_user")))
+        Err(ApiError::Http(ErrorBody::new(ErrorCode::Forbidden.as_str(), message).with("reason", "local_user")))
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use raftq_core::{AccessState, State};
 use raftq_types::{
     access::{AuthMode, TokenValidity},
+    error_code::ErrorCode,
     ids::WallMs,
 };
 
@@ -60,7 +61,7 @@ impl Authenticator {
         if self.admit_as_known(state.access(), credentials, request)?.allows_as_much_as(principal) {
             Ok(())
         } else {
-            Err(ApiError::new("busy", "the token's permissions changed during the request; retry"))
+            Err(ApiError::new(ErrorCode::Busy, "the token's permissions changed during the request; retry"))
         }
     }
 

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use raftq_api::{ErrorBody, ErrorEnvelope, status_of};
+use raftq_types::error_code::ErrorCode;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     time::timeout,
 };
 
-const CODE: &str = "tls_required";
+const CODE: &str = ErrorCode::TlsRequired.as_str();
 /// How long the client has to read the response. Closing the connection while part of the request is unread would make
 /// the client lose the response.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);

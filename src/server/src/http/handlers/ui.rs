@@ -7,6 +7,7 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
 };
+use raftq_types::error_code::ErrorCode;
 
 use crate::http::error::ApiError;
 
@@ -33,7 +34,7 @@ pub async fn index(headers: HeaderMap) -> Response {
 
 pub async fn file(Path(name): Path<String>, headers: HeaderMap) -> Result<Response, ApiError> {
     let file = FILES.iter().find(|file| file.name == name);
-    let file = file.ok_or_else(|| ApiError::new("not_found", "the page has no such file"))?;
+    let file = file.ok_or_else(|| ApiError::new(ErrorCode::NotFound, "the page has no such file"))?;
     Ok(file.respond(&headers))
 }
 

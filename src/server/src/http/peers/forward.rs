@@ -18,6 +18,7 @@ use raftq_common::{
     tls::{Connector, TlsPort},
 };
 use raftq_raft::LeaderInfo;
+use raftq_types::error_code::ErrorCode;
 use tokio::{sync::Semaphore, time::Instant};
 
 use crate::http::{
@@ -71,7 +72,7 @@ impl Forwarder {
     pub async fn forward(&self, call: &ApiRequest, leader: &LeaderInfo) -> Result<Response, ApiError> {
         let Ok(Ok(_permit)) = tokio::time::timeout(call.context.time_left(), self.permits.acquire()).await else {
             return Err(ApiError::new(
-                "busy",
+                ErrorCode::Busy,
                 format!("too many requests are being forwarded by this node; send the request to {}", leader.api),
             ));
         };

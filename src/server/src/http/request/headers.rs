@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri};
 use raftq_api::ErrorBody;
 use raftq_raft::Consistency;
 use raftq_types::ids::JobId;
-use raftq_types::{command::IdempotencyKey, ids::NUMBER_LIMIT, refusal::Refusal};
+use raftq_types::{command::IdempotencyKey, error_code::ErrorCode, ids::NUMBER_LIMIT, refusal::Refusal};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
@@ -168,7 +168,7 @@ impl RequestOptions {
             self.principal = Arc::clone(&token.user);
         } else if !token.speaks_for_others {
             let message = format!("this token can act only as {}; omit {USER}", token.user);
-            return Err(ApiError::Http(ErrorBody::new("forbidden", message).with("reason", "user")));
+            return Err(ApiError::Http(ErrorBody::new(ErrorCode::Forbidden.as_str(), message).with("reason", "user")));
         }
         Ok(())
     }

@@ -27,6 +27,7 @@ use raftq_types::{
     access::{AuthMode, denial::Denial, permissions::AccessAction},
     applied::CommandResponse,
     command::{Command, CommandRequest as Proposal, IdempotencyKey},
+    error_code::ErrorCode,
     feature_level::FeatureLevel,
     ids::{JobId, WallMs},
     refusal::Refusal,
@@ -359,7 +360,9 @@ impl ApiRequest {
             ProposeError::Busy => self.http.overload_error(),
             ProposeError::Deadline => self.http.backlog_error(),
             ProposeError::NoSpace => self.no_space_error(),
-            ProposeError::TooLarge => ApiError::new("too_large", format!("{error}; split it into smaller requests")),
+            ProposeError::TooLarge => {
+                ApiError::new(ErrorCode::TooLarge, format!("{error}; split it into smaller requests"))
+            }
         }
     }
 
@@ -375,7 +378,7 @@ impl ApiRequest {
             nodes.push(json!({ "id": member.id, "disk_free_mb": free_mb, "disk_low_mb": low_mb }));
         }
 
-        ApiError::Http(ErrorBody::new("no_space", message).with("nodes", nodes))
+        ApiError::Http(ErrorBody::new(ErrorCode::NoSpace.as_str(), message).with("nodes", nodes))
     }
 
     /// Redirects or forwards the request if another node is the leader. Handlers that read before they propose call
@@ -396,7 +399,9 @@ impl ApiRequest {
                 "this request needs the leader: use the admin socket of node {}, or connect to {} with a token",
                 leader.id, leader.api
             );
-            return ApiError::Http(ErrorBody::new("unauthorized", message).with("reason", Denial::Anonymous.reason()));
+            return ApiError::Http(
+                ErrorBody::new(ErrorCode::Unauthorized.as_str(), message).with("reason", Denial::Anonymous.reason()),
+            );
         }
 
         match self.context.if_not_leader {

@@ -5,6 +5,7 @@ use axum::{
     http::{HeaderMap, HeaderName, Method, header},
 };
 use http_body_util::{BodyExt, LengthLimitError, Limited};
+use raftq_types::error_code::ErrorCode;
 
 use super::headers::RequestOptions;
 use crate::http::error::ApiError;
@@ -35,14 +36,14 @@ pub(super) async fn read_small_body(context: &RequestOptions, body: Body) -> Res
         Err(_) => Err(body_timeout_error()),
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            Err(ApiError::new("too_large", "the request is too large: the limit without a token is 1 KiB"))
+            Err(ApiError::new(ErrorCode::TooLarge, "the request is too large: the limit without a token is 1 KiB"))
         }
         Ok(Err(_)) => Err(body_read_error()),
     }
 }
 
 fn body_timeout_error() -> ApiError {
-    ApiError::new("timeout", "the request body did not arrive before the deadline")
+    ApiError::new(ErrorCode::Timeout, "the request body did not arrive before the deadline")
 }
 
 fn body_read_error() -> ApiError {
@@ -81,7 +82,7 @@ pub(super) async fn discard(mut body: Body) {
 }
 
 pub(super) fn body_too_large_error() -> ApiError {
-    ApiError::new("too_large", "the request is too large: the limit is 16 MiB; split it into smaller requests")
+    ApiError::new(ErrorCode::TooLarge, "the request is too large: the limit is 16 MiB; split it into smaller requests")
 }
 
 /// Rejects unexpected media types, because a web page can make a browser send some of them without a preflight request.
@@ -103,7 +104,7 @@ pub(super) fn check_media_type(
         BodyFormat::Json if !media_type.is_some_and(is_json) => "application/json",
         BodyFormat::Bytes | BodyFormat::Json => return Ok(()),
     };
-    Err(ApiError::new("unsupported_media_type", format!("unsupported content type: expected {expected}")))
+    Err(ApiError::new(ErrorCode::UnsupportedMediaType, format!("unsupported content type: expected {expected}")))
 }
 
 /// Whether this is `application/json`, with any parameters.
@@ -120,7 +121,7 @@ pub fn check_encoding(headers: &HeaderMap) -> Result<(), ApiError> {
         return Ok(());
     }
     Err(ApiError::new(
-        "unsupported_media_type",
+        ErrorCode::UnsupportedMediaType,
         "unsupported content encoding; send the body without an encoding such as gzip",
     ))
 }

@@ -4,6 +4,7 @@ use std::{any::Any, sync::Arc, time::Duration};
 
 use raftq_core::{State, query::read_budget::LimitExceeded};
 use raftq_raft::{Consistency, ReadAbandoned, StateView};
+use raftq_types::error_code::ErrorCode;
 use tokio::time::Instant;
 
 use super::{ApiRequest, run_blocking};
@@ -86,7 +87,7 @@ impl ApiRequest {
 pub fn abort_error(payload: Box<dyn Any + Send>) -> Result<ApiError, Box<dyn Any + Send>> {
     if payload.is::<LimitExceeded>() {
         return Ok(ApiError::new(
-            "too_large",
+            ErrorCode::TooLarge,
             "this read would delay writes for too long; select fewer jobs or fields",
         ));
     }
@@ -97,5 +98,8 @@ pub fn abort_error(payload: Box<dyn Any + Send>) -> Result<ApiError, Box<dyn Any
 }
 
 fn abandoned_error() -> ApiError {
-    ApiError::new("busy", "the client closed its side of the connection during a long read; keep it open and retry")
+    ApiError::new(
+        ErrorCode::Busy,
+        "the client closed its side of the connection during a long read; keep it open and retry",
+    )
 }

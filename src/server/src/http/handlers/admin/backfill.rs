@@ -10,6 +10,7 @@ use raftq_raft::{CommittedResponse, StateView};
 use raftq_types::{
     applied::{CommandResponse, Submitted},
     command::{Command, DueSlot, ScheduleChange},
+    error_code::ErrorCode,
     ids::WallMs,
     limits::BACKFILL_RUNS_MAX,
     refusal::Refusal,
@@ -157,5 +158,8 @@ fn interrupted(calendar: &Calendar, slot: WallMs, refusal: &Refusal, runs: &[Bac
         later => format!("the earlier runs and {later} of the later runs"),
     };
     let slot = calendar.format_slot(slot);
-    ApiError::new("conflict", format!("cannot backfill the run of {slot}: {cause}; {submitted} were submitted"))
+    ApiError::new(
+        ErrorCode::Conflict,
+        format!("cannot backfill the run of {slot}: {cause}; {submitted} were submitted"),
+    )
 }

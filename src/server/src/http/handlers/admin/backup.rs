@@ -15,7 +15,10 @@ use raftq_api::{
     endpoints::{Endpoint, Restore, RestoreQuery},
 };
 use raftq_raft::{Backup, BackupError, BackupSummary, RestoreError, RestoreOptions, RestoreOutcome};
-use raftq_types::ids::{JobId, WallMs};
+use raftq_types::{
+    error_code::ErrorCode,
+    ids::{JobId, WallMs},
+};
 use tokio::time::Instant;
 
 use super::cluster::membership_error;
@@ -62,7 +65,7 @@ pub async fn confirm(call: ApiRequest) -> JsonResult<ConfirmBackupResponse> {
 fn backup_error(call: &ApiRequest, error: BackupError) -> ApiError {
     match error {
         BackupError::Read(error) => call.http.read_error(error),
-        BackupError::Busy => ApiError::new("busy", error.to_string()),
+        BackupError::Busy => ApiError::new(ErrorCode::Busy, error.to_string()),
         BackupError::Io(error) => {
             tracing::error!(%error, "cannot send a backup");
             ApiError::internal()
@@ -106,7 +109,10 @@ fn check_media_type(headers: &HeaderMap) -> Result<(), ApiError> {
     if headers.get(header::CONTENT_TYPE).is_some_and(|media_type| media_type.as_bytes() == MEDIA_TYPE.as_bytes()) {
         Ok(())
     } else {
-        Err(ApiError::new("unsupported_media_type", "unsupported content type: expected application/octet-stream"))
+        Err(ApiError::new(
+            ErrorCode::UnsupportedMediaType,
+            "unsupported content type: expected application/octet-stream",
+        ))
     }
 }
 
@@ -115,8 +121,8 @@ pub(crate) fn restore_error(error: RestoreError) -> ApiError {
     match error {
         RestoreError::Backup(_) | RestoreError::Receiving(_) => ApiError::invalid("backup", &message),
         RestoreError::AfterJob { .. } | RestoreError::IdsExhausted => ApiError::invalid("after_job", &message),
-        RestoreError::InUse | RestoreError::Interrupted => ApiError::new("conflict", message),
-        RestoreError::NoSpace { .. } => ApiError::new("no_space", message),
+        RestoreError::InUse | RestoreError::Interrupted => ApiError::new(ErrorCode::Conflict, message),
+        RestoreError::NoSpace { .. } => ApiError::new(ErrorCode::NoSpace, message),
         RestoreError::Members(error) => membership_error(&error),
         RestoreError::Failed(_) => {
             tracing::error!(%message, "the restore failed");

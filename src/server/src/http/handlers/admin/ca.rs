@@ -7,6 +7,7 @@ use raftq_common::tls::{CaPair, CertKeyPair, Keyring, Rotation, TlsError};
 use raftq_raft::Consistency;
 use raftq_types::{
     command::{Command, JoinChange, TokenChange},
+    error_code::ErrorCode,
     ids::WallMs,
 };
 
@@ -49,7 +50,10 @@ pub async fn adopt(WithBody(call, request): WithBody<CaAdoption>) -> JsonResult<
     let slot = &call.http.tls.keyring;
     match slot.offered() {
         Some(known) if known.rotation != Rotation::Finished => {
-            return Err(ApiError::new("conflict", "the CAs are being rotated; run `raftq cluster rotate-ca --finish`"));
+            return Err(ApiError::new(
+                ErrorCode::Conflict,
+                "the CAs are being rotated; run `raftq cluster rotate-ca --finish`",
+            ));
         }
         Some(known) if known.signer == keyring.signer && known.lifetime_s == keyring.lifetime_s => {
             keyring = Keyring::clone(&known);
@@ -99,7 +103,7 @@ pub async fn rotate(WithBody(call, request): WithBody<CaRotation>) -> JsonResult
     let mut departed_workers = Vec::new();
     if waiting_for_workers.is_empty() {
         departed_workers = outdated.departed;
-        let next = keyring.next_step(now_ms).map_err(|error| ApiError::new("conflict", error.to_string()))?;
+        let next = keyring.next_step(now_ms).map_err(|error| ApiError::new(ErrorCode::Conflict, error.to_string()))?;
         call.http.tls.keyring.offer_successor(Some(keyring.version), next);
     }
     let ca = keyring.api_bundle();
@@ -107,7 +111,7 @@ pub async fn rotate(WithBody(call, request): WithBody<CaRotation>) -> JsonResult
 }
 
 pub(super) fn active_keyring(call: &ApiRequest) -> Result<Arc<Keyring>, ApiError> {
-    call.http.tls.keyring.active().ok_or_else(|| ApiError::new("conflict", NO_KEYRING))
+    call.http.tls.keyring.active().ok_or_else(|| ApiError::new(ErrorCode::Conflict, NO_KEYRING))
 }
 
 pub(super) fn trust(call: &ApiRequest, keyring: &Keyring) -> ClusterTrust {
@@ -132,7 +136,7 @@ pub(super) fn require_tls(call: &ApiRequest) -> Result<(), ApiError> {
     if is_private && call.http.tls.requires_tls() {
         Ok(())
     } else {
-        Err(ApiError::new("conflict", "cannot transfer CA keys: both ports of every node must require TLS"))
+        Err(ApiError::new(ErrorCode::Conflict, "cannot transfer CA keys: both ports of every node must require TLS"))
     }
 }
 
@@ -141,7 +145,7 @@ fn require_administrator(call: &ApiRequest) -> Result<(), ApiError> {
     if call.principal.is_administrator() {
         Ok(())
     } else {
-        Err(ApiError::new("forbidden", "changing the CAs requires an administrator's token or admin.sock"))
+        Err(ApiError::new(ErrorCode::Forbidden, "changing the CAs requires an administrator's token or admin.sock"))
     }
 }
 

@@ -5,7 +5,7 @@ use raftq_api::{
     PromoteMemberResponse, RemoveMemberResponse, SnapshotResponse, Transfer, TransferResponse,
 };
 use raftq_raft::{Consistency, InsecurePolicy, LeaderInfo, MembershipError};
-use raftq_types::access::Role;
+use raftq_types::{access::Role, error_code::ErrorCode};
 use tokio::time::Instant;
 
 use super::{
@@ -49,11 +49,13 @@ pub async fn status(call: ApiRequest) -> JsonResult<ClusterStatus> {
 /// Serves a client that cannot reach the member, such as a client of the admin socket or of a tunnel.
 async fn relay_to_member(call: &ApiRequest, id: u64) -> ApiError {
     let Some(member) = call.http.node.status().members.into_iter().find(|member| member.id == id) else {
-        return ApiError::Http(ErrorBody::new("not_found", format!("node {id} is not a member")).with("id", id));
+        return ApiError::Http(
+            ErrorBody::new(ErrorCode::NotFound.as_str(), format!("node {id} is not a member")).with("id", id),
+        );
     };
     match call.http.forwarder.forward(call, &LeaderInfo { id, api: member.api }).await {
         Ok(response) => ApiError::Forwarded(Box::new(response)),
-        Err(_) => ApiError::new("unavailable", format!("node {id} is not responding")),
+        Err(_) => ApiError::new(ErrorCode::Unavailable, format!("node {id} is not responding")),
     }
 }
 
@@ -168,16 +170,16 @@ pub fn membership_error(error: &MembershipError) -> ApiError {
     let message = error.to_string();
     match error {
         MembershipError::NotLeader { .. } => ApiError::no_leader(),
-        MembershipError::Busy => ApiError::new("busy", message),
-        MembershipError::UnknownMember { .. } => ApiError::new("not_found", message),
+        MembershipError::Busy => ApiError::new(ErrorCode::Busy, message),
+        MembershipError::UnknownMember { .. } => ApiError::new(ErrorCode::NotFound, message),
         MembershipError::Deadline(_)
         | MembershipError::Behind { .. }
-        | MembershipError::NoSuccessor { wanted: None } => ApiError::new("timeout", message),
+        | MembershipError::NoSuccessor { wanted: None } => ApiError::new(ErrorCode::Timeout, message),
         MembershipError::UnreplicatedOutputs { mb, .. } => {
-            ApiError::Http(ErrorBody::new("timeout", message).with("output_mb", *mb))
+            ApiError::Http(ErrorBody::new(ErrorCode::Timeout.as_str(), message).with("output_mb", *mb))
         }
         MembershipError::Unreachable { peer, .. } => {
-            ApiError::Http(ErrorBody::new("unavailable", message).with("peer", peer.as_str()))
+            ApiError::Http(ErrorBody::new(ErrorCode::Unavailable.as_str(), message).with("peer", peer.as_str()))
         }
         MembershipError::NodeIdMismatch { .. }
         | MembershipError::NotPristine { .. }
@@ -192,12 +194,12 @@ pub fn membership_error(error: &MembershipError) -> ApiError {
         | MembershipError::CannotCatchUp { .. }
         | MembershipError::NoSuccessor { wanted: Some(_) }
         | MembershipError::NoMajority(_)
-        | MembershipError::ExpectedMember(_) => ApiError::new("conflict", message),
+        | MembershipError::ExpectedMember(_) => ApiError::new(ErrorCode::Conflict, message),
         MembershipError::InsecureCluster { .. } | MembershipError::InsecureMember { .. } => {
-            ApiError::new("forbidden", message)
+            ApiError::new(ErrorCode::Forbidden, message)
         }
         MembershipError::Unfinished(change) => {
-            let code = if change.waits_for.is_empty() { "busy" } else { "conflict" };
+            let code = if change.waits_for.is_empty() { ErrorCode::Busy } else { ErrorCode::Conflict };
             ApiError::new(code, message)
         }
         MembershipError::Failed(_) => {

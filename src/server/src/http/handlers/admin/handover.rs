@@ -7,6 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use raftq_api::{ErrorBody, JobId, Transfer};
 use raftq_common::task;
+use raftq_types::error_code::ErrorCode;
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout},
@@ -74,7 +75,7 @@ fn still_stopping_error(call: &ApiRequest) -> ApiError {
         "the pool's commands have a grace period of up to {} s; the leadership moves when they have exited",
         grace.as_secs()
     );
-    let error = ErrorBody::new("timeout", message)
+    let error = ErrorBody::new(ErrorCode::Timeout.as_str(), message)
         .with("interrupted", jobs.iter().map(|job| job.0).collect::<Vec<_>>())
         .with("grace_ms", grace.as_millis() as u64)
         .with("leaving", call.http.node.id());

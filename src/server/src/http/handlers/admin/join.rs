@@ -18,6 +18,7 @@ use raftq_types::{
     access::{TokenId, TokenPurpose},
     applied::CommandResponse,
     command::{Command, CommandRequest, JoinChange, TokenChange},
+    error_code::ErrorCode,
     limits::check_range,
     refusal::Refusal,
 };
@@ -126,12 +127,15 @@ async fn member_to_replace(node: &Node, request: &JoiningNode) -> Result<Option<
 
     let Some(old) = request.replaces else { return Ok(None) };
     let Some(member) = others.iter().find(|member| member.id == old) else {
-        return Err(ApiError::new("not_found", format!("cannot replace node {old}: it is not a member")));
+        return Err(ApiError::new(ErrorCode::NotFound, format!("cannot replace node {old}: it is not a member")));
     };
 
     // A member that has just stopped still counts as reachable.
     if member.reachable == Some(true) && node.is_responsive(old).await {
-        return Err(ApiError::new("conflict", format!("cannot replace node {old}: it is running; stop it first")));
+        return Err(ApiError::new(
+            ErrorCode::Conflict,
+            format!("cannot replace node {old}: it is running; stop it first"),
+        ));
     }
     Ok(Some(old))
 }
@@ -153,7 +157,7 @@ pub async fn renew_worker_token(WithBody(call, request): WithBody<TokenRenewal>)
     let keyring = active_keyring(&call)?;
     // Renewals delete older tokens, so a worker that renewed at will could outrun a revocation by ID.
     if !ca::trust(&call, &keyring).renew_token {
-        return Err(ApiError::new("conflict", "cannot renew the token: it is not due yet"));
+        return Err(ApiError::new(ErrorCode::Conflict, "cannot renew the token: it is not due yet"));
     }
     let token = request.token.into_seed(keyring.lifetime_s * 1_000)?;
     let id = token.id.to_string();
@@ -174,7 +178,8 @@ async fn token_for(call: &ApiRequest, accepts: fn(TokenPurpose) -> bool, needed:
     }
 
     let known = call.principal.verified_token().filter(|known| accepts(known.token.purpose));
-    let forbidden = || ApiError::new("forbidden", format!("this request requires {needed} that is still valid"));
+    let forbidden =
+        || ApiError::new(ErrorCode::Forbidden, format!("this request requires {needed} that is still valid"));
     known.map(|known| Arc::clone(&known.id)).ok_or_else(forbidden)
 }
 

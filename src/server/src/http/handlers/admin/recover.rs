@@ -2,7 +2,7 @@
 
 use raftq_api::{ErrorBody, FormerMemberView, RecoverResponse, endpoints::RecoverRequest};
 use raftq_raft::{RecoverError, RecoverOptions, RecoveryOutcome};
-use raftq_types::ids::JobId;
+use raftq_types::{error_code::ErrorCode, ids::JobId};
 
 use super::backup;
 use crate::http::{
@@ -36,14 +36,14 @@ fn recover_error(error: RecoverError) -> ApiError {
     let message = error.to_string();
     match error {
         RecoverError::Unconfirmed { .. } => {
-            ApiError::Http(ErrorBody::new("invalid", message).with("field", "accept_data_loss"))
+            ApiError::Http(ErrorBody::new(ErrorCode::Invalid.as_str(), message).with("field", "accept_data_loss"))
         }
         RecoverError::NotMember
         | RecoverError::HasLeader
         | RecoverError::HasLeaderElsewhere { .. }
-        | RecoverError::HasMajority { .. } => ApiError::new("conflict", message),
+        | RecoverError::HasMajority { .. } => ApiError::new(ErrorCode::Conflict, message),
         RecoverError::Outdated { api, .. } => {
-            ApiError::Http(ErrorBody::new("conflict", message).with("newer_node", api))
+            ApiError::Http(ErrorBody::new(ErrorCode::Conflict.as_str(), message).with("newer_node", api))
         }
         RecoverError::Restore(error) => backup::restore_error(error),
     }

@@ -6,7 +6,10 @@ use raftq_api::{
 };
 use raftq_core::State;
 use raftq_core::query::demand::DemandPrecision;
-use raftq_types::ids::{JobId, WallMs};
+use raftq_types::{
+    error_code::ErrorCode,
+    ids::{JobId, WallMs},
+};
 use tokio::time::timeout_at;
 
 use crate::{
@@ -45,13 +48,13 @@ pub fn check_can_add_member(call: &ApiRequest) -> Result<(), ApiError> {
         return Ok(());
     }
     let message = "cannot add a member: a node with a test clock runs alone; start the cluster without --test-clock";
-    Err(ApiError::Http(ErrorBody::new("conflict", message).with("cause", "test_clock")))
+    Err(ApiError::Http(ErrorBody::new(ErrorCode::Conflict.as_str(), message).with("cause", "test_clock")))
 }
 
 fn require_test_clock(call: &ApiRequest) -> Result<&TestClock, ApiError> {
     let message = "cannot use the test clock: this node was not started for tests; use your client's test node, or \
                    start a new node with `raftq node --test-clock` (docs/clients/testing.md, `Skipping time`)";
-    let error = || ApiError::Http(ErrorBody::new("conflict", message).with("cause", "no_test_clock"));
+    let error = || ApiError::Http(ErrorBody::new(ErrorCode::Conflict.as_str(), message).with("cause", "no_test_clock"));
     call.http.test_clock.as_ref().ok_or_else(error)
 }
 

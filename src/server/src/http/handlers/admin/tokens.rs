@@ -13,6 +13,7 @@ use raftq_raft::CommittedResponse;
 use raftq_types::{
     access::{AuthMode, Token, TokenId},
     command::{Command, TokenChange},
+    error_code::ErrorCode,
     limits::TOKENS_MAX,
     spec::validate::{check_token_edits, check_tokens},
 };
@@ -75,7 +76,7 @@ async fn check_can_require_tokens(call: &ApiRequest, same_user: bool) -> Result<
     if !call.principal.is_administrator() {
         let message = "cannot require tokens: without an administrator's token you would be locked out; on a node, \
                        run raftq --server unix:DATA_DIR/admin.sock token create NAME --role admin";
-        return Err(ApiError::new("forbidden", message));
+        return Err(ApiError::new(ErrorCode::Forbidden, message));
     }
     let view = call.view().await?;
     let pool_runs = query_state(&view, |state: &State| state.pool().active && state.pool().size > 0).value;
@@ -83,7 +84,7 @@ async fn check_can_require_tokens(call: &ApiRequest, same_user: bool) -> Result<
         let message = "commands run as the user of their node, so they can read its keys and tokens: set `user` under \
                        [commands] in the configuration of every node, or use workers instead of the pool (raftq pool \
                        deactivate), or accept this risk with --same-user";
-        return Err(ApiError::new("forbidden", message));
+        return Err(ApiError::new(ErrorCode::Forbidden, message));
     }
     Ok(())
 }
@@ -170,7 +171,7 @@ pub async fn delete_token(NamePath(id): NamePath, call: ApiRequest) -> JsonResul
 /// that stays valid once tokens are required.
 pub(super) async fn propose_change(call: &ApiRequest, change: TokenChange) -> Result<CommittedResponse, ApiError> {
     if !call.principal.is_administrator() {
-        return Err(ApiError::new("forbidden", ADMINISTRATORS_ONLY));
+        return Err(ApiError::new(ErrorCode::Forbidden, ADMINISTRATORS_ONLY));
     }
     let command = Command::Token(change);
     // Without a cluster, let the proposal report the error.
@@ -192,7 +193,7 @@ pub async fn log_in(
     let principal = call.http.admit(&mut call.context, &call.caller, Permission::AnyToken).await?;
     let you = principal.verified_token().map(|known| UserView::new(&known.id, &known.token));
     let Some(secret) = call.context.credentials.secret().filter(|_| you.is_some()) else {
-        return Err(ApiError::new("unauthorized", "this token is not valid"));
+        return Err(ApiError::new(ErrorCode::Unauthorized, "this token is not valid"));
     };
     let value = format!("{}; Max-Age={SESSION_LIFETIME_S}", secret.reveal());
     Ok(with_cookie(&call, &value, JsonResponse::json(&LoginResponse { you })))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::future::join_all;
 use raftq_api::Submission;
-use raftq_types::{applied::CommandResponse, command::Command, job::Json};
+use raftq_types::{applied::CommandResponse, command::Command, error_code::ErrorCode, job::Json};
 
 use crate::http::{
     error::ApiError,
@@ -45,7 +45,7 @@ pub async fn inline_environments(
 pub async fn store_environment(call: &ApiRequest, digest: u128, value: Json) -> Result<bool, ApiError> {
     let command = Command::Environment { digest, value };
     match call.propose_until(None, command, call.context.deadline).await?.answer {
-        CommandResponse::Refused(refusal) if refusal.code() == "busy" => Ok(false),
+        CommandResponse::Refused(refusal) if refusal.error_code() == ErrorCode::Busy => Ok(false),
         CommandResponse::Refused(refusal) => Err(refusal.into()),
         _ => Ok(true),
     }

@@ -5,6 +5,7 @@ use raftq_core::rows::{TypedRows, keys};
 use raftq_raft::StateView;
 use raftq_types::{
     access::denial::Denial,
+    error_code::ErrorCode,
     ids::{JobId, LeaseId},
 };
 
@@ -27,7 +28,7 @@ pub fn find_leased(
     };
 
     // Lease IDs are guessable, so another user's lease gets the same response as a wrong lease.
-    let stale = || ApiError::new("stale_lease", "the job is not held under this lease");
+    let stale = || ApiError::new(ErrorCode::StaleLease, "the job is not held under this lease");
     let current_lease = value.job.lease().filter(|current_lease| current_lease.id == lease).ok_or_else(stale)?;
 
     if let Some(verified) = call.principal.verified_token() {

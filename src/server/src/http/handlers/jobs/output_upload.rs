@@ -7,6 +7,7 @@ use raftq_output::{AttemptId, ChunkOrigin, StoreError, Stream, UploadChunk};
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
     access::denial::Denial,
+    error_code::ErrorCode,
     ids::{JobId, LeaseId},
 };
 
@@ -51,7 +52,9 @@ async fn store_chunk(job: JobId, stream: Stream, params: UploadQuery, call: ApiR
     check_lease_holder(&call, run).await?;
     let UploadQuery { from, skip, last, .. } = params;
     if from > OFFSET_MAX {
-        return Err(ApiError::Http(ErrorBody::new("invalid", "no stream is as long as that").with("field", "from")));
+        return Err(ApiError::Http(
+            ErrorBody::new(ErrorCode::Invalid.as_str(), "no stream is as long as that").with("field", "from"),
+        ));
     }
     let chunk = UploadChunk { run, stream, from, skip, last, bytes: call.body.clone() };
     let outputs = call.http.node.outputs();
@@ -59,7 +62,7 @@ async fn store_chunk(job: JobId, stream: Stream, params: UploadQuery, call: ApiR
         outputs.local_store().receive(chunk, ChunkOrigin::Worker).await.map_err(|StoreError { error, .. }| {
             tracing::warn!(%job, %error, "cannot store the output of a worker");
             // The worker then tries another node, which may have space.
-            ApiError::new("busy", format!("this node keeps no output for now: {error}"))
+            ApiError::new(ErrorCode::Busy, format!("this node keeps no output for now: {error}"))
         })?;
     Ok(JsonResponse::json(&UploadResponse { next }))
 }
@@ -79,7 +82,7 @@ async fn check_lease_holder(call: &ApiRequest, run: AttemptId) -> Result<(), Api
         }
         // Lease IDs are guessable, so both cases get the same response.
         LeaseOwnership::OtherUser | LeaseOwnership::NeverLeased => {
-            Err(ApiError::new("stale_lease", "the job was not held under this lease, or too long ago"))
+            Err(ApiError::new(ErrorCode::StaleLease, "the job was not held under this lease, or too long ago"))
         }
         LeaseOwnership::Missing => Err(call.job_not_found(run.job)),
     }

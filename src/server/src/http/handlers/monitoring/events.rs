@@ -16,6 +16,7 @@ use raftq_api::{
     ErrorBody, StatusName, TakenView,
     endpoints::{EventDoc, EventsQuery},
 };
+use raftq_types::error_code::ErrorCode;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
@@ -99,7 +100,7 @@ fn event_response(events: EventStream) -> Response {
 fn too_old_error(PositionTooOld { oldest: (index, number) }: PositionTooOld) -> ApiError {
     let message = "events after this one are no longer kept here; read the jobs, and go on without a position, or from \
                    the oldest that is kept";
-    ApiError::Http(ErrorBody::new("gone", message).with("oldest", format!("{index}.{number}")))
+    ApiError::Http(ErrorBody::new(ErrorCode::Gone.as_str(), message).with("oldest", format!("{index}.{number}")))
 }
 
 /// Parses `index.n`, or `index` for the position after the entire entry.

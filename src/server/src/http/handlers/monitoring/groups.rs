@@ -14,6 +14,7 @@ use raftq_raft::{Consistency, StateView};
 use raftq_types::{
     applied::CommandResponse,
     command::{Command, MemberReplacement},
+    error_code::ErrorCode,
     ids::WallMs,
     limits,
 };
@@ -67,7 +68,7 @@ pub async fn show(
         let (wanted, next_read) = (name.clone(), Instant::now() + REREAD_INTERVAL);
         let AtIndex { index, value } =
             read_groups(&call, view, move |reader, view| reader.describe(view, &wanted)).await?;
-        let group = value.ok_or_else(|| ApiError::new("not_found", format!("there is no group '{name}'")))?;
+        let group = value.ok_or_else(|| ApiError::new(ErrorCode::NotFound, format!("there is no group '{name}'")))?;
         let is_final = group.settled || call.http.waiters.is_shut_down();
         if is_final || !matches!(call.wait(until, applied.changed()).await, Some(Ok(()))) {
             return Ok(JsonResponse::json(&group).at_index(index));
@@ -138,7 +139,7 @@ async fn read_groups<T: Send + 'static>(
     let sender = headers::parent_job(&call.headers)?;
     call.run_reader(view, move |view| {
         if !view.with_state(|reading| reading.state().rules().group_outcomes) {
-            return Err(ApiError::new("busy", "group counts can be used once all members have been upgraded"));
+            return Err(ApiError::new(ErrorCode::Busy, "group counts can be used once all members have been upgraded"));
         }
         let value = query(&GroupReader { scope: scope.as_ref(), user: Some(&user), sender, now }, view);
         Ok(query_state(view, |_| value))

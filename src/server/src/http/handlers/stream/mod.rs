@@ -18,7 +18,10 @@ use axum::{
 use raftq_api::{ErrorBody, ErrorEnvelope, endpoints::StreamQuery, full::Field};
 use raftq_output::{AttemptId, Stream};
 use raftq_raft::{Consistency, StateView};
-use raftq_types::ids::{JobId, LeaseId};
+use raftq_types::{
+    error_code::ErrorCode,
+    ids::{JobId, LeaseId},
+};
 use tokio::time::Instant;
 
 use self::{
@@ -132,7 +135,7 @@ fn check_no_attempt_requested(id: JobId, params: StreamQuery) -> Result<(), ApiE
         return Ok(());
     };
     let message = format!("job {id} has no stored {what} {number}; list the attempts with `raftq show {id}`");
-    Err(ApiError::Http(ErrorBody::new("not_found", message).with("id", id.0)))
+    Err(ApiError::Http(ErrorBody::new(ErrorCode::NotFound.as_str(), message).with("id", id.0)))
 }
 
 async fn follow_first_attempt(
@@ -282,7 +285,7 @@ async fn partial_response(
 /// The error's `next` is the offset of the next available byte, if there is one.
 fn empty_range_error(chosen: &SelectedAttempt, extent: Extent, total: Option<u64>) -> ErrorBody {
     let next = (extent.begins < extent.end).then_some(extent.begins);
-    ErrorBody::new("invalid", "the requested range is empty")
+    ErrorBody::new(ErrorCode::Invalid.as_str(), "the requested range is empty")
         .with("field", "range")
         .with("op", chosen.op)
         .with("attempt", chosen.number)
