@@ -4,8 +4,9 @@ use std::{env, ffi::OsString, path::PathBuf, time::Duration};
 
 use raftq_api::ErrorBody;
 use raftq_common::{small_file, token::Secret};
+use raftq_types::error_code::ErrorCode;
 
-use crate::{Client, ClientError, Options, TIMEOUT_DEFAULT, UNAUTHORIZED};
+use crate::{Client, ClientError, Options, TIMEOUT_DEFAULT};
 
 const SERVERS_DEFAULT: &str = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403";
 /// Practically unlimited, but small enough that adding the timeout to an instant cannot overflow.
@@ -102,7 +103,7 @@ impl TokenSource {
         };
         // A node would respond with the same error.
         Secret::parse(&text).map_err(|error| {
-            let body = ErrorBody::new(UNAUTHORIZED, format!("cannot use the token: {error}"));
+            let body = ErrorBody::new(ErrorCode::Unauthorized.as_str(), format!("cannot use the token: {error}"));
             ClientError::Refused(body.with("reason", "malformed"))
         })
     }

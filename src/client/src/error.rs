@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use raftq_api::ErrorBody;
+use raftq_types::error_code::ErrorCode;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -39,6 +40,11 @@ impl ClientError {
             ClientError::Refused(error) => Some(&error.code),
             _ => None,
         }
+    }
+
+    /// Returns the error code if the cluster rejected the request with a code that this version knows.
+    pub(crate) fn known_code(&self) -> Option<ErrorCode> {
+        self.code().and_then(ErrorCode::parse)
     }
 }
 

@@ -12,6 +12,7 @@ use raftq_api::{
     ErrorBody,
     endpoints::{EventsQuery, FollowEvents},
 };
+use raftq_types::error_code::ErrorCode;
 use tokio::time::Instant;
 
 use super::{Client, ClientError};
@@ -96,7 +97,7 @@ impl Events {
             nodes.prefer(node);
             let call = self.client.endpoint(FollowEvents).query(&query).deadline(Instant::now() + CONNECT_TIMEOUT);
             match self.client.open(call.into_call()?).await {
-                Err(ClientError::Refused(error)) if error.code == "gone" => {
+                Err(ClientError::Refused(error)) if error.code == ErrorCode::Gone => {
                     let rejections = gone.into_iter().chain([error]);
                     gone = Some(rejections.min_by_key(oldest_position).expect("the list has this error"));
                 }

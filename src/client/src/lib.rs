@@ -74,6 +74,7 @@ use std::{
 
 use hyper::{HeaderMap, Request};
 use hyper_util::client::legacy::connect::capture_connection;
+use raftq_types::error_code::ErrorCode;
 use tokio::time::Instant;
 
 pub use builder::ClientBuilder;
@@ -183,8 +184,6 @@ struct ClientInner {
 const TOKEN_EXPIRES: &str = "raftq-token-expires";
 /// The response header with the client addresses of the members.
 const MEMBERS: &str = "raftq-members";
-/// The error code for a rejected token.
-const UNAUTHORIZED: &str = "unauthorized";
 
 impl Client {
     /// Creates a client without connecting to any node. Fails if a server address is invalid.
@@ -442,7 +441,9 @@ impl Client {
                     self.shared.nodes.mark_served(&node);
                     if retry_state.should_try_another_node(&refused) {
                         self.shared.nodes.avoid(&node, true);
-                    } else if &*refused.code != UNAUTHORIZED || !self.shared.is_token_replaced(sent_token.as_deref()) {
+                    } else if refused.code != ErrorCode::Unauthorized
+                        || !self.shared.is_token_replaced(sent_token.as_deref())
+                    {
                         return Err(retry_state.rejection_error(refused));
                     }
                     retry_state.record_redirect().await?;

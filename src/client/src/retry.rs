@@ -4,6 +4,7 @@
 use hyper::{HeaderMap, StatusCode, header};
 use raftq_api::ErrorBody;
 use raftq_common::net::Authority;
+use raftq_types::error_code::ErrorCode;
 use serde::Deserialize;
 
 use super::{
@@ -94,7 +95,7 @@ pub(super) fn decide_foreign(status: StatusCode) -> RetryDecision {
             RetryDecision::Retry(RetryReason::Lost(format!("a proxy responded with status {}", status.as_u16())))
         }
         StatusCode::PAYLOAD_TOO_LARGE => RetryDecision::Rejected(ErrorBody::new(
-            "too_large",
+            ErrorCode::TooLarge.as_str(),
             "cannot send the request: it is too large for a proxy; raise the proxy's body limit",
         )),
         _ => RetryDecision::Retry(RetryReason::Foreign(status)),
@@ -134,42 +135,45 @@ pub(super) fn decode_error(answer: &Answer) -> Option<ErrorBody> {
 /// reject other requests before proposing them, for example because the disk is full or the token has changed.
 /// Membership requests have no key in the log.
 pub(super) fn is_from_log(call: &Call, refused: &ErrorBody) -> bool {
-    let codes = [
-        "conflict",
-        "stale_lease",
-        "not_claimed",
-        "claimed",
-        "not_cancelable",
-        "canceling",
-        "finished",
-        "not_final",
-        "aborted",
-        "queue_full",
-        "drained",
-    ];
-    let is_missing = refused.code == "not_found" && !is_unknown_route(refused);
-    (codes.contains(&&*refused.code) || is_missing) && !call.is_membership_change()
+    let is_state_rejection = matches!(
+        ErrorCode::parse(&refused.code),
+        Some(
+            ErrorCode::Conflict
+                | ErrorCode::StaleLease
+                | ErrorCode::NotClaimed
+                | ErrorCode::Claimed
+                | ErrorCode::NotCancelable
+                | ErrorCode::Canceling
+                | ErrorCode::Finished
+                | ErrorCode::NotFinal
+                | ErrorCode::Aborted
+                | ErrorCode::QueueFull
+                | ErrorCode::Drained
+        )
+    );
+    let is_missing = refused.code == ErrorCode::NotFound && !is_unknown_route(refused);
+    (is_state_rejection || is_missing) && !call.is_membership_change()
 }
 
 /// Returns whether the node does not know the path. A `not_found` error for a missing resource has details.
 pub(super) fn is_unknown_route(refused: &ErrorBody) -> bool {
-    refused.code == "not_found" && refused.details.is_empty()
+    refused.code == ErrorCode::NotFound && refused.details.is_empty()
 }
 
 fn decide_rejection(call: &Call, answer: &Answer) -> RetryDecision {
     let Some(error) = decode_error(answer) else { return decide_foreign(answer.status) };
-    match &*error.code {
-        "no_leader" | "not_leader" => match leader_address(answer) {
+    match ErrorCode::parse(&error.code) {
+        Some(ErrorCode::NoLeader | ErrorCode::NotLeader) => match leader_address(answer) {
             Some(leader) => RetryDecision::Redirect(leader),
             None => RetryDecision::Retry(RetryReason::NoLeader(no_leader_reason(&error))),
         },
         // A timeout with details explains the delay, so the caller decides whether to keep waiting.
-        "timeout" if error.details.is_empty() => RetryDecision::Retry(RetryReason::TimedOut),
-        "busy" => RetryDecision::Retry(RetryReason::Busy(error)),
-        "outcome_unknown" => RetryDecision::Retry(RetryReason::Unknown),
+        Some(ErrorCode::Timeout) if error.details.is_empty() => RetryDecision::Retry(RetryReason::TimedOut),
+        Some(ErrorCode::Busy) => RetryDecision::Retry(RetryReason::Busy(error)),
+        Some(ErrorCode::OutcomeUnknown) => RetryDecision::Retry(RetryReason::Unknown),
         // The node itself failed. A write is safe to retry with its key, and only a response reveals its outcome.
-        "internal" if call.is_write() => RetryDecision::Retry(RetryReason::Unknown),
-        "internal" if call.is_persistent() => RetryDecision::Retry(RetryReason::Failed(error)),
+        Some(ErrorCode::Internal) if call.is_write() => RetryDecision::Retry(RetryReason::Unknown),
+        Some(ErrorCode::Internal) if call.is_persistent() => RetryDecision::Retry(RetryReason::Failed(error)),
         _ => RetryDecision::Rejected(error),
     }
 }

@@ -9,6 +9,7 @@ use std::{
 use hyper_util::client::legacy::connect::CaptureConnection;
 use raftq_api::ErrorBody;
 use raftq_common::net::{Authority, address_count};
+use raftq_types::error_code::ErrorCode;
 use tokio::time::Instant;
 
 use super::{
@@ -117,7 +118,7 @@ impl<'a> RetryState<'a> {
     /// that node's disk.
     pub fn should_try_another_node(&mut self, refused: &ErrorBody) -> bool {
         let has_ended = refused.details.get("reason").is_some_and(|reason| reason == "expired");
-        let has_failed = self.call.is_read() && refused.code == "internal";
+        let has_failed = self.call.is_read() && refused.code == ErrorCode::Internal;
         if has_failed {
             self.node_failure = Some(refused.clone());
         }

@@ -2,6 +2,7 @@
 
 use raftq_api::ErrorBody;
 use raftq_client::ClientError;
+use raftq_types::error_code::ErrorCode;
 
 #[derive(Clone, Debug)]
 pub enum BackendError {
@@ -13,10 +14,10 @@ pub enum BackendError {
 pub type BackendResult<T> = Result<T, BackendError>;
 
 impl BackendError {
-    /// Returns the error code if the request was rejected.
-    pub fn code(&self) -> Option<&str> {
+    /// Returns the error code if the request was rejected with a code that this version knows.
+    pub fn code(&self) -> Option<ErrorCode> {
         match self {
-            BackendError::Rejected(error) => Some(&error.code),
+            BackendError::Rejected(error) => ErrorCode::parse(&error.code),
             BackendError::NoResponse => None,
         }
     }
@@ -28,7 +29,7 @@ impl From<ClientError> for BackendError {
             ClientError::Refused(error) => BackendError::Rejected(error),
             ClientError::Usage(_) => {
                 tracing::error!(%error, "the request was not sent to the cluster");
-                BackendError::Rejected(ErrorBody::new("internal", error.to_string()))
+                BackendError::Rejected(ErrorBody::new(ErrorCode::Internal.as_str(), error.to_string()))
             }
             error => {
                 tracing::warn!(%error, "no response from the cluster");

@@ -7,6 +7,7 @@ use raftq_api::{
     Body, BulkDo, BulkRequest, ClaimedJob, Field, JobId, JobRecord, JobStatus, LeaseId,
     endpoints::{ChangeJobs, DeleteJob, JobListQuery, JobListResponse, JobQuery, ListJobs, ShowJob},
 };
+use raftq_types::error_code::ErrorCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, value::RawValue};
 
@@ -114,7 +115,7 @@ impl Backend {
         let query = JobQuery { fields: Some(with_state_fields(fields)) };
         match self.request(ShowJob(JobId(id))).query(&query).send().await {
             Ok(job) => Ok(Some(job).filter(is_visible)),
-            Err(error) if matches!(error.code(), Some("not_found" | "invalid")) => Ok(None),
+            Err(error) if matches!(error.code(), Some(ErrorCode::NotFound | ErrorCode::Invalid)) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
@@ -207,7 +208,7 @@ impl Backend {
     pub async fn delete(&self, id: JobId) -> BackendResult<bool> {
         match self.request(DeleteJob(id)).send_raw().await.map_err(BackendError::from) {
             Ok(_) => Ok(true),
-            Err(BackendError::Rejected(error)) if error.code != "internal" => Ok(false),
+            Err(BackendError::Rejected(error)) if error.code != ErrorCode::Internal => Ok(false),
             Err(error) => Err(error),
         }
     }

@@ -16,6 +16,7 @@ use raftq_api::{
     endpoints::{Claim, Endpoint, SubmitJobs, UpdateLeases},
 };
 use raftq_client::{Client, EndpointCall};
+use raftq_types::error_code::ErrorCode;
 use tokio::{sync::watch, time::Instant};
 
 use super::backend::{
@@ -118,5 +119,5 @@ async fn call_leases(client: Client, items: Vec<LeaseItem>) -> BackendResult<Vec
 }
 
 fn unexpected_response() -> ErrorBody {
-    ErrorBody::new("internal", "the cluster's response has neither an ID nor an error")
+    ErrorBody::new(ErrorCode::Internal.as_str(), "the cluster's response has neither an ID nor an error")
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use raftq_api::JobId;
+use raftq_types::error_code::ErrorCode;
 
 use crate::backend::error::BackendError;
 
@@ -21,13 +22,13 @@ const INTERNAL_ERROR: ErrorResponse = ErrorResponse::Status("INTERNAL_ERROR");
 
 impl From<BackendError> for ErrorResponse {
     fn from(error: BackendError) -> Self {
+        let BackendError::Rejected(rejection) = &error else { return ErrorResponse::Disconnect };
         match error.code() {
-            None => ErrorResponse::Disconnect,
-            Some("queue_full" | "no_space" | "busy") => OUT_OF_MEMORY,
-            Some("drained") => ErrorResponse::Status("DRAINING"),
-            Some("too_large") => ErrorResponse::Status("JOB_TOO_BIG"),
-            Some(code) => {
-                tracing::warn!(code, ?error, "the cluster rejected a command");
+            Some(ErrorCode::QueueFull | ErrorCode::NoSpace | ErrorCode::Busy) => OUT_OF_MEMORY,
+            Some(ErrorCode::Drained) => ErrorResponse::Status("DRAINING"),
+            Some(ErrorCode::TooLarge) => ErrorResponse::Status("JOB_TOO_BIG"),
+            _ => {
+                tracing::warn!(code = &*rejection.code, ?error, "the cluster rejected a command");
                 INTERNAL_ERROR
             }
         }

@@ -18,6 +18,7 @@ use std::{
 
 use bytes::Bytes;
 use raftq_api::{Body, ClaimedJob, Field, JobId, JobRecord, Priority, Spec};
+use raftq_types::error_code::ErrorCode;
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -395,7 +396,10 @@ impl Drop for Session {
 
 /// Returns whether an operation was rejected because its lease is no longer valid.
 fn is_lease_lost(error: &BackendError) -> bool {
-    matches!(error.code(), Some("stale_lease" | "not_claimed" | "not_found" | "finished"))
+    matches!(
+        error.code(),
+        Some(ErrorCode::StaleLease | ErrorCode::NotClaimed | ErrorCode::NotFound | ErrorCode::Finished)
+    )
 }
 
 fn found_response(job: Option<JobRecord>) -> CommandResult {

@@ -5,6 +5,7 @@ use std::{marker::PhantomData, sync::Arc};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use raftq_api::{JobBatch, JobId, LimitDifference, SubmitOutcome, endpoints::SubmitJobs};
+use raftq_types::error_code::ErrorCode;
 use serde::Deserialize;
 use serde_json::{
     Value,
@@ -95,7 +96,9 @@ impl Client {
         let request = JobBatch { jobs, atomic: batch.atomic, once: batch.once, ..JobBatch::default() };
         let results = self.submit_separately(&request, batch.key).await?;
         let errors = results.iter().filter_map(|result| result.as_ref().err());
-        if let Some(error) = errors.filter(|_| batch.atomic).min_by_key(|error| error.code() == Some("aborted")) {
+        if let Some(error) =
+            errors.filter(|_| batch.atomic).min_by_key(|error| error.known_code() == Some(ErrorCode::Aborted))
+        {
             return Err(error.clone());
         }
         Ok(results.into_iter().map(|result| Ok(result?.into_handle(self.clone()))).collect())

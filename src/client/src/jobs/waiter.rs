@@ -16,6 +16,7 @@ use raftq_api::{
     endpoints::{JobListQuery, JobListResponse, ListJobs},
     full::{Field, JobRecord},
 };
+use raftq_types::error_code::ErrorCode;
 use tokio::{
     sync::{Notify, oneshot},
     time::{Instant, sleep, sleep_until},
@@ -81,7 +82,7 @@ pub(super) async fn wait_for_end(client: &Client, job: JobId) -> Result<Arc<JobR
 
 pub(crate) fn is_outage(error: &ClientError) -> bool {
     matches!(error, ClientError::Unreachable { .. } | ClientError::NoLeader { .. } | ClientError::Timeout { .. })
-        || matches!(error.code(), Some("busy" | "timeout"))
+        || matches!(error.known_code(), Some(ErrorCode::Busy | ErrorCode::Timeout))
 }
 
 fn request_poller(client: &Client) {
@@ -215,7 +216,7 @@ fn deliver(waits: Vec<Wait>, polled: Result<Vec<JobRecord>, ClientError>) -> Vec
     for wait in waits {
         let result = match ended.as_ref().map(|ended| ended.get(&wait.job)) {
             Ok(Some(job)) if job.missing => {
-                let error = ErrorBody::new("not_found", format!("job {} does not exist", job.id));
+                let error = ErrorBody::new(ErrorCode::NotFound.as_str(), format!("job {} does not exist", job.id));
                 Err(ClientError::Refused(error.with("id", job.id.0)))
             }
             Ok(Some(job)) => Ok(Arc::clone(job)),

@@ -8,6 +8,7 @@ use raftq_api::{
     Capabilities, ClaimRequest, JobId, LeaseId, ReplayState, StopCause, WallMs,
     endpoints::{Claim, UpdateLeases, WithdrawOffers},
 };
+use raftq_types::error_code::ErrorCode;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::{
@@ -140,10 +141,17 @@ pub(super) async fn claim_jobs(session: &Arc<Session>) -> Result<(), ClientError
                 start_attempts(session, &claim, sent_at, &mut response, slots);
             }
             // The address can lead to an older cluster than before.
-            Err(error) if error.code() == Some("invalid") && (claim.start_rerunnable || claim.steps) => {
+            Err(error) if error.known_code() == Some(ErrorCode::Invalid) && (claim.start_rerunnable || claim.steps) => {
                 stage = ClaimStage::Probe;
             }
-            Err(error) if matches!(error.code(), Some("invalid" | "unauthorized" | "forbidden")) => return Err(error),
+            Err(error)
+                if matches!(
+                    error.known_code(),
+                    Some(ErrorCode::Invalid | ErrorCode::Unauthorized | ErrorCode::Forbidden)
+                ) =>
+            {
+                return Err(error);
+            }
             Err(error) => pause_after(session, &error).await,
         }
     }

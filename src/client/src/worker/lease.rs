@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use raftq_api::{JobId, LeaseCall, LeaseId, LeaseItem, LeasesRequest, Receipt, ReleaseCause, endpoints::UpdateLeases};
+use raftq_types::error_code::ErrorCode;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
@@ -176,14 +177,20 @@ impl Lease {
                 Ok(status) => return Ok(status),
                 Err(error) => error,
             };
-            match error.code() {
-                Some("stale_lease" | "not_claimed" | "not_found" | "finished") => {
+            match error.known_code() {
+                Some(ErrorCode::StaleLease | ErrorCode::NotClaimed | ErrorCode::NotFound | ErrorCode::Finished) => {
                     return Err(LeaseError::Revoked(error));
                 }
-                Some("invalid" | "too_large" | "conflict" | "aborted") => return Err(LeaseError::Rejected(error)),
-                Some("forbidden" | "canceling") if call.has_steps => return Err(LeaseError::Rejected(error)),
+                Some(ErrorCode::Invalid | ErrorCode::TooLarge | ErrorCode::Conflict | ErrorCode::Aborted) => {
+                    return Err(LeaseError::Rejected(error));
+                }
+                Some(ErrorCode::Forbidden | ErrorCode::Canceling) if call.has_steps => {
+                    return Err(LeaseError::Rejected(error));
+                }
                 // Parents that waited for room could fill the cluster.
-                Some("queue_full" | "busy") if call.has_children => return Err(LeaseError::Rejected(error)),
+                Some(ErrorCode::QueueFull | ErrorCode::Busy) if call.has_children => {
+                    return Err(LeaseError::Rejected(error));
+                }
                 // An identical lease call is idempotent, even under a new key.
                 _ => tracing::debug!(job = self.job.0, %error, "cannot send a lease call; retrying"),
             }

@@ -12,6 +12,7 @@ use raftq_api::{
     Capabilities, ClaimRequest, WorkerRef, WorkerRequest,
     endpoints::{EnterWorker, RemoveWorker},
 };
+use raftq_types::error_code::ErrorCode;
 use serde_json::{Map, json};
 use tokio::{
     runtime::Handle,
@@ -206,7 +207,7 @@ impl Session {
     async fn unregister(&self) {
         let call = self.client.endpoint(RemoveWorker(self.worker_id()));
         if let Err(error) = call.deadline(Instant::now() + UNREGISTER_TIMEOUT).send_raw().await
-            && error.code() != Some("not_found")
+            && error.known_code() != Some(ErrorCode::NotFound)
         {
             tracing::warn!(%error, "cannot unregister the worker; the registration will expire");
         }
