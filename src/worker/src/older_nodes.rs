@@ -1,11 +1,12 @@
 //! Recognizes the responses of nodes that run an older release.
 
 use raftq_api::ErrorBody;
+use raftq_types::error_code::ErrorCode;
 
 /// Whether the error rejects a field with this name, as an older release does with fields that it does not know.
 pub fn rejects_field(error: &ErrorBody, name: &str) -> bool {
     let field = error.details.get("field").and_then(|field| field.as_str());
-    &*error.code == "invalid" && field.and_then(|field| field.rsplit('.').next()) == Some(name)
+    error.code == ErrorCode::Invalid && field.and_then(|field| field.rsplit('.').next()) == Some(name)
 }
 
 #[cfg(test)]

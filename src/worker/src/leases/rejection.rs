@@ -16,6 +16,7 @@
 
 use raftq_types::{
     command::{AttemptFacts, FinishReport, LeaseAction},
+    error_code::ErrorCode,
     limits,
     refusal::Refusal,
 };
@@ -55,9 +56,13 @@ impl From<&Refusal> for LeaseRejection {
 
 impl LeaseRejection {
     pub fn kind(&self) -> RejectionKind {
-        match &*self.code {
-            "stale_lease" | "not_claimed" | "not_found" | "finished" => RejectionKind::LeaseLost,
-            "invalid" | "too_large" | "aborted" | "conflict" => RejectionKind::InvalidContent,
+        match ErrorCode::parse(&self.code) {
+            Some(ErrorCode::StaleLease | ErrorCode::NotClaimed | ErrorCode::NotFound | ErrorCode::Finished) => {
+                RejectionKind::LeaseLost
+            }
+            Some(ErrorCode::Invalid | ErrorCode::TooLarge | ErrorCode::Aborted | ErrorCode::Conflict) => {
+                RejectionKind::InvalidContent
+            }
             // Unknown codes from later versions are treated as temporary. If the call never succeeds, the lease
             // expires.
             _ => RejectionKind::Temporary,
@@ -66,7 +71,7 @@ impl LeaseRejection {
 
     /// Whether the job is under a lease that this call cannot use: another holder's, or one whose grace period is over.
     pub(super) fn is_stale_lease(&self) -> bool {
-        &*self.code == "stale_lease"
+        &*self.code == ErrorCode::StaleLease.as_str()
     }
 
     /// Returns the index of the call that caused the entire request to be rejected, such as 3 for `items[3].log`.

@@ -12,7 +12,7 @@ use raftq_api::{
 };
 use raftq_client::ClientError;
 use raftq_output::OutputStore;
-use raftq_types::resources::Supplies;
+use raftq_types::{error_code::ErrorCode, resources::Supplies};
 use serde_json::{Map, Value};
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -200,7 +200,7 @@ impl Registration<'_> {
             return Ok(());
         }
         match client.endpoint(RemoveWorker(self.name.clone())).deadline(Instant::now() + timeout).send_raw().await {
-            Err(error) if error.code() != Some("not_found") => Err(error),
+            Err(error) if error.code() != Some(ErrorCode::NotFound.as_str()) => Err(error),
             _ => Ok(()),
         }
     }

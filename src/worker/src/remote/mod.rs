@@ -29,8 +29,8 @@ use raftq_api::{
 };
 use raftq_client::ClientError;
 use raftq_common::{clock::boottime::Boottime, os::systemd};
-use raftq_types::ids::NUMBER_LIMIT;
 use raftq_types::job::GRACE_MS_DEFAULT;
+use raftq_types::{error_code::ErrorCode, ids::NUMBER_LIMIT};
 use tokio::time::Instant;
 
 use self::{
@@ -553,7 +553,7 @@ impl<'a> RemoteWorker<'a> {
 /// Returns whether this worker's token was revoked.
 fn is_revoked(error: &ClientError) -> bool {
     let ClientError::Refused(error) = error else { return false };
-    error.code == "unauthorized" && error.details.get("reason").is_some_and(|reason| reason == "revoked")
+    error.code == ErrorCode::Unauthorized && error.details.get("reason").is_some_and(|reason| reason == "revoked")
 }
 
 /// Returns whether retrying is pointless, for example because the request is invalid or the node belongs to another
@@ -561,11 +561,17 @@ fn is_revoked(error: &ClientError) -> bool {
 fn is_fatal(error: &ClientError) -> bool {
     match error {
         ClientError::Usage(_) => true,
-        ClientError::Refused(error) => {
-            let codes =
-                ["invalid", "unauthorized", "forbidden", "not_found", "method_not_allowed", "unsupported_media_type"];
-            codes.contains(&&*error.code)
-        }
+        ClientError::Refused(error) => matches!(
+            ErrorCode::parse(&error.code),
+            Some(
+                ErrorCode::Invalid
+                    | ErrorCode::Unauthorized
+                    | ErrorCode::Forbidden
+                    | ErrorCode::NotFound
+                    | ErrorCode::MethodNotAllowed
+                    | ErrorCode::UnsupportedMediaType
+            )
+        ),
         _ => false,
     }
 }

@@ -12,6 +12,7 @@ use raftq_api::{
 use raftq_client::{Client, ClientError};
 use raftq_common::clock::Clock;
 use raftq_output::{AttemptId, EvictionStats, IoClass, OutputStore, Stream, UploadChunk};
+use raftq_types::error_code::ErrorCode;
 use tokio::time::Instant;
 
 /// How often to look for new output.
@@ -174,12 +175,12 @@ async fn upload_chunk(client: &Client, chunk: UploadChunk) -> Result<u64, Client
 }
 
 fn is_gone(error: &ErrorBody) -> bool {
-    error.code == "stale_lease" || error.code == "not_found" && !error.details.is_empty()
+    error.code == ErrorCode::StaleLease || error.code == ErrorCode::NotFound && !error.details.is_empty()
 }
 
 /// Returns whether the cluster's version does not accept output. `not_found` without details means an unknown route.
 fn is_unsupported(error: &ErrorBody) -> bool {
-    error.code == "not_found" && error.details.is_empty()
+    error.code == ErrorCode::NotFound && error.details.is_empty()
 }
 
 #[cfg(test)]
