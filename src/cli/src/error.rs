@@ -6,6 +6,7 @@ use raftq_api::ErrorBody;
 use raftq_client::ClientError;
 #[cfg(feature = "server")]
 use raftq_server::node::ServerError;
+use raftq_types::error_code::ErrorCode;
 #[cfg(feature = "server")]
 use raftq_worker::remote::WorkerError;
 
@@ -149,12 +150,12 @@ impl CliError {
                 ErrorBody { message, ..error.clone() }
             }
             CliError::Client(ClientError::OutcomeUnknown { key, .. }) => {
-                ErrorBody::new("outcome_unknown", message).with("key", key.as_str())
+                ErrorBody::new(ErrorCode::OutcomeUnknown.as_str(), message).with("key", key.as_str())
             }
             CliError::Client(error) => ErrorBody::new(error_code(error), message),
             CliError::Partial { done, failure } => ErrorBody { message, ..failure.body() }.with("done", done.as_str()),
             CliError::Usage(_) => ErrorBody::new(USAGE, message),
-            CliError::TimedOut(_) => ErrorBody::new("timeout", message),
+            CliError::TimedOut(_) => ErrorBody::new(ErrorCode::Timeout.as_str(), message),
             #[cfg(feature = "server")]
             CliError::Server(_) => ErrorBody::new("failed", message),
             CliError::Other(_) => ErrorBody::new("failed", message),
@@ -174,9 +175,9 @@ pub const USAGE: &str = "usage";
 fn error_code(error: &ClientError) -> &'static str {
     match error {
         ClientError::Unreachable { .. } => "unreachable",
-        ClientError::NoLeader { .. } => "no_leader",
-        ClientError::OutcomeUnknown { .. } => "outcome_unknown",
-        ClientError::Timeout { .. } => "timeout",
+        ClientError::NoLeader { .. } => ErrorCode::NoLeader.as_str(),
+        ClientError::OutcomeUnknown { .. } => ErrorCode::OutcomeUnknown.as_str(),
+        ClientError::Timeout { .. } => ErrorCode::Timeout.as_str(),
         ClientError::Protocol { .. } => "protocol",
         ClientError::Usage(_) => USAGE,
         ClientError::Refused(_) => unreachable!("rejections carry the cluster's own code"),
@@ -197,12 +198,22 @@ fn exit_for_error(error: &ClientError) -> ExitKind {
 
 /// Maps an API error code to an exit code. Errors about a job are job failures, and invalid requests are usage errors.
 pub fn exit_for_code(code: &str) -> ExitKind {
-    match code {
-        "invalid" | "too_large" | "unsupported_media_type" => ExitKind::Usage,
-        "not_found" | "gone" | "finished" | "not_final" | "not_cancelable" | "canceling" | "not_claimed"
-        | "claimed" | "stale_lease" | "conflict" => ExitKind::Failed,
-        "unavailable" | "tls_required" => ExitKind::Unreachable,
-        "outcome_unknown" => ExitKind::OutcomeUnknown,
+    match ErrorCode::parse(code) {
+        Some(ErrorCode::Invalid | ErrorCode::TooLarge | ErrorCode::UnsupportedMediaType) => ExitKind::Usage,
+        Some(
+            ErrorCode::NotFound
+            | ErrorCode::Gone
+            | ErrorCode::Finished
+            | ErrorCode::NotFinal
+            | ErrorCode::NotCancelable
+            | ErrorCode::Canceling
+            | ErrorCode::NotClaimed
+            | ErrorCode::Claimed
+            | ErrorCode::StaleLease
+            | ErrorCode::Conflict,
+        ) => ExitKind::Failed,
+        Some(ErrorCode::Unavailable | ErrorCode::TlsRequired) => ExitKind::Unreachable,
+        Some(ErrorCode::OutcomeUnknown) => ExitKind::OutcomeUnknown,
         _ => ExitKind::Rejected,
     }
 }
@@ -237,16 +248,16 @@ fn add_connection_hint(error: &ClientError, cause: &str) -> String {
 
 fn add_rejection_hint(error: &ClientError, rejection: &ErrorBody) -> String {
     let detail = |name: &str| rejection.details.get(name).and_then(|value| value.as_str());
-    match &*rejection.code {
-        "internal" => format!("{error}; see the node's log for details"),
-        "tls_required" => format!("{error}, and specify the CA of the nodes with --ca or RAFTQ_CA"),
-        "drained" => {
+    match ErrorCode::parse(&rejection.code) {
+        Some(ErrorCode::Internal) => format!("{error}; see the node's log for details"),
+        Some(ErrorCode::TlsRequired) => format!("{error}, and specify the CA of the nodes with --ca or RAFTQ_CA"),
+        Some(ErrorCode::Drained) => {
             let by = detail("by").map(|user| format!(" by {user}")).unwrap_or_default();
             let reason = detail("reason").map(|reason| format!(": {reason}")).unwrap_or_default();
             format!("submissions are closed (drained{by}{reason}); reopen them with `raftq drain off`")
         }
-        "no_space" => format!("{error} (docs/operations/runbooks.md, `A disk is full`)"),
-        "gone" => match detail("oldest") {
+        Some(ErrorCode::NoSpace) => format!("{error} (docs/operations/runbooks.md, `A disk is full`)"),
+        Some(ErrorCode::Gone) => match detail("oldest") {
             Some(oldest) => format!("{error}: `raftq events --from {oldest}`"),
             None => error.to_string(),
         },

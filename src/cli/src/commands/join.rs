@@ -26,6 +26,7 @@ use raftq_common::{
     token::Secret,
 };
 use raftq_server::keyring_file;
+use raftq_types::error_code::ErrorCode;
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 
@@ -228,7 +229,9 @@ async fn join_as_node(output: Console, cluster: &Cluster, service: &Service<'_>,
         Ok(joined) => joined,
         // The cluster checks `--replace` before it adds the node, which must not keep running outside the cluster.
         Err(CliError::Client(ClientError::Refused(refusal)))
-            if is_new && args.replace.is_some() && matches!(&*refusal.code, "not_found" | "conflict") =>
+            if is_new
+                && args.replace.is_some()
+                && matches!(ErrorCode::parse(&refusal.code), Some(ErrorCode::NotFound | ErrorCode::Conflict)) =>
         {
             service.stop().await?;
             let directory = service.layout.state_dir.display();

@@ -5,6 +5,7 @@ use raftq_api::{
     endpoints::SelectPurpose,
     full::{Field, OpRecord},
 };
+use raftq_types::error_code::ErrorCode;
 use regex::bytes::{Regex, RegexBuilder};
 
 use crate::{
@@ -107,7 +108,7 @@ async fn select_run(
     let lease = op.and_then(|op| job.runs(op).find(|(run, _)| *run == number)?.1.lease);
     let Some((op, lease)) = op.zip(lease) else {
         let message = format!("job {id} has no record of run {number}; `raftq show {id}` lists its runs");
-        return Err(CliError::Rejected(ErrorBody::new("not_found", message)));
+        return Err(CliError::Rejected(ErrorBody::new(ErrorCode::NotFound.as_str(), message)));
     };
     Ok(OutputFilter { op: Some(op.index.into()), lease: Some(lease.0), ..filter })
 }

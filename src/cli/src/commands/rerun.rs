@@ -6,7 +6,7 @@ use raftq_api::{
     endpoints::{RerunJobs, SelectPurpose},
     full::{BulkAnswer, RerunJobsRequest},
 };
-use raftq_types::limits::JOBS_PER_REQUEST_MAX;
+use raftq_types::{error_code::ErrorCode, limits::JOBS_PER_REQUEST_MAX};
 use serde_json::json;
 
 use crate::{
@@ -101,7 +101,7 @@ async fn submit_copies(context: &CliContext, ids: Vec<JobId>) -> Result<Vec<Reru
     if request.ids.len() <= JOBS_PER_REQUEST_MAX {
         match context.request(RerunJobs).body(&request).send().await {
             // A released node takes `rerun` for a job ID.
-            Err(failure) if failure.rejection().is_some_and(|error| error.code == "method_not_allowed") => {}
+            Err(failure) if failure.rejection().is_some_and(|error| error.code == ErrorCode::MethodNotAllowed) => {}
             response => return Ok(response?.results),
         }
     }

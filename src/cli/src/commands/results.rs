@@ -8,6 +8,7 @@ use raftq_api::{
     full::Field,
     json::big_numbers,
 };
+use raftq_types::error_code::ErrorCode;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -112,7 +113,7 @@ pub async fn inputs(context: &CliContext, args: InputsArgs) -> CliResult {
 async fn print(context: &CliContext, source: Source, shown: ResultFields) -> CliResult {
     if shown.params && !legacy::cluster_has(context, ApiFeature::ResultParams).await? {
         let message = legacy::upgrade_message("use --params", ApiFeature::ResultParams.since());
-        return Err(CliError::Rejected(ErrorBody::new("invalid", message)));
+        return Err(CliError::Rejected(ErrorBody::new(ErrorCode::Invalid.as_str(), message)));
     }
 
     let render_context = context.output.render_context();
@@ -267,7 +268,7 @@ async fn read_selected(
 }
 
 fn is_denied(failure: &CliError) -> bool {
-    failure.rejection().is_some_and(|error| error.code == "forbidden" || error.code == "not_found")
+    failure.rejection().is_some_and(|error| error.code == ErrorCode::Forbidden || error.code == ErrorCode::NotFound)
 }
 
 /// Truncates the result to `width`, so that a table of large results fits in memory.

@@ -7,7 +7,10 @@ use raftq_api::{
     endpoints::{JobListQuery, SkippedJobs},
     full::{BulkAnswer, BulkResult, Field, JobRecord},
 };
-use raftq_types::job::{LeasePhase, Status};
+use raftq_types::{
+    error_code::ErrorCode,
+    job::{LeasePhase, Status},
+};
 
 use serde_json::{Map, Value, json};
 
@@ -190,7 +193,7 @@ pub fn reject_unhold_of_failed_job(result: &mut BulkResult) {
     if has_failed && result.changed == Some(false) {
         let id = result.id;
         let message = format!("cannot unhold the job: it is not on hold; if it has failed, use `raftq retry {}`", id.0);
-        let error = Some(ErrorBody::new("conflict", message));
+        let error = Some(ErrorBody::new(ErrorCode::Conflict.as_str(), message));
         *result = BulkResult::from(raftq_api::BulkResult { id, ok: false, changed: None, job: None, error });
     }
 }

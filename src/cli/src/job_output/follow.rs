@@ -17,6 +17,7 @@ use raftq_api::{
     endpoints::{OutputQuery, OutputResponse, ShowOutput},
     full::AttemptRecord,
 };
+use raftq_types::error_code::ErrorCode;
 
 use super::{OutputFilter, printer::AttemptPrinter};
 use crate::{
@@ -243,11 +244,12 @@ impl<'a> OutputFollower<'a> {
         let read = async |all| {
             context.request(ShowOutput(JobId(id))).query(&OutputQuery { all }).send().await.map(AttemptOutput)
         };
-        let is_refused = |failure: &CliError, code: &str| failure.rejection().is_some_and(|error| error.code == code);
+        let is_refused =
+            |failure: &CliError, code: ErrorCode| failure.rejection().is_some_and(|error| error.code == code);
         if !self.is_old {
             match read(true).await {
-                Err(failure) if is_refused(&failure, "invalid") => self.is_old = true,
-                Err(failure) if is_refused(&failure, "not_found") => return Ok(None),
+                Err(failure) if is_refused(&failure, ErrorCode::Invalid) => self.is_old = true,
+                Err(failure) if is_refused(&failure, ErrorCode::NotFound) => return Ok(None),
                 answer => return answer.map(Some),
             }
         }
@@ -364,7 +366,9 @@ async fn print_stored_output(
         let offset = printer.stream(stream.name).bytes;
         let chunk = match stream.read(context, ByteRange::From(offset)).await {
             // The job has been deleted.
-            Err(failure) if failure.rejection().is_some_and(|error| error.code == "not_found") => return Ok(true),
+            Err(failure) if failure.rejection().is_some_and(|error| error.code == ErrorCode::NotFound) => {
+                return Ok(true);
+            }
             chunk => chunk?,
         };
 

@@ -6,6 +6,7 @@ use std::{io, time::Duration};
 use hyper::Method;
 use raftq_api::{ErrorBody, ErrorEnvelope};
 use raftq_client::raw::connection::RawRequest;
+use raftq_types::error_code::ErrorCode;
 use tokio::time::Instant;
 
 use super::{connections::LoopConnections, error::LoadError, target::TargetCluster};
@@ -147,8 +148,10 @@ impl<'a> LoopClient<'a> {
             return Ok(SendOutcome::Success(response.body));
         }
         let error = serde_json::from_slice::<ErrorEnvelope>(&response.body).map_err(io::Error::other)?.error;
-        match &*error.code {
-            "no_leader" | "timeout" | "outcome_unknown" | "busy" => Err(io::Error::other(error.code)),
+        match ErrorCode::parse(&error.code) {
+            Some(ErrorCode::NoLeader | ErrorCode::Timeout | ErrorCode::OutcomeUnknown | ErrorCode::Busy) => {
+                Err(io::Error::other(error.code))
+            }
             _ => Ok(SendOutcome::Rejected(error)),
         }
     }

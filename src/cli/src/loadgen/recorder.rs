@@ -8,6 +8,7 @@ use raftq_api::{
     endpoints::{Endpoint, ShowJob},
 };
 use raftq_checker::{self as checker, CallOutcome, History, JobId, Operation};
+use raftq_types::error_code::ErrorCode;
 
 use super::{
     connections::{ConnectionOptions, LoopConnections},
@@ -96,6 +97,6 @@ fn status(response: Result<&[u8], &ErrorBody>) -> Option<CallOutcome> {
             let job: JobRecord = serde_json::from_slice(body).ok()?;
             CallOutcome::from_status(job.status.name())
         }
-        Err(error) => (&*error.code == "not_found").then_some(CallOutcome::Is(None)),
+        Err(error) => (error.code == ErrorCode::NotFound).then_some(CallOutcome::Is(None)),
     }
 }

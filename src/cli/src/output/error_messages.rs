@@ -3,7 +3,7 @@
 
 use raftq_api::{CauseDetails, ErrorBody};
 use raftq_client::ClientError;
-use raftq_types::refusal::Refusal;
+use raftq_types::{error_code::ErrorCode, refusal::Refusal};
 use serde::Deserialize;
 use serde_json::Number;
 
@@ -106,8 +106,8 @@ impl Unit {
 
 /// Replaces field names in an error message with the corresponding flags.
 pub fn with_field_flags(error: &ErrorBody) -> ErrorBody {
-    let message = match &*error.code {
-        "not_cancelable" => {
+    let message = match ErrorCode::parse(&error.code) {
+        Some(ErrorCode::NotCancelable) => {
             "the job is running; cancel it with --kill, or --after-op to let the current op finish".to_owned()
         }
         _ => error.message.clone(),

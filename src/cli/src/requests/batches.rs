@@ -4,6 +4,7 @@ use raftq_api::{
     ErrorBody, Release, StartBatchRequest,
     endpoints::{ListGroupResults, PageQuery, StartBatch},
 };
+use raftq_types::error_code::ErrorCode;
 
 use super::legacy;
 use crate::{
@@ -17,7 +18,7 @@ use crate::{
 pub async fn start(context: &CliContext, group: &str) -> Result<(), CliError> {
     if !legacy::cluster_rules(context).await?.runs_own_batches {
         let message = legacy::upgrade_message("start a new batch", Release(13));
-        return Err(CliError::Rejected(ErrorBody::new("invalid", message)));
+        return Err(CliError::Rejected(ErrorBody::new(ErrorCode::Invalid.as_str(), message)));
     }
     send(context, group, StartBatchRequest { only_for_run: false }).await
 }

@@ -11,6 +11,7 @@ use raftq_api::{
     },
     full::{Field, JobRecord},
 };
+use raftq_types::error_code::ErrorCode;
 
 use super::pagination::PAGE_MAX;
 use crate::{context::CliContext, error::CliError, parse::selector::SelectorArgs};
@@ -72,7 +73,7 @@ pub async fn require(context: &CliContext, kind: NameKind, name: &str) -> Result
 
 /// Adds the nearest name to the cluster's own rejection of an unknown name.
 pub async fn explain(context: &CliContext, kind: NameKind, name: &str, failure: CliError) -> CliError {
-    let Some(error) = failure.rejection().filter(|error| error.code == "not_found") else { return failure };
+    let Some(error) = failure.rejection().filter(|error| error.code == ErrorCode::NotFound) else { return failure };
     match Box::pin(describe_absence(context, kind, name)).await {
         Ok(Some(message)) => CliError::Rejected(ErrorBody { message, ..error.clone() }),
         _ => failure,
@@ -91,7 +92,7 @@ pub async fn warn_of_similar(context: &CliContext, kind: NameKind, name: &str) {
 }
 
 pub fn not_found(message: String) -> CliError {
-    CliError::Rejected(ErrorBody::new("not_found", message))
+    CliError::Rejected(ErrorBody::new(ErrorCode::NotFound.as_str(), message))
 }
 
 /// Returns the report of an unknown name, or `None` if the name exists.
@@ -106,7 +107,7 @@ async fn describe_absence(context: &CliContext, kind: NameKind, name: &str) -> R
     match exists(context, kind, name).await {
         Ok(true) => return Ok(None),
         Ok(false) => {}
-        Err(failure) if has_code(&failure, "forbidden") => {
+        Err(failure) if has_code(&failure, ErrorCode::Forbidden) => {
             return Ok(has_jobs.map(|_| format!("there is no {label} `{name}` with jobs that your token can read")));
         }
         Err(failure) => return Err(failure),
@@ -151,7 +152,7 @@ pub async fn exists(context: &CliContext, kind: NameKind, name: &str) -> Result<
             Ok(may_have_had_jobs || served_queues(context).await?.iter().any(|served| served == name))
         }
         NameKind::Group => match context.request(ShowGroup(name.to_owned())).send_json().await {
-            Err(failure) if has_code(&failure, "not_found") => Ok(false),
+            Err(failure) if has_code(&failure, ErrorCode::NotFound) => Ok(false),
             response => response.map(|_| true),
         },
         NameKind::Limit => {
@@ -208,6 +209,6 @@ async fn served_queues(context: &CliContext) -> Result<Vec<String>, CliError> {
     Ok(pool.queues.iter().map(ToString::to_string).chain(of_workers).collect())
 }
 
-fn has_code(failure: &CliError, code: &str) -> bool {
+fn has_code(failure: &CliError, code: ErrorCode) -> bool {
     failure.rejection().is_some_and(|error| error.code == code)
 }

@@ -9,6 +9,7 @@ use raftq_api::{
     endpoints::{Endpoint, ReadStderr, ReadStdout},
 };
 use raftq_client::{Answer, Call, path_with_query};
+use raftq_types::error_code::ErrorCode;
 use regex::bytes::Regex;
 
 use super::legacy::rejects_field;
@@ -151,7 +152,9 @@ impl OutputStream {
             Err(failure) => match failure.rejection() {
                 Some(error) if rejects_field(&failure, "range") => Ok(chunk_from_error(error)),
                 // `not_found` without details means that the node does not have this route.
-                Some(error) if error.code == "not_found" && error.details.is_empty() => Ok(StreamChunk::Unsupported),
+                Some(error) if error.code == ErrorCode::NotFound && error.details.is_empty() => {
+                    Ok(StreamChunk::Unsupported)
+                }
                 _ => Err(failure),
             },
         }

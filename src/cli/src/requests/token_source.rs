@@ -10,6 +10,7 @@ use std::{
 use raftq_api::ErrorBody;
 use raftq_client::ClientError;
 use raftq_common::{small_file, token::Secret};
+use raftq_types::error_code::ErrorCode;
 
 use crate::{GlobalArgs, error::CliError};
 
@@ -37,7 +38,7 @@ pub fn has_legacy_token(servers: &[String]) -> bool {
 /// Adds the token's source to an authentication error, because a stale variable is the usual cause.
 pub fn add_source_hint(failure: CliError, common: &GlobalArgs) -> CliError {
     match failure {
-        CliError::Client(ClientError::Refused(error)) if error.code == "unauthorized" => {
+        CliError::Client(ClientError::Refused(error)) if error.code == ErrorCode::Unauthorized => {
             let source = find_with_source(common).ok().flatten().map(|(_, source)| source);
             let hint = source.map(|source| format!(" (the token is from {source})")).unwrap_or_default();
             CliError::Client(ClientError::Refused(ErrorBody { message: error.message + &hint, ..error }))

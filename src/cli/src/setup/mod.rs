@@ -14,6 +14,7 @@ mod service;
 use std::time::Duration;
 
 use raftq_client::ClientError;
+use raftq_types::error_code::ErrorCode;
 use tokio::time::{Instant, sleep};
 
 pub use self::{
@@ -44,7 +45,7 @@ pub async fn persist<T>(deadline: Instant, send: impl AsyncFn() -> Result<T, Cli
         };
 
         let is_transient = match &error {
-            ClientError::Refused(refusal) if refusal.code == "unavailable" => {
+            ClientError::Refused(refusal) if refusal.code == ErrorCode::Unavailable => {
                 unavailable += 1;
                 unavailable < UNAVAILABLE_ATTEMPTS_MAX
             }
@@ -52,7 +53,7 @@ pub async fn persist<T>(deadline: Instant, send: impl AsyncFn() -> Result<T, Cli
                 unavailable += 1;
                 unavailable < UNAVAILABLE_ATTEMPTS_MAX
             }
-            ClientError::Refused(refusal) => refusal.code == "busy",
+            ClientError::Refused(refusal) => refusal.code == ErrorCode::Busy,
             ClientError::NoLeader { .. } | ClientError::Timeout { .. } | ClientError::OutcomeUnknown { .. } => true,
             ClientError::Protocol { .. } | ClientError::Usage(_) => false,
         };

@@ -19,6 +19,7 @@ use raftq_api::{
 use raftq_client::{Client, ClientError, Download, TIMEOUT_DEFAULT};
 use raftq_common::clock::Clock;
 use raftq_server::node::{BackupSummary, examine_backup};
+use raftq_types::error_code::ErrorCode;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::io::ReaderStream;
@@ -190,7 +191,7 @@ fn run(line: &str, backup: &Path) -> Result<(), CliError> {
 async fn confirm(context: &CliContext) {
     match context.client.endpoint(ConfirmBackup).deadline(Instant::now() + TIMEOUT_DEFAULT).send_raw().await {
         // Older nodes record a backup as soon as they have sent it.
-        Err(ClientError::Refused(error)) if error.code == "not_found" => {}
+        Err(ClientError::Refused(error)) if error.code == ErrorCode::NotFound => {}
         Err(error) => context.output.note(&format!(
             "the backup is complete, but the cluster did not record it, so an alert can report a missing backup: \
              {error}"
@@ -299,7 +300,7 @@ async fn require_leader(context: &CliContext, deadline: Instant) -> Result<(), C
             Err(ClientError::Timeout { servers, cause: with_hint(format!("no leader: {cause}")) }.into())
         }
         // The backup request requires more permissions, and its error identifies them.
-        Err(ClientError::Refused(error)) if error.code == "forbidden" => Ok(()),
+        Err(ClientError::Refused(error)) if error.code == ErrorCode::Forbidden => Ok(()),
         outcome => Ok(outcome.map(drop)?),
     }
 }
@@ -444,7 +445,7 @@ async fn require_unused_node(context: &CliContext) -> Result<(), CliError> {
          with empty data directories, and without --init-if-new if there are several",
         node.id
     );
-    Err(ClientError::Refused(ErrorBody::new("conflict", message)).into())
+    Err(ClientError::Refused(ErrorBody::new(ErrorCode::Conflict.as_str(), message)).into())
 }
 
 pub(super) fn print_next_steps(output: Console, restored: &RestoreResponse) {

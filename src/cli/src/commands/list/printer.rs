@@ -1,6 +1,7 @@
 //! Prints list results. Terminal output is buffered to size the columns, and piped output is streamed page by page.
 
 use raftq_api::{ErrorBody, json::big_numbers};
+use raftq_types::error_code::ErrorCode;
 use serde_json::json;
 
 use super::{columns, export::ExportTable, heading, table};
@@ -81,7 +82,8 @@ impl<'a> ListPrinter<'a> {
             output.note(&format!("more jobs match; use --limit N, or continue with --after {next}"));
         }
         for id in &self.missing {
-            output.report_rejection("job", *id, &ErrorBody::new("not_found", format!("there is no job {id}")));
+            let error = ErrorBody::new(ErrorCode::NotFound.as_str(), format!("there is no job {id}"));
+            output.report_rejection("job", *id, &error);
         }
         Ok(ExitKind::ok_if(self.missing.is_empty()))
     }

@@ -12,6 +12,7 @@ use raftq_api::{
     full::ScheduleView,
 };
 use raftq_client::ClientError;
+use raftq_types::error_code::ErrorCode;
 use serde_json::json;
 
 use crate::{
@@ -214,7 +215,7 @@ async fn add(context: &CliContext, args: Box<AddArgs>) -> CliResult {
 
     if matches!(args.overlap, OverlapArg::SkipRun) && !legacy::cluster_rules(context).await?.run_outcomes {
         let message = legacy::upgrade_message("use --overlap skip-run", Release(14));
-        return Err(CliError::Rejected(ErrorBody::new("invalid", message)));
+        return Err(CliError::Rejected(ErrorBody::new(ErrorCode::Invalid.as_str(), message)));
     }
 
     let name = args.schedule.clone();
@@ -229,7 +230,7 @@ async fn add(context: &CliContext, args: Box<AddArgs>) -> CliResult {
 /// Adds `--replace` to the error about an existing schedule.
 fn add_replace_hint(failure: CliError, name: &str) -> CliError {
     match failure {
-        CliError::Client(ClientError::Refused(error)) if error.code == "conflict" => {
+        CliError::Client(ClientError::Refused(error)) if error.code == ErrorCode::Conflict => {
             let message = format!(
                 "cannot add schedule {name}: it already exists; replace it with --replace, or choose another name"
             );

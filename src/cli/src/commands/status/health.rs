@@ -2,6 +2,7 @@
 
 use raftq_api::{ClusterStatus, HealthLevel, HealthProblemView, HealthResponse, endpoints::ShowHealth};
 use raftq_client::{ClientError, PATIENCE_DEFAULT};
+use raftq_types::error_code::ErrorCode;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -18,7 +19,7 @@ pub async fn fetch_health(context: &CliContext, cluster: &ClusterStatus) -> Resu
         return Ok(health);
     }
     match context.request(ShowHealth).send_json().await {
-        Err(failure) if failure.rejection().is_some_and(|refusal| refusal.code == "not_found") => {
+        Err(failure) if failure.rejection().is_some_and(|refusal| refusal.code == ErrorCode::NotFound) => {
             Ok(legacy_health(cluster))
         }
         response => response,

@@ -23,6 +23,7 @@ use raftq_api::{
     },
     full::{FailureGroupView, FailuresResponse, Field, StatsResponse, WorkerView},
 };
+use raftq_types::error_code::ErrorCode;
 use serde_json::{Value, json};
 
 use crate::{
@@ -225,7 +226,7 @@ async fn add_busy_slots_reason(context: &CliContext, job: &mut JobJson) {
 /// Returns the kinds of failure, and one job per kind with the count in `similar`.
 async fn fetch_failures(context: &CliContext) -> Result<(FailuresResponse, Vec<JobJson>), CliError> {
     let response = match failures::fetch_groups(context, &FailuresQuery::default()).await {
-        Err(failure) if failure.rejection().is_some_and(|error| error.code == "not_found") => {
+        Err(failure) if failure.rejection().is_some_and(|error| error.code == ErrorCode::NotFound) => {
             let jobs = fetch_failures_legacy(context).await?;
             let groups = jobs.iter().map(legacy_failure_group).collect();
             let mut report = FailuresResponse::default();

@@ -8,7 +8,7 @@ use raftq_api::{
     endpoints::{ListGroupResults, PageQuery, ShowGroup},
     full::Field,
 };
-use raftq_types::{job::Status, limits::GROUP_IDLE_MS};
+use raftq_types::{error_code::ErrorCode, job::Status, limits::GROUP_IDLE_MS};
 
 use crate::{
     context::{CliContext, POLL_INTERVAL},
@@ -26,7 +26,7 @@ pub async fn wait_for_group(context: &CliContext, name: &str, selection: &Select
     }
     let group = match read_group(context, name).await {
         // The totals include every user's jobs, so a token that can read only its own jobs has no access to them.
-        Err(failure) if failure.rejection().is_some_and(|error| error.code == "forbidden") => {
+        Err(failure) if failure.rejection().is_some_and(|error| error.code == ErrorCode::Forbidden) => {
             return wait_without_totals(context, name, selection).await;
         }
         response => response?,
@@ -142,7 +142,7 @@ async fn finished_members(
 /// Returns `None` if the group has no jobs.
 async fn read_group(context: &CliContext, name: &str) -> Result<Option<GroupView>, CliError> {
     match context.between_polls().request(ShowGroup(name.to_owned())).send().await {
-        Err(failure) if failure.rejection().is_some_and(|error| error.code == "not_found") => Ok(None),
+        Err(failure) if failure.rejection().is_some_and(|error| error.code == ErrorCode::NotFound) => Ok(None),
         response => response.map(Some),
     }
 }

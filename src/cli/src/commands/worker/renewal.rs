@@ -15,6 +15,7 @@ use raftq_api::{
 };
 use raftq_client::{Client, ClientError};
 use raftq_common::small_file::{self, PUBLIC_MODE};
+use raftq_types::error_code::ErrorCode;
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
@@ -80,7 +81,7 @@ pub async fn keep_current(context: &CliContext, shared_ca: Option<&Path>) -> Inf
 pub fn add_join_hint(failure: CliError, context: &CliContext) -> CliError {
     match failure {
         failure if joined_credentials(context).is_none() => failure,
-        CliError::Client(ClientError::Refused(error)) if error.code == "unauthorized" => {
+        CliError::Client(ClientError::Refused(error)) if error.code == ErrorCode::Unauthorized => {
             ClientError::Refused(ErrorBody { message: format!("{}. {JOIN_HINT}", error.message), ..error }).into()
         }
         failure @ CliError::Client(ClientError::Unreachable { .. }) => {

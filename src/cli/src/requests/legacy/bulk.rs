@@ -6,6 +6,7 @@ use raftq_api::{
     BulkRefusal, ErrorBody, JobId, JobStatus, Suspension,
     full::{BulkAnswer, BulkResult, Field, JobRecord},
 };
+use raftq_types::error_code::ErrorCode;
 use serde_json::Map;
 
 use crate::{
@@ -51,7 +52,7 @@ pub fn results_from_rejections(ids: &[u64], counts: &BulkAnswer) -> Vec<BulkResu
         let message = format!(
             "{unnamed} more jobs were rejected, but this older node does not identify them; check with `raftq list`"
         );
-        ErrorBody::new("outcome_unknown", message)
+        ErrorBody::new(ErrorCode::OutcomeUnknown.as_str(), message)
     });
 
     let result = |id: &u64| {

@@ -12,7 +12,7 @@ use raftq_api::{
     full::{Field, JobRecord, WorkerView},
 };
 use raftq_common::clock::Clock;
-use raftq_types::{fail_reason, runner::REGISTRATION_TTL_MS};
+use raftq_types::{error_code::ErrorCode, fail_reason, runner::REGISTRATION_TTL_MS};
 
 use crate::{context::CliContext, error::CliError, output::format::pluralize, parse::units};
 
@@ -122,7 +122,7 @@ fn still_alive_error(worker: &str, wait_ms: u64, held: usize) -> ErrorBody {
         pluralize(held as u64, "job"),
         units::format_duration(Duration::from_secs(wait_ms.div_ceil(1000)))
     );
-    ErrorBody::new("conflict", message).with("held", held)
+    ErrorBody::new(ErrorCode::Conflict.as_str(), message).with("held", held)
 }
 
 #[cfg(test)]

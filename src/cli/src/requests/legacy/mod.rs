@@ -14,7 +14,10 @@ pub mod states;
 pub mod unique_key;
 
 use raftq_api::{ApiFeature, ErrorBody, Release, endpoints::ShowCluster};
-use raftq_types::feature_level::{FeatureLevel, Rules};
+use raftq_types::{
+    error_code::ErrorCode,
+    feature_level::{FeatureLevel, Rules},
+};
 
 use crate::{context::CliContext, error::CliError};
 
@@ -49,7 +52,7 @@ pub fn upgrade_message(action: &str, release: Release) -> String {
 
 /// Returns whether the node lacks the requested route. The error for a missing job has an `id`.
 pub fn is_missing_route(failure: &CliError) -> bool {
-    failure.rejection().is_some_and(|error| error.code == "not_found" && !error.details.contains_key("id"))
+    failure.rejection().is_some_and(|error| error.code == ErrorCode::NotFound && !error.details.contains_key("id"))
 }
 
 /// Explains the response of a node that lacks the route of a feature.

@@ -8,6 +8,7 @@ use raftq_api::{
     endpoints::{JobListQuery, RerunJob},
     full::{Field, JobRecord},
 };
+use raftq_types::error_code::ErrorCode;
 
 use super::sentences::is_unknown_field;
 use crate::{
@@ -120,7 +121,7 @@ impl RerunBatch {
     async fn submit(&self, context: &CliContext, id: JobId) -> Result<Rerun, CliError> {
         if let Some(on) = self.dependencies(id).find(|on| matches!(self.done.get(on), Some(Err(_)))) {
             return Ok(Err(ErrorBody::new(
-                "conflict",
+                ErrorCode::Conflict.as_str(),
                 format!("cannot rerun the job: its dependency {on} was not rerun"),
             )));
         }
