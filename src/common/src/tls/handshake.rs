@@ -35,7 +35,7 @@ const NO_TLS_ALERT: [u8; 7] = [0x15, 3, 3, 0, 2, 2, 70];
 /// The TLS versions for clients. A proxy in front of a node might support only TLS 1.2.
 const VERSIONS: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
 
-const TRUSTED_HERE: &str = "that is trusted here";
+const UNKNOWN_ISSUER: &str = "its certificate is not signed by any CA";
 
 /// Whether these bytes start a TLS handshake.
 pub fn is_client_hello(bytes: &[u8]) -> bool {
@@ -56,11 +56,16 @@ pub async fn accept(config: Arc<ServerConfig>, stream: TcpStream) -> io::Result<
 
 /// Performs the client side of the handshake. The server must present a certificate for `host`.
 pub async fn connect_tls(config: Arc<ClientConfig>, host: &str, stream: TcpStream) -> io::Result<MaybeTlsStream> {
+    client_handshake(config, host, stream).await.map_err(explain_error)
+}
+
+/// Like [`connect_tls`], but returns the TLS library's errors unchanged.
+async fn client_handshake(config: Arc<ClientConfig>, host: &str, stream: TcpStream) -> io::Result<MaybeTlsStream> {
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     let name = ServerName::try_from(host).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
     let greeted =
         timeout(TIMEOUT, TlsConnector::from(config).connect(name, stream)).await.map_err(|_| timeout_error())?;
-    Ok(tokio_rustls::TlsStream::from(greeted.map_err(explain_error)?).into())
+    Ok(tokio_rustls::TlsStream::from(greeted?).into())
 }
 
 fn timeout_error() -> io::Error {
@@ -69,10 +74,21 @@ fn timeout_error() -> io::Error {
 
 /// Replaces an error from the TLS library with a readable message. Socket errors are returned unchanged.
 pub fn explain_error(error: io::Error) -> io::Error {
-    match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
+    match library_error(&error) {
         Some(inner) => io::Error::new(error.kind(), describe_error(inner)),
         None => error,
     }
+}
+
+fn library_error(error: &io::Error) -> Option<&Error> {
+    error.get_ref()?.downcast_ref::<Error>()
+}
+
+fn is_unknown_issuer(error: &io::Error) -> bool {
+    matches!(
+        library_error(error),
+        Some(Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature))
+    )
 }
 
 fn describe_error(error: &Error) -> String {
@@ -97,7 +113,7 @@ fn describe_error(error: &Error) -> String {
 fn describe_certificate_error(error: &CertificateError) -> String {
     match error {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            format!("its certificate is not signed by any CA {TRUSTED_HERE}")
+            format!("{UNKNOWN_ISSUER} that is trusted here")
         }
         CertificateError::NotValidForNameContext { expected, presented } => {
             let names: Vec<String> = presented.iter().map(|name| plain_name(name)).collect();
@@ -189,14 +205,11 @@ impl TrustStore {
 
     pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<MaybeTlsStream> {
         let config = Arc::clone(&self.config.read().expect("nothing panics under this lock"));
-        connect_tls(config, host, stream).await.map_err(|error| {
-            let message = error.to_string();
-            match &self.file {
-                Some(file) if message.contains(TRUSTED_HERE) => {
-                    io::Error::new(error.kind(), message.replace(TRUSTED_HERE, &format!("in {}", file.display())))
-                }
-                _ => error,
+        client_handshake(config, host, stream).await.map_err(|error| match &self.file {
+            Some(file) if is_unknown_issuer(&error) => {
+                io::Error::new(error.kind(), format!("{UNKNOWN_ISSUER} in {}", file.display()))
             }
+            _ => explain_error(error),
         })
     }
 }
