@@ -62,8 +62,8 @@ pub enum OwnerError {
 struct SocketInfo {
     state: u8,
     uid: Uid,
-    /// Whether a process has the socket open. The kernel reports root as the owner of a closed socket.
-    is_open: bool,
+    /// Zero if no process has the socket open. The kernel reports root as the owner of a closed socket.
+    inode: u32,
 }
 
 /// Identifies the client of an accepted connection.
@@ -75,7 +75,7 @@ pub fn connection_owner(accepted: &TcpStream) -> Result<ConnectionOwner, OwnerEr
     // After a reset, the addresses could belong to a newer connection of another user.
     addresses().map_err(|_| OwnerError::Closed)?;
     match found {
-        Some(socket) if socket.is_open && CLIENT_STATES.contains(&socket.state) => {
+        Some(socket) if socket.inode != 0 && CLIENT_STATES.contains(&socket.state) => {
             socket.owner().map(ConnectionOwner::User)
         }
         None if !is_own_address(client.ip().to_canonical())? => Ok(ConnectionOwner::Remote),
@@ -88,6 +88,12 @@ pub fn check_support(listener: SocketAddr) -> Result<(), OwnerError> {
     // A kernel without the TCP diagnostics module responds as if the socket did not exist.
     let own = find_socket(listener, SocketAddr::new(listener.ip(), 0))?;
     own.ok_or_else(|| io::Error::from(io::ErrorKind::Unsupported))?.owner().map(drop)
+}
+
+/// Returns the inode of the socket at `source` that is connected to `target`. The cluster tests use it to find the
+/// process that opened a connection.
+pub fn socket_inode(source: SocketAddr, target: SocketAddr) -> io::Result<Option<u32>> {
+    Ok(find_socket(source, target)?.map(|socket| socket.inode))
 }
 
 impl SocketInfo {
@@ -114,7 +120,7 @@ fn find_socket(source: SocketAddr, target: SocketAddr) -> io::Result<Option<Sock
     Ok(Some(SocketInfo {
         state: u8::from_ne_bytes(field(response, STATE_OFFSET)?),
         uid: Uid::from_raw(u32::from_ne_bytes(field(response, UID_OFFSET)?)),
-        is_open: u32::from_ne_bytes(field(response, INODE_OFFSET)?) != 0,
+        inode: u32::from_ne_bytes(field(response, INODE_OFFSET)?),
     }))
 }
 
