@@ -117,7 +117,7 @@ impl ClusterGuard {
     }
 
     fn lock(&self) -> MutexGuard<'_, GuardState> {
-        self.state.lock().expect("nothing panics under this lock")
+        self.state.lock().expect("no holder of this lock panics")
     }
 }
 

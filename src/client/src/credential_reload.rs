@@ -56,7 +56,7 @@ impl CredentialFiles {
             return;
         }
 
-        let mut loaded = self.loaded.lock().expect("nothing panics under this lock");
+        let mut loaded = self.loaded.lock().expect("no holder of this lock panics");
         if loaded.at.elapsed() < interval {
             return;
         }

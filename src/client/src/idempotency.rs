@@ -32,7 +32,7 @@ impl KeyPool {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<KeySequence>> {
-        self.idle.lock().expect("nothing panics under this lock")
+        self.idle.lock().expect("no holder of this lock panics")
     }
 }
 

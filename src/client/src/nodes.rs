@@ -195,7 +195,7 @@ impl NodeSelector {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
-        self.inner.lock().expect("no code panics while it holds this lock")
+        self.inner.lock().expect("no holder of this lock panics")
     }
 }
 

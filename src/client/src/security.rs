@@ -50,12 +50,12 @@ impl SecurityConfig {
     }
 
     pub fn token(&self) -> Option<Arc<Secret>> {
-        self.token.read().expect("nothing panics under this lock").clone()
+        self.token.read().expect("no holder of this lock panics").clone()
     }
 
     /// Uses this token for future requests.
     pub fn set_token(&self, token: Secret) {
-        *self.token.write().expect("nothing panics under this lock") = Some(Arc::new(token));
+        *self.token.write().expect("no holder of this lock panics") = Some(Arc::new(token));
     }
 
     /// Replaces the trusted CAs with the CAs in this file, unless the file has none.

@@ -135,7 +135,7 @@ impl Transport {
 
 impl Connections {
     fn pool(&self) -> MutexGuard<'_, Pool<Connector, Body>> {
-        self.pool.lock().expect("nothing panics under this lock")
+        self.pool.lock().expect("no holder of this lock panics")
     }
 }
 

@@ -54,7 +54,7 @@ impl OrphanReaper {
 async fn watch(cluster: Arc<Backend>, held: Arc<Mutex<Reservations>>, poll_canceled: Arc<Notify>) {
     // A session may have a job whose start has not reached the cluster yet.
     let is_held = |job, lease| {
-        let held = held.lock().expect("nothing panics under this lock");
+        let held = held.lock().expect("no holder of this lock panics");
         held.find(job).is_some_and(|held| held.lease == lease)
     };
 

@@ -105,11 +105,11 @@ impl BridgeState {
     }
 
     pub fn reservations(&self) -> MutexGuard<'_, Reservations> {
-        self.held.lock().expect("nothing panics under this lock")
+        self.held.lock().expect("no holder of this lock panics")
     }
 
     pub fn tubes(&self) -> MutexGuard<'_, Tubes> {
-        self.tubes.lock().expect("nothing panics under this lock")
+        self.tubes.lock().expect("no holder of this lock panics")
     }
 
     /// Releases the jobs that clients held when an earlier process was killed.

@@ -112,11 +112,11 @@ impl JobAction {
     }
 
     pub fn dependents(&self) -> BTreeSet<u64> {
-        self.dependents.lock().expect("no holder of the lock panics").clone()
+        self.dependents.lock().expect("no holder of this lock panics").clone()
     }
 
     fn record_dependents(&self, ids: &[JobId]) {
-        self.dependents.lock().expect("no holder of the lock panics").extend(ids.iter().map(|id| id.0));
+        self.dependents.lock().expect("no holder of this lock panics").extend(ids.iter().map(|id| id.0));
     }
 
     /// Returns the job's status if the job had already finished, and records that `message` does not apply.

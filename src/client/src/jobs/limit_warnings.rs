@@ -22,7 +22,7 @@ impl LimitWarnings {
 
     /// Returns whether the difference is new.
     fn remember(&self, difference: &LimitDifference) -> bool {
-        let mut logged = self.logged.lock().expect("nothing panics under this lock");
+        let mut logged = self.logged.lock().expect("no holder of this lock panics");
         if logged.len() > REMEMBERED_MAX {
             logged.clear();
         }

@@ -98,7 +98,7 @@ fn request_poller(client: &Client) {
 
 impl Waiter {
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().expect("nothing panics under this lock")
+        self.queue.lock().expect("no holder of this lock panics")
     }
 
     async fn wait_for_backlog(&self) {

@@ -204,7 +204,7 @@ impl MemoryNode {
             Ok(encode(&SubmitAnswer { results: results.collect(), error: None }))
         };
         let Some(key) = head.headers.get("idempotency-key") else { return apply() };
-        let mut submissions = self.submissions.lock().expect("nothing panics under this lock");
+        let mut submissions = self.submissions.lock().expect("no holder of this lock panics");
         let (original, response) =
             submissions.entry(key.as_bytes().to_vec()).or_insert_with(|| (body.clone(), apply()));
         if *original == body {

@@ -143,7 +143,7 @@ impl Session {
     }
 
     pub fn histories(&self) -> MutexGuard<'_, HistoryCache> {
-        self.histories.lock().expect("nothing panics under this lock")
+        self.histories.lock().expect("no holder of this lock panics")
     }
 
     async fn work(self: &Arc<Self>) -> Result<(), ClientError> {

@@ -219,7 +219,7 @@ impl Task {
     }
 
     pub(super) fn updates(&self) -> MutexGuard<'_, Updates> {
-        self.state.updates.lock().expect("nothing panics under this lock")
+        self.state.updates.lock().expect("no holder of this lock panics")
     }
 
     pub(super) async fn wait_for_updates(&self) {
@@ -241,7 +241,7 @@ impl Task {
     }
 
     fn held_updates(&self) -> MutexGuard<'_, Updates> {
-        self.state.held_updates.lock().expect("nothing panics under this lock")
+        self.state.held_updates.lock().expect("no holder of this lock panics")
     }
 
     fn publish(&self, edit: impl FnOnce(&mut Updates)) {

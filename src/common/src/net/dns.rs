@@ -143,7 +143,7 @@ impl Resolver {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, CacheEntry>> {
-        self.known.lock().expect("nothing panics under this lock")
+        self.known.lock().expect("no holder of this lock panics")
     }
 }
 

@@ -124,7 +124,7 @@ impl Listener {
     }
 
     fn handle_accept_error(&self, error: &io::Error) {
-        let mut last_warning = self.last_warning.lock().expect("nothing panics under this lock");
+        let mut last_warning = self.last_warning.lock().expect("no holder of this lock panics");
         if last_warning.is_none_or(|last_warning| last_warning.elapsed() >= ERROR_LOG_INTERVAL) {
             *last_warning = Some(Instant::now());
             let port = self.sockets.first().and_then(|socket| socket.local_addr().ok());
@@ -175,7 +175,7 @@ impl ConnectionLimit {
     }
 
     fn lock(&self) -> MutexGuard<'_, OpenConnections> {
-        self.open.lock().expect("nothing panics under this lock")
+        self.open.lock().expect("no holder of this lock panics")
     }
 }
 

@@ -187,7 +187,7 @@ impl TrustStore {
     /// Trusts the CAs in this file from now on, in all clones.
     pub fn reload(&self, ca: &Path) -> Result<(), TlsError> {
         let config = client_config(files::read_roots(ca)?)?;
-        *self.config.write().expect("nothing panics under this lock") = config;
+        *self.config.write().expect("no holder of this lock panics") = config;
         Ok(())
     }
 
@@ -195,7 +195,7 @@ impl TrustStore {
     pub fn replace(&self, bundle: &str) -> Result<(), TlsError> {
         let authorities = CertificateDer::pem_slice_iter(bundle.as_bytes()).flatten().collect();
         let config = client_config(files::build_root_store(authorities))?;
-        *self.config.write().expect("nothing panics under this lock") = config;
+        *self.config.write().expect("no holder of this lock panics") = config;
         Ok(())
     }
 
@@ -204,7 +204,7 @@ impl TrustStore {
     }
 
     pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<MaybeTlsStream> {
-        let config = Arc::clone(&self.config.read().expect("nothing panics under this lock"));
+        let config = Arc::clone(&self.config.read().expect("no holder of this lock panics"));
         client_handshake(config, host, stream).await.map_err(|error| match &self.file {
             Some(file) if is_unknown_issuer(&error) => {
                 io::Error::new(error.kind(), format!("{UNKNOWN_ISSUER} in {}", file.display()))

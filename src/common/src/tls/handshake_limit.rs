@@ -37,7 +37,7 @@ impl PendingHandshakes {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<CancellationToken>>> {
-        self.0.lock().expect("nothing panics under this lock")
+        self.0.lock().expect("no holder of this lock panics")
     }
 }
 

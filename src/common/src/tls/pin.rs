@@ -75,7 +75,7 @@ pub async fn fetch_pinned_ca(address: &str, pin: &CaFingerprint) -> Result<(Stri
     let local = socket.local_addr()?.ip().to_canonical();
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let aborted = connect_tls(Arc::new(config), host, socket).await;
-    let Some(chain) = recorder.0.lock().expect("nothing panics under this lock").take() else {
+    let Some(chain) = recorder.0.lock().expect("no holder of this lock panics").take() else {
         return Err(aborted.err().map_or(PinError::OtherCa, PinError::Unreachable));
     };
     let ca = chain.iter().find(|der| CaFingerprint::of(der) == *pin).ok_or(PinError::OtherCa)?;
@@ -100,8 +100,7 @@ impl ServerCertVerifier for ChainRecorder {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        *self.0.lock().expect("nothing panics under this lock") =
-            Some(issuers.iter().map(|der| der.to_vec()).collect());
+        *self.0.lock().expect("no holder of this lock panics") = Some(issuers.iter().map(|der| der.to_vec()).collect());
         Err(ABORT)
     }
 

@@ -50,7 +50,7 @@ impl PlaintextTracker {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<IpAddr, AddressActivity>> {
-        self.0.lock().expect("nothing panics under this lock")
+        self.0.lock().expect("no holder of this lock panics")
     }
 }
 

@@ -153,7 +153,7 @@ impl TlsPort {
             return;
         }
         let cause = format!("{what}: {error}");
-        let mut reported = self.reported.lock().expect("nothing panics under this lock");
+        let mut reported = self.reported.lock().expect("no holder of this lock panics");
         if reported.len() < REPORTED_MAX && reported.insert(cause.clone()) {
             tracing::warn!("{cause}");
         }

@@ -44,7 +44,7 @@ impl AdminTickets {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
-        self.0.lock().expect("nothing panics under this lock")
+        self.0.lock().expect("no holder of this lock panics")
     }
 }
 

@@ -252,7 +252,7 @@ impl History {
     }
 
     fn lock(&self) -> MutexGuard<'_, HistoryState> {
-        self.inner.lock().expect("nothing panics under this lock")
+        self.inner.lock().expect("no holder of this lock panics")
     }
 }
 

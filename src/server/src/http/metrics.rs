@@ -51,21 +51,21 @@ struct RouteSnapshot {
 impl HttpMetrics {
     pub fn record(&self, route: &str, status: u16, duration: Duration) {
         if !self.add(route, status, duration) {
-            let mut routes = self.routes.write().expect("nothing panics under this lock");
+            let mut routes = self.routes.write().expect("no holder of this lock panics");
             routes.entry(route.to_owned()).or_default().entry(status).or_default().add(duration);
         }
     }
 
     /// Counts a request. Returns false if no counter exists yet for this route and status.
     fn add(&self, route: &str, status: u16, duration: Duration) -> bool {
-        let routes = self.routes.read().expect("nothing panics under this lock");
+        let routes = self.routes.read().expect("no holder of this lock panics");
         let known = routes.get(route).and_then(|statuses| statuses.get(&status));
         known.map(|responses| responses.add(duration)).is_some()
     }
 
     /// Writes the counters in the text format of Prometheus.
     pub fn write(&self, text: &mut PrometheusWriter) {
-        let routes = self.routes.read().expect("nothing panics under this lock");
+        let routes = self.routes.read().expect("no holder of this lock panics");
         let mut snapshots: BTreeMap<(&str, u16), RouteSnapshot> = BTreeMap::new();
         for (route, statuses) in routes.iter() {
             let route = if route == LIST_ROUTE_LABEL { SUBMIT_ROUTE } else { route };

@@ -36,6 +36,6 @@ impl OverloadCounter {
     }
 
     fn lock(&self) -> MutexGuard<'_, Rejections> {
-        self.0.lock().expect("nothing panics under this lock")
+        self.0.lock().expect("no holder of this lock panics")
     }
 }

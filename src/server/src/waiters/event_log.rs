@@ -224,7 +224,7 @@ impl EventLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, EventRing> {
-        self.ring.lock().expect("nothing panics under this lock")
+        self.ring.lock().expect("no holder of this lock panics")
     }
 }
 

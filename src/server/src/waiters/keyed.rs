@@ -73,7 +73,7 @@ impl<K: Clone + Ord> KeyedWaiters<K> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Registry<K>> {
-        self.registry.lock().expect("nothing panics under this lock")
+        self.registry.lock().expect("no holder of this lock panics")
     }
 }
 
@@ -84,7 +84,7 @@ impl<K: Clone + Ord> Inbox<K> {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<K>> {
-        self.keys.lock().expect("nothing panics under this lock")
+        self.keys.lock().expect("no holder of this lock panics")
     }
 }
 

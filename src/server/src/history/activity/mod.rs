@@ -130,7 +130,7 @@ impl ActivityRecorder {
     }
 
     fn inbox(&self) -> MutexGuard<'_, Vec<InboxItem>> {
-        self.inbox.lock().expect("nothing panics under this lock")
+        self.inbox.lock().expect("no holder of this lock panics")
     }
 
     async fn count_inbox(self: &Arc<Self>, node: &Node) {

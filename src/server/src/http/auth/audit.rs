@@ -177,7 +177,7 @@ impl DenialRateLimiter {
     /// Counts a denial and returns whether to log it.
     fn should_log(&self, now: Instant) -> bool {
         self.roll_window(now);
-        let mut second = self.0.lock().expect("nothing panics under this lock");
+        let mut second = self.0.lock().expect("no holder of this lock panics");
         second.started_at.get_or_insert(now);
         let is_allowed = second.logged < DENIALS_PER_SECOND_MAX;
         if is_allowed {
@@ -190,7 +190,7 @@ impl DenialRateLimiter {
 
     /// Closes the one-second window if it has elapsed, and logs the number of suppressed denials.
     pub fn roll_window(&self, now: Instant) {
-        let mut second = self.0.lock().expect("nothing panics under this lock");
+        let mut second = self.0.lock().expect("no holder of this lock panics");
         if second.started_at.is_none_or(|started_at| now.saturating_duration_since(started_at).as_secs() == 0) {
             return;
         }

@@ -81,12 +81,12 @@ impl Authenticator {
     /// Reloads the tokens from the state.
     pub fn refresh(&self, state: &State) {
         let access = Arc::new(state.access().clone());
-        *self.access.write().expect("nothing panics under this lock") = access;
+        *self.access.write().expect("no holder of this lock panics") = access;
         self.changed.send_replace(());
     }
 
     pub fn access(&self) -> Arc<AccessState> {
-        Arc::clone(&self.access.read().expect("nothing panics under this lock"))
+        Arc::clone(&self.access.read().expect("no holder of this lock panics"))
     }
 
     /// Authenticates and authorizes a request. Returns `None` if this node does not know the token, which may have just
@@ -189,7 +189,7 @@ impl Authenticator {
         check_permission(token, permission)?;
 
         let id: TokenId = secret.id().into();
-        self.last_used.lock().expect("nothing panics under this lock").insert(Arc::clone(&id), now);
+        self.last_used.lock().expect("no holder of this lock panics").insert(Arc::clone(&id), now);
 
         // Join tokens are meant to expire, and joined workers renew their own tokens.
         let expires_at = token.expires_at.filter(|_| token.purpose == TokenPurpose::General);
@@ -277,7 +277,7 @@ impl Authenticator {
     }
 
     pub fn last_used(&self, id: &str) -> Option<WallMs> {
-        self.last_used.lock().expect("nothing panics under this lock").get(id).copied()
+        self.last_used.lock().expect("no holder of this lock panics").get(id).copied()
     }
 }
 

@@ -32,7 +32,7 @@ pub struct DenialLog(Mutex<BTreeMap<DenialKey, DenialCountView>>);
 
 impl DenialLog {
     pub fn record(&self, refused: DenialKey, now: WallMs) {
-        let mut entries = self.0.lock().expect("nothing panics under this lock");
+        let mut entries = self.0.lock().expect("no holder of this lock panics");
         if entries.len() >= ENTRIES_MAX && !entries.contains_key(&refused) {
             return;
         }
@@ -41,11 +41,11 @@ impl DenialLog {
     }
 
     pub fn entries(&self) -> Vec<DenialView> {
-        let entries = self.0.lock().expect("nothing panics under this lock");
+        let entries = self.0.lock().expect("no holder of this lock panics");
         entries.iter().map(|(refused, times)| DenialView { request: refused.clone().into(), times: *times }).collect()
     }
 
     pub fn clear(&self) {
-        self.0.lock().expect("nothing panics under this lock").clear();
+        self.0.lock().expect("no holder of this lock panics").clear();
     }
 }

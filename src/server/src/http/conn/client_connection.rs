@@ -310,7 +310,7 @@ impl AnonymousLimiter {
     }
 
     fn lock(&self) -> MutexGuard<'_, AnonymousConnections> {
-        self.0.lock().expect("nothing panics under this lock")
+        self.0.lock().expect("no holder of this lock panics")
     }
 }
 

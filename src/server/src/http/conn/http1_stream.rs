@@ -44,7 +44,7 @@ impl Http1Stream {
     }
 
     fn lock(&self) -> MutexGuard<'_, PeekableStream> {
-        self.0.stream.lock().expect("nothing panics under this lock")
+        self.0.stream.lock().expect("no holder of this lock panics")
     }
 }
 

@@ -69,7 +69,7 @@ impl LiveOutputCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, CacheState> {
-        self.cache.lock().expect("nothing panics under this lock")
+        self.cache.lock().expect("no holder of this lock panics")
     }
 }
 

@@ -88,7 +88,7 @@ impl OutputWatchers {
         offset: u64,
         contents: impl futures::Stream<Item = StreamContent> + Send + 'static,
     ) -> Subscription {
-        let mut watchers = self.watchers.lock().expect("nothing panics under this lock");
+        let mut watchers = self.watchers.lock().expect("no holder of this lock panics");
         if let Some(watcher) = watchers.get(&key).and_then(Weak::upgrade)
             && let Some(sender) = watcher.updates.upgrade()
         {

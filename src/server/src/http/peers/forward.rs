@@ -65,7 +65,7 @@ impl Forwarder {
     pub fn is_unreachable(&self) -> bool {
         self.failed_at
             .lock()
-            .expect("nothing panics under this lock")
+            .expect("no holder of this lock panics")
             .is_some_and(|at| at.elapsed() < UNREACHABLE_COOLDOWN)
     }
 
@@ -102,7 +102,7 @@ impl Forwarder {
             Ok(Err(error)) if error.is_connect() => {
                 // Requests also go to other members, whose failures imply nothing about the leader.
                 if call.http.other_leader().is_none_or(|now| now.id == leader.id) {
-                    *self.failed_at.lock().expect("nothing panics under this lock") = Some(Instant::now());
+                    *self.failed_at.lock().expect("no holder of this lock panics") = Some(Instant::now());
                 }
                 Err(ApiError::no_leader())
             }

@@ -69,7 +69,7 @@ impl Interest {
 }
 
 fn lock(interest: &Mutex<Interest>) -> MutexGuard<'_, Interest> {
-    interest.lock().expect("nothing panics under this lock")
+    interest.lock().expect("no holder of this lock panics")
 }
 
 #[cfg(test)]

@@ -274,7 +274,7 @@ impl ClaimQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, WaitingClaims> {
-        self.inner.lock().expect("nothing panics under this lock")
+        self.inner.lock().expect("no holder of this lock panics")
     }
 }
 
