@@ -191,9 +191,10 @@ fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::Anonymous(command) => return dispatch(context, command),
         Command::Chunk { command, ids, versions, next } => {
             let skipped = commands::bulk::skipped_jobs(context, ids, versions);
-            let response = match skipped.is_empty() {
-                true => dispatch(context, command),
-                false => dispatch(context, &command.without(&skipped.keys().copied().collect())),
+            let response = if skipped.is_empty() {
+                dispatch(context, command)
+            } else {
+                dispatch(context, &command.without(&skipped.keys().copied().collect()))
             };
             commands::bulk::merge_results(ids, &skipped, response, *next)
         }

@@ -40,10 +40,10 @@ pub fn end(context: &mut ApplyContext, group: &Arc<str>) -> CommandResponse {
     if let Err(refusal) = limits::check_name("name", group) {
         return CommandResponse::Refused(refusal);
     }
-    match context.end_batches(group) {
-        true => CommandResponse::Done,
-        false => CommandResponse::Refused(StateCause::NoBatch { group: (&**group).into() }.into()),
+    if !context.end_batches(group) {
+        return CommandResponse::Refused(StateCause::NoBatch { group: (&**group).into() }.into());
     }
+    CommandResponse::Done
 }
 
 /// Applies all replacements in one entry, so that no callback sees only some of them.

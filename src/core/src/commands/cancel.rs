@@ -155,10 +155,11 @@ fn cancel_waiting(context: &mut ApplyContext, target: AuthorizedJob, reason: Opt
     let had_failed = context.live_job(target.id()).is_some_and(Job::awaits_retry);
     let queue = context.change(target, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &principal, text));
-        match had_failed {
+        if had_failed {
             // The handler has already ended, so no step is left to fail.
-            true => job.cancel_rest(writer.clocks.wall),
-            false => job.cancel_or_compensate(writer.clocks.wall),
+            job.cancel_rest(writer.clocks.wall);
+        } else {
+            job.cancel_or_compensate(writer.clocks.wall);
         }
         job.shape.queue.clone()
     });

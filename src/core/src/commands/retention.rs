@@ -103,9 +103,10 @@ pub fn apply_policy(context: &mut ApplyContext, tick_chunk: usize) {
         return legacy::retention::apply_policy(context, tick_chunk, archive_before, delete_before);
     }
     let backlog = context.state.ended_index.recent_count(now) / RECENT_JOBS_PER_SELECTED_JOB;
-    let size = match context.state.rules().entry_budget {
-        true => SizeLimit::Entry(context.budget_left()),
-        false => SizeLimit::Legacy(legacy::retention::BYTES_PER_TICK),
+    let size = if context.state.rules().entry_budget {
+        SizeLimit::Entry(context.budget_left())
+    } else {
+        SizeLimit::Legacy(legacy::retention::BYTES_PER_TICK)
     };
     let budget = &mut RetentionBudget { jobs: backlog.clamp(SELECTED_JOBS_MIN, SELECTED_JOBS_MAX) as usize, size };
     delete_due(context, FinishedPlace::Archived, delete_before, budget);

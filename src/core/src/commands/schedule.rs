@@ -279,10 +279,7 @@ fn check_slot(context: &ApplyContext, moved: &Schedule, slot: &DueSlot) -> Resul
         NextSlot::Never => true,
         NextSlot::Unplanned => false,
     };
-    match slot.at <= context.wall() && is_new && before_next {
-        true => Ok(()),
-        false => Err(Constraint::SlotNotDue.at("slot")),
-    }
+    if slot.at <= context.wall() && is_new && before_next { Ok(()) } else { Err(Constraint::SlotNotDue.at("slot")) }
 }
 
 fn fire_slot(context: &mut ApplyContext, name: &str, schedule: &Schedule, slot: &DueSlot) -> SlotOutcome {

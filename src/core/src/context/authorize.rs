@@ -30,10 +30,10 @@ use crate::{
 /// Rejects an API request without a token while tokens are required. The node that admitted the request may not have
 /// applied the change of the mode yet.
 pub fn check_anonymous(context: &ApplyContext, command: &Command) -> Result<(), Refusal> {
-    match matches!(command, Command::Anonymous(_)) && context.state.access.mode == AuthMode::Require {
-        true => Err(Refusal::Denied(Denial::Anonymous)),
-        false => Ok(()),
+    if matches!(command, Command::Anonymous(_)) && context.state.access.mode == AuthMode::Require {
+        return Err(Refusal::Denied(Denial::Anonymous));
     }
+    Ok(())
 }
 
 /// Runs a command with the permissions of the request's token.
@@ -134,13 +134,14 @@ impl RequestPermissions {
         if !self.token.reaches(&job.shape.queue) {
             return Err(Refusal::NotFound { id });
         }
-        match only_own && !self.is_own(view, id) {
-            true if view.state.rules().invisible_jobs_do_not_exist && !self.token.roles.allows(Role::Read) => {
-                Err(Refusal::NotFound { id })
-            }
-            true => Err(Refusal::Denied(Denial::OtherSubmitter { id })),
-            false => Ok(()),
+        if !only_own || self.is_own(view, id) {
+            return Ok(());
         }
+
+        if view.state.rules().invisible_jobs_do_not_exist && !self.token.roles.allows(Role::Read) {
+            return Err(Refusal::NotFound { id });
+        }
+        Err(Refusal::Denied(Denial::OtherSubmitter { id }))
     }
 
     fn is_own(&self, view: RequestView, id: JobId) -> bool {
@@ -159,10 +160,8 @@ impl RequestPermissions {
     }
 
     fn check_key_holder(&self, holder: Option<&Job>) -> Result<(), Refusal> {
-        self.enforce(match holder.is_none_or(|job| self.token.reaches(&job.shape.queue)) {
-            true => Ok(()),
-            false => Err(StateCause::UniqueKeyTaken.into()),
-        })
+        let is_in_scope = holder.is_none_or(|job| self.token.reaches(&job.shape.queue));
+        self.enforce(if is_in_scope { Ok(()) } else { Err(StateCause::UniqueKeyTaken.into()) })
     }
 
     /// See [`ApplyContext::check_schedule`].
@@ -221,10 +220,12 @@ impl RequestView<'_> {
         let Some(rights) = self.rights.filter(|_| self.state.rules().authors_must_cover_scope) else {
             return Ok(());
         };
-        rights.enforce(match self.covers_scope_of(user) {
-            true => Ok(()),
-            false => check_queue_scope(&rights.token, ALL_QUEUES).map_err(Refusal::Denied),
-        })
+        let verdict = if self.covers_scope_of(user) {
+            Ok(())
+        } else {
+            check_queue_scope(&rights.token, ALL_QUEUES).map_err(Refusal::Denied)
+        };
+        rights.enforce(verdict)
     }
 
     /// Returns whether the request comes from `user`, or its token covers every queue that the user's jobs can submit
@@ -284,12 +285,9 @@ impl ApplyContext<'_> {
     /// Checks that the specified lease is not held by another user or by the pool.
     pub fn check_holder(&self, job: &Job, lease: LeaseId) -> Result<(), Refusal> {
         let Some(rights) = &self.rights else { return Ok(()) };
-        rights.enforce(
-            match job.lease().is_some_and(|current_lease| current_lease.id == lease) && self.is_held_by_other(job) {
-                true => Err(Refusal::Denied(Denial::OtherHolder)),
-                false => Ok(()),
-            },
-        )
+        let is_current = job.lease().is_some_and(|current_lease| current_lease.id == lease);
+        let is_denied = is_current && self.is_held_by_other(job);
+        rights.enforce(if is_denied { Err(Refusal::Denied(Denial::OtherHolder)) } else { Ok(()) })
     }
 
     /// Returns whether the request can revoke the lease of a remote worker. An administrator can revoke any of them.

@@ -179,9 +179,10 @@ impl<'a> ReservationPlanner<'a> {
         };
         let has_passed_over = |held: &Job| {
             let worker = &held.lease().expect("these statuses have a lease").holder.worker;
-            let fits = match state.workers.all().contains_key(&**worker) {
-                true => state.worker_placement(job, worker).is_some_and(|placement| placement.can_run_now()),
-                false => job.shape.resources.is_empty() && state.needs(job) == Needs::default(),
+            let fits = if state.workers.all().contains_key(&**worker) {
+                state.worker_placement(job, worker).is_some_and(|placement| placement.can_run_now())
+            } else {
+                job.shape.resources.is_empty() && state.needs(job) == Needs::default()
             };
             fits && held.current_op().kind == job.current_op().kind
                 && (job.priority(), job.id) < (held.priority(), held.id)
@@ -198,10 +199,8 @@ impl<'a> ReservationPlanner<'a> {
 /// Returns whether `job` is protected from being overtaken by `next`.
 fn precedes(state: &State, job: &Job, next: &Job) -> bool {
     let has_waited = || state.position().clocks.wall.0.saturating_sub(job.changed_at.0) >= PROTECTED_AFTER_MS;
-    let is_earlier = || match job.shape.queue == next.shape.queue {
-        true => state.rank(job) < state.rank(next),
-        false => job.id < next.id,
-    };
+    let is_earlier =
+        || if job.shape.queue == next.shape.queue { state.rank(job) < state.rank(next) } else { job.id < next.id };
     job.priority() < next.priority() || (job.priority() == next.priority() && has_waited() && is_earlier())
 }
 

@@ -285,9 +285,10 @@ impl GroupIndex {
         if self.waiters.is_empty() && self.ready.is_empty() {
             return;
         }
-        match self.first_waiter(group).is_some_and(|id| !self.blocks(group, id)) {
-            true => self.ready.insert(group.clone()),
-            false => self.ready.remove(group),
-        };
+        if self.first_waiter(group).is_some_and(|id| !self.blocks(group, id)) {
+            self.ready.insert(group.clone());
+        } else {
+            self.ready.remove(group);
+        }
     }
 }

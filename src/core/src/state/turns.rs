@@ -97,9 +97,10 @@ impl TurnTable {
         }
         let tenant = tenant_of(&job.shape);
         let priority = job.priority();
-        match self.has_exceptions(&tenant, priority) {
-            true => self.of_profile(&tenant, priority, &self.profile(&job.current_op().kind, &job.shape)),
-            false => self.of_tenant(&tenant, priority),
+        if self.has_exceptions(&tenant, priority) {
+            self.of_profile(&tenant, priority, &self.profile(&job.current_op().kind, &job.shape))
+        } else {
+            self.of_tenant(&tenant, priority)
         }
     }
 

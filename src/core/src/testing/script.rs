@@ -281,10 +281,9 @@ impl Script {
             "submit" => Command::Submit { jobs: vec![Ok(Arc::new(script_args::spec(&rest(args))?))], atomic: false },
             "batch" => {
                 let atomic = args.lookup_parse("atomic")?.unwrap_or(false);
-                match args.lookup_parse("once")?.unwrap_or(false) {
-                    true => Command::SubmitOnce { jobs: members(args.rest_pos())?, atomic },
-                    false => Command::Submit { jobs: members(args.rest_pos())?, atomic },
-                }
+                let once: bool = args.lookup_parse("once")?.unwrap_or(false);
+                let jobs = members(args.rest_pos())?;
+                if once { Command::SubmitOnce { jobs, atomic } } else { Command::Submit { jobs, atomic } }
             }
             "claim" => Command::Claim(script_args::claim(&rest(args))?),
             "start" | "touch" | "success" | "success-keeping" | "failure" | "release" | "bury-held" => {

@@ -21,9 +21,10 @@ pub fn set_fair(context: &mut ApplyContext, queue: &Arc<str>, fair: bool) -> Com
     if state.turns.is_fair(queue) == fair {
         return CommandResponse::Done;
     }
-    match fair {
-        true => state.turns.set_fair(&mut state.changes, queue),
-        false => state.turns.clear_fair(&mut state.changes, queue),
+    if fair {
+        state.turns.set_fair(&mut state.changes, queue);
+    } else {
+        state.turns.clear_fair(&mut state.changes, queue);
     }
     let heads: Vec<JobId> = state.indexes.ready(queue).filter_map(|(_, jobs)| Some(jobs.first()?.1)).collect();
     state.repark(heads);

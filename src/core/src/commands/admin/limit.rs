@@ -59,9 +59,10 @@ fn check(state: &State, name: &str, change: &LimitChange) -> Result<(), Refusal>
     change.rate.flatten().map_or(Ok(()), |rate| rate.check("rate"))?;
     limits::check_range("delay_ms", change.delay_ms.unwrap_or(0), 0, limits::DELAY_MS_MAX)?;
     let defines = change.max.flatten().is_some() || change.rate.flatten().is_some();
-    let (count, is_counted) = match state.rules().unbounded_classes {
-        true => (state.limits.explicit_count(), state.limits.get(name).is_some_and(|group| !group.is_implicit)),
-        false => (state.limits.all().len(), state.limits.get(name).is_some()),
+    let (count, is_counted) = if state.rules().unbounded_classes {
+        (state.limits.explicit_count(), state.limits.get(name).is_some_and(|group| !group.is_implicit))
+    } else {
+        (state.limits.all().len(), state.limits.get(name).is_some())
     };
     limits::check_count("name", count + usize::from(defines && !is_counted), explicit_groups_max(state))
 }

@@ -147,9 +147,10 @@ fn queue_due_jobs(context: &mut ApplyContext, chunk: usize) -> usize {
 /// every time, it soon reaches the front of its queue and starts directly in a slot, where the loss is counted.
 pub fn expire_lease(context: &mut ApplyContext, id: JobId) {
     let lease = context.live_job(id).and_then(Job::lease).expect("only a leased job expires").id;
-    match stop::has_timed_out(context, id) {
-        true => stop::fail_as_timed_out(context, AuthorizedJob::system(id), LeaseEnd::Expired),
-        false => end_without_report(context, id),
+    if stop::has_timed_out(context, id) {
+        stop::fail_as_timed_out(context, AuthorizedJob::system(id), LeaseEnd::Expired);
+    } else {
+        end_without_report(context, id);
     }
     context.emit(Effect::LeaseEnded { job: id, lease, expired: true });
 }

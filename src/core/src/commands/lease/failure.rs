@@ -95,9 +95,10 @@ pub fn finish_with_failure(
     ended_by: LeaseEnd,
 ) {
     // A holder that was told to stop reports whatever error the interruption caused.
-    let failure = &match stop::has_timed_out(context, target.id()) {
-        true => FailureDetails { reason: fail_reason::TIME, raised_by_handler: false, ..*failure },
-        false => FailureDetails { ..*failure },
+    let failure = &if stop::has_timed_out(context, target.id()) {
+        FailureDetails { reason: fail_reason::TIME, raised_by_handler: false, ..*failure }
+    } else {
+        FailureDetails { ..*failure }
     };
 
     // The usage of this attempt must be learned before the needs of the next attempt are derived.

@@ -28,9 +28,10 @@ fn count(context: &mut ApplyContext, job: &Job, progress: &UpgradeProgress) {
         if !is_current || is_counted || kick::replacement_reason(context.view(), job).is_some() {
             continue;
         }
-        match context.state.rules().batches {
-            true => context.adopt_uncounted_member(job, &spec, group),
-            false => context.count_finished(group, job),
+        if context.state.rules().batches {
+            context.adopt_uncounted_member(job, &spec, group);
+        } else {
+            context.count_finished(group, job);
         }
     }
 }

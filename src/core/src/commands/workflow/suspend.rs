@@ -34,13 +34,17 @@ pub fn suspend(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall
     record::store(context, target, &planned, call.report)?;
 
     let job = &context.state.live[&target.id()];
-    let has_news = job.workflow().is_some_and(|workflow| match job.has_outcome_worker() {
-        true => has_missed_changes || workflow.outcomes != outcomes_before,
-        false => workflow.has_news,
+    let has_news = job.workflow().is_some_and(|workflow| {
+        if job.has_outcome_worker() {
+            has_missed_changes || workflow.outcomes != outcomes_before
+        } else {
+            workflow.has_news
+        }
     });
-    let resumption = match has_news || call.report.resumes {
-        true => Resumption::Now,
-        false => resumption_of_blocked_run(context, job, call.receipt, had_final_run),
+    let resumption = if has_news || call.report.resumes {
+        Resumption::Now
+    } else {
+        resumption_of_blocked_run(context, job, call.receipt, had_final_run)
     };
 
     context.change(target, |job, writer| {

@@ -111,9 +111,10 @@ impl ApplyContext<'_> {
     pub(super) fn first_reader(&self, batch: BatchId, rank: JobId) -> Option<JobId> {
         let first = JobId(rank.0 + 1);
         let index = &self.state.dependencies.batches;
-        let reader = match self.state.rules().splits_preserve_results {
-            true => index.readers.range((batch, first)..=(batch, JobId(u64::MAX))).next().map(|(_, id)| *id),
-            false => self.scan_first_reader(batch, first),
+        let reader = if self.state.rules().splits_preserve_results {
+            index.readers.range((batch, first)..=(batch, JobId(u64::MAX))).next().map(|(_, id)| *id)
+        } else {
+            self.scan_first_reader(batch, first)
         };
 
         // A callback that was submitted at feature level 12 has no row.

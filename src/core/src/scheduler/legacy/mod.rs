@@ -19,9 +19,12 @@ pub const UNHEALTHY_STREAK_MIN: u32 = 3;
 
 pub fn needs(state: &State, shape: &JobShape) -> Needs {
     let learned = shape.resource_group.as_ref().and_then(|group| state.learned.get(group));
-    let serves = |offer: &&WorkerOffer| match offer.is_pool {
-        true => state.pool.queues.contains(&shape.queue),
-        false => offer.queues.is_empty() || offer.queues.contains(&shape.queue),
+    let serves = |offer: &&WorkerOffer| {
+        if offer.is_pool {
+            state.pool.queues.contains(&shape.queue)
+        } else {
+            offer.queues.is_empty() || offer.queues.contains(&shape.queue)
+        }
     };
     let has_less = |resource: ResourceSelector, amount: u64| {
         move |offer: &WorkerOffer| offer.resources.as_ref().and_then(resource).is_some_and(|offered| offered < amount)
@@ -45,9 +48,12 @@ pub fn resource_ceiling(state: &State, job: &Job, resource: ResourceSelector) ->
     }
     let kind = &job.current_op().kind;
     let shape = &job.shape;
-    let serves = |worker: &&WorkerRecord| match worker.is_pool() {
-        true => state.pool_accepts(kind, shape),
-        false => worker.more.queues.contains(&shape.queue) || worker.offer().accepts(state.rules(), kind, shape),
+    let serves = |worker: &&WorkerRecord| {
+        if worker.is_pool() {
+            state.pool_accepts(kind, shape)
+        } else {
+            worker.more.queues.contains(&shape.queue) || worker.offer().accepts(state.rules(), kind, shape)
+        }
     };
     let serving = state.workers.all().values().filter(serves);
     serving.map(|worker| resource(worker.resources.as_ref()?)).collect::<Option<Vec<u64>>>()?.into_iter().max()
