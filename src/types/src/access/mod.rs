@@ -215,11 +215,10 @@ impl AuthMode {
 
     /// Returns the variant that requires tokens and that members at `level` can decode.
     pub fn requiring(level: FeatureLevel, same_user: bool) -> Self {
-        match same_user {
-            _ if !level.rules().command_isolation => Self::Require,
-            true => Self::RequireSameUser,
-            false => Self::RequireApart,
+        if !level.rules().command_isolation {
+            return Self::Require;
         }
+        if same_user { Self::RequireSameUser } else { Self::RequireApart }
     }
 
     /// Splits the mode into the base mode and whether commands can run as the node's own user.

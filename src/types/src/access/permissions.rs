@@ -102,21 +102,23 @@ pub fn check_action(token: &Token, act: AccessAction) -> Result<(), Denial> {
 }
 
 pub fn check_role(token: &Token, act: AccessAction) -> Result<(), Denial> {
-    let (has, Requirement { role, for_all_users, .. }) = (token.roles, act.requirement());
-    match has.allows(role) || has.allows(for_all_users) {
-        true => Ok(()),
-        // Report `read` as the missing role, not `submit`.
-        false if act == AccessAction::ReadJobs => Err(Denial::Role { needs: for_all_users, has }),
-        false => Err(Denial::Role { needs: role, has }),
+    let has = token.roles;
+    let Requirement { role, for_all_users, .. } = act.requirement();
+    if has.allows(role) || has.allows(for_all_users) {
+        return Ok(());
     }
+
+    // Report `read` as the missing role, not `submit`.
+    let needs = if act == AccessAction::ReadJobs { for_all_users } else { role };
+    Err(Denial::Role { needs, has })
 }
 
 /// Checks that the queue is in the token's scope.
 pub fn check_queue_scope(token: &Token, queue: &str) -> Result<(), Denial> {
-    match token.reaches(queue) {
-        true => Ok(()),
-        false => Err(Denial::Queue { queue: queue.into(), reach: token.queues.join(", ").into() }),
+    if !token.reaches(queue) {
+        return Err(Denial::Queue { queue: queue.into(), reach: token.queues.join(", ").into() });
     }
+    Ok(())
 }
 
 /// Returns the command's name for reports.
@@ -135,9 +137,10 @@ mod tests {
         let rows: Vec<Vec<&str>> = PAGE.lines().map(|line| line.split('|').map(str::trim).collect()).collect();
         for act in AccessAction::ALL {
             let Requirement { role, for_all_users, all_queues } = act.requirement();
-            let needs = match role == for_all_users {
-                true => format!("`{}`", role.name()),
-                false => format!("`{}`, or `{}` for the user's own jobs", for_all_users.name(), role.name()),
+            let needs = if role == for_all_users {
+                format!("`{}`", role.name())
+            } else {
+                format!("`{}`, or `{}` for the user's own jobs", for_all_users.name(), role.name())
             };
             let row = rows.iter().find(|row| row.get(1) == Some(&act.title()));
             let row = row.unwrap_or_else(|| panic!("the page has no row for {act:?}"));

@@ -237,9 +237,10 @@ impl TokenChange {
             Self::Create { token, .. } => Some(token.roles),
             Self::Revoke { .. } | Self::Expire { .. } | Self::Forget { .. } => None,
         };
-        match roles.is_some_and(|roles| roles.granted().any(|role| role == Role::Backup)) {
-            true => facts.requires(|rules| rules.backup_role, "the role backup"),
-            false => facts.requires(|rules| rules.tokens, "tokens"),
+        if roles.is_some_and(|roles| roles.granted().any(|role| role == Role::Backup)) {
+            facts.requires(|rules| rules.backup_role, "the role backup")
+        } else {
+            facts.requires(|rules| rules.tokens, "tokens")
         }
     }
 }
@@ -288,10 +289,7 @@ fn policy_facts(change: &PolicyChange, facts: CommandFacts<'static>) -> CommandF
 }
 
 fn steps_class(new: &NewSteps) -> DiskClass {
-    match new.jobs.is_empty() {
-        true => payload_class(new.steps.iter().map(|step| step.bytes()).sum()),
-        false => DiskClass::Large,
-    }
+    if new.jobs.is_empty() { payload_class(new.steps.iter().map(|step| step.bytes()).sum()) } else { DiskClass::Large }
 }
 
 fn payload_class(bytes: u64) -> DiskClass {

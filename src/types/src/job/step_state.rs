@@ -206,9 +206,10 @@ impl Job {
 
     /// Assigns the order in which a replay must deliver an outcome.
     pub fn next_order(&mut self, step_type: StepType) -> u64 {
-        match self.has_outcome_worker() {
-            true => self.workflow_mut().next_commit_order(),
-            false => self.workflow_mut().next_order(step_type),
+        if self.has_outcome_worker() {
+            self.workflow_mut().next_commit_order()
+        } else {
+            self.workflow_mut().next_order(step_type)
         }
     }
 

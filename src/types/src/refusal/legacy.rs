@@ -114,9 +114,10 @@ pub(crate) fn stored_text(refusal: &Refusal, rules: &Rules) -> String {
 
 /// Returns the text that the result of a parent job stores for a deferred child job.
 pub(crate) fn deferral_text(is_queue_full: bool) -> &'static str {
-    match is_queue_full {
-        true => "the queue is full; this job is kept, and submitted once there is room",
-        false => "submissions are closed; this job is kept, and submitted once they are open",
+    if is_queue_full {
+        "the queue is full; this job is kept, and submitted once there is room"
+    } else {
+        "submissions are closed; this job is kept, and submitted once they are open"
     }
 }
 

@@ -330,9 +330,10 @@ impl LeaseAction {
     /// data.
     pub fn check_checkpoint(&self, level: FeatureLevel) -> Result<(), Refusal> {
         let LeaseAction::Touch { checkpoint: Some(json), .. } = self.unmodified() else { return Ok(()) };
-        let max = match level.rules().large_checkpoints {
-            true => limits::CHECKPOINT_JSON_BYTES_MAX,
-            false => limits::CHECKPOINT_BYTES_MAX,
+        let max = if level.rules().large_checkpoints {
+            limits::CHECKPOINT_JSON_BYTES_MAX
+        } else {
+            limits::CHECKPOINT_BYTES_MAX
         };
         check_text("checkpoint", Some(&json.0), max)
     }
@@ -379,8 +380,8 @@ pub fn check_token_permissions(roles: Roles, queues: &[Arc<str>], run_as: Option
         return Err(Syntax::UserName.at("run_as"));
     }
     // A token with the work role could introduce commands for any user.
-    match roles.allows(Role::Work) {
-        true => Err(Constraint::WorkerWithRunAs.at("run_as")),
-        false => Ok(()),
+    if roles.allows(Role::Work) {
+        return Err(Constraint::WorkerWithRunAs.at("run_as"));
     }
+    Ok(())
 }
