@@ -532,14 +532,15 @@ impl LeaseItem {
     /// Rejects fields that the operation does not use, because they indicate a mistake by the sender.
     fn check_fields(&self) -> Result<(), Refusal> {
         let verb = &*self.verb;
-        let (start, touch, finish) = (verb == "start", verb == "touch", verb == "finish");
+        let start = verb == "start";
+        let touch = verb == "touch";
+        let finish = verb == "finish";
         let success = finish && self.is_success();
         let failure = finish && !success;
         let has_steps = verb == "record" || verb == "suspend";
 
-        let check = |field: &str, is_present: bool, is_allowed: bool| match is_present && !is_allowed {
-            true => Err(unaccepted_field(verb, field)),
-            false => Ok(()),
+        let check = |field: &str, is_present: bool, is_allowed: bool| {
+            if is_present && !is_allowed { Err(unaccepted_field(verb, field)) } else { Ok(()) }
         };
         check("host", self.host.is_some(), start)?;
         check("pid", self.pid.is_some(), start)?;

@@ -65,10 +65,10 @@ type Fault = (&'static str, &'static str);
 /// Checks the length of each environment variable that a command sets or inherits.
 pub fn check_lengths(env: &BTreeMap<String, String>) -> Result<(), &'static str> {
     // The two extra bytes are the `=` and the terminating NUL.
-    match env.iter().any(|(name, value)| name.len() + value.len() + 2 > STRING_BYTES_MAX) {
-        true => Err("Linux limits a variable to 128 KiB, including its name; put the text in a file"),
-        false => Ok(()),
+    if env.iter().any(|(name, value)| name.len() + value.len() + 2 > STRING_BYTES_MAX) {
+        return Err("Linux limits a variable to 128 KiB, including its name; put the text in a file");
     }
+    Ok(())
 }
 
 /// Expands `%j` in a file name to the job ID. Returns `None` if a `%` is followed by anything other than `j` or `%`.

@@ -61,10 +61,8 @@ impl Spec {
         let SubmittedOps { ops: written, is_list } = self.take_ops()?;
         let (mut ops, mut time_limits_ms) = (Vec::with_capacity(written.len()), BTreeMap::new());
         for (index, op) in (0..).zip(written) {
-            let (op, time_limit_ms) = op.into_queue().map_err(|refusal| match is_list {
-                true => refusal.within(&format!("ops[{index}]")),
-                false => refusal,
-            })?;
+            let locate = |refusal: Refusal| if is_list { refusal.within(&format!("ops[{index}]")) } else { refusal };
+            let (op, time_limit_ms) = op.into_queue().map_err(locate)?;
             ops.push(op);
             time_limits_ms.extend(time_limit_ms.map(|limit_ms| (index, limit_ms)));
         }
@@ -235,10 +233,10 @@ fn check_cores(needs: NeedsSpec) -> Result<NeedsSpec, Refusal> {
 }
 
 fn user_object(field: &str, raw: Box<RawValue>) -> Result<Json, Refusal> {
-    match raw.get().starts_with('{') {
-        true => validate_json(raw).map_err(|message| Refusal::invalid(field, message)),
-        false => Err(Refusal::invalid(field, "expected a JSON object")),
+    if !raw.get().starts_with('{') {
+        return Err(Refusal::invalid(field, "expected a JSON object"));
     }
+    validate_json(raw).map_err(|message| Refusal::invalid(field, message))
 }
 
 /// The core sets the time when the job is submitted.
@@ -409,10 +407,10 @@ impl OpSpec {
     }
 
     fn reject_field(&self, field: &str, present: bool, kind: &str) -> Result<(), Refusal> {
-        match present {
-            true => Err(Refusal::invalid(field, format!("an op of kind {kind} has no {field}"))),
-            false => Ok(()),
+        if present {
+            return Err(Refusal::invalid(field, format!("an op of kind {kind} has no {field}")));
         }
+        Ok(())
     }
 }
 
