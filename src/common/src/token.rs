@@ -57,10 +57,10 @@ impl Secret {
             return Err(NoSecret::Length(text.chars().count()));
         }
         let (body, given) = text.split_at(CHARS - CHECKSUM_CHARS);
-        match checksum(body) == given {
-            true => Ok(Self { text: text.into() }),
-            false => Err(NoSecret::Checksum),
+        if checksum(body) != given {
+            return Err(NoSecret::Checksum);
         }
+        Ok(Self { text: text.into() })
     }
 
     /// Returns the token's public ID.

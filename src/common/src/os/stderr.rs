@@ -51,10 +51,7 @@ struct LineWriter {
 
 impl LineWriter {
     fn write_or_drop(&mut self, out: &mut (impl Write + AsFd), line: &[u8]) -> u64 {
-        let written = match self.is_torn {
-            true => self.write(out, &[b"\n", line].concat()),
-            false => self.write(out, line),
-        };
+        let written = if self.is_torn { self.write(out, &[b"\n", line].concat()) } else { self.write(out, line) };
         self.is_stuck = written.is_err();
         if self.is_stuck {
             DROPPED.fetch_add(1, Ordering::Relaxed);

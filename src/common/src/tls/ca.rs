@@ -211,14 +211,13 @@ fn host_name(host: &str) -> Result<String, TlsError> {
 fn check_cluster_name(name: &str) -> Result<(), TlsError> {
     let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '-';
     let is_label = (1..=LABEL_BYTES_MAX).contains(&name.len()) && name.chars().all(is_plain);
-    match is_label && !name.starts_with('-') && !name.ends_with('-') {
-        true => Ok(()),
-        false => {
-            let why = "expected at most 63 lowercase letters, digits and hyphens, because the cluster name appears \
-                       in host names";
-            Err(TlsError::Rejected(format!("invalid name '{name}': {why}")))
-        }
+    if is_label && !name.starts_with('-') && !name.ends_with('-') {
+        return Ok(());
     }
+
+    let why = "expected at most 63 lowercase letters, digits and hyphens, because the cluster name appears \
+               in host names";
+    Err(TlsError::Rejected(format!("invalid name '{name}': {why}")))
 }
 
 fn first_certificate(pem: &str) -> Option<super::certificate::CertificateInfo> {
