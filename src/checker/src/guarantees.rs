@@ -145,10 +145,10 @@ fn p05_drain_holds(observations: &Observations) -> CheckResult {
         DrainOperation::Submit { accepted } => (accepted == is_open).then_some(*is_open),
         DrainOperation::Drain(drained) => Some(!drained),
     };
-    match is_linearizable(true, &observations.drain_calls, step) {
-        true => Ok(()),
-        false => Err(format!("a drain did not hold, or held too long: {:?}", observations.drain_calls)),
+    if !is_linearizable(true, &observations.drain_calls, step) {
+        return Err(format!("a drain did not hold, or held too long: {:?}", observations.drain_calls));
     }
+    Ok(())
 }
 
 fn p06_each_job_is_one_register(observations: &Observations) -> CheckResult {
@@ -178,12 +178,12 @@ fn p07_retries_apply_once(observations: &Observations) -> CheckResult {
 }
 
 fn p09_members_agree(observations: &Observations) -> CheckResult {
-    let mut held = observations.members.values();
-    let first = held.next();
-    match held.all(|other| Some(other) == first) {
-        true => Ok(()),
-        false => Err(format!("members at the same index hold different rows: {:?}", observations.members)),
+    let mut states = observations.members.values();
+    let first = states.next();
+    if states.any(|other| Some(other) != first) {
+        return Err(format!("members at the same index hold different rows: {:?}", observations.members));
     }
+    Ok(())
 }
 
 /// Checks that no job starts before it is due, and that each lease lasts until its holder closes it or it expires. Most
