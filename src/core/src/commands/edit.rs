@@ -33,6 +33,7 @@ pub fn edit(context: &mut ApplyContext, id: JobId, edit: &JobEdit, needs_intent:
     if let Ok(Some(spec)) = &edit.spec {
         cardinality::evict_unused_groups(context, &[Ok(Arc::clone(spec))]);
     }
+
     let start_time = |context: &ApplyContext| context.spec(id).map(|spec| spec.when);
     let before = start_time(context);
     match edit_one(context, id, edit, needs_intent) {
@@ -128,9 +129,18 @@ fn check_changes(view: RequestView, job: &Job, old: &Spec, new: &Spec) -> Result
     if !attempt::spec_fits_size_limit(job, new.bytes()) {
         return Err(attempt::too_large());
     }
+
+    check_ops(job, old, new)?;
+    check_unique_key(view, job, old, new)?;
+    cardinality::check_cardinality(view.state, new)
+}
+
+/// Rejects changes to the number of ops, to an op that is no longer queued, and to dependencies.
+fn check_ops(job: &Job, old: &Spec, new: &Spec) -> Result<(), Refusal> {
     if new.ops.len() != old.ops.len() {
         return Err(Constraint::OpCountChanged.at("ops"));
     }
+
     for (op_index, (op, (old, new))) in job.ops.iter().zip(old.ops.iter().zip(&new.ops)).enumerate() {
         if op.status != OpStatus::Queued && old != new {
             return Err(Constraint::FinishedOpChanged.at(format!("ops[{op_index}]")));
@@ -139,11 +149,16 @@ fn check_changes(view: RequestView, job: &Job, old: &Spec, new: &Spec) -> Result
             return Err(Constraint::DependenciesChanged.at(format!("ops[{op_index}].depends")));
         }
     }
-    let taken = new.unique.as_ref().filter(|_| new.unique != old.unique).and_then(|unique| view.key_holder(unique));
-    match taken.filter(|holder| *holder != job.id) {
+    Ok(())
+}
+
+/// Rejects a new unique key that another job holds.
+fn check_unique_key(view: RequestView, job: &Job, old: &Spec, new: &Spec) -> Result<(), Refusal> {
+    let new_key = new.unique.as_ref().filter(|_| new.unique != old.unique);
+    match new_key.and_then(|unique| view.key_holder(unique)).filter(|holder| *holder != job.id) {
         Some(holder) if !view.can_disclose(holder) => Err(StateCause::UniqueKeyTaken.into()),
         Some(holder) => Err(StateCause::NewKeyTaken { id: holder }.into()),
-        None => cardinality::check_cardinality(view.state, new),
+        None => Ok(()),
     }
 }
 
@@ -155,71 +170,48 @@ fn replace(
     needs_intent: NeedsIntent,
 ) {
     let id = target.id();
-    for group in old.groups.difference(&new.groups) {
-        context.state.changes.delete(keys::Group(group.clone(), id));
-    }
-    for group in new.groups.difference(&old.groups) {
-        context.state.changes.put(keys::Group(group.clone(), id), GroupEntry::Listed);
-    }
-    if old.name != new.name {
-        context.unindex_name(id, old.name.as_deref());
-        context.index_name(id, new.name.as_deref());
-        context.report_name(id, new.name.as_deref());
-    }
-    context.restart_idle_groups(new.groups.difference(&old.groups));
-    context.change_batches(id, old, new);
-    context.leave_groups(id);
-    context.join_groups(id, &new.groups);
-    let mut spec = new.clone();
-    if new.tenant.is_some() && new.tenant != old.tenant {
-        context.apply_token_tenant(&mut spec);
-    }
-    let stored = Arc::make_mut(&mut spec);
-    stored.submitted_by = old.submitted_by.clone();
-    stored.parent = old.parent;
-    stored.on_conflict = None;
-    stored.unique_until_start = false;
-    stored.origin = None;
-    stored.tenant = stored.tenant.take().or_else(|| old.tenant.clone());
-    stored.forced_user = stored.forced_user.take().or_else(|| old.forced_user.clone());
-    stored.schedule.clone_from(&old.schedule);
+    update_name_and_groups(context, id, old, new);
+
+    let spec = spec_to_store(context, old, new);
     let changes = &mut context.state.changes;
     spec.environment.inspect(|digest| context.state.environments.add_use(changes, *digest));
     old.environment.inspect(|digest| context.state.environments.remove_use(changes, *digest));
     cardinality::create_groups(context, &spec);
-    let before = submitted_at.build_job(id, old);
+
+    // The drafts are the job as each spec would have created it.
+    let old_draft = submitted_at.build_job(id, old);
     let draft = submitted_at.build_job(id, &spec);
     context.put_spec(id, spec, submitted_at);
-    let restates_needs =
-        (&old.needs, old.policy.needs_override, &old.ops) != (&new.needs, new.policy.needs_override, &new.ops);
-    // An edit that changes nothing is treated as restating the needs.
-    let restates_needs = restates_needs
-        || needs_intent == NeedsIntent::Restated
-        || (*old == **new && context.state.rules().repeated_needs_reset_floors);
-    let resets_floors = restates_needs && context.state.rules().raised_needs_have_ceiling;
+
+    let resets_floors =
+        restates_needs(context, old, new, needs_intent) && context.state.rules().raised_needs_have_ceiling;
     let clears_exclusions = context.state.rules().edit_clears_exclusions;
     context.reshape(target, |job, writer| {
-        let written = before.ops.into_iter().zip(draft.ops);
-        for (op, (old, new)) in job.ops.iter_mut().zip(written).filter(|(op, _)| op.status == OpStatus::Queued) {
+        let draft_ops = old_draft.ops.into_iter().zip(draft.ops);
+        for (op, (old, new)) in job.ops.iter_mut().zip(draft_ops).filter(|(op, _)| op.status == OpStatus::Queued) {
             op.kind = new.kind;
             // Preserve a priority that the `priority` command set, unless the edit changes the priority.
             if new.priority != old.priority {
                 op.priority = new.priority;
             }
         }
+
         let floors = (job.shape.ram_floor_mb, job.shape.time_floor_s);
         let (ram_floor_mb, time_floor_s) = if resets_floors { (0, 0) } else { floors };
         let failed_on = job.shape.failed_on.clone();
         job.shape = Arc::new(JobShape { ram_floor_mb, time_floor_s, failed_on, ..Arc::unwrap_or_clone(draft.shape) });
+
         job.policy = draft.policy;
         if new.policy.start_deadlines_ms != old.policy.start_deadlines_ms {
             job.restart_deadlines(writer.clocks.wall);
         }
+
         attempt::set_spec_bytes(job, writer, draft.spec_bytes as usize);
         let unique = draft.extras.and_then(|extras| extras.unique);
         if unique != job.extras().unique {
             job.extras_mut().unique = unique;
         }
+
         // The start failures may have been caused by a mistake in the old spec, so all workers are eligible again.
         if clears_exclusions && !job.excluded_workers().is_empty() {
             job.wait.clear_exclusions();
@@ -227,7 +219,59 @@ fn replace(
             job.ops[op_index].runs.iter_mut().for_each(|runs| runs.start_failures = 0);
         }
     });
+
     if context.live_job(id).is_some_and(Job::is_unschedulable) {
         unschedulable::request_recheck(context);
     }
+}
+
+/// Updates the rows and indexes that find a job by its name, groups and batches.
+fn update_name_and_groups(context: &mut ApplyContext, id: JobId, old: &Spec, new: &Spec) {
+    for group in old.groups.difference(&new.groups) {
+        context.state.changes.delete(keys::Group(group.clone(), id));
+    }
+    for group in new.groups.difference(&old.groups) {
+        context.state.changes.put(keys::Group(group.clone(), id), GroupEntry::Listed);
+    }
+
+    if old.name != new.name {
+        context.unindex_name(id, old.name.as_deref());
+        context.index_name(id, new.name.as_deref());
+        context.report_name(id, new.name.as_deref());
+    }
+
+    context.restart_idle_groups(new.groups.difference(&old.groups));
+    context.change_batches(id, old, new);
+    context.leave_groups(id);
+    context.join_groups(id, &new.groups);
+}
+
+/// Returns the new spec, completed with the fields that an edit does not supply.
+fn spec_to_store(context: &ApplyContext, old: &Spec, new: &Arc<Spec>) -> Arc<Spec> {
+    let mut spec = new.clone();
+    if new.tenant.is_some() && new.tenant != old.tenant {
+        context.apply_token_tenant(&mut spec);
+    }
+
+    let stored = Arc::make_mut(&mut spec);
+    stored.submitted_by = old.submitted_by.clone();
+    stored.parent = old.parent;
+    stored.schedule.clone_from(&old.schedule);
+    stored.tenant = stored.tenant.take().or_else(|| old.tenant.clone());
+    stored.forced_user = stored.forced_user.take().or_else(|| old.forced_user.clone());
+
+    // These apply only to a submission.
+    stored.on_conflict = None;
+    stored.unique_until_start = false;
+    stored.origin = None;
+    spec
+}
+
+fn restates_needs(context: &ApplyContext, old: &Spec, new: &Spec, needs_intent: NeedsIntent) -> bool {
+    let changes_needs = old.needs != new.needs || old.policy.needs_override != new.policy.needs_override;
+    // An edit that changes nothing is treated as restating the needs.
+    changes_needs
+        || old.ops != new.ops
+        || needs_intent == NeedsIntent::Restated
+        || (old == new && context.state.rules().repeated_needs_reset_floors)
 }
