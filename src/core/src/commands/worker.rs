@@ -36,6 +36,7 @@ pub fn change_worker(context: &mut ApplyContext, change: &WorkerChange) -> Comma
         claims: None,
         gpu_host: None,
     };
+
     let changed = match change {
         WorkerChange::Register(registration) => register(context, registration),
         WorkerChange::Put { id, info, ttl_ms, resources } => {
@@ -57,27 +58,75 @@ pub fn change_worker(context: &mut ApplyContext, change: &WorkerChange) -> Comma
 }
 
 fn register(context: &mut ApplyContext, registration: &WorkerRegistration) -> Result<(), Refusal> {
-    let WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities, gpu_ids, claims, gpu_host } =
-        registration;
+    check_registration(context, registration)?;
+
+    let registered = context.state.workers.all().get(&registration.id);
+    let has_restarted = is_new_instance(registered, registration);
+    let worker = build_record(context, registered, registration);
+    let old_offer = registered.map(WorkerRecord::offer);
+    let has_offer_changed = old_offer.as_ref() != Some(&worker.offer());
+
+    let owner = context.token_user().filter(|_| context.state.rules().private_workers);
+    let owner: Option<Box<str>> = owner.map(|user| (&**user).into());
+    let id = registration.id.clone();
+    context.state.workers.store(&mut context.state.changes, id, RegisteredWorker { worker, owner });
+
+    // This may be the first worker that reports its resources.
+    if has_offer_changed {
+        if let Some(old_offer) = old_offer {
+            unschedulable::record_departed_offer(context, old_offer);
+        }
+        unschedulable::request_recheck(context);
+        context.wake_for_workers();
+    }
+    if has_restarted && context.state.indexes.has_exclusions() {
+        context.wake_all();
+    }
+    Ok(())
+}
+
+fn check_registration(context: &ApplyContext, registration: &WorkerRegistration) -> Result<(), Refusal> {
+    let WorkerRegistration { id, info, ttl_ms, queues, capabilities, gpu_ids, .. } = registration;
+
+    // Only a pool registers without a TTL.
     if let Some(ttl_ms) = ttl_ms {
         limits::check_range("ttl_ms", *ttl_ms, 1, limits::WORKER_TTL_MS_MAX)?;
         limits::check_count("metadata.queues", queues.len(), limits::CLAIM_MAX as usize)?;
         check_not_pool(context, id)?;
-        check_owner(context, id).or_else(|refusal| replaces_owner(context, id).then_some(()).ok_or(refusal))?;
+        if let Err(refusal) = check_owner(context, id)
+            && !replaces_owner(context, id)
+        {
+            return Err(refusal);
+        }
     }
+
     check(context, id, &info.0)?;
     capabilities.named_resources.check()?;
-    capabilities.named_resources.check_gpu_ids(gpu_ids)?;
-    let registered = context.state.workers.all().get(id);
-    let has_restarted = registered.map_or(0, |registered| registered.capabilities.instance) != capabilities.instance;
-    let failure_streak =
-        registered.filter(|_| !has_restarted).and_then(|registered| registered.more.failure_streak.clone());
+    capabilities.named_resources.check_gpu_ids(gpu_ids)
+}
+
+fn is_new_instance(registered: Option<&WorkerRecord>, registration: &WorkerRegistration) -> bool {
+    registered.map_or(0, |registered| registered.capabilities.instance) != registration.capabilities.instance
+}
+
+fn build_record(
+    context: &ApplyContext,
+    registered: Option<&WorkerRecord>,
+    registration: &WorkerRegistration,
+) -> WorkerRecord {
+    let WorkerRegistration { id: _, info, ttl_ms, resources, queues, capabilities, gpu_ids, claims, gpu_host } =
+        registration;
+
+    // A restart ends the failure streak, but a GPU stays suspected for as long as the worker lists it.
+    let same_instance = registered.filter(|_| !is_new_instance(registered, registration));
+    let failure_streak = same_instance.and_then(|registered| registered.more.failure_streak.clone());
     let mut suspected_devices =
         registered.map(|registered| registered.more.suspected_devices.clone()).unwrap_or_default();
     suspected_devices.retain(|gpu, _| gpu_ids.contains(gpu));
+
     let queues = queues_in_scope(context, queues);
     let claims = claims.as_ref().map(|claims| claims_in_scope(context, claims));
-    let worker = WorkerRecord {
+    WorkerRecord {
         info: info.clone(),
         expires: ttl_ms.map_or(ClusterMs::NEVER, |ttl_ms| context.now().after(ttl_ms)),
         seen_at: context.wall(),
@@ -91,22 +140,7 @@ fn register(context: &mut ApplyContext, registration: &WorkerRegistration) -> Re
             gpu_host: gpu_host.clone(),
         },
         capabilities: capabilities.clone(),
-    };
-    let before = registered.map(WorkerRecord::offer);
-    let has_changed = before.as_ref() != Some(&worker.offer());
-    let owner = context.token_user().filter(|_| context.state.rules().private_workers);
-    let owner: Option<Box<str>> = owner.map(|user| (&**user).into());
-    context.state.workers.store(&mut context.state.changes, id.clone(), RegisteredWorker { worker, owner });
-    // This may be the first worker that reports its resources.
-    if has_changed {
-        before.into_iter().for_each(|before| unschedulable::record_departed_offer(context, before));
-        unschedulable::request_recheck(context);
-        context.wake_for_workers();
     }
-    if has_restarted && context.state.indexes.has_exclusions() {
-        context.wake_all();
-    }
-    Ok(())
 }
 
 fn deregister(context: &mut ApplyContext, id: &Arc<str>) -> Result<(), Refusal> {
@@ -121,12 +155,12 @@ fn deregister(context: &mut ApplyContext, id: &Arc<str>) -> Result<(), Refusal> 
 /// Returns the queues that are in the token's scope. Jobs in other queues must not wait for a worker that can never
 /// claim them.
 fn queues_in_scope(context: &ApplyContext, queues: &[Arc<str>]) -> Vec<Arc<str>> {
-    let mut reached: Vec<Arc<str>> = queues.iter().filter(|queue| context.has_queue_access(queue)).cloned().collect();
+    let mut in_scope: Vec<Arc<str>> = queues.iter().filter(|queue| context.has_queue_access(queue)).cloned().collect();
     // An empty list would mean that the worker serves all queues. Since feature level 8, a placeholder prevents this.
-    if reached.is_empty() && !queues.is_empty() && context.state.rules().workers_can_serve_no_queue {
-        reached.push(NO_QUEUE.into());
+    if in_scope.is_empty() && !queues.is_empty() && context.state.rules().workers_can_serve_no_queue {
+        in_scope.push(NO_QUEUE.into());
     }
-    reached
+    in_scope
 }
 
 fn claims_in_scope(context: &ApplyContext, claims: &Arc<ClaimScope>) -> Arc<ClaimScope> {
@@ -182,11 +216,13 @@ fn check(context: &ApplyContext, id: &Arc<str>, info: &str) -> Result<(), Refusa
 /// Removes a worker's registration. Returns whether the worker was registered.
 pub(super) fn remove(context: &mut ApplyContext, id: &Arc<str>) -> bool {
     let Some(offer) = context.state.workers.all().get(id).map(WorkerRecord::offer) else { return false };
+
     context.state.workers.remove(id);
     context.state.changes.delete(keys::Worker(id.clone()));
     if context.state.rules().backfilling {
         reservation::release_worker(context, id);
     }
+
     context.emit(Effect::SettingsChanged);
     unschedulable::record_departed_offer(context, offer);
     unschedulable::request_recheck(context);
