@@ -24,14 +24,17 @@ pub fn record_usage(context: &mut ApplyContext, id: JobId, report: &FinishReport
     if report.peak_ram_mb.is_none() && report.wall_ms.is_none() {
         return;
     }
+
     let job = context.live_job(id).expect("a job under a lease is live");
     let Some(group) = job.shape.resource_group.clone() else { return };
     let requested = job.shape.needs;
+
     let state = &mut *context.state;
     // The group was removed while the job waited, and other groups have since filled the table.
     if state.learned.len() >= limits::RESOURCE_GROUPS_MAX && !state.learned.contains_key(&group) {
         return;
     }
+
     let rules = state.rules();
     let learned = state.learned.entry(group.clone()).or_default();
     let before = (learned.ram_mb(), learned.time_s());
@@ -44,6 +47,7 @@ pub fn record_usage(context: &mut ApplyContext, id: JobId, report: &FinishReport
     learned.add(report);
     let has_changed = before != (learned.ram_mb(), learned.time_s());
     state.changes.put(keys::Learned(group.clone()), learned.clone());
+
     if has_changed {
         context.wake_group(&group);
         unschedulable::request_recheck(context);
@@ -72,12 +76,14 @@ impl State {
         if !self.rules().unused_groups_are_evicted || new == 0 || !is_full {
             return false;
         }
-        let mut used: BTreeSet<&Arc<str>> = BTreeSet::new();
-        used.extend(self.shared.shapes.all().values().filter_map(|shape| shape.resource_group.as_ref()));
+
+        let shapes = self.shared.shapes.all().values();
+        let used: BTreeSet<&Arc<str>> = shapes.filter_map(|shape| shape.resource_group.as_ref()).collect();
         let others = self.learned.iter().filter(|(group, _)| !used.contains(group) && !named.contains(group));
         let mut unused: Vec<(u64, Arc<str>)> = others.map(|(group, learned)| (learned.runs(), group.clone())).collect();
         unused.sort_unstable();
         unused.truncate(unused.len().div_ceil(2).max(new));
+
         for (_, group) in unused {
             self.learned.remove(&group);
             self.changes.delete(keys::Learned(group));
@@ -117,34 +123,38 @@ pub fn raised_needs(context: &ApplyContext, id: JobId, failed: &FailureDetails) 
     let outlived_worker = failed.reason == fail_reason::INTERRUPTED
         && failed.report.facts.worker_expired
         && context.read(keys::Checkpoint(id)).is_none();
+
     let requested = state.needs(job);
     match failed.reason {
         _ if is_fixed => RaisedNeeds { is_hopeless: outlived_worker, ..RaisedNeeds::default() },
         _ if outlived_worker => after_outliving_worker(context, job, failed.report),
-        fail_reason::RAM => {
-            let peak_mb = failed.report.peak_ram_mb.unwrap_or(requested.ram_mb);
-            let most_mb =
-                state.resource_ceiling(job, |free| free.ram_mb).map_or(u64::MAX, |mb| mb.max(requested.ram_mb));
-            let ram_mb = needs::raised_ram_mb(requested.ram_mb, peak_mb).min(most_mb);
-            RaisedNeeds { ram_mb: Some(ram_mb), ..RaisedNeeds::default() }
-        }
-        fail_reason::TIME => {
-            // A worker's remaining time keeps shrinking, so a job that requests all of that time would wait for a new
-            // worker.
-            let raised_s = needs::raised_time_s(requested.time_s);
-            let fits = state.resource_ceiling(job, |free| free.time_s).is_none_or(|most_s| raised_s <= most_s);
-            RaisedNeeds { time_s: Some(if fits { raised_s } else { requested.time_s }), ..RaisedNeeds::default() }
-        }
+        fail_reason::RAM => after_running_out_of_memory(state, job, requested.ram_mb, failed.report),
+        fail_reason::TIME => after_running_out_of_time(state, job, requested.time_s),
         _ => RaisedNeeds::default(),
     }
+}
+
+fn after_running_out_of_memory(state: &State, job: &Job, requested_mb: u64, report: &FinishReport) -> RaisedNeeds {
+    let peak_mb = report.peak_ram_mb.unwrap_or(requested_mb);
+    let max_mb = state.resource_ceiling(job, |free| free.ram_mb).map_or(u64::MAX, |mb| mb.max(requested_mb));
+    let ram_mb = needs::raised_ram_mb(requested_mb, peak_mb).min(max_mb);
+    RaisedNeeds { ram_mb: Some(ram_mb), ..RaisedNeeds::default() }
+}
+
+fn after_running_out_of_time(state: &State, job: &Job, requested_s: u64) -> RaisedNeeds {
+    // A worker's remaining time keeps shrinking, so a job that requests all of that time would wait for a new worker.
+    let raised_s = needs::raised_time_s(requested_s);
+    let fits = state.resource_ceiling(job, |free| free.time_s).is_none_or(|max_s| raised_s <= max_s);
+    RaisedNeeds { time_s: Some(if fits { raised_s } else { requested_s }), ..RaisedNeeds::default() }
 }
 
 /// Doubles the time that a job requests, so that it next runs on a worker with more time left.
 fn after_outliving_worker(context: &ApplyContext, job: &Job, report: &FinishReport) -> RaisedNeeds {
     let ran_s = attempt::duration_ms(job, report, context.wall()).div_ceil(1000);
     let wanted_s = ran_s.max(job.shape.time_floor_s).max(1).saturating_mul(2);
+
     // A worker has used part of its lifetime by the time it claims the job.
     let lifetime_s = context.state.resource_ceiling(job, |free| free.time_s);
-    let most_s = lifetime_s.map_or(limits::TIME_S_MAX, |lifetime_s| lifetime_s / 4 * 3);
-    RaisedNeeds { ram_mb: None, time_s: Some(wanted_s.min(most_s)), is_hopeless: wanted_s > most_s }
+    let max_s = lifetime_s.map_or(limits::TIME_S_MAX, |lifetime_s| lifetime_s / 4 * 3);
+    RaisedNeeds { ram_mb: None, time_s: Some(wanted_s.min(max_s)), is_hopeless: wanted_s > max_s }
 }

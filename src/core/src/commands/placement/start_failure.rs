@@ -156,15 +156,20 @@ fn blame_suspects(context: &mut ApplyContext, id: JobId) {
     if facts.suspects.is_empty() {
         return;
     }
+
     let has_restarted = |worker: &str| {
         let is_remote = context.state.workers.all().get(worker).is_some_and(|record| !record.is_pool());
         is_remote && context.state.has_restarted_since_exclusion(&facts.excluded, worker)
     };
     let suspects = facts.suspects.iter().filter(|worker| **worker != holder(job).worker && !has_restarted(worker));
     let failures: Vec<Box<Attempt>> = suspects.filter_map(|worker| last_attempt_on(context, job, worker)).collect();
-    failures.into_iter().for_each(|failure| extend_streak(context, id, *failure));
-    context
-        .change_silently(AuthorizedJob::system(id), |job, _| job.wait.update_placement(|facts| facts.suspects.clear()));
+    for failure in failures {
+        extend_streak(context, id, *failure);
+    }
+
+    context.change_silently(AuthorizedJob::system(id), |job, _| {
+        job.wait.update_placement(|facts| facts.suspects.clear());
+    });
 }
 
 fn last_attempt_on(context: &ApplyContext, job: &Job, worker: &str) -> Option<Box<Attempt>> {

@@ -36,18 +36,29 @@ pub fn recheck_jobs(context: &mut ApplyContext, chunk: usize) -> usize {
     if !context.state.feasibility_scan.due || chunk == 0 {
         return 0;
     }
-    let back = schedulable_buried_jobs(context.state, chunk);
-    back.iter().for_each(|id| context.change(AuthorizedJob::system(*id), |job, _| job.wait.suspension = None));
-    let stranded = stranded_jobs(context.state, chunk - back.len());
-    stranded.iter().for_each(|id| context.change(AuthorizedJob::system(*id), |job, _| job.wait.clear_exclusions()));
-    let left = chunk - back.len() - stranded.len();
-    let found =
+
+    let schedulable = schedulable_buried_jobs(context.state, chunk);
+    for id in &schedulable {
+        context.change(AuthorizedJob::system(*id), |job, _| job.wait.suspension = None);
+    }
+
+    let stranded = stranded_jobs(context.state, chunk - schedulable.len());
+    for id in &stranded {
+        context.change(AuthorizedJob::system(*id), |job, _| job.wait.clear_exclusions());
+    }
+
+    let left = chunk - schedulable.len() - stranded.len();
+    let to_bury =
         if context.state.settings.bury_impossible { unschedulable_jobs(context.state, left) } else { Vec::new() };
-    found.iter().for_each(|id| bury_unschedulable(context, *id));
-    if found.len() < left {
+    for id in &to_bury {
+        bury_unschedulable(context, *id);
+    }
+
+    // A scan that has used up its chunk may have more to do, so it stays due.
+    if to_bury.len() < left {
         context.state.feasibility_scan.set_due(&mut context.state.changes, false);
     }
-    chunk - left + found.len()
+    schedulable.len() + stranded.len() + to_bury.len()
 }
 
 /// Returns the first `max` ready jobs that no worker can run.
