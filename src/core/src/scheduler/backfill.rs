@@ -68,11 +68,13 @@ impl WorkerReservation {
         if state.worker_placement(job, &claim.worker).is_some_and(|placement| placement.fit == Fit::TooSmall) {
             return None;
         }
+
         let mut leased_jobs: Vec<&Job> = state.indexes.held_by(&claim.worker).map(|id| &*state.live[&id]).collect();
         let order = |leased: &&Job| {
             (state.expected_end(leased).unwrap_or(WallMs(u64::MAX)), leased.lease().map(|lease| lease.id))
         };
         leased_jobs.sort_by_cached_key(order);
+
         let mut spare = capacity.clone();
         let mut blockers = 0;
         let mut ready_at = None;
@@ -83,11 +85,13 @@ impl WorkerReservation {
                 ready_at = state.expected_end(leased);
             }
         }
-        (state.place_on_claim(job, claim, &spare) == Some(Fit::Fits)).then(|| {
-            spare.take(state, job);
-            let backfill = Backfill { priority: job.priority(), time_s: state.ms_until(ready_at) / 1000 };
-            Self { job: job.id, blockers, ready_at, spare, backfill }
-        })
+        if state.place_on_claim(job, claim, &spare) != Some(Fit::Fits) {
+            return None;
+        }
+
+        spare.take(state, job);
+        let backfill = Backfill { priority: job.priority(), time_s: state.ms_until(ready_at) / 1000 };
+        Some(Self { job: job.id, blockers, ready_at, spare, backfill })
     }
 
     /// Returns whether a job that fits the worker now can start without delaying the reserved job.
@@ -101,6 +105,7 @@ impl WorkerReservation {
         if job.shape.resources.values().all(|milli| milli.is_multiple_of(UNIT_MILLI)) {
             return true;
         }
+
         let assignment = capacity.named_for(state, job).into_owned().take(&job.shape.resources).unwrap_or_default();
         let usable = self.spare.named_for(state, job);
         assignment.iter().all(|(name, shares)| match usable.0.get(name) {

@@ -47,8 +47,10 @@ impl State {
         if jobs.is_empty() {
             return BTreeSet::new();
         }
+
         jobs.extend(ending.iter().copied().chain(self.next_job_for(claim)));
         let limits: BTreeSet<&Arc<str>> = jobs.iter().filter_map(|id| self.job(*id)).flat_map(Job::limits).collect();
+
         let mut queues = BTreeSet::new();
         for limit in limits {
             let mut waiting: Vec<&Arc<str>> = self.indexes.waiting_for(limit).collect();

@@ -77,29 +77,21 @@ impl<'a> ReservationPlanner<'a> {
         if self.idle == *capacity {
             return None;
         }
+
         let claim = self.claim;
-        let queues = self.claim.wanted.queues();
+        let queues = claim.wanted.queues();
         let current = Search::new(state, claim, capacity).worker_reservation();
         let is_due = |job: &&Job| {
             precedes(state, job, next)
                 && current.as_ref().is_none_or(|reservation| job.priority() < reservation.backfill.priority)
         };
-        let plan = |job: &Job| {
-            let plan = WorkerReservation::plan(state, claim, capacity, job).filter(|plan| plan.blockers > 0)?;
-            let reservation = for_duration(state, RESERVATION_MS);
-            let worker = Some(claim.worker.clone());
-            let ready_at = plan.ready_at;
-            let blockers = plan.blockers;
-            Some((job.id, CapacityReservation { worker, ready_at, blockers, ..reservation }))
-        };
-        let outlook = |reservation: &CapacityReservation| {
-            (reservation.ready_at.unwrap_or(WallMs(u64::MAX)), reservation.blockers)
-        };
+
         let mut skipped = Tentative::default();
         let mut skips_reserved_jobs = false;
         for _ in 0..EXAMINED_MAX {
             let search = Search { tentative: &skipped, skips_reserved_jobs, ..Search::new(state, claim, &self.idle) };
             let job = Some(&*state.live[&search.run(queues)?.id]).filter(is_due)?;
+
             // A turn is one job, so a tenant must not reserve several workers with one turn.
             let is_first_of_class = state.indexes.class_of(job)?.first() == Some((job.priority(), job.id));
             let awaits_turn =
@@ -109,16 +101,31 @@ impl<'a> ReservationPlanner<'a> {
                 skipped.skip_class(state, job);
                 continue;
             }
+
             let Some(other) = state.active_reservation(job).filter(|reservation| reservation.worker.is_some()) else {
-                return plan(job);
+                return self.plan_reservation(state, capacity, job);
             };
-            let moved = plan(job).filter(|(_, here)| here.worker != other.worker && outlook(here) < outlook(other));
-            if moved.is_some() {
-                return moved;
+            if let Some((id, here)) = self.plan_reservation(state, capacity, job)
+                && here.worker != other.worker
+                && expected_wait(&here) < expected_wait(other)
+            {
+                return Some((id, here));
             }
             skips_reserved_jobs = true;
         }
         None
+    }
+
+    /// Returns a reservation of this worker for a job that can start here after some running jobs have ended.
+    fn plan_reservation(&self, state: &State, capacity: &Capacity, job: &Job) -> Option<NewReservation> {
+        let plan = WorkerReservation::plan(state, self.claim, capacity, job).filter(|plan| plan.blockers > 0)?;
+        let reservation = CapacityReservation {
+            worker: Some(self.claim.worker.clone()),
+            ready_at: plan.ready_at,
+            blockers: plan.blockers,
+            ..for_duration(state, RESERVATION_MS)
+        };
+        Some((job.id, reservation))
     }
 
     /// Lets the waiting offers of other workers take their jobs that precede `next`, and reserves the slots of those
@@ -177,23 +184,34 @@ impl<'a> ReservationPlanner<'a> {
             claim.wanted.queues().contains(&job.shape.queue)
                 && state.place_on_claim(job, claim, &idle_capacity(state, claim)) == Some(Fit::Fits)
         };
-        let has_passed_over = |held: &Job| {
-            let worker = &held.lease().expect("these statuses have a lease").holder.worker;
-            let fits = if state.workers.all().contains_key(&**worker) {
-                state.worker_placement(job, worker).is_some_and(|placement| placement.can_run_now())
-            } else {
-                job.shape.resources.is_empty() && state.needs(job) == Needs::default()
-            };
-            fits && held.current_op().kind == job.current_op().kind
-                && (job.priority(), job.id) < (held.priority(), held.id)
-                && !state.is_worker_paused(worker)
-        };
         let queue = state.indexes.queue_index(&job.shape.queue).expect("the queue of a live job has an index");
         let newest = |status| queue.ids_before(status, JobId(u64::MAX)).take(EXAMINED_MAX);
+
         would_fit(self.claim)
             || self.rivals.iter().any(|rival| would_fit(rival.claim))
-            || newest(Status::Running).chain(newest(Status::Reserved)).any(|id| has_passed_over(&state.live[&id]))
+            || newest(Status::Running)
+                .chain(newest(Status::Reserved))
+                .any(|id| has_overtaken(state, &state.live[&id], job))
     }
+}
+
+/// Returns whether `leased` is a later job of the same kind, on a worker that could have taken `job` instead.
+fn has_overtaken(state: &State, leased: &Job, job: &Job) -> bool {
+    let worker = &leased.lease().expect("these statuses have a lease").holder.worker;
+    let fits = if state.workers.all().contains_key(&**worker) {
+        state.worker_placement(job, worker).is_some_and(|placement| placement.can_run_now())
+    } else {
+        job.shape.resources.is_empty() && state.needs(job) == Needs::default()
+    };
+
+    fits && leased.current_op().kind == job.current_op().kind
+        && (job.priority(), job.id) < (leased.priority(), leased.id)
+        && !state.is_worker_paused(worker)
+}
+
+/// Orders reservations by how soon their job can start: by time if it is known, and then by the jobs that must end.
+fn expected_wait(reservation: &CapacityReservation) -> (WallMs, u32) {
+    (reservation.ready_at.unwrap_or(WallMs(u64::MAX)), reservation.blockers)
 }
 
 /// Returns whether `job` is protected from being overtaken by `next`.
