@@ -13,7 +13,7 @@ use raftq_types::{
 use crate::{
     rows::WorkerOffer,
     scheduler::placement::Availability,
-    state::{State, indexes::JobClass},
+    state::{State, indexes::JobClass, ready::Rank},
 };
 
 /// The number of jobs ahead of a job. Counting stops at [`AHEAD_MAX`], because an exact position is not useful in a
@@ -46,7 +46,7 @@ pub struct Shortfall {
     need: ResourceKind,
     requested: u64,
     /// The amount that the largest worker has.
-    most: u64,
+    largest: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,28 +73,33 @@ impl Shortfall {
 
 impl fmt::Display for Shortfall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { need, requested, most } = self;
+        let Self { need, requested, largest } = self;
         match need {
             ResourceKind::CoresMilli => {
-                write!(f, "it needs {} cores; the largest worker has {}", format_milli(*requested), format_milli(*most))
+                write!(
+                    f,
+                    "it needs {} cores; the largest worker has {}",
+                    format_milli(*requested),
+                    format_milli(*largest)
+                )
             }
             ResourceKind::RamMb => {
-                write!(f, "it needs {} of memory; the largest worker has {}", size(*requested), size(*most))
+                write!(f, "it needs {} of memory; the largest worker has {}", size(*requested), size(*largest))
             }
             ResourceKind::DiskMb => {
-                write!(f, "it needs {} of disk; the largest worker has {}", size(*requested), size(*most))
+                write!(f, "it needs {} of disk; the largest worker has {}", size(*requested), size(*largest))
             }
-            ResourceKind::Named(name) if *most == 0 => write!(f, "it needs {name}, which no worker has"),
+            ResourceKind::Named(name) if *largest == 0 => write!(f, "it needs {name}, which no worker has"),
             ResourceKind::Named(name) => {
                 write!(
                     f,
                     "it needs {name}={}; the largest worker has {}",
                     format_milli(*requested),
-                    format_milli(*most)
+                    format_milli(*largest)
                 )
             }
             ResourceKind::TimeS => {
-                write!(f, "it needs {requested} s of time; the worker that stays longest has {most} s")
+                write!(f, "it needs {requested} s of time; the worker that stays longest has {largest} s")
             }
         }
     }
@@ -113,47 +118,13 @@ impl State {
     /// Counts the ready jobs that are ahead of this job in its queue. Jobs that a limit blocks or that no worker can
     /// run are not counted.
     pub fn queue_position(&self, job: &Job) -> QueuePosition {
-        let queue = &job.shape.queue;
-        let position = (job.priority(), job.id);
-        let takes_turns = |class: &JobClass| self.is_fair(queue) && class.shape.tenant != job.shape.tenant;
-        let head = |jobs: &PriorityJobSet| &*self.live[&jobs.first().expect("a class has a job").1];
-        let can_run =
-            |head| !Job::limits(head).iter().any(|limit| self.is_limit_closed(limit)) && !self.is_too_large(head);
-        let classes = || self.indexes.ready(queue).take(CLASSES_MAX);
-        // The number of turns that the job's tenant spends on earlier jobs, and the rank of its next turn.
-        let mut count = 0;
-        let mut own_turns = 0;
-        let mut next_turn = self.rank(job);
-        for (class, jobs) in classes() {
-            let end = if takes_turns(class) { (job.priority(), JobId(0)) } else { position };
-            if count <= AHEAD_MAX && jobs.first() < Some(end) && can_run(head(jobs)) {
-                for (priority, id) in jobs.iter().take_while(|other| *other < end).take(AHEAD_MAX + 1) {
-                    count += 1;
-                    if priority == job.priority() {
-                        own_turns += 1;
-                        next_turn = next_turn.min(self.rank(&self.live[&id]));
-                    }
-                }
-            }
-        }
-        // Each other tenant gets as many turns, and one more if its next turn comes first.
-        let mut turns: BTreeMap<Option<&str>, usize> = BTreeMap::new();
-        for (class, jobs) in classes().filter(|(class, _)| takes_turns(class)) {
-            if count > AHEAD_MAX {
-                break;
-            }
-            let equals = || jobs.iter_from(job.priority(), JobId(0)).take_while(|other| other.0 == job.priority());
-            let Some((_, first)) = equals().next() else { continue };
-            let turns_max = own_turns + usize::from(self.rank(&self.live[&first]) < next_turn);
-            if turns_max > 0 && can_run(head(jobs)) {
-                let taken = turns.entry(class.shape.tenant.as_deref()).or_default();
-                let additional = equals().take(turns_max.saturating_sub(*taken)).count();
-                *taken += additional;
-                count += additional;
-            }
-        }
-        let has_more_classes =
-            self.indexes.queue_index(queue).is_some_and(|queue_index| queue_index.ready().len() > CLASSES_MAX);
+        let mut counter = PositionCounter { state: self, job, count: 0, own_turns: 0, next_turn: self.rank(job) };
+        counter.count_earlier_jobs();
+        counter.count_other_tenants();
+
+        let count = counter.count;
+        let queue_index = self.indexes.queue_index(&job.shape.queue);
+        let has_more_classes = queue_index.is_some_and(|queue_index| queue_index.ready().len() > CLASSES_MAX);
         QueuePosition { count: count.min(AHEAD_MAX), is_cut: count > AHEAD_MAX || has_more_classes }
     }
 
@@ -169,19 +140,92 @@ impl State {
     pub fn shortfalls(&self, id: JobId) -> Vec<Shortfall> {
         let waits = |job: &&Job| matches!(job.status(), Status::Queued | Status::Buried);
         let Some(job) = self.job(id).filter(waits) else { return Vec::new() };
+
         let present = self.placements(job).filter(|placement| placement.availability <= Availability::Paused);
         let offers: Vec<&WorkerOffer> = present.map(|placement| placement.offer).collect();
+
         let needs = self.needs(job);
         let standard = NEEDS.into_iter().filter_map(|(need, requested, has)| {
             // A worker that does not report a resource is assumed to fit.
             let amounts: Option<Vec<u64>> = offers.iter().map(|offer| has(offer.resources.as_ref()?)).collect();
-            Some(Shortfall { need, requested: requested(&needs), most: amounts?.into_iter().max()? })
+            Some(Shortfall { need, requested: requested(&needs), largest: amounts?.into_iter().max()? })
         });
         let named = job.shape.resources.iter().filter_map(|(name, requested)| {
-            let most = offers.iter().map(|offer| offer.named_resources.largest_request(name)).max()?;
-            Some(Shortfall { need: ResourceKind::Named(name.clone()), requested: *requested, most })
+            let largest = offers.iter().map(|offer| offer.named_resources.largest_request(name)).max()?;
+            Some(Shortfall { need: ResourceKind::Named(name.clone()), requested: *requested, largest })
         });
-        standard.chain(named).filter(|shortfall| shortfall.requested > shortfall.most).collect()
+
+        standard.chain(named).filter(|shortfall| shortfall.requested > shortfall.largest).collect()
+    }
+}
+
+/// Counts the jobs that are ahead of one job.
+struct PositionCounter<'a> {
+    state: &'a State,
+    job: &'a Job,
+    count: usize,
+    /// The number of turns that the job's tenant spends on earlier jobs.
+    own_turns: usize,
+    /// The rank of that tenant's next turn.
+    next_turn: Rank,
+}
+
+impl PositionCounter<'_> {
+    /// Counts the jobs that go first regardless of turns.
+    fn count_earlier_jobs(&mut self) {
+        let state = self.state;
+        let job = self.job;
+        for (class, jobs) in state.indexes.ready(&job.shape.queue).take(CLASSES_MAX) {
+            // Another tenant's jobs of the same priority are counted by turns instead.
+            let end = (job.priority(), if self.takes_turns(class) { JobId(0) } else { job.id });
+            if self.count <= AHEAD_MAX && jobs.first() < Some(end) && self.can_run(jobs) {
+                for (priority, id) in jobs.iter().take_while(|other| *other < end).take(AHEAD_MAX + 1) {
+                    self.count += 1;
+                    if priority == job.priority() {
+                        self.own_turns += 1;
+                        self.next_turn = self.next_turn.min(state.rank(&state.live[&id]));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Each other tenant gets as many turns as the job's tenant, and one more if its next turn comes first.
+    fn count_other_tenants(&mut self) {
+        let state = self.state;
+        let job = self.job;
+        let mut turns: BTreeMap<Option<&str>, usize> = BTreeMap::new();
+        for (class, jobs) in state.indexes.ready(&job.shape.queue).take(CLASSES_MAX) {
+            if !self.takes_turns(class) {
+                continue;
+            }
+            if self.count > AHEAD_MAX {
+                break;
+            }
+
+            let same_priority =
+                || jobs.iter_from(job.priority(), JobId(0)).take_while(|other| other.0 == job.priority());
+            let Some((_, first)) = same_priority().next() else { continue };
+            let turns_max = self.own_turns + usize::from(state.rank(&state.live[&first]) < self.next_turn);
+            if turns_max > 0 && self.can_run(jobs) {
+                let taken = turns.entry(class.shape.tenant.as_deref()).or_default();
+                let additional = same_priority().take(turns_max.saturating_sub(*taken)).count();
+                *taken += additional;
+                self.count += additional;
+            }
+        }
+    }
+
+    /// Returns whether the class takes turns with the job's tenant.
+    fn takes_turns(&self, class: &JobClass) -> bool {
+        self.state.is_fair(&self.job.shape.queue) && class.shape.tenant != self.job.shape.tenant
+    }
+
+    /// Returns whether the jobs of a class can run, judging by the first.
+    fn can_run(&self, jobs: &PriorityJobSet) -> bool {
+        let (_, id) = jobs.first().expect("a class has a job");
+        let head = &*self.state.live[&id];
+        !head.limits().iter().any(|limit| self.state.is_limit_closed(limit)) && !self.state.is_too_large(head)
     }
 }
 
@@ -207,9 +251,9 @@ mod tests {
         ] {
             assert_eq!(QueuePosition { count, is_cut }.to_string(), text);
         }
-        let cores = Shortfall { need: ResourceKind::CoresMilli, requested: 64_000, most: 1_500 };
+        let cores = Shortfall { need: ResourceKind::CoresMilli, requested: 64_000, largest: 1_500 };
         assert_eq!(cores.to_string(), "it needs 64 cores; the largest worker has 1.5");
-        let memory = Shortfall { need: ResourceKind::RamMb, requested: 900 * 1024, most: 24_102 };
+        let memory = Shortfall { need: ResourceKind::RamMb, requested: 900 * 1024, largest: 24_102 };
         assert_eq!(memory.to_string(), "it needs 900 GB of memory; the largest worker has 24 GB");
         assert_eq!([500, 1024, 1536].map(size), ["500 MB", "1 GB", "1.5 GB"]);
     }
