@@ -18,18 +18,27 @@ impl State {
             // Suspended tasks remain due, so use a fixed interval instead of ticking continuously.
             return NextDeadline { cluster: Some(self.counters.position.clocks.cluster.after(1_000)), wall: None };
         }
-        if self.dependencies.has_pending_wakeups()
+        if self.has_work_for_tick() {
+            return NextDeadline { cluster: Some(ClusterMs(0)), wall: None };
+        }
+
+        NextDeadline { cluster: self.next_cluster_deadline(), wall: self.next_wall_deadline() }
+    }
+
+    /// Returns whether a tick has work to do regardless of the time.
+    fn has_work_for_tick(&self) -> bool {
+        self.dependencies.has_pending_wakeups()
             || self.feasibility_scan.due
             || deferred_children::is_due(self)
             || self.waits.first_orphan(self.rules()).is_some()
             || self.waits.ended_children().next().is_some()
             || !self.halting.is_empty()
             || self.is_upgrading()
-        {
-            return NextDeadline { cluster: Some(ClusterMs(0)), wall: None };
-        }
-        let due = self.indexes.first_due().map(|(at, _)| at);
-        let others = [
+    }
+
+    fn next_cluster_deadline(&self) -> Option<ClusterMs> {
+        let deadlines = [
+            self.indexes.first_due().map(|(at, _)| at),
             self.keys.next_deadline(),
             self.single_keys.next_deadline(),
             self.workers.next_deadline(),
@@ -40,11 +49,13 @@ impl State {
             self.paused.next_deadline(),
             self.waits.deadlines().next().map(|(at, _)| at),
         ];
-        let cluster = others.into_iter().chain([due]).flatten().min();
+        deadlines.into_iter().flatten().min()
+    }
+
+    fn next_wall_deadline(&self) -> Option<WallMs> {
         let run_at = self.indexes.first_run_at().map(|(at, _)| at);
         let start_deadline = self.indexes.start_deadlines().next().map(|(at, _)| *at);
-        let wall = [run_at, start_deadline, self.retention_deadline()].into_iter().flatten().min();
-        NextDeadline { cluster, wall }
+        [run_at, start_deadline, self.retention_deadline()].into_iter().flatten().min()
     }
 
     fn retention_deadline(&self) -> Option<WallMs> {

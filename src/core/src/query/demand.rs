@@ -1,7 +1,6 @@
 //! Computes the worker capacity that queued jobs need, for programs that start workers.
 //!
-//! Demand is computed from the ready shapes, so its cost does not depend on the
-//! number of jobs.
+//! Demand is computed from the ready shapes, so its cost does not depend on the number of jobs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -48,28 +47,40 @@ impl State {
     ) -> Vec<Demand> {
         let mut ready = self.ready_shapes(queues, kinds);
         ready.sort_unstable_by_key(|(head, ..)| *head);
+
         let mut free_slots = LimitSlots::default();
         let mut demands: Vec<Demand> = Vec::new();
-        let mut places = BTreeMap::new();
+        let mut positions = BTreeMap::new();
         for ((_, head), JobClass { shape, .. }, waiting) in ready {
             let jobs = free_slots.take(self, shape, waiting);
             if jobs == 0 {
                 continue;
             }
+
             let exact = self.needs(&self.live[&head]);
             let needs = match precision {
                 DemandPrecision::Rounded => rounded(exact),
                 DemandPrecision::Exact => exact,
             };
-            let place = *places.entry((&shape.queue, &shape.limits, needs, &shape.resources)).or_insert_with(|| {
-                let queue = shape.queue.clone();
-                let limits = shape.limits.clone();
-                demands.push(Demand { queue, limits, needs, resources: shape.resources.clone(), jobs: 0, work_s: 0 });
-                demands.len() - 1
-            });
-            demands[place].jobs += jobs;
+            let position =
+                *positions.entry((&shape.queue, &shape.limits, needs, &shape.resources)).or_insert_with(|| {
+                    let queue = shape.queue.clone();
+                    let limits = shape.limits.clone();
+                    demands.push(Demand {
+                        queue,
+                        limits,
+                        needs,
+                        resources: shape.resources.clone(),
+                        jobs: 0,
+                        work_s: 0,
+                    });
+                    demands.len() - 1
+                });
+
             let work_s = jobs.saturating_mul(estimated_duration_s(shape, &exact));
-            demands[place].work_s = demands[place].work_s.saturating_add(work_s);
+            let demand = &mut demands[position];
+            demand.jobs += jobs;
+            demand.work_s = demand.work_s.saturating_add(work_s);
         }
         demands
     }
@@ -98,10 +109,11 @@ impl<'a> LimitSlots<'a> {
     fn take(&mut self, state: &'a State, shape: &'a JobShape, waiting: u64) -> u64 {
         let limited = || shape.limits.iter().filter_map(|name| Some((name, state.free_limit_slots(name)?)));
         let mut jobs = waiting;
-        for (name, places) in limited() {
-            let left = self.0.entry(name).or_insert(places.into());
+        for (name, slots) in limited() {
+            let left = self.0.entry(name).or_insert(slots.into());
             jobs = jobs.min(*left);
         }
+
         for (name, _) in limited() {
             *self.0.get_mut(name).expect("it was entered above") -= jobs;
         }

@@ -123,6 +123,7 @@ impl State {
         let excluded = excluded.keys().filter(|worker| self.is_excluded(excluded, worker, is_pool(worker)));
         let mut reasons: Vec<WaitReason> = excluded.cloned().map(WaitReason::StartFailed).collect();
         reasons.extend(self.reserving_worker(job).map(|worker| WaitReason::WorkerReserved(worker.into())));
+
         if self.is_paused_all() {
             reasons.push(WaitReason::AllPaused);
         } else if self.is_paused(&job.shape.queue) {
