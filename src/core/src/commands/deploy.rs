@@ -72,6 +72,7 @@ fn plan_schedules(context: &ApplyContext, deploy: &Deploy) -> Result<Vec<DeployC
     limits::check_count("schedules", deploy.schedules.len(), limits::DEPLOYED_ITEMS_MAX)?;
     let mut names = context.state.owners.names(&deploy.application, DeployedType::Schedule);
     names.extend(deploy.schedules.keys().cloned());
+
     let mut changes = Vec::new();
     let mut read_bytes = 0;
     let mut owned_bytes = 0;
@@ -79,6 +80,7 @@ fn plan_schedules(context: &ApplyContext, deploy: &Deploy) -> Result<Vec<DeployC
         let stored = context.state.schedules.all().get(&name).map(|old| (old, schedule::spec_of(context, &name)));
         let stored_bytes = stored.as_ref().map_or(0, |(_, spec)| codec::encoded_len(spec));
         read_bytes += stored_bytes;
+
         let action = if let Some(definition) = deploy.schedules.get(&name) {
             check_declared_schedule(context, deploy, &name, definition)?;
             owned_bytes += codec::encoded_len(&definition.spec);
@@ -93,18 +95,28 @@ fn plan_schedules(context: &ApplyContext, deploy: &Deploy) -> Result<Vec<DeployC
             owned_bytes += if deploy.prune { 0 } else { stored_bytes };
             undeclared_action(deploy)
         };
+
         if owned_bytes > limits::DEPLOYED_BYTES_MAX || read_bytes > READ_BYTES_MAX {
             return Err(FieldCause::TooLong { max: limits::DEPLOYED_BYTES_MAX as u64 }.at("schedules"));
         }
         changes.push(DeployChange { item_type: DeployedType::Schedule, name, action });
     }
-    let removed = count(&changes, DeployAction::Remove);
+
+    check_schedule_counts(context, &changes)?;
+    Ok(changes)
+}
+
+/// Checks how many schedules the application and the cluster would have after the changes.
+fn check_schedule_counts(context: &ApplyContext, changes: &[DeployChange]) -> Result<(), Refusal> {
+    let created = count(changes, DeployAction::Create);
+    let removed = count(changes, DeployAction::Remove);
     limits::check_count("schedules", changes.len() - removed, limits::DEPLOYED_ITEMS_MAX)?;
-    if context.state.schedules.all().len() + count(&changes, DeployAction::Create) - removed > limits::SCHEDULES_MAX {
+
+    if context.state.schedules.all().len() + created - removed > limits::SCHEDULES_MAX {
         let max = limits::SCHEDULES_MAX as u64;
         return Err(StateCause::LimitReached { kind: ClusterLimit::Schedules, max }.into());
     }
-    Ok(changes)
+    Ok(())
 }
 
 fn check_declared_schedule(
@@ -130,13 +142,14 @@ fn is_unchanged(context: &ApplyContext, old: &Schedule, old_spec: &Arc<Spec>, ne
 
 fn plan_limits(context: &ApplyContext, deploy: &Deploy) -> Result<Vec<DeployChange>, Refusal> {
     limits::check_count("limits", deploy.limits.len(), limits::DEPLOYED_ITEMS_MAX)?;
-    let state = &*context.state;
-    let mut names = state.owners.names(&deploy.application, DeployedType::Limit);
+
+    let mut names = context.state.owners.names(&deploy.application, DeployedType::Limit);
     if !deploy.limits.is_empty() || (deploy.prune && !names.is_empty()) {
         // A limit group can hold back the jobs of any queue.
         context.view().authorize_new_job(ALL_QUEUES, None)?;
     }
     names.extend(deploy.limits.keys().cloned());
+
     let mut changes = Vec::new();
     for name in names {
         let action = match deploy.limits.get(&name) {
@@ -145,13 +158,22 @@ fn plan_limits(context: &ApplyContext, deploy: &Deploy) -> Result<Vec<DeployChan
         };
         changes.push(DeployChange { item_type: DeployedType::Limit, name, action });
     }
-    limits::check_count("limits", changes.len() - count(&changes, DeployAction::Remove), limits::DEPLOYED_ITEMS_MAX)?;
+
+    check_limit_counts(context, deploy, &changes)?;
+    Ok(changes)
+}
+
+/// Checks how many limit groups the application and the cluster would have after the changes.
+fn check_limit_counts(context: &ApplyContext, deploy: &Deploy, changes: &[DeployChange]) -> Result<(), Refusal> {
+    let removed = count(changes, DeployAction::Remove);
+    limits::check_count("limits", changes.len() - removed, limits::DEPLOYED_ITEMS_MAX)?;
+
+    let state = &*context.state;
     let declared = || deploy.limits.keys();
     let new_groups = declared().filter(|name| state.limits.get(name).is_none_or(|group| group.is_implicit)).count();
     let new_owners = declared().filter(|name| state.owners.of_limit(name).is_none()).count();
     let groups = (state.limits.explicit_count() + new_groups).max(state.owners.limit_count() + new_owners);
-    limits::check_count("limits", groups, limit::explicit_groups_max(state))?;
-    Ok(changes)
+    limits::check_count("limits", groups, limit::explicit_groups_max(state))
 }
 
 fn plan_declared_limit(
@@ -163,6 +185,7 @@ fn plan_declared_limit(
     limits::check_name("limits", name)?;
     declared.rate.map_or(Ok(()), |rate| rate.check(&format!("limits.{name}")))?;
     check_owner(deploy, name, context.state.owners.of_limit(name).map(|owner| &owner.application))?;
+
     let Some(group) = context.state.limits.get(name).filter(|group| group.is_defined()) else {
         return Ok(DeployAction::Create);
     };

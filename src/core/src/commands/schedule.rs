@@ -27,7 +27,7 @@ use crate::{
 const REASON_SOURCE: &str = "schedule";
 
 pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> CommandResponse {
-    let named = match change {
+    let authorized = match change {
         ScheduleChange::Put { name, .. } | ScheduleChange::PutUnlessDeployed { name, .. } => {
             context.check_schedule(name).map_err(|_| StateCause::ScheduleNameTaken.into())
         }
@@ -37,9 +37,10 @@ pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> C
         | ScheduleChange::Backfill { name, .. } => context.check_schedule(name),
         ScheduleChange::Advance(_) => Ok(()),
     };
-    if let Err(refusal) = named {
+    if let Err(refusal) = authorized {
         return CommandResponse::Refused(refusal);
     }
+
     let changed = match change {
         ScheduleChange::PutUnlessDeployed { name, .. } if context.state.owners.is_deployed(name) => {
             Err(StateCause::Deployed { name: (&**name).into() }.into())
@@ -78,10 +79,10 @@ pub(super) fn put(
         return Err(StateCause::ScheduleExists { name: (&**name).into() }.into());
     }
     if old.is_none() && context.state.schedules.all().len() >= limits::SCHEDULES_MAX {
-        return Err(
-            StateCause::LimitReached { kind: ClusterLimit::Schedules, max: limits::SCHEDULES_MAX as u64 }.into()
-        );
+        let max = limits::SCHEDULES_MAX as u64;
+        return Err(StateCause::LimitReached { kind: ClusterLimit::Schedules, max }.into());
     }
+
     if old.is_none() {
         context.state.owners.release_schedule(&mut context.state.changes, name);
     }
@@ -89,14 +90,23 @@ pub(super) fn put(
     if covers_whole_run(context, name) != definition.whole_run {
         context.state.changes.set(keys::WholeRunOverlap(name.clone()), definition.whole_run.then_some(()));
     }
+
     let old = old.unwrap_or_else(|| new_schedule(context, definition));
+    let schedule = redefine(context, old, definition);
+    store(context, name, schedule);
+    emit_event(context, name, ScheduleEvent::Defined);
+    Ok(())
+}
+
+fn redefine(context: &ApplyContext, old: Schedule, definition: &Definition) -> Schedule {
     // Since feature level 8, the caller becomes the owner if its scope is narrower than the owner's. Otherwise the new
     // command could submit jobs to queues outside the token's scope.
     let takes_over =
         context.state.rules().authors_must_cover_scope && !context.view().covers_scope_of(Some(&old.created_by));
     let keeps_timing = context.state.rules().redefinition_keeps_timing && old.timing == definition.timing;
     let keeps_slot = keeps_timing && definition.paused.is_none_or(|paused| paused == old.paused);
-    let schedule = Schedule {
+
+    Schedule {
         created_by: if takes_over { (&*context.principal).into() } else { old.created_by },
         timing: definition.timing.clone(),
         missed: definition.missed,
@@ -106,10 +116,7 @@ pub(super) fn put(
         next: if keeps_slot { old.next } else { NextSlot::Unplanned },
         version: context.index,
         ..old
-    };
-    store(context, name, schedule);
-    emit_event(context, name, ScheduleEvent::Defined);
-    Ok(())
+    }
 }
 
 fn emit_event(context: &mut ApplyContext, name: &Arc<str>, news: ScheduleEvent) {
