@@ -54,6 +54,7 @@ fn create(context: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<()
         return Err(StateCause::TokenExists { name: (&**id).into() }.into());
     }
     join::make_room(context, &new.user)?;
+
     let NewToken { name, user, roles, queues, speaks_for_others, run_as, digest, expires_at } = new.clone();
     let created_at = context.wall();
     let created_by = Arc::clone(&context.principal);
@@ -100,10 +101,10 @@ fn check_fields(roles: Roles, queues: &[Arc<str>]) -> Result<(), Refusal> {
 
 pub(super) fn check_queues(queues: &[Arc<str>]) -> Result<(), Refusal> {
     check_count("queues", queues.len(), limits::TOKEN_QUEUES_MAX)?;
-    queues.iter().try_for_each(|reach| match reach.strip_suffix('*') {
+    queues.iter().try_for_each(|pattern| match pattern.strip_suffix('*') {
         Some("") => Ok(()),
-        Some(beginning) => limits::check_queue("queues", beginning),
-        None => limits::check_queue("queues", reach),
+        Some(prefix) => limits::check_queue("queues", prefix),
+        None => limits::check_queue("queues", pattern),
     })
 }
 
@@ -125,17 +126,20 @@ fn edit_rights(context: &mut ApplyContext, id: &TokenId, edit: &TokenEdit) -> Re
     if token.revoked_at.is_some() {
         return Err(StateCause::TokenRevoked { name: (&**id).into() }.into());
     }
+
     let TokenEdit { name, roles, queues, run_as, tenant } = edit.clone();
     token.name = name.unwrap_or(token.name);
     token.roles = roles.unwrap_or(token.roles);
     token.queues = queues.unwrap_or(token.queues);
     token.run_as = run_as.unwrap_or(token.run_as);
     token.tenant = tenant.unwrap_or(token.tenant);
+
     token.tenant.as_deref().map_or(Ok(()), |tenant| check_name("tenant", tenant))?;
     check_name("name", &token.name)?;
     check_text("run_as", token.run_as.as_deref(), limits::NAME_BYTES_MAX)?;
     check_fields(token.roles, &token.queues)?;
     check_token_permissions(token.roles, &token.queues, token.run_as.as_deref())?;
+
     store(context, id, token);
     Ok(())
 }
@@ -168,10 +172,11 @@ pub(super) fn store(context: &mut ApplyContext, id: &TokenId, token: Token) {
 pub fn set_auth_mode(context: &mut ApplyContext, mode: AuthMode) -> CommandResponse {
     // Write the row even if the mode is unchanged, to record that the mode was set explicitly.
     context.state.changes.put(keys::AuthMode, mode);
-    let now = mode.parts();
+
+    let parts = mode.parts();
     let access = &mut context.state.access;
-    if (access.mode, access.same_user) != now {
-        (access.mode, access.same_user) = now;
+    if (access.mode, access.same_user) != parts {
+        (access.mode, access.same_user) = parts;
         context.emit(Effect::AccessChanged);
     }
     CommandResponse::Done

@@ -21,14 +21,18 @@ pub fn set_fair(context: &mut ApplyContext, queue: &Arc<str>, fair: bool) -> Com
     if state.turns.is_fair(queue) == fair {
         return CommandResponse::Done;
     }
+
     if fair {
         state.turns.set_fair(&mut state.changes, queue);
     } else {
         state.turns.clear_fair(&mut state.changes, queue);
     }
+
+    // Turns are part of a job's rank, so the queue's classes must be ranked again.
     let heads: Vec<JobId> = state.indexes.ready(queue).filter_map(|(_, jobs)| Some(jobs.first()?.1)).collect();
     state.repark(heads);
     state.shared.shapes.check_sharing_in(queue);
+
     context.emit(Effect::SettingsChanged);
     CommandResponse::Done
 }
@@ -45,19 +49,23 @@ pub fn end_turn(context: &mut ApplyContext, id: JobId, claim: &Claim, capacity: 
     if !state.turns.is_fair(&state.live[&id].shape.queue) {
         return;
     }
+
     state.refresh_ready();
     let job = &state.live[&id];
     let tenant = tenant_of(&job.shape);
     let priority = job.priority();
     let turn = Turn { job: JobId(state.counters.last_job.0 + 1), lease };
+
     if !state.rules().turns_per_resource {
         state.turns.set_legacy(&mut state.changes, &tenant, turn);
         return state.refresh_tenant(&tenant, None);
     }
+
     let next = state.turns_after(job, claim, capacity, turn);
     let moves_profiles = !next.exceptions.is_empty() || state.turns.has_exceptions(&tenant, priority);
     // A group that was shared before the upgrade to feature level 12 is not recorded yet.
     state.shared.shapes.check_sharing(&job.shape);
+
     if let Some(dropped) = state.turns.set(&mut state.changes, &tenant, next) {
         state.refresh_tenant(&tenant, Some(dropped));
         state.refresh_profiles(&tenant, dropped);

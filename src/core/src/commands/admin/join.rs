@@ -98,7 +98,7 @@ fn renew_worker(
     ca_version: u64,
 ) -> Result<(), Refusal> {
     let predecessor = valid_token(context, issuer, is_worker)?;
-    let since = predecessor.created_at;
+    let predecessor_created_at = predecessor.created_at;
     let successor = Token {
         digest: seed.digest,
         created_at: context.wall(),
@@ -107,15 +107,17 @@ fn renew_worker(
         ..predecessor
     };
     insert(context, &seed.id, successor)?;
+
     // A worker has at most three tokens. The third is the newest rival of the successor, because two processes that
     // share a token file can renew at the same time.
     let created_at = |id: &TokenId| context.state.access.tokens[id].created_at;
     let mut obsolete = other_worker_tokens(context, issuer);
     obsolete.retain(|id| *id != seed.id);
     obsolete.sort_by_key(created_at);
-    if obsolete.last().is_some_and(|newest| created_at(newest) > since) {
+    if obsolete.last().is_some_and(|newest| created_at(newest) > predecessor_created_at) {
         obsolete.pop();
     }
+
     for id in &obsolete {
         remove(context, id);
     }

@@ -33,12 +33,13 @@ pub fn pause_for(context: &mut ApplyContext, queue: Option<&Arc<str>>, for_ms: u
         return CommandResponse::Refused(refusal);
     }
     let end = context.now().after(for_ms);
-    let before = context.state.paused.all().get(queue.map_or(ALL_QUEUES_KEY, |queue| &**queue)).copied();
+    let current = context.state.paused.all().get(queue.map_or(ALL_QUEUES_KEY, |queue| &**queue)).copied();
+    let is_paused_longer = current.is_some_and(|until| until.is_none_or(|until| until >= end));
     // Since feature level 7, the longer pause takes precedence, regardless of who set it.
-    if context.state.rules().longer_pause_wins && before.is_some_and(|before| before.is_none_or(|before| before >= end))
-    {
+    if context.state.rules().longer_pause_wins && is_paused_longer {
         return CommandResponse::Done;
     }
+
     set(context, queue.cloned().unwrap_or_else(|| ALL_QUEUES_KEY.into()), Some(end));
     CommandResponse::Done
 }

@@ -16,6 +16,7 @@ pub fn update_pool(context: &mut ApplyContext, change: &PoolChange) -> CommandRe
     if let Err(refusal) = check(change) {
         return CommandResponse::Refused(refusal);
     }
+
     let before = context.state.pool.clone();
     let pool = &mut context.state.pool;
     pool.active = change.active.unwrap_or(pool.active);
@@ -23,6 +24,7 @@ pub fn update_pool(context: &mut ApplyContext, change: &PoolChange) -> CommandRe
     if let Some(queues) = &change.queues {
         pool.queues.clone_from(queues);
     }
+
     if *pool != before {
         context.state.changes.put(keys::Pool, context.state.pool.clone());
         context.emit(Effect::SettingsChanged);

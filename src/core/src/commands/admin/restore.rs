@@ -56,9 +56,11 @@ impl State {
         let clocks = EntryClocks { cluster: self.position().clocks.cluster, wall };
         let entry = QueueEntry { clocks, leader_term: LeaderTerm::default(), requests: Vec::new() };
         let mut context = ApplyContext::begin(self, rows, index, &entry);
+
         let counters = &mut context.state.counters;
         counters.last_job = counters.last_job.max(last_job);
         counters.last_lease = counters.last_lease.max(last_lease);
+
         if paused {
             pause::pause(&mut context, None, true);
         }
@@ -66,6 +68,7 @@ impl State {
             // The new cluster may run a different version.
             context.state.set_version(None);
         }
+
         let outcome = handle_leases(&mut context);
         wake::dependents(&mut context);
         context.into_effects();

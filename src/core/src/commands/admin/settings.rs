@@ -16,6 +16,7 @@ pub fn update_settings(context: &mut ApplyContext, change: &PolicyChange) -> Com
     if let Err(refusal) = check(change) {
         return CommandResponse::Refused(refusal);
     }
+
     let settings = &mut context.state.settings;
     settings.live_jobs_max = change.live_jobs_max.unwrap_or(settings.live_jobs_max);
     settings.archive_after_ms = change.archive_after_ms.unwrap_or(settings.archive_after_ms);
@@ -23,10 +24,12 @@ pub fn update_settings(context: &mut ApplyContext, change: &PolicyChange) -> Com
     settings.bury_impossible = change.bury_impossible.unwrap_or(settings.bury_impossible);
     settings.limit_delay_max_ms = change.limit_delay_max_ms.or(settings.limit_delay_max_ms);
     context.state.changes.put(keys::Policy, context.state.settings.clone());
+
     if let Some(timeout_ms) = change.pool_timeout_ms {
         context.state.pool.timeout_ms = timeout_ms;
         context.state.changes.put(keys::Pool, context.state.pool.clone());
     }
+
     unschedulable::request_recheck(context);
     context.emit(Effect::SettingsChanged);
     CommandResponse::Done
