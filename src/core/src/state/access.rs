@@ -33,14 +33,17 @@ impl AccessState {
 
     pub fn load(rows: &dyn RowReader) -> Self {
         let (mode, same_user) = rows.read(keys::AuthMode).unwrap_or_default().parts();
+
         let mut tokens = BTreeMap::new();
         rows.scan_all().for_each(|keys::Token(id), token| {
             tokens.insert(id, Arc::new(*token));
         });
+
         let mut holders = BTreeMap::new();
         rows.scan_all().for_each(|keys::HeldBy(job), user| {
             holders.insert(job, user);
         });
+
         Self { mode, same_user, tokens, holders }
     }
 
@@ -48,9 +51,7 @@ impl AccessState {
     pub fn requires_command_isolation(&self) -> bool {
         self.mode == AuthMode::Require && self.same_user == Some(false)
     }
-}
 
-impl AccessState {
     /// Returns whether the user's tokens permit submissions to this queue. The leader checks this for failure hooks.
     pub fn can_submit(&self, user: Option<&str>, queue: &str) -> bool {
         let combined = user.filter(|_| self.mode == AuthMode::Require).and_then(|user| self.combined_token(user));
@@ -67,24 +68,32 @@ impl AccessState {
         } else {
             own
         };
+
         let (id, first) = *user_tokens.first()?;
         let id = TokenId::clone(id);
         let first = Token::clone(first);
-        let user_tokens = user_tokens.into_iter().map(|(_, token)| token);
+
         // Work continues after its token expires, but not after its token is revoked.
         let submits = |token: &&Arc<Token>| token.revoked_at.is_none() && token.roles.allows(Role::Submit);
-        let submitting: Vec<_> = user_tokens.filter(submits).collect();
-        let mut queues: Vec<Arc<str>> = submitting.iter().flat_map(|token| token.queues.iter().cloned()).collect();
-        if submitting.iter().any(|token| token.queues.is_empty()) {
-            queues.clear();
-        } else if queues.is_empty() {
-            // No queue has this name.
-            queues.push("".into());
-        }
+        let submitting: Vec<_> = user_tokens.into_iter().map(|(_, token)| token).filter(submits).collect();
+        let queues = combined_scope(&submitting);
         let roles = Roles(submitting.iter().fold(0, |roles, token| roles | token.roles.0));
+
         // The user's tenant is fixed only if none of the user's tokens can choose it.
         let is_fixed = submitting.iter().all(|token| token.tenant.is_some());
         let tenant = submitting.first().and_then(|token| token.tenant.clone()).filter(|_| is_fixed);
         Some((id, Token { user: user.into(), roles, queues, speaks_for_others: false, tenant, ..first }))
     }
+}
+
+/// Returns the union of the tokens' queues. An empty list means all queues.
+fn combined_scope(tokens: &[&Arc<Token>]) -> Vec<Arc<str>> {
+    if tokens.is_empty() {
+        // No queue has this name.
+        return vec!["".into()];
+    }
+    if tokens.iter().any(|token| token.queues.is_empty()) {
+        return Vec::new();
+    }
+    tokens.iter().flat_map(|token| token.queues.iter().cloned()).collect()
 }

@@ -79,8 +79,8 @@ impl DependencyIndex {
     /// Registers a job as a waiter for its pending group dependencies. Only the spec contains the group names.
     pub fn await_groups(&mut self, changes: &RowChanges, rows: &dyn RowReader, id: JobId) {
         let pending = self.for_job(id).iter().filter(|dep| dep.is_pending());
-        let mut open: BTreeMap<u32, FinalStatuses> = BTreeMap::new();
-        open.extend(pending.filter_map(|dep| Some((dep.group_position()?, dep.accept))));
+        let open: BTreeMap<u32, FinalStatuses> =
+            pending.filter_map(|dep| Some((dep.group_position()?, dep.accept))).collect();
         if open.is_empty() {
             return;
         }

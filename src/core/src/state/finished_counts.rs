@@ -20,6 +20,7 @@ impl FinishedCounts {
         let spans = load_spans(rows);
         let mut counts = Self::default();
         let Some(&first_span) = spans.keys().next() else { return counts };
+
         let mut next = Some(keys::Search(SearchTerm::Queue("".into()), first_span));
         while let Some(from) = next.take() {
             rows.scan_from(from).visit_while(|keys::Search(term, span), bits| {
@@ -29,6 +30,7 @@ impl FinishedCounts {
                     next = Some(keys::Search(SearchTerm::Queue(queue), first_span));
                     return false;
                 }
+
                 for ((_, state), finished) in FINAL.into_iter().zip(spans.get(&span).copied().unwrap_or_default()) {
                     counts.add(&queue, state, (bits & finished).count_ones().into());
                 }

@@ -19,14 +19,15 @@ use crate::state::{InternedValues, State, dependencies::DependencyIndex, indexes
 ///
 /// Panics if the state is inconsistent. The state is replicated, so this indicates a bug and never bad input.
 pub fn check(state: &State) {
-    let mut order = JobIndexes::default();
+    let mut indexes = JobIndexes::default();
     for (id, job) in &state.live {
         assert_eq!(*id, job.id, "a live job stands under its id");
         check_job(state, job);
-        order.insert(job);
+        indexes.insert(job);
     }
-    order.take_changed();
-    assert_eq!(order, state.indexes, "the order is that of the live jobs");
+    indexes.take_changed();
+    assert_eq!(indexes, state.indexes, "the order is that of the live jobs");
+
     check_shared(state);
     state.dependencies.check(&state.live);
     state.waits.check(&state.live);
@@ -42,6 +43,7 @@ fn check_job(state: &State, job: &Job) {
     assert!(!job.archived, "job {id} is live and archived");
     assert!((1..=counters.last_job.0).contains(&id.0), "job {id} has an id that was never given");
     assert!(job.version <= counters.position.index, "job {id} changed in an entry that is yet to come");
+
     let leased_ops: Vec<&OpStatus> = job.ops.iter().map(|op| &op.status).filter(|op| op.lease().is_some()).collect();
     assert!(leased_ops.len() <= 1, "job {id} has {} leases", leased_ops.len());
     for lease in leased_ops.iter().filter_map(|op| op.lease()) {
@@ -52,6 +54,7 @@ fn check_job(state: &State, job: &Job) {
         );
         assert!(job.wait.status() == Status::Queued && job.reservation().is_none(), "job {id} has a lease and waits");
     }
+
     let current = job.current();
     let successes_first = job.ops[..current].iter().all(|op| op.status == OpStatus::Success);
     let rest_waits = job.ops[current + 1..].iter().all(|op| op.status == OpStatus::Queued);
@@ -65,6 +68,7 @@ fn check_shared(state: &State) {
     }
     fresh.shapes.take_sharing();
     fresh.shapes.take_limited_changes();
+
     let same = fresh.shapes == state.shared.shapes && fresh.policies == state.shared.policies;
     assert!(same && fresh.words == state.shared.words, "shared values are counted as they are used");
 }

@@ -114,11 +114,13 @@ impl State {
         let before = self.limits.remove(name);
         let mut group = before.clone().unwrap_or_default();
         edit(&mut group);
+
         let after = (group.is_defined() || group.delayed_until.is_some()).then_some(group);
         if after != before {
             self.changes.set(keys::Limit(name.clone()), after.clone());
             self.indexes.mark_limit_changed(name);
         }
+
         if let Some(group) = after {
             self.limits.insert(name.clone(), group);
         } else if self.limits.used_at.remove(name).is_some() {

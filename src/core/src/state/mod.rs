@@ -198,7 +198,9 @@ impl State {
             state.counters = *counters;
         }
         state.load_settings(rows);
+
         (state.live_rows.submitted, state.live_rows.granted) = live::load(rows, |job| state.insert_loaded_job(job));
+
         state.keys = IdempotencyKeys::load(rows);
         state.single_keys = SingleUseKeys::load(rows);
         state.ended_index = FinishedIndex::load(rows);
@@ -214,6 +216,7 @@ impl State {
         state.deferred_children = DeferredChildren::load(rows);
         state.waits = WaitIndex::load(rows);
         state.access = AccessState::load(rows);
+
         // The rows already record which limit groups are shared.
         state.shared.shapes.take_sharing();
         state.refresh_ready();
@@ -287,12 +290,14 @@ impl State {
         if let Some(id) = rows.read(keys::PlainJobsFrom) {
             self.plain_jobs_from = Some(JobId(id));
         }
+
         self.paused = Pauses::load(rows);
         self.limits = LimitTable::load(rows);
         self.turns = TurnTable::load(rows);
         if let Some(progress) = rows.read(keys::Upgrade) {
             self.upgrade = Some(progress);
         }
+
         rows.scan_all().for_each(|keys::PausedWorker(worker), ()| {
             self.paused_workers.insert(worker);
         });
@@ -300,6 +305,7 @@ impl State {
         rows.scan_all().for_each(|keys::PausedDevice(worker, gpu), ()| {
             self.paused_devices.entry(worker).or_default().insert(gpu);
         });
+
         rows.scan_all().for_each(|keys::Halting(group), after| {
             self.halting.insert(group, JobId(after));
         });

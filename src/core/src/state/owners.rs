@@ -53,9 +53,7 @@ impl Owners {
     pub fn names(&self, application: &Arc<str>, item_type: DeployedType) -> BTreeSet<Arc<str>> {
         let items = self.by_application.range((application.clone(), item_type, Arc::from(""))..);
         let owned = items.take_while(|(owner, found, _)| owner == application && *found == item_type);
-        let mut names = BTreeSet::new();
-        names.extend(owned.map(|(.., name)| name.clone()));
-        names
+        owned.map(|(.., name)| name.clone()).collect()
     }
 
     pub(crate) fn own_schedule(&mut self, changes: &mut RowChanges, name: &Arc<str>, application: &Arc<str>) {

@@ -51,6 +51,7 @@ impl RetentionTable {
         if new == old {
             return;
         }
+
         if let Some(due) = old.due() {
             self.due.remove(&(due, queue.clone()));
         }

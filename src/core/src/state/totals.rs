@@ -43,9 +43,9 @@ impl TotalsByQueue {
             }
             return;
         }
-        let names = self.by_queue.len() - usize::from(self.by_queue.contains_key(OTHERS));
-        let others = names >= limits::QUEUES_MAX;
-        let name = if others { Arc::from(OTHERS) } else { queue.clone() };
+
+        let named_queues = self.by_queue.len() - usize::from(self.by_queue.contains_key(OTHERS));
+        let name = if named_queues >= limits::QUEUES_MAX { Arc::from(OTHERS) } else { queue.clone() };
         self.by_queue.entry(name.clone()).or_default().count(status);
         self.touched.insert(name);
     }
