@@ -153,9 +153,12 @@ fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
             handover::delete_rows(context, job);
         }
     }
+
     let mut jobs = jobs.to_vec();
     jobs.sort_unstable_by_key(|job| job.id);
     let ids: Vec<JobId> = jobs.iter().map(|job| job.id).collect();
+    let job_with_id = |id: JobId| jobs[ids.partition_point(|other| *other < id)];
+
     let mut names = Vec::new();
     let mut environments = Vec::new();
     let mut runs: Vec<&Job> = jobs.iter().copied().filter(|job| job.chain().is_some()).collect();
@@ -163,21 +166,29 @@ fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
     context.state.changes.read_each(context.rows, &ids, keys::Spec, |id, SubmittedSpec { spec, .. }| {
         names.extend(spec.name.clone().map(|name| (id, name)));
         environments.extend(spec.environment);
-        runs.extend(spec.schedule.as_ref().map(|_| jobs[ids.partition_point(|other| *other < id)]));
+        runs.extend(spec.schedule.as_ref().map(|_| job_with_id(id)));
         for group in &spec.groups {
-            groups.entry(group.clone()).or_default().push(jobs[ids.partition_point(|other| *other < id)]);
+            groups.entry(group.clone()).or_default().push(job_with_id(id));
         }
     });
-    names.iter().for_each(|(id, name)| context.unindex_name(*id, Some(name)));
-    runs.into_iter().for_each(|job| context.keep_run_outcome(job));
+
+    for (id, name) in &names {
+        context.unindex_name(*id, Some(name));
+    }
+    for job in runs {
+        context.keep_run_outcome(job);
+    }
     for digest in environments {
         context.state.environments.remove_use(&mut context.state.changes, digest);
     }
     for (group, mut members) in groups {
         members.sort_unstable_by_key(|job| job.id);
         context.uncount_finished(&group, &members);
-        members.iter().for_each(|job| context.state.changes.delete(keys::Group(group.clone(), job.id)));
+        for job in members {
+            context.state.changes.delete(keys::Group(group.clone(), job.id));
+        }
     }
+
     context.delete_from_batches(&ids, jobs.iter().filter(|job| job.extras().waits).map(|job| job.id));
     context.unlist_not_plain(&ids);
     context.state.changes.drop_jobs(&ids);
@@ -193,6 +204,7 @@ fn remove_live(context: &mut ApplyContext, job: &Job) {
     context.state.live_rows.remove(&mut context.state.changes, job.id);
     context.expose_compensations(job.id);
     context.settle_waits(job.id, CancelHow::AfterOp);
+
     // The capacity that was reserved for this job is now available to other jobs.
     if job.reservation().is_some() {
         context.wake_all();

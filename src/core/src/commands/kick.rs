@@ -76,6 +76,8 @@ pub fn dependency_order(view: RequestView, ids: &[JobId]) -> Vec<JobId> {
     let mut visited = BTreeSet::new();
     let mut unplaced = requested.clone();
     let mut order = Vec::with_capacity(requested.len());
+
+    // This is a depth-first search. A job is popped once to push its dependencies, and again to be placed after them.
     for id in &requested {
         let mut path = vec![*id];
         while let Some(id) = path.pop() {

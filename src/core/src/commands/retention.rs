@@ -95,6 +95,7 @@ pub fn apply_policy(context: &mut ApplyContext, tick_chunk: usize) {
     if context.state.ended_index.next_deadline(settings).is_none_or(|due| due > now) {
         return;
     }
+
     // No job has finished before a cutoff of 0.
     let cutoff = |age_ms: Option<u64>| WallMs(age_ms.map_or(0, |age_ms| now.0.saturating_sub(age_ms)));
     let archive_before = cutoff(settings.archive_after_ms);
@@ -102,6 +103,7 @@ pub fn apply_policy(context: &mut ApplyContext, tick_chunk: usize) {
     if !context.state.rules().retention_follows_backlog {
         return legacy::retention::apply_policy(context, tick_chunk, archive_before, delete_before);
     }
+
     let backlog = context.state.ended_index.recent_count(now) / RECENT_JOBS_PER_SELECTED_JOB;
     let size = if context.state.rules().entry_budget {
         SizeLimit::Entry(context.budget_left())
@@ -109,6 +111,7 @@ pub fn apply_policy(context: &mut ApplyContext, tick_chunk: usize) {
         SizeLimit::Legacy(legacy::retention::BYTES_PER_TICK)
     };
     let budget = &mut RetentionBudget { jobs: backlog.clamp(SELECTED_JOBS_MIN, SELECTED_JOBS_MAX) as usize, size };
+
     delete_due(context, FinishedPlace::Archived, delete_before, budget);
     delete_due(context, FinishedPlace::Unarchived, delete_before.min(archive_before), budget);
     process(context, RetentionAction::Archive, None, archive_before, budget);
@@ -122,11 +125,13 @@ fn delete_due(context: &mut ApplyContext, place: FinishedPlace, cutoff: WallMs, 
     let due = state.ended_index.oldest_jobs(&state.changes, context.rows, place, None, cutoff, limit);
     let mut is_plain = context.plain_job_filter();
     let (mut plain, others): (Vec<_>, Vec<_>) = due.into_iter().partition(move |(_, id)| is_plain(*id));
+
     read_and_process(context, action, &others, budget);
     if !budget.has_size_left() {
         let last_deleted = others[..limit - budget.jobs].last();
         plain.retain(|job| Some(job) < last_deleted);
     }
+
     budget.jobs -= plain.len();
     let deleted = delete_plain::delete_among(context, place, &plain);
     plain.retain(|(_, id)| deleted.binary_search(id).is_err());

@@ -91,8 +91,7 @@ fn new_limits(state: &State, spec: &Spec) -> Vec<Arc<str>> {
         return Vec::new();
     }
     let ceilings = spec.limits.iter().filter(|(name, max)| max.is_some() && state.limits.get(name).is_none());
-    let mut names = BTreeSet::new();
-    names.extend(ceilings.map(|(name, _)| name.clone()));
+    let names: BTreeSet<Arc<str>> = ceilings.map(|(name, _)| name.clone()).collect();
     names.into_iter().collect()
 }
 

@@ -128,8 +128,8 @@ fn submit_part(context: &mut ApplyContext, parent: JobId, op: u32, jobs: &[Arc<S
     let part: Vec<BatchItem> = part.collect();
     let results = submit::submit_deferred(context, &part);
 
-    let mut children: BTreeMap<usize, ChildResult> = BTreeMap::new();
-    children.extend(selected.iter().copied().zip(applied::to_child_results(results, context.state.rules())));
+    let results = applied::to_child_results(results, context.state.rules());
+    let mut children: BTreeMap<usize, ChildResult> = selected.iter().copied().zip(results).collect();
     reject_dependents(context, &dependencies, &mut children);
 
     defer_remaining(context, parent, op, jobs, &dependencies, &children);
@@ -145,8 +145,7 @@ fn defer_remaining(
     dependencies: &[Vec<Option<usize>>],
     children: &BTreeMap<usize, ChildResult>,
 ) {
-    let mut remaining: BTreeSet<usize> = BTreeSet::new();
-    remaining.extend((0..jobs.len()).filter(|position| !children.contains_key(position)));
+    let remaining: BTreeSet<usize> = (0..jobs.len()).filter(|position| !children.contains_key(position)).collect();
     let submitted = |on: usize| children.get(&on).and_then(ChildResult::id);
     let deferred: Vec<_> = remaining
         .iter()

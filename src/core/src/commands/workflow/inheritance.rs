@@ -72,7 +72,9 @@ pub fn continue_spec(old: &Spec, new: Spec, stated: &BTreeSet<StatedOption>) -> 
 
 impl Sources<'_> {
     fn policy(&self) -> RunPolicy {
-        let (new, old, same_kind) = (&self.new.policy, &self.old.policy, &self.same_kind.policy);
+        let new = &self.new.policy;
+        let old = &self.old.policy;
+        let same_kind = &self.same_kind.policy;
         let action = self.for_work(StatedOption::OnFailure).policy.on_failure.action();
         let backoff = &self.for_kind(StatedOption::Backoff).policy;
 

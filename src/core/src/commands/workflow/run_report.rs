@@ -31,8 +31,7 @@ pub fn running_steps(
     }
 
     // A step stops running once this call stores it or it has an outcome. A repeated name keeps its first entry.
-    let mut taken_names = BTreeSet::new();
-    taken_names.extend(planned.iter().map(|planned| planned.new.name.clone()));
+    let mut taken_names: BTreeSet<_> = planned.iter().map(|planned| planned.new.name.clone()).collect();
     let has_outcome =
         |name: &str| find_step(context, job, name).is_some_and(|id| context.read_step(id).order.is_some());
     running.retain(|step| taken_names.insert(step.name.clone()) && !has_outcome(&step.name));

@@ -43,8 +43,7 @@ pub fn deliver(context: &mut ApplyContext, job: JobId, mut names: Vec<Arc<str>>)
 
     names.sort_unstable();
     names.dedup();
-    let mut by_arrival = BTreeMap::new();
-    by_arrival.extend(names.into_iter().filter_map(|name| next_match(context, job, name)));
+    let mut by_arrival: BTreeMap<_, _> = names.into_iter().filter_map(|name| next_match(context, job, name)).collect();
 
     while let Some((_, SignalMatch { name, wait, signal })) = by_arrival.pop_first() {
         storage::remove_oldest(context, job, &name, &signal);
