@@ -102,6 +102,7 @@ fn token_permissions(state: &State, wall: WallMs, id: &str, command: &Command) -
         TokenValidity::Expired => return Err(Denial::Expired { at: token.expires_at.unwrap_or_default() }),
         TokenValidity::Revoked => return Err(Denial::Revoked { at: token.revoked_at.unwrap_or_default() }),
     }
+
     let (action, queues) = AccessAction::for_command(command);
     let action =
         if state.rules().operators_pause_queues { action } else { pause_role::required_action(command, action) };
@@ -111,6 +112,7 @@ fn token_permissions(state: &State, wall: WallMs, id: &str, command: &Command) -
         check_role(token, action)?;
     }
     queues.iter().try_for_each(|queue| check_queue_scope(token, queue))?;
+
     let only_own = !token.roles.allows(action.requirement().for_all_users);
     Ok(RequestPermissions { token: Arc::clone(token), only_own, observed: None })
 }

@@ -17,6 +17,7 @@ impl State {
     pub(crate) fn finish_request(&mut self) {
         self.dependencies.batches.store_work(&mut self.changes);
         self.refresh_ready();
+
         for shape in self.shared.shapes.take_released() {
             if self.turns.is_fair(&shape.queue) && self.shared.shapes.count_with_tenant(&tenant_of(&shape)) == 0 {
                 self.turns.remove(&mut self.changes, tenant_of(&shape));
@@ -28,6 +29,7 @@ impl State {
                 self.evict_limit_if_unused(limit);
             }
         }
+
         self.record_shared_limits();
         self.refresh_ready();
     }

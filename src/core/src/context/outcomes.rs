@@ -83,6 +83,7 @@ impl ApplyContext<'_> {
         if pending.outcome.status != Status::Success && self.follow_successor(slot) {
             return;
         }
+
         let child = self.state.waits.remove_child(&mut self.state.changes, slot);
         let mut wait = self.state.waits.get(id).expect("an awaited child has an open wait").clone();
 
@@ -102,6 +103,7 @@ impl ApplyContext<'_> {
             StoredChild::Ended(child, Box::new(outcome))
         };
         self.state.changes.put(id.child_key(child_index), row);
+
         match (wait.pending, wait.failed) {
             (0, 0) => self.end_wait(id, StepStatus::Success, None),
             (0, _) if wait.role == WaitRole::Stopping => self.end_stopped_wait(id),
@@ -154,6 +156,7 @@ impl ApplyContext<'_> {
         let ended_at = runs.ended_at.time();
         let run_ms = job.started_at.time().zip(ended_at).map(|(start, end)| end.0.saturating_sub(start.0));
         let mut outcome = ChildOutcome { status, result: None, fail_reason: None, error: None, run_ms, summary: None };
+
         if status == Status::Success {
             if let Some(stored) = self.read(keys::Result(job.id, op)) {
                 outcome.result = stored.result;

@@ -13,12 +13,16 @@ impl ApplyContext<'_> {
         if !self.state.rules().children_belong_to_submitter || mode == AuthMode::Off {
             return work(self);
         }
+
         let (token, rights) = user.and_then(|user| self.state.access.combined_token(user)).unzip();
         let rights = rights.map(RequestPermissions::for_submitter);
         let rights = if mode == AuthMode::Observe { rights.map(RequestPermissions::observe_only) } else { rights };
-        let own = std::mem::replace(&mut self.rights, rights);
+
+        let request_rights = std::mem::replace(&mut self.rights, rights);
         let result = work(self);
-        let observed_denial = std::mem::replace(&mut self.rights, own).and_then(|rights| rights.observed_denial());
+        let user_rights = std::mem::replace(&mut self.rights, request_rights);
+
+        let observed_denial = user_rights.and_then(|rights| rights.observed_denial());
         if let Some((token, reason)) = token.zip(observed_denial) {
             observe::report_child_denial(self, token, reason);
         }
