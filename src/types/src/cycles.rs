@@ -29,14 +29,17 @@ pub fn reject_in_request(jobs: &mut [BatchItem]) {
     if has_no_internal_dependencies(&links) {
         return;
     }
-    let open = unsortable_jobs(&links);
-    let circles = find_cycles(&links, &open);
-    reject_each(jobs, &mut links, circles, FeatureLevel::NEWEST);
-    for at in (0..jobs.len()).filter(|at| open[*at]) {
+
+    let is_unsortable = unsortable_jobs(&links);
+    let cycles = find_cycles(&links, &is_unsortable);
+    reject_each(jobs, &mut links, cycles, FeatureLevel::NEWEST);
+
+    for at in (0..jobs.len()).filter(|at| is_unsortable[*at]) {
         jobs[at] = Err(match &links[at] {
             Err(refusal) => refusal.clone(),
             Ok(_) => {
-                batch::rejected_dependency_error(batch_targets(&links[at]).find(|member| open[*member]).unwrap_or(at))
+                let dependency = batch_targets(&links[at]).find(|member| is_unsortable[*member]);
+                batch::rejected_dependency_error(dependency.unwrap_or(at))
             }
         });
     }
@@ -86,24 +89,26 @@ fn cycle_error(jobs: &[BatchItem], circle: &[usize], level: FeatureLevel) -> Ref
 
 /// Marks the jobs that a topological sort cannot order: the members of cycles and their dependents.
 fn unsortable_jobs(links: &BatchDependencies) -> Vec<bool> {
-    let mut waiting: Vec<usize> = vec![0; links.len()];
-    let mut waiters: Vec<Vec<usize>> = vec![Vec::new(); links.len()];
-    for (at, members) in links.iter().enumerate().map(|(at, link)| (at, batch_targets(link))) {
-        for member in members {
-            waiting[at] += 1;
-            waiters[member].push(at);
+    let mut in_degrees: Vec<usize> = vec![0; links.len()];
+    let mut dependents: Vec<Vec<usize>> = vec![Vec::new(); links.len()];
+    for (at, link) in links.iter().enumerate() {
+        for dependency in batch_targets(link) {
+            in_degrees[at] += 1;
+            dependents[dependency].push(at);
         }
     }
-    let mut done: Vec<usize> = (0..links.len()).filter(|at| waiting[*at] == 0).collect();
-    while let Some(at) = done.pop() {
-        for waiter in &waiters[at] {
-            waiting[*waiter] -= 1;
-            if waiting[*waiter] == 0 {
-                done.push(*waiter);
+
+    let mut ready: Vec<usize> = (0..links.len()).filter(|at| in_degrees[*at] == 0).collect();
+    while let Some(at) = ready.pop() {
+        for dependent in &dependents[at] {
+            in_degrees[*dependent] -= 1;
+            if in_degrees[*dependent] == 0 {
+                ready.push(*dependent);
             }
         }
     }
-    waiting.into_iter().map(|left| left > 0).collect()
+
+    in_degrees.into_iter().map(|in_degree| in_degree > 0).collect()
 }
 
 /// Finds cycles by following the first open dependency of each open job. A walk that revisits a job has found a cycle.

@@ -35,16 +35,18 @@ struct Grant {
 impl SpanGrants {
     /// Collects the grants of jobs whose only change was a claim.
     pub fn from_jobs<'a>(jobs: impl Iterator<Item = &'a Job>) -> Self {
-        let (mut holders, mut places) = (Vec::new(), BTreeMap::new());
-        let of = |job: &'a Job| {
+        let mut holders = Vec::new();
+        let mut positions = BTreeMap::new();
+        let to_grant = |job: &'a Job| {
             let lease = job.lease().expect("a granted job has a lease");
-            let place = *places.entry(&*lease.holder).or_insert_with(|| {
+            let position = *positions.entry(&*lease.holder).or_insert_with(|| {
                 holders.push(Arc::clone(&lease.holder));
                 holders.len() as u32 - 1
             });
-            Grant::from_job(job, lease, place)
+            Grant::from_job(job, lease, position)
         };
-        let grants = jobs.map(of).collect();
+
+        let grants = jobs.map(to_grant).collect();
         Self { holders, grants }
     }
 

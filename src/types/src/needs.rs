@@ -161,35 +161,42 @@ pub fn effective(
     all_have_less: impl Fn(ResourceSelector, u64) -> bool,
     is_out_of_reach: impl Fn(ResourceSelector, u64) -> bool,
 ) -> Needs {
-    let own = shape.needs;
     // Round learned usage up, but never beyond the largest worker, or the group's jobs could no longer run there.
     let rounded = |amount: u64, step: u64, has: ResourceSelector| {
         let below = amount.saturating_sub(step);
         if all_have_less(has, amount) && !all_have_less(has, below + 1) { below } else { amount }
     };
-    let ram_mb = learned.and_then(LearnedUsage::ram_mb).map(|mb| rounded(mb, RAM_STEP_MB, |free| free.ram_mb));
-    let time_s =
+    let learned_ram_mb = learned.and_then(LearnedUsage::ram_mb).map(|mb| rounded(mb, RAM_STEP_MB, |free| free.ram_mb));
+    let learned_time_s =
         learned.and_then(|learned| learned.time_s.map(|s| rounded(s, learned.time_step_s(s), |free| free.time_s)));
+
+    let own = shape.needs;
     let requested = learned.and_then(|learned| learned.requested);
-    // Runs of small jobs do not predict the usage of a job that requests more than any of them.
-    let applies = |own: u64, requested: Option<u64>| requested.is_none_or(|requested| own <= requested);
-    let choose = |own: u64, learned: Option<u64>, requested: Option<u64>| match (shape.needs_override, learned) {
-        (needs_override::LEARNED, Some(learned)) if applies(own, requested) => learned,
-        (needs_override::LEARNED, Some(learned)) => own.max(learned),
-        (needs_override::LARGER, Some(learned)) => own.max(learned),
-        _ => own,
-    };
+    let ram_mb = choose_amount(shape, own.ram_mb, learned_ram_mb, requested.map(|requested| requested.ram_mb));
+    let time_s = choose_amount(shape, own.time_s, learned_time_s, requested.map(|requested| requested.time_s));
+
     // The worker that the floor was raised for might be gone, or the job might have moved to another queue.
-    let raised = |floor: u64, has: ResourceSelector| {
+    let reachable_floor = |floor: u64, has: ResourceSelector| {
         if floor > 0 && is_out_of_reach(has, floor) { 0 } else { floor }
     };
     Needs {
         cores_milli: own.cores_milli,
-        ram_mb: choose(own.ram_mb, ram_mb, requested.map(|requested| requested.ram_mb))
-            .max(raised(shape.ram_floor_mb, |free| free.ram_mb)),
+        ram_mb: ram_mb.max(reachable_floor(shape.ram_floor_mb, |free| free.ram_mb)),
         disk_mb: own.disk_mb,
-        time_s: choose(own.time_s, time_s, requested.map(|requested| requested.time_s))
-            .max(raised(shape.time_floor_s, |free| free.time_s)),
+        time_s: time_s.max(reachable_floor(shape.time_floor_s, |free| free.time_s)),
+    }
+}
+
+/// Chooses between a job's own request for one resource and the amount that its group has learned.
+fn choose_amount(shape: &JobShape, own: u64, learned: Option<u64>, largest_request: Option<u64>) -> u64 {
+    let Some(learned) = learned else { return own };
+
+    // Runs of small jobs do not predict the usage of a job that requests more than any of them.
+    let is_predictive = largest_request.is_none_or(|largest| own <= largest);
+    match shape.needs_override {
+        needs_override::LEARNED if is_predictive => learned,
+        needs_override::LEARNED | needs_override::LARGER => own.max(learned),
+        _ => own,
     }
 }
 

@@ -239,13 +239,16 @@ fn check_amount(field: &str, milli: u64, min_milli: u64) -> Result<(), Refusal> 
     if (min_milli..=limits::RESOURCE_AMOUNT_MAX * UNIT_MILLI).contains(&milli) {
         return Ok(());
     }
-    let (min, max) = (Bound::Thousandths(min_milli), Bound::Integer(limits::RESOURCE_AMOUNT_MAX as i64));
+
+    let min = Bound::Thousandths(min_milli);
+    let max = Bound::Integer(limits::RESOURCE_AMOUNT_MAX as i64);
     Err(FieldCause::AmountOutOfRange { min, max }.at(field))
 }
 
 /// Formats thousandths as a decimal number, for example `64` or `1.5`.
 pub fn format_milli(milli: u64) -> String {
-    let (whole, part) = (milli / UNIT_MILLI, milli % UNIT_MILLI);
+    let whole = milli / UNIT_MILLI;
+    let part = milli % UNIT_MILLI;
     if part == 0 { whole.to_string() } else { format!("{whole}.{part:03}").trim_end_matches('0').to_owned() }
 }
 

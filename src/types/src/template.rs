@@ -77,7 +77,8 @@ pub struct JobTemplate {
 
 impl JobTemplate {
     pub fn from_spec(spec: &Spec) -> Self {
-        let (shape, policy) = (Arc::new(shape(spec)), Arc::new(spec.policy.clone()));
+        let shape = Arc::new(shape(spec));
+        let policy = Arc::new(spec.policy.clone());
         Self { limits: spec.limits.clone(), needs: spec.needs, shape, policy }
     }
 

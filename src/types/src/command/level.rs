@@ -129,22 +129,29 @@ impl Claim {
         if !rules.backfilling {
             self.rivals = Vec::new();
         }
-        self.rivals.iter_mut().for_each(|rival| rival.step_outcomes &= rules.step_outcomes);
+        for rival in &mut self.rivals {
+            rival.step_outcomes &= rules.step_outcomes;
+        }
+
         if !rules.devices {
-            (self.gpu_ids, self.gpu_jobs_only) = (Vec::new(), false);
+            self.gpu_ids = Vec::new();
+            self.gpu_jobs_only = false;
         }
         if !rules.instances {
             self.instance = 0;
         }
         if !rules.named_resources {
-            (self.named_resources, self.largest_first) = (Supplies::default(), false);
+            self.named_resources = Supplies::default();
+            self.largest_first = false;
         }
+
         if let ClaimTarget::Ahead { queues, slots } = &self.wanted
             && !(self.pool || rules.worker_prefetch)
         {
             // A claim must request at least one job, so a worker without a free slot claims from no queue.
             let queues = if *slots > 0 { queues.clone() } else { Vec::new() };
-            (self.max, self.wanted) = ((*slots).max(1), ClaimTarget::Queues(queues));
+            self.max = (*slots).max(1);
+            self.wanted = ClaimTarget::Queues(queues);
         }
     }
 

@@ -187,6 +187,7 @@ impl WorkerRegistration {
         if rules.worker_controls {
             return WorkerChange::Register(Box::new(self));
         }
+
         self.queues.retain(|queue| rules.workers_can_serve_no_queue || **queue != *NO_QUEUE);
         let Self { id, info, ttl_ms, resources, queues, capabilities: _, gpu_ids: _, claims: _, gpu_host: _ } = self;
         match ttl_ms {

@@ -179,8 +179,10 @@ impl Job {
         let has_steps = self.workflow().is_some_and(Workflow::has_steps);
         if (self.shape.loss_history, self.shape.has_steps) != (history, has_steps) {
             let shape = Arc::make_mut(&mut self.shape);
-            (shape.loss_history, shape.has_steps) = (history, has_steps);
+            shape.loss_history = history;
+            shape.has_steps = has_steps;
         }
+
         let needs_outcome_worker = self.needs_outcome_worker();
         if self.shape.needs_outcome_worker != needs_outcome_worker {
             Arc::make_mut(&mut self.shape).needs_outcome_worker = needs_outcome_worker;

@@ -368,13 +368,14 @@ pub fn check_priority(field: &str, priority: Option<Priority>) -> Result<(), Ref
 
 /// Rejects permissions that grant more than they appear to. The API calls this for new tokens.
 pub fn check_token_permissions(roles: Roles, queues: &[Arc<str>], run_as: Option<&str>) -> Result<(), Refusal> {
-    let reaches_all = queues.is_empty() || queues.iter().any(|reach| matches_queue_pattern(reach, ALL_QUEUES));
+    let reaches_all = queues.is_empty() || queues.iter().any(|pattern| matches_queue_pattern(pattern, ALL_QUEUES));
     if roles.allows(Role::Admin) && !reaches_all {
         return Err(Constraint::AdminWithQueues.at("queues"));
     }
     if roles.allows(Role::Backup) && !reaches_all {
         return Err(Constraint::BackupWithQueues.at("queues"));
     }
+
     let Some(user) = run_as else { return Ok(()) };
     if user.is_empty() || user.contains(|char: char| char.is_control() || char == ':') {
         return Err(Syntax::UserName.at("run_as"));
