@@ -152,38 +152,18 @@ pub struct FreeSpec {
 
 impl ClaimRequest {
     /// The command for the core. The caller keeps `wait_ms`.
-    pub fn into_queue(self) -> Result<Claim, Refusal> {
+    pub fn into_queue(mut self) -> Result<Claim, Refusal> {
         check_worker("worker.id", &self.worker.id)?;
-        if self.wait_ms > WAIT_MS_MAX {
-            return Err(Refusal::invalid("wait_ms", "must be at most 60000; claim again to wait longer"));
-        }
-        if self.any_state && self.ids.is_none() {
-            return Err(Refusal::invalid("any_state", "this option requires `ids`"));
-        }
-        if self.prefetch > 0 && (self.ids.is_some() || !self.start || self.wait_ms > 0) {
-            return Err(Refusal::invalid("prefetch", "this option requires `queues` and `start`, and no `wait_ms`"));
-        }
+        self.check_options()?;
+
         let max = match self.max {
             Some(0) => return Err(Refusal::invalid("max", "must be at least 1")),
             max => max.unwrap_or(1),
         };
         let slots =
             max.checked_sub(self.prefetch).ok_or_else(|| Refusal::invalid("prefetch", "must be at most `max`"))?;
-        let wanted = match (self.queues, self.ids) {
-            (Some(_), Some(_)) => return Err(Refusal::invalid("ids", "expected queues or ids, not both")),
-            (Some(queues), None) if queues.is_empty() => {
-                return Err(Refusal::invalid("queues", "expected at least one queue"));
-            }
-            (Some(queues), None) => {
-                queues.iter().try_for_each(|queue| limits::check_queue("queues", queue))?;
-                if self.prefetch > 0 { ClaimTarget::Ahead { queues, slots } } else { ClaimTarget::Queues(queues) }
-            }
-            (None, Some(ids)) if self.any_state => ClaimTarget::AnyState(ids),
-            (None, Some(ids)) => ClaimTarget::Ids(ids),
-            (None, None) => {
-                return Err(Refusal::invalid("queues", "expected the queues to claim from, or the ids to claim"));
-            }
-        };
+        let wanted = self.take_target(slots)?;
+
         Ok(Claim {
             rivals: Vec::new(),
             worker: self.worker.id,
@@ -206,6 +186,34 @@ impl ClaimRequest {
             gpu_ids: self.gpu_ids,
             gpu_jobs_only: self.gpu_jobs_only,
         })
+    }
+
+    fn check_options(&self) -> Result<(), Refusal> {
+        if self.wait_ms > WAIT_MS_MAX {
+            return Err(Refusal::invalid("wait_ms", "must be at most 60000; claim again to wait longer"));
+        }
+        if self.any_state && self.ids.is_none() {
+            return Err(Refusal::invalid("any_state", "this option requires `ids`"));
+        }
+        if self.prefetch > 0 && (self.ids.is_some() || !self.start || self.wait_ms > 0) {
+            return Err(Refusal::invalid("prefetch", "this option requires `queues` and `start`, and no `wait_ms`"));
+        }
+        Ok(())
+    }
+
+    /// Takes the queues or the IDs. `slots` is the number of requested jobs that are not prefetched.
+    fn take_target(&mut self, slots: u32) -> Result<ClaimTarget, Refusal> {
+        match (self.queues.take(), self.ids.take()) {
+            (Some(_), Some(_)) => Err(Refusal::invalid("ids", "expected queues or ids, not both")),
+            (Some(queues), None) if queues.is_empty() => Err(Refusal::invalid("queues", "expected at least one queue")),
+            (Some(queues), None) => {
+                queues.iter().try_for_each(|queue| limits::check_queue("queues", queue))?;
+                Ok(if self.prefetch > 0 { ClaimTarget::Ahead { queues, slots } } else { ClaimTarget::Queues(queues) })
+            }
+            (None, Some(ids)) if self.any_state => Ok(ClaimTarget::AnyState(ids)),
+            (None, Some(ids)) => Ok(ClaimTarget::Ids(ids)),
+            (None, None) => Err(Refusal::invalid("queues", "expected the queues to claim from, or the ids to claim")),
+        }
     }
 }
 

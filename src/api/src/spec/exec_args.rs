@@ -158,21 +158,33 @@ impl ExecArgs {
         self.env.as_ref().map_or(Ok(()), check_lengths).map_err(|message| ("env", message))
     }
 
-    /// Validates the field values. NUL bytes are rejected because the operating system would truncate the string there.
-    fn check_texts(&self) -> Result<(), Fault> {
-        let zero = |text: &String| text.contains('\0');
+    /// Rejects NUL bytes, because the operating system would truncate the string there.
+    fn check_nul_bytes(&self) -> Result<(), Fault> {
+        let has_nul = |text: &String| text.contains('\0');
         let message = "cannot pass a NUL byte to a command";
-        if self.argv.iter().flatten().any(zero) {
+        if self.argv.iter().flatten().any(has_nul) {
             return Err(("argv", message));
         }
-        let files = [("stdout_file", &self.stdout_file), ("stderr_file", &self.stderr_file)];
-        let texts = [("shell", &self.shell), ("cwd", &self.cwd), ("stdin_file", &self.stdin_file)];
-        for (field, text) in texts.into_iter().chain(files) {
-            if text.as_ref().is_some_and(zero) {
+
+        let texts = [
+            ("shell", &self.shell),
+            ("cwd", &self.cwd),
+            ("stdin_file", &self.stdin_file),
+            ("stdout_file", &self.stdout_file),
+            ("stderr_file", &self.stderr_file),
+        ];
+        for (field, text) in texts {
+            if text.as_ref().is_some_and(has_nul) {
                 return Err((field, message));
             }
         }
-        for (field, name) in files.into_iter().filter_map(|(field, name)| Some((field, name.as_ref()?))) {
+        Ok(())
+    }
+
+    /// Checks the files that replace the standard streams.
+    fn check_stream_files(&self) -> Result<(), Fault> {
+        for (field, name) in [("stdout_file", &self.stdout_file), ("stderr_file", &self.stderr_file)] {
+            let Some(name) = name else { continue };
             if name.is_empty() || name.ends_with('/') {
                 return Err((field, "expected a file name; omit this field to store the output with the job"));
             }
@@ -180,13 +192,23 @@ impl ExecArgs {
                 return Err((field, "invalid placeholder: expected %j for the job ID, or %% for a percent sign"));
             }
         }
+
         if self.stdin_file.as_deref() == Some("") {
             return Err(("stdin_file", "expected a file name; omit this field for an empty standard input"));
         }
+        Ok(())
+    }
+
+    /// Validates the field values.
+    fn check_texts(&self) -> Result<(), Fault> {
+        self.check_nul_bytes()?;
+        self.check_stream_files()?;
+
         let is_name = |user: &String| !user.is_empty() && !user.contains(|char: char| char.is_control() || char == ':');
         if !self.run_as.as_ref().is_none_or(is_name) {
             return Err(("run_as", "expected the name of a user on the machine that runs the command"));
         }
+
         if self.env_file.as_deref().is_some_and(|file| file.is_empty() || file.contains('\0')) {
             return Err(("env_file", "expected the name of a file with NAME=VALUE lines"));
         }
@@ -198,12 +220,14 @@ impl ExecArgs {
                 ));
             }
         }
+
         if self.cwd.as_ref().is_some_and(|cwd| !cwd.starts_with('/')) {
             return Err((
                 "cwd",
                 "expected an absolute path, because the worker does not know the submitter's directory",
             ));
         }
+
         if self.max_ram_mb == Some(0) {
             return Err(("max_ram_mb", "must be at least 1"));
         }

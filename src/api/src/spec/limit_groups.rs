@@ -32,6 +32,7 @@ pub(super) fn parse(texts: &[Box<str>]) -> Result<LimitGroups, Refusal> {
     let entries = texts.iter().map(|text| parse_entry(text)).collect::<Result<Vec<_>, _>>()?;
     let without_rate = entries.iter().filter(|(_, limit)| matches!(limit, Limit::Concurrency(_)));
     let mut listed: BTreeSet<&str> = without_rate.map(|(name, _)| *name).collect();
+
     let mut groups = LimitGroups::default();
     for (name, limit) in entries {
         match limit {

@@ -45,6 +45,22 @@ struct SubmittedOps {
     is_list: bool,
 }
 
+impl SubmittedOps {
+    /// Converts the ops, and returns their time limits by position.
+    fn into_model(self) -> Result<(Vec<job::OpSpec>, BTreeMap<u32, u64>), Refusal> {
+        let Self { ops: submitted, is_list } = self;
+        let mut ops = Vec::with_capacity(submitted.len());
+        let mut time_limits_ms = BTreeMap::new();
+        for (index, op) in (0..).zip(submitted) {
+            let locate = |refusal: Refusal| if is_list { refusal.within(&format!("ops[{index}]")) } else { refusal };
+            let (op, time_limit_ms) = op.into_queue().map_err(locate)?;
+            ops.push(op);
+            time_limits_ms.extend(time_limit_ms.map(|limit_ms| (index, limit_ms)));
+        }
+        Ok((ops, time_limits_ms))
+    }
+}
+
 impl Spec {
     /// Converts the spec to the form that the core stores. Errors identify fields as the submitter wrote them, by their
     /// path within the job, such as `ops[1].argv`.
@@ -58,14 +74,8 @@ impl Spec {
             return Err(Refusal::invalid("environment", "can be set only in a submission or a schedule"));
         }
         let (on_conflict, unique_until_start) = self.conflict_options()?;
-        let SubmittedOps { ops: written, is_list } = self.take_ops()?;
-        let (mut ops, mut time_limits_ms) = (Vec::with_capacity(written.len()), BTreeMap::new());
-        for (index, op) in (0..).zip(written) {
-            let locate = |refusal: Refusal| if is_list { refusal.within(&format!("ops[{index}]")) } else { refusal };
-            let (op, time_limit_ms) = op.into_queue().map_err(locate)?;
-            ops.push(op);
-            time_limits_ms.extend(time_limit_ms.map(|limit_ms| (index, limit_ms)));
-        }
+
+        let (mut ops, time_limits_ms) = self.take_ops()?.into_model()?;
         self.add_job_depends(&mut ops)?;
         if ops.iter().any(|op| op.depends.len() > limits::DEPENDS_MAX) {
             let message = format!(
@@ -74,9 +84,11 @@ impl Spec {
             );
             return Err(Refusal::invalid("depends", message));
         }
+
         let policy = self.policy(ops.len(), time_limits_ms)?;
         let when = self.when()?;
         let LimitGroups { limits, rates } = limit_groups::parse(&self.limits)?;
+
         Ok(job::Spec {
             queue: self.queue.take().unwrap_or_else(|| QUEUE_DEFAULT.into()),
             name: self.name.take(),
@@ -345,11 +357,6 @@ impl OpSpec {
 
     /// Returns a command's payload, and the kind that selects workers that can run it.
     fn exec_payload(self) -> Result<(std::sync::Arc<str>, Payload), Refusal> {
-        let kind = |args: &ExecArgs| match (args.has_user(), args.writes_files()) {
-            (true, _) => KIND_EXEC_AS.into(),
-            (false, true) => KIND_EXEC_TO_FILES.into(),
-            (false, false) => KIND_EXEC.into(),
-        };
         self.reject_field("body", self.body.is_some(), KIND_EXEC)?;
         self.reject_field("sleep", self.sleep.is_some(), KIND_EXEC)?;
         if let (Some(_), Some((_, field))) = (&self.args, self.inline_kind()) {
@@ -358,10 +365,12 @@ impl OpSpec {
                 "cannot be combined with `args`; move this field into `args`, or omit `args`",
             ));
         }
+
         if let Some(args) = self.args {
             let (args, payload) = checked_args(args, ExecArgs::check)?;
-            return Ok((kind(&args), payload));
+            return Ok((exec_kind(&args).into(), payload));
         }
+
         let args = ExecArgs {
             argv: self.argv,
             shell: self.shell,
@@ -379,7 +388,7 @@ impl OpSpec {
             "timeout_s" => seconds_out_of_range(TIMEOUT_S_MIN, TIMEOUT_S_MAX).at(field),
             _ => Refusal::invalid(field, message),
         })?;
-        Ok((kind(&args), encode_args(&args)))
+        Ok((exec_kind(&args).into(), encode_args(&args)))
     }
 
     fn sleep_payload(self) -> Result<Payload, Refusal> {
@@ -411,6 +420,16 @@ impl OpSpec {
             return Err(Refusal::invalid(field, format!("an op of kind {kind} has no {field}")));
         }
         Ok(())
+    }
+}
+
+fn exec_kind(args: &ExecArgs) -> &'static str {
+    if args.has_user() {
+        KIND_EXEC_AS
+    } else if args.writes_files() {
+        KIND_EXEC_TO_FILES
+    } else {
+        KIND_EXEC
     }
 }
 
