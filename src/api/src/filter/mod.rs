@@ -199,19 +199,21 @@ fn time_predicate(operator: Operator, mut spans: Vec<Range<u64>>) -> Option<Pred
 
 fn build_predicate(named: &TypedField, operator: Operator, literals: &[Literal]) -> Result<Predicate, String> {
     // `status = failed` is one of two statuses.
-    if let Some(meant) = literals.iter().map(|literal| named.statuses(literal)).collect::<Option<Vec<_>>>() {
-        let meant = meant.concat();
+    if let Some(statuses) = literals.iter().map(|literal| named.statuses(literal)).collect::<Option<Vec<_>>>() {
+        let statuses = statuses.concat();
         match operator {
-            Operator::Is | Operator::In => return Ok(Predicate::In(meant)),
-            Operator::IsNot => return Ok(Predicate::NotIn(meant)),
+            Operator::Is | Operator::In => return Ok(Predicate::In(statuses)),
+            Operator::IsNot => return Ok(Predicate::NotIn(statuses)),
             _ => {}
         }
     }
+
     let operands = literals.iter().map(|literal| named.operand(operator, literal));
     let mut operands = operands.collect::<Result<Vec<_>, _>>()?;
     if operator == Operator::In {
         return Ok(Predicate::In(operands));
     }
+
     let value = operands.pop().unwrap_or(Value::Null);
     Ok(match operator {
         Operator::Is | Operator::In => Predicate::Is(value),

@@ -14,23 +14,24 @@ const MARK: char = '\u{fdd0}';
 
 /// The JSON text, with a marked string in place of each number that [`Value`] would change.
 pub fn escape_numbers(json: &str) -> Cow<'_, str> {
-    let mut held = String::new();
+    let mut escaped = String::new();
     let mut copied = 0;
     for (start, end) in number_ranges(json) {
         let number = &json[start..end];
         if !round_trips(number) {
-            held.push_str(&json[copied..start]);
-            held.extend(['"', MARK]);
-            held.push_str(number);
-            held.push('"');
+            escaped.push_str(&json[copied..start]);
+            escaped.extend(['"', MARK]);
+            escaped.push_str(number);
+            escaped.push('"');
             copied = end;
         }
     }
     if copied == 0 {
         return Cow::Borrowed(json);
     }
-    held.push_str(&json[copied..]);
-    Cow::Owned(held)
+
+    escaped.push_str(&json[copied..]);
+    Cow::Owned(escaped)
 }
 
 /// Restores the original numbers. A marked string may appear with or without its quotes.

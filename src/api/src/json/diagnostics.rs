@@ -18,6 +18,7 @@ pub fn explain(text: &str, error: &serde_json::Error) -> Mistake {
             what: "unexpected end of input: a `\"`, `]` or `}` is missing".to_owned(),
         };
     }
+
     // For an extra or missing comma, serde_json reports a position after the mistake, often on the next line.
     let before = place.before.trim_end();
     let line_before = line_at_end(before);
@@ -29,6 +30,7 @@ pub fn explain(text: &str, error: &serde_json::Error) -> Mistake {
         let what = format!("{} is missing at the end of the line", expected_tokens(message));
         return Mistake { line: line_before, what };
     }
+
     Mistake { line: place.line(), what: place.describe(message) }
 }
 

@@ -73,6 +73,8 @@ pub fn parse_integer(text: &str) -> Option<i128> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (integer, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let fraction = fraction.trim_end_matches('0');
+
+    // Move the decimal point: append zeros, or remove digits that must all be zeros.
     let zeros = exponent.parse::<i32>().ok()?.checked_sub(i32::try_from(fraction.len()).ok()?)?;
     let digits = format!("{integer}{fraction}");
     let digits = match usize::try_from(zeros) {
@@ -82,6 +84,7 @@ pub fn parse_integer(text: &str) -> Option<i128> {
             rest.bytes().all(|digit| digit == b'0').then(|| whole.to_owned())?
         }
     };
+
     let number: i128 = digits.parse().ok()?;
     (i128::from(i64::MIN)..=i128::from(u64::MAX)).contains(&number).then_some(number)
 }

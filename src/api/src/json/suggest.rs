@@ -31,20 +31,20 @@ pub fn near(name: &str, known: &[&str]) -> Option<String> {
     if name.len() > NAME_BYTES_MAX {
         return None;
     }
+
     let name = to_snake_case(name);
-    let listed: Vec<&str> = SYNONYMS
-        .iter()
-        .find(|(names, _)| names.contains(&name.as_str()) || names.contains(&strip_unit(&name)))
-        .map_or(&[][..], |(_, ours)| ours)
-        .to_vec();
-    let listed: Vec<&str> = listed.into_iter().filter(|ours| known.contains(ours)).collect();
+    let entry = SYNONYMS.iter().find(|(names, _)| names.contains(&name.as_str()) || names.contains(&strip_unit(&name)));
+    let synonyms: &[&str] = entry.map_or(&[][..], |(_, ours)| ours);
+    let synonyms: Vec<&str> = synonyms.iter().copied().filter(|ours| known.contains(ours)).collect();
+
     let differs_in_suffix =
         |ours: &&&str| strip_unit(ours) == strip_unit(&name) || ours.strip_suffix("_at") == Some(&name);
-    let found = match (listed.as_slice(), known.iter().find(differs_in_suffix)) {
+    let found = match (synonyms.as_slice(), known.iter().find(differs_in_suffix)) {
         (_, Some(ours)) => vec![*ours],
         ([], None) => vec![closest(&name, known)?],
-        (listed, None) => listed.iter().copied().take(2).collect(),
+        (synonyms, None) => synonyms.iter().copied().take(2).collect(),
     };
+
     Some(found.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(" or "))
 }
 

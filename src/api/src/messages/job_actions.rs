@@ -452,6 +452,7 @@ impl PauseRequest {
         if self.fair.is_none() && retention.is_none() {
             return Ok(vec![self.into_queue(queue)?]);
         }
+
         let Some(name) = queue.clone() else {
             return Err(match self.fair {
                 Some(_) => Refusal::invalid("fair", "cannot set fairness for all queues: specify one queue"),
@@ -459,6 +460,7 @@ impl PauseRequest {
             });
         };
         retention.as_ref().map_or(Ok(()), RetentionChange::check)?;
+
         let pause = (self.paused.is_some() || self.for_ms.is_some()).then(|| self.into_queue(queue)).transpose()?;
         let fair = self.fair.map(|fair| Command::Fair { queue: name.clone(), fair });
         let retention = retention.map(|change| Command::Retention { queue: name, change });

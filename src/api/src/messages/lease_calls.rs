@@ -50,6 +50,7 @@ impl LeaseCalls {
                 Err(refusal) => drop(rejected.insert(index, refusal)),
             }
         }
+
         if valid.is_empty()
             && let Some((index, refusal)) = rejected.pop_first()
         {

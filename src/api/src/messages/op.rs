@@ -27,12 +27,15 @@ pub(crate) struct OpDoc<'a> {
 impl Serialize for OpDoc<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let op = &self.parts.job.ops[self.index];
-        let (number, runs) = (self.index as u32, op.runs());
+        let number = self.index as u32;
+        let runs = op.runs();
+
         let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("index", &number)?;
         map.serialize_entry("kind", &op.kind)?;
         self.write_spec(&mut map)?;
         map.serialize_entry("priority", &op.priority)?;
+
         map.serialize_entry("status", &StatusName(op.status.status()))?;
         map.serialize_entry("result", &self.parts.results.get(&number).map(ResultDoc))?;
         map.serialize_entry("attempts", &runs.attempts)?;
@@ -41,6 +44,7 @@ impl Serialize for OpDoc<'_> {
         map.serialize_entry("started_at", &runs.reserved_at.time())?;
         map.serialize_entry("exec_at", &op.run_started_at())?;
         map.serialize_entry("ended_at", &runs.ended_at.time())?;
+
         if let Some(lease) = op.status.lease() {
             let holder = &lease.holder;
             map.serialize_entry("lease", &lease.id)?;
@@ -51,6 +55,7 @@ impl Serialize for OpDoc<'_> {
                 map.serialize_entry("heard_at", &at)?;
             }
         }
+
         let attempts = self.parts.attempts.get(&number).map_or(&[][..], Vec::as_slice);
         map.serialize_entry("signal", &attempts.last().and_then(attempt_signal))?;
         map.serialize_entry("process_started", &attempts.last().and_then(attempt_process_started))?;

@@ -116,15 +116,13 @@ impl ScheduleRequest {
         let Some(mut spec) = spec else {
             return Err(Refusal::invalid("spec", "expected the spec of the schedule's jobs"));
         };
-        let environment = spec
-            .environment
-            .take()
-            .as_ref()
-            .map(encode_environment)
-            .transpose()
-            .map_err(|refusal| refusal.within("spec"))?;
+
+        let environment = spec.environment.take();
+        let environment = environment.as_ref().map(encode_environment).transpose();
+        let environment = environment.map_err(|refusal| refusal.within("spec"))?;
         let spec = spec.into_queue().map_err(|refusal| refusal.within("spec"))?;
         let spec = job::Spec { environment: environment.as_ref().map(|(digest, _)| *digest), ..spec };
+
         let definition = command::Definition {
             timing,
             missed: self.missed,

@@ -206,20 +206,26 @@ fn declared_command_queues(claims: &ClaimScope) -> Vec<Arc<str>> {
 impl WorkerRequest {
     pub fn into_queue(mut self, id: Arc<str>, level: FeatureLevel) -> Result<WorkerChange, Refusal> {
         check_worker("id", &id)?;
-        let ttl_ms = self.ttl_ms.take().unwrap_or(WORKER_TTL_MS_DEFAULT);
+
+        let ttl_ms = Some(self.ttl_ms.take().unwrap_or(WORKER_TTL_MS_DEFAULT));
         let resources = self.resources.map(Into::into);
         let capabilities = self.take_capabilities();
         capabilities.named_resources.check()?;
         let gpu_ids = std::mem::take(&mut self.gpu_ids);
         let gpu_host = GpuHost::of_worker(self.host.as_deref().unwrap_or_default(), &gpu_ids, self.gpu_uuids());
         let claims = self.take_claims()?;
+
+        // The fields that were not taken above become the worker's metadata.
         let info = json::big_numbers::restore_numbers(serde_json::to_string(&self).expect("plain JSON"));
         json::check(&info).map_err(|message| Refusal::invalid("metadata", message))?;
+        let info = Json(info.into());
+
         let queues = match &claims {
             Some(claims) => Some(declared_command_queues(claims)),
             None => self.command_queues().or_else(|| self.excludes_commands().then(|| vec![NO_QUEUE.into()])),
         };
-        let (info, ttl_ms, queues) = (Json(info.into()), Some(ttl_ms), queues.unwrap_or_default());
+        let queues = queues.unwrap_or_default();
+
         let registration =
             WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities, gpu_ids, claims, gpu_host };
         Ok(registration.into_change(level.rules()))

@@ -153,9 +153,12 @@ fn decode_child(raw: &RawValue) -> BatchItem {
 impl StepSpec {
     fn into_step(mut self) -> Result<NewStep, Refusal> {
         self.check_fields()?;
-        self.error.iter_mut().for_each(|error| lossy_text::keep_start(error, limits::TEXT_BYTES_MAX));
+        if let Some(error) = &mut self.error {
+            lossy_text::keep_start(error, limits::TEXT_BYTES_MAX);
+        }
         let cause = self.take_cause()?;
         let wall_ms = self.wall_ms.unwrap_or(0);
+
         // Older feature levels can store only the plain error of a `run` step.
         let is_plain_run = self.step_type == StepType::Run && cause == StepCause::default();
         let action = match self.step_type {
@@ -176,6 +179,7 @@ impl StepSpec {
                 StepAction::Run { outcome: self.error.map_or(Ok(result), Err), wall_ms }
             }
         };
+
         Ok(NewStep { name: self.name, action })
     }
 

@@ -171,7 +171,10 @@ fn members(json: &str) -> impl Iterator<Item = &str> {
 
 /// Finds the first of these bytes that is not inside a string, an array or an object.
 fn find_outside_values(json: &str, wanted: &[u8]) -> Option<usize> {
-    let (mut depth, mut in_string, mut is_escaped) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut in_string = false;
+    let mut is_escaped = false;
+
     json.bytes().position(|byte| {
         match byte {
             _ if is_escaped => is_escaped = false,

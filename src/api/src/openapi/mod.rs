@@ -89,10 +89,12 @@ fn format_json(value: &Value, used: usize, indent: usize) -> String {
         Value::Array(items) => ('[', items.iter().map(|item| format_json(item, indent + 1, indent + 1)).collect(), ']'),
         scalar => return scalar.to_string(),
     };
+
     let line = format!("{open}{}{close}", members.join(", "));
     if used + line.len() < COLUMNS {
         return line;
     }
+
     let margin = format!("\n{}", " ".repeat(indent));
     format!("{open}{margin} {}{margin}{close}", members.join(&format!(",{margin} ")))
 }

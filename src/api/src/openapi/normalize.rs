@@ -17,15 +17,18 @@ pub(super) fn normalize(schema: &mut Schema, contract: &Contract) {
     if schema.as_bool().is_some() {
         return;
     }
+
     normalize_fields(schema);
     merge_variants(schema);
     if let Some(Value::String(text)) = schema.get_mut("description") {
         *text = paragraphs(text).into_iter().next().unwrap_or_default();
     }
+
     let is_empty = |value: &Value| [json!(null), json!(""), json!([]), json!({})].contains(value);
     if contract.is_serialize() || schema.get("default").is_some_and(is_empty) {
         schema.remove("default");
     }
+
     match schema.get("format").and_then(Value::as_str) {
         Some("uint" | "uint32" | "uint64") => schema.insert("format".into(), "int64".into()),
         Some("double") => schema.remove("format"),
@@ -34,6 +37,7 @@ pub(super) fn normalize(schema: &mut Schema, contract: &Contract) {
     if schema.get("items") == Some(&json!(true)) {
         schema.insert("items".into(), json!({}));
     }
+
     transform_subschemas(&mut |child: &mut Schema| normalize(child, contract), schema);
 }
 

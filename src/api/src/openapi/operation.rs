@@ -49,12 +49,15 @@ impl Components {
     pub fn into_json(mut self) -> Value {
         let parameters = self.request_headers();
         self.responses.subschema_for::<SubmitRefusal>();
+
         let error = self.responses.subschema_for::<ErrorEnvelope>();
         let mut failure = response(&error_description(), &json_content(&error));
         failure["headers"]["retry-after"] = component("headers", "retry-after");
+
         let mut redirect = response("Another node is the leader (not_leader).", &json_content(&error));
         redirect["headers"]["location"] = text_header("The same path on the leader.");
         redirect["headers"]["location"]["required"] = true.into();
+
         let mut index = text_header("CLUSTER.N: the log index that the response reflects.");
         index["required"] = true.into();
 
@@ -65,6 +68,7 @@ impl Components {
                 schemas.insert(name, normalized(schema.try_into().expect("a schema"), &generator).into());
             }
         }
+
         json!({
             "schemas": schemas,
             "parameters": parameters,
@@ -154,6 +158,7 @@ impl Operation {
         if TypeId::of::<E::FullBody>() != TypeId::of::<()>() {
             json["requestBody"] = json!({ "content": content::<E::FullBody>(&mut components.requests) });
         }
+
         let mut parameters = Vec::from_iter(path_parameter(E::ROUTE.path, &mut components.requests));
         parameters.extend(query_parameters::<E::Query>(&mut components.requests));
         let shared_headers = match (tag, E::ROUTE.method) {
@@ -163,6 +168,7 @@ impl Operation {
             ("cluster", _) => &["timeout", "min-index", "forward", "user"],
             _ => WRITE_HEADERS,
         };
+
         Self { route: E::ROUTE, json, parameters, shared_headers, can_redirect: true }
     }
 
@@ -292,6 +298,7 @@ fn path_parameter(path: &str, generator: &mut SchemaGenerator) -> Option<Value> 
     let (name, _) = rest.split_once('}')?;
     let id = json!({ "type": "integer", "format": "int64", "minimum": 0 });
     let any_name = generator.subschema_for::<Name>().to_value();
+
     let (description, schema) = match start.trim_start_matches("/v1") {
         "/jobs/" => ("The job ID.", id),
         "/cluster/members/" => ("The member ID.", id),
@@ -309,6 +316,7 @@ fn path_parameter(path: &str, generator: &mut SchemaGenerator) -> Option<Value> 
         "/stats/groups/" => ("The name of the resource group.", any_name),
         _ => ("The name.", any_name),
     };
+
     Some(json!({ "name": name, "in": "path", "required": true, "description": description, "schema": schema }))
 }
 

@@ -179,6 +179,7 @@ pub fn merge_patch<T: JsonSchema>(generator: &mut SchemaGenerator, description: 
 /// field's description lists the codes that have the field.
 pub fn open_enum(schema: &mut Schema) {
     let Some(Value::Array(variants)) = schema.remove("oneOf") else { panic!("expected an enum") };
+
     let mut codes = Vec::new();
     let mut uses: BTreeMap<&String, Vec<(&str, &Value)>> = BTreeMap::new();
     for variant in &variants {
@@ -188,6 +189,7 @@ pub fn open_enum(schema: &mut Schema) {
             uses.entry(name).or_default().push((code, field));
         }
     }
+
     let mut properties = json!({});
     for (name, uses) in uses {
         let users = uses.iter().map(|(code, _)| format!("`{code}`")).collect::<Vec<_>>().join(", ");
@@ -197,6 +199,7 @@ pub fn open_enum(schema: &mut Schema) {
         properties[name]["description"] = format!("For {users}. {}", paragraphs(doc)[0]).into();
         properties[name][NULLABLE] = true.into();
     }
+
     let description = schema.get("description");
     properties["code"] = json!({ "type": "string", "x-extensible-enum": codes, "description": description });
     *schema = json_schema!({ "type": "object", "required": ["code"], "properties": properties });
