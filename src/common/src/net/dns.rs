@@ -65,7 +65,7 @@ struct Resolver {
 #[derive(Default)]
 struct CacheEntry {
     last: Option<Vec<SocketAddr>>,
-    asking: Option<PendingLookup>,
+    pending: Option<PendingLookup>,
     /// The addresses at which a request has failed, with the latest failure last.
     demoted: Vec<SocketAddr>,
 }
@@ -85,19 +85,22 @@ impl Resolver {
     }
 
     async fn resolve(self: &Arc<Self>, name: &str, end: Instant) -> io::Result<Vec<SocketAddr>> {
-        let (last, mut asking) = self.start_lookup(name)?;
-        let until = if last.is_some() { end.min(asking.since + CACHED_LOOKUP_TIMEOUT) } else { end };
-        let answer = match timeout_at(until, asking.answer.wait_for(Option::is_some)).await {
+        let (last, mut pending) = self.start_lookup(name)?;
+        let until = if last.is_some() { end.min(pending.since + CACHED_LOOKUP_TIMEOUT) } else { end };
+        let answer = match timeout_at(until, pending.answer.wait_for(Option::is_some)).await {
             Ok(Ok(answer)) => answer.clone().expect("the caller waited until there is an answer"),
             Ok(Err(_)) | Err(_) => {
                 Err(Arc::new(io::Error::new(io::ErrorKind::TimedOut, "no response from any name server")))
             }
         };
+
         let mut found = match (answer, last) {
             (Ok(found), _) => found,
             (Err(_), Some(last)) => last,
             (Err(error), None) => return Err(io::Error::new(error.kind(), error.to_string())),
         };
+
+        // `None` sorts first, so the addresses that have never failed keep their order at the front.
         if let Some(entry) = self.lock().get(name) {
             found.sort_by_key(|address| entry.demoted.iter().position(|demoted| demoted == address));
         }
@@ -116,9 +119,10 @@ impl Resolver {
         let mut known = self.lock();
         let known = known.entry(name.to_owned()).or_default();
         // A lookup that has panicked never completes, so it must be replaced.
-        if let Some(asking) = known.asking.as_ref().filter(|asking| asking.answer.has_changed().is_ok()) {
-            return Ok((known.last.clone(), asking.clone()));
+        if let Some(pending) = known.pending.as_ref().filter(|pending| pending.answer.has_changed().is_ok()) {
+            return Ok((known.last.clone(), pending.clone()));
         }
+
         let (sender, answer) = watch::channel(None);
         let this = Arc::clone(self);
         let hostname = name.to_owned();
@@ -128,14 +132,15 @@ impl Resolver {
             sender.send_replace(Some(answer));
         };
         thread::Builder::new().name("look-up".into()).spawn(run_lookup)?;
-        let asking = PendingLookup { since: Instant::now(), answer };
-        known.asking = Some(asking.clone());
-        Ok((known.last.clone(), asking))
+
+        let pending = PendingLookup { since: Instant::now(), answer };
+        known.pending = Some(pending.clone());
+        Ok((known.last.clone(), pending))
     }
 
     fn finish_lookup(&self, name: &str, answer: &LookupResult) {
         if let Some(known) = self.lock().get_mut(name) {
-            known.asking = None;
+            known.pending = None;
             if let Ok(found) = answer {
                 known.last = Some(found.clone());
             }

@@ -39,6 +39,7 @@ pub fn write_authorities(directory: &Path, authorities: &ClusterCas) -> Result<(
         let advice = "issue certificates with this CA (`raftq certs node`), or specify another directory";
         return Err(TlsError::Exists { path: first, advice });
     }
+
     create_directory(directory)?;
     let (peer, api) = authorities.pairs();
     for (port, pair) in PORTS.into_iter().zip([peer, api]) {

@@ -28,7 +28,7 @@ type ConnectFuture = Pin<Box<dyn Future<Output = io::Result<TokioIo<NodeStream>>
 /// settings determine whether TLS is used.
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
-    terms: ConnectorMode,
+    mode: ConnectorMode,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -43,12 +43,12 @@ enum ConnectorMode {
 impl Connector {
     /// `trust` determines which certificates are accepted. With `None`, connections use plaintext.
     pub fn new(trust: Option<TrustStore>) -> Self {
-        Self { terms: trust.map_or(ConnectorMode::Plain, ConnectorMode::Secure) }
+        Self { mode: trust.map_or(ConnectorMode::Plain, ConnectorMode::Secure) }
     }
 
     /// Creates a connector for the API ports of other nodes, which uses the TLS settings of this node's API port.
     pub fn for_node(own: Arc<TlsPort>) -> Self {
-        Self { terms: ConnectorMode::Node(own) }
+        Self { mode: ConnectorMode::Node(own) }
     }
 }
 
@@ -67,7 +67,7 @@ impl Service<Uri> for Connector {
                 async move { Ok(TokioIo::new(NodeStream(Either::Right(connect_to_socket(&path).await?)))) },
             );
         }
-        match &self.terms {
+        match &self.mode {
             ConnectorMode::Plain => Box::pin(connect_plain(uri)),
             ConnectorMode::Secure(trust) => {
                 let trust = trust.clone();
@@ -79,12 +79,12 @@ impl Service<Uri> for Connector {
 }
 
 async fn connect_with_port_config(own: Arc<TlsPort>, uri: Uri) -> io::Result<TokioIo<NodeStream>> {
-    let terms = own.config();
-    let Some(config) = terms.client.clone() else { return connect_plain(uri).await };
+    let port_config = own.config();
+    let Some(config) = port_config.client.clone() else { return connect_plain(uri).await };
     // A failure to connect is unrelated to TLS, so it does not trigger the plaintext fallback.
     let socket = connect(&uri).await?;
     match connect_tls(&TrustStore::from_config(config), &uri, socket).await {
-        Err(_) if terms.mode == PortTlsMode::Optional => connect_plain(uri).await,
+        Err(_) if port_config.mode == PortTlsMode::Optional => connect_plain(uri).await,
         Err(error) => {
             let address = uri.authority().map_or("", |authority| authority.as_str());
             own.log_rejection(&format!("cannot forward requests to the node at {address}"), &error);

@@ -64,11 +64,13 @@ impl Credentials {
         let authorities = files.ca.as_deref().map(certificates).transpose()?;
         let ends = |der: &CertificateDer<'_>| CertificateInfo::parse(der).map(|ca| ca.ends);
         let ca_ends = authorities.iter().flatten().filter_map(ends).min();
+
         let roots = match &authorities {
             Some(authorities) => build_root_store(authorities.clone()),
             None => system_roots()?,
         };
         check_chain(files, &certified, &certificate, &roots, now)?;
+
         let authorities = authorities.unwrap_or_default();
         Ok(Self {
             certified: Arc::new(certified),

@@ -166,10 +166,9 @@ pub fn api_port_config(
         return Ok(PortConfig::default());
     }
     let credentials = Credentials::load(&settings.files, now)?;
-    let (server, client) = (
-        Some(handshake::server_config(&credentials, external.as_ref())?),
-        Some(handshake::client_config(Arc::clone(&credentials.roots))?),
-    );
+    let server = handshake::server_config(&credentials, external.as_ref())?;
+    let client = handshake::client_config(Arc::clone(&credentials.roots))?;
+
     let refused_at = host.filter(|host| !credentials.is_valid_for_host(host, now)).map(str::to_owned);
     if let Some(host) = &refused_at {
         let names = credentials.certificate.names.join(", ");
@@ -179,10 +178,11 @@ pub fn api_port_config(
             "clients reject this node, because its certificate is for other hosts; {NEW_HOST_HINT}"
         );
     }
+
     Ok(PortConfig {
         mode: settings.mode,
-        server,
-        client,
+        server: Some(server),
+        client: Some(client),
         refused_at,
         external,
         credentials: Some(credentials),
@@ -199,28 +199,28 @@ pub fn peer_port_config(
     if settings.mode == PortTlsMode::Off {
         return Ok(PortConfig::default());
     }
+
     let credentials = Credentials::load(&settings.files, now)?;
     let path = || settings.files.certificate.clone();
-    let found = match names {
+    let identity = match names {
         Some(names) => names.find_id(&credentials.certificate.names).map(|found| (found, names.clone())),
         None => credentials.certificate.names.iter().find_map(|name| PeerNamePattern::infer(name)),
     };
-    let (found, names) = found
+    let (found, names) = identity
         .ok_or_else(|| TlsError::MissingNodeName { path: path(), names: credentials.certificate.names.join(", ") })?;
     if found != id {
         return Err(TlsError::NodeIdMismatch { path: path(), found, own: id });
     }
+
     peer::check_client_use(&credentials, now).map_err(|why| TlsError::Unusable { path: path(), why })?;
     let server = peer::server_config(&credentials)?;
     let client = peer::client_config(&credentials, &names)?;
-    let server = Some(server);
-    let client = Some(client);
-    let names = Some(names);
+
     Ok(PortConfig {
         mode: settings.mode,
-        server,
-        client,
-        names,
+        server: Some(server),
+        client: Some(client),
+        names: Some(names),
         credentials: Some(credentials),
         ..PortConfig::default()
     })

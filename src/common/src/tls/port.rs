@@ -74,7 +74,7 @@ pub type PortConfigWatch = watch::Receiver<Arc<PortConfig>>;
 
 #[derive(Debug, Default)]
 pub struct TlsPort {
-    terms: watch::Sender<Arc<PortConfig>>,
+    config: watch::Sender<Arc<PortConfig>>,
     /// What [`Self::log_rejection`] has logged.
     reported: Mutex<BTreeSet<String>>,
     plain: Arc<PlaintextTracker>,
@@ -98,16 +98,16 @@ pub struct PeerIdentity {
     /// The reason for rejecting the peer's requests, if any.
     pub refusal: Option<&'static str>,
     /// The configuration under which the connection was established.
-    terms: Arc<PortConfig>,
+    config: Arc<PortConfig>,
     /// When to try TLS again, if this connection fell back to plaintext.
     plain_until: Option<Instant>,
     _seen: Option<PlaintextGuard>,
 }
 
 impl PeerIdentity {
-    /// Describes a plaintext connection established under `terms`.
-    pub(super) fn plain(terms: &Arc<PortConfig>) -> Self {
-        Self { terms: Arc::clone(terms), ..Self::default() }
+    /// Describes a plaintext connection established under `config`.
+    pub(super) fn plain(config: &Arc<PortConfig>) -> Self {
+        Self { config: Arc::clone(config), ..Self::default() }
     }
 }
 
@@ -118,32 +118,32 @@ impl From<TcpStream> for PeerStream {
 }
 
 impl TlsPort {
-    pub fn new(terms: PortConfig) -> Self {
-        Self { terms: watch::Sender::new(Arc::new(terms)), ..Self::default() }
+    pub fn new(config: PortConfig) -> Self {
+        Self { config: watch::Sender::new(Arc::new(config)), ..Self::default() }
     }
 
     pub fn config(&self) -> Arc<PortConfig> {
-        Arc::clone(&self.terms.borrow())
+        Arc::clone(&self.config.borrow())
     }
 
     pub fn mode(&self) -> PortTlsMode {
-        self.terms.borrow().mode
+        self.config.borrow().mode
     }
 
     pub fn watch_config(&self) -> PortConfigWatch {
-        self.terms.subscribe()
+        self.config.subscribe()
     }
 
-    /// Applies `terms` to new connections. Open connections are replaced if the new configuration might reject them.
-    pub fn set_config(&self, terms: PortConfig) {
-        self.terms.send_replace(Arc::new(terms));
+    /// Applies `config` to new connections. Open connections are replaced if the new configuration might reject them.
+    pub fn set_config(&self, config: PortConfig) {
+        self.config.send_replace(Arc::new(config));
     }
 
     /// Whether a connection may still be used. If not, a new one takes its place.
     pub fn is_current(&self, facts: &PeerIdentity) -> bool {
-        let now = self.terms.borrow();
+        let now = self.config.borrow();
         let is_overtaken =
-            !Arc::ptr_eq(&facts.terms, &now) && facts.terms.is_invalidated_by(&now, facts.node.is_none());
+            !Arc::ptr_eq(&facts.config, &now) && facts.config.is_invalidated_by(&now, facts.node.is_none());
         !is_overtaken && facts.plain_until.is_none_or(|until| Instant::now() < until)
     }
 
@@ -186,17 +186,19 @@ impl TlsPort {
         if self.mode() != PortTlsMode::Off && socket.peek(&mut first).await? == 0 {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it closed the connection without sending data"));
         }
+
         // Read the configuration after waiting, because it might have changed while the peer was idle.
-        let terms = self.config();
-        let facts = PeerIdentity::plain(&terms);
-        let (Some(server), Some(names)) = (&terms.server, &terms.names) else {
+        let config = self.config();
+        let facts = PeerIdentity::plain(&config);
+        let (Some(server), Some(names)) = (&config.server, &config.names) else {
             return Ok(PeerStream { facts, ..socket.into() });
         };
         if !is_client_hello(&first) {
-            let refusal = (terms.mode == PortTlsMode::Require).then_some(TLS_REQUIRED_MESSAGE);
+            let refusal = (config.mode == PortTlsMode::Require).then_some(TLS_REQUIRED_MESSAGE);
             let facts = PeerIdentity { refusal, _seen: self.track_plaintext(&socket), ..facts };
             return Ok(PeerStream { facts, ..socket.into() });
         }
+
         let mut stream = accept(Arc::clone(server), socket).await?;
         let node = Some(peer_node_id(&stream, names)?);
         stream.write_all(&[ACCEPTED_BYTE]).await?;
@@ -206,18 +208,19 @@ impl TlsPort {
 
     /// Connects to another node.
     pub async fn connect_peer(&self, address: &str) -> io::Result<PeerStream> {
-        let terms = self.config();
-        let facts = PeerIdentity::plain(&terms);
+        let config = self.config();
+        let facts = PeerIdentity::plain(&config);
         let socket = connect(address).await?;
         let round_trip = round_trip_time(&socket).ok();
-        let (Some(client), Some(names)) = (&terms.client, &terms.names) else {
+        let (Some(client), Some(names)) = (&config.client, &config.names) else {
             return Ok(PeerStream { facts, round_trip, ..socket.into() });
         };
+
         match connect_peer_tls(Arc::clone(client), names, socket).await {
             Ok((stream, node)) => {
                 Ok(PeerStream { stream, facts: PeerIdentity { node: Some(node), ..facts }, round_trip })
             }
-            Err(error) if terms.mode == PortTlsMode::Optional => {
+            Err(error) if config.mode == PortTlsMode::Optional => {
                 tracing::debug!(%address, %error, "this peer does not use TLS yet");
                 let plain_until = Some(Instant::now() + TLS_RETRY_INTERVAL);
                 Ok(PeerStream { facts: PeerIdentity { plain_until, ..facts }, ..connect(address).await?.into() })
