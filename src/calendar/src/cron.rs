@@ -46,18 +46,23 @@ impl ZonedCron {
         let mut from = self
             .previous_transition(moment)
             .map_or(next_minute, |change| next_minute.max(self.earliest_local_time(&change)));
-        let mut known = moment;
-        while known < horizon {
-            let change = self.next_transition(known);
-            let end = change.as_ref().map_or(horizon, |change| change.at);
+
+        let mut searched_until = moment;
+        while searched_until < horizon {
+            let transition = self.next_transition(searched_until);
+            let end = transition.as_ref().map_or(horizon, |transition| transition.at);
             if let Some(found) = self.expression.first_in(&(from..offset.to_datetime(end))) {
                 return offset.to_timestamp(found).ok();
             }
-            let change = change?;
-            if self.needs_catch_up(&change) {
-                return Some(change.at);
+
+            let transition = transition?;
+            if self.needs_catch_up(&transition) {
+                return Some(transition.at);
             }
-            (known, offset, from) = (change.at, change.after, self.earliest_local_time(&change));
+
+            searched_until = transition.at;
+            offset = transition.after;
+            from = self.earliest_local_time(&transition);
         }
         None
     }

@@ -197,6 +197,7 @@ impl CronField {
         if begin <= end {
             return None;
         }
+
         let (first, last) = match self.names {
             [first, .., last] if !from.starts_with(|letter: char| letter.is_ascii_digit()) => {
                 ((*first).to_owned(), (*last).to_owned())

@@ -14,16 +14,19 @@ pub enum InvalidDuration {
 
 /// Parses a duration such as `2h`, `1h30m` or `90 min`. Every number requires a unit.
 pub fn parse_duration(text: &str) -> Result<Duration, InvalidDuration> {
-    let (mut rest, mut sum) = (text.trim(), Duration::ZERO);
+    let mut rest = text.trim();
+    let mut sum = Duration::ZERO;
     loop {
         // No unit starts with `e`, so that letter is an exponent.
         let starts_unit = |char: char| char.is_alphabetic() && !char.eq_ignore_ascii_case(&'e');
         let (number, tail) = rest.split_at(rest.find(starts_unit).ok_or(InvalidDuration::Syntax)?);
         let (unit, tail) = tail.split_at(tail.find(|char: char| !char.is_alphabetic()).unwrap_or(tail.len()));
+
         let number: f64 = number.trim().parse().map_err(|_| InvalidDuration::Syntax)?;
         let unit_ms = time_unit_ms(unit).ok_or_else(|| InvalidDuration::Unit(unit.into()))?;
         let term = Duration::try_from_secs_f64(number * Duration::from_millis(unit_ms).as_secs_f64()).ok();
         sum = term.and_then(|term| sum.checked_add(term)).ok_or(InvalidDuration::OutOfRange)?;
+
         if tail.is_empty() {
             return Ok(sum);
         }

@@ -21,10 +21,12 @@ impl CronExpression {
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
         let pattern = parser.parse(text).ok()?.pattern;
         let is_wild = pattern.as_str().split_whitespace().take(2).any(|field| field.starts_with('*'));
+
         let values = |component: &croner::CronComponent| {
             component.values().into_iter().filter_map(|value| i8::try_from(value).ok()).collect()
         };
-        let (minutes, hours) = (values(&pattern.minutes), values(&pattern.hours));
+        let minutes = values(&pattern.minutes);
+        let hours = values(&pattern.hours);
         Some(Self { pattern, minutes, hours, is_wild })
     }
 
@@ -35,14 +37,17 @@ impl CronExpression {
 
     /// The first minute of the expression in this range.
     pub fn first_in(&self, span: &Range<DateTime>) -> Option<DateTime> {
-        let (mut date, mut from) = (span.start.date(), span.start.time());
+        let mut date = span.start.date();
+        let mut from = span.start.time();
         while date.at(0, 0, 0, 0) < span.end {
             let time = if self.matches_day(date) { self.first_time(from) } else { None };
             if let Some(time) = time {
                 let found = date.to_datetime(time);
                 return (found < span.end).then_some(found);
             }
-            (date, from) = (date.tomorrow().ok()?, Time::midnight());
+
+            date = date.tomorrow().ok()?;
+            from = Time::midnight();
         }
         None
     }
@@ -50,7 +55,9 @@ impl CronExpression {
     fn matches_day(&self, date: Date) -> bool {
         let number = |part: i8| u32::from(part.unsigned_abs());
         let weekday = Weekday::from_days_from_sunday(number(date.weekday().to_sunday_zero_offset()));
-        let (month, day) = (number(date.month()), number(date.day()));
+        let month = number(date.month());
+        let day = number(date.day());
+
         self.pattern.month_match(month).unwrap_or(false)
             && self.pattern.day_match(i32::from(date.year()), month, day, weekday).unwrap_or(false)
     }

@@ -67,17 +67,19 @@ impl ReferenceTime {
         if let Ok(exact) = text.parse::<Timestamp>() {
             return instant_span(exact);
         }
+
         let mut text = text.to_lowercase();
         // `2026-12-24T06:10`
         if text.get(10..11) == Some("t") {
             text.replace_range(10..11, " ");
         }
+
         let words: Vec<&str> = text.split_whitespace().filter(|word| *word != "at").collect();
         let (last, others) = words.split_last()?;
         match (parse_time_of_day(last), others) {
-            (Some((time, long_ms)), []) => self.resolve_time(time, long_ms, toward),
-            (Some((time, long_ms)), day) => {
-                self.to_unix_ms(self.parse_date(day, toward)?, time).map(|at| at..at + long_ms)
+            (Some((time, length_ms)), []) => self.resolve_time(time, length_ms, toward),
+            (Some((time, length_ms)), day) => {
+                self.to_unix_ms(self.parse_date(day, toward)?, time).map(|at| at..at + length_ms)
             }
             (None, _) => self.parse_day(&words, toward).or_else(|| self.parse_relative(&text, toward)),
         }
@@ -89,15 +91,17 @@ impl ReferenceTime {
     }
 
     /// Returns the previous or next occurrence of a time of day.
-    fn resolve_time(&self, time: Time, long_ms: u64, toward: Direction) -> Option<Range<u64>> {
-        let (now, today) = (u64::try_from(self.now.timestamp().as_millisecond()).ok()?, self.now.date());
+    fn resolve_time(&self, time: Time, length_ms: u64, toward: Direction) -> Option<Range<u64>> {
+        let now = u64::try_from(self.now.timestamp().as_millisecond()).ok()?;
+        let today = self.now.date();
+
         let at = self.to_unix_ms(today, time)?;
         let at = match toward {
             Direction::Past if at > now => self.to_unix_ms(today.yesterday().ok()?, time)?,
             Direction::Future if at < now => self.to_unix_ms(today.tomorrow().ok()?, time)?,
             _ => at,
         };
-        Some(at..at + long_ms)
+        Some(at..at + length_ms)
     }
 
     fn to_unix_ms(&self, date: Date, time: Time) -> Option<u64> {
@@ -134,6 +138,7 @@ impl ReferenceTime {
             _ => return None,
         };
         let day: i8 = day.trim_end_matches([',', '.']).parse().ok()?;
+
         let today = self.now.date();
         let date = Date::new(year.unwrap_or(today.year()), month, day).ok()?;
         let years = match toward {

@@ -63,9 +63,10 @@ impl Calendar {
         match &self.slots {
             Recurrence::Every { ms, from } => {
                 // The clock may have been set back to before the definition. The slots stay the same.
-                let (now, begin) = (moment.0 % ms, from.0 % ms);
-                let left = if now < begin { begin - now } else { ms - (now - begin) };
-                moment.0.checked_add(left).map(WallMs)
+                let phase = moment.0 % ms;
+                let slot_phase = from.0 % ms;
+                let wait_ms = if phase < slot_phase { slot_phase - phase } else { ms - (phase - slot_phase) };
+                moment.0.checked_add(wait_ms).map(WallMs)
             }
             Recurrence::Cron(cron) => {
                 let slot = cron.next_after(timestamp(moment)?)?;
@@ -77,14 +78,16 @@ impl Calendar {
     /// Returns the last slot between `first` and `moment`, inclusive.
     pub fn latest_between(&self, first: WallMs, moment: WallMs) -> Option<WallMs> {
         let is_slot_in = |after: u64| self.next_after(WallMs(after)).is_some_and(|slot| slot <= moment);
-        // Invariant: there is a slot after `early`, and none after `late`.
-        let (mut early, mut late) = (first.0.checked_sub(1)?, moment.0);
+        let mut early = first.0.checked_sub(1)?;
         if !is_slot_in(early) {
             return None;
         }
         if !is_slot_in(first.0) {
             return self.next_after(WallMs(early));
         }
+
+        // This is a binary search. There is always a slot after `early`, and none after `late`.
+        let mut late = moment.0;
         while late - early > 1 {
             let middle = early + (late - early) / 2;
             if is_slot_in(middle) { early = middle } else { late = middle }
