@@ -80,19 +80,23 @@ fn missing_jobs(observations: &Observations) -> impl Iterator<Item = (JobId, boo
 
 /// Checks that the numbers issued to sequential calls increase, and that no number is issued twice, even in a restored
 /// cluster.
-fn check_increasing(what: &str, given: &[TimedCall<u64>], elsewhere: impl Iterator<Item = u64>) -> CheckResult {
-    let ends = given.iter().map(|timed| (timed.ended, true, timed.call));
-    let mut moments: Vec<_> = given.iter().map(|timed| (timed.begun, false, timed.call)).chain(ends).collect();
-    moments.sort_unstable();
+fn check_increasing(what: &str, calls: &[TimedCall<u64>], elsewhere: impl Iterator<Item = u64>) -> CheckResult {
+    // A start sorts before an end at the same time, so such calls count as concurrent.
+    let starts = calls.iter().map(|timed| (timed.begun, false, timed.call));
+    let ends = calls.iter().map(|timed| (timed.ended, true, timed.call));
+    let mut events: Vec<_> = starts.chain(ends).collect();
+    events.sort_unstable();
+
     let mut highest = 0;
-    for (_, is_end, number) in moments {
+    for (_, is_end, number) in events {
         if is_end {
             highest = number.max(highest);
         } else if number <= highest {
             return Err(format!("{what} {number} was given after {highest}"));
         }
     }
-    let mut numbers: Vec<u64> = given.iter().map(|timed| timed.call).chain(elsewhere).collect();
+
+    let mut numbers: Vec<u64> = calls.iter().map(|timed| timed.call).chain(elsewhere).collect();
     numbers.sort_unstable();
     match numbers.windows(2).find(|pair| pair[0] == pair[1]) {
         Some(pair) => Err(format!("{what} {} was given twice", pair[0])),
