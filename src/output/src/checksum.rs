@@ -49,15 +49,19 @@ impl SegmentVerifier {
     pub fn read(&self, segment: &Segment, start: u64, length: u64) -> io::Result<Option<Bytes>> {
         let Some(seal) = segment.name.seal else { return read_at(&segment.path, start, length).map(Some) };
         let Some(chunks) = self.chunks(segment, seal)? else { return Ok(None) };
+
+        // A checksum covers a whole chunk, so the read extends to the chunk boundaries.
         let first = start / CHUNK_BYTES;
         let from = first * CHUNK_BYTES;
         let to = (start + length).next_multiple_of(CHUNK_BYTES).min(seal.bytes);
         let bytes = read_at(&segment.path, from, to - from).inspect_err(|_| self.invalidate(segment))?;
+
         let mut pairs = bytes.chunks(CHUNK_BYTES as usize).zip(&chunks[first as usize..]);
         if !pairs.all(|(chunk, crc)| crc32c::crc32c(chunk) == *crc) {
             self.cache_result(segment, None);
             return Ok(None);
         }
+
         let skipped = (start - from) as usize;
         Ok(Some(bytes.slice(skipped..skipped + length as usize)))
     }

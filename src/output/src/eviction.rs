@@ -128,8 +128,10 @@ impl OutputStore {
         let bytes = copy.disk_bytes.max(copy.length);
         // Each piece requests slightly more than its length from `evict_for_write`.
         let needed = bytes.saturating_add(bytes / 16 + 2 * BLOCK_BYTES);
+
         let already_stored = self.index().usage_of(run.job).get(&run.lease).map_or(0, |usage| usage.disk_bytes);
         let mut free_bytes = self.capacity(now_ms).free_bytes.saturating_add(already_stored);
+
         let mut cursor = EvictionCursor::default();
         while free_bytes < needed {
             let older = self.next_victim(&cursor).filter(|(_, usage)| usage.written_ms < copy.written_ms);
