@@ -86,12 +86,14 @@ async fn receive_put<S: AsyncRead + AsyncWrite + Unpin>(
     if put.has_rubbish {
         return Ok(Some(Err(BAD_FORMAT)));
     }
+
     session.mark_producer();
     let size = put.size as usize;
     let Some(body): Option<Bytes> = wire.read_body(size + TRAILER.len()).await? else { return Ok(None) };
     if &body[size..] != TRAILER {
         return Ok(Some(Err(ErrorResponse::Status("EXPECTED_CRLF"))));
     }
+
     Ok(Some(session.put(put, body.slice(..size)).await))
 }
 

@@ -196,10 +196,12 @@ impl Session {
             renewed: since,
             reserves: if is_started { attempts } else { attempts + 1 },
         };
+
         if !is_started {
             // The client's next operation on this lease uses the same lane, so it is ordered after this `start`.
             self.bridge.cluster.call_lease_detached(calls::lease_item(&reservation, "start"));
         }
+
         self.bridge.reservations().insert(self.number, reservation);
         with_body("RESERVED", summary.id, &claimed_body(job))
     }

@@ -181,6 +181,7 @@ pub async fn tube_stats(bridge: &BridgeState, name: &str) -> CommandResult {
     let counts = TubeJobCounts::from_queue(&queue);
     let ended = queue.totals.success + queue.totals.error + queue.totals.canceled;
     let (pause_s, pause_left_s) = pause_s(&tube, &queue);
+
     let mut yaml = YamlWriter::new();
     yaml.add_text("name", name);
     yaml.add_job_counts(count_urgent(bridge, counts, Some(name)).await?, counts);
