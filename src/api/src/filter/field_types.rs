@@ -49,8 +49,8 @@ impl<'n> TypedField<'n> {
 
     /// Returns the statuses that a word matches, if the field is a status.
     pub fn statuses(&self, literal: &Literal) -> Option<Vec<Value>> {
-        let meant = matches!(self.shape.kind, ValueKind::Status).then(|| statuses_meant(literal.text()))?;
-        (!meant.is_empty()).then(|| meant.into_iter().map(|status| status.name().into()).collect())
+        let statuses = matches!(self.shape.kind, ValueKind::Status).then(|| statuses_meant(literal.text()))?;
+        (!statuses.is_empty()).then(|| statuses.into_iter().map(|status| status.name().into()).collect())
     }
 
     /// Converts the literal to JSON. Fails if no job can have the value, or if `operator` does not apply to it.

@@ -94,14 +94,15 @@ impl<'t> ErrorLocation<'t> {
         let begun =
             self.before.len() - self.before.chars().rev().take_while(is_of_word).map(char::len_utf8).sum::<usize>();
         let word = self.before[begun..].chars().chain(self.rest.chars().take_while(is_of_word)).collect::<String>();
-        let meant = match &*word {
+
+        let keyword = match &*word {
             "True" | "TRUE" => Some("true"),
             "False" | "FALSE" => Some("false"),
             "None" | "NULL" | "Null" | "nil" | "undefined" | "NaN" => Some("null"),
             _ => None,
         };
-        match meant {
-            Some(meant) => format!("write `{meant}` in place of `{word}`"),
+        match keyword {
+            Some(keyword) => format!("write `{keyword}` in place of `{word}`"),
             None if message.starts_with("key must be a string") => {
                 format!("a field name requires double quotes, as in `\"{word}\"`")
             }

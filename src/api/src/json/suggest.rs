@@ -68,9 +68,10 @@ fn strip_unit(name: &str) -> &str {
 
 /// The most similar known name. At most a third of the letters may differ, and two swapped letters count as one.
 pub fn closest<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
-    let most = (name.chars().count() / 3).max(1);
-    let slips = known.iter().map(|ours| (strsim::osa_distance(name, ours), *ours));
-    slips.filter(|(slips, _)| *slips <= most).min_by_key(|(slips, _)| *slips).map(|(_, ours)| ours)
+    let max_distance = (name.chars().count() / 3).max(1);
+    let distances = known.iter().map(|candidate| (strsim::osa_distance(name, candidate), *candidate));
+    let similar = distances.filter(|(distance, _)| *distance <= max_distance);
+    similar.min_by_key(|(distance, _)| *distance).map(|(_, candidate)| candidate)
 }
 
 #[cfg(test)]

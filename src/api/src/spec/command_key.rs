@@ -142,7 +142,8 @@ impl WorkFingerprint {
         let op = |op: &job::OpSpec| match &op.payload {
             Payload::Args(args) if is_command(&op.kind) => {
                 let mut exec: ExecArgs = serde_json::from_str(&args.0).unwrap_or_default();
-                (exec.timeout_s, exec.max_ram_mb) = (None, None);
+                exec.timeout_s = None;
+                exec.max_ram_mb = None;
                 if let Some(env) = exec.env.as_mut().filter(|_| !with_directory) {
                     env.remove(SUBMIT_DIR);
                 }

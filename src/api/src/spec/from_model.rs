@@ -57,16 +57,21 @@ impl Patch {
         let mut fields = stored_fields(old);
         let key = old.unique.as_deref().and_then(split_key).filter(|_| !self.changes.contains_key("unique"));
         let before = key.and_then(|(first, _)| Some((first, stored_spec_key(&spec_from_fields(&fields)?))));
+
+        // A changed field also replaces the fields that it cannot be combined with.
         if self.changes.contains_key("ops") {
-            SHORT_FORM.iter().for_each(|field| drop(fields.remove(*field)));
+            for field in SHORT_FORM {
+                fields.remove(field);
+            }
         }
-        for (one, other) in [("argv", "shell"), ("shell", "argv"), ("delay_ms", "run_at_ms"), ("run_at_ms", "delay_ms")]
-        {
-            if self.changes.contains_key(one) {
-                fields.remove(other);
+        let alternatives = [("argv", "shell"), ("shell", "argv"), ("delay_ms", "run_at_ms"), ("run_at_ms", "delay_ms")];
+        for (field, alternative) in alternatives {
+            if self.changes.contains_key(field) {
+                fields.remove(alternative);
             }
         }
         merge(&mut fields, &self.changes);
+
         let text = serde_json::to_vec(&fields).expect("JSON text encodes");
         let new = decode::<JobSpec>(&text)?;
         let key = before.as_ref().map(|_| stored_spec_key(&new));
@@ -74,13 +79,18 @@ impl Patch {
         if let (Some((first, before)), Some(key)) = (before, key) {
             update_command_key(old, &mut new, (first, before, key), inherited);
         }
+
         let reasons = std::mem::take(&mut new.reasons);
         new.reasons = old.reasons.iter().cloned().chain(reasons).collect();
-        (new.environment, new.batch_name) = (old.environment, old.batch_name.clone());
-        (new.submitted_by, new.parent, new.slot) = (old.submitted_by.clone(), old.parent, old.slot);
+        new.environment = old.environment;
+        new.batch_name.clone_from(&old.batch_name);
+        new.submitted_by.clone_from(&old.submitted_by);
+        new.parent = old.parent;
+        new.slot = old.slot;
         new.schedule.clone_from(&old.schedule);
         new.table.clone_from(&old.table);
         new.revision = edited_revision(old, &new);
+
         // An unchanged time is copied, because a newer version may read the stored form differently.
         let sets_start_time = WHEN.into_iter().any(|field| self.changes.contains_key(field));
         Ok(job::Spec { when: if sets_start_time { new.when } else { old.when }, ..new })

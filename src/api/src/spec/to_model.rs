@@ -237,9 +237,9 @@ fn check_delay(delay_ms: u64) -> Result<(), Refusal> {
 
 /// Checks the limit in cores, the unit that the user wrote. The state machine counts thousandths.
 fn check_cores(needs: NeedsSpec) -> Result<NeedsSpec, Refusal> {
-    let most = u64::from(limits::CORES_MILLI_MAX);
-    if needs.cores.milli > most {
-        return Err(FieldCause::OutOfRange { min: Bound::Integer(0), max: Bound::Thousandths(most) }.at("needs.cores"));
+    let max = u64::from(limits::CORES_MILLI_MAX);
+    if needs.cores.milli > max {
+        return Err(FieldCause::OutOfRange { min: Bound::Integer(0), max: Bound::Thousandths(max) }.at("needs.cores"));
     }
     Ok(needs)
 }
