@@ -48,7 +48,7 @@ pub struct PutArgs {
     pub ttr_s: u32,
     pub size: u32,
     /// Whether the size is followed by trailing garbage. The error for an oversized body takes precedence.
-    pub has_rubbish: bool,
+    pub has_trailing_garbage: bool,
 }
 
 /// The reason that a line failed to parse.
@@ -182,7 +182,7 @@ impl<'a> ArgParser<'a> {
         let delay_s = self.u32()?;
         let ttr_s = self.u32()?;
         let size = self.u32()?;
-        Some(PutArgs { priority, delay_s, ttr_s, size, has_rubbish: !self.0.is_empty() })
+        Some(PutArgs { priority, delay_s, ttr_s, size, has_trailing_garbage: !self.0.is_empty() })
     }
 
     /// Parses digits after optional leading spaces.
@@ -313,7 +313,9 @@ mod tests {
 
     #[test]
     fn put_distinguishes_bad_format_from_invalid_numbers() {
-        let put = |has_rubbish| Ok(Command::Put(PutArgs { priority: 1, delay_s: 2, ttr_s: 3, size: 4, has_rubbish }));
+        let put = |has_trailing_garbage| {
+            Ok(Command::Put(PutArgs { priority: 1, delay_s: 2, ttr_s: 3, size: 4, has_trailing_garbage }))
+        };
         check("put 1 2 3 4", put(false));
         check("put 1 2 3 4 ", put(true));
         check("put 1 2 3 4b", put(true));

@@ -83,7 +83,7 @@ async fn receive_put<S: AsyncRead + AsyncWrite + Unpin>(
         let is_whole = wire.skip(u64::from(put.size) + TRAILER.len() as u64).await?;
         return Ok(is_whole.then_some(Err(ErrorResponse::Status("JOB_TOO_BIG"))));
     }
-    if put.has_rubbish {
+    if put.has_trailing_garbage {
         return Ok(Some(Err(BAD_FORMAT)));
     }
 

@@ -77,10 +77,13 @@ impl LocalJobStats {
 }
 
 impl Reservations {
-    pub fn insert(&mut self, session: SessionId, held: Reservation) {
+    pub fn insert(&mut self, session: SessionId, reservation: Reservation) {
+        let id = reservation.id;
         // Another session may still have an expired reservation for this job, because expiry is checked lazily.
-        self.holders.insert(held.id, session).inspect(|former| self.forget(*former, held.id));
-        self.by_session.entry(session).or_default().insert(held.id, held);
+        if let Some(former) = self.holders.insert(id, session) {
+            self.forget(former, id);
+        }
+        self.by_session.entry(session).or_default().insert(id, reservation);
     }
 
     /// Returns the job if this session still holds it.
@@ -97,8 +100,8 @@ impl Reservations {
 
     /// Returns the job if any session holds it.
     pub fn find(&self, id: JobId) -> Option<&Reservation> {
-        let held = self.by_session.get(self.holders.get(&id)?)?.get(&id)?;
-        Some(held).filter(|held| held.expires_at() > Instant::now())
+        let reservation = self.by_session.get(self.holders.get(&id)?)?.get(&id)?;
+        (reservation.expires_at() > Instant::now()).then_some(reservation)
     }
 
     pub fn remove(&mut self, session: SessionId, id: JobId) {
@@ -111,12 +114,13 @@ impl Reservations {
     /// Removes and returns the unexpired reservations of a closing session.
     pub fn remove_all(&mut self, session: SessionId) -> Vec<Reservation> {
         self.expire(session);
-        let held: Vec<Reservation> =
+
+        let removed: Vec<Reservation> =
             self.by_session.remove(&session).into_iter().flat_map(BTreeMap::into_values).collect();
-        for held in &held {
-            self.holders.remove(&held.id);
+        for reservation in &removed {
+            self.holders.remove(&reservation.id);
         }
-        held
+        removed
     }
 
     /// Removes expired reservations from all sessions.
@@ -127,13 +131,16 @@ impl Reservations {
 
     /// Returns the jobs whose time to run exceeds `LEASE_MAX`.
     pub fn long_running(&mut self) -> impl Iterator<Item = &mut Reservation> {
-        self.by_session.values_mut().flat_map(BTreeMap::values_mut).filter(|held| held.ttr > LEASE_MAX)
+        self.by_session.values_mut().flat_map(BTreeMap::values_mut).filter(|reservation| reservation.ttr > LEASE_MAX)
     }
 
     fn expire(&mut self, session: SessionId) {
-        let (Some(held), now) = (self.by_session.get_mut(&session), Instant::now()) else { return };
-        let over: Vec<JobId> = held.values().filter(|held| held.expires_at() <= now).map(|held| held.id).collect();
-        for id in over {
+        let Some(reservations) = self.by_session.get(&session) else { return };
+        let now = Instant::now();
+        let expired = reservations.values().filter(|reservation| reservation.expires_at() <= now);
+        let expired_ids: Vec<JobId> = expired.map(|reservation| reservation.id).collect();
+
+        for id in expired_ids {
             self.timeouts += 1;
             self.remove(session, id);
         }

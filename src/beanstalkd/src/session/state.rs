@@ -128,14 +128,17 @@ impl BridgeState {
 
     /// Releases all of a session's jobs, which become ready immediately.
     pub async fn release_all(&self, session: SessionId) {
-        let held = {
-            let mut holdings = self.reservations();
-            let held = holdings.remove_all(session);
-            held.iter().for_each(|held| holdings.notes.entry(held.id).abandoned += 1);
-            held
+        let abandoned = {
+            let mut reservations = self.reservations();
+            let abandoned = reservations.remove_all(session);
+            for reservation in &abandoned {
+                reservations.notes.entry(reservation.id).abandoned += 1;
+            }
+            abandoned
         };
-        let released = held.iter().map(|held| self.cluster.call_lease(calls::abandon(held.id, held.lease)));
-        futures::future::join_all(released).await;
+
+        let releases = abandoned.iter().map(|job| self.cluster.call_lease(calls::abandon(job.id, job.lease)));
+        futures::future::join_all(releases).await;
     }
 
     pub fn increment_gauge(self: &Arc<Self>, gauge: fn(&Counters) -> &Gauge) -> GaugeGuard {
@@ -188,12 +191,16 @@ async fn renew_long_leases(bridge: Arc<BridgeState>) {
     loop {
         sleep(RENEWAL_INTERVAL).await;
         let now = Instant::now();
-        let due = |held: &Reservation| now >= held.renewed + LEASE_MAX / 2 || now >= held.expires_at();
+        let is_due = |job: &Reservation| now >= job.renewed + LEASE_MAX / 2 || now >= job.expires_at();
+
         let mut items = Vec::new();
-        for held in bridge.reservations().long_running().filter(|held| due(held)) {
-            items.push(if now >= held.expires_at() { calls::expire(held) } else { calls::lease_item(held, "touch") });
-            held.renewed = now;
+        for job in bridge.reservations().long_running().filter(|job| is_due(job)) {
+            items.push(if now >= job.expires_at() { calls::expire(job) } else { calls::lease_item(job, "touch") });
+            job.renewed = now;
         }
-        items.into_iter().for_each(|item| bridge.cluster.call_lease_detached(item));
+
+        for item in items {
+            bridge.cluster.call_lease_detached(item);
+        }
     }
 }

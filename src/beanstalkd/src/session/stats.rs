@@ -238,9 +238,9 @@ pub async fn server_stats(bridge: &BridgeState) -> CommandResult {
     }
 
     let timeouts = {
-        let mut held = bridge.reservations();
-        held.expire_all();
-        held.timeouts
+        let mut reservations = bridge.reservations();
+        reservations.expire_all();
+        reservations.timeouts
     };
     yaml.add("job-timeouts", timeouts);
     yaml.add("total-jobs", stats.totals.submitted);
