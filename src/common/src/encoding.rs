@@ -39,8 +39,8 @@ pub fn utf8_error_message(bytes: &[u8]) -> Option<String> {
     let byte = bytes[at];
     // Most non-UTF-8 files use Latin-1, which maps directly to the first 256 Unicode code points.
     let letter = char::from(byte);
-    let meant = if letter.is_alphabetic() { format!(" (`{letter}` in Latin-1)") } else { String::new() };
-    Some(format!("byte {byte:#04x}{meant} is not valid UTF-8; save the text as UTF-8, or convert it with iconv"))
+    let hint = if letter.is_alphabetic() { format!(" (`{letter}` in Latin-1)") } else { String::new() };
+    Some(format!("byte {byte:#04x}{hint} is not valid UTF-8; save the text as UTF-8, or convert it with iconv"))
 }
 
 #[cfg(test)]

@@ -188,7 +188,8 @@ fn new_key() -> Result<KeyPair, TlsError> {
 fn params(subject: &str, names: Vec<String>, life: Duration, now: u64) -> Result<CertificateParams, TlsError> {
     let mut params = CertificateParams::new(names).map_err(generation_error)?;
     let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(now);
-    (params.not_before, params.not_after) = (now - CLOCK_SKEW_ALLOWANCE, now + life);
+    params.not_before = now - CLOCK_SKEW_ALLOWANCE;
+    params.not_after = now + life;
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, subject);
     Ok(params)

@@ -36,8 +36,9 @@ impl PlaintextTracker {
             evict_oldest(&mut seen);
         }
         if seen.len() < ADDRESSES_MAX || seen.contains_key(&address) {
-            let seen = seen.entry(address).or_insert_with(|| AddressActivity { open: 0, last: Instant::now() });
-            (seen.open, seen.last) = (seen.open + 1, Instant::now());
+            let activity = seen.entry(address).or_insert_with(|| AddressActivity { open: 0, last: Instant::now() });
+            activity.open += 1;
+            activity.last = Instant::now();
         }
         PlaintextGuard { seen: Arc::clone(self), address }
     }
@@ -64,8 +65,9 @@ fn evict_oldest(seen: &mut BTreeMap<IpAddr, AddressActivity>) {
 
 impl Drop for PlaintextGuard {
     fn drop(&mut self) {
-        if let Some(seen) = self.seen.lock().get_mut(&self.address) {
-            (seen.open, seen.last) = (seen.open.saturating_sub(1), Instant::now());
+        if let Some(activity) = self.seen.lock().get_mut(&self.address) {
+            activity.open = activity.open.saturating_sub(1);
+            activity.last = Instant::now();
         }
     }
 }
