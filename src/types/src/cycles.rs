@@ -54,11 +54,11 @@ pub fn reject_cycles(jobs: &[BatchItem], links: &mut BatchDependencies, level: F
     }
     let rounds = if level.rules().bounded_job_texts { ROUNDS_MAX } else { usize::MAX };
     for _ in 0..rounds {
-        let circles = find_cycles(links, &unsortable_jobs(links));
-        if circles.is_empty() {
+        let cycles = find_cycles(links, &unsortable_jobs(links));
+        if cycles.is_empty() {
             return;
         }
-        reject_each(jobs, links, circles, level);
+        reject_each(jobs, links, cycles, level);
     }
 }
 
@@ -67,20 +67,20 @@ fn has_no_internal_dependencies(links: &BatchDependencies) -> bool {
     links.iter().all(|link| batch_targets(link).next().is_none())
 }
 
-fn reject_each(jobs: &[BatchItem], links: &mut BatchDependencies, circles: Vec<Vec<usize>>, level: FeatureLevel) {
-    for circle in circles {
-        let refusal = cycle_error(jobs, &circle, level);
-        for at in circle {
+fn reject_each(jobs: &[BatchItem], links: &mut BatchDependencies, cycles: Vec<Vec<usize>>, level: FeatureLevel) {
+    for cycle in cycles {
+        let refusal = cycle_error(jobs, &cycle, level);
+        for at in cycle {
             links[at] = Err(refusal.clone());
         }
     }
 }
 
-fn cycle_error(jobs: &[BatchItem], circle: &[usize], level: FeatureLevel) -> Refusal {
+fn cycle_error(jobs: &[BatchItem], members: &[usize], level: FeatureLevel) -> Refusal {
     // Before feature level 6, the error lists every job in the cycle.
-    let omitted = if level.rules().bounded_job_texts { circle.len().saturating_sub(LISTED_JOBS_MAX) } else { 0 };
-    let listed = if omitted > 0 { LISTED_JOBS_MAX } else { circle.len() + 1 };
-    let labels = circle.iter().chain(circle.first()).take(listed).map(|at| label(jobs, *at));
+    let omitted = if level.rules().bounded_job_texts { members.len().saturating_sub(LISTED_JOBS_MAX) } else { 0 };
+    let listed = if omitted > 0 { LISTED_JOBS_MAX } else { members.len() + 1 };
+    let labels = members.iter().chain(members.first()).take(listed).map(|at| label(jobs, *at));
     let cycle = Cycle { jobs: labels.collect(), omitted: omitted as u64 };
     let refusal = FieldCause::DependencyCycle { cycle }.at("depends");
     // Older levels truncate the text instead of the list.
@@ -115,7 +115,7 @@ fn unsortable_jobs(links: &BatchDependencies) -> Vec<bool> {
 fn find_cycles(links: &BatchDependencies, open: &[bool]) -> Vec<Vec<usize>> {
     const NEVER: usize = usize::MAX;
     let mut walked_by = vec![NEVER; links.len()];
-    let mut circles = Vec::new();
+    let mut cycles = Vec::new();
     for start in (0..links.len()).filter(|at| open[*at]) {
         let mut path = Vec::new();
         let mut at = start;
@@ -126,10 +126,10 @@ fn find_cycles(links: &BatchDependencies, open: &[bool]) -> Vec<Vec<usize>> {
         }
         if walked_by[at] == start {
             let from = path.iter().position(|step| *step == at).expect("this walk has visited the job");
-            circles.push(path.split_off(from));
+            cycles.push(path.split_off(from));
         }
     }
-    circles
+    cycles
 }
 
 fn label(jobs: &[BatchItem], at: usize) -> BatchLabel {

@@ -61,7 +61,8 @@ impl SpanGrants {
         let holder = Arc::clone(&self.holders[grant.holder as usize]);
         let lease = Lease::new(grant.lease, holder, grant.length_ms, grant.deadline);
         job.grant(lease, grant.started, grant.wall);
-        (job.version, job.changed_at) = (grant.index, grant.wall);
+        job.version = grant.index;
+        job.changed_at = grant.wall;
     }
 }
 

@@ -121,8 +121,8 @@ impl LearnedUsage {
     pub fn record_request(&mut self, needs: &Needs) {
         if self.requested.is_some() || self.runs() == 0 {
             let requested = self.requested.get_or_insert_default();
-            (requested.ram_mb, requested.time_s) =
-                (requested.ram_mb.max(needs.ram_mb), requested.time_s.max(needs.time_s));
+            requested.ram_mb = requested.ram_mb.max(needs.ram_mb);
+            requested.time_s = requested.time_s.max(needs.time_s);
         }
     }
 

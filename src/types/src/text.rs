@@ -34,8 +34,8 @@ pub fn truncate_text(text: &str, max: usize) -> Cow<'_, str> {
     if text.len() <= max {
         return text.into();
     }
-    let most = max.saturating_sub(MARK.len());
-    let end = (0..=most).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+    let prefix_max = max.saturating_sub(MARK.len());
+    let end = (0..=prefix_max).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
     format!("{}{MARK}", &text[..end]).into()
 }
 

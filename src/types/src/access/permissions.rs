@@ -73,18 +73,18 @@ impl AccessAction {
     ];
 
     pub fn requirement(self) -> Requirement {
-        let of = |role, all_queues| Requirement { role, for_all_users: role, all_queues };
+        let requires = |role, all_queues| Requirement { role, for_all_users: role, all_queues };
         match self {
-            Self::ReadJobs => Requirement { for_all_users: Role::Read, ..of(Role::Submit, false) },
-            Self::ReadCluster => of(Role::Read, false),
-            Self::Submit => of(Role::Submit, false),
-            Self::ChangeJobs => Requirement { for_all_users: Role::Operate, ..of(Role::Submit, false) },
-            Self::Work => of(Role::Work, false),
-            Self::Operate => of(Role::Operate, false),
-            Self::OperateAll => of(Role::Operate, true),
-            Self::Administer => of(Role::Admin, false),
-            Self::AdministerAll => of(Role::Admin, true),
-            Self::BackUp => of(Role::Backup, true),
+            Self::ReadJobs => Requirement { for_all_users: Role::Read, ..requires(Role::Submit, false) },
+            Self::ReadCluster => requires(Role::Read, false),
+            Self::Submit => requires(Role::Submit, false),
+            Self::ChangeJobs => Requirement { for_all_users: Role::Operate, ..requires(Role::Submit, false) },
+            Self::Work => requires(Role::Work, false),
+            Self::Operate => requires(Role::Operate, false),
+            Self::OperateAll => requires(Role::Operate, true),
+            Self::Administer => requires(Role::Admin, false),
+            Self::AdministerAll => requires(Role::Admin, true),
+            Self::BackUp => requires(Role::Backup, true),
         }
     }
 

@@ -344,8 +344,9 @@ impl Job {
         assert_eq!(op.status, OpStatus::Queued, "only a queued op is claimed");
         op.status = OpStatus::Reserved(Box::new(lease));
         let runs = op.runs_mut();
-        (runs.reserved_at, runs.exec_at, runs.ended_at) =
-            (OptionalWallMs::at(wall), OptionalWallMs::NONE, OptionalWallMs::NONE);
+        runs.reserved_at = OptionalWallMs::at(wall);
+        runs.exec_at = OptionalWallMs::NONE;
+        runs.ended_at = OptionalWallMs::NONE;
     }
 
     /// Transitions from reserved to running and counts the attempt.
@@ -391,7 +392,8 @@ impl Job {
         };
         op.status = OpStatus::Reserved(lease);
         let runs = op.runs_mut();
-        (runs.attempts, runs.exec_at) = (runs.attempts.saturating_sub(1), OptionalWallMs::NONE);
+        runs.attempts = runs.attempts.saturating_sub(1);
+        runs.exec_at = OptionalWallMs::NONE;
     }
 
     /// Removes the current op's lease, records the cause and requeues the op.

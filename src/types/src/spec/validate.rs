@@ -68,7 +68,8 @@ impl Spec {
     pub fn downgrade(spec: &mut Arc<Self>, rules: &Rules) {
         if !rules.sweeps && (spec.index.is_some() || spec.params.is_some()) {
             let spec = Arc::make_mut(spec);
-            (spec.index, spec.params) = (None, None);
+            spec.index = None;
+            spec.params = None;
         }
         if !rules.source_tables && spec.table.is_some() {
             Arc::make_mut(spec).table = None;
