@@ -22,10 +22,10 @@ impl State {
 
     /// Returns the number of occupied pool slots. The log records the start of a prefetched job slightly late.
     pub fn pool_slots_taken(&self) -> usize {
-        let held = self.pool_running();
+        let leased = self.pool_running();
         let slots = self.pool.size as usize;
-        if held <= slots {
-            return held;
+        if leased <= slots {
+            return leased;
         }
         self.pool_leases().filter(|(_, lease)| !lease.is_prefetched()).count().max(slots)
     }
