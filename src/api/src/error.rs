@@ -150,7 +150,8 @@ mod tests {
         let details = json!({ "field": "retries", "cause": "out_of_range", "min": 0, "max": 5 });
         for level in [FeatureLevel::FIRST, FeatureLevel::NEWEST] {
             let error = ErrorBody::from(refusal.clone().for_level(level.rules()));
-            assert_eq!((&*error.message, &json!(error.details)), ("retries: must be from 0 to 5", &details));
+            assert_eq!(&*error.message, "retries: must be from 0 to 5");
+            assert_eq!(json!(error.details), details);
         }
     }
 

@@ -266,7 +266,8 @@ mod tests {
             ("@midnight", "@daily\u{2009}"),
         ] {
             let stored = to_stored_form(text).unwrap_or_else(|refusal| panic!("{text}: {refusal}"));
-            assert_eq!((stored.as_str(), to_typed_form(&stored).as_str()), (wanted, text));
+            assert_eq!(stored.as_str(), wanted);
+            assert_eq!(to_typed_form(&stored).as_str(), text);
             assert!(CronExpression::parse(stored.trim_end()).is_some(), "{text}");
         }
     }

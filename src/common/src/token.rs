@@ -141,7 +141,8 @@ mod tests {
         fn arbitrary_text_parses_or_is_rejected(text in "(raftq_)?([a-z2-7_]{66,70}|\\PC{0,90})") {
             if let Ok(secret) = Secret::parse(&text) {
                 prop_assert_eq!(secret.reveal(), text.trim());
-                prop_assert_eq!((secret.id().len(), secret.reveal().len()), (ID_CHARS, CHARS));
+                prop_assert_eq!(secret.id().len(), ID_CHARS);
+                prop_assert_eq!(secret.reveal().len(), CHARS);
             }
         }
 

@@ -67,6 +67,7 @@ mod tests {
         let (mut start, mut end): (Box<str>, Box<str>) = ("\u{e9}".repeat(9).into(), "\u{e9}".repeat(9).into());
         keep_start(&mut start, 6);
         keep_end(&mut end, 5);
-        assert_eq!((&*start, &*end), ("\u{e9}...", "\u{e9}\u{e9}"));
+        assert_eq!(&*start, "\u{e9}...");
+        assert_eq!(&*end, "\u{e9}\u{e9}");
     }
 }

@@ -155,16 +155,19 @@ mod tests {
         let (head, tail) = ("a".repeat(4096), "z".repeat(4096));
         let both = format!("{head}\n... omitting 10 bytes ...\n{tail}");
         let written = Written::kept(&both);
-        assert_eq!((written.total(), written.text().as_str()), (8202, both.as_str()));
+        assert_eq!(written.total(), 8202);
+        assert_eq!(written.text().as_str(), both.as_str());
         assert_eq!(written.since(4090), format!("aaaaaa\n... omitting 10 bytes ...\n{tail}"));
         assert_eq!(written.since(4100), format!("\n... omitting 6 bytes ...\n{tail}"));
         assert_eq!(written.since(8200), "zz");
         assert_eq!(Written::of(&both, 8202), written);
 
         let end = format!("... omitting 10 bytes ...\n{tail}");
-        assert_eq!((Written::kept(&end).total(), Written::kept(&end).text()), (4106, end.clone()));
+        assert_eq!(Written::kept(&end).total(), 4106);
+        assert_eq!(Written::kept(&end).text(), end);
         for whole in ["", "short\n", "... omitting 7 bytes ...\nis what it printed"] {
-            assert_eq!((Written::kept(whole).total(), Written::kept(whole).is_whole()), (whole.len() as u64, true));
+            assert_eq!(Written::kept(whole).total(), whole.len() as u64);
+            assert!(Written::kept(whole).is_whole());
         }
     }
 
@@ -182,9 +185,8 @@ mod tests {
     #[test]
     fn invalid_utf8_bytes_count_as_one_byte_each() {
         let written = Written::of("caf\u{fffd} ä\n", 8);
-        assert_eq!(
-            (written.is_whole(), written.since(3), written.since(5)),
-            (true, "\u{fffd} ä\n".into(), "ä\n".into())
-        );
+        assert!(written.is_whole());
+        assert_eq!(written.since(3), "\u{fffd} ä\n");
+        assert_eq!(written.since(5), "ä\n");
     }
 }

@@ -319,6 +319,7 @@ mod tests {
         let text = r#"{"every_ms": 5000, "spec": {"shell": "env", "environment": {"A": "b"}}}"#;
         let decoded = decode::<ScheduleRequest>(text.as_bytes()).and_then(ScheduleRequest::into_queue).expect(text);
         let (digest, value) = decoded.environment.expect("the request has one");
-        assert_eq!((decoded.definition.spec.environment, &*value.0), (Some(digest), r#"{"A":"b"}"#));
+        assert_eq!(decoded.definition.spec.environment, Some(digest));
+        assert_eq!(&*value.0, r#"{"A":"b"}"#);
     }
 }

@@ -226,6 +226,7 @@ mod tests {
     #[test]
     fn decode_code_of_newer_release_keeps_message() {
         let reason = WaitReasonView::deserialize(json!({ "code": "later", "x": 1, "message": "m" })).expect("a reason");
-        assert_eq!((reason.cause, &*reason.message), (WaitCause::Unknown, "m"));
+        assert_eq!(reason.cause, WaitCause::Unknown);
+        assert_eq!(&*reason.message, "m");
     }
 }

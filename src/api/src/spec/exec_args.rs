@@ -295,7 +295,8 @@ mod tests {
         for wrong in ["-1", "31536001", "1e300"] {
             assert!(sleep(wrong).check().is_err(), "{wrong}");
         }
-        assert_eq!((sleep("0.25").check(), sleep("0.25").time()), (Ok(()), Duration::from_millis(250)));
+        assert_eq!(sleep("0.25").check(), Ok(()));
+        assert_eq!(sleep("0.25").time(), Duration::from_millis(250));
     }
 
     #[test]
@@ -332,7 +333,8 @@ mod tests {
         let env = |bytes| Some([("A".to_owned(), of(bytes))].into());
         let variable = |bytes| ExecArgs { shell: Some("true".into()), env: env(bytes), ..ExecArgs::default() };
         let longest = STRING_BYTES_MAX - 1;
-        assert_eq!((argument(longest).check(), variable(longest - 2).check()), (Ok(()), Ok(())));
+        assert_eq!(argument(longest).check(), Ok(()));
+        assert_eq!(variable(longest - 2).check(), Ok(()));
         assert_eq!(argument(longest + 1).check().map_err(|(field, _)| field), Err("argv"));
         assert_eq!(variable(longest - 1).check().map_err(|(field, _)| field), Err("env"));
         let script = ExecArgs { shell: Some(of(4 * longest)), ..ExecArgs::default() };
@@ -344,7 +346,8 @@ mod tests {
         for (text, milliseconds) in [("30", 30_000), ("0.5", 500), ("0.001", 1)] {
             let args: ExecArgs =
                 serde_json::from_str(&format!(r#"{{"shell": "x", "timeout_s": {text}}}"#)).expect("args");
-            assert_eq!((args.check(), args.timeout()), (Ok(()), Some(Duration::from_millis(milliseconds))));
+            assert_eq!(args.check(), Ok(()));
+            assert_eq!(args.timeout(), Some(Duration::from_millis(milliseconds)));
         }
     }
 }

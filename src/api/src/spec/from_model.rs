@@ -299,7 +299,8 @@ mod tests {
     #[test]
     fn patch_reads_version_separately_from_spec_fields() {
         let patch = Patch::read(br#"{"version": 17, "cwd": "/b"}"#).unwrap();
-        assert_eq!((patch.version, patch.changes.len()), (Some(Index(17)), 1));
+        assert_eq!(patch.version, Some(Index(17)));
+        assert_eq!(patch.changes.len(), 1);
         assert!(Patch::read(br#"{"version": "new"}"#).is_err());
     }
 
@@ -324,7 +325,9 @@ mod tests {
         let old = stored(r#"{"argv": ["a"], "cwd": "/a", "retries": 1, "unique": "u", "reason": "first"}"#);
         let new = patched(&old, r#"{"cwd": "/b", "retries": 3, "unique": null, "reason": "second"}"#).unwrap();
         assert_eq!(new.ops[0].payload, Payload::Args(job::Json(r#"{"argv":["a"],"cwd":"/b"}"#.into())));
-        assert_eq!((new.policy.retries, new.unique, new.reasons.len()), (3, None, 2));
+        assert_eq!(new.policy.retries, 3);
+        assert_eq!(new.unique, None);
+        assert_eq!(new.reasons.len(), 2);
         let shell = patched(&old, r#"{"shell": "true"}"#).unwrap();
         assert_eq!(shell.ops[0].payload, Payload::Args(job::Json(r#"{"shell":"true","cwd":"/a"}"#.into())));
         assert!(

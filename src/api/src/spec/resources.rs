@@ -166,7 +166,8 @@ mod tests {
     fn decode_amount_keeps_three_decimals() {
         for (text, milli) in [("0.5", 500), ("2", 2000), ("1.005", 1005), ("123456789.123", 123_456_789_123)] {
             let amount: Amount = serde_json::from_str(text).expect(text);
-            assert_eq!((amount.milli, text.parse::<Amount>()), (milli, Ok(amount)));
+            assert_eq!(amount.milli, milli);
+            assert_eq!(text.parse::<Amount>(), Ok(amount));
             assert_eq!(serde_json::to_string(&amount).expect(text), text);
         }
     }

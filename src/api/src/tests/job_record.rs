@@ -109,7 +109,8 @@ fn decode_job_without_spec_uses_defaults() {
 fn decode_job_of_newer_release_keeps_unknown_values() {
     let written = json!({ "status": "later", "suspended": "frozen", "on_failure": "page", "lease_phase": "parked" });
     let job = JobRecord::deserialize(&written).unwrap();
-    assert_eq!((&job.status, job.known_suspension()), (&JobStatus::Unknown("later".to_owned()), None));
+    assert_eq!(job.status, JobStatus::Unknown("later".to_owned()));
+    assert_eq!(job.known_suspension(), None);
     assert_contains(&json!(job), &written, "job");
 
     let written = json!({ "later": 1, "suspended": "on_hold", "needs": { "later": 1 }, "backoff": { "later": 1 } });
@@ -129,7 +130,8 @@ fn decode_wait_response_keeps_user_json_unchanged() {
 fn every_status_keeps_its_name() {
     for status in Status::ALL {
         let decoded = JobStatus::from(status.name());
-        assert_eq!((decoded.name(), decoded.is_final()), (status.name(), status.is_final()));
+        assert_eq!(decoded.name(), status.name());
+        assert_eq!(decoded.is_final(), status.is_final());
         assert_eq!(JobStatus::LIVE.contains(&decoded), !status.is_final());
     }
 }

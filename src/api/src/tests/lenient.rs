@@ -88,7 +88,8 @@ fn ten_digit_timestamp_is_parsed_as_seconds() {
     for at in ["1795284000", "1795284000000", "1795284000.0"] {
         assert_eq!(when(at), StartTime::RunAt(WallMs(1_795_284_000_000)), "{at}");
     }
-    assert_eq!((when("0"), when("7")), (StartTime::RunAt(WallMs(0)), StartTime::RunAt(WallMs(7))));
+    assert_eq!(when("0"), StartTime::RunAt(WallMs(0)));
+    assert_eq!(when("7"), StartTime::RunAt(WallMs(7)));
     assert!(refused(r#"{"sleep": 1, "delay_ms": 1795284000000}"#).contains("use run_at_ms"));
     // The delay is three weeks, not a point in time.
     assert_eq!(spec(r#"{"sleep": 1, "delay_ms": 1795284000}"#).when, StartTime::Delay(1_795_284_000));
@@ -155,7 +156,8 @@ fn invalid_item_is_rejected_individually() {
     let right = r#"{"job": 1, "lease": 2, "do": "start"}"#;
     for wrong in [r#"{"job": 1, "lease": 2, "do": "leap"}"#, r#"{"job": "x", "lease": 2, "do": "start"}"#, "7"] {
         let (taken, refused) = actions(&format!("{right}, {wrong}, {right}")).expect("two are right");
-        assert_eq!((taken.len(), refused), (2, vec![1]), "{wrong}");
+        assert_eq!(taken.len(), 2, "{wrong}");
+        assert_eq!(refused, vec![1], "{wrong}");
         assert!(actions(&format!("{wrong}, {wrong}")).is_err(), "{wrong}");
     }
     let refusal = actions(r#"{"job": 1, "lease": 2, "do": "start", "colour": 1}"#).expect_err("the only one");

@@ -81,7 +81,8 @@ fn shorthand_specs_create_one_op() {
     assert_eq!(args(&spec(r#"{"sleep": 0.5}"#), 0), r#"{"seconds":0.5}"#);
     assert_eq!(args(&spec(r#"{"kind": "sleep", "args": {"seconds": 3}}"#), 0), r#"{"seconds": 3}"#);
     let body = spec(r#"{"body": {"base64": "AP8="}}"#);
-    assert_eq!((&*body.ops[0].kind, &body.ops[0].payload), ("body", &Payload::Binary(vec![0, 255].into())));
+    assert_eq!(&*body.ops[0].kind, "body");
+    assert_eq!(body.ops[0].payload, Payload::Binary(vec![0, 255].into()));
     assert_eq!(spec(r#"{"kind": "mail", "body": "x"}"#).ops[0].payload, Payload::Text("x".into()));
     assert_eq!(args(&spec(r#"{"ops": [{"kind": "mail", "args": {"to":  1e2}}]}"#), 0), r#"{"to":  1e2}"#);
     let depending = spec(r#"{"sleep": 1, "depends": [[-2], ["@a", []]]}"#);
@@ -182,7 +183,8 @@ fn malformed_claim_is_rejected() {
     let claim = |text: &str| decode::<ClaimRequest>(text.as_bytes()).and_then(ClaimRequest::into_queue);
     let queues = claim(r#"{"worker": {"id": "w"}, "queues": ["q"], "free": {"cores": 0.5}}"#).unwrap();
     assert_eq!(queues.wanted, ClaimTarget::Queues(vec!["q".into()]));
-    assert_eq!((queues.max, queues.free.unwrap().cores_milli), (1, Some(500)));
+    assert_eq!(queues.max, 1);
+    assert_eq!(queues.free.unwrap().cores_milli, Some(500));
     for (text, field) in [
         (r#"{"queues": ["q"]}"#, "worker"),
         (r#"{"worker": {"id": ""}, "queues": ["q"]}"#, "worker.id"),
@@ -235,7 +237,9 @@ fn archive_accepts_age_or_all() {
     assert_eq!(archive(r#"{"age_s": 60}"#).unwrap().age_ms, Some(60_000));
     assert_eq!(archive(r#"{"age_s": "all"}"#).unwrap().age_ms, None);
     let chunk = archive(r#"{"all": true, "after": "12.3", "limit": 5}"#).unwrap();
-    assert_eq!((chunk.age_ms, chunk.after, chunk.limit), (None, Some((WallMs(12), JobId(3))), 5));
+    assert_eq!(chunk.age_ms, None);
+    assert_eq!(chunk.after, Some((WallMs(12), JobId(3))));
+    assert_eq!(chunk.limit, 5);
     assert_eq!(field_of(archive("{}").unwrap_err()), "age_s");
     assert_eq!(field_of(archive(r#"{"all": true, "after": "x"}"#).unwrap_err()), "after");
 }
@@ -308,7 +312,9 @@ fn lease_action_round_trips() {
         let item = LeaseItem { job: JobId(1), lease: LeaseId(2), ..action.clone().into() };
         let read: LeaseItem = serde_json::from_str(&serde_json::to_string(&item).expect("encodes")).expect("decodes");
         let read = LeasesRequest::items_into_queue(vec![read]).expect("it is accepted");
-        assert_eq!((read[0].job, read[0].lease, &read[0].action), (JobId(1), LeaseId(2), &action));
+        assert_eq!(read[0].job, JobId(1));
+        assert_eq!(read[0].lease, LeaseId(2));
+        assert_eq!(read[0].action, action);
     }
 }
 
@@ -316,6 +322,8 @@ fn lease_action_round_trips() {
 fn policy_request_sends_null_only_for_settings_that_it_clears() {
     let request = PolicyRequest { live_jobs_max: Some(5), delete_after_ms: Some(None), ..PolicyRequest::default() };
     let received: PolicyRequest = decode(&serde_json::to_vec(&request).unwrap()).unwrap();
-    assert_eq!((received.live_jobs_max, received.delete_after_ms), (Some(5), Some(None)));
-    assert_eq!((received.archive_after_ms, received.on_failure_run), (None, None));
+    assert_eq!(received.live_jobs_max, Some(5));
+    assert_eq!(received.delete_after_ms, Some(None));
+    assert_eq!(received.archive_after_ms, None);
+    assert_eq!(received.on_failure_run, None);
 }

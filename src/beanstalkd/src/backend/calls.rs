@@ -126,6 +126,8 @@ mod tests {
         raise_job_limit(&cluster).await.unwrap();
         let request: PolicyRequest = raftq_api::decode(&node.await.unwrap()).unwrap();
         assert_eq!(request.live_jobs_max, Some(LIVE_JOBS_MAX));
-        assert_eq!((request.archive_after_ms, request.delete_after_ms, request.on_failure_run), (None, None, None));
+        assert_eq!(request.archive_after_ms, None);
+        assert_eq!(request.delete_after_ms, None);
+        assert_eq!(request.on_failure_run, None);
     }
 }

@@ -218,7 +218,8 @@ mod tests {
     fn advance_manual_clock_moves_both_times() {
         let clock = Clock::manual(1_000);
         clock.clone().advance_ms(5);
-        assert_eq!((clock.monotonic_ms(), clock.wall_ms()), (5, 1_005));
+        assert_eq!(clock.monotonic_ms(), 5);
+        assert_eq!(clock.wall_ms(), 1_005);
     }
 
     #[test]
@@ -229,7 +230,8 @@ mod tests {
             [(1_000_000, 1_005_000), (1_010_000, 1_005_000), (1_010_001, 1_015_001), (900_000, 905_000)]
         {
             clock.set_agreed_offset(agreed_ms);
-            assert_eq!((clock.wall_ms(), clock.local_wall_ms()), (shown, 1_005_000), "{agreed_ms}");
+            assert_eq!(clock.wall_ms(), shown, "{agreed_ms}");
+            assert_eq!(clock.local_wall_ms(), 1_005_000, "{agreed_ms}");
         }
         clock.advance_ms(5);
         assert_eq!(clock.clone().wall_ms(), 905_005);

@@ -59,7 +59,8 @@ mod tests {
             [(60, 64, 30, Some(60)), (0, 64, 0, Some(0)), (1_000_000, 2_000_000, 3 << 10, None), (0, 0, 3 << 10, None)]
         {
             let usable = disk.limit_by_inodes(left, total);
-            assert_eq!((usable.free >> 20, usable.files_left), (free_mb, files_left), "{left} of {total} files");
+            assert_eq!(usable.free >> 20, free_mb, "{left} of {total} files");
+            assert_eq!(usable.files_left, files_left, "{left} of {total} files");
             assert!(usable.free <= usable.total);
         }
     }

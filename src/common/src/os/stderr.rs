@@ -104,7 +104,8 @@ mod tests {
         let (mut reader, mut writer) = io::pipe().expect("a pipe");
         let mut lines = LineWriter::default();
         let long = [vec![b'x'; 3 * CHUNK_BYTES], b"\n".to_vec()].concat();
-        assert_eq!((lines.write_or_drop(&mut writer, b"short\n"), lines.write_or_drop(&mut writer, &long)), (0, 0));
+        assert_eq!(lines.write_or_drop(&mut writer, b"short\n"), 0);
+        assert_eq!(lines.write_or_drop(&mut writer, &long), 0);
         drop(writer);
         let mut read = Vec::new();
         reader.read_to_end(&mut read).expect("read");

@@ -89,7 +89,8 @@ mod tests {
     #[test]
     fn pattern_requires_one_unambiguous_id_placeholder() {
         let names = PeerNamePattern::parse("raftq-{id}.example").expect("clear");
-        assert_eq!((names.id("raftq-7.example"), names.to_string()), (Some(7), "raftq-{id}.example".to_owned()));
+        assert_eq!(names.id("raftq-7.example"), Some(7));
+        assert_eq!(names.to_string(), "raftq-{id}.example");
         for pattern in ["raftq.example", "{id}.{id}.example", "rack1{id}.example", "n{id}0.example"] {
             assert_eq!(PeerNamePattern::parse(pattern), None, "{pattern}");
         }

@@ -179,7 +179,8 @@ async fn peers_authenticate_by_certificate() {
     let (one, two) = (place.ports(1, PortTlsMode::Require), place.ports(2, PortTlsMode::Require));
     let (dialed, accepted) = between(&one.peer, &two.peer).await;
     let (mut dialed, mut accepted) = (dialed.expect("trusted"), accepted.expect("trusted"));
-    assert_eq!((dialed.facts.node, accepted.facts.node), (Some(2), Some(1)));
+    assert_eq!(dialed.facts.node, Some(2));
+    assert_eq!(accepted.facts.node, Some(1));
     assert_eq!(accepted.stream.read_u8().await.expect("sent"), 0);
     accepted.stream.write_all(b"x").await.expect("open");
     accepted.stream.flush().await.expect("open");

@@ -144,7 +144,8 @@ mod tests {
             };
             let row = rows.iter().find(|row| row.get(1) == Some(&act.title()));
             let row = row.unwrap_or_else(|| panic!("the page has no row for {act:?}"));
-            assert_eq!((row[2], row[3].starts_with("No: ")), (&*needs, all_queues), "{act:?}");
+            assert_eq!(row[2], &*needs, "{act:?}");
+            assert_eq!(row[3].starts_with("No: "), all_queues, "{act:?}");
         }
     }
 

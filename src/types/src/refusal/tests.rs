@@ -60,7 +60,8 @@ fn for_level_before_12_produces_old_text_that_upgrades_to_the_same_cause() {
     ] {
         assert_eq!(typed.clone().for_level(FeatureLevel(11).rules()), old);
         assert_eq!(typed.clone().for_level(FeatureLevel(12).rules()), typed);
-        assert_eq!((old.code(), old.to_string()), (typed.code(), typed.to_string()));
+        assert_eq!(old.code(), typed.code());
+        assert_eq!(old.to_string(), typed.to_string());
         assert_eq!(legacy::upgrade(&old), Some(typed));
     }
 }
