@@ -312,7 +312,8 @@ mod tests {
             (CliError::Other(anyhow::anyhow!("odd")), "failed", serde_json::json!({})),
         ] {
             let body = failure.body();
-            assert_eq!((&*body.code, &serde_json::json!(body.details)), (code, &details), "{failure}");
+            assert_eq!(&*body.code, code, "{failure}");
+            assert_eq!(serde_json::json!(body.details), details, "{failure}");
             assert_eq!(body.message, failure.to_string());
         }
     }

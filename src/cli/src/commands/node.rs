@@ -358,7 +358,8 @@ mod tests {
         let overrides = TestCli::try_parse_from(line.split_whitespace()).expect("parses").node.overrides();
         let queues = Some(vec!["a".to_owned(), "b".to_owned()]);
         assert_eq!(overrides.pool, RawPool { active: Some(false), size: Some(3), queues, ..RawPool::default() });
-        assert_eq!((overrides.raft.election_max_ms, overrides.raft.crash_hint), (Some(900), Some(false)));
+        assert_eq!(overrides.raft.election_max_ms, Some(900));
+        assert_eq!(overrides.raft.crash_hint, Some(false));
         assert_eq!(overrides.names, Some(vec!["q.example".to_owned()]));
     }
 

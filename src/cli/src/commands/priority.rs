@@ -103,7 +103,8 @@ mod tests {
             let read = TestCli::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}")).args.resolve();
             let (read, jobs) = read.unwrap_or_else(|error| panic!("{line}: {error}"));
             let named: Vec<String> = jobs.selection.ids.iter().map(ToString::to_string).collect();
-            assert_eq!((read.0, named.join(" ").as_str()), (priority, ids), "{line}");
+            assert_eq!(read.0, priority, "{line}");
+            assert_eq!(named.join(" ").as_str(), ids, "{line}");
         }
     }
 }

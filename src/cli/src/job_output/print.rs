@@ -417,7 +417,8 @@ mod tests {
             let mut left = 2;
             let shown: Vec<u8> =
                 b"one\ntwo\nthree\n".chunks(size).flat_map(|chunk| first_lines(chunk, &mut left).to_vec()).collect();
-            assert_eq!((shown.as_slice(), left), (&b"one\ntwo\n"[..], 0), "{size}");
+            assert_eq!(shown.as_slice(), &b"one\ntwo\n"[..], "{size}");
+            assert_eq!(left, 0, "{size}");
         }
     }
 }

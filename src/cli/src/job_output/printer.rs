@@ -183,6 +183,7 @@ mod tests {
         assert_eq!(stream.advance(0, 8), "");
         assert!(!stream.has_gap("two\nthree\n", Some(14)));
         assert_eq!(stream.advance(20, 4), "\n... omitting 12 bytes ...\n");
-        assert_eq!((stream.bytes, stream.omitted), (24, 12));
+        assert_eq!(stream.bytes, 24);
+        assert_eq!(stream.omitted, 12);
     }
 }

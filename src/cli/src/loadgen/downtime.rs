@@ -57,6 +57,7 @@ mod tests {
         downtime.record_response(at(320), window);
         downtime.record_response(at(325), window);
         let longest = Duration::from_millis(300);
-        assert_eq!((downtime.rounds(), downtime.longest()), (vec![longest], longest));
+        assert_eq!(downtime.rounds(), vec![longest]);
+        assert_eq!(downtime.longest(), longest);
     }
 }

@@ -52,7 +52,8 @@ mod tests {
             (&["\x1b[31mone", "two"], "\x1b[0m\n"),
         ] {
             printed.iter().for_each(|text| cursor.record_output(text.as_bytes()));
-            assert_eq!((cursor.line_prefix(), cursor.line_prefix()), (begin, ""), "{printed:?}");
+            assert_eq!(cursor.line_prefix(), begin, "{printed:?}");
+            assert_eq!(cursor.line_prefix(), "", "{printed:?}");
         }
     }
 }

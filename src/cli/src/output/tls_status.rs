@@ -87,6 +87,7 @@ mod tests {
         ];
         assert_eq!(tls_warnings(&status, 0), expect);
         let plaintext = ClusterStatus::default();
-        assert_eq!((summary(&plaintext), tls_warnings(&plaintext, 0).len()), (None, 0));
+        assert_eq!(summary(&plaintext), None);
+        assert_eq!(tls_warnings(&plaintext, 0).len(), 0);
     }
 }

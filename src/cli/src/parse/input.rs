@@ -181,16 +181,20 @@ mod tests {
         let path = directory.path().join("jobs");
         fs::write(&path, "one\ntwo\n").expect("written");
         let file = InputFile::open(&path).expect("it is there");
-        assert_eq!((file.is_stream(), file.length()), (false, Some(8)));
-        assert_eq!((&*read(&file), &*read(&file)), ("one\ntwo\n", "one\ntwo\n"));
+        assert!(!file.is_stream());
+        assert_eq!(file.length(), Some(8));
+        assert_eq!(&*read(&file), "one\ntwo\n");
+        assert_eq!(&*read(&file), "one\ntwo\n", "a file can be read again");
 
         let (read_end, mut write_end) = std::io::pipe().expect("a pipe");
         write_end.write_all(b"one\n").expect("it has room");
         drop(write_end);
         let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&read_end));
         let stream = InputFile::open(Path::new(&path)).expect("it is there");
-        assert_eq!((stream.is_stream(), stream.length()), (true, None));
-        assert_eq!((&*read(&stream), &*read(&stream)), ("one\n", ""));
+        assert!(stream.is_stream());
+        assert_eq!(stream.length(), None);
+        assert_eq!(&*read(&stream), "one\n");
+        assert_eq!(&*read(&stream), "");
     }
 
     #[test]

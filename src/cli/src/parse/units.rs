@@ -336,7 +336,8 @@ mod tests {
     fn parse_size_in_any_spelling_warns_only_about_bytes() {
         for (text, megabytes) in [("4GiB", 4096), ("4Gi", 4096), ("4 GB", 4096), ("1500k", 2), ("512B", 512)] {
             let size = parse_size(text).expect(text);
-            assert_eq!((size.megabytes, size.warning("--ram").is_some()), (megabytes, text == "512B"), "{text}");
+            assert_eq!(size.megabytes, megabytes, "{text}");
+            assert_eq!(size.warning("--ram").is_some(), text == "512B", "{text}");
         }
         assert!(["", "G", "-1", "1e400", "4iB"].iter().all(|text| parse_size(text).is_err()));
     }
@@ -368,7 +369,8 @@ mod tests {
         assert_eq!(parse_wall_time("1795284000"), Ok(1_795_284_000_000));
         assert_eq!(parse_wall_time("1795284000.25"), Ok(1_795_284_000_250));
         assert_eq!(parse_wall_time("1795284000.123456789"), Ok(1_795_284_000_123));
-        assert_eq!((parse_wall_time("0"), parse_wall_time("17")), (Ok(0), Ok(17)));
+        assert_eq!(parse_wall_time("0"), Ok(0));
+        assert_eq!(parse_wall_time("17"), Ok(17));
         assert!(parse_wall_time("2026-11-21T18:00").is_ok());
         assert!(parse_wall_time("tomorrow").is_ok_and(|at| at > Clock::system().wall_ms()));
         assert!(parse_wall_time("soon").is_err() && parse_since("soon").is_err());

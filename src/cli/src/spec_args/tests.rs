@@ -114,7 +114,8 @@ fn resource_and_batch_flags_reach_the_spec() {
         "--gpus 0.5 --resource avx --resource io=2 --tenant acme --max-fails 3 -d group:a:b:failed,canceled -- ls";
     let spec = serde_json::json!(parse(line).expect(line));
     assert_eq!(spec["resources"], serde_json::json!({ "gpu": 0.5, "avx": 1, "io": 2 }));
-    assert_eq!((spec["tenant"].as_str(), spec["max_fails"].as_u64()), (Some("acme"), Some(3)));
+    assert_eq!(spec["tenant"].as_str(), Some("acme"));
+    assert_eq!(spec["max_fails"].as_u64(), Some(3));
     assert_eq!(spec["depends"], serde_json::json!([["group:a:b", ["error", "canceled"]]]));
 }
 

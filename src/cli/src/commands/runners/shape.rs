@@ -118,7 +118,9 @@ mod tests {
         let text =
             r#"cores=8, gpus=2,time=4h,resource=io=2,option=-R a b,option="--exclude=n1,n2",setup=export A="b c""#;
         let shape = parse_shape(text).unwrap();
-        assert_eq!((shape.gpus, shape.time_s, shape.resources.largest_request("io")), (2, Some(14_400), 2000));
+        assert_eq!(shape.gpus, 2);
+        assert_eq!(shape.time_s, Some(14_400));
+        assert_eq!(shape.resources.largest_request("io"), 2000);
         assert_eq!(shape.options, ["-R", "a b", "--exclude=n1,n2"]);
         assert_eq!(shape.setup.as_deref(), Some(r#"export A="b c""#));
     }
