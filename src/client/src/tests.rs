@@ -168,7 +168,8 @@ async fn wait_for_many_jobs_shares_one_request_and_outlasts_outage() {
     let client = client(&[&node]);
     let [done, deleted] = [1, 2].map(|id| client.job::<u8>(raftq_api::JobId(id)));
     let (first, again, deleted) = tokio::join!(done.wait(), done.wait(), deleted.wait());
-    assert_eq!((first.unwrap(), again.unwrap()), (7, 7));
+    assert_eq!(first.unwrap(), 7);
+    assert_eq!(again.unwrap(), 7);
     assert!(matches!(deleted, Err(crate::WaitError::Client(error)) if error.code() == Some("not_found")));
     assert_eq!(node.heard().iter().map(|request| request.line.contains("ids=1%2C2&")).collect::<Vec<_>>(), [true; 2]);
 }
@@ -185,7 +186,8 @@ async fn redirect_is_followed_with_the_same_key_and_remembered() {
     client.call(write(LATER)).await.expect("answered");
     let second: Value = client.call(write(LATER)).await.expect("answered").json().expect("JSON");
     assert_eq!(second, json!({ "n": 2 }));
-    assert_eq!((follower.heard().len(), leader.heard().len()), (1, 2));
+    assert_eq!(follower.heard().len(), 1);
+    assert_eq!(leader.heard().len(), 2);
     assert_eq!(follower.keys()[0], leader.keys()[0]);
     assert_eq!(follower.heard()[0].body, leader.heard()[0].body);
     assert_ne!(leader.keys()[0], leader.keys()[1]);
@@ -300,7 +302,8 @@ async fn read_after_internal_error_uses_the_next_node() {
     let read = || Call::read("/v1/cluster/backup", Instant::now() + LATER).waiting(LATER);
     patient().call(read()).await.expect("the second node responds");
     patient().download(read()).await.expect("the second node responds");
-    assert_eq!((failing.heard().len(), healthy.heard().len()), (2, 2));
+    assert_eq!(failing.heard().len(), 2);
+    assert_eq!(healthy.heard().len(), 2);
 }
 
 #[tokio::test]
@@ -310,7 +313,8 @@ async fn read_with_internal_error_on_every_node_reports_it() {
     let client = Client::new(patient_options(&[&first, &second])).expect("valid addresses");
     let read = Call::read("/v1/jobs", Instant::now() + LATER).waiting(LATER);
     assert_eq!(client.call(read).await.expect_err("both fail").code(), Some("internal"));
-    assert_eq!((first.heard().len(), second.heard().len()), (1, 1));
+    assert_eq!(first.heard().len(), 1);
+    assert_eq!(second.heard().len(), 1);
 }
 
 fn patient_options(nodes: &[&MockNode]) -> Options {
@@ -404,7 +408,9 @@ async fn path_unknown_to_old_node_is_retried_on_others() {
     assert_eq!(old.heard()[0].body, new.heard()[0].body);
     let (old, older) = (MockNode::start([unknown()]).await, MockNode::start([unknown()]).await);
     let error = client(&[&old, &older]).call(put()).await.expect_err("none knows it");
-    assert_eq!((error.code(), old.heard().len(), older.heard().len()), (Some("not_found"), 1, 1));
+    assert_eq!(error.code(), Some("not_found"));
+    assert_eq!(old.heard().len(), 1);
+    assert_eq!(older.heard().len(), 1);
 }
 
 #[tokio::test]
@@ -415,9 +421,11 @@ async fn detached_client_failover_does_not_affect_original() {
     let apart = client.detached(Duration::from_millis(80)).expect("the same nodes");
     apart.prefer(&first.address);
     apart.call(read(LATER)).await.expect("the second one answers");
-    assert_eq!((apart.current(), client.current()), (second.address.clone(), first.address.clone()));
+    assert_eq!(apart.current(), second.address);
+    assert_eq!(client.current(), first.address);
     client.call(read(LATER)).await.expect("answered");
-    assert_eq!((first.heard().len(), second.heard().len()), (2, 1));
+    assert_eq!(first.heard().len(), 2);
+    assert_eq!(second.heard().len(), 1);
 }
 
 #[tokio::test]
@@ -482,7 +490,8 @@ async fn dead_node_in_the_list_is_skipped() {
 async fn rejection_returns_code_without_retry() {
     let node = MockNode::start([ScriptedReply::Respond(503, refusal("drained"))]).await;
     let error = client(&[&node]).call(write(LATER)).await.expect_err("refused");
-    assert_eq!((error.code(), error.to_string().as_str()), (Some("drained"), "as scripted"));
+    assert_eq!(error.code(), Some("drained"));
+    assert_eq!(error.to_string().as_str(), "as scripted");
     assert_eq!(node.heard().len(), 1);
 }
 

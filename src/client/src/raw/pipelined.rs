@@ -288,7 +288,8 @@ mod tests {
             async { tokio::join!(connection.exchange(request(b"first")), connection.exchange(request(b"second"))) };
         let ((first, second), ()) =
             tokio::time::timeout(TIMEOUT, async { tokio::join!(exchange, answers) }).await.unwrap();
-        assert_eq!((first.unwrap().body, second.unwrap().body), (b"one".to_vec(), b"another".to_vec()));
+        assert_eq!(first.unwrap().body, b"one".to_vec());
+        assert_eq!(second.unwrap().body, b"another".to_vec());
         assert!(!connection.is_broken());
     }
 

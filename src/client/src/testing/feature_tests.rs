@@ -26,7 +26,8 @@ fn set_scheduling_options_encodes_their_fields() {
     let job = NewJob::new(&Double(1)).tenant("acme").resource("gpu", 0.5).max_fails(2).limit("smtp", 3);
     let job = job.rate_limit("smtp", 5, Duration::from_secs(10)).after_group_outcome("mail", &[GroupOutcome::Error]);
     let spec = serde_json::to_value(job.spec()).unwrap();
-    assert_eq!((&spec["tenant"], &spec["max_fails"]), (&json!("acme"), &json!(2)));
+    assert_eq!(spec["tenant"], "acme");
+    assert_eq!(spec["max_fails"], 2);
     assert_eq!(spec["resources"], json!({ "gpu": 0.5 }));
     assert_eq!(spec["limits"], json!(["smtp:3", "smtp:5/10s"]));
     assert_eq!(spec["depends"], json!([["group:mail", ["error"]]]));
@@ -62,7 +63,8 @@ async fn submit_with_retry_failed_retries_the_holder_with_the_new_payload() {
     cluster.drain(&picky_doubler(&cluster)).await.unwrap();
     let job = client.submit(Double(4)).unique("key").on_conflict(OnConflict::RetryFailed).await.unwrap();
     cluster.drain(&picky_doubler(&cluster)).await.unwrap();
-    assert_eq!((job.outcome(), job.wait().await.unwrap()), (SubmitOutcome::Retried, 8));
+    assert_eq!(job.outcome(), SubmitOutcome::Retried);
+    assert_eq!(job.wait().await.unwrap(), 8);
 }
 
 #[tokio::test]
@@ -77,7 +79,9 @@ async fn fail_in_group_with_max_fails_holds_the_rest_and_runs_the_error_callback
     cluster.drain(&picky_doubler(&cluster)).await.unwrap();
     assert_eq!(statuses(&cluster), [JobStatus::Buried, JobStatus::Buried, JobStatus::Success, JobStatus::Blocked]);
     let group = client.wait_for_group("batch").await.unwrap();
-    assert_eq!((group.counts.failed, group.counts.on_hold, group.outcome), (1, 1, Some(GroupOutcome::Error)));
+    assert_eq!(group.counts.failed, 1);
+    assert_eq!(group.counts.on_hold, 1);
+    assert_eq!(group.outcome, Some(GroupOutcome::Error));
     assert_eq!(client.group("other").await.unwrap_err().code(), Some("not_found"));
 }
 
@@ -111,7 +115,9 @@ async fn claim_job_exposes_its_tenant_retries_and_scheduled_time() {
     let start = SystemTime::UNIX_EPOCH + HOUR;
     cluster.client().submit(Double(1)).tenant("acme").retries(2).run_at(start).await.unwrap();
     let worker = Worker::new(cluster.client()).handle(move |Double(number), task: Task| async move {
-        assert_eq!((task.tenant(), task.failures(), task.retries()), (Some("acme"), Some(0), Some(2)));
+        assert_eq!(task.tenant(), Some("acme"));
+        assert_eq!(task.failures(), Some(0));
+        assert_eq!(task.retries(), Some(2));
         assert_eq!(task.scheduled_at(), Some(start));
         Ok(number)
     });

@@ -247,7 +247,8 @@ async fn schedule_through_its_life_is_listed_run_and_deleted() {
     client.set_schedule("a/b", Schedule::every(HOUR, NewJob::new(&Double(3)))).await.unwrap();
     client.pause_schedule("a/b").await.unwrap();
     let listed = client.schedules().await.unwrap();
-    assert_eq!((listed[0].name.as_str(), listed[0].paused), ("a/b", true));
+    assert_eq!(listed[0].name.as_str(), "a/b");
+    assert!(listed[0].paused);
     client.run_schedule("a/b").await.unwrap();
     assert_eq!(cluster.jobs::<Double>()[0].args, Double(3));
     client.delete_schedule("a/b").await.unwrap();
