@@ -212,7 +212,9 @@ mod tests {
         let ids = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut bench, queue, StartTime::Delay(5)));
         let (applied, times) = apply(&mut bench, vec![request(Command::Kick { ids: ids.into() })]);
         let CommandResponse::Jobs(kicked) = &applied.answers[0] else { panic!("{:?}", applied.answers) };
-        assert_eq!((&kicked[0], kicked[1].is_ok(), times), (&Err(panic_rejection()), true, 1));
+        assert_eq!(kicked[0], Err(panic_rejection()));
+        assert!(kicked[1].is_ok());
+        assert_eq!(times, 1);
         assert_eq!(ids.map(|id| status(&bench, id)), [Some(Status::Delayed), Some(Status::Queued)]);
     }
 
@@ -229,7 +231,9 @@ mod tests {
             };
             let (first, times) = apply(&mut bench, vec![command_for.clone()]);
             let (again, none) = apply(&mut bench, vec![command_for]);
-            assert_eq!((first.answers, times, none), (again.answers, 1, 0));
+            assert_eq!(first.answers, again.answers);
+            assert_eq!(times, 1);
+            assert_eq!(none, 0);
         }
     }
 
@@ -278,7 +282,8 @@ mod tests {
         let (applied, times) = apply(&mut bench, vec![request(claim(queues()))]);
         let CommandResponse::Claimed(claimed) = &applied.answers[0] else { panic!("{:?}", applied.answers) };
         let claimed: Vec<JobId> = claimed.iter().flatten().map(|claimed| claimed.job).collect();
-        assert_eq!((claimed, times), (vec![good], 1));
+        assert_eq!(claimed, vec![good]);
+        assert_eq!(times, 1);
         assert_eq!(apply(&mut bench, vec![request(claim(queues()))]).1, 0, "it is held");
         assert_eq!(
             apply_command(&mut bench, claim(ClaimTarget::Ids(vec![bad]))),

@@ -270,7 +270,8 @@ mod tests {
         ended_index.refresh(&changes, &rows);
         rows.rows.store(changes);
         assert_eq!(FinishedIndex::load(&rows), ended_index);
-        assert_eq!((ended_index.oldest_ended, ended_index.oldest_archived), (Some(WallMs(2)), Some(WallMs(1))));
+        assert_eq!(ended_index.oldest_ended, Some(WallMs(2)));
+        assert_eq!(ended_index.oldest_archived, Some(WallMs(1)));
         assert_eq!(FinishedIndex::load(&MemoryRows::default()), FinishedIndex::default());
     }
 
@@ -284,9 +285,13 @@ mod tests {
         }
         rows.rows.store(changes);
         let before = |cutoff| ended_index.count_finished_before(&RowChanges::default(), &rows, WallMs(cutoff));
-        assert_eq!((before(0), before(MINUTE_MS), before(late), before(late + 1)), (0, JOBS, JOBS, JOBS + 1));
+        assert_eq!(before(0), 0);
+        assert_eq!(before(MINUTE_MS), JOBS);
+        assert_eq!(before(late), JOBS);
+        assert_eq!(before(late + 1), JOBS + 1);
         rows.read.set(0);
-        assert_eq!((before(late + 9), before(late + 10)), (JOBS + 2, JOBS + 3));
+        assert_eq!(before(late + 9), JOBS + 2);
+        assert_eq!(before(late + 10), JOBS + 3);
         assert!(rows.read.get() <= 6, "{} rows read", rows.read.get());
     }
 

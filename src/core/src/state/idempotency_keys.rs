@@ -225,7 +225,8 @@ mod tests {
                 left.push(key);
                 true
             });
-            assert_eq!((left, bench.rows.get(&RowKey::KeyName("p".into(), "n".into()))), (Vec::new(), None));
+            assert!(left.is_empty(), "{left:?}");
+            assert_eq!(bench.rows.get(&RowKey::KeyName("p".into(), "n".into())), None);
         }
     }
 

@@ -142,7 +142,8 @@ mod tests {
         let first = apply(&mut bench, "a", 0);
         for _ in 0..3 {
             tick_after(&mut bench, limits::KEY_UNUSED_MS - 1);
-            assert_eq!((apply(&mut bench, "a", 0), names(&bench)), (first.clone(), (1, 1)));
+            assert_eq!(apply(&mut bench, "a", 0), first);
+            assert_eq!(names(&bench), (1, 1));
         }
         tick_after(&mut bench, limits::KEY_UNUSED_MS + USE_STEP_MS);
         assert_eq!(names(&bench), (0, 0));
@@ -156,7 +157,8 @@ mod tests {
         tick_after(&mut bench, limits::KEY_UNUSED_MS - 1);
         assert_ne!(apply(&mut bench, "a", 1), first);
         tick_after(&mut bench, limits::KEY_UNUSED_MS - 1);
-        assert_eq!((apply(&mut bench, "a", 0), names(&bench)), (first, (0, 1)));
+        assert_eq!(apply(&mut bench, "a", 0), first);
+        assert_eq!(names(&bench), (0, 1));
     }
 
     #[test]
@@ -180,7 +182,8 @@ mod tests {
         bench.state.set_level(FeatureLevel(8));
         let first = apply(&mut bench, "a", 0);
         bench.state.set_level(FeatureLevel(9));
-        assert_eq!((apply(&mut bench, "a", 0), names(&bench)), (first, (0, 1)));
+        assert_eq!(apply(&mut bench, "a", 0), first);
+        assert_eq!(names(&bench), (0, 1));
     }
 
     #[test]
@@ -192,8 +195,10 @@ mod tests {
         };
         bench.apply_all((0..=limits::KEY_SINGLES_CHUNK).map(request_for).collect());
         tick_after(&mut bench, limits::KEY_UNUSED_MS);
-        assert_eq!((names(&bench), bench.state.next_deadline().cluster), ((1, 1), Some(bench.clocks.cluster)));
+        assert_eq!(names(&bench), (1, 1));
+        assert_eq!(bench.state.next_deadline().cluster, Some(bench.clocks.cluster));
         tick_after(&mut bench, 0);
-        assert_eq!((names(&bench), bench.state.next_deadline().cluster), ((0, 0), None));
+        assert_eq!(names(&bench), (0, 0));
+        assert_eq!(bench.state.next_deadline().cluster, None);
     }
 }

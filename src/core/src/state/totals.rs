@@ -117,7 +117,9 @@ mod tests {
             totals.reclassify_as_failed(name);
         }
         let failed = Ends { error: 1, ..Ends::default() };
-        assert_eq!((totals.by_queue["0"], totals.others(), totals.by_queue["1"].canceled), (failed, Some(failed), 1));
+        assert_eq!(totals.by_queue["0"], failed);
+        assert_eq!(totals.others(), Some(failed));
+        assert_eq!(totals.by_queue["1"].canceled, 1);
     }
 
     #[test]

@@ -81,5 +81,6 @@ fn assert_only_first_job_is_lost(bench: &mut TestReplica) {
     };
     assert_eq!([counts(1), counts(2)], [(Status::Queued, 1, 1, 1), (Status::Queued, 0, 0, 1)]);
     let Some(Row::Attempt(attempt)) = bench.rows.get(&RowKey::Attempt(JobId(2), 0, 0)) else { panic!("no record") };
-    assert_eq!((attempt.number, attempt.error.as_deref()), (0, Some(raftq_types::fail_reason::MAY_HAVE_RUN)));
+    assert_eq!(attempt.number, 0);
+    assert_eq!(attempt.error.as_deref(), Some(raftq_types::fail_reason::MAY_HAVE_RUN));
 }

@@ -139,7 +139,8 @@ fn jobs_that_finish_every_millisecond_share_their_ticks() {
             ticks += 1;
         }
     }
-    assert_eq!((ticks, replica.replica.state.ended_count()), (4, 0));
+    assert_eq!(ticks, 4);
+    assert_eq!(replica.replica.state.ended_count(), 0);
 }
 
 #[test]

@@ -49,10 +49,13 @@ fn submitted_jobs_use_one_row_each_until_modified() {
     assert_eq!(bench.rows.rows.len() - rows_before, 128 + 2, "128 specs, and the bits of two more spans");
     assert_eq!(fresh_rows(&bench), [(0, u64::MAX - 1), (1, u64::MAX), (2, 0b11)]);
     bench.apply("", None, Command::Priority { ids: vec![JobId(128)], priority: Priority(3) });
-    assert_eq!((has_row(&bench, 128), has_row(&bench, 129)), (true, false));
+    assert!(has_row(&bench, 128));
+    assert!(!has_row(&bench, 129));
     assert_eq!(fresh_rows(&bench)[2], (2, 0b10));
     let live = |id| live::read_job(&bench.rows, JobId(id)).map(|job| job.ops[0].priority);
-    assert_eq!((live(128), live(129), live(130)), (Some(Priority(3)), Some(Priority(0)), None));
+    assert_eq!(live(128), Some(Priority(3)));
+    assert_eq!(live(129), Some(Priority(0)));
+    assert_eq!(live(130), None);
 }
 
 #[test]
@@ -147,9 +150,12 @@ fn claimed_jobs_share_rows_until_modified() {
     call(&mut bench, &started[..1], &touch);
     call(&mut bench, &reserved[..1], &LeaseAction::Start { host: None, pid: None });
     call(&mut bench, &started[1..63], &success());
-    assert_eq!((has_row(&bench, 1), has_row(&bench, 101), has_row(&bench, 64)), (true, true, false));
+    assert!(has_row(&bench, 1));
+    assert!(has_row(&bench, 101));
+    assert!(!has_row(&bench, 64));
     assert_eq!(granted_rows(&bench), [(1, 63), (2, 3)]);
-    assert_eq!((status(&bench, 2), status(&bench, 64)), (None, Some(Status::Running)));
+    assert_eq!(status(&bench, 2), None);
+    assert_eq!(status(&bench, 64), Some(Status::Running));
 }
 
 #[test]
@@ -158,11 +164,13 @@ fn modified_jobs_get_own_row_when_claimed() {
     submit(&mut bench, (0..2).map(|_| spec(|_| ())));
     bench.apply("", None, Command::Priority { ids: vec![JobId(1)], priority: Priority(-1) });
     let claimed = claim(&mut bench, [1, 2], true);
-    assert_eq!((has_row(&bench, 1), has_row(&bench, 2)), (true, false));
+    assert!(has_row(&bench, 1));
+    assert!(!has_row(&bench, 2));
     // A released job is requeued, but is no longer in the state in which it was submitted.
     call(&mut bench, &claimed[1..], &LeaseAction::Release { reason: None, delay_ms: 0 });
     claim(&mut bench, [2], true);
-    assert_eq!((has_row(&bench, 2), granted_rows(&bench)), (true, vec![]));
+    assert!(has_row(&bench, 2));
+    assert_eq!(granted_rows(&bench), []);
 }
 
 #[test]
@@ -173,10 +181,12 @@ fn sole_attempt_is_stored_inline_with_finished_job() {
     call(&mut bench, &claimed, &success());
     let own = |bench: &TestReplica| kinds(bench, |key| matches!(key, RowKey::Attempt(..)));
     let ends = |bench: &TestReplica| kinds(bench, |key| matches!(key, RowKey::EndedAt(..)));
-    assert_eq!((own(&bench), ends(&bench)), (0, 2), "64 jobs ended at once, in two spans");
+    assert_eq!(own(&bench), 0, "64 jobs ended at once, in two spans");
+    assert_eq!(ends(&bench), 2, "64 jobs ended at once, in two spans");
     bench.apply("", None, Command::Archive { ids: vec![JobId(7)] });
     let Some(Row::Done(job, attempt)) = bench.rows.get(&RowKey::Archived(JobId(7))) else { panic!("archived") };
-    assert_eq!((job.archived, attempt.lease), (true, claimed[6].lease));
+    assert!(job.archived);
+    assert_eq!(attempt.lease, claimed[6].lease);
 }
 
 #[test]
@@ -197,9 +207,11 @@ fn attempt_gets_own_row_when_job_is_retried() {
         Some(Row::Attempt(attempt)) => Some(attempt.lease),
         _ => None,
     };
-    assert_eq!((retained(&bench, 0), retained(&bench, 1)), (Some(first[0].lease), None));
+    assert_eq!(retained(&bench, 0), Some(first[0].lease));
+    assert_eq!(retained(&bench, 1), None);
     let second = claim(&mut bench, [1], true);
     call(&mut bench, &second, &failure());
     assert!(matches!(bench.rows.get(&RowKey::Ended(JobId(1))), Some(Row::Job(_))));
-    assert_eq!((retained(&bench, 0), retained(&bench, 1)), (Some(first[0].lease), Some(second[0].lease)));
+    assert_eq!(retained(&bench, 0), Some(first[0].lease));
+    assert_eq!(retained(&bench, 1), Some(second[0].lease));
 }

@@ -126,7 +126,9 @@ mod tests {
             let spec = bench.rows.read(keys::Spec(JobId(id))).expect("submitted").spec;
             spec.reasons.iter().map(|reason| reason.text.len()).collect::<Vec<_>>()
         };
-        assert_eq!((reasons(2), reasons(3), reasons(1 + JOBS as u64)), (vec![3], vec![1_024], vec![1_024]));
+        assert_eq!(reasons(2), vec![3]);
+        assert_eq!(reasons(3), vec![1_024]);
+        assert_eq!(reasons(1 + JOBS as u64), vec![1_024]);
     }
 
     #[test]

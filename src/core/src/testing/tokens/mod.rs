@@ -305,7 +305,8 @@ fn resubmitted_list_changes_only_jobs_that_token_can_modify() {
         let version = |bench: &TestReplica| bench.state.job(JobId(3)).map(|job| job.version);
         let before = version(&bench);
         let applied = bench.apply("aaaaaaaa", None, Command::As("aaaaaaaa".into(), Box::new(list("mended", "new"))));
-        assert_eq!((bench.state.job(JobId(2)).is_none(), version(&bench) != before), (changes, changes), "{role:?}");
+        assert_eq!(bench.state.job(JobId(2)).is_none(), changes, "{role:?}");
+        assert_eq!(version(&bench) != before, changes, "{role:?}");
         assert_eq!(applied.effects.iter().any(|effect| matches!(effect, Effect::Observed(_))), is_noted, "{role:?}");
     }
 }

@@ -53,7 +53,8 @@ fn tokens_of_one_user_share_jobs_leases_and_keys() {
     assert_eq!(by_ann(&mut bench, "bbbbbbbb", key(), submission("build")), first);
     let job = submitted(first);
     let held = claim(&mut bench, "aaaaaaaa", "build").expect("in reach").expect("a job");
-    assert_eq!((held.0, touch(&mut bench, "bbbbbbbb", held)), (job, Ok(())));
+    assert_eq!(held.0, job);
+    assert_eq!(touch(&mut bench, "bbbbbbbb", held), Ok(()));
 
     let next = submitted(by_ann(&mut bench, "aaaaaaaa", None, submission("build")));
     let far = submitted(by_ann(&mut bench, "aaaaaaaa", None, submission("prod")));
