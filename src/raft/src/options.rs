@@ -219,11 +219,8 @@ mod tests {
         assert_eq!(timers.remaining_silence(ms(999)), None, "the lease has expired, but the pause can still be brief");
         assert_eq!(timers.remaining_silence(ms(1_000)), Some(ms(201)));
         assert_eq!(timers.remaining_silence(ms(1_200)), Some(ms(1)));
-        assert_eq!(
-            (timers.remaining_silence(ms(1_201)), timers.remaining_silence(ms(1_401))),
-            (None, None),
-            "it tries whether they are back"
-        );
+        assert_eq!(timers.remaining_silence(ms(1_201)), None, "it tries whether they are back");
+        assert_eq!(timers.remaining_silence(ms(1_401)), None, "it tries whether they are back");
         assert_eq!(timers.remaining_silence(ms(1_402)), Some(ms(201)));
     }
 }

@@ -252,6 +252,7 @@ mod tests {
         };
         let back: LogEntry = codec::decode(Format::LOG, &codec::encode(Format::LOG, &record)).unwrap();
         let openraft::EntryPayload::Normal(payload) = &back.payload else { panic!("{back:?}") };
-        assert_eq!((payload.take_body().unwrap(), back.log_id), (entry(), record.log_id));
+        assert_eq!(payload.take_body().unwrap(), entry());
+        assert_eq!(back.log_id, record.log_id);
     }
 }

@@ -69,9 +69,11 @@ mod tests {
         assert_eq!(last.confirmed_at_ms(), None);
         last.confirm(4711);
         last.confirm(4712);
-        assert_eq!((last.confirmed_at_ms(), LastBackup::open(data.path()).confirmed_at_ms()), (Some(4712), Some(4712)));
+        assert_eq!(last.confirmed_at_ms(), Some(4712));
+        assert_eq!(LastBackup::open(data.path()).confirmed_at_ms(), Some(4712));
         last.clear();
-        assert_eq!((last.confirmed_at_ms(), LastBackup::open(data.path()).confirmed_at_ms()), (None, None));
+        assert_eq!(last.confirmed_at_ms(), None);
+        assert_eq!(LastBackup::open(data.path()).confirmed_at_ms(), None);
         fs::write(data.path().join(FILE), "").expect("written");
         assert_eq!(LastBackup::open(data.path()).confirmed_at_ms(), None, "a file that a crash left empty");
     }

@@ -86,7 +86,8 @@ mod tests {
         members.record(2, RpcKind::Status, Some(&CallError::Timeout { address: String::new(), within: NORMAL }));
         assert_eq!([2, 2, 3].map(|id| members.timeout(id, NORMAL)), [Some(PROBE_TIMEOUT), None, Some(NORMAL)]);
         members.record(2, RpcKind::Status, None);
-        assert_eq!((members.timeout(2, NORMAL), members.downtime(2)), (Some(NORMAL), None));
+        assert_eq!(members.timeout(2, NORMAL), Some(NORMAL));
+        assert_eq!(members.downtime(2), None);
     }
 
     #[test]
@@ -94,6 +95,7 @@ mod tests {
         let members = Reachability::default();
         let error = CallError::Unreachable { address: String::new(), reason: String::new() };
         members.record(2, RpcKind::Status, Some(&error));
-        assert_eq!((members.timeout(2, NORMAL), members.downtime(2).is_some()), (Some(NORMAL), true));
+        assert_eq!(members.timeout(2, NORMAL), Some(NORMAL));
+        assert!(members.downtime(2).is_some());
     }
 }

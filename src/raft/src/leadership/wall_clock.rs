@@ -141,7 +141,8 @@ mod tests {
     fn check(clocks: &[Option<i64>], logged: i64, off: bool, time: i64) {
         let clocks: Vec<_> = clocks.iter().map(|clock| clock.map(|clock| clock + 10 * HOUR)).collect();
         let known = compared(&ClockConsensus::default(), &clocks, logged + 10 * HOUR);
-        assert_eq!((is_off(&known, clocks[0].expect("the own one") - 10 * HOUR), known.time), (off, time + 10 * HOUR));
+        assert_eq!(is_off(&known, clocks[0].expect("the own one") - 10 * HOUR), off);
+        assert_eq!(known.time, time + 10 * HOUR);
     }
 
     #[test]

@@ -72,13 +72,13 @@ mod tests {
         recent.update(&born(1, "first"));
         recent.update(&born(2, "second"));
         recent.update(&born(1, "edited"));
-        assert_eq!(
-            (comment(&recent, 1), comment(&recent, 2), comment(&recent, 3)),
-            (Some("edited"), Some("second"), None)
-        );
+        assert_eq!(comment(&recent, 1), Some("edited"));
+        assert_eq!(comment(&recent, 2), Some("second"));
+        assert_eq!(comment(&recent, 3), None);
         // This job has the same slot as job 2.
         recent.update(&born(2 + SLOTS as u64, "later"));
-        assert_eq!((comment(&recent, 2), comment(&recent, 2 + SLOTS as u64)), (None, Some("later")));
+        assert_eq!(comment(&recent, 2), None);
+        assert_eq!(comment(&recent, 2 + SLOTS as u64), Some("later"));
     }
 
     #[test]

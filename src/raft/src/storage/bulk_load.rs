@@ -144,7 +144,8 @@ mod tests {
                 .expect("reads");
             rows
         };
-        assert_eq!((count(ONE), count(OTHER)), (ROWS, ROWS - 1));
+        assert_eq!(count(ONE), ROWS);
+        assert_eq!(count(OTHER), ROWS - 1);
         assert_eq!(store.get(ONE, &7_u32.to_be_bytes()).expect("reads").as_deref(), Some(&b"newer"[..]));
         assert_eq!(store.get(OTHER, &(ROWS - 1).to_be_bytes()).expect("reads").as_deref(), Some(&VALUE[..]));
         let left: Vec<_> =

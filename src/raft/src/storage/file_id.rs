@@ -69,7 +69,8 @@ mod tests {
             Err(error) => panic!("{error}"),
             Ok(()) => None,
         };
-        assert_eq!((change(4), change(5)), (None, Some("truncated")));
+        assert_eq!(change(4), None);
+        assert_eq!(change(5), Some("truncated"));
         fs::rename(&path, directory.path().join("moved")).expect("renamed");
         assert_eq!(change(4), Some("deleted or moved"));
         fs::write(&path, "data").expect("written");

@@ -119,7 +119,8 @@ mod tests {
         assert!(keys.is_sorted());
         for (key, text) in keys.iter().zip(texts) {
             let mut parts = KeyDecoder(key);
-            assert_eq!((parts.text().as_deref(), parts.u64()), (Some(text), Some(7)));
+            assert_eq!(parts.text().as_deref(), Some(text));
+            assert_eq!(parts.u64(), Some(7));
         }
     }
 

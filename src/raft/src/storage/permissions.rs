@@ -47,6 +47,7 @@ mod tests {
         }
         make_private(directory.path()).expect("ours");
         let mode = |path: &Path| fs::metadata(path).expect("there").permissions().mode() & 0o777;
-        assert_eq!((mode(&inner), mode(&file)), (0o700, 0o600));
+        assert_eq!(mode(&inner), 0o700);
+        assert_eq!(mode(&file), 0o600);
     }
 }

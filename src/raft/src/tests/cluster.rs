@@ -37,7 +37,8 @@ async fn propose_on_follower_returns_leader() {
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let error = follower.propose(tick(), test_deadline()).await.expect_err("does not lead");
     let ProposeError::NotLeader { leader: Some(named) } = error else { panic!("{error}") };
-    assert_eq!((named.id, named.member.api), (leader.id(), format!("api{}", leader.id())));
+    assert_eq!(named.id, leader.id());
+    assert_eq!(named.member.api, format!("api{}", leader.id()));
     cluster.shutdown().await;
 }
 
@@ -281,7 +282,8 @@ async fn leader_remains_while_entry_is_slow_on_all_members() {
         let pending = tokio::spawn(async move { pending.propose(tick(), test_deadline()).await });
         wait_until("the entry takes long", async || leader.core().applier.stall_meter().stalled_ms() > STALL_MS * 12)
             .await;
-        assert_eq!((leader.core().metrics().current_term, leader.watch_fatal_error().borrow().clone()), (term, None));
+        assert_eq!(leader.core().metrics().current_term, term);
+        assert_eq!(leader.watch_fatal_error().borrow().clone(), None);
         for (_, release, looking) in held {
             drop(release);
             looking.join().expect("ends");

@@ -108,7 +108,8 @@ async fn recover_with_crash_before_the_log_has_the_new_id_completes_on_restart()
     }
     cluster.restart(1).await;
     let leader = cluster.leader().await;
-    assert_eq!((leader.cluster(), jobs_of(&leader)), (Some(recovered.cluster), BTreeSet::from([job])));
+    assert_eq!(leader.cluster(), Some(recovered.cluster));
+    assert_eq!(jobs_of(&leader), BTreeSet::from([job]));
     cluster.shutdown().await;
 }
 
@@ -126,6 +127,7 @@ async fn restore_over_single_node_succeeds_only_before_its_first_job() {
     new.halt(1).await;
     new.restart(1).await;
     let leader = new.leader().await;
-    assert_eq!((leader.cluster(), jobs_of(&leader)), (Some(restored.cluster), BTreeSet::from([job])));
+    assert_eq!(leader.cluster(), Some(restored.cluster));
+    assert_eq!(jobs_of(&leader), BTreeSet::from([job]));
     new.shutdown().await;
 }

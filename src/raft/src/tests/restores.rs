@@ -261,8 +261,11 @@ async fn legacy_backup_decodes_and_restores() {
     }
     let summary = verify_backup(std::path::Path::new(STORED), &mut |_| {}).expect("reads");
     let jobs = (summary.live_jobs, summary.ended_jobs, summary.archived_jobs);
-    assert_eq!((jobs, summary.last_job, summary.last_lease.0), ((2, 1, 0), JobId(3), 2), "{summary:?}");
-    assert_eq!((summary.members, summary.drained), (vec![1], true));
+    assert_eq!(jobs, (2, 1, 0), "{summary:?}");
+    assert_eq!(summary.last_job, JobId(3), "{summary:?}");
+    assert_eq!(summary.last_lease.0, 2, "{summary:?}");
+    assert_eq!(summary.members, vec![1]);
+    assert!(summary.drained);
     let new = TestCluster::started(1, RaftOptions::for_tests()).await;
     let incoming = sent_to(new.node(1), &std::fs::read(STORED).expect("reads")).await;
     new.node(1).restore(incoming, AT_ONCE).await.expect("restored");

@@ -309,7 +309,8 @@ fn read_snapshot_returns_every_row() {
             Ok(())
         })
         .expect("reads");
-    assert_eq!((header.cluster, trailer.rows), (ClusterId(7), rows.len() as u64));
+    assert_eq!(header.cluster, ClusterId(7));
+    assert_eq!(trailer.rows, rows.len() as u64);
     assert_eq!(read, rows);
 }
 
