@@ -50,7 +50,8 @@ mod tests {
             outputs.close_attempt(run);
             let place = outputs.root().join(format!("earlier-{}", number + 1));
             assert_eq!(outputs.quarantine().expect("moved"), Some(place));
-            assert_eq!((text(), outputs.attempts()), (None, Vec::new()));
+            assert_eq!(text(), None);
+            assert_eq!(outputs.attempts(), []);
         }
         fs::rename(outputs.root().join("earlier-1/0"), outputs.root().join("0")).expect("moved back");
         assert_eq!(text().as_deref(), Some(&b"the first"[..]));

@@ -103,7 +103,9 @@ fn missing_chunk_leaves_gap_of_same_size() {
     outputs.put(RUN, Stream::Stdout, 18, b"end").expect("kept");
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "[3]begin[10]end");
     let chunk = outputs.read(RUN, Stream::Stdout, 0, 100).expect("readable").expect("there");
-    assert_eq!((chunk.begins, chunk.whole_to, chunk.end), (3, 8, 21));
+    assert_eq!(chunk.begins, 3);
+    assert_eq!(chunk.whole_to, 8);
+    assert_eq!(chunk.end, 21);
 }
 
 #[test]
@@ -119,9 +121,12 @@ fn long_stream_retains_head_and_tail() {
         at += length;
     }
     let first = outputs.read(RUN, Stream::Stdout, 0, 3).expect("readable").expect("there");
-    assert_eq!((&first.bytes[..], first.whole_to, first.end), (&[0, 1, 2][..], 8 * SEGMENT_BYTES, total));
+    assert_eq!(&first.bytes[..], &[0, 1, 2][..]);
+    assert_eq!(first.whole_to, 8 * SEGMENT_BYTES);
+    assert_eq!(first.end, total);
     let next = outputs.read(RUN, Stream::Stdout, first.whole_to, 1).expect("readable").expect("there");
-    assert_eq!((next.begins, next.whole_to), (93 * SEGMENT_BYTES, total));
+    assert_eq!(next.begins, 93 * SEGMENT_BYTES);
+    assert_eq!(next.whole_to, total);
 }
 
 #[test]
@@ -130,7 +135,8 @@ fn output_is_private_and_deleted_with_its_job() {
     outputs.put(RUN, Stream::Stdout, 0, b"secret").expect("kept");
     let file = outputs.root().join("12/12345/678.stdout.0");
     let mode = |path: &Path| fs::metadata(path).expect("there").permissions().mode() & 0o777;
-    assert_eq!((mode(&file), mode(file.parent().expect("a directory"))), (0o600, 0o700));
+    assert_eq!(mode(&file), 0o600);
+    assert_eq!(mode(file.parent().expect("a directory")), 0o700);
     for _ in 0..2 {
         outputs.schedule_job_cleanup(RUN.job);
         outputs.clean_up_deleted_jobs().expect("removed");
@@ -150,7 +156,8 @@ fn growing_streams_keep_no_file_open() {
     let root = outputs.root().canonicalize().expect("there");
     let open = fs::read_dir("/proc/self/fd").expect("readable").flatten();
     let open = open.filter_map(|file| fs::read_link(file.path()).ok()).filter(|path| path.starts_with(&root));
-    assert_eq!((open.count(), text(&outputs, run(100), Stream::Stdout)), (0, "one two".to_owned()));
+    assert_eq!(open.count(), 0);
+    assert_eq!(text(&outputs, run(100), Stream::Stdout), "one two");
 }
 
 #[test]
@@ -160,7 +167,8 @@ fn late_output_for_deleted_job_is_not_an_error() {
     outputs.schedule_job_cleanup(RUN.job);
     outputs.clean_up_deleted_jobs().expect("removed");
     outputs.put(RUN, Stream::Stdout, 4, b"two").expect("no failure");
-    assert_eq!((outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable"), outputs.recent_problem()), (None, None));
+    assert_eq!(outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable"), None);
+    assert_eq!(outputs.recent_problem(), None);
 }
 
 #[test]
@@ -185,7 +193,8 @@ fn read_of_corrupt_segment_reports_a_gap() {
         flip_byte(&segment_path(&outputs, offset), 70_000);
         let chunk = outputs.read(RUN, Stream::Stdout, offset + 1, 10).expect("readable").expect("stored");
         let next = (offset + SEGMENT) as usize;
-        assert_eq!((chunk.begins, &chunk.bytes[..]), (offset + SEGMENT, &bytes[next..next + 10]));
+        assert_eq!(chunk.begins, offset + SEGMENT);
+        assert_eq!(&chunk.bytes[..], &bytes[next..next + 10]);
         assert!(holding(&outputs).has_corrupt_segments);
     }
 }
@@ -236,7 +245,8 @@ fn scan_of_files_without_checksums_serves_them_and_removes_markers() {
     }
     assert_eq!(Stream::BOTH.map(|stream| text(&outputs, RUN, stream)), ["one two", "e"]);
     outputs.scan(0).expect("readable");
-    assert_eq!((outputs.unreplicated_count(), directory.join("678.copy.2").exists()), (1, false));
+    assert_eq!(outputs.unreplicated_count(), 1);
+    assert!(!directory.join("678.copy.2").exists());
     outputs.put(RUN, Stream::Stdout, 7, b" three").expect("stored");
     outputs.close_attempt(RUN);
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "one two three");
@@ -299,7 +309,8 @@ fn usage_counts_blocks_and_deletion_leaves_nothing() {
     outputs.schedule_job_cleanup(RUN.job);
     outputs.clean_up_deleted_jobs().expect("deleted");
     outputs.remove_attempt(numbered(1)).expect("deleted");
-    assert_eq!((outputs.disk_bytes(), outputs.unreplicated_count()), (0, 0));
+    assert_eq!(outputs.disk_bytes(), 0);
+    assert_eq!(outputs.unreplicated_count(), 0);
     assert_eq!(fs::read_dir(outputs.root()).expect("readable").count(), 0);
 }
 
@@ -313,7 +324,8 @@ fn scan_after_manual_changes_corrects_the_index_and_removes_empty_directories() 
     }
     fs::write(outputs.root().join("7/7000/1.stdout.0"), "copied in").expect("written");
     outputs.scan(0).expect("readable");
-    assert_eq!((stored_jobs(&outputs), fs::read_dir(outputs.root()).expect("readable").count()), (vec![7000], 1));
+    assert_eq!(stored_jobs(&outputs), vec![7000]);
+    assert_eq!(fs::read_dir(outputs.root()).expect("readable").count(), 1);
 
     let copying = outputs.root().join("8/8000");
     fs::create_dir_all(&copying).expect("created");
@@ -327,12 +339,14 @@ fn scan_after_manual_changes_corrects_the_index_and_removes_empty_directories() 
 fn copy_on_a_former_member_becomes_due_again() {
     let (_directory, outputs) = outputs(OutputLimits::default());
     outputs.put(RUN, Stream::Stdout, 0, b"text").expect("stored");
-    assert_eq!((outputs.unreplicated_count(), outputs.due_attempts(10).len()), (0, 0), "it is still open");
+    assert_eq!(outputs.unreplicated_count(), 0, "it is still open");
+    assert_eq!(outputs.due_attempts(10).len(), 0, "it is still open");
     outputs.close_attempt(RUN);
     assert!(outputs.record_holder(&outputs.due_attempts(10)[0], Some(2)));
     for (member, count) in [(2, 0), (3, 1)] {
         outputs.recheck_unreplicated(&BTreeSet::from([member]));
-        assert_eq!((outputs.unreplicated_count(), outputs.due_attempts(10).len()), (count, count));
+        assert_eq!(outputs.unreplicated_count(), count);
+        assert_eq!(outputs.due_attempts(10).len(), count);
     }
 }
 
@@ -397,12 +411,14 @@ async fn upload_larger_than_the_store_is_acknowledged_and_counted_as_lost() {
     for from in (0..10).map(|count| count / 2 * SEGMENT) {
         assert_eq!(outputs.receive(parcel(RUN, from), ChunkOrigin::Worker).await, Ok(from + SEGMENT));
     }
-    assert_eq!((outputs.lost_bytes(), outputs.recent_problem().is_some()), (3 * SEGMENT, true));
+    assert_eq!(outputs.lost_bytes(), 3 * SEGMENT);
+    assert!(outputs.recent_problem().is_some());
     assert_eq!(holding(&outputs).stdout.ranges, [(0, 2 * SEGMENT)]);
 
     let other = outputs.receive(parcel(numbered(1), 0), ChunkOrigin::Worker).await;
     assert!(other.is_err(), "another node may have room for a run that has not started here");
-    assert_eq!((outputs.lost_bytes(), outputs.open_attempts().len()), (3 * SEGMENT, 1));
+    assert_eq!(outputs.lost_bytes(), 3 * SEGMENT);
+    assert_eq!(outputs.open_attempts().len(), 1);
 }
 
 #[tokio::test]
@@ -449,6 +465,7 @@ fn tidy_after_a_mass_deletion_works_in_batches() {
     }
     for remaining in [1, 0] {
         outputs.clean_up_deleted_jobs().expect("deleted");
-        assert_eq!((outputs.attempt_count(), outputs.has_deleted_jobs()), (remaining, remaining > 0));
+        assert_eq!(outputs.attempt_count(), remaining);
+        assert_eq!(outputs.has_deleted_jobs(), remaining > 0);
     }
 }

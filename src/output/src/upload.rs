@@ -157,7 +157,8 @@ mod tests {
             Ok::<_, Infallible>(if count.get() % 3 == 0 { parcel.from } else { taken })
         };
         let sent = sender.send((run, true), &mut next, |parcel| async { to(&first, parcel) }).await;
-        assert_eq!((sent, next[0]), (Ok(false), 9_000_000));
+        assert_eq!(sent, Ok(false));
+        assert_eq!(next[0], 9_000_000);
         sender.put(run, Stream::Stdout, 9_000_000, &text[9_000_000..]).expect("kept");
         // The first receiver is no longer available.
         while !sender.send((run, false), &mut next, |parcel| async { to(&second, parcel) }).await.expect("sent") {}

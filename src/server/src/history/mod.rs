@@ -456,11 +456,9 @@ mod tests {
 
         let after = History::open(data.path(), 60_000);
         let range = after.range(HistoryRange::Hour);
-        assert_eq!(
-            (range.since, range.at, range.submitted),
-            (Some(1_000), vec![10_000], vec![3]),
-            "the clock was ahead"
-        );
+        assert_eq!(range.since, Some(1_000), "the clock was ahead");
+        assert_eq!(range.at, vec![10_000], "the clock was ahead");
+        assert_eq!(range.submitted, vec![3], "the clock was ahead");
         assert_eq!(after.recent_jobs(&nightly, None), (11..=30).map(JobId).collect::<Vec<_>>());
         delete_history(data.path());
         assert_eq!(

@@ -153,11 +153,8 @@ mod tests {
                 tracing::error!("the disk failed");
             });
             let lines = String::from_utf8(lines.0.lock().expect("nobody panics").clone()).expect("text");
-            assert_eq!(
-                (lines.contains("failed to receive"), lines.contains("the disk failed")),
-                (heard, true),
-                "{lines}"
-            );
+            assert_eq!(lines.contains("failed to receive"), heard, "{lines}");
+            assert!(lines.contains("the disk failed"), "{lines}");
         }
     }
 

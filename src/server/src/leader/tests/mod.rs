@@ -104,11 +104,8 @@ async fn pool_respects_size_and_resizing() {
     fixture.queue.apply(pool(PoolChange { size: Some(1), ..PoolChange::default() }));
     fixture.queue.apply(Command::Cancel { ids: vec![jobs[0]], how: CancelHow::Kill, reason: None });
     fixture.queue.wait_for_status(jobs[0], Status::Canceled).await;
-    assert_eq!(
-        (fixture.running(), fixture.queue.status(jobs[3])),
-        (2, Status::Queued),
-        "shrinking lets running ones end"
-    );
+    assert_eq!(fixture.running(), 2, "shrinking lets running ones end");
+    assert_eq!(fixture.queue.status(jobs[3]), Status::Queued, "shrinking lets running ones end");
     fixture.duties.stop().await;
 }
 
@@ -364,11 +361,9 @@ async fn claim_granted_after_step_down_is_released_as_never_run() {
     poll(|| fixture.queue.job(job).ops[0].runs().last.is_some(), "its lease has ended").await;
     let stored = fixture.queue.job(job);
     let runs = stored.ops[0].runs();
-    assert_eq!(
-        (stored.status(), runs.attempts, runs.lost),
-        (Status::Queued, 0, 0),
-        "what must not run twice never ran"
-    );
+    assert_eq!(stored.status(), Status::Queued, "what must not run twice never ran");
+    assert_eq!(runs.attempts, 0, "what must not run twice never ran");
+    assert_eq!(runs.lost, 0, "what must not run twice never ran");
     fixture.duties.stop().await;
 }
 
