@@ -166,8 +166,10 @@ mod tests {
             ("--gres=nvme:1", None, 0),
         ] {
             let options = parse(BatchOptions::add_slurm, line);
-            assert_eq!((options.gpu_model.as_deref(), options.gpus_to_request(0)), (model, for_cpu_worker), "{line}");
-            assert_eq!((options.gpus_to_request(2), options.others.len()), (2, 0), "{line}");
+            assert_eq!(options.gpu_model.as_deref(), model, "{line}");
+            assert_eq!(options.gpus_to_request(0), for_cpu_worker, "{line}");
+            assert_eq!(options.gpus_to_request(2), 2, "{line}");
+            assert_eq!(options.others.len(), 0, "{line}");
         }
     }
 
@@ -197,13 +199,15 @@ mod tests {
         let options = parse(BatchOptions::add_slurm, line);
         assert_eq!(options.others, ["-A", "lab", "--gres-flags=enforce-binding"]);
         assert_eq!(options.related_settings, ["nvme:1"]);
-        assert_eq!((options.partitions.len(), options.partition_argument.as_deref()), (2, Some("a,b")));
+        assert_eq!(options.partitions.len(), 2);
+        assert_eq!(options.partition_argument.as_deref(), Some("a,b"));
     }
 
     #[test]
     fn lsf_gpu_option_keeps_its_other_settings() {
         let options = parse(BatchOptions::add_lsf, "-P lab -gpu num=1:gmodel=A100:mode=shared -q gpu");
-        assert_eq!((options.gpu_model.as_deref(), options.gpus_to_request(0)), (Some("A100"), 0));
+        assert_eq!(options.gpu_model.as_deref(), Some("A100"));
+        assert_eq!(options.gpus_to_request(0), 0);
         assert_eq!(
             [options.related_settings, options.others, options.partitions].concat().join(" "),
             "mode=shared -P lab gpu"

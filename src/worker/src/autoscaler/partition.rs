@@ -220,7 +220,8 @@ mod tests {
         let all =
             [partition("short", 4, 8, None), gpu_partition("old", "t4", None), gpu_partition("new", "a100", None)];
         let chosen = |size, model| choose_for(&all, size, model).map(|chosen| chosen.partition);
-        assert_eq!((chosen("c1m1024t0g2", None).as_deref(), chosen("c1m1024t0g3", None)), (Some("old"), None));
+        assert_eq!(chosen("c1m1024t0g2", None).as_deref(), Some("old"));
+        assert_eq!(chosen("c1m1024t0g3", None), None);
         assert_eq!(chosen("c1m1024t0g2", Some("A100")).as_deref(), Some("new"));
     }
 
@@ -254,13 +255,16 @@ mod tests {
             assert_eq!(chosen, expected, "{size}");
         }
         let short = choose_for(&all[..1], "c1m1024t0", None).expect("the longest there is");
-        assert_eq!((short.time_s, short.ram_mb), (3600, 1124));
+        assert_eq!(short.time_s, 3600);
+        assert_eq!(short.ram_mb, 1124);
     }
 
     #[test]
     fn largest_is_unlimited_if_any_partition_is() {
         let all = [partition("short", 4, 8, Some(1)), partition("big", 64, 2, None)];
         let largest = largest(&all, None);
-        assert_eq!((largest.cores, largest.ram_mb, largest.time_s), (Some(64), Some(8092), None));
+        assert_eq!(largest.cores, Some(64));
+        assert_eq!(largest.ram_mb, Some(8092));
+        assert_eq!(largest.time_s, None);
     }
 }

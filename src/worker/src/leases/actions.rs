@@ -218,7 +218,8 @@ mod tests {
                 checkpoint: Some(chunk.repeat(limits::CHECKPOINT_BYTES_MAX / chunk.len()).into()),
             };
             let touch = touch(updates, 1);
-            assert_eq!((touch.check(), touch.check_checkpoint(FeatureLevel(2))), (Ok(()), Ok(())), "{chunk:?}");
+            assert_eq!(touch.check(), Ok(()), "{chunk:?}");
+            assert_eq!(touch.check_checkpoint(FeatureLevel(2)), Ok(()), "{chunk:?}");
             let output = CapturedOutput { text: chunk.repeat(100_000), total: 0 };
             let failure = AttemptReport {
                 stdout: output.clone(),
@@ -250,7 +251,8 @@ mod tests {
         };
         let LeaseAction::Touch { log, log_seq, progress, .. } = touch(updates, 7) else { panic!("a touch") };
         let texts: Vec<_> = log.iter().map(|(_, text)| &**text).collect();
-        assert_eq!((texts, log_seq), (vec!["... 2 lines dropped ...", "b"], Some(7)));
+        assert_eq!(texts, vec!["... 2 lines dropped ...", "b"]);
+        assert_eq!(log_seq, Some(7));
         assert_eq!(&*progress.expect("given").0, r#"{"fraction":0.5,"text":"half"}"#);
     }
 }

@@ -229,7 +229,8 @@ mod tests {
             (&"€".as_bytes()[1..], "\u{fffd}\u{fffd}"),
         ] {
             let tail = captured(&[bytes]).live_tail();
-            assert_eq!((tail.text.as_str(), tail.total as usize), (text, bytes.len()));
+            assert_eq!(tail.text.as_str(), text);
+            assert_eq!(tail.total as usize, bytes.len());
             assert_eq!(source_byte_count(text), bytes.len(), "{text}");
         }
     }

@@ -268,7 +268,8 @@ mod tests {
                     other => panic!("{other:?}"),
                 }));
             }
-            assert_eq!((leases, inbox.len()), (vec![1, 2, 3], 0), "in pieces of {chunk}");
+            assert_eq!(leases, vec![1, 2, 3], "in pieces of {chunk}");
+            assert_eq!(inbox.len(), 0, "in pieces of {chunk}");
         }
     }
 
@@ -280,11 +281,13 @@ mod tests {
     #[test]
     fn strings_end_at_a_zero_byte() {
         let mut strings = CStringArray::default();
-        assert_eq!((strings.first(), strings.pointers().len()), ("", 1));
+        assert_eq!(strings.first(), "");
+        assert_eq!(strings.pointers().len(), 1);
         strings.push(&["A", "=", "b\0RAFTQ_LEASE=1"]);
         strings.push(&[]);
         strings.push(&["C=d"]);
         assert_eq!(strings.iter().collect::<Vec<_>>(), ["A=b", "", "C=d"]);
-        assert_eq!((strings.first(), strings.pointers().len()), ("A=b", 4));
+        assert_eq!(strings.first(), "A=b");
+        assert_eq!(strings.pointers().len(), 4);
     }
 }

@@ -207,7 +207,8 @@ mod tests {
             (refusal("not_found"), false, true),
             (refusal("busy"), false, false),
         ] {
-            assert_eq!((is_gone(&error), is_unsupported(&error)), (gone, unknown), "{error:?}");
+            assert_eq!(is_gone(&error), gone, "{error:?}");
+            assert_eq!(is_unsupported(&error), unknown, "{error:?}");
         }
     }
 }

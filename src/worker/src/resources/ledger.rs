@@ -218,7 +218,8 @@ mod tests {
                 && ledger.allocate(LeaseId(2), &request("io", 1500), &[])
         );
         let free = ledger.offer();
-        assert_eq!((&free.0[GPU], &free.0["io"]), (&Supply::Devices(vec![750, 1000]), &Supply::Amount(500)));
+        assert_eq!(free.0[GPU], Supply::Devices(vec![750, 1000]));
+        assert_eq!(free.0["io"], Supply::Amount(500));
         assert!(!ledger.allocate(LeaseId(3), &request(GPU, 2000), &[]));
         ledger.retain(|_| false);
         assert_eq!(ledger.offer(), total);

@@ -137,7 +137,8 @@ mod tests {
     fn parse_named_supply_distinguishes_labels_and_amounts() {
         let supply = |text: &str| text.parse::<NamedSupply>().map(|named| named.supply);
         assert_eq!(supply("avx512"), Ok(Supply::Label));
-        assert_eq!((supply("io=4"), supply("io=0.25")), (Ok(Supply::Amount(4000)), Ok(Supply::Amount(250))));
+        assert_eq!(supply("io=4"), Ok(Supply::Amount(4000)));
+        assert_eq!(supply("io=0.25"), Ok(Supply::Amount(250)));
         for invalid in ["", "=1", "a b", "io=", "io=0", "io=-1", "io=x", "io=0.0001", "io=1e99", "gpu", "gpu=2"] {
             assert!(supply(invalid).is_err(), "{invalid}");
         }

@@ -164,15 +164,19 @@ mod tests {
         exit_code: Option<i32>,
     ) {
         let report = report(end, stopped);
-        assert_eq!((report.outcome, report.started, report.exit_code), (outcome, started, exit_code));
+        assert_eq!(report.outcome, outcome);
+        assert_eq!(report.started, started);
+        assert_eq!(report.exit_code, exit_code);
     }
 
     #[test]
     fn report_of_exit_states_signal_and_process_start() {
         let killed = report(ExitKind::Signaled(9), None);
-        assert_eq!((killed.signal, killed.process_started), (Some(9), true));
+        assert_eq!(killed.signal, Some(9));
+        assert!(killed.process_started);
         let missing = report(ExitKind::Refused { reason: FailureReason::NotFound, error: "missing".into() }, None);
-        assert_eq!((missing.signal, missing.process_started), (None, false));
+        assert_eq!(missing.signal, None);
+        assert!(!missing.process_started);
     }
 
     #[test]

@@ -307,7 +307,9 @@ mod tests {
         assert_eq!(updates.progress, Some(Progress { fraction: 0.4, text: "half way".into() }));
         assert_eq!(updates.log, ["a b", ""]);
         (0..LOG_LINES_MAX).for_each(|number| updates.handle_directive(&format!("log {number}")));
-        assert_eq!((updates.dropped, updates.log.len(), updates.log[0].as_str()), (2, LOG_LINES_MAX, "0"));
+        assert_eq!(updates.dropped, 2);
+        assert_eq!(updates.log.len(), LOG_LINES_MAX);
+        assert_eq!(updates.log[0].as_str(), "0");
     }
 
     #[test]
@@ -350,12 +352,14 @@ mod tests {
         let too_large = || Err("checkpoint file: too large".to_owned());
         [too_large(), too_large(), Ok(None)].into_iter().for_each(|read| run.record_checkpoint(read));
         let updates = run.take_updates();
-        assert_eq!((updates.log.len(), updates.checkpoint), (1, None));
+        assert_eq!(updates.log.len(), 1);
+        assert_eq!(updates.checkpoint, None);
         assert!(updates.log[0].starts_with("checkpoint file: too large; "), "{:?}", updates.log);
         [Ok(Some(b"1".to_vec())), Ok(Some(b"1".to_vec())), too_large()]
             .into_iter()
             .for_each(|read| run.record_checkpoint(read));
         let updates = run.take_updates();
-        assert_eq!((updates.log.len(), updates.checkpoint), (1, Some(b"1".to_vec())));
+        assert_eq!(updates.log.len(), 1);
+        assert_eq!(updates.checkpoint, Some(b"1".to_vec()));
     }
 }

@@ -257,7 +257,8 @@ mod tests {
         assert_eq!(end.take_dropped(), BTreeMap::from([(run(1), unsent as u64)]));
         end.send(run(1), Stream::Stdout, 0, b"later");
         end.send_end(run(1));
-        assert_eq!((end.take_dropped(), end.has_unsent()), (BTreeMap::from([(run(1), 5)]), false));
+        assert_eq!(end.take_dropped(), BTreeMap::from([(run(1), 5)]));
+        assert!(!end.has_unsent());
     }
 
     #[test]

@@ -101,6 +101,7 @@ mod tests {
         let unified = |path: &str| Some(Path::new("/sys/fs/cgroup/unified").join(path));
         assert_eq!(place(&both, "8:pids:/a\n0::/user.slice/b.scope\n"), unified("user.slice/b.scope"));
         assert_eq!(place(&both, "0::/\n"), unified(""));
-        assert_eq!((place(&both, "8:pids:/a\n"), place(first, "0::/\n")), (None, None));
+        assert_eq!(place(&both, "8:pids:/a\n"), None);
+        assert_eq!(place(first, "0::/\n"), None);
     }
 }

@@ -273,7 +273,8 @@ mod tests {
             std::thread::yield_now();
         }
         let ended = [Process { resident_bytes: 7, ..process(pid, 0) }];
-        assert_eq!((proportional_bytes(&ended), approximate_memory(&ended)), (0, TreeMemory::default()));
+        assert_eq!(proportional_bytes(&ended), 0);
+        assert_eq!(approximate_memory(&ended), TreeMemory::default());
         child.wait().unwrap();
         assert_eq!(proportional_bytes(&ended), 0);
     }
@@ -294,7 +295,9 @@ mod tests {
             [process(10, 1), process(11, 10), process(12, 11), process(20, 1), process(30, 2), process(40, 1)];
         let sorted = group_by_lease(&processes, 1, |top| (top.pid != 40).then_some(top.pid as u64));
         let pids = |lease: u64| sorted[&lease].iter().map(|process| process.pid).collect::<Vec<_>>();
-        assert_eq!((pids(10), pids(20), sorted.len()), (vec![10, 11, 12], vec![20], 2));
+        assert_eq!(pids(10), vec![10, 11, 12]);
+        assert_eq!(pids(20), vec![20]);
+        assert_eq!(sorted.len(), 2);
     }
 
     #[test]

@@ -167,7 +167,8 @@ mod tests {
     fn only_configured_users_are_selected() {
         let users = RunAsPolicy { default: Some("job".into()), others: vec!["etl".into()] };
         assert_eq!(users.choose(None), Ok(Some("job")));
-        assert_eq!((users.choose(Some("job")), users.choose(Some("etl"))), (Ok(Some("job")), Ok(Some("etl"))));
+        assert_eq!(users.choose(Some("job")), Ok(Some("job")));
+        assert_eq!(users.choose(Some("etl")), Ok(Some("etl")));
         let refused = users.choose(Some("root")).unwrap_err();
         assert_eq!(refused, "cannot run the command as root: this machine allows only job, etl");
         assert_eq!(RunAsPolicy::default().choose(None), Ok(None));

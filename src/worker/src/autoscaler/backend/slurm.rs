@@ -250,7 +250,9 @@ mod tests {
         };
         assert_eq!(parse_partition("short*|10:00|4|8000|up"), Some(short));
         let long = parse_partition("long|infinite|4+|8000+|up").expect("it is up");
-        assert_eq!((long.is_default, long.cores, long.time_s), (false, Some(4), None));
+        assert!(!long.is_default);
+        assert_eq!(long.cores, Some(4));
+        assert_eq!(long.time_s, None);
         assert_eq!(parse_partition("plain|infinite|4|1|up").expect("it is up").ram_mb, None);
         assert_eq!(parse_partition("old|1:00|4|8000|down"), None);
         for (text, expected) in
@@ -309,8 +311,11 @@ mod tests {
         ] {
             let line = format!("17_3|{state}|raftq-1-c1m1024t30|{reason}|lab|1:03:00");
             let entry = parse_batch_job(&launch, &line).expect("ours");
-            assert_eq!((entry.id.as_str(), entry.size.time_s, entry.state), ("17_3", 1800, expected), "{reason}");
-            assert_eq!((entry.partitions.as_deref(), entry.time_s), (Some("lab"), Some(3780)));
+            assert_eq!(entry.id.as_str(), "17_3", "{reason}");
+            assert_eq!(entry.size.time_s, 1800, "{reason}");
+            assert_eq!(entry.state, expected, "{reason}");
+            assert_eq!(entry.partitions.as_deref(), Some("lab"));
+            assert_eq!(entry.time_s, Some(3780));
         }
         for others in ["17_3|CG|raftq-1-c1m1024t30|None", "17|PD|sleep|None", ""] {
             assert_eq!(parse_batch_job(&launch, others), None, "{others}");

@@ -45,7 +45,8 @@ fn plan_submits_missing_workers() {
     ] {
         let plan = plan(&wanted, &existing(&current), &BTreeMap::new(), BOUNDS);
         let submitted: Vec<_> = submitted.into_iter().map(|(cores, count)| (size(cores), count)).collect();
-        assert_eq!((plan.submit, plan.withdraw), (submitted, vec![]), "{what}");
+        assert_eq!(plan.submit, submitted, "{what}");
+        assert_eq!(plan.withdraw, [], "{what}");
     }
 }
 
@@ -75,7 +76,8 @@ fn plan_withdraws_pending_workers_after_two_polls() {
     let current = existing(&[(1, 5, 7, 0), (2, 3, 0, 0)]);
     let wanted = [long(2, 2)];
     let first = plan(&wanted, &current, &BTreeMap::new(), BOUNDS);
-    assert_eq!((&first.submit, &first.withdraw), (&vec![], &vec![]));
+    assert_eq!(first.submit, []);
+    assert_eq!(first.withdraw, []);
     assert_eq!(first.surplus, BTreeMap::from([(size(1), 5), (size(2), 1)]));
     let second = plan(&wanted, &current, &first.surplus, BOUNDS);
     assert_eq!(second.withdraw, [(size(1), 5), (size(2), 1)], "not those that run");
@@ -89,7 +91,8 @@ fn plan_leaves_rejected_size_unchanged() {
     let wanted = [SizeDemand { is_refused: true, ..long(1, 30) }, long(2, 5)];
     let current = existing(&[(1, 4, 0, 0)]);
     let plan = plan(&wanted, &current, &BTreeMap::from([(size(1), 4)]), BOUNDS);
-    assert_eq!((plan.submit, plan.withdraw), (vec![(size(2), 5)], vec![]));
+    assert_eq!(plan.submit, vec![(size(2), 5)]);
+    assert_eq!(plan.withdraw, []);
 }
 
 #[test]
@@ -98,11 +101,13 @@ fn plan_frees_capacity_for_higher_priority_jobs() {
     let limits = WorkerLimits { max: 10, ..BOUNDS };
     let wanted = [long(2, 4), long(1, 10)];
     let first = plan(&wanted, &current, &BTreeMap::new(), limits);
-    assert_eq!((&first.submit, first.surplus[&size(1)]), (&vec![], 4));
+    assert_eq!(first.submit, []);
+    assert_eq!(first.surplus[&size(1)], 4);
     let second = plan(&wanted, &current, &first.surplus, limits);
     assert_eq!(second.withdraw, [(size(1), 4)]);
     let third = plan(&wanted, &existing(&[(1, 6, 0, 0)]), &second.surplus, limits);
-    assert_eq!((third.submit, third.withdraw), (vec![(size(2), 4)], vec![]));
+    assert_eq!(third.submit, vec![(size(2), 4)]);
+    assert_eq!(third.withdraw, []);
 }
 
 prop_compose! {

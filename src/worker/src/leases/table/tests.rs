@@ -115,7 +115,8 @@ fn outcome_follows_rejected_renewal() {
     table.touch(LeaseId(2), touch);
     table.handle_exit(LeaseId(2), |_| success());
     let calls = table.take_request();
-    assert_eq!((leases(&calls), calls.iter().all(LeaseCall::ends_lease)), (vec![1, 2], true));
+    assert_eq!(leases(&calls), vec![1, 2]);
+    assert!(calls.iter().all(LeaseCall::ends_lease));
     table.handle_response(&[OK, stale()], &[]);
     assert!(table.is_idle());
 }
@@ -136,7 +137,8 @@ fn recall_releases_only_waiting_job_as_unstarted() {
     table.wait_for_slot(LeaseId(2));
     (1..=2).for_each(|lease| table.decline(LeaseId(lease)));
     let calls = table.take_request();
-    assert_eq!((leases(&calls), table.running().count()), (vec![2], 1));
+    assert_eq!(leases(&calls), vec![2]);
+    assert_eq!(table.running().count(), 1);
     assert!(matches!(calls[0].action, LeaseAction::ReleaseWithCause { cause: ReleaseCause::Unstarted, .. }));
 }
 
@@ -257,7 +259,8 @@ fn rejected_request_drops_only_faulty_call() {
             }
         }
     }
-    assert_eq!((taken, table.running().count()), (vec![1, 4], 4));
+    assert_eq!(taken, vec![1, 4]);
+    assert_eq!(table.running().count(), 4);
     assert!(requests < 8, "{requests} requests");
 }
 
@@ -266,16 +269,19 @@ fn reserved_job_runs_when_its_start_is_confirmed() {
     let start = || LeaseAction::Start { host: None, pid: Some(1) };
     let mut table = LeaseTable::default();
     [1, 2, 3].into_iter().for_each(|lease| table.reserve(grant(lease), start()));
-    assert_eq!((table.occupied_slots(), table.running().count()), (3, 0));
+    assert_eq!(table.occupied_slots(), 3);
+    assert_eq!(table.running().count(), 0);
     assert_eq!(leases(&table.take_request()), [1, 2, 3]);
     let run = HolderInstruction::Run(grant(1));
     assert_eq!(table.handle_response(&[OK, stale(), Err(no_space())], &[]), [run, HolderInstruction::Pause]);
-    assert_eq!((table.occupied_slots(), leases(&table.take_request())), (2, vec![3]));
+    assert_eq!(table.occupied_slots(), 2);
+    assert_eq!(leases(&table.take_request()), vec![3]);
     table.release(grant(4), LeaseAction::Release { delay_ms: 0, reason: None });
     table.handle_response(&[stale()], &[]);
     assert_eq!(leases(&table.take_request()), [4]);
     table.handle_response(&[OK], &[]);
-    assert_eq!((table.occupied_slots(), table.has_pending_calls()), (1, false));
+    assert_eq!(table.occupied_slots(), 1);
+    assert!(!table.has_pending_calls());
 }
 
 #[test]
@@ -286,9 +292,11 @@ fn unacknowledged_reports_are_retained_and_jobs_not_rerun() {
     table.handle_exit(LeaseId(2), |_| finish(LeaseAction::Release { delay_ms: 0, reason: Some("interrupted".into()) }));
     table.handle_no_response();
     assert_eq!(table.reconcile(&[1, 2, 3].map(state)), []);
-    assert_eq!((table.unreported(), leases(&table.take_request())), (vec![JobId(1), JobId(2)], vec![1, 2]));
+    assert_eq!(table.unreported(), vec![JobId(1), JobId(2)]);
+    assert_eq!(leases(&table.take_request()), vec![1, 2]);
     table.handle_response(&[OK, OK], &[]);
-    assert_eq!((table.occupied_slots(), table.has_pending_calls()), (1, false));
+    assert_eq!(table.occupied_slots(), 1);
+    assert!(!table.has_pending_calls());
 }
 
 #[test]
@@ -313,10 +321,8 @@ fn request_is_limited_to_one_entry_size() {
     assert_eq!(sizes, [1, 1, 1, 1]);
     assert_eq!(count_fitting_calls(&calls[3..], REQUEST_CALLS_MAX), 1);
     let small = vec![large(10); 2_000];
-    assert_eq!(
-        (count_fitting_calls(&small, REQUEST_CALLS_MAX), count_fitting_calls(&small, 5)),
-        (REQUEST_CALLS_MAX, 5)
-    );
+    assert_eq!(count_fitting_calls(&small, REQUEST_CALLS_MAX), REQUEST_CALLS_MAX);
+    assert_eq!(count_fitting_calls(&small, 5), 5);
     table.handle_exit(LeaseId(1), |_| FinishCall { children: vec!["{}".into()], ..success() });
     table.handle_exit(LeaseId(2), |_| success());
     assert_eq!(leases(&table.take_request()), [1], "specs go alone");
@@ -326,10 +332,13 @@ fn request_is_limited_to_one_entry_size() {
 fn prefetched_job_uses_no_slot_and_starts_without_response() {
     let mut table = running(&[1, 2]);
     table.wait_for_slot(LeaseId(2));
-    assert_eq!((table.occupied_slots(), table.running().count(), table.has_pending_calls()), (1, 1, false));
+    assert_eq!(table.occupied_slots(), 1);
+    assert_eq!(table.running().count(), 1);
+    assert!(!table.has_pending_calls());
     assert_eq!(table.waiting().collect::<Vec<_>>(), [grant(2)]);
     table.mark_running(LeaseId(2), 7);
-    assert_eq!((table.occupied_slots(), table.waiting().count()), (2, 0));
+    assert_eq!(table.occupied_slots(), 2);
+    assert_eq!(table.waiting().count(), 0);
     table.handle_exit(LeaseId(2), |_| success());
     let calls = table.take_request();
     assert!(matches!(calls[0].action, LeaseAction::Start { pid: Some(7), .. }), "{calls:?}");
@@ -387,7 +396,8 @@ fn stopped_or_lost_prefetched_job_never_runs() {
         _ => false,
     };
     assert!(calls.iter().all(|call| never_ran(&call.action)), "{calls:?}");
-    assert_eq!((leases(&calls), table.waiting().count()), (vec![1, 2], 0));
+    assert_eq!(leases(&calls), vec![1, 2]);
+    assert_eq!(table.waiting().count(), 0);
     table.handle_response(&[OK, OK], &[]);
     assert!(table.is_idle());
 }

@@ -200,12 +200,16 @@ SCHEDULING PARAMETERS
     #[test]
     fn lsf_queues_parse() {
         let normal = parse_partition(&SiteConfig::default(), NORMAL).expect("it is open");
-        assert_eq!((normal.name.as_str(), normal.is_default, normal.cores), ("normal", true, None));
-        assert_eq!((normal.time_s, normal.ram_mb), (Some(43_200), Some(8192)));
+        assert_eq!(normal.name.as_str(), "normal");
+        assert!(normal.is_default);
+        assert_eq!(normal.cores, None);
+        assert_eq!(normal.time_s, Some(43_200));
+        assert_eq!(normal.ram_mb, Some(8192));
         assert_eq!(parse_partition(&SiteConfig::default(), &NORMAL.replace("Open:", "Closed:")), None);
         let (unlimited, _) = NORMAL.split_once("DEFAULT").expect("it has limits");
         let unlimited = parse_partition(&SiteConfig::default(), unlimited).expect("it is open");
-        assert_eq!((unlimited.time_s, unlimited.ram_mb), (None, None));
+        assert_eq!(unlimited.time_s, None);
+        assert_eq!(unlimited.ram_mb, None);
     }
 
     #[test]

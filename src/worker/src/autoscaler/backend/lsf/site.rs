@@ -139,7 +139,8 @@ mod tests {
             (Some("LSF_UNIT_FOR_LIMITS = TB"), Some(1), (1, 1)),
         ] {
             let site = SiteConfig::parse(limits, "", "");
-            assert_eq!((site.memory_limit(4196), site.memory(4196, 4)), (limit, memory), "{limits:?}");
+            assert_eq!(site.memory_limit(4196), limit, "{limits:?}");
+            assert_eq!(site.memory(4196, 4), memory, "{limits:?}");
         }
         for name in ["RESOURCE_RESERVE_PER_TASK", "RESOURCE_RESERVE_PER_SLOT"] {
             let site = SiteConfig::parse(Some("LSF_UNIT_FOR_LIMITS = GB"), &format!("  {name} = Y\n"), "");
