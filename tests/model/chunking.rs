@@ -56,11 +56,13 @@ fn tick_with_many_old_jobs_archives_and_deletes_in_chunks() {
     let left = |log: &Log| log.pair.model.jobs.len();
     let all = CHUNK + 10;
     tick(&mut log);
-    assert_eq!((archived(&log), left(&log)), (RETENTION_CHUNK, all));
+    assert_eq!(archived(&log), RETENTION_CHUNK);
+    assert_eq!(left(&log), all);
     log.cluster_ms += 10;
     for ticks in 1..=CHUNK / RETENTION_CHUNK {
         tick(&mut log);
-        assert_eq!((archived(&log), left(&log)), (0, all - ticks * RETENTION_CHUNK));
+        assert_eq!(archived(&log), 0);
+        assert_eq!(left(&log), all - ticks * RETENTION_CHUNK);
     }
     tick(&mut log);
     assert_eq!(left(&log), 0);

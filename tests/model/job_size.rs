@@ -92,7 +92,8 @@ fn evict_attempt_frees_space_before_log_lines() {
     let lines = job(&log).log_bytes();
     let free_bytes = job(&log).free_bytes();
     assert!(is_ok(&log.call(1, 11, success_with(free_bytes - lines + 4_000, 0))));
-    assert_eq!((job(&log).log_dropped, job(&log).free_bytes()), (0, lines - 4_000 + OUTPUT));
+    assert_eq!(job(&log).log_dropped, 0);
+    assert_eq!(job(&log).free_bytes(), lines - 4_000 + OUTPUT);
 }
 
 /// Regression: evicting an attempt freed space for its omitted outputs, although they had used no space.
@@ -175,5 +176,6 @@ fn submit_duplicate_counts_added_groups_toward_size_limit() {
     log.submit(vec![duplicate("nightly")]);
     assert_eq!(job(&log).spec.groups.len(), 1, "there is no room for its name");
     log.submit(vec![duplicate("night")]);
-    assert_eq!((job(&log).spec.groups.len(), job(&log).free_bytes()), (2, 0));
+    assert_eq!(job(&log).spec.groups.len(), 2);
+    assert_eq!(job(&log).free_bytes(), 0);
 }

@@ -44,9 +44,11 @@ fn submit_taken_key_follows_each_policy() {
             let (mut replica, old) = with_holder(holder);
             let status = replica.status(old);
             let Submitted { id, outcome } = replica.submit_all([resubmission(policy)]).remove(0);
-            assert_eq!((outcome, id == old), (expected, expected != Created), "{policy:?}, {holder:?}");
+            assert_eq!(outcome, expected, "{policy:?}, {holder:?}");
+            assert_eq!(id == old, expected != Created, "{policy:?}, {holder:?}");
             if matches!(outcome, Created | Existing) {
-                assert_eq!((replica.status(old), payload(&replica, old)), (status, &spec().ops[0].payload));
+                assert_eq!(replica.status(old), status);
+                assert_eq!(payload(&replica, old), &spec().ops[0].payload);
             }
             if outcome != Existing {
                 assert_eq!(payload(&replica, id), &resubmission(policy).ops[0].payload);
@@ -73,7 +75,8 @@ fn replace_started_job_never_runs_the_old_payload_last() {
             replica.reload();
             replica.call(old, action);
         }
-        assert_eq!((replica.status(old), replica.job(old).extras().replaced_by), (Status::Canceled, Some(new)));
+        assert_eq!(replica.status(old), Status::Canceled);
+        assert_eq!(replica.job(old).extras().replaced_by, Some(new));
         replica.advance(DELAY_MS + 1);
         replica.run_to_success(new);
         let group = replica.state.group(&replica.rows, "index", |_| true).expect("the group has a job");

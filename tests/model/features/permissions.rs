@@ -92,7 +92,8 @@ fn evict_paused_worker_ends_the_pause_only_for_an_administrator() {
         client.run(&mut replica, register());
         replica.accept(Command::PauseWorker { id: "w".into(), paused: true });
         client.run(&mut replica, evict(true));
-        assert_eq!((replica.state.workers().len(), replica.state.is_worker_paused("w")), (0, stays_paused));
+        assert_eq!(replica.state.workers().len(), 0);
+        assert_eq!(replica.state.is_worker_paused("w"), stays_paused);
     }
 }
 
@@ -107,7 +108,8 @@ fn evict_worker_of_another_user_requires_admin() {
         }
         owner.run(&mut replica, Command::Claim(claim(true)));
         stranger.run(&mut replica, evict(true));
-        assert_eq!((replica.status(job), replica.state.workers().contains_key("w")), (Status::Running, is_registered));
+        assert_eq!(replica.status(job), Status::Running);
+        assert_eq!(replica.state.workers().contains_key("w"), is_registered);
         Client::new(&mut replica, "eve", Role::Admin, "*").run(&mut replica, evict(true));
         assert_eq!(replica.status(job), Status::Queued);
     }

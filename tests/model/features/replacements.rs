@@ -73,7 +73,8 @@ fn continue_row_keeps_its_index_and_params() {
 
     let last = replica.job(first).continued_as().expect("the job has continued");
     let stored = replica.spec(last).expect("each job has a spec");
-    assert_eq!((stored.index, &stored.params), (Some(3), &params));
+    assert_eq!(stored.index, Some(3));
+    assert_eq!(stored.params, params);
     assert_eq!(resubmit(&mut replica, [Spec { index: Some(3), params, ..row(1) }]), [last]);
 }
 

@@ -94,7 +94,8 @@ fn crash_last_untried_worker_while_it_holds_excluded_job_fails_job_after_lease_e
     task.spec.policy.lease_ms = 10 * MINUTE_MS;
     let job = cluster.submit(1, &task);
     assert_eq!(cluster.run_for(1_000), Ok(()));
-    assert_eq!((cluster.replica.status(job), cluster.tasks[&job].grants), (Status::Running, 2));
+    assert_eq!(cluster.replica.status(job), Status::Running);
+    assert_eq!(cluster.tasks[&job].grants, 2);
     cluster.crash_worker("other");
     assert_eq!(cluster.run_for(11 * MINUTE_MS), Ok(()));
     assert!(cluster.replica.job(job).has_failed());
@@ -207,7 +208,8 @@ fn job_excluded_from_idle_worker() -> (Cluster, JobId) {
     start_idle_and_busy_workers(&mut cluster);
     let job = cluster.submit(1, &Task::command("q", "ffmpeg"));
     assert_eq!(cluster.run_for(2 * MINUTE_MS), Ok(()));
-    assert_eq!((cluster.replica.status(job), cluster.tasks[&job].grants), (Status::Queued, 1));
+    assert_eq!(cluster.replica.status(job), Status::Queued);
+    assert_eq!(cluster.tasks[&job].grants, 1);
     (cluster, job)
 }
 

@@ -175,7 +175,9 @@ fn signal_by_key_submits_a_job_only_if_no_live_job_has_the_key() {
     for (key, job, created, changed) in [("1", job(), true, true), ("1", job(), false, false), ("2", None, false, true)]
     {
         let CommandResponse::Delivered(delivery) = send(key, job) else { panic!("signal {key} was rejected") };
-        assert_eq!((delivery.job.id, delivery.created, delivery.job.changed), (id, created, changed));
+        assert_eq!(delivery.job.id, id);
+        assert_eq!(delivery.created, created);
+        assert_eq!(delivery.job.changed, changed);
     }
     replica.resume_with_outcomes(id);
     replica.call(id, Record(wait_for("a", "go", None)));

@@ -48,7 +48,8 @@ fn end_children_in_every_way_copies_outcomes_and_wakes_parent_last() {
     replica.accept(Command::Kick { ids: vec![ids[2]] });
     replica.end(ids[2], succeed("8"));
     replica.accept(cancel(ids[4].0, CancelHow::Waiting));
-    assert_eq!((replica.status(parent), replica.statuses(parent)), (Status::Queued, vec![StepStatus::Error]));
+    assert_eq!(replica.status(parent), Status::Queued);
+    assert_eq!(replica.statuses(parent), vec![StepStatus::Error]);
     let expected = [Status::Success, Status::Error, Status::Error, Status::Canceled, Status::Canceled];
     assert_eq!(outcomes(&replica, parent), expected.map(Some));
     assert_eq!(replica.children(parent)[0].1.as_ref().and_then(|outcome| outcome.result.clone()), Some(json("7")));
@@ -66,7 +67,8 @@ fn retry_parent_retries_failed_children_even_after_their_deletion() {
     replica.accept(Command::Kick { ids: vec![parent] });
     replica.end(parent, Suspend(all("parts", vec![child(); 3])));
     let again = replica.child_ids(parent);
-    assert_eq!((&again[..2], replica.live_jobs().count()), (&ids[..2], 3));
+    assert_eq!(&again[..2], &ids[..2]);
+    assert_eq!(replica.live_jobs().count(), 3);
     again[1..].iter().for_each(|id| replica.end(*id, succeed("2")));
     assert_eq!(replica.statuses(parent), [StepStatus::Success]);
 }
@@ -104,7 +106,8 @@ fn delete_parents_of_more_children_than_one_entry_cancels_leaves_no_rows() {
     let is_workflow = |key: &RowKey| {
         matches!(key, RowKey::Workflow(..) | RowKey::OpenWait(..) | RowKey::AwaitedChild(..) | RowKey::Orphan(_))
     };
-    assert_eq!((replica.live_jobs().count(), replica.rows.rows.keys().find(|key| is_workflow(key))), (0, None));
+    assert_eq!(replica.live_jobs().count(), 0);
+    assert_eq!(replica.rows.rows.keys().find(|key| is_workflow(key)), None);
 }
 
 #[test]
@@ -114,7 +117,8 @@ fn submit_children_during_drain_succeeds_unless_cluster_is_full() {
     replica.accept(Command::Drain { drained: true, reason: None });
     replica.accept(Command::Policy(PolicyChange { live_jobs_max: Some(3), ..PolicyChange::default() }));
     assert_eq!(replica.try_call(parent, Suspend(all("parts", vec![child(); 3]))), Err(Refusal::QueueFull { limit: 3 }));
-    assert_eq!((replica.live_jobs().count(), replica.steps(parent).len()), (1, 0));
+    assert_eq!(replica.live_jobs().count(), 1);
+    assert_eq!(replica.steps(parent).len(), 0);
     replica.call(parent, Suspend(all("parts", vec![child(); 2])));
     assert_eq!(replica.live_jobs().count(), 3);
 }

@@ -85,7 +85,8 @@ fn signal_failed_job_applies_the_conflict_policy() {
 
         let response = replica.run(signal_with(Spec { on_conflict: Some(policy), ..entity_spec() }, "add", 0));
         let CommandResponse::Delivered(Delivery { job, state, .. }) = response else { panic!("{response:?}") };
-        assert_eq!((job.id, state), (JobId(recipient), expected), "{policy:?}");
+        assert_eq!(job.id, JobId(recipient), "{policy:?}");
+        assert_eq!(state, expected, "{policy:?}");
     }
 }
 

@@ -82,6 +82,7 @@ fn retry_from_beyond_budget_holds_job_until_all_steps_are_discarded_and_frees_th
     assert!(replica.send(request(retry_from(id, "0"))).is_partial());
     assert!(replica.job(id).is_on_hold());
     replica.accept(retry_from(id, "0"));
-    assert_eq!((replica.status(id), replica.statuses(id)), (Status::Queued, vec![StepStatus::Reopened; count]));
+    assert_eq!(replica.status(id), Status::Queued);
+    assert_eq!(replica.statuses(id), vec![StepStatus::Reopened; count]);
     assert!(replica.job(id).workflow().is_some_and(|workflow| workflow.bytes < 10_000));
 }

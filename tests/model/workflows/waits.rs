@@ -29,13 +29,15 @@ fn suspend_for_days_frees_limit_and_spares_job_that_must_not_run_twice() {
     once.policy.rerun_on_loss = false;
     let id = replica.begin(once);
     replica.call(id, Suspend(sleep("nap", 3 * DAY_MS)));
-    assert_eq!((replica.status(id), replica.state.limit("db").running), (Status::Blocked, 0));
+    assert_eq!(replica.status(id), Status::Blocked);
+    assert_eq!(replica.state.limit("db").running, 0);
     replica.reload();
     replica.advance(3 * DAY_MS - 1);
     replica.accept(Command::Kick { ids: vec![id] });
     assert_eq!(replica.status(id), Status::Blocked);
     replica.advance(1);
-    assert_eq!((replica.status(id), replica.statuses(id)), (Status::Queued, vec![StepStatus::Success]));
+    assert_eq!(replica.status(id), Status::Queued);
+    assert_eq!(replica.statuses(id), vec![StepStatus::Success]);
     assert_eq!(replica.job(id).current_op().runs().recorded, 0);
 }
 
@@ -190,7 +192,8 @@ fn resubmit_failed_job_with_steps_keeps_its_payload() {
         changed.ops[0].payload = Payload::Text("another order".into());
         let jobs = vec![Ok(changed.into())];
         replica.accept(Command::SubmitAgain { jobs, atomic: true, earlier: id });
-        assert_eq!((replica.status(id), replica.live_jobs().count()), (Status::Queued, 1));
+        assert_eq!(replica.status(id), Status::Queued);
+        assert_eq!(replica.live_jobs().count(), 1);
         assert_eq!(replica.spec(id).expect("the job exists").ops, keyed.ops);
     }
 }

@@ -60,7 +60,8 @@ fn retry_member_and_callback_of_older_batch_rejoins_that_batch() {
     replica.accept(Command::Kick { ids: vec![old, old_callback] });
     assert_eq!(replica.status(old_callback), Status::Blocked);
     replica.run_to_success(old);
-    assert_eq!((replica.status(old_callback), replica.counts().total()), (Status::Queued, 1));
+    assert_eq!(replica.status(old_callback), Status::Queued);
+    assert_eq!(replica.counts().total(), 1);
 }
 
 #[test]
@@ -75,11 +76,13 @@ fn resubmit_longer_list_after_batch_has_ended_includes_skipped_jobs() {
     replica.submit_callbacks();
     replica.accept(list(&["a", "b"]));
     replica.run_to_success(replica.last_job());
-    assert_eq!((replica.counts().total(), replica.counts().succeeded), (2, 2));
+    assert_eq!(replica.counts().total(), 2);
+    assert_eq!(replica.counts().succeeded, 2);
 
     let removed_line = replica.submit(member());
     replica.run_to_failure(removed_line);
     replica.accept(Command::EndBatch { group: GROUP.into() });
     replica.accept(list(&["a", "b"]));
-    assert_eq!((replica.counts().total(), replica.outcome_for_new_callback()), (2, Status::Queued));
+    assert_eq!(replica.counts().total(), 2);
+    assert_eq!(replica.outcome_for_new_callback(), Status::Queued);
 }

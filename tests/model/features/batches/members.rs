@@ -34,7 +34,8 @@ fn fail_job_that_two_users_submitted_fails_both_batches_until_each_resubmits() {
 
         replica.run_to_failure(shared);
         replica.reload();
-        assert_eq!((outcome(&replica, "bob"), replica.counts().errors), (Some(Status::Error), 1));
+        assert_eq!(outcome(&replica, "bob"), Some(Status::Error));
+        assert_eq!(replica.counts().errors, 1);
 
         let again = submit(&mut replica, &ann, anns_job);
         assert_eq!(outcome(&replica, "bob"), Some(Status::Error));
@@ -55,7 +56,8 @@ fn edit_groups_of_shared_job_leaves_only_the_editors_batch() {
     let edit = Box::new(JobEdit { spec: Ok(Some(Arc::new(edited))), read_at: None });
     ann.run(&mut replica, Command::Edit { id, edit });
     assert_eq!(results(&replica, GROUP, Some("ann")), []);
-    assert_eq!((results(&replica, GROUP, Some("bob")), replica.status(on_success)), (vec![id], Status::Blocked));
+    assert_eq!(results(&replica, GROUP, Some("bob")), vec![id]);
+    assert_eq!(replica.status(on_success), Status::Blocked);
 }
 
 #[test]
@@ -73,7 +75,8 @@ fn resubmit_succeeded_job_under_dated_names_lists_it_in_every_run() {
         replica.submit(daily(day));
         let group = format!("day-{day}");
         let counts = replica.state.group(&replica.rows, &group, |_| true).expect("the group has a batch").counts;
-        assert_eq!((counts.succeeded, results(&replica, &group, None)), (1, vec![id]), "{group}");
+        assert_eq!(counts.succeeded, 1, "{group}");
+        assert_eq!(results(&replica, &group, None), vec![id], "{group}");
     }
     let deleted = |group: &str| replica.state.group_members(&replica.rows, &group.into(), None).deleted;
     assert_eq!([deleted("day-0"), deleted("day-1")], [1, 0]);

@@ -51,7 +51,8 @@ fn delete_members_that_never_ran_cancels_success_callback() {
     let ids = vec![replica.submit(member()), replica.submit(member())];
     let [on_success, _] = replica.submit_callbacks();
     replica.accept(Command::Delete { ids });
-    assert_eq!((replica.status(on_success), replica.counts().canceled), (Status::Canceled, 2));
+    assert_eq!(replica.status(on_success), Status::Canceled);
+    assert_eq!(replica.counts().canceled, 2);
 }
 
 #[test]
@@ -61,7 +62,8 @@ fn finish_with_remove_keeps_progress_until_batch_expires() {
     for (done, id) in (1..).zip(ids) {
         replica.start(id);
         replica.call(id, LeaseAction::With(Box::new(success(None)), LeaseActionModifier::Remove));
-        assert_eq!((replica.counts().total(), replica.counts().succeeded), (10, done));
+        assert_eq!(replica.counts().total(), 10);
+        assert_eq!(replica.counts().succeeded, done);
     }
     assert_eq!(replica.state.group_members(&replica.rows, &GROUP.into(), None).deleted, 10);
     replica.advance(6 * 3_600_000);
@@ -87,7 +89,8 @@ fn resubmit_key_supersedes_only_that_failure_even_after_its_deletion() {
             assert_eq!(replica.counts(), GroupCounts { succeeded: 2 - errors, errors, ..GroupCounts::default() });
         }
         let members = replica.state.group_members(&replica.rows, &GROUP.into(), None);
-        assert_eq!((members.deleted, members.contains(&replica.rows, failed[0], false)), (0, false));
+        assert_eq!(members.deleted, 0);
+        assert!(!members.contains(&replica.rows, failed[0], false));
         assert_eq!(replica.outcome_for_new_callback(), Status::Queued);
     }
 }

@@ -31,7 +31,8 @@ fn end_attempt_of_debounced_member_keeps_callback_waiting_for_successor() {
         assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Blocked; 2]);
         replica.run_to_success(new);
         assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Queued, Status::Canceled]);
-        assert_eq!((replica.counts().total(), replica.counts().succeeded), (1, 1));
+        assert_eq!(replica.counts().total(), 1);
+        assert_eq!(replica.counts().succeeded, 1);
     }
 }
 
