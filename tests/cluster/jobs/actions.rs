@@ -152,10 +152,12 @@ fn archive_after_clock_jump_selects_only_older_jobs() {
     let answer = session.post("/v1/archive", &json!({"age_s": 60, "limit": 1000})).ok();
     assert_eq!(answer["left"], 0, "{answer}");
     let archived = |id: u64| session.job(id)["archived"] == true;
-    assert_eq!((archived(old), archived(running)), (true, false), "{answer}");
+    assert!(archived(old), "{answer}");
+    assert!(!archived(running), "{answer}");
     assert!(!archived(young) || age_ms(&session, young) >= 60_000, "archived too early: {answer}");
     session.post("/v1/archive", &json!({"age_s": "all"})).ok();
-    assert_eq!((archived(young), archived(running)), (true, false));
+    assert!(archived(young));
+    assert!(!archived(running));
 }
 
 #[test]
@@ -183,7 +185,8 @@ fn archive_by_age_selects_only_older_jobs() {
 
     let answer = session.post("/v1/archive", &json!({"age_s": "all"})).ok();
     assert_eq!(answer["left"], 0, "{answer}");
-    assert_eq!((&session.job(young)["archived"], &session.job(running)["archived"]), (&json!(true), &json!(false)));
+    assert_eq!(session.job(young)["archived"], true);
+    assert_eq!(session.job(running)["archived"], false);
 }
 
 /// Returns how long ago a job finished, by the cluster's wall clock. Submits a job to read that clock.

@@ -33,7 +33,9 @@ fn failure_after_last_retry_buries_job_until_kicked() {
         }
         session.verb(id, "kick", json!({}));
         let job = session.job(id);
-        assert_eq!((&job["status"], &job["attempts"], &job["retries_left"]), (&json!("queued"), &json!(3), &json!(2)));
+        assert_eq!(job["status"], "queued");
+        assert_eq!(job["attempts"], 3);
+        assert_eq!(job["retries_left"], 2);
         let second = session.try_verb(id, "kick", json!({}));
         assert_eq!(
             session.job(id)["version"],
@@ -52,7 +54,9 @@ fn release_of_running_job_uses_no_retry() {
             session.release(&session.claim().expect("it comes back at once"));
         }
         let job = session.job(id);
-        assert_eq!((&job["status"], &job["retries_left"], &job["attempts"]), (&json!("queued"), &json!(2), &json!(0)));
+        assert_eq!(job["status"], "queued");
+        assert_eq!(job["retries_left"], 2);
+        assert_eq!(job["attempts"], 0);
     });
 }
 
@@ -70,11 +74,8 @@ fn failure_with_permanent_exit_code_buries_without_retry() {
         let id = session.submit(&json!({"shell": command, "retries": retries}));
         let job = session.wait_status(id, "buried");
         let attempt = last_attempt(&job);
-        assert_eq!(
-            (&attempt["fail_reason"], &attempt["exit_code"]),
-            (&json!(reason), &json!(code)),
-            "{command}: {job}"
-        );
+        assert_eq!(attempt["fail_reason"], json!(reason), "{command}: {job}");
+        assert_eq!(attempt["exit_code"], json!(code), "{command}: {job}");
         assert_eq!(job["attempts"], 1, "{command}");
     }
 }
@@ -126,13 +127,16 @@ fn worker_loss_beyond_limit_buries_job() {
     for lost in 0..4 {
         let held =
             session.claim_with(json!({"start": true, "lease_ms": 100, "wait_ms": 5000})).pop().expect("it comes back");
-        assert_eq!((held.job, session.job(deadly)["attempts"].clone()), (deadly, json!(lost + 1)));
+        assert_eq!(held.job, deadly);
+        assert_eq!(session.job(deadly)["attempts"], json!(lost + 1));
         eventually("the loss is noticed", Duration::from_secs(10), || {
             (session.job(deadly)["lost"] == lost + 1).then_some(())
         });
     }
     let job = session.job(deadly);
-    assert_eq!((&job["status"], &job["attempts"], &job["retries_left"]), (&json!("buried"), &json!(4), &json!(7)));
+    assert_eq!(job["status"], "buried");
+    assert_eq!(job["attempts"], 4);
+    assert_eq!(job["retries_left"], 7);
     assert!(job.to_string().contains("lost_contact"), "{job}");
     assert_eq!(session.take().job, innocent, "other jobs are unharmed");
 }
@@ -154,7 +158,8 @@ fn command_that_kills_leader_is_buried_and_others_finish() {
         let job = session.job(deadly);
         (job["status"] == "buried").then_some(job)
     });
-    assert_eq!((&job["lost"], &job["attempts"]), (&json!(4), &json!(4)), "{job}");
+    assert_eq!(job["lost"], 4, "{job}");
+    assert_eq!(job["attempts"], 4, "{job}");
     assert!(job.to_string().contains("lost_contact"), "{job}");
     assert_eq!(fs::read_to_string(runs).expect("it ran").lines().count(), 4);
     session.wait_status(innocent, "success");

@@ -46,8 +46,11 @@ fn release_and_bury_set_the_priority_and_are_counted() {
         let held = session.take();
         session.lease_ok(held.item("bury", json!({"priority": -7, "reason": "odd"})));
         let job = session.job(ids[0]);
-        assert_eq!((&job["status"], &job["priority"]), (&json!("buried"), &json!(-7)));
-        assert_eq!((&job["releases"], &job["buries"], &job["kicks"]), (&json!(1), &json!(1), &Value::Null), "{job}");
+        assert_eq!(job["status"], "buried");
+        assert_eq!(job["priority"], -7);
+        assert_eq!(job["releases"], 1, "{job}");
+        assert_eq!(job["buries"], 1, "{job}");
+        assert_eq!(job["kicks"], Value::Null, "{job}");
         session.verb(ids[0], "kick", json!({}));
         assert_eq!(session.job(ids[0])["kicks"], 1);
         let refused = json!({"items": [held.item("finish", json!({"outcome": "success", "priority": 1}))]});

@@ -23,7 +23,8 @@ fn call_with_unknown_lease_is_rejected_and_changes_nothing() {
             let error = session.lease_refused(made_up(id, verb), "stale_lease");
             assert_eq!(error["details"]["owner"], "tester", "{error}");
         }
-        assert_eq!((session.status(id), &session.job(id)["version"]), ("running".into(), &version));
+        assert_eq!(session.status(id), "running");
+        assert_eq!(session.job(id)["version"], version);
 
         let finish = held.item("finish", json!({"outcome": "success", "result": 1}));
         session.lease_ok(finish.clone());
@@ -64,15 +65,18 @@ fn lease_batch_returns_result_for_each_item() {
         assert_eq!(results.len(), calls.len(), "{answer}");
         for ((item, expected), result) in calls.iter().zip(results) {
             let code = result["error"]["code"].as_str().unwrap_or("ok");
-            assert_eq!((code, result["ok"] == true), (*expected, *expected == "ok"), "{item} gave {result}");
+            assert_eq!(code, *expected, "{item} gave {result}");
+            assert_eq!(result["ok"] == true, *expected == "ok", "{item} gave {result}");
         }
         // The claim is applied after the items, so it finds the job that was released.
         assert_eq!(answer["jobs"][0]["job"]["id"], fourth.job, "{answer}");
         let statuses: Vec<String> = ids.iter().map(|id| session.status(*id)).collect();
         assert_eq!(statuses, ["running", "success", "success", "reserved"]);
         let (running, log) = (session.job(first.job), session.get(&format!("/v1/jobs/{}/log", first.job)).ok());
-        assert_eq!((&running["ops"][0]["host"], &running["ops"][0]["pid"]), (&json!("h"), &json!(7)), "{running}");
-        assert_eq!((&running["attempts"], log["log"].as_array().map(Vec::len)), (&json!(1), Some(1)), "{log}");
+        assert_eq!(running["ops"][0]["host"], "h", "{running}");
+        assert_eq!(running["ops"][0]["pid"], 7, "{running}");
+        assert_eq!(running["attempts"], 1, "{running}");
+        assert_eq!(log["log"].as_array().map(Vec::len), Some(1), "{log}");
         session.succeed(first, json!(1));
     });
 }
@@ -84,10 +88,13 @@ fn attempt_of_worker_without_host_has_no_location() {
     let id = session.submit(&session.task_with(1, json!({"retries": 1})));
     let held = session.claim_with(json!({"worker": {"id": "shy"}, "start": true})).pop().expect("there is a job");
     let op = session.job(id)["ops"][0].clone();
-    assert_eq!((&op["worker"], &op["host"], &op["pid"]), (&json!("shy"), &Value::Null, &Value::Null), "{op}");
+    assert_eq!(op["worker"], "shy", "{op}");
+    assert_eq!(op["host"], Value::Null, "{op}");
+    assert_eq!(op["pid"], Value::Null, "{op}");
     session.fail(&held, "some");
     let attempt = session.job(id)["ops"][0]["history"][0].clone();
-    assert_eq!((&attempt["host"], &attempt["pid"]), (&Value::Null, &Value::Null), "{attempt}");
+    assert_eq!(attempt["host"], Value::Null, "{attempt}");
+    assert_eq!(attempt["pid"], Value::Null, "{attempt}");
 }
 
 #[test]
@@ -101,7 +108,9 @@ fn lease_expiry_passes_job_to_next_worker() {
         let worker = json!({"id": second, "host": "localhost", "pid": 1});
         let claim = || session.claim_with(json!({"worker": worker, "wait_ms": 20_000, "start": true})).pop();
         let next = claim().or_else(|| (second == "tester").then(claim).flatten()).expect("the job is requeued");
-        assert_eq!((silent.job, silent.lease_ms, next.job), (id, 100, id));
+        assert_eq!(silent.job, id);
+        assert_eq!(silent.lease_ms, 100);
+        assert_eq!(next.job, id);
         assert!(next.lease > silent.lease, "lease numbers rise");
         for verb in EVERY_VERB {
             let finish = silent.item(verb, outcome(verb));
@@ -110,7 +119,8 @@ fn lease_expiry_passes_job_to_next_worker() {
         assert_eq!(session.status(id), "running");
         session.succeed(&next, json!("by the second"));
         let job = session.job(id);
-        assert_eq!((&job["status"], &job["ops"][0]["result"]), (&json!("success"), &json!("by the second")));
+        assert_eq!(job["status"], "success");
+        assert_eq!(job["ops"][0]["result"], "by the second");
     }
 }
 

@@ -11,10 +11,12 @@ fn submit_beyond_live_job_limit_is_rejected() {
     session.put("/v1/policy", &json!({"live_jobs_max": 5})).ok();
     session.submit_each(&vec![session.task(1); 4]);
     let results = session.submit_all(&vec![session.task(1); 2]);
-    assert_eq!((&results[0]["ok"], &results[1]["error"]["code"]), (&json!(true), &json!("queue_full")), "{results:?}");
+    assert_eq!(results[0]["ok"], true, "{results:?}");
+    assert_eq!(results[1]["error"]["code"], "queue_full", "{results:?}");
     session.succeed(&session.take(), json!(null));
     let results = session.submit_all(&vec![session.task(1); 2]);
-    assert_eq!((&results[0]["ok"], &results[1]["error"]["code"]), (&json!(true), &json!("queue_full")), "{results:?}");
+    assert_eq!(results[0]["ok"], true, "{results:?}");
+    assert_eq!(results[1]["error"]["code"], "queue_full", "{results:?}");
 }
 
 #[test]
@@ -49,7 +51,8 @@ fn finish_in_resource_group_updates_learned_requests() {
         session.submit(&session.task_with(1, json!({"resource_group": ten})));
         let stats = session.get("/v1/stats").ok();
         let learned = |group: &str| stats["learned"][group].clone();
-        assert_eq!((&learned(&one)["ram_mb"], &learned(&one)["time_s"]), (&json!(100), &json!(1)), "{stats}");
+        assert_eq!(learned(&one)["ram_mb"], 100, "{stats}");
+        assert_eq!(learned(&one)["time_s"], 1, "{stats}");
         assert!(learned(&ten).is_null(), "one group reads another: {stats}");
         assert_eq!(Process::output(session.cluster, &["stats", "--forget", &one]).0, Some(0));
         let stats = session.get("/v1/stats").ok();

@@ -40,7 +40,8 @@ fn job_waits_for_the_earlier_jobs_of_a_group() {
         session.verb(members[1], "cancel", json!({}));
         assert_eq!(session.status(id), "blocked");
         session.succeed(&session.take(), json!(1));
-        assert_eq!((session.status(id), session.status(later)), ("queued".into(), "queued".into()));
+        assert_eq!(session.status(id), "queued");
+        assert_eq!(session.status(later), "queued");
         let accepting = |status: &str| session.task_with(1, json!({"depends": [[format!("group:{group}"), [status]]]}));
         assert_eq!(session.status(session.submit(&accepting("success"))), "blocked");
         session.post("/v1/jobs", &accepting("running")).refused(400, "invalid");

@@ -54,7 +54,8 @@ fn offer_starts_only_rerunnable_jobs_and_only_on_request() {
             session.submit(&session.task_with(1, json!({"rerun_on_loss": rerun_on_loss})));
         });
         let held = Held::read(&response["jobs"][0]);
-        assert_eq!((session.status(held.job), held.raw["started"] == true), (status.into(), status == "running"));
+        assert_eq!(session.status(held.job), status);
+        assert_eq!(held.raw["started"] == true, status == "running");
         assert!(response["waited_ms"].is_u64() && response["capabilities"]["offers"] == true, "{response}");
     }
 }
@@ -84,7 +85,8 @@ fn offer_ends_when_its_worker_withdraws_it_or_frees_resources() {
     let ids = session.submit_each(&vec![session.task_with(1, json!({"needs": {"ram_mb": 6_000}})); 2]);
     let first = session.take();
     let response = offer(&session, json!({"free": {"ram_mb": 2_000}}), || session.succeed(&first, json!(null)));
-    assert_eq!((&response["jobs"], session.status(ids[1])), (&json!([]), "queued".into()));
+    assert_eq!(response["jobs"], json!([]));
+    assert_eq!(session.status(ids[1]), "queued");
 }
 
 #[test]
@@ -99,7 +101,8 @@ fn retried_claim_receives_its_grant_from_the_next_leader() {
     // The new leader then knows that no job is ready, so only the key can make it propose the claim.
     assert!(session.claim().is_none());
     let retried = session.client.call(call()).ok();
-    assert_eq!((&retried["jobs"], &retried["waited_ms"]), (&first["jobs"], &json!(0)));
+    assert_eq!(retried["jobs"], first["jobs"]);
+    assert_eq!(retried["waited_ms"], 0);
 }
 
 /// Starts the first of two jobs that share the only slot of the limit group `db`.

@@ -27,10 +27,12 @@ fn op_transitions_determine_job_status(session: &Session) {
     session.start(&held);
     session.succeed(&held, json!(0));
     let held = session.take();
-    assert_eq!((held.op, session.status(id)), (1, "running".into()));
+    assert_eq!(held.op, 1);
+    assert_eq!(session.status(id), "running");
     session.succeed(&held, json!(1));
     let held = session.claim().expect("the third op");
-    assert_eq!((held.op, session.status(id)), (2, "reserved".into()));
+    assert_eq!(held.op, 2);
+    assert_eq!(session.status(id), "reserved");
     session.start(&held);
     session.verb(id, "cancel", json!({"kill": true}));
     assert_eq!(session.status(id), "canceling");
@@ -39,19 +41,19 @@ fn op_transitions_determine_job_status(session: &Session) {
 
     let id = job();
     session.verb(id, "cancel", json!({}));
-    assert_eq!((session.status(id), session.op_statuses(id)), ("canceled".into(), vec!["canceled".to_owned(); 10]));
+    assert_eq!(session.status(id), "canceled");
+    assert_eq!(session.op_statuses(id), vec!["canceled".to_owned(); 10]);
 
     let id = job();
     (0..4).for_each(|op| session.succeed(&session.take(), json!(op)));
     session.fail(&session.take(), "exit_nonzero");
-    assert_eq!(
-        (session.status(id), &session.op_statuses(id)[3..5]),
-        ("error".into(), &["success".into(), "error".into()][..])
-    );
+    assert_eq!(session.status(id), "error");
+    assert_eq!(session.op_statuses(id)[3..5], ["success", "error"]);
 
     let id = job();
     (0..10).for_each(|op| session.succeed(&session.take(), json!(op)));
-    assert_eq!((session.status(id), session.op_statuses(id)), ("success".into(), vec!["success".to_owned(); 10]));
+    assert_eq!(session.status(id), "success");
+    assert_eq!(session.op_statuses(id), vec!["success".to_owned(); 10]);
 }
 
 #[test]
@@ -82,7 +84,8 @@ fn job_with_several_ops_runs_each_once_in_order() {
             let id = session.submit(&session.task(ops));
             for op in 0..ops {
                 let held = session.take();
-                assert_eq!((held.job, held.op), (id, op as u64));
+                assert_eq!(held.job, id);
+                assert_eq!(held.op, op as u64);
                 session.succeed(&held, json!({"op": op}));
                 if op == 0 && ops > 1 {
                     let job = session.job(id);
@@ -190,7 +193,9 @@ fn command_receives_results_of_previous_ops() {
         let mut results = results(&session.wait_status(id, "success"));
         let last_result = results.pop().expect("the last op has a result");
         assert_eq!(last_result, Value::Array(results.clone()), "{queue}");
-        assert_eq!((&results[0], &results[1], &results[2]["jobs"][0][0]), (&json!(7), &Value::Null, &json!(true)));
+        assert_eq!(results[0], 7);
+        assert_eq!(results[1], Value::Null);
+        assert_eq!(results[2]["jobs"][0][0], true);
     }
 }
 
@@ -302,14 +307,16 @@ fn watch_prints_output_of_every_op_and_attempt() {
     for when in ["while it runs", "and again after it has ended"] {
         let (code, text) = Process::output(&cluster, &["watch", &id_text]);
         let (log, output): (Vec<_>, Vec<_>) = text.lines().partition(|line| line.contains("told"));
-        assert_eq!((code, output), (Some(1), vec!["first", "try 1", "try 2"]), "{when}");
+        assert_eq!(code, Some(1), "{when}");
+        assert_eq!(output, vec!["first", "try 1", "try 2"], "{when}");
         assert!(log.len() == 1 && log[0].ends_with("  told"), "{when}: {log:?}");
     }
     assert_eq!(Process::output(&cluster, &["show", &id_text, "--output"]).1, "try 2\n");
     let (_, listed) = Process::output(&cluster, &["list", "--similar", "1", "-o", "id,exit_code,fail_reason"]);
     assert_eq!(listed, format!("{id}\t3\texit_nonzero\t1\n"));
     let job = session.job(id);
-    assert_eq!((&job["exit_code"], &job["fail_reason"]), (&json!(3), &json!("exit_nonzero")), "{job}");
+    assert_eq!(job["exit_code"], 3, "{job}");
+    assert_eq!(job["fail_reason"], "exit_nonzero", "{job}");
 
     let running = session.submit(&json!({"shell": "echo begun; sleep 60"})).to_string();
     let shown = || Process::output(&cluster, &["show", &running, "--output"]).1;
@@ -320,7 +327,8 @@ fn watch_prints_output_of_every_op_and_attempt() {
     let set = ["edit", &edited.to_string(), "--set", "needs.ram_mb=500", "--set", "needs.cores=0.5"];
     assert_eq!(Process::output(&cluster, &set).0, Some(0));
     let needs = session.job(edited)["needs"].clone();
-    assert_eq!((&needs["ram_mb"], &needs["cores"]), (&json!(500), &json!(0.5)), "{needs}");
+    assert_eq!(needs["ram_mb"], 500, "{needs}");
+    assert_eq!(needs["cores"], json!(0.5), "{needs}");
 }
 
 #[test]

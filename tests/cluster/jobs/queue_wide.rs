@@ -15,7 +15,8 @@ fn drain_rejects_submissions_and_lets_jobs_finish() {
     let session = Session::new(&cluster, "q");
     let ids = session.submit_each(&vec![session.task(1); 4]);
     let drained = session.put("/v1/drain", &json!({"drained": true, "reason": "move"})).ok();
-    assert_eq!((&drained["drained"], &drained["reason"]), (&json!(true), &json!("move")));
+    assert_eq!(drained["drained"], true);
+    assert_eq!(drained["reason"], "move");
     session.put("/v1/drain", &json!({"drained": true, "reason": "move"})).ok();
 
     let refused_everywhere = || {
@@ -36,10 +37,8 @@ fn drain_rejects_submissions_and_lets_jobs_finish() {
     assert_eq!(session.lease(held.item("finish", atomic))["ok"], false, "an atomic finish brought jobs along");
     session.lease_ok(held.item("finish", with_child));
     let job = session.job(held.job);
-    assert_eq!(
-        (&job["status"], &job["ops"][0]["result"]["jobs"][0][1]["code"]),
-        (&json!("success"), &json!("drained"))
-    );
+    assert_eq!(job["status"], "success");
+    assert_eq!(job["ops"][0]["result"]["jobs"][0][1]["code"], "drained");
     session.verb(ids[1], "cancel", json!({}));
     session.verb(ids[1], "archive", json!({}));
 
@@ -80,7 +79,8 @@ fn quiesce_and_drain_report_unserved_jobs() {
     }
     session.verb(id, "cancel", json!({}));
     let (code, stderr) = Process::stderr(&cluster, &["pool", "quiesce", "--timeout", "20s"]);
-    assert_eq!((code, stderr.as_str()), (Some(0), ""));
+    assert_eq!(code, Some(0));
+    assert_eq!(stderr.as_str(), "");
 }
 
 #[test]

@@ -26,7 +26,8 @@ fn forget_worker_removes_it_from_registry() {
     let forget = || Process::output(&cluster, &["workers", "--forget", "gone", "--json"]);
     let (code, printed) = forget();
     let printed: Value = serde_json::from_str(&printed).expect("JSON");
-    assert_eq!((code, printed), (Some(0), json!({"id": "gone", "removed": true})));
+    assert_eq!(code, Some(0));
+    assert_eq!(printed, json!({"id": "gone", "removed": true}));
     let names = known(&session);
     assert!(!names.contains(&"gone".to_owned()) && names.contains(&"stays".to_owned()), "{names:?}");
     assert_eq!(forget().0, Some(1), "there is none any more");
@@ -50,10 +51,12 @@ fn forget_queue_preserves_overall_totals() {
     let id = session.submit(&json!({"queue": "old", "kind": "task"}));
     session.verb(id, "cancel", json!({}));
     let forget = || Process::output(&cluster, &["queues", "--forget", "old", "--json"]).0;
-    assert_eq!((forget(), forget()), (Some(0), Some(1)));
+    assert_eq!(forget(), Some(0));
+    assert_eq!(forget(), Some(1));
     cluster.kill_leader();
     let queues = session.get("/v1/queues").ok();
-    assert_eq!((&queues["queues"], &queues["other_totals"]["canceled"]), (&json!([]), &json!(1)), "{queues}");
+    assert_eq!(queues["queues"], json!([]), "{queues}");
+    assert_eq!(queues["other_totals"]["canceled"], 1, "{queues}");
 }
 
 #[test]

@@ -100,7 +100,8 @@ async fn list_and_count_across_pages_apply_the_filter() -> anyhow::Result<()> {
     }
     let newest = client.list_jobs(all.clone().newest_first().limit(1)).await?;
     assert_eq!(format!("{newest:?}"), format!("{:?}", [last.info().await?]));
-    assert_eq!((newest[0].state, newest[0].title.is_some()), (Some(JobState::Scheduled), true));
+    assert_eq!(newest[0].state, Some(JobState::Scheduled));
+    assert!(newest[0].title.is_some());
 
     last.delete().await?;
     assert_eq!(client.count_jobs(all.clone()).await?, 1001);

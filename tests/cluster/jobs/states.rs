@@ -158,7 +158,8 @@ fn count_list_and_dry_run_of_each_state_select_the_same_jobs() {
                 let expected: Vec<u64> = selected.map(|(id, _)| *id).collect();
                 assert_eq!(user.list(&select), expected, "{select}");
                 let dry_run = user.post("/v1/jobs/bulk", &json!({"do": "cancel", "select": select, "dry_run": true}));
-                assert_eq!((&dry_run["matched"], &dry_run["next"]), (&json!(expected.len()), &Value::Null), "{select}");
+                assert_eq!(dry_run["matched"], json!(expected.len()), "{select}");
+                assert_eq!(dry_run["next"], Value::Null, "{select}");
                 expected
             };
             let all = check(json!({}));

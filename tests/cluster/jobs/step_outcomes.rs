@@ -50,11 +50,14 @@ fn read_changes(session: &Session) {
     let granted = &held.raw["job"]["steps"];
     assert_eq!(granted["steps"], json!([]));
     let changes = session.get(&replay_path(&held, &format!("since={}", text(&page["version"])))).ok();
-    assert_eq!((column(&changes["steps"], "result"), &changes["reset"]), (json!([7]), &Value::Null));
+    assert_eq!(column(&changes["steps"], "result"), json!([7]));
+    assert_eq!(changes["reset"], Value::Null);
     let whole = session.get(&replay_path(&held, &format!("after={}", text(&granted["next"])))).ok();
-    assert_eq!((column(&whole["steps"], "name"), &whole["version"]), (json!(["big", "a"]), &changes["version"]));
+    assert_eq!(column(&whole["steps"], "name"), json!(["big", "a"]));
+    assert_eq!(whole["version"], changes["version"]);
     let foreign = session.get(&replay_path(&held, "since=0-0-1")).ok();
-    assert_eq!((column(&foreign["steps"], "name"), &foreign["reset"]), (json!(["big", "a"]), &json!(true)));
+    assert_eq!(column(&foreign["steps"], "name"), json!(["big", "a"]));
+    assert_eq!(foreign["reset"], true);
     session.succeed(&held, json!(1));
 }
 
@@ -126,7 +129,8 @@ fn wait_for_changes_returns_for_own_job_or_contended_queue() {
     let ended = poll_during(&cluster, &follow(&opened["steps"]), signal);
     assert_eq!(column(&ended["steps"], "status"), json!(["success"]));
     let contended = poll_during(&cluster, &follow(&ended), || assert_eq!(session.submit(&session.task(1)), id + 1));
-    assert_eq!((&contended["contended"], &contended["version"]), (&json!(true), &ended["version"]));
+    assert_eq!(contended["contended"], true);
+    assert_eq!(contended["version"], ended["version"]);
 
     let emit = || drop(session.lease_ok(held.item("touch", json!({"log": [{"value": "a"}]}))));
     assert_eq!(poll_during(&cluster, &format!("/v1/jobs/{id}/stream?after=0"), emit)["events"][0]["value"], "a");

@@ -40,7 +40,8 @@ fn cancellation_reaches_a_long_lease(session: &Session) {
         version = list["version"].clone();
     }
     session.lease_ok(held.item("release", json!({"cause": "interrupted"})));
-    assert_eq!((session.status(id), &stops(session, &version)["version"]), ("canceled".into(), &json!(0)));
+    assert_eq!(session.status(id), "canceled");
+    assert_eq!(stops(session, &version)["version"], 0);
 }
 
 fn hold_and_cancel_wait_for_a_recalled_job(session: &Session) {
@@ -67,7 +68,8 @@ fn only_an_interruption_fails_an_at_most_once_job(session: &Session) {
     {
         session.lease_ok(claim(session, json!({})).remove(0).item("release", json!({"cause": cause})));
         let job = session.job(id);
-        assert_eq!((&job["status"], &job["ops"][0]["attempts"]), (&json!(status), &json!(attempts)), "{cause}");
+        assert_eq!(job["status"], json!(status), "{cause}");
+        assert_eq!(job["ops"][0]["attempts"], json!(attempts), "{cause}");
     }
 }
 
@@ -84,7 +86,8 @@ fn eviction_of_an_instance_spares_its_namesake(session: &Session) {
 fn hung_job_times_out_instead_of_being_lost(session: &Session) {
     let id = session.submit(&json!({"queue": session.queue, "kind": "mail", "timeout_s": 0.05, "grace_s": 0.05}));
     let held = claim(session, json!({"lease_ms": 5_000})).remove(0);
-    assert_eq!((&held.raw["op"]["timeout_ms"], &held.raw["job"]["grace_ms"]), (&json!(50), &json!(50)));
+    assert_eq!(held.raw["op"]["timeout_ms"], 50);
+    assert_eq!(held.raw["job"]["grace_ms"], 50);
     let mut told = Value::Null;
     let rejected = eventually("a renewal is rejected", SETTLE, || {
         let result = session.lease(held.item("touch", json!({})));
@@ -94,8 +97,10 @@ fn hung_job_times_out_instead_of_being_lost(session: &Session) {
         }
         Some(result)
     });
-    assert_eq!((&told["cancel"], &told["stop"]), (&json!("term"), &json!("timeout")));
+    assert_eq!(told["cancel"], "term");
+    assert_eq!(told["stop"], "timeout");
     assert_eq!(rejected["error"]["details"]["cause"], "grace_expired", "{rejected}");
     let job = session.wait_status(id, "buried");
-    assert_eq!((&job["fail_reason"], &job["ops"][0]["lost"]), (&json!("time"), &json!(0)));
+    assert_eq!(job["fail_reason"], "time");
+    assert_eq!(job["ops"][0]["lost"], 0);
 }

@@ -96,7 +96,8 @@ fn submit_with_taken_unique_key_returns_existing_job(session: &Session) {
     let ids = session.submit_each(&specs);
     let again = session.submit_all(&specs);
     for (result, id) in again.iter().zip(&ids) {
-        assert_eq!((&result["existed"], &result["id"]), (&json!(true), &json!(id)));
+        assert_eq!(result["existed"], true);
+        assert_eq!(result["id"], json!(id));
     }
     assert_eq!(session.client.list(&format!("queue={}", session.queue)).len(), 10);
 }
@@ -178,7 +179,8 @@ fn submit_one_of(client: &Client, spec: &Value) -> u64 {
 /// Checks the error code for one spec in a batch, and that the error mentions `field`.
 #[track_caller]
 fn assert_error(result: &Value, code: &str, field: &str) {
-    assert_eq!((&result["ok"], &result["error"]["code"]), (&json!(false), &json!(code)), "{result}");
+    assert_eq!(result["ok"], false, "{result}");
+    assert_eq!(result["error"]["code"], json!(code), "{result}");
     assert!(result["error"].to_string().contains(field), "{result} does not name {field}");
 }
 

@@ -40,8 +40,10 @@ fn replay_with_ten_thousand_children_takes_at_most_twenty_requests() {
     assert!(results.eq((parent + 1..last).map(Some).chain([None])), "the results are incomplete or out of order");
 
     let step = &parents.get(&format!("/v1/jobs/{parent}/steps/summary")).ok()["steps"][0];
-    assert_eq!((&step["counts"]["failed"], &step["counts"]["succeeded"]), (&json!(1), &json!(9999)));
-    assert_eq!((items(step, "children").len(), &step["children"][0]["id"]), (20, &json!(last)));
+    assert_eq!(step["counts"]["failed"], 1);
+    assert_eq!(step["counts"]["succeeded"], 9999);
+    assert_eq!(items(step, "children").len(), 20);
+    assert_eq!(step["children"][0]["id"], json!(last));
 }
 
 #[test]
@@ -178,7 +180,9 @@ fn read_by_lease_requires_own_lease_and_shows_only_jobs_of_submitter() {
         let output = bash(&cluster, &line);
         let result: Value =
             serde_json::from_str(&output.stdout).unwrap_or_else(|_| panic!("{line}: {}", output.stdout));
-        assert_eq!((output.code, &result["id"], &result["result"]), (0, &json!(members[0]), &json!("mine")), "{line}");
+        assert_eq!(output.code, 0, "{line}");
+        assert_eq!(result["id"], json!(members[0]), "{line}");
+        assert_eq!(result["result"], "mine", "{line}");
     }
 }
 
@@ -199,8 +203,10 @@ fn workflow_of_another_user_rejects_signals_and_hides_jobs() {
 
     let read = |user: &User, route: &str| user.call(Call::get(&format!("/v1/jobs/{id}/{route}"))).ok();
     let child = |user: &User| read(user, "steps/summary")["steps"][0]["children"][0].clone();
-    assert_eq!((&child(&ann)["name"], &child(&ann)["status"]), (&json!("secret"), &json!("queued")));
-    assert_eq!((&child(&reader)["name"], &child(&reader)["status"]), (&Value::Null, &Value::Null));
+    assert_eq!(child(&ann)["name"], "secret");
+    assert_eq!(child(&ann)["status"], "queued");
+    assert_eq!(child(&reader)["name"], Value::Null);
+    assert_eq!(child(&reader)["status"], Value::Null);
     assert_eq!([&ann, &reader].map(|user| items(&read(user, "why"), "root_causes").len()), [1, 0]);
 
     let signal = |user: &User| user.call(Call::post(&format!("/v1/jobs/{id}/signals"), &json!({"name": "go"})));

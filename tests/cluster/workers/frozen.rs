@@ -17,7 +17,8 @@ fn frozen_worker_receives_no_job_after_losing_its_lease() {
     worker.pause();
     eventually("the offer ends", SETTLE * 2, || (!waiting_claims()).then_some(()));
     let job = session.wait_status(id, "queued");
-    assert_eq!((&job["attempts"], &job["lost"]), (&json!(1), &json!(1)), "{job}");
+    assert_eq!(job["attempts"], 1, "{job}");
+    assert_eq!(job["lost"], 1, "{job}");
 
     worker.resume();
     assert_eq!(session.wait_status(id, "running")["attempts"], 2);

@@ -35,7 +35,8 @@ fn job_that_arrives_late_in_an_offer_runs_as_first_attempt() {
             "queue": "remote", "shell": "test $RAFTQ_ATTEMPT = 1", "delay_ms": 4500, "rerun_on_loss": rerun_on_loss,
         }));
         let job = session.wait_status(id, "success");
-        assert_eq!((&job["attempts"], &job["lost"]), (&json!(1), &json!(0)), "{job}");
+        assert_eq!(job["attempts"], 1, "{job}");
+        assert_eq!(job["lost"], 0, "{job}");
     }
 }
 
@@ -60,5 +61,7 @@ fn stop_worker_while_job_is_granted_fails_no_unstarted_job() {
     worker.terminate();
     assert_eq!(worker.end_with(Signal::SIGCONT, SETTLE), Some(0));
     let job = session.job(id);
-    assert_eq!((&job["status"], &job["attempts"], &job["lost"]), (&json!("queued"), &json!(0), &json!(0)), "{job}");
+    assert_eq!(job["status"], "queued", "{job}");
+    assert_eq!(job["attempts"], 0, "{job}");
+    assert_eq!(job["lost"], 0, "{job}");
 }

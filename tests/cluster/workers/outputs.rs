@@ -109,7 +109,8 @@ fn watch_attempts_with_same_number_prints_them_in_order() {
     assert_eq!(worker.end_with(Signal::SIGINT, SOON), Some(0), "{}", log("worker"));
 
     let next = Process::output(&cluster, &["worker", "-q", "remote", "--slots", "1", "--exit-when-idle"]);
-    assert_eq!((next.0, watch.ended(SOON)), (Some(0), Some(0)));
+    assert_eq!(next.0, Some(0));
+    assert_eq!(watch.ended(SOON), Some(0));
     assert_eq!(session.job(1)["attempts"], 1, "it was interrupted, and that does not count");
     let second: String = (30_000..=90_000).map(|number| format!("{number}\n")).collect();
     // The log also contains notes between the output lines.
@@ -352,7 +353,8 @@ fn logs_of_interrupted_attempt_are_shown_until_next_attempt() {
         &cluster,
         "raftq submit --wait true >&2; raftq submit --wait echo 3 >&2; raftq delete 2 >&2; raftq logs 2-3",
     );
-    assert_eq!((several.code, several.stdout.as_str()), (1, "3\n"), "a job that is gone keeps no other back");
+    assert_eq!(several.code, 1, "a job that is gone keeps no other back");
+    assert_eq!(several.stdout, "3\n", "a job that is gone keeps no other back");
 }
 
 #[test]

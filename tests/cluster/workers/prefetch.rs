@@ -44,7 +44,8 @@ fn worker_releases_prefetched_job_that_waits_behind_long_job() {
         session.wait_status(next, "success");
         (!job["ops"][0]["started_at"].is_null()).then_some(job)
     });
-    assert_eq!((&released["attempts"], &released["lost"]), (&json!(0), &json!(0)), "{released}");
+    assert_eq!(released["attempts"], 0, "{released}");
+    assert_eq!(released["lost"], 0, "{released}");
 }
 
 /// A finish that submits jobs needs its own request, so the reports are slower than the commands.

@@ -33,7 +33,8 @@ fn worker_finishes_and_claims_next_job_in_one_entry() {
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
     let running = session.wait_status(next, "running");
     let ended = session.job(first);
-    assert_eq!((&ended["status"], &ended["version"]), (&json!("success"), &running["version"]));
+    assert_eq!(ended["status"], "success");
+    assert_eq!(ended["version"], running["version"]);
 }
 
 #[test]
@@ -52,7 +53,8 @@ fn worker_reports_pid_of_each_command() {
     fs::remove_file(&file).expect("it was read");
     let job = session.wait_status(long, "success");
     let attempt = &job["ops"][0]["history"][0];
-    assert_eq!((&attempt["pid"], attempt["host"].is_string()), (&json!(running), true), "{job}");
+    assert_eq!(attempt["pid"], json!(running), "{job}");
+    assert!(attempt["host"].is_string(), "{job}");
 
     // The worker claimed this job in the request that finished the previous job. The command exited before the worker
     // reported its PID.
@@ -90,10 +92,12 @@ fn worker_batches_reports_despite_one_expired_lease() {
     let entries: BTreeSet<String> = versions.collect();
     assert!(entries.len() < running.len(), "each end was told by itself: {entries:?}");
     let job = session.wait_status(lost, "success");
-    assert_eq!((&job["attempts"], &job["lost"]), (&json!(2), &json!(1)), "{job}");
+    assert_eq!(job["attempts"], 2, "{job}");
+    assert_eq!(job["lost"], 1, "{job}");
     for id in running {
         let job = session.job(id);
-        assert_eq!((&job["attempts"], &job["lost"]), (&json!(1), &json!(0)), "{job}");
+        assert_eq!(job["attempts"], 1, "{job}");
+        assert_eq!(job["lost"], 0, "{job}");
         assert_eq!(log(&session, id), ["begun"], "told once");
     }
 }
@@ -120,7 +124,9 @@ fn failover_loses_no_job_of_remote_worker() {
     stays("the job is held", Duration::from_secs(5), || session.status(id) == "running");
     fs::write(&go, "").expect("writable");
     let job = session.wait_status(id, "success");
-    assert_eq!((&job["attempts"], &job["lost"], lines()), (&json!(1), &json!(0), 1), "{job}");
+    assert_eq!(job["attempts"], 1, "{job}");
+    assert_eq!(job["lost"], 0, "{job}");
+    assert_eq!(lines(), 1, "{job}");
 }
 
 #[test]
@@ -132,16 +138,16 @@ fn worker_at_max_time_releases_unfinished_jobs() {
     let short = command(&session, "true", json!({"needs": {"time_s": 1}}));
     let arguments = ["worker", "--queue", "remote", "--slots", "3", "--max-time", "9s"];
     let (code, _) = Process::output(&cluster, &arguments);
-    assert_eq!((code, session.status(short).as_str()), (Some(0), "success"));
+    assert_eq!(code, Some(0));
+    assert_eq!(session.status(short), "success");
     let job = session.job(long);
-    assert_eq!(
-        (&job["status"], &job["lost"], &job["retries_left"]),
-        (&json!("queued"), &json!(1), &json!(2)),
-        "no worker lives longer, so the attempt is lost but uses no retry: {job}"
-    );
+    assert_eq!(job["status"], "queued", "{job}");
+    assert_eq!(job["lost"], 1, "no worker lives longer, so the attempt is lost: {job}");
+    assert_eq!(job["retries_left"], 2, "a lost attempt uses no retry: {job}");
     assert!(job.to_string().contains("interrupted"), "{job}");
     let job = session.job(too_long);
-    assert_eq!((&job["status"], &job["attempts"]), (&json!("queued"), &json!(0)), "it would not have ended in time");
+    assert_eq!(job["status"], "queued", "it would not have ended in time");
+    assert_eq!(job["attempts"], 0, "it would not have ended in time");
 }
 
 #[test]
@@ -317,7 +323,8 @@ fn hang_up_worker_releases_its_jobs() {
     worker.hang_up();
     assert_eq!(worker.end_with(Signal::SIGHUP, SETTLE), Some(0));
     let job = session.job(id);
-    assert_eq!((&job["status"], &job["lost"]), (&json!("queued"), &json!(0)), "{job}");
+    assert_eq!(job["status"], "queued", "{job}");
+    assert_eq!(job["lost"], 0, "{job}");
 }
 
 #[test]
@@ -363,6 +370,7 @@ fn kill_command_with_signal_reports_typed_facts() {
         let attempt = eventually("the attempt fails", SETTLE, || {
             Some(session.job(id)["ops"][0]["history"][0].clone()).filter(|attempt| attempt["fail_reason"] == "signal")
         });
-        assert_eq!((&attempt["signal"], &attempt["process_started"]), (&json!(Signal::SIGUSR1 as i32), &json!(true)));
+        assert_eq!(attempt["signal"], json!(Signal::SIGUSR1 as i32));
+        assert_eq!(attempt["process_started"], true);
     }
 }

@@ -74,7 +74,8 @@ fn specs(cluster: &Cluster, queue: &str) -> [Value; 4] {
 fn check_ends(cluster: &Cluster, session: &Session, ids: &[u64]) {
     for (id, name, expected) in [(ids[0], "plain", 2), (ids[1], "trap", 2), (ids[2], "deaf", 1)] {
         let job = session.wait_status(id, "success");
-        assert_eq!((runs(cluster, name), &job["lost"]), (expected, &json!(0)), "{name}: {job}");
+        assert_eq!(runs(cluster, name), expected, "{name}: {job}");
+        assert_eq!(job["lost"], 0, "{name}: {job}");
     }
     let job = session.wait_status(ids[3], "buried");
     assert_eq!(runs(cluster, "once"), 1, "nobody knows how far it came: {job}");
@@ -167,7 +168,8 @@ fn worker_keeps_commands_running_while_cluster_is_out_of_space() {
     fs::write(&end, "").expect("writable");
     for id in ids {
         let job = session.wait_status(id, "success");
-        assert_eq!((&job["attempts"], &job["lost"]), (&json!(1), &json!(0)), "{job}");
+        assert_eq!(job["attempts"], 1, "{job}");
+        assert_eq!(job["lost"], 0, "{job}");
     }
     assert_eq!(worker.end_with(Signal::SIGTERM, SOON), Some(0), "it works on");
 }
@@ -212,17 +214,21 @@ fn forget_worker_with_force_requeues_its_jobs() {
     session.put("/v1/workers/tester", &json!({"kind": "runner", "ttl_ms": 3_600_000})).ok();
     let (code, printed) = forget(&["--force"]);
     let printed: Value = serde_json::from_str(&printed).expect("JSON");
-    assert_eq!((code, printed), (Some(0), json!({"id": "tester", "removed": true, "lost": ids})));
+    assert_eq!(code, Some(0));
+    assert_eq!(printed, json!({"id": "tester", "removed": true, "lost": ids}));
     let statuses: Vec<String> = ids.iter().map(|id| session.status(*id)).collect();
     assert_eq!(statuses, ["queued", "queued", "buried"]);
-    assert_eq!((&session.job(ids[0])["lost"], &session.job(ids[1])["lost"]), (&json!(0), &json!(1)));
+    assert_eq!(session.job(ids[0])["lost"], 0);
+    assert_eq!(session.job(ids[1])["lost"], 1);
     assert_eq!(forget(&[]).0, Some(1), "there is none any more");
 
     // Registration is optional. This unregistered worker claims a job and renews its lease.
     let held = session.take();
     session.touch(&held);
-    assert_eq!((forget(&[]).0, session.status(held.job).as_str()), (Some(1), "running"));
-    assert_eq!((forget(&["--force"]).0, session.status(held.job).as_str()), (Some(0), "queued"));
+    assert_eq!(forget(&[]).0, Some(1));
+    assert_eq!(session.status(held.job), "running");
+    assert_eq!(forget(&["--force"]).0, Some(0));
+    assert_eq!(session.status(held.job), "queued");
 }
 
 /// This happens when nodes share an environment file, or when a worker's unit file is copied.

@@ -67,7 +67,8 @@ fn grace_period_outlasts_default_after_cancel_and_time_limit() {
     for (canceled, late) in jobs {
         session.wait_status(canceled, "canceled");
         let job = session.wait_status(late, "buried");
-        assert_eq!((&job["fail_reason"], &job["exit_code"]), (&json!("time"), &json!(1)), "{job}");
+        assert_eq!(job["fail_reason"], "time", "{job}");
+        assert_eq!(job["exit_code"], 1, "{job}");
     }
 }
 
@@ -81,7 +82,8 @@ fn outcome_is_reported_after_grace_period() {
     let id =
         session.submit(&json!({"queue": "remote", "shell": line, "timeout_s": 1, "grace_s": 0.3, "lease_ms": HOUR_MS}));
     let job = session.wait_status(id, "buried");
-    assert_eq!((&job["fail_reason"], &job["lost"]), (&json!("time"), &json!(0)), "{job}");
+    assert_eq!(job["fail_reason"], "time", "{job}");
+    assert_eq!(job["lost"], 0, "{job}");
 }
 
 #[test]
@@ -135,9 +137,11 @@ fn submit_and_edit_set_grace_period_and_time_limit_of_any_kind() {
     assert_eq!(code, Some(0));
     let id = id.trim();
     let job = || session.job(id.parse().expect("an ID"));
-    assert_eq!((&job()["ops"][0]["timeout_s"], &job()["grace_s"]), (&json!(90), &json!(120)));
+    assert_eq!(job()["ops"][0]["timeout_s"], 90);
+    assert_eq!(job()["grace_s"], 120);
     assert_eq!(Process::output(&cluster, &["edit", id, "--grace", "500ms"]).0, Some(0));
-    assert_eq!((&job()["ops"][0]["timeout_s"], &job()["grace_s"]), (&json!(90), &json!(0.5)));
+    assert_eq!(job()["ops"][0]["timeout_s"], 90);
+    assert_eq!(job()["grace_s"], json!(0.5));
     let (_, shown) = Process::output(&cluster, &["show", id]);
     assert!(shown.contains("grace_s") && shown.contains("timeout_s"), "{shown}");
     let (code, error) = Process::stderr(&cluster, &["submit", "--grace", "2d", "--", "true"]);

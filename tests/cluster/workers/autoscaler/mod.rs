@@ -42,7 +42,8 @@ fn autoscale_locally_starts_workers_and_survives_failover() {
     eventually("a job runs under the next leader", SOON, || (running() > 0).then_some(()));
     assert!(started_workers(&session).len() <= 2, "{:?}", started_workers(&session));
     assert_eq!(runners.end_with(Signal::SIGTERM, SOON), Some(0));
-    assert_eq!((running(), started_workers(&session)), (0, BTreeSet::new()), "its workers have given their jobs back");
+    assert_eq!(running(), 0, "its workers have given their jobs back");
+    assert_eq!(started_workers(&session), BTreeSet::new(), "its workers have given their jobs back");
 }
 
 #[test]

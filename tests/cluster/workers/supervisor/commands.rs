@@ -26,7 +26,8 @@ async fn exit_codes_map_to_failure_reasons() {
     ] {
         let report = rig.shell(line).await;
         assert_failed(&report, reason);
-        assert_eq!((report.exit_code, report.started), (Some(exit_code), true), "{line}");
+        assert_eq!(report.exit_code, Some(exit_code), "{line}");
+        assert!(report.started, "{line}");
     }
     let report = rig.shell("true").await;
     assert_succeeded(&report);
@@ -50,7 +51,8 @@ async fn unexpected_signal_fails_with_signal_reason() {
     let rig = SupervisorRig::new();
     let report = rig.shell("kill -SEGV $$").await;
     assert_failed(&report, FailureReason::Signal);
-    assert_eq!((report.exit_code, report.error.as_deref()), (None, Some("ended by signal 11")));
+    assert_eq!(report.exit_code, None);
+    assert_eq!(report.error.as_deref(), Some("ended by signal 11"));
     rig.end().await;
 }
 
@@ -68,7 +70,9 @@ async fn start_unrunnable_program_reports_shell_exit_code() {
     ] {
         let report = rig.run(json!({"argv": argv, "cwd": directory, "env": {"PATH": "."}})).await;
         assert_failed(&report, reason);
-        assert_eq!((report.exit_code, report.started, report.pid), (Some(exit_code), true, None), "{argv}");
+        assert_eq!(report.exit_code, Some(exit_code), "{argv}");
+        assert!(report.started, "{argv}");
+        assert_eq!(report.pid, None, "{argv}");
         assert!(report.error.is_some());
     }
     rig.end().await;
@@ -87,7 +91,8 @@ async fn setup_failure_is_not_an_attempt() {
     ] {
         let report = rig.run(args).await;
         assert_failed(&report, reason);
-        assert_eq!((report.exit_code, report.started), (None, false));
+        assert_eq!(report.exit_code, None);
+        assert!(!report.started);
     }
     let unknown = report_of(&rig.runner.run(rig.task("print", json!({})))).await;
     assert_failed(&unknown, FailureReason::EnvInvalid);
@@ -116,7 +121,8 @@ async fn long_output_of_failure_retains_head_and_tail() {
 async fn output_streams_are_captured_separately() {
     let rig = SupervisorRig::new();
     let report = rig.shell("echo out; echo err >&2; printf '\\377'").await;
-    assert_eq!((report.stdout.text.as_str(), report.stderr.text.as_str()), ("out\n\u{fffd}", "err\n"));
+    assert_eq!(report.stdout.text, "out\n\u{fffd}");
+    assert_eq!(report.stderr.text, "err\n");
     rig.end().await;
 }
 
@@ -182,10 +188,12 @@ async fn result_and_jobs_files_are_read_only_on_success() {
         r#"echo '{"a": 1}' > $RAFTQ_RESULT_FILE; printf '{"sleep": 1}\n\n{"sleep": 2}\n' > $RAFTQ_JOBS_FILE; exit "#;
     let report = rig.shell(&format!("{line} 0")).await;
     assert_succeeded(&report);
-    assert_eq!((report.result.as_deref(), report.jobs.len()), (Some("{\"a\": 1}\n"), 2));
+    assert_eq!(report.result.as_deref(), Some("{\"a\": 1}\n"));
+    assert_eq!(report.jobs.len(), 2);
     let report = rig.shell(&format!("{line} 1")).await;
     assert_failed(&report, FailureReason::ExitNonzero);
-    assert_eq!((report.result.as_deref(), report.jobs.len()), (None, 0));
+    assert_eq!(report.result.as_deref(), None);
+    assert_eq!(report.jobs.len(), 0);
     let report = rig.shell("echo '{' > $RAFTQ_RESULT_FILE").await;
     assert_failed(&report, FailureReason::InvalidExit);
     assert!(report.error.as_deref().unwrap().starts_with("result file: "));
@@ -203,7 +211,8 @@ async fn checkpoint_is_passed_in_and_returned() {
     task.checkpoint = Some(b"before".to_vec());
     let handle = rig.runner.run(task);
     let report = report_of(&handle).await;
-    assert_eq!((report.stdout.text.as_str(), handle.take_updates().checkpoint), ("before", Some(b"next\n".to_vec())));
+    assert_eq!(report.stdout.text, "before");
+    assert_eq!(handle.take_updates().checkpoint, Some(b"next\n".to_vec()));
     rig.end().await;
 }
 
@@ -222,7 +231,8 @@ async fn directives_and_output_are_available_while_running() {
         progress = updates.progress.or(progress);
         checkpoint = updates.checkpoint.or(checkpoint);
     }
-    assert_eq!((log, checkpoint), (vec!["one".to_owned()], Some(b"cp\n".to_vec())));
+    assert_eq!(log, vec!["one".to_owned()]);
+    assert_eq!(checkpoint, Some(b"cp\n".to_vec()));
     assert_eq!(progress, Some(Progress { fraction: 0.4, text: "half".into() }));
     let tail = handle.tail().await.unwrap();
     assert!(tail.stdout.text.starts_with("visible\n"), "{tail:?}");
@@ -278,7 +288,8 @@ async fn concurrent_commands_get_their_own_reports() {
         (0..100).map(|n| rig.start(json!({"shell": format!("sleep 0.2; echo {n}; exit {}", n % 2)}))).collect();
     for (n, handle) in handles.iter().enumerate() {
         let report = report_of(handle).await;
-        assert_eq!((report.stdout.text.as_str(), report.exit_code), (format!("{n}\n").as_str(), Some(n as i32 % 2)));
+        assert_eq!(report.stdout.text, format!("{n}\n"));
+        assert_eq!(report.exit_code, Some(n as i32 % 2));
     }
     assert_eq!(rig.runner.running(), 0);
     rig.end().await;

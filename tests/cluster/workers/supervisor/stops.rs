@@ -78,7 +78,8 @@ async fn cancel_sends_sigterm_first() {
     handle.cancel(CancelMode::Term);
     let report = report_of(&handle).await;
     assert_failed(&report, FailureReason::Killed);
-    assert_eq!((report.stdout.text.as_str(), report.exit_code), ("ready\nbye\n", Some(0)));
+    assert_eq!(report.stdout.text, "ready\nbye\n");
+    assert_eq!(report.exit_code, Some(0));
     rig.end().await;
 }
 

@@ -85,7 +85,8 @@ async fn shell_command_of_any_length_or_prefix_runs() {
     assert!(report.stdout.text.trim_end().ends_with("sh"), "{report:?}");
     assert_succeeded(&rig.shell(&format!("{long}; exit 0")).await);
     let report = rig.run(json!({"shell": "-x/run || echo '+y'", "cwd": "/usr"})).await;
-    assert_eq!((report.stdout.text.as_str(), report.exit_code), ("+y\n", Some(0)), "{report:?}");
+    assert_eq!(report.stdout.text, "+y\n", "{report:?}");
+    assert_eq!(report.exit_code, Some(0), "{report:?}");
     rig.end().await;
 }
 

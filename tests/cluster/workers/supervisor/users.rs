@@ -76,7 +76,8 @@ async fn command_as_other_user_can_use_job_files() {
     let handle = rig.runner.run(task);
     let report = report_of(&handle).await;
     assert_succeeded(&report);
-    assert_eq!((report.stdout.text.as_str(), report.result.as_deref()), ("1 [5]", Some("7\n")));
+    assert_eq!(report.stdout.text, "1 [5]");
+    assert_eq!(report.result.as_deref(), Some("7\n"));
     assert_eq!(handle.take_updates().checkpoint.as_deref(), Some(&b"2\n"[..]));
     rig.end().await;
 }
