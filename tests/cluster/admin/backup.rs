@@ -52,7 +52,8 @@ fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
     let restored: Value = raftq_ok(&new, &["--json", "cluster", "restore", text(&file)]).json();
     new.settle();
     let session = Session::new(&new, "q");
-    assert_eq!((&restored["leases_ended"], &restored["paused"]), (&json!(1), &json!(true)), "{restored}");
+    assert_eq!(restored["leases_ended"], 1, "{restored}");
+    assert_eq!(restored["paused"], true, "{restored}");
     assert_eq!(restored["backup"]["cluster"], holds["cluster"]);
     assert_ne!(restored["cluster"], holds["cluster"]);
     for (id, before) in jobs.iter().zip(before) {
@@ -116,7 +117,8 @@ fn promise_05_and_07_hold_from_the_index_of_the_backup() {
     new.settle();
     let session = Session::new(&new, "q");
     let drained = session.get("/v1/drain").ok();
-    assert_eq!((&drained["drained"], &drained["reason"]), (&json!(true), &json!("moving")));
+    assert_eq!(drained["drained"], true);
+    assert_eq!(drained["reason"], "moving");
     assert_eq!(session.call(keyed).ok(), first, "what was acknowledged before the backup is not done again");
     session.call(Call::post("/v1/jobs", &session.task(1))).refused(503, "drained");
     session.put("/v1/drain", &json!({"drained": false})).ok();

@@ -55,7 +55,8 @@ fn start_without_config_file_serves_and_accepts_members() {
     let _first = start("first", cluster.node(1), &[]);
     cluster.wait_ready(cluster.node(1));
     let (code, printed) = Process::output(&cluster, &["submit", "--follow", "echo", "hello"]);
-    assert_eq!((code, &*printed), (Some(0), "hello\n"));
+    assert_eq!(code, Some(0));
+    assert_eq!(&*printed, "hello\n");
     assert!(home.join("raftq/node1").is_dir(), "its data is elsewhere");
 
     let _second = start("second", cluster.node(2), &["--id", "2"]);
@@ -131,10 +132,8 @@ fn remove_member_needed_for_majority_is_rejected() {
     // The message must suggest only what is possible: with two voters, neither can be removed while the other is down.
     cluster.node(other).kill();
     let (code, message) = Process::stderr(&cluster, &["cluster", "remove", &leader.to_string()]);
-    assert_eq!(
-        (code, message),
-        (Some(1), format!("raftq: without node {leader}, no voter responds; start node {other} first\n"))
-    );
+    assert_eq!(code, Some(1));
+    assert_eq!(message, format!("raftq: without node {leader}, no voter responds; start node {other} first\n"));
 }
 
 #[test]
@@ -218,7 +217,9 @@ fn stop_all_nodes_lets_running_jobs_finish() {
     }
     cluster.heal();
     let job = session.job(id);
-    assert_eq!((&job["status"], &job["attempts"], &job["lost"]), (&json!("success"), &json!(1), &json!(0)), "{job}");
+    assert_eq!(job["status"], "success", "{job}");
+    assert_eq!(job["attempts"], 1, "{job}");
+    assert_eq!(job["lost"], 0, "{job}");
 }
 
 #[test]
@@ -239,7 +240,8 @@ fn stop_follower_not_needed_for_majority_does_not_wait_for_jobs() {
     }
     fs::write(end, "").expect("writable");
     let job = session.wait_status(id, "success");
-    assert_eq!((&job["attempts"], &job["lost"]), (&json!(1), &json!(0)), "{job}");
+    assert_eq!(job["attempts"], 1, "{job}");
+    assert_eq!(job["lost"], 0, "{job}");
 }
 
 #[test]
@@ -300,7 +302,8 @@ fn add_moved_member_updates_its_address() {
     eventually("it is told where it is", SOON, || (add(&cluster, node, &[]).0 == Some(0)).then_some(()));
     let members = cluster.status(cluster.leader())["members"].clone();
     let known = members.as_array().expect("a list").iter().find(|member| member["id"] == moved).expect("a member");
-    assert_eq!((&known["api"], &known["peer"]), (&json!(node.api), &json!(node.peer)));
+    assert_eq!(known["api"], json!(node.api));
+    assert_eq!(known["peer"], json!(node.peer));
     cluster.wait_ready(node);
     // The leader can't commit anything without the moved node.
     cluster.node(other).kill();
@@ -346,7 +349,8 @@ fn remove_leader_lets_running_jobs_finish() {
     assert!(code == Some(0) && message.contains("running jobs on the leader have"), "{code:?}: {message}");
     assert_eq!(leader.wait_exit(SOON).code(), Some(0));
     let job = session.wait_status(id, "success");
-    assert_eq!((&job["attempts"], &job["lost"]), (&json!(1), &json!(0)), "{job}");
+    assert_eq!(job["attempts"], 1, "{job}");
+    assert_eq!(job["lost"], 0, "{job}");
 }
 
 #[test]

@@ -18,7 +18,8 @@ fn policy_set_during_bootstrap_is_combined_with_initial_settings() {
     assert_eq!(client.get("/v1/pool").ok()["size"], 3);
     assert_eq!(Process::output(&cluster, &["submit", "--wait", "--", "true"]).0, Some(0));
     let policy = client.get("/v1/policy").ok();
-    assert_eq!((&policy["archive_after_ms"], &policy["pool_timeout_ms"]), (&json!(1234), &json!(9000)));
+    assert_eq!(policy["archive_after_ms"], 1234);
+    assert_eq!(policy["pool_timeout_ms"], 9000);
 }
 
 #[test]

@@ -273,7 +273,8 @@ fn errors_with_json_flag_are_json() {
         (&["node", "--config", "no-such-file.toml"], 2, "usage", "no-such-file.toml"),
     ] {
         let output = Cli::new(&[&["--json"], arguments].concat()).servers(&servers).run();
-        assert_eq!((output.code, output.stdout.len()), (exit, 0), "{arguments:?}: {}", output.combined());
+        assert_eq!(output.code, exit, "{arguments:?}: {}", output.combined());
+        assert_eq!(output.stdout.len(), 0, "{arguments:?}: {}", output.combined());
         let [line] = &json_lines(&output)[..] else { panic!("{arguments:?}: not one line: {}", output.combined()) };
         let error = &line["error"];
         assert!(error["code"] == code && error["details"].is_object(), "{arguments:?}: {line}");
@@ -281,7 +282,8 @@ fn errors_with_json_flag_are_json() {
     }
     let several = Cli::new(&["--json", "show", "98", "99"]).servers(&servers).run();
     let jobs: Vec<Value> = json_lines(&several).into_iter().map(|line| line["job"].clone()).collect();
-    assert_eq!((several.code, jobs), (1, vec![json!(98), json!(99)]));
+    assert_eq!(several.code, 1);
+    assert_eq!(jobs, vec![json!(98), json!(99)]);
     let text = Cli::new(&["show", "99"]).servers(&servers).run();
     assert!(text.combined().starts_with("raftq: "), "{}", text.combined());
 }

@@ -49,7 +49,8 @@ fn follow_commands_with_carriage_returns_runs_each_line() {
     let cluster = Cluster::of_one();
     let line = r"printf '# list\recho a\recho b; false\r' > list; raftq submit --follow --commands list";
     let output = bash(&cluster, line);
-    assert_eq!((output.code, sorted_lines(&output.stdout)), (1, vec!["a", "b"]), "{}", output.stderr);
+    assert_eq!(output.code, 1, "{}", output.stderr);
+    assert_eq!(sorted_lines(&output.stdout), vec!["a", "b"], "{}", output.stderr);
 }
 
 #[test]

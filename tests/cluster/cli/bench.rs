@@ -54,7 +54,8 @@ fn bench_with_fewer_connections_than_requests_shares_them() {
     for load in [&["life", "--take-next"][..], &["life"], &["submit"]] {
         let report = bench(&cluster, &[load, &["--total", "60", "--connections", "2", "--in-flight", "7"]].concat());
         assert_eq!(report["conditions"]["connections"], json!(2));
-        assert_eq!((&report["runs"][0]["missing"], &report["runs"][0]["repeats"]), (&json!(0), &json!(0)), "{report}");
+        assert_eq!(report["runs"][0]["missing"], 0, "{report}");
+        assert_eq!(report["runs"][0]["repeats"], 0, "{report}");
     }
     let reads = ["read", "--connections", "2", "--in-flight", "7", "--duration", "200ms", "--warm-up", "0s"];
     assert!(bench(&cluster, &reads)["runs"][0]["jobs_per_s"].as_f64().expect("a number") > 0.0);

@@ -88,17 +88,18 @@ fn wait_with_selection_covers_matching_jobs() {
     let printed = std::fs::read_to_string(cluster.directory().join("waiting.log")).expect("a log");
     let mut rows: Vec<&str> = printed.lines().filter(|line| !line.starts_with("raftq: ")).collect();
     rows.sort_unstable();
-    assert_eq!(
-        (exit, rows),
-        (Some(0), ids.each_ref().map(|id| format!("{id}\tsuccess\t0")).iter().map(String::as_str).collect())
-    );
+    assert_eq!(exit, Some(0));
+    assert_eq!(rows, ids.each_ref().map(|id| format!("{id}\tsuccess\t0")));
     let named = raftq(&cluster, &["wait", "1-2", "-g", "evening"]);
-    assert_eq!((named.code, named.stdout.lines().count()), (1, 1), "{}{}", named.stdout, named.stderr);
+    assert_eq!(named.code, 1, "{}{}", named.stdout, named.stderr);
+    assert_eq!(named.stdout.lines().count(), 1, "{}{}", named.stdout, named.stderr);
     // Jobs that have already failed are included, so that the exit code does not depend on when the wait starts.
     let failed = raftq(&cluster, &["wait", "-g", "evening"]);
-    assert_eq!((failed.code, &*failed.stdout), (1, "1\terror\t1\n"), "{}", failed.stderr);
+    assert_eq!(failed.code, 1, "{}", failed.stderr);
+    assert_eq!(failed.stdout, "1\terror\t1\n", "{}", failed.stderr);
     let none = raftq(&cluster, &["wait", "-g", "nihgt"]);
-    assert_eq!((none.code, &*none.stdout), (0, ""));
+    assert_eq!(none.code, 0);
+    assert_eq!(none.stdout, "");
     assert_says(&none, "nothing to wait for");
 }
 
@@ -175,7 +176,8 @@ fn kick_reports_skipped_jobs() {
         "skipped 2 jobs that finished as failed or canceled; to retry them too, add --state failed,canceled",
     );
     let kicked = raftq(&cluster, &["kick", "-g", "night", "--status", "error,canceled"]);
-    assert_eq!((kicked.stdout.lines().next(), &*kicked.stderr), (Some("matched\t2"), ""));
+    assert_eq!(kicked.stdout.lines().next(), Some("matched\t2"));
+    assert_eq!(kicked.stderr, "");
 }
 
 #[test]
@@ -218,7 +220,8 @@ fn command_field_works_in_output_but_not_in_filter() {
 fn submit_with_timeout_without_wait_suggests_time_limit() {
     let cluster = Cluster::of_one();
     let output = raftq(&cluster, &["submit", "--timeout", "5m", "--", "true"]);
-    assert_eq!((output.code, output.stdout.as_str()), (0, "1\n"));
+    assert_eq!(output.code, 0);
+    assert_eq!(output.stdout, "1\n");
     assert_says(&output, "--time-limit");
     let job: Value = serde_json::from_str(&raftq(&cluster, &["show", "1", "--json"]).stdout).expect("JSON");
     assert_eq!(job["id"], 1);

@@ -42,7 +42,9 @@ fn empty_list_on_terminal_mentions_archived_jobs() {
         assert_eq!(tells(flags), expected, "{flags}");
     }
     let piped = bash(&cluster, "raftq list --name nightly");
-    assert_eq!((piped.code, piped.stdout.is_empty(), piped.stderr.contains(hint)), (0, true, false));
+    assert_eq!(piped.code, 0);
+    assert_eq!(piped.stdout, "");
+    assert!(!piped.stderr.contains(hint));
 }
 
 #[test]
@@ -131,7 +133,8 @@ fn closed_output_preserves_exit_code() {
     }
     for command in ["list", "wait 1", "--help", "completions fish"] {
         let full = bash(&cluster, &format!("raftq {command} > /dev/full"));
-        assert_eq!((full.code, full.stderr.lines().count()), (1, 1), "{}", full.stderr);
+        assert_eq!(full.code, 1, "{}", full.stderr);
+        assert_eq!(full.stderr.lines().count(), 1, "{}", full.stderr);
         assert!(full.stderr.contains("cannot write to standard output"), "{}", full.stderr);
     }
 }
@@ -222,7 +225,8 @@ fn list_unknown_job_prints_error_and_no_row() {
     let cluster = Cluster::of_one();
     bash(&cluster, "raftq submit -q idle --kind x --args 1");
     let result = bash(&cluster, "raftq list -o id,status 1 1000");
-    assert_eq!((result.code, result.stdout.as_str()), (1, "1\tqueued\n"));
+    assert_eq!(result.code, 1);
+    assert_eq!(result.stdout, "1\tqueued\n");
     assert_eq!(result.stderr, "raftq: job 1000: there is no job 1000\n");
 }
 
@@ -231,16 +235,19 @@ fn priority_command_confirms_job_and_value() {
     let cluster = Cluster::of_one();
     bash(&cluster, "for i in 1 2 3 4 5 6; do raftq submit -q idle --kind x --args 1; done");
     let swapped = bash(&cluster, "raftq priority 6 5");
-    assert_eq!((swapped.code, swapped.stdout.as_str()), (0, "5\tqueued\n"));
+    assert_eq!(swapped.code, 0);
+    assert_eq!(swapped.stdout, "5\tqueued\n");
     assert_eq!(swapped.stderr, "raftq: job 5 has priority 6\n");
     let plain = bash(&cluster, "raftq priority 6 --to 5");
-    assert_eq!((plain.stdout.as_str(), plain.stderr.as_str()), ("6\tqueued\n", "raftq: job 6 has priority 5\n"));
+    assert_eq!(plain.stdout, "6\tqueued\n");
+    assert_eq!(plain.stderr, "raftq: job 6 has priority 5\n");
     assert_eq!(bash(&cluster, "raftq list -o id,priority 5 6").stdout, "5\t6\n6\t5\n");
     let behind = bash(&cluster, "raftq priority 6 high");
     assert!(behind.code == 2 && behind.stderr.contains("raftq priority ID... --to high"), "{}", behind.stderr);
     bash(&cluster, "raftq cancel 4");
     let ended = bash(&cluster, "raftq priority 6 4");
-    assert_eq!((ended.code, ended.stdout.as_str()), (0, "4\tcanceled (unchanged)\n"), "as it was released");
+    assert_eq!(ended.code, 0, "as it was released");
+    assert_eq!(ended.stdout, "4\tcanceled (unchanged)\n", "as it was released");
     assert!(
         ended.stderr.starts_with("raftq: job 4 has already finished (canceled) and was not changed\n"),
         "{}",
@@ -253,7 +260,8 @@ fn priority_command_confirms_job_and_value() {
 fn errors_are_printed_once_with_hint() {
     let cluster = Cluster::of_one();
     let result = bash(&cluster, "raftq worker -q 'a b'");
-    assert_eq!((result.code, result.stderr.lines().count()), (2, 1), "{}", result.stderr);
+    assert_eq!(result.code, 2, "{}", result.stderr);
+    assert_eq!(result.stderr.lines().count(), 1, "{}", result.stderr);
     bash(&cluster, "raftq drain on");
     let result = bash(&cluster, "raftq submit -- true");
     assert!(result.code == 4 && result.stderr.ends_with("reopen them with `raftq drain off`\n"), "{}", result.stderr);

@@ -24,7 +24,8 @@ fn list_noun_either_form_prints_the_same_output() {
         [("jobs", "job list"), ("schedules", "schedule list"), ("tokens", "token list"), ("pool", "pool status")]
     {
         let [first, second] = [plural, singular].map(|form| bash(&cluster, &format!("raftq {form}")));
-        assert_eq!((first.code, second.code), (0, 0), "{plural}: {}{}", first.stderr, second.stderr);
+        assert_eq!(first.code, 0, "{plural}: {}{}", first.stderr, second.stderr);
+        assert_eq!(second.code, 0, "{plural}: {}{}", first.stderr, second.stderr);
         assert_eq!(first.stdout, second.stdout, "{plural}");
     }
 }

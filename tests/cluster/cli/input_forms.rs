@@ -41,7 +41,9 @@ fn edit_with_set_converts_value_to_field_type() {
         ["edit", &id, "--set", "name=2026", "--set", "env.PORT=8080", "--set", "groups=night", "--set", "retries=2"];
     printed(&cluster, &set);
     let job = Session::new(&cluster, "q").job(id.parse().expect("an id"));
-    assert_eq!((&job["name"], &job["groups"], &job["retries"]), (&json!("2026"), &json!(["night"]), &json!(2)));
+    assert_eq!(job["name"], "2026");
+    assert_eq!(job["groups"], json!(["night"]));
+    assert_eq!(job["retries"], 2);
     assert_eq!(job["ops"][0]["args"]["env"], json!({ "PORT": "8080" }));
 }
 
@@ -54,7 +56,8 @@ fn run_at_in_seconds_is_converted_to_milliseconds() {
     let sent = session.submit(&json!({ "queue": "q", "sleep": 1, "run_at_ms": soon }));
     for id in [typed, sent] {
         let job = session.job(id);
-        assert_eq!((&job["status"], &job["ready_at"]), (&json!("delayed"), &json!(soon * 1000)), "{job}");
+        assert_eq!(job["status"], "delayed", "{job}");
+        assert_eq!(job["ready_at"], json!(soon * 1000), "{job}");
     }
     assert_eq!(session.status(session.submit(&json!({ "queue": "q", "sleep": 1, "run_at_ms": 0 }))), "queued");
 }
@@ -91,10 +94,8 @@ fn invalid_lease_item_does_not_fail_the_batch() {
         |at: usize| json!({ "job": ids[at], "lease": lease(at), "do": "finish", "outcome": "success", "jobs": [] });
     let wrong = json!({ "job": ids[1], "lease": lease(1), "do": "touch", "colour": 1 });
     let answer = session.call(Call::post("/v1/leases", &json!({ "items": [wrong, finish(0)] }))).ok();
-    assert_eq!(
-        (&answer["results"][0]["error"]["code"], &answer["results"][1]["ok"]),
-        (&json!("invalid"), &json!(true))
-    );
+    assert_eq!(answer["results"][0]["error"]["code"], "invalid");
+    assert_eq!(answer["results"][1]["ok"], true);
     assert_eq!(session.job(ids[0])["ops"][0]["result"], json!({ "jobs": [] }));
     assert_eq!(session.status(ids[1]), "running");
 }

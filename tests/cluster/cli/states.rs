@@ -128,7 +128,8 @@ fn inspect_application_job_shows_title_arguments_log_and_error() {
     assert_view(&cluster, "show 2", &["Result {\n\"sent\": [\n1\n]\n}\n"]);
     assert_view(&cluster, "logs 1", &[" connecting\nTraceback:\nValueError: no address\n"]);
     let logs = bash(&cluster, "raftq logs 1 --tail 1");
-    assert_eq!((logs.stdout.as_str(), logs.stderr.as_str()), ("", "ValueError: no address\n"));
+    assert_eq!(logs.stdout, "");
+    assert_eq!(logs.stderr, "ValueError: no address\n");
 
     assert_eq!(piped(&cluster, "list --search ann -o id"), "1\n");
     assert!(piped(&cluster, "cancel --tenant acme --search ann --dry-run").starts_with("matched\t1\n"));

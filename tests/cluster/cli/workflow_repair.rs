@@ -91,7 +91,8 @@ fn retry_from_step_by_selection_restarts_only_failed_workflows() {
         piped_with_note(&cluster, "retry -q q --from chrage --dry-run", "named 'chrage'").contains("would_change\t0\n")
     );
     let misspelled = bash(&cluster, "raftq retry 1 3 --from chrage");
-    assert_eq!((misspelled.code, misspelled.stderr.matches("no step 'chrage'").count()), (1, 2));
+    assert_eq!(misspelled.code, 1);
+    assert_eq!(misspelled.stderr.matches("no step 'chrage'").count(), 2);
     assert_eq!(bash(&cluster, "raftq retry --from charge").code, 2);
 
     assert!(piped_with_note(&cluster, "retry -q q --from charge", "skipped 1 job on hold").contains("\nchanged\t2\n"));

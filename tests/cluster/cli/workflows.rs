@@ -52,7 +52,8 @@ fn inspect_suspended_workflow_shows_waits_steps_and_stuck_child() {
     );
     assert!(!piped(&cluster, "show 2 --all").contains("step"), "the output for other jobs is unchanged");
     let document: Value = serde_json::from_str(&piped(&cluster, "show 1 --json")).expect("JSON");
-    assert_eq!((&document["step_count"], &document["workflow"]["steps"][3]["name"]), (&json!(4), &json!("review")));
+    assert_eq!(document["step_count"], 4);
+    assert_eq!(document["workflow"]["steps"][3]["name"], "review");
 
     let resubmitted =
         bash(&cluster, "raftq submit -q q --kind album --args 2 --unique album --on-conflict retry-failed");
@@ -134,7 +135,8 @@ fn results_read_all_pages_and_report_missing_results() {
     let session = Session::new(&cluster, "q");
     session.submit_each(&vec![session.task_with(1, json!({"groups": ["many"]})); 1001]);
     let unfinished = bash(&cluster, "raftq results -g many");
-    assert_eq!((unfinished.code, unfinished.stdout.lines().count()), (1, 1001));
+    assert_eq!(unfinished.code, 1);
+    assert_eq!(unfinished.stdout.lines().count(), 1001);
     assert_contains(&unfinished.stderr, &["no result for 1001 of 1001 jobs"]);
 
     let write = r#"--shell 'printf "[\n12345678901234567890123]" > $RAFTQ_RESULT_FILE'"#;
@@ -147,7 +149,8 @@ fn results_read_all_pages_and_report_missing_results() {
 
     piped(&cluster, "delete 1002");
     let deleted = bash(&cluster, "raftq results 1003");
-    assert_eq!((deleted.code, deleted.stdout.trim_end()), (1, r#"{"id":1002,"status":null}"#));
+    assert_eq!(deleted.code, 1);
+    assert_eq!(deleted.stdout.trim_end(), r#"{"id":1002,"status":null}"#);
     assert_contains(&deleted.stderr, &["1 deleted"]);
     assert_eq!(bash(&cluster, "env -u RAFTQ_JOB_ID raftq results").code, 2);
 }

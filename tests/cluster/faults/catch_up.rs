@@ -102,7 +102,8 @@ fn catch_up_on_small_disk_survives_shortage_and_crash() {
     disk.set_free(0);
     node.resume();
     eventually("it gives up", CATCH_UP, || node.log().contains("its disk ran out of space").then_some(()));
-    assert_eq!((node.exited(), stores(&disk)), (None, vec![1]));
+    assert_eq!(node.exited(), None);
+    assert_eq!(stores(&disk), vec![1]);
 
     disk.set_free(ENOUGH);
     pause_during_transfer(node, &disk);

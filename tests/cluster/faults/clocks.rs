@@ -107,7 +107,8 @@ fn add_schedule_with_cron_expression_preserves_and_validates_it() {
     for (cron, zone) in [("30 4 */2 * mon", "UTC"), ("@midnight", "Europe/Berlin"), ("0 0,12 30 4 *", "Africa/Cairo")] {
         let (code, shown) = Process::output(&cluster, &[&add[..], &[cron, "--time-zone", zone, "--json"]].concat());
         let shown: Value = serde_json::from_str(&shown).unwrap_or_else(|error| panic!("{error}: {code:?} {shown}"));
-        assert_eq!((&shown["cron"], &shown["notes"]), (&json!(cron), &Value::Null), "{shown}");
+        assert_eq!(shown["cron"], json!(cron), "{shown}");
+        assert_eq!(shown["notes"], Value::Null, "{shown}");
         assert_eq!(shown["next"].as_array().map(Vec::len), Some(5), "{shown}");
     }
     for (cron, part) in

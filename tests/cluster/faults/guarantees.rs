@@ -81,7 +81,9 @@ fn promise_03_concurrent_claims_never_share_an_op() {
     let grants = grants.into_inner().expect("all claimers have ended");
     let jobs: BTreeSet<u64> = grants.iter().map(|held| held.job).collect();
     let leases: BTreeSet<u64> = grants.iter().map(|held| held.lease).collect();
-    assert_eq!((grants.len(), jobs.len(), leases.len()), (JOBS, JOBS, JOBS), "a job or a lease was given twice");
+    assert_eq!(grants.len(), JOBS, "each job is granted exactly once");
+    assert_eq!(jobs.len(), JOBS, "a job was given twice");
+    assert_eq!(leases.len(), JOBS, "a lease was given twice");
     for held in grants.iter().step_by(20) {
         let stale = Held { lease: held.lease + 1_000_000, ..held.clone() };
         session.lease_refused(stale.item("finish", json!({"outcome": "success"})), "stale_lease");
@@ -120,7 +122,8 @@ fn promise_04_canceled_jobs_never_start() {
     let started = started.into_inner().expect("the claimer has ended");
     for id in canceled {
         let job = session.job(id);
-        assert_eq!((&job["status"], &job["attempts"]), (&json!("canceled"), &json!(0)), "{job}");
+        assert_eq!(job["status"], "canceled", "{job}");
+        assert_eq!(job["attempts"], 0, "{job}");
         assert!(!started.contains(&id), "job {id} was started after its cancel");
     }
 }
@@ -299,7 +302,8 @@ fn promise_12_jobs_of_crashed_leader_are_rerun() {
     let client = cluster.client_without(dead);
     for id in ids {
         let job = session.wait_status(id, "success");
-        assert_eq!((&job["attempts"], &job["lost"]), (&json!(2), &json!(1)), "{job}");
+        assert_eq!(job["attempts"], 2, "{job}");
+        assert_eq!(job["lost"], 1, "{job}");
     }
     assert_eq!(client.list("queue=default&status=running"), Vec::<Value>::new());
 }

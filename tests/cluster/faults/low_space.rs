@@ -36,7 +36,8 @@ fn outlast_lease(session: &Session, canary: &Held, meanwhile: impl Fn()) {
 }
 
 fn assert_ran_once(job: &Value) {
-    assert_eq!((&job["attempts"], &job["lost"]), (&json!(1), &json!(0)), "{job}");
+    assert_eq!(job["attempts"], 1, "{job}");
+    assert_eq!(job["lost"], 0, "{job}");
 }
 
 #[test]
@@ -72,7 +73,8 @@ fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
 
     let mixed = json!({"items": [touch, success(&small, json!(1))], "claim": session.claim_body(json!({}))});
     let answer = session.post("/v1/leases", &mixed).ok();
-    assert_eq!((&answer["results"][0]["ok"], &answer["results"][1]["ok"]), (&json!(true), &json!(true)), "{answer}");
+    assert_eq!(answer["results"][0]["ok"], true, "{answer}");
+    assert_eq!(answer["results"][1]["ok"], true, "{answer}");
     assert_eq!(answer["jobs"], json!([]));
     session.verb(queued, "bury", json!({}));
 
@@ -117,7 +119,8 @@ fn full_disk_costs_remote_worker_no_job() {
     cluster.nodes.iter().for_each(|node| node.mend(FULL));
     fs::write(directory.join("room"), "").expect("writable");
     jobs.into_iter().for_each(|id| assert_ran_once(&session.wait_status(id, "success")));
-    assert_eq!((started(), session.client.list("queue=children").len()), (jobs.len(), 2));
+    assert_eq!(started(), jobs.len());
+    assert_eq!(session.client.list("queue=children").len(), 2);
 }
 
 #[test]

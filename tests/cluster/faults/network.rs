@@ -252,7 +252,8 @@ fn rolling_restart_under_load_fails_no_request() {
             cluster.settle();
         }
         let job = session.wait_status(long, "success");
-        assert_eq!((&job["lost"], &job["attempts"]), (&json!(0), &json!(1)), "a long job was not waited for");
+        assert_eq!(job["lost"], 0, "a long job was not waited for");
+        assert_eq!(job["attempts"], 1, "a long job was not waited for");
         stop.store(true, Ordering::Relaxed);
     });
     oracle.check(&session.client);

@@ -41,7 +41,8 @@ fn partitioned_leader_rejects_requests_and_kills_commands_before_rerun() {
     fs::write(directory.join("end"), "").expect("writable");
     cluster.settle();
     let job = session.wait_status(id, "success");
-    assert_eq!((&job["lost"], runs()), (&json!(1), 2), "{job}");
+    assert_eq!(job["lost"], 1, "{job}");
+    assert_eq!(runs(), 2, "{job}");
     assert_eq!(session.client.call(write).ok()["results"][0]["id"], submitted, "one key, one job");
     cluster.wait_for_equal_hashes(SOON);
 }
@@ -129,7 +130,8 @@ fn low_space_on_majority_rejects_writes_until_space_is_freed() {
         assert!(message.contains(&format!("node {id} has 256 MB free and needs 512 MB")), "{message}");
     }
     let status = cluster.status(cluster.leader());
-    assert_eq!((&status["space"], &status["members"][0]["disk_free_mb"]), (&json!("low"), &json!(256)), "{status}");
+    assert_eq!(status["space"], "low", "{status}");
+    assert_eq!(status["members"][0]["disk_free_mb"], 256, "{status}");
     session.succeed(&first, json!(null));
 
     cluster.nodes.iter().take(2).for_each(|node| node.fail(FULL));

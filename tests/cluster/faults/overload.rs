@@ -115,8 +115,6 @@ fn second_user_submits_and_runs_a_job_during_a_flood() {
         session.succeed(&session.take(), json!(null));
     });
     let jobs = session.get("/v1/jobs?queue=q&fields=status,submitted_by").ok();
-    assert_eq!(
-        (&jobs["jobs"][0]["status"], &jobs["jobs"][0]["submitted_by"]),
-        (&json!("success"), &json!("bystander"))
-    );
+    assert_eq!(jobs["jobs"][0]["status"], "success");
+    assert_eq!(jobs["jobs"][0]["submitted_by"], "bystander");
 }

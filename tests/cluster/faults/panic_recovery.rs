@@ -26,7 +26,8 @@ fn request_that_panics_on_all_nodes_is_rejected_without_crash() {
     let before = pids();
     bad.try_verb(stuck, "cancel", json!({})).refused(400, "invalid");
     good.verb(free, "cancel", json!({}));
-    assert_eq!((bad.status(stuck), good.status(free)), ("queued".into(), "canceled".into()));
+    assert_eq!(bad.status(stuck), "queued");
+    assert_eq!(good.status(free), "canceled");
     for node in &cluster.nodes {
         let has_logged = || node.log().contains("all members skip it").then_some(());
         eventually("each node says what it has left out", Duration::from_secs(10), has_logged);
@@ -55,7 +56,8 @@ fn request_that_panics_on_all_nodes_is_rejected_without_crash() {
     // The next version does not panic on the entry, but must still skip it.
     cluster.nodes.iter().for_each(|node| node.runs(None));
     cluster.heal();
-    assert_eq!((bad.status(stuck), good.status(free)), ("queued".into(), "canceled".into()));
+    assert_eq!(bad.status(stuck), "queued");
+    assert_eq!(good.status(free), "canceled");
     eventually("the new version can do it", SETTLE, || {
         (bad.try_verb(stuck, "cancel", json!({})).status == 200).then_some(())
     });

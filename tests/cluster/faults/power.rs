@@ -96,6 +96,7 @@ fn restored_cluster_survives_a_power_failure_of_all_nodes() {
         new.nodes.iter().for_each(|node| node.lose_power(left(round)));
         new.heal();
         let session = Session::new(&new, "q");
-        assert_eq!((session.status(job), session.status(later)), ("queued".to_owned(), "queued".to_owned()));
+        assert_eq!(session.status(job), "queued");
+        assert_eq!(session.status(later), "queued");
     }
 }

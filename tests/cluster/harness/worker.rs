@@ -112,7 +112,8 @@ impl Session<'_> {
     #[track_caller]
     pub fn lease_refused(&self, item: Value, code: &str) -> Value {
         let result = self.lease(item.clone());
-        assert_eq!((&result["ok"], &result["error"]["code"]), (&json!(false), &json!(code)), "{item} gave {result}");
+        assert_eq!(result["ok"], false, "{item} gave {result}");
+        assert_eq!(result["error"]["code"], json!(code), "{item} gave {result}");
         result["error"].clone()
     }
 }

@@ -218,7 +218,8 @@ fn existing_cluster_stays_open_and_warns_without_affecting_health() {
     assert!(greeting.contains(OPEN_NOTE), "{greeting}");
     let client = cluster.client_of(node);
     let health = client.get("/v1/health").ok();
-    assert_eq!((&health["level"], &health["notes"][0]["code"]), (&json!("ok"), &json!("open_to_local_users")));
+    assert_eq!(health["level"], "ok");
+    assert_eq!(health["notes"][0]["code"], "open_to_local_users");
     let (_, status) = Process::output(&cluster, &["status"]);
     assert!(status.starts_with("All is well.") && status.contains(OPEN_NOTE), "{status}");
     assert_eq!(client.get("/v1/cluster").ok()["local_users"], Value::Null);

@@ -46,7 +46,8 @@ fn bench_and_drill_work_with_tls_and_token() {
     for load in [&["life", "--in-flight", "4"][..], &["submit", "--connections", "2", "--in-flight", "7"]] {
         let report = guarded.report(&[&["bench"], load, &crowd].concat());
         let run = &report["runs"][0];
-        assert_eq!((&run["missing"], &run["repeats"]), (&json!(0), &json!(0)), "{report}");
+        assert_eq!(run["missing"], 0, "{report}");
+        assert_eq!(run["repeats"], 0, "{report}");
     }
     let drill = guarded.report(&["drill", "--rounds", "1", "--pause", "500ms"]);
     let faults = ["missing", "granted_twice", "broken_promises"].map(|fault| &drill[fault]);

@@ -183,7 +183,8 @@ fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
     cluster.settle();
     let (_, answer) = with_token(&cluster, &first, &["auth", "--json"]);
     let answer: Value = serde_json::from_str(&answer).expect("JSON");
-    assert_eq!((&answer["you"]["user"], &answer["you"]["roles"]), (&json!("bootstrap"), &json!(["admin"])), "{answer}");
+    assert_eq!(answer["you"]["user"], "bootstrap", "{answer}");
+    assert_eq!(answer["you"]["roles"], json!(["admin"]), "{answer}");
 
     // The file is ignored once the cluster exists.
     fs::write(&first, "nothing").expect("written");

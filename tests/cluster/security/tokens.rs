@@ -85,11 +85,13 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
     let token = format!("Bearer {}", fs::read_to_string(&ops).expect("there").trim());
     for path in ["/metrics", "/v1/jobs", "/v1/failures", "/v1/stats", "/v1/auth", "/v1/tokens", "/v1/workers"] {
         let shown = cluster.client().call(Call::get(path).header("authorization", &token));
-        assert_eq!((shown.status, tells(&shown.text, &canaries)), (200, None), "{path}");
+        assert_eq!(shown.status, 200, "{path}");
+        assert_eq!(tells(&shown.text, &canaries), None, "{path}");
     }
     let (code, events) =
         with_token(&cluster, &ops, &["events", "--json", "--from", "0.0", "--count", &jobs.to_string()]);
-    assert_eq!((code, tells(&events, &canaries)), (Some(0), None));
+    assert_eq!(code, Some(0));
+    assert_eq!(tells(&events, &canaries), None);
     for node in &cluster.nodes {
         assert_eq!(tells(&node.log(), &canaries), None);
     }

@@ -55,7 +55,8 @@ fn resume_workflows_that_0_12_suspended_works_with_both_kinds_of_claims() {
     assert_eq!(outcomes(&held.raw["job"]["steps"]), replayed);
     signal(older, ids[0], "review");
     let page = older.get(&format!("/v1/jobs/{}/replay?lease={}", held.job, held.lease)).ok();
-    assert_eq!((outcomes(&page), &page["version"]), (replayed.clone(), &Value::Null));
+    assert_eq!(outcomes(&page), replayed);
+    assert_eq!(page["version"], Value::Null);
     suspend_workflow(older, &held, &json!([]));
     assert_eq!(older.status(ids[0]), "queued");
 

@@ -94,7 +94,8 @@ fn start_with_lost_disk_prints_working_replace_command() {
     site.place(4, 3);
     site.start(3);
     site.types(1, &replace);
-    assert_eq!((role(&site, 3), role(&site, 4)), ("none".to_owned(), "voter".to_owned()));
+    assert_eq!(role(&site, 3), "none");
+    assert_eq!(role(&site, 4), "voter");
     traffic.goes_on();
     // The new node must vote, because there would be no majority without it.
     site.node(2).kill();

@@ -88,7 +88,8 @@ fn drain_and_pause_match_documented_table() {
     site.types(1, &pause_all);
     let before = ended("remote") + ended("default");
     traffic.goes_on();
-    assert_eq!((active("remote") + active("default"), ended("remote") + ended("default")), (0, before));
+    assert_eq!(active("remote") + active("default"), 0);
+    assert_eq!(ended("remote") + ended("default"), before);
     site.types(1, &resume_one);
     site.types(1, &resume_all);
     etl.succeed(&etl.take(), json!(null));
