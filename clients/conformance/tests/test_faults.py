@@ -35,7 +35,10 @@ def test_result_during_outage_longer_than_lease_is_delivered(scenario: Scenario)
     finally:
         scenario.cluster.start()
     job = scenario.finished_job(job_id)
-    assert (job["status"], job["ops"][0]["result"], job["attempts"], job["lost"]) == ("success", "result", 1, 0)
+    assert job["status"] == "success"
+    assert job["ops"][0]["result"] == "result"
+    assert job["attempts"] == 1
+    assert job["lost"] == 0
     assert len(worker.events("started")) == 1
 
 
@@ -58,7 +61,8 @@ def test_success_after_local_lease_deadline_is_delivered(scenario: Scenario) -> 
     outage.remove()
     scenario.release()
     job = scenario.finished_job(job_id)
-    assert (job["status"], job["attempts"]) == ("success", 1)
+    assert job["status"] == "success"
+    assert job["attempts"] == 1
 
 
 @every_worker

@@ -45,8 +45,12 @@ def test_submit_stores_fields_without_envelope(scenario: Scenario) -> None:
     driver = scenario.driver()
     first, second = driver.ok("submit", job=spec), driver.ok("submit", job=spec)
     job = scenario.job(first["job"])
-    assert (first["existed"], second) == (False, {"job": first["job"], "existed": True})
-    assert (job["kind"], job["status"], job["retries"], job["meta"]) == ("mail", "delayed", 3, META)
+    assert first["existed"] is False
+    assert second == {"job": first["job"], "existed": True}
+    assert job["kind"] == "mail"
+    assert job["status"] == "delayed"
+    assert job["retries"] == 3
+    assert job["meta"] == META
     assert canonical(job["ops"][0]["args"]) == canonical(PAYLOADS[0])
 
 
@@ -71,7 +75,9 @@ def test_submit_with_worker_options_delivers_them_in_grant(scenario: Scenario) -
     (grant,) = scenario.cluster.request("POST", "/v1/claim", {"worker": {"id": scenario.queue}, "queues": [scenario.queue]})[
         "jobs"
     ]
-    assert (scenario.job(job_id)["rerun_on_loss"], grant["op"]["timeout_ms"], grant["job"]["grace_ms"]) == (False, 1500, 30_000)
+    assert scenario.job(job_id)["rerun_on_loss"] is False
+    assert grant["op"]["timeout_ms"] == 1500
+    assert grant["job"]["grace_ms"] == 30_000
 
 
 def test_job_from_one_language_runs_in_another(scenario: Scenario, peer: Client) -> None:
@@ -87,7 +93,8 @@ def test_job_from_one_language_runs_in_another(scenario: Scenario, peer: Client)
 
         failing = submitter.ok("submit", job=scenario.spec("fail", {"message": "no such user", "permanent": True}))["job"]
         error = submitter.error("wait", job=failing, timeout_ms=WAIT_MS)
-        assert (error["code"], error["details"]["status"]) == ("job_failed", "buried")
+        assert error["code"] == "job_failed"
+        assert error["details"]["status"] == "buried"
         assert error["details"]["reason"] == scenario.job(failing)["fail_reason"]
         assert "no such user" in error["details"]["error"]
 
@@ -145,7 +152,8 @@ def test_wait_for_canceled_job_fails(scenario: Scenario) -> None:
     driver = scenario.driver()
     waiting = driver.send("wait", job=job, timeout_ms=WAIT_MS)
     driver.ok("cancel", job=job)
-    assert (waiting.error()["code"], waiting.error()["details"]["status"]) == ("job_failed", "canceled")
+    assert waiting.error()["code"] == "job_failed"
+    assert waiting.error()["details"]["status"] == "canceled"
 
 
 def test_schedule_defined_twice_submits_latest_job(scenario: Scenario) -> None:

@@ -18,7 +18,9 @@ def assert_outlives_first_lease(scenario: Scenario, job_id: int) -> None:
     scenario.assert_lease_is_renewed(job_id)
     scenario.release()
     job = scenario.finished_job(job_id)
-    assert (job["status"], job["attempts"], job["lost"]) == ("success", 1, 0)
+    assert job["status"] == "success"
+    assert job["attempts"] == 1
+    assert job["lost"] == 0
 
 
 @every_worker

@@ -187,7 +187,9 @@ def test_worker_with_stalled_lookups_keeps_lease_through_failover(scenario: Scen
     scenario.assert_lease_is_renewed(job_id)
     scenario.release()
     job = scenario.finished_job(job_id)
-    assert (job["status"], job["attempts"], job["lost"]) == ("success", 1, 0)
+    assert job["status"] == "success"
+    assert job["attempts"] == 1
+    assert job["lost"] == 0
 
 
 @every_transport

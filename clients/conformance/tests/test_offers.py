@@ -46,7 +46,8 @@ def test_rerunnable_job_on_waiting_worker_runs_without_start_call(scenario: Scen
     assert worker.wait_for_event("started")["attempt"] == 1
     gate.open()
     job = scenario.finished_job(job_id)
-    assert (job["status"], job["attempts"]) == ("success", 1)
+    assert job["status"] == "success"
+    assert job["attempts"] == 1
     # `raftq worker` also uses this call to report the process ID of a running command.
     assert all("pid" in call for call in scenario.proxy.lease_calls("start"))
 
@@ -57,10 +58,13 @@ def test_at_most_once_job_on_waiting_worker_runs_only_after_start_call(scenario:
     job_id = scenario.enqueue(rerun_on_loss=False)
     gate.wait_for_request()
     worker.ok("ping")
-    assert (scenario.job(job_id)["attempts"], worker.events("started")) == (0, [])
+    assert scenario.job(job_id)["attempts"] == 0
+    assert worker.events("started") == []
     gate.open()
     job = scenario.finished_job(job_id)
-    assert (job["status"], job["attempts"], worker.wait_for_event("started")["attempt"]) == ("success", 1, 1)
+    assert job["status"] == "success"
+    assert job["attempts"] == 1
+    assert worker.wait_for_event("started")["attempt"] == 1
 
 
 @timing_sensitive
@@ -77,7 +81,9 @@ def test_grant_with_less_than_half_of_lease_left_is_renewed_by_start_call(scenar
     assert worker.events("started") == []
     start_gate.open()
     job = scenario.finished_job(job_id)
-    assert (job["status"], job["attempts"], worker.wait_for_event("started")["attempt"]) == ("success", 1, 1)
+    assert job["status"] == "success"
+    assert job["attempts"] == 1
+    assert worker.wait_for_event("started")["attempt"] == 1
 
 
 @pytest.mark.only("worker")
@@ -133,4 +139,7 @@ def test_stop_with_grant_in_flight_releases_job_as_unstarted(scenario: Scenario,
     gate.open()
     worker.assert_stops_cleanly()
     job = scenario.job(job_id)
-    assert (job["status"], job["attempts"], job["lost"], worker.events("started")) == ("queued", 0, 0, [])
+    assert job["status"] == "queued"
+    assert job["attempts"] == 0
+    assert job["lost"] == 0
+    assert worker.events("started") == []

@@ -87,7 +87,8 @@ def test_submit_with_final_error_returns_error_without_retry(scenario: Scenario,
     for code in FINAL_CODES_BY_STATUS[status]:
         # A retry succeeds. A correct client retries only if a stall made the first try time out, and an incorrect client always.
         error = until(f"the error {code}", partial(submit_with_one_rejection, code))
-        assert (error["code"], error["details"]) == (code, {"field": "x"})
+        assert error["code"] == code
+        assert error["details"] == {"field": "x"}
         assert api_error(code)["message"] in error["message"]
 
 

@@ -19,7 +19,8 @@ def test_stop_within_grace_period_finishes_running_job_and_claims_no_more(scenar
     worker.ok("stop")
     scenario.release()
     worker.assert_stops_cleanly()
-    assert (scenario.job(running)["status"], scenario.job(waiting)["status"]) == ("success", "queued")
+    assert scenario.job(running)["status"] == "success"
+    assert scenario.job(waiting)["status"] == "queued"
     assert not worker.events("interrupted")
     assert log_lines(scenario, running) == []
 
@@ -45,7 +46,9 @@ def test_stop_after_grace_period_requeues_job_without_using_retry(scenario: Scen
     worker.send("stop")
     worker.assert_stops_cleanly()
     job = scenario.wait_for_job(job_id, "to be requeued", lambda job: job["status"] != "running")
-    assert (job["status"], job["retries_left"], job["lost"]) == ("queued", 1, 0)
+    assert job["status"] == "queued"
+    assert job["retries_left"] == 1
+    assert job["lost"] == 0
     assert all(event.get("cause", "shutdown") == "shutdown" for event in worker.events("interrupted"))
 
 
@@ -59,7 +62,8 @@ def test_stop_with_lost_completion_retries_before_returning(scenario: Scenario) 
     worker.ok("stop")
     gate.open()
     worker.assert_stops_cleanly()
-    assert (dropped.hits, scenario.job(job_id)["status"]) == (3, "success")
+    assert dropped.hits == 3
+    assert scenario.job(job_id)["status"] == "success"
 
 
 @every_worker
@@ -70,7 +74,9 @@ def test_stop_after_grace_period_fails_interrupted_at_most_once_job(scenario: Sc
     worker.send("stop")
     worker.assert_stops_cleanly()
     job = scenario.finished_job(job_id)
-    assert (job["status"], job["fail_reason"], job["attempts"]) == ("buried", "lost_contact", 1)
+    assert job["status"] == "buried"
+    assert job["fail_reason"] == "lost_contact"
+    assert job["attempts"] == 1
 
 
 @every_worker
@@ -80,7 +86,8 @@ def test_stop_gives_interrupted_job_its_own_grace_period(scenario: Scenario) -> 
     worker.wait_for_event("started", job=job_id)
     worker.send("stop")
     let_time_pass(DEFAULT_GRACE_MS + 600)
-    assert (scenario.job(job_id)["status"], worker.events("stopped")) == ("running", [])
+    assert scenario.job(job_id)["status"] == "running"
+    assert worker.events("stopped") == []
     scenario.release()
     worker.wait_for_event("ended", job=job_id)
     worker.assert_stops_cleanly()
@@ -101,7 +108,10 @@ def test_stop_during_starting_claim_returns_at_most_once_job_unused(scenario: Sc
     gate.open()
     worker.assert_stops_cleanly()
     job = scenario.job(job_id)
-    assert (job["status"], job["attempts"], job["lost"], worker.events("started")) == ("queued", 0, 0, [])
+    assert job["status"] == "queued"
+    assert job["attempts"] == 0
+    assert job["lost"] == 0
+    assert worker.events("started") == []
 
 
 @function_workers

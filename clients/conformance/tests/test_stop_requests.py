@@ -28,7 +28,8 @@ def test_cancel_with_long_lease_and_busy_slots_stops_only_that_job(scenario: Sce
     assert scenario.finished_job(scenario.enqueue())["status"] == "success"
     scenario.release()
     job = scenario.finished_job(other)
-    assert (job["status"], job["attempts"]) == ("success", 1)
+    assert job["status"] == "success"
+    assert job["attempts"] == 1
 
 
 @every_worker
@@ -76,7 +77,9 @@ def test_time_limit_signals_handler_and_uses_retry(scenario: Scenario) -> None:
     job_id = scenario.enqueue_held(timeout_s=scenario.short_ms / 2000, retries=1, rerun_on_loss=False)
     worker = scenario.worker()
     job = scenario.finished_job(job_id)
-    assert (job["status"], job["attempts"], job["lost"]) == ("buried", 2, 0)
+    assert job["status"] == "buried"
+    assert job["attempts"] == 2
+    assert job["lost"] == 0
     assert [attempt["fail_reason"] for attempt in job["ops"][0]["history"]] == ["time", "time"]
     worker.ok("ping")
     assert len(worker.events("interrupted")) == 2
@@ -108,8 +111,11 @@ def test_handler_that_ignores_signal_ends_as_stopped_and_not_lost(scenario: Scen
         worker.wait_for_event("started", job=job_id)
         scenario.cancel(job_id)
     job = scenario.finished_job(job_id)
-    expected = {"timeout": ("buried", "time"), "canceled": ("canceled", "killed")}[stop]
-    assert (job["status"], job["fail_reason"], job["attempts"], job["lost"]) == (*expected, 1, 0)
+    status, reason = {"timeout": ("buried", "time"), "canceled": ("canceled", "killed")}[stop]
+    assert job["status"] == status
+    assert job["fail_reason"] == reason
+    assert job["attempts"] == 1
+    assert job["lost"] == 0
 
 
 @pytest.mark.only("python", "typescript")

@@ -25,7 +25,8 @@ def test_worker_claims_only_its_kinds(scenario: Scenario) -> None:
     foreign, known = scenario.enqueue("unknown"), scenario.enqueue()
     scenario.worker()
     assert scenario.finished_job(known)["status"] == "success"
-    assert (scenario.job(foreign)["status"], scenario.job(foreign)["attempts"]) == ("queued", 0)
+    assert scenario.job(foreign)["status"] == "queued"
+    assert scenario.job(foreign)["attempts"] == 0
     # A claim without any kind only asks for the capabilities.
     assert all(set(request.claim["kinds"]) in (KINDS, set()) for request in scenario.proxy.requests() if request.claim)
 
@@ -50,7 +51,8 @@ def test_failing_handler_uses_retries_unless_permanent(scenario: Scenario, perma
     job_id = scenario.enqueue("fail", {"message": "mailbox is full", "permanent": permanent}, retries=2)
     worker = scenario.worker()
     job = scenario.finished_job(job_id)
-    assert (job["status"], job["attempts"]) == ("buried", len(attempts))
+    assert job["status"] == "buried"
+    assert job["attempts"] == len(attempts)
     attempt = job["ops"][0]["history"][-1]
     assert "mailbox is full" in attempt["stderr" if scenario.client.name == "worker" else "error"]
     worker.wait_for_events("started", len(attempts))
@@ -72,7 +74,9 @@ def test_crashing_handler_fails_only_its_job(scenario: Scenario) -> None:
     crashing = scenario.enqueue("crash", retries=1)
     scenario.worker(slots=2)
     job = scenario.finished_job(crashing)
-    assert (job["status"], job["attempts"], job["lost"]) == ("buried", 2, 0)
+    assert job["status"] == "buried"
+    assert job["attempts"] == 2
+    assert job["lost"] == 0
     assert job["ops"][0]["history"][-1]["error"]
     scenario.release()
     assert scenario.finished_job(running)["status"] == "success"
@@ -83,7 +87,8 @@ def test_snoozing_handler_delays_job_without_using_retry(scenario: Scenario) -> 
     job_id = scenario.enqueue("snooze", {"delay_ms": 3_600_000}, retries=1)
     scenario.worker()
     job = scenario.wait_for_job(job_id, "to be snoozed", lambda job: job["status"] in ("delayed", "buried", "success"))
-    assert (job["status"], job["retries_left"]) == ("delayed", 1)
+    assert job["status"] == "delayed"
+    assert job["retries_left"] == 1
     assert job["ready_at"] - job["received_at"] > 3_500_000
 
 
@@ -92,7 +97,9 @@ def test_snoozing_at_most_once_job_runs_again(scenario: Scenario) -> None:
     job_id = scenario.enqueue("snooze", {"delay_ms": 1, "times": 2}, rerun_on_loss=False)
     scenario.worker()
     job = scenario.finished_job(job_id)
-    assert (job["status"], job["attempts"], job["lost"]) == ("success", 3, 0)
+    assert job["status"] == "success"
+    assert job["attempts"] == 3
+    assert job["lost"] == 0
     assert {call.get("cause") for call in scenario.proxy.lease_calls("release")} == {"snoozed"}
 
 
@@ -101,7 +108,8 @@ def test_running_handler_publishes_progress_and_log(scenario: Scenario) -> None:
     job_id = scenario.enqueue_held("report")
     scenario.worker()
     job = scenario.wait_for_job(job_id, "to show progress", lambda job: job["progress"] and job["log_serial"])
-    assert (job["status"], job["progress"]) == ("running", {"percent": 50})
+    assert job["status"] == "running"
+    assert job["progress"] == {"percent": 50}
 
 
 @every_worker
@@ -133,7 +141,8 @@ def test_rejected_result_fails_job_permanently(scenario: Scenario) -> None:
     job_id = scenario.enqueue("echo", "result", retries=2)
     scenario.worker()
     job = scenario.finished_job(job_id)
-    assert (job["status"], job["attempts"]) == ("buried", 1)
+    assert job["status"] == "buried"
+    assert job["attempts"] == 1
     assert api_error("too_large")["message"] in job["ops"][0]["history"][-1]["error"]
 
 
@@ -160,7 +169,8 @@ def test_worker_with_full_disks_retries_claim_and_completion(scenario: Scenario)
     job_id = scenario.enqueue("echo", "result")
     scenario.worker()
     job = scenario.finished_job(job_id)
-    assert (job["ops"][0]["result"], job["attempts"]) == ("result", 1)
+    assert job["ops"][0]["result"] == "result"
+    assert job["attempts"] == 1
 
 
 @command_worker
