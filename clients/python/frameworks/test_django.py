@@ -121,11 +121,15 @@ def test_worker_reports_results_and_errors_through_djangos_api(tasks: Any) -> No
         unstorable = finished(tasks.return_a_set.enqueue())
 
     fetched = asyncio.run(greet.aget_result(greeting.id))
-    assert (fetched.return_value, fetched.kwargs, fetched.task.queue_name) == ("hello, ann", {"name": "ann"}, "urgent")
+    assert fetched.return_value == "hello, ann"
+    assert fetched.kwargs == {"name": "ann"}
+    assert fetched.task.queue_name == "urgent"
     assert fetched.enqueued_at <= fetched.started_at <= fetched.last_attempted_at <= fetched.finished_at
-    assert (fetched.attempts, fetched.errors) == (1, [])
+    assert fetched.attempts == 1
+    assert fetched.errors == []
     assert reserved.return_value == [reserved.id, 1]
-    assert (failed.status, failed.errors[0].exception_class) == (TaskResultStatus.FAILED, tasks.OutOfStock)
+    assert failed.status == TaskResultStatus.FAILED
+    assert failed.errors[0].exception_class == tasks.OutOfStock
     assert "OutOfStock: attempt 1" in failed.errors[0].traceback
     assert failed.finished_at is not None
     assert unstorable.errors[0].exception_class is TypeError
@@ -138,7 +142,8 @@ def test_graceful_stop_during_a_task_adds_no_error(tasks: Any) -> None:
         # A claimed job is already running, but its release uses an attempt only once the function has started.
         eventually(tasks.Event.objects.filter(task_id=result.id).exists)
     with worker():
-        assert (finished(result).status, result.errors) == (TaskResultStatus.SUCCESSFUL, [])
+        assert finished(result).status == TaskResultStatus.SUCCESSFUL
+        assert result.errors == []
 
 
 def test_worker_logs_the_exception_of_a_failed_task(tasks: Any, capfd: pytest.CaptureFixture[str]) -> None:
@@ -156,7 +161,9 @@ def test_backend_with_retries_counts_attempts_and_finishes_once(tasks: Any) -> N
         assert exists(recovered)
     with worker("--backend", "retrying", "--threads"):
         assert finished(recovered).return_value == [recovered.id, 2]
-        assert (finished(failed).status, failed.attempts, len(failed.errors)) == (TaskResultStatus.FAILED, 2, 2)
+        assert finished(failed).status == TaskResultStatus.FAILED
+        assert failed.attempts == 2
+        assert len(failed.errors) == 2
     assert [tasks.Event.objects.get(task_id=one.id).status for one in (recovered, failed)] == ["SUCCESSFUL", "FAILED"]
 
 
@@ -202,7 +209,8 @@ def test_rejection_after_the_commit_is_raised_after_the_other_tasks_and_callback
 
     with pytest.raises(raftq.Invalid, match="retries"):
         check_out()
-    assert ([exists(result) for result in results], callbacks) == ([False, False, True], ["called"])
+    assert [exists(result) for result in results] == [False, False, True]
+    assert callbacks == ["called"]
     (logged,) = caplog.messages
     assert "lease_ms" in logged
     job_of(results[2]).delete()
@@ -238,7 +246,8 @@ def test_commit_in_an_outage_waits_once_and_reports_every_task(tasks: Any, caplo
     outage = mock.patch.object(get_client(), "call", side_effect=raftq.Unreachable("no node"))
     with outage as call, mock.patch("raftq.django._batch.JOBS_MAX", 2), pytest.raises(raftq.Unreachable):
         enqueue()
-    assert (call.call_count, len(caplog.messages)) == (1, 5)
+    assert call.call_count == 1
+    assert len(caplog.messages) == 5
 
 
 def test_commit_with_failing_hook_and_callback_submits_the_other_tasks(tasks: Any, caplog: Any) -> None:
@@ -275,7 +284,8 @@ def test_commit_to_cluster_without_policies_submits_unique_tasks(tasks: Any) -> 
 def test_options_of_task_and_call_override_those_of_the_backend(tasks: Any) -> None:
     insist = with_options(tasks.insist, tenant="ann", unique="order-1").using(backend="retrying", queue_name="default")
     first, duplicate = insist.enqueue(failures=2), insist.enqueue(failures=0)
-    assert (job_of(first).fields["tenant"], duplicate.id) == ("ann", first.id)
+    assert job_of(first).fields["tenant"] == "ann"
+    assert duplicate.id == first.id
     with worker("--backend", "retrying", "--threads"):
         assert finished(first).return_value == 3
         assert finished(insist.enqueue(failures=0)).return_value == 1, "a finished job no longer holds the key"
@@ -303,7 +313,8 @@ def test_periodic_task_is_deployed_and_runs_in_the_fixture(tasks: Any) -> None:
     with Node() as node, node.worker(client):
         node.advance(timedelta(days=1))
         job = client.job(1).wait(60)
-        assert (job.result, job.fields["ops"][0]["priority"]) == ("job-1", -5)
+        assert job.result == "job-1"
+        assert job.fields["ops"][0]["priority"] == -5
         result = finished(tasks.audit.using(queue_name="urgent").enqueue())
         assert result.return_value == result.id
 
@@ -331,10 +342,8 @@ def test_test_switch_runs_both_apis_inside_a_test_case(tasks: Any) -> None:
                 assert finished(tasks.read.enqueue(order)).return_value[0] == "tea"
                 assert finished(tasks.insist.enqueue(failures=2)).return_value == 3
                 failed = finished(tasks.reserve.using(backend="retrying").enqueue(failures=2))
-                assert (failed.errors[1].exception_class, tasks.Event.objects.get(task_id=failed.id).status) == (
-                    tasks.OutOfStock,
-                    "FAILED",
-                )
+                assert failed.errors[1].exception_class == tasks.OutOfStock
+                assert tasks.Event.objects.get(task_id=failed.id).status == "FAILED"
                 delay_on_commit(divide, 2)
                 assert jobs[-1].result == 0.5
             with raftq.django.testing(propagate=True):
@@ -347,17 +356,24 @@ def test_test_switch_runs_both_apis_inside_a_test_case(tasks: Any) -> None:
                 assert tasks.read.get_result(tasks.read.enqueue(1).id).status == TaskResultStatus.READY
 
     outcome = unittest.TestSuite([Case()]).run(unittest.TestResult())
-    assert (outcome.testsRun, outcome.errors, outcome.failures, client.count()) == (1, [], [], stored)
+    assert outcome.testsRun == 1
+    assert outcome.errors == []
+    assert outcome.failures == []
+    assert client.count() == stored
 
 
 def test_waiting_task_has_djangos_priority_start_time_and_status(tasks: Any) -> None:
     start = (timezone.now() + timedelta(days=1)).replace(microsecond=0)
     result = tasks.read.using(priority=50, run_after=start).enqueue(1)
     job = job_of(result)
-    assert (job.status, job.fields["priority"], job.fields["ready_at"]) == ("delayed", -50, start.timestamp() * 1000)
+    assert job.status == "delayed"
+    assert job.fields["priority"] == -50
+    assert job.fields["ready_at"] == start.timestamp() * 1000
     job.bury()
     fetched = tasks.read.get_result(result.id)
-    assert (fetched.status, fetched.task.priority, fetched.task.run_after) == (TaskResultStatus.READY, 50, start)
+    assert fetched.status == TaskResultStatus.READY
+    assert fetched.task.priority == 50
+    assert fetched.task.run_after == start
     job.cancel()
     assert finished(result).errors[0].exception_class is raftq.JobFailed
 
@@ -387,7 +403,8 @@ def test_option_of_none_removes_the_value_of_the_backend(tasks: Any, setting: st
 
 def test_worker_with_unknown_backend_explains_the_error(tasks: Any) -> None:
     done = subprocess.run([sys.executable, MANAGE, "raftq_worker", "--backend", "x"], capture_output=True, text=True, check=False)
-    assert (done.returncode, done.stderr) == (2, "cannot find the backend 'x' in the TASKS setting\n")
+    assert done.returncode == 2
+    assert done.stderr == "cannot find the backend 'x' in the TASKS setting\n"
 
 
 def test_worker_with_call_command_leaves_the_caller_running(tasks: Any) -> None:

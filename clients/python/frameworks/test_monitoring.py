@@ -60,12 +60,16 @@ def test_opentelemetry_continues_the_trace_through_a_producer_span(observed: Obs
 )
 def test_failed_attempt_gives_one_error_span_and_one_sentry_event(observed: Observed, how: str, reason: str, error: str) -> None:
     (span,) = attempts(observed, how)
-    assert (span["status"]["status_code"], span["attributes"]["error.type"]) == ("ERROR", reason)
+    assert span["status"]["status_code"] == "ERROR"
+    assert span["attributes"]["error.type"] == reason
     assert [event["attributes"]["exception.type"].rpartition(".")[2] for event in span["events"]] == [error]
 
     (event,) = [event for event in observed.telemetry["events"] if str(event["tags"]["raftq.job_id"]) == str(observed.jobs[how])]
-    assert (event["exception"]["values"][-1]["type"], event["level"], event["transaction"]) == (error, "error", "act")
-    assert (event["tags"]["raftq.reason"], event["contexts"]["trace"]["trace_id"]) == (reason, observed.sentry_trace_id)
+    assert event["exception"]["values"][-1]["type"] == error
+    assert event["level"] == "error"
+    assert event["transaction"] == "act"
+    assert event["tags"]["raftq.reason"] == reason
+    assert event["contexts"]["trace"]["trace_id"] == observed.sentry_trace_id
     assert [crumb["message"] for crumb in event["breadcrumbs"]["values"]] == ([] if how == "kill" else [how])
 
 

@@ -77,7 +77,8 @@ def test_monkeypatch_of_former_name_is_undone() -> None:
 
 def test_unpickle_with_former_paths_gives_current_classes() -> None:
     failure = pickle.loads(b"craftq.task\nFail\n(Vsmtp\nVdown\ntR.")
-    assert (type(failure), failure.reason) == (raftq.Fail, "smtp")
+    assert type(failure) is raftq.Fail
+    assert failure.reason == "smtp"
     assert type(pickle.loads(b"craftq.modules\nWrong\n(Vno module\ntR.")).__name__ == "LoadError"
 
 

@@ -172,11 +172,9 @@ def test_failure_in_custom_worker_reaches_hook(client: raftq.Client, queue: str)
     with client.worker(queue) as worker, next(worker):
         raise error
     (failure,) = failures
-    assert (failure.task.id, failure.error, failure.details) == (
-        job.id,
-        error,
-        job.refresh().fields["ops"][0]["history"][0]["error"],
-    )
+    assert failure.task.id == job.id
+    assert failure.error == error
+    assert failure.details == job.refresh().fields["ops"][0]["history"][0]["error"]
 
 
 @pytest.mark.parametrize("mode", [(), ("--preload",)], ids=["processes", "preload"])

@@ -65,7 +65,8 @@ def test_calls_without_run_are_only_recorded(client: raftq.Client) -> None:
         with pytest.raises(NotImplementedError, match="needs a cluster"):
             client.queues()
     assert [job.fields["args"]["args"] for job in jobs] == [[["ann"]], [["bob"]], [["cid"]]]
-    assert (jobs[0].fields["queue"], jobs[0].fields["delay_ms"]) == ("mail", 60_000)
+    assert jobs[0].fields["queue"] == "mail"
+    assert jobs[0].fields["delay_ms"] == 60_000
 
 
 def test_middleware_wraps_each_function(client: raftq.Client) -> None:
@@ -159,7 +160,8 @@ def test_expired_call_does_not_run(client: raftq.Client) -> None:
         late = function.using(expire_ms=-1000).delay()
         with pytest.raises(raftq.JobFailed) as raised:
             late.get()
-    assert (raised.value.reason, late.job.fields["ops"][0]["attempts"]) == ("expired", 1)
+    assert raised.value.reason == "expired"
+    assert late.job.fields["ops"][0]["attempts"] == 1
 
 
 def test_calls_with_the_same_arguments_have_the_same_key(client: raftq.Client) -> None:
@@ -202,7 +204,8 @@ def test_chain_passes_each_result_to_next_function(client: raftq.Client) -> None
         assert client.chain(fetch.spec(2), total, text).get() == "6 in all"
         with pytest.raises(TypeError, match="too many positional arguments"):
             client.chain(fetch.spec(2), nothing)
-    assert (jobs[0].fields["name"], jobs[0].fields["queue"]) == ("fetch | total | text", "web")
+    assert jobs[0].fields["name"] == "fetch | total | text"
+    assert jobs[0].fields["queue"] == "web"
 
 
 def test_chain_with_unencodable_result_fails() -> None:

@@ -123,7 +123,8 @@ def test_job_that_always_snoozes_stays_queued_until_kicked_or_awaited() -> None:
     client = raftq.Client("127.0.0.1:1")
     with client.testing(handlers={"snooze": snooze}):
         job = client.submit(kind="snooze", rerun_on_loss=False).refresh()
-        assert (job.status, job.fields["ops"][0]["attempts"]) == ("queued", 1)
+        assert job.status == "queued"
+        assert job.fields["ops"][0]["attempts"] == 1
         assert job.kick().fields["ops"][0]["attempts"] == 2
         with pytest.raises(RuntimeError, match="is queued"):
             job.wait()

@@ -23,7 +23,8 @@ def test_map_returns_results_in_order(client: raftq.Client) -> None:
     square = client.task("square")(lambda number: number**2)
     with client.testing():
         group = square.map(range(3), group="squares")
-        assert (group.wait().outcome, group.results()) == ("success", [0, 1, 4])
+        assert group.wait().outcome == "success"
+        assert group.results() == [0, 1, 4]
         assert asyncio.run(square.amap([3])).results() == [9]
         assert [found.name for found in client.groups("squ")] == ["squares"]
 
@@ -47,11 +48,13 @@ def test_max_fails_and_callbacks_follow_group_outcome(client: raftq.Client) -> N
         on_error, on_success = (notify.using(depends=[group.dependency(outcome)]).delay() for outcome in ("error", "success"))
         with pytest.raises(raftq.GroupFailed, match="1 failed, 2 on hold"):
             group.wait()
-        assert (on_error.status, on_success.status) == ("success", "blocked")
+        assert on_error.status == "success"
+        assert on_success.status == "blocked"
         divisors.append(2)
         assert client.retry(group=group.name) == (1, 0, 2)
         assert client.unhold(group=group.name).changed == 2
-        assert (group.results(), on_success.status) == ([1, 2, 3], "success")
+        assert group.results() == [1, 2, 3]
+        assert on_success.status == "success"
         assert notify.using(depends=[group.dependency("error")]).delay().status == "canceled"
         assert [copy.wait().result for copy in client.rerun_all(group.jobs[::-1])] == [3, 2, 1]
 
@@ -78,7 +81,9 @@ def test_debounce_replaces_arguments_of_waiting_call(client: raftq.Client) -> No
     with client.testing(run=False) as jobs:
         assert [index.delay(version).id for version in (1, 2)] == [1, 1]
     (job,) = jobs
-    assert (job.fields["args"]["args"], job.fields["delay_ms"], job.fields["resources"]) == ([2], 5000, {"io": 1, "gpu": 0.5})
+    assert job.fields["args"]["args"] == [2]
+    assert job.fields["delay_ms"] == 5000
+    assert job.fields["resources"] == {"io": 1, "gpu": 0.5}
 
 
 def test_task_reports_failures_retries_and_scheduled_time(client: raftq.Client) -> None:

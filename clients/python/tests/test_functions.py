@@ -215,7 +215,8 @@ def test_malformed_fail_is_an_ordinary_failure(module: Module, threads: tuple[st
         pending = module.die.using(retries=1, backoff={"base_ms": 1, "cap_ms": 1}).delay(how)
         with pytest.raises(raftq.JobFailed) as raised:
             pending.get(60)
-        assert (raised.value.reason, pending.job.refresh().fields["attempts"]) == (reason, attempts)
+        assert raised.value.reason == reason
+        assert pending.job.refresh().fields["attempts"] == attempts
 
 
 def test_call_with_non_string_name_fails(module: Module, client: raftq.Client, queue: str) -> None:
@@ -445,7 +446,8 @@ def test_unencodable_result_causes_no_retry(module: Module) -> None:
     done = module.odd.delay("date")
     with pytest.raises(raftq.ResultDiscarded, match="datetime is not JSON serializable"):
         done.get(60)
-    assert (done.status, done.job.fields["attempts"]) == ("success", 1)
+    assert done.status == "success"
+    assert done.job.fields["attempts"] == 1
     assert any("was discarded" in line["text"] for line in done.job.log())
 
 

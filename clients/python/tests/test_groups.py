@@ -27,7 +27,8 @@ def fail_next(client: raftq.Client, queue: str, kind: str = "body") -> None:
 def test_array_of_commands_sets_index_and_succeeds(client: raftq.Client) -> None:
     group = client.submit_array(range(1, 4), shell="echo $RAFTQ_INDEX$SUFFIX", env={"SUFFIX": "!"}, unique="array")
     assert group.wait(60).outcome == "success"
-    assert (group.counts["succeeded"], group.fields["progress"]) == (3, 1)
+    assert group.counts["succeeded"] == 3
+    assert group.fields["progress"] == 1
     assert [job.output()["stdout"] for job in group.jobs] == ["1!\n", "2!\n", "3!\n"]
     assert [found.name for found in client.groups(group.name)] == [group.name]
     assert list(client.groups(group.name, active=True)) == []
@@ -36,7 +37,8 @@ def test_array_of_commands_sets_index_and_succeeds(client: raftq.Client) -> None
 def test_array_above_request_limit_is_split(mock: Mock) -> None:
     mock.otherwise = lambda request: (200, {"results": [{"ok": True, "id": 1, "existed": False}] * len(request.body["jobs"])})
     group = raftq.Client(mock.address).submit_array(range(10_001), kind="sum", groups=["sweep"])
-    assert (group.name, len(group.jobs)) == ("sweep", 10_001)
+    assert group.name == "sweep"
+    assert len(group.jobs) == 10_001
     assert mock.requests[1].body["jobs"] == [{"kind": "sum", "groups": ["sweep"], "meta": {"raftq_index": 10_000}}]
 
 
@@ -85,8 +87,11 @@ def test_group_wait_with_blocked_member_times_out(client: raftq.Client, queue: s
 
 def test_debounce_replaces_waiting_job(client: raftq.Client, queue: str) -> None:
     first, second = (client.submit(queue=queue, body=body, unique=queue, debounce_ms=timedelta(hours=1)) for body in "ab")
-    assert (first.id, first.submit_outcome, second.submit_outcome) == (second.id, "created", "replaced")
-    assert (first.refresh().status, first.fields["ops"][0]["body"]) == ("delayed", "b")
+    assert first.id == second.id
+    assert first.submit_outcome == "created"
+    assert second.submit_outcome == "replaced"
+    assert first.refresh().status == "delayed"
+    assert first.fields["ops"][0]["body"] == "b"
     with pytest.raises(ValueError, match="cannot combine debounce_ms"):
         client.submit(body="c", unique=queue, debounce_ms=1, on_conflict="keep")
 
@@ -99,7 +104,8 @@ def test_unique_call_after_failure_is_retried_if_repeatable(
     first = function.delay()
     fail_next(client, queue, "python")
     second = function.delay()
-    assert (second.id, second.job.submit_outcome) == (first.id, outcome)
+    assert second.id == first.id
+    assert second.job.submit_outcome == outcome
 
 
 def test_rerun_all_keeps_dependencies(client: raftq.Client) -> None:

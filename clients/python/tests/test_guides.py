@@ -154,7 +154,8 @@ def test_schedule_guide_creates_both_schedules(run_guide: RunGuide, client: raft
 def test_limit_guide_sets_limits_and_snoozes_after_429(run_guide: RunGuide, client: raftq.Client, throttled_url: str) -> None:
     run_guide("guides/limits-and-fairness.md", roles="admin")
     limits = {limit["name"]: limit for limit in client.limits()}
-    assert (limits["db"]["max"], limits["customer-17"]["max"]) == (4, 2)
+    assert limits["db"]["max"] == 4
+    assert limits["customer-17"]["max"] == 2
     webhook = submit_call(client, "call_webhook", throttled_url, limits=["webhooks:10/s"])
     until(webhook, state="scheduled")
     webhook.cancel(kill=True)

@@ -27,7 +27,10 @@ def test_failed_command_raises_with_exit_code_and_output(client: raftq.Client) -
     with pytest.raises(raftq.JobFailed, match="oh no") as raised:
         job.wait(20)
     failed = pickle.loads(pickle.dumps(raised.value))
-    assert (failed.status, failed.reason, failed.exit_code, failed.stdout) == ("buried", "exit_nonzero", 3, "out\n")
+    assert failed.status == "buried"
+    assert failed.reason == "exit_nonzero"
+    assert failed.exit_code == 3
+    assert failed.stdout == "out\n"
 
 
 @pytest.mark.parametrize("begin", ["fork", "forkserver", "spawn"])
@@ -51,7 +54,8 @@ def test_actions_change_a_job(client: raftq.Client, queue: str) -> None:
     job.set_priority(7)
     job.edit(retries=2)
     fields = job.refresh().fields
-    assert (fields["priority"], fields["retries"]) == (7, 2)
+    assert fields["priority"] == 7
+    assert fields["retries"] == 2
     assert job.cancel(reason="done").status == "canceled"
     with pytest.raises(raftq.JobFailed):
         job.wait(60)
@@ -77,7 +81,9 @@ def test_chain_is_kicked_together(client: raftq.Client, queue: str) -> None:
 def test_job_is_rerun_as_a_new_one(client: raftq.Client, queue: str) -> None:
     first = client.submit(queue=queue, name="report", body="x").cancel()
     second = first.rerun().refresh()
-    assert (second.id > first.id, second.fields["name"], second.status) == (True, "report", "queued")
+    assert second.id > first.id
+    assert second.fields["name"] == "report"
+    assert second.status == "queued"
 
 
 def test_failed_unique_call_runs_again_unless_on_hold(client: raftq.Client, queue: str) -> None:
@@ -88,9 +94,11 @@ def test_failed_unique_call_runs_again_unless_on_hold(client: raftq.Client, queu
     with client.worker(queue, job.refresh().fields["kind"]) as worker:
         next(iter(worker)).fail("no_file")
     assert job.refresh().status == "buried"
-    assert (function.delay().job.id, job.refresh().status) == (job.id, "queued")
+    assert function.delay().job.id == job.id
+    assert job.refresh().status == "queued"
     job.bury()
-    assert (function.delay().job.id, job.refresh().status) == (job.id, "buried")
+    assert function.delay().job.id == job.id
+    assert job.refresh().status == "buried"
 
 
 def test_listing_follows_pages(client: raftq.Client, queue: str) -> None:
@@ -108,7 +116,9 @@ def test_submit_each_rejects_jobs_independently(client: raftq.Client, queue: str
 def test_unique_key_finds_the_live_job(client: raftq.Client, queue: str) -> None:
     first = client.submit(queue=queue, body="x", unique=queue)
     second = client.submit(queue=queue, body="y", unique=queue)
-    assert (second.id, first.existed, second.existed) == (first.id, False, True)
+    assert second.id == first.id
+    assert first.existed is False
+    assert second.existed is True
 
 
 def test_resubmitted_list_skips_succeeded_jobs(client: raftq.Client, queue: str) -> None:

@@ -115,7 +115,8 @@ def test_hooks_shut_down_after_grace_period_expires(app: App, tmp_path: pathlib.
     job = tasks.slow_async.delay().job
     until(job, progress="began")
     app.stop()
-    assert (app.worker.returncode, notes(tmp_path)) == (0, LIFE)
+    assert app.worker.returncode == 0
+    assert notes(tmp_path) == LIFE
     until(job, status="queued")
 
 
@@ -134,7 +135,8 @@ def test_failed_startup_unwinds_earlier_hooks_and_exits(app: App, tmp_path: path
     app.load(f"{HOOKS}\n@client.lifespan\nasync def broken():\n    raise OSError('no database')\n    yield\n")
     app.start(*mode)
     _, errors = app.worker.communicate(timeout=60)
-    assert (app.worker.returncode, notes(tmp_path)) == (2, LIFE)
+    assert app.worker.returncode == 2
+    assert notes(tmp_path) == LIFE
     assert "cannot start a lifespan hook: OSError('no database')" in errors
 
 

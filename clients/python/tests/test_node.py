@@ -52,8 +52,12 @@ def test_worker_runs_functions_of_redirected_client(mock: Mock) -> None:
     with Node(binary()) as node, node.worker(client, slots=1):
         assert asyncio.run(quadruple.delay(3).aget(60)) == 12
         assert double.using(delay_ms=3_600_000).delay(1).status == "delayed"
-        assert (seen, client.token) == (["up"], None)
-    assert (seen, mock.requests, client.servers, client.token) == (["up", "down"], [], mock.address, "secret")
+        assert seen == ["up"]
+        assert client.token is None
+    assert seen == ["up", "down"]
+    assert mock.requests == []
+    assert client.servers == mock.address
+    assert client.token == "secret"
 
 
 def test_attached_node_starts_each_test_empty_and_runs_schedules(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -63,7 +67,8 @@ def test_attached_node_starts_each_test_empty_and_runs_schedules(monkeypatch: py
         monkeypatch.setenv("RAFTQ_TEST_SERVER", shared.address)
         for _ in range(2):
             with Node() as node, node.worker(application) as client:
-                assert (node.address, client.count(archived=True)) == (shared.address, 0)
+                assert node.address == shared.address
+                assert client.count(archived=True) == 0
                 node.advance(86_400)
                 assert [job.wait(60).archive().result for job in client.jobs()] == ["done"]
 

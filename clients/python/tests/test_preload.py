@@ -52,7 +52,8 @@ def test_replacements_are_forked_without_another_import(app: App, tmp_path: path
     children, parents, numbers = zip(*(tasks.describe.delay().get(60) for _ in range(5)))
     assert tasks.draw.delay().get(60) != tasks.draw.delay().get(60)
     app.worker.terminate()
-    assert (app.worker.communicate(timeout=60)[0], app.worker.returncode) == ("imported\n", 0)
+    assert app.worker.communicate(timeout=60)[0] == "imported\n"
+    assert app.worker.returncode == 0
     assert len(set(children)) == len(set(numbers)) == 5
     assert list(set(parents)) == importers(tmp_path)
 

@@ -156,9 +156,11 @@ def test_sigterm_ends_a_loop(
     if status == "success":
         (tmp_path / "gate").touch()
     output, errors = process.communicate(timeout=10)
-    assert (process.returncode, errors) == (0, "")
+    assert process.returncode == 0
+    assert errors == ""
     assert output == ("ended\nleft in order\n" if status == "success" else "ended\n")
-    assert (first.refresh().status, waiting.refresh().status) == (status, "queued")
+    assert first.refresh().status == status
+    assert waiting.refresh().status == "queued"
     assert first.fields["lost"] == waiting.fields["lost"] == 0
 
 
@@ -245,4 +247,6 @@ def test_corrupt_channel_fails_only_its_function(words: list[Any]) -> None:
     task = raftq.Task({"job": {"id": 1}, "op": {"kind": "body", "attempts": 1}, "lease": 1, "lease_ms": 1000}, 0, Mock())
     run = Execution(task, 1.0, Mock(arrived=lambda: words), Mock(), Mock(), Mock())
     run.read_messages()
-    assert (run.is_over, run.has_exited, run.is_reusable) == (True, True, False)
+    assert run.is_over is True
+    assert run.has_exited is True
+    assert run.is_reusable is False

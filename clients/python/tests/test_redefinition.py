@@ -66,7 +66,8 @@ def test_register_different_function_with_same_name_raises(client: raftq.Client,
         client.task(make(3))
     triple = client.task("triple")(make(3))
     with client.testing():
-        assert (double.delay(10).get(), triple.delay(10).get()) == (20, 30)
+        assert double.delay(10).get() == 20
+        assert triple.delay(10).get() == 30
 
 
 @pytest.mark.parametrize("make", [closure, default_argument, decorated])
@@ -96,4 +97,6 @@ def test_reload_of_module_replaces_its_functions(tmp_path: pathlib.Path, monkeyp
     (tmp_path / "reload_tasks.py").write_text(module.format(30))
     importlib.reload(tasks)
     with tasks.client.testing():
-        assert (before.delay().get(), tasks.version.delay().get(), tasks.scaled.delay(1).get()) == (30, 30, 30)
+        assert before.delay().get() == 30
+        assert tasks.version.delay().get() == 30
+        assert tasks.scaled.delay(1).get() == 30

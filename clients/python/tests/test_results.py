@@ -70,10 +70,14 @@ def test_results_are_read_from_any_handle(client: raftq.Client, queue: str, monk
         client.group(queue).results(0)
     finish(client, queue, 3)
     assert [job.result for job in client.jobs(group=queue)] == [1, 4, 9]
-    assert (client.count(group=queue), client.count(group=queue, status="queued")) == (3, 0)
-    assert (submitted.counts["succeeded"], submitted.jobs[1].status, submitted.jobs[2].results) == (3, "success", [9])
+    assert client.count(group=queue) == 3
+    assert client.count(group=queue, status="queued") == 0
+    assert submitted.counts["succeeded"] == 3
+    assert submitted.jobs[1].status == "success"
+    assert submitted.jobs[2].results == [9]
     submitted.jobs[0].archive()
-    assert (client.group(queue).results(), client.group(queue).jobs) == ([1, 4, 9], submitted.jobs)
+    assert client.group(queue).results() == [1, 4, 9]
+    assert client.group(queue).jobs == submitted.jobs
 
 
 def test_results_from_older_node_omit_earlier_batches(mock: Mock) -> None:
@@ -149,14 +153,18 @@ def test_async_handles_raise_instead_of_guessing(cluster: Cluster, client: raftq
             for handle, name in [(listed, "result"), (listed, "results"), (submitted, "counts"), (fetched, "jobs")]:
                 with pytest.raises(raftq.NotFetched):
                     getattr(handle, name)
-            assert ((await listed.refresh()).result, await fetched.results(), await other.count(queue=queue)) == (4, [4, 9], 2)
+            assert (await listed.refresh()).result == 4
+            assert await fetched.results() == [4, 9]
+            assert await other.count(queue=queue) == 2
 
     asyncio.run(main())
 
 
 def test_map_without_items_succeeds(client: raftq.Client, queue: str) -> None:
     group = client.task(queue, queue=queue)(abs).map([])
-    assert (group.results(), group.wait(60).outcome, group.counts["succeeded"]) == ([], "success", 0)
+    assert group.results() == []
+    assert group.wait(60).outcome == "success"
+    assert group.counts["succeeded"] == 0
     assert client.submit(sleep=0, depends=[group.dependency("success")]).wait(60).status == "success"
 
 

@@ -276,7 +276,8 @@ def test_wait_for_job_in_other_queue_opens_slot_without_claiming_that_job(app: A
     parent = tasks.wait_for.delay(foreign.id)
     app.start("--threads")
     assert tasks.part.delay(2).get(60) == 2
-    assert (foreign.refresh().status, parent.status) == ("queued", "running")
+    assert foreign.refresh().status == "queued"
+    assert parent.status == "running"
 
 
 def test_crash_in_lent_slot_keeps_worker_usable(app: App) -> None:
@@ -305,7 +306,8 @@ def test_log_record_is_printed_once(app: App, mode: tuple[str, ...], setup: str)
     app.start(*mode, setup=setup)
     tasks.write_log.delay().get(60)
     log = app.stop()
-    assert (log.count("from the function"), log.count("succeeded after")) == (1, 1)
+    assert log.count("from the function") == 1
+    assert log.count("succeeded after") == 1
 
 
 @pytest.mark.parametrize("name", ["use_pool", "use_helper"])

@@ -59,7 +59,9 @@ def test_schedule_is_defined_once_and_again_if_it_has_changed(mock: Mock) -> Non
     (first,) = schedules.defined
     spec = first["spec"]
     assert first == {**daily, "spec": spec}
-    assert (spec["kind"], spec["queue"], spec["args"]["function"]) == ("python", "mail", "report")
+    assert spec["kind"] == "python"
+    assert spec["queue"] == "mail"
+    assert spec["args"]["function"] == "report"
     schedules.start_worker(queue="mail", every_ms=datetime.timedelta(minutes=5))
     assert [schedule.get("every_ms") for schedule in schedules.defined] == [None, 300_000]
 

@@ -46,7 +46,9 @@ def test_worker_with_gpus_assigns_devices_without_oversubscribing(client: raftq.
         for job in (jobs[0], jobs[1]):
             tasks.pop(job.id).succeed()
         last = next(worker)
-        assert (last.id, last.gpus, last.resources) == (jobs[4].id, ["5"], {"gpu": 1})
+        assert last.id == jobs[4].id
+        assert last.gpus == ["5"]
+        assert last.resources == {"gpu": 1}
         for task in (last, *tasks.values()):
             task.succeed()
 
@@ -58,7 +60,8 @@ def test_worker_with_amount_and_label_claims_only_fitting_jobs(client: raftq.Cli
         marker = client.submit(queue=queue, body="x", resources={"avx512": 1})
         with next(worker) as task:
             overtaking = task.id
-        assert (licensed.id, overtaking) == (first.id, marker.id)
+        assert licensed.id == first.id
+        assert overtaking == marker.id
         licensed.succeed()
         next(worker).succeed()
         eventually(lambda: registration(client, queue).get("named_resources") == {"license": 2, "avx512": True})
@@ -84,7 +87,8 @@ def test_function_with_gpus_runs_in_process_that_sees_only_its_devices(
     crash = client.task("crash", queue=queue)(lambda: None).delay()
     with pytest.raises(raftq.JobFailed) as raised:
         crash.get(60)
-    assert (raised.value.signal, crash.job.signal) == (9, 9)
+    assert raised.value.signal == 9
+    assert crash.job.signal == 9
     worker.terminate()
     assert worker.wait(60) == 0
 
@@ -165,7 +169,8 @@ def test_paused_worker_claims_only_after_resume(client: raftq.Client, queue: str
         next(worker).succeed()
         client.pause_worker(queue, wait=True)
         job = client.submit(queue=queue, body="x")
-        assert (registration(client, queue)["paused"], job.refresh().status) == (True, "queued")
+        assert registration(client, queue)["paused"] is True
+        assert job.refresh().status == "queued"
         client.resume_worker(queue)
         next(worker).succeed()
     assert job.refresh().status == "success"

@@ -132,7 +132,9 @@ def test_function_that_checks_stop_cause_saves_state_on_shutdown(
     until(job, progress="watching")
     worker.send_signal(signal.SIGTERM)
     assert worker.wait(30) == 0
-    assert (job.refresh().status, job.fields["checkpoint"], job.fields["lost"]) == ("queued", "shutdown", 0)
+    assert job.refresh().status == "queued"
+    assert job.fields["checkpoint"] == "shutdown"
+    assert job.fields["lost"] == 0
 
 
 @MODES
@@ -141,7 +143,8 @@ def test_time_limit_of_job_stops_function(start_worker: Run, client: raftq.Clien
     start_worker(*mode)
     with pytest.raises(raftq.JobFailed) as raised:
         job.wait(60)
-    assert (raised.value.reason, job.fields["lost"]) == ("time", 0)
+    assert raised.value.reason == "time"
+    assert job.fields["lost"] == 0
 
 
 def test_error_line_of_interrupted_function_names_time_limit(start_worker: Run, client: raftq.Client, queue: str) -> None:

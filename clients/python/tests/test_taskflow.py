@@ -105,7 +105,8 @@ class TestBoard(test.TestCase, base.BoardTestMixin):
             self.board.claim(job, "me")
             self.board.trash(job, "me")
             assert removed.get(timeout=10) == job
-            assert (job.state, self.board.job_count) == (states.COMPLETE, 0)
+            assert job.state == states.COMPLETE
+            assert self.board.job_count == 0
             raftq.Client().job(job.id).kick()
             assert posted.get(timeout=10) == job
             assert job.state == states.UNCLAIMED

@@ -158,7 +158,9 @@ def test_value_makes_round_trip(client: raftq.Client, annotation: Any, value: An
     echo = echo_of(client, annotation, seen, **options)
     result = echo.delay(value).get()
     assert [repr(one) for one in (*seen, result)] == [repr(value)] * 2 or isinstance(value, frozenset)
-    assert (seen, result, type(result)) == ([value], value, type(value))
+    assert seen == [value]
+    assert result == value
+    assert type(result) is type(value)
 
 
 @pytest.mark.parametrize(
@@ -183,7 +185,8 @@ def test_value_that_would_change_is_rejected(client: raftq.Client, annotation: A
 
     produce.__annotations__ = {"return": annotation}
     pending = client.task("produce", retries=1)(produce).delay()
-    assert (pending.job.wait().status, pending.job.fields["ops"][0]["attempts"]) == ("success", 1)
+    assert pending.job.wait().status == "success"
+    assert pending.job.fields["ops"][0]["attempts"] == 1
     with pytest.raises(raftq.ResultDiscarded, match=message):
         pending.get()
 
@@ -252,14 +255,16 @@ def test_plain_kind_exchanges_bare_payloads(client: raftq.Client) -> None:
     assert job.result == Line(Decimal(123456))
     with pytest.raises(raftq.JobFailed, match="at: expected datetime, not int") as raised:
         client.submit(kind="remind", args={"at": 5}, retries=2).wait()
-    assert (raised.value.reason, raised.value.fields["ops"][0]["attempts"]) == ("invalid_args", 1)
+    assert raised.value.reason == "invalid_args"
+    assert raised.value.fields["ops"][0]["attempts"] == 1
 
 
 def test_plain_kind_accepts_body_or_no_payload(client: raftq.Client) -> None:
     client.task("greet", kind="body")(lambda name="nobody": f"hello {name}")
     tick = client.task("tick", kind="tick", every_ms=1000)(lambda: "tock")
     assert [client.submit(body="ann").result, client.submit(kind="body").result] == ["hello ann", "hello nobody"]
-    assert (tick.delay().get(), tick.schedule) == ("tock", {"every_ms": 1000, "spec": {"kind": "tick"}})
+    assert tick.delay().get() == "tock"
+    assert tick.schedule == {"every_ms": 1000, "spec": {"kind": "tick"}}
 
 
 def test_plain_kind_with_unsupported_use_raises(client: raftq.Client) -> None:

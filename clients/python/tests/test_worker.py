@@ -140,7 +140,8 @@ def test_invalid_update_is_dropped_alone(
         task.succeed()
     assert task.job["checkpoint"] == (most if name == "checkpoint" else {"row": 17})
     lines = [line["text"].split(":")[0] for line in job.log()]
-    assert (lines.count("x"), lines.count(f"cannot store the {name}")) == (1, 1)
+    assert lines.count("x") == 1
+    assert lines.count(f"cannot store the {name}") == 1
     assert caplog.text.count("cannot store the") == 1
 
 
@@ -196,7 +197,8 @@ def test_run_with_middleware_wraps_handler_and_snoozes(client: raftq.Client, que
             worker.stop()
 
         worker.run(lambda task: task.body)
-    assert (job.wait(60).result, seen) == ("x", [job.id] * 2)
+    assert job.wait(60).result == "x"
+    assert seen == [job.id] * 2
 
 
 def test_worker_is_in_the_registry(client: raftq.Client, queue: str) -> None:

@@ -57,7 +57,9 @@ def test_edit_and_retry_replaces_arguments_exactly_and_shows_result(page: Page, 
     page.confirm("Save and retry")
     page.see(".panel > header", "waiting")
     [[op]] = node.field("ops", job)
-    assert (op["args"], op["timeout_s"], op["priority"]) == (edited, 60, -3)
+    assert op["args"] == edited
+    assert op["timeout_s"] == 60
+    assert op["priority"] == -3
 
     call(node, claim(node, "mail"), "finish", outcome="success", result={"message_id": BIG})
     page.see_all("[data-key=result] .json", [f'{{"message_id": {BIG}}}'])

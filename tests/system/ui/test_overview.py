@@ -264,4 +264,5 @@ def test_retry_failure_group_skips_job_held_during_dialog(page: Page, node: Node
     node.act("bury", held)
     page.confirm("Retry 2 jobs")
     page.see("#notice", f"Job {failed} queued for retry", "Skipped 1 job")
-    assert (node.field("suspended", held), node.field("attempts", held)) == (["on_hold"], [1])
+    assert node.field("suspended", held) == ["on_hold"]
+    assert node.field("attempts", held) == [1]
