@@ -47,9 +47,12 @@ fn every_mapped_security_test_exists() {
     let files = [sources("tests"), sources("src")].concat();
     let definitions = files.iter().flat_map(|file| file.text.split("fn ").skip(1));
     let functions: BTreeSet<&str> = definitions.filter_map(|code| Some(code.split_once('(')?.0)).collect();
-    let exists = |test: &str| match test.contains('/') {
-        true => root().join(test).exists(),
-        false => !test.is_empty() && (functions.contains(test) || PLACEHOLDERS.contains(&test)),
+    let exists = |test: &str| {
+        if test.contains('/') {
+            root().join(test).exists()
+        } else {
+            !test.is_empty() && (functions.contains(test) || PLACEHOLDERS.contains(&test))
+        }
     };
 
     let table = read(TABLE);

@@ -21,9 +21,12 @@ fn replay_with_ten_thousand_children_takes_at_most_twenty_requests() {
     suspend_workflow(&parents, &claim_workflow(&parents), &json!([{"name": "all", "type": "children", "jobs": jobs}]));
     let last = parent + 10_000;
     for _ in 0..10 {
-        let finish = |held: &Held| match held.job == last {
-            true => held.item("finish", json!({"outcome": "failure", "fail_reason": "exception"})),
-            false => held.item("finish", json!({"outcome": "success", "result": held.job})),
+        let finish = |held: &Held| {
+            if held.job == last {
+                held.item("finish", json!({"outcome": "failure", "fail_reason": "exception"}))
+            } else {
+                held.item("finish", json!({"outcome": "success", "result": held.job}))
+            }
         };
         let calls: Vec<Value> = children.claim_with(json!({"start": true, "max": 1000})).iter().map(finish).collect();
         children.post("/v1/leases", &json!({"items": calls})).ok();

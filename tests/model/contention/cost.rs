@@ -49,9 +49,12 @@ fn claim_among_many_tenants_kinds_or_resources_costs_as_much_as_with_one() {
         cost(|number| task().tenant(&number.to_string()).spec),
         cost(|number| task().tenant(&number.to_string()).limit(&format!("own-{number}")).spec),
         cost(|number| if is_wanted(number) { task() } else { Task::new("q", 1).kind(&number.to_string()).tenant("b") }.spec),
-        cost(|number| match is_wanted(number) {
-            true => task().spec,
-            false => Spec { resources: [(number.to_string().into(), 1_000)].into(), ..Task::new("q", 1).tenant("b").spec },
+        cost(|number| {
+            if is_wanted(number) {
+                task().spec
+            } else {
+                Spec { resources: [(number.to_string().into(), 1_000)].into(), ..Task::new("q", 1).tenant("b").spec }
+            }
         }),
     ];
     eprintln!("one: {one:?}, many: {many:?}");

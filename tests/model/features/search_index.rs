@@ -116,10 +116,8 @@ fn check_index(replica: &Replica) {
         let mut terms: Vec<SearchTerm> = name.map(|name| SearchTerm::Name(name.into())).into_iter().collect();
         if job.status().is_final() {
             terms.push(SearchTerm::Queue(job.shape.queue.clone()));
-            terms.push(match job.archived {
-                true => SearchTerm::Archived(job.status()),
-                false => SearchTerm::Finished(job.status()),
-            });
+            let status = job.status();
+            terms.push(if job.archived { SearchTerm::Archived(status) } else { SearchTerm::Finished(status) });
         }
         let (span, bit) = id_bitmap::span_and_bit(job.id);
         for term in terms {

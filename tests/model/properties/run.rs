@@ -72,10 +72,8 @@ impl Run {
 
     /// Sends a command with the token of a user, if tokens are required.
     pub fn send(&mut self, user: &str, command: Command) -> CommandResponse {
-        let command = match self.requires_tokens {
-            true => Command::As(actions::token_of(user), Box::new(command)),
-            false => command,
-        };
+        let command =
+            if self.requires_tokens { Command::As(actions::token_of(user), Box::new(command)) } else { command };
         self.send_request(CommandRequest { principal: user.into(), key: None, command })
     }
 

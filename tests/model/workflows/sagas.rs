@@ -228,9 +228,10 @@ impl Order {
     fn call(&mut self, action: LeaseAction) {
         let steps = self.replica.steps(self.id);
         let canceled = steps.iter().any(|step| step.cause.reason.as_deref() == Some(fail_reason::CANCELED));
-        let action = match self.replica.state.rules().receipts {
-            true => with_receipt(action, Receipt { canceled, ..Receipt::default() }),
-            false => action,
+        let action = if self.replica.state.rules().receipts {
+            with_receipt(action, Receipt { canceled, ..Receipt::default() })
+        } else {
+            action
         };
         self.replica.call(self.id, action);
     }

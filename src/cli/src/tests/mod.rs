@@ -42,9 +42,10 @@ pub(super) fn words(line: &str) -> Vec<String> {
     let quoted = line.split('\'').enumerate().map(|(index, part)| (index % 2 == 1, part));
     let mut words = Vec::new();
     for (is_quoted, part) in quoted {
-        match is_quoted {
-            true => words.push(part.to_owned()),
-            false => words.extend(part.split_whitespace().map(str::to_owned)),
+        if is_quoted {
+            words.push(part.to_owned());
+        } else {
+            words.extend(part.split_whitespace().map(str::to_owned));
         }
     }
     words

@@ -37,9 +37,10 @@ impl Deployment {
     /// Runs a line as root if any part of it uses `sudo`.
     pub fn attempt(&self, machine: usize, line: &str) -> CliOutput {
         println!("machine{machine}$ {line}");
-        match line.contains("sudo ") {
-            true => self.machines.shell(machine, &format!("sudo {}", line.replace("sudo ", ""))).run(),
-            false => self.machines.shell(machine, line).run(),
+        if line.contains("sudo ") {
+            self.machines.shell(machine, &format!("sudo {}", line.replace("sudo ", ""))).run()
+        } else {
+            self.machines.shell(machine, line).run()
         }
     }
 

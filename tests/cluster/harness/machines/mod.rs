@@ -71,9 +71,10 @@ impl Machines {
         let mut arguments = vec!["--target", &pid, "--net", "--mount", "--uts", &processes];
         arguments.extend(["env", "-i", &path, "RAFTQ_PROFILE=test"]);
         let script = format!("cd; {}", line.strip_prefix("sudo ").unwrap_or(line));
-        match line.starts_with("sudo ") {
-            true => arguments.extend(["HOME=/run/root", "SUDO_UID=1000"]),
-            false => arguments.extend(["HOME=/run/ann", "setpriv", "--reuid=1000", "--regid=1000", "--clear-groups"]),
+        if line.starts_with("sudo ") {
+            arguments.extend(["HOME=/run/root", "SUDO_UID=1000"]);
+        } else {
+            arguments.extend(["HOME=/run/ann", "setpriv", "--reuid=1000", "--regid=1000", "--clear-groups"]);
         }
         arguments.extend(["sh", "-c", &script]);
         Cli::of_program("nsenter", &arguments)

@@ -30,10 +30,9 @@ impl Model {
 
     pub(super) fn set_pause(&mut self, queue: Option<Arc<str>>, paused: bool) -> CommandResponse {
         let queue = queue.unwrap_or_else(|| Arc::from(""));
-        self.effects.settings |= match paused {
-            true => self.paused.insert(queue, None) != Some(None),
-            false => self.paused.remove(&queue).is_some(),
-        };
+        let changed =
+            if paused { self.paused.insert(queue, None) != Some(None) } else { self.paused.remove(&queue).is_some() };
+        self.effects.settings |= changed;
         CommandResponse::Done
     }
 

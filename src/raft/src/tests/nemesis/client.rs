@@ -112,12 +112,11 @@ impl RandomClient {
 
     /// Adds a token to half of the requests, once tokens exist.
     fn maybe_with_token(&mut self, command: Command) -> Command {
-        match self.shared.has_tokens.load(Ordering::SeqCst) && self.rng.random() {
-            true => {
-                let role = roles::allowed_roles(&command).iter().choose(&mut self.rng);
-                roles::with_role_token(*role.expect("an administrator may"), command)
-            }
-            false => command,
+        if self.shared.has_tokens.load(Ordering::SeqCst) && self.rng.random() {
+            let role = roles::allowed_roles(&command).iter().choose(&mut self.rng);
+            roles::with_role_token(*role.expect("an administrator may"), command)
+        } else {
+            command
         }
     }
 
@@ -245,9 +244,10 @@ impl RandomClient {
 
     async fn claim(&mut self) {
         let dies = self.rng.random_ratio(1, 6);
-        let (queue, lease_ms) = match dies {
-            true => (CRASHING_WORKER_QUEUE, self.rng.random_range(100..1_500)),
-            false => ("default", HALF_AN_HOUR_MS),
+        let (queue, lease_ms) = if dies {
+            (CRASHING_WORKER_QUEUE, self.rng.random_range(100..1_500))
+        } else {
+            ("default", HALF_AN_HOUR_MS)
         };
         let max = if self.rng.random_ratio(1, 100) { BATCH_SIZE } else { self.rng.random_range(1..3) };
         let wanted = ClaimTarget::Queues(vec![Arc::from(queue)]);

@@ -36,10 +36,10 @@ impl ServedState {
         if let Some(token) = self.rejected.difference(&now.rejected).next() {
             return Err(format!("node {id} accepts a token that it rejected before its restart: {token:?}"));
         }
-        match now.applied < self.applied {
-            true => Err(format!("the state of node {id} moved backward from {:?} to {:?}", self.applied, now.applied)),
-            false => Ok(()),
+        if now.applied < self.applied {
+            return Err(format!("the state of node {id} moved backward from {:?} to {:?}", self.applied, now.applied));
         }
+        Ok(())
     }
 }
 

@@ -251,12 +251,11 @@ fn rejected_request_drops_only_faulty_call() {
     while table.has_pending_calls() {
         let sent = leases(&table.take_request());
         requests += 1;
-        match sent.contains(&3) {
-            true => drop(table.handle_rejection(&unnamed)),
-            false => {
-                table.handle_response(&vec![OK; sent.len()], &[]);
-                taken.extend(sent);
-            }
+        if sent.contains(&3) {
+            drop(table.handle_rejection(&unnamed));
+        } else {
+            table.handle_response(&vec![OK; sent.len()], &[]);
+            taken.extend(sent);
         }
     }
     assert_eq!(taken, vec![1, 4]);

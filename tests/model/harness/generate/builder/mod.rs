@@ -193,13 +193,13 @@ impl RequestBuilder {
             Step::Tick { hold_wall } => Command::Tick { hold_wall: *hold_wall },
             Step::Submit { specs, atomic, once } => {
                 let (jobs, atomic) = (self.specs(state, specs), *atomic);
-                match once {
-                    true if state.rules().list_replacement => {
-                        let earlier = JobId(if self.digests.is_multiple_of(2) { state.last_job().0 } else { 0 });
-                        Command::SubmitAgain { jobs, atomic, earlier }
-                    }
-                    true => Command::SubmitOnce { jobs, atomic },
-                    false => Command::Submit { jobs, atomic },
+                if *once && state.rules().list_replacement {
+                    let earlier = JobId(if self.digests.is_multiple_of(2) { state.last_job().0 } else { 0 });
+                    Command::SubmitAgain { jobs, atomic, earlier }
+                } else if *once {
+                    Command::SubmitOnce { jobs, atomic }
+                } else {
+                    Command::Submit { jobs, atomic }
                 }
             }
             Step::Claim(seed) => Command::Claim(calls::claim(state, seed)),
@@ -227,9 +227,10 @@ impl RequestBuilder {
                 let spec = Ok(to.as_ref().and_then(|seed| self.edited(state, id, seed)));
                 let read_at = is_current.map(|is_current| version(state, id, is_current));
                 let edit = Box::new(JobEdit { spec, read_at });
-                match state.rules().explicit_needs_edits && to.as_ref().is_some_and(|seed| seed.has_text) {
-                    true => Command::EditNeeds { id, edit },
-                    false => Command::Edit { id, edit },
+                if state.rules().explicit_needs_edits && to.as_ref().is_some_and(|seed| seed.has_text) {
+                    Command::EditNeeds { id, edit }
+                } else {
+                    Command::Edit { id, edit }
                 }
             }
             Step::Oversized { verb, many } => oversized(self.command(state, verb), *many),
