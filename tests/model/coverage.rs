@@ -116,9 +116,10 @@ fn generate_logs_covers_every_command_and_rejection() {
         let mut pair = Pair::new();
         for step in seeded_log(seed, ENTRIES) {
             let dropped = pair.model.names_dropped;
-            let (requests, answers) = pair.model_only(&step);
-            for (request, answer) in requests.iter().zip(&answers) {
-                count(&mut seen, &request.command, answer);
+            let (requests, responses) = pair.model_only(&step);
+
+            for (request, response) in requests.iter().zip(&responses) {
+                count(&mut seen, &request.command, response);
             }
             for job in pair.model.effects.news.iter().filter_map(|id| pair.model.jobs.get(id)) {
                 count_retained(&mut seen, job);
@@ -131,14 +132,16 @@ fn generate_logs_covers_every_command_and_rejection() {
                 *seen.entry(("held by", obstacle(&held_by))).or_default() += 1;
             }
         }
+
         *seen.entry(("list", "replaces a job")).or_default() += pair.model.replaced;
-        for (when, times) in [("as it became ready", 0), ("by a tick", 1)] {
-            *seen.entry(("impossible", when)).or_default() += pair.model.found_impossible[times];
+        for (when, index) in [("as it became ready", 0), ("by a tick", 1)] {
+            *seen.entry(("impossible", when)).or_default() += pair.model.found_impossible[index];
         }
         for taken in pair.model.schedules.values().flat_map(|schedule| &schedule.taken) {
             *seen.entry(("slot", outcome(&taken.outcome))).or_default() += 1;
         }
     }
+
     for (verb, outcomes) in EXPECTED {
         for outcome in *outcomes {
             let times = seen.get(&(*verb, *outcome)).copied().unwrap_or_default();

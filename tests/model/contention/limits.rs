@@ -87,30 +87,37 @@ fn older_job_of_equal_priority_gets_a_slot_that_another_worker_keeps_using() {
 fn job_with_several_limits_in_random_cluster_starts_within_a_bounded_time() {
     assert_holds_only_now_for_seeds(12, |level, seed| {
         let random = &mut StdRng::seed_from_u64(seed);
-        let (own_queue, priority) = (pick(random, &["a", "own"]), pick(random, &[0, -1]));
+        let own_queue = pick(random, &["a", "own"]);
+        let priority = pick(random, &[0, -1]);
         let workers = ["a", "b", "c", "own"].map(|queue| Worker::new(&[queue], random.random_range(1..3)));
         let mut cluster = Cluster::new(level, workers);
         if random.random() {
             cluster.make_fair(own_queue);
         }
+
         let groups = &["a", "b", "c"][..random.random_range(2..4)];
         for name in groups {
             cluster.define_limit(name, pick(random, &["1", "1", "1/7s", "1/11s"]));
             cluster.submit(1, &Task::new(name, 5).limit(name));
             cluster.run_for_s(1);
         }
+
         // These classes are older, and never leave the front of their queues.
         for number in 0..40 {
             let own = format!("blocked-{number}");
             cluster.define_limit(&own, "0");
-            groups
-                .iter()
-                .for_each(|name| _ = cluster.submit(1, &Task::new(own_queue, 1).priority(-1).limit(name).limit(&own)));
+            for name in groups {
+                cluster.submit(1, &Task::new(own_queue, 1).priority(-1).limit(name).limit(&own));
+            }
         }
-        let job = cluster
-            .submit(1, &groups.iter().fold(Task::new(own_queue, 1), |it, name| it.limit(name)).priority(priority));
-        groups.iter().for_each(|name| _ = cluster.submit(60, &Task::new(name, random.random_range(5..12)).limit(name)));
+
+        let task = groups.iter().fold(Task::new(own_queue, 1), |task, name| task.limit(name));
+        let job = cluster.submit(1, &task.priority(priority));
+        for name in groups {
+            cluster.submit(60, &Task::new(name, random.random_range(5..12)).limit(name));
+        }
         cluster.submit(60 * usize::from(own_queue == "own") + 1, &Task::new("own", 9));
+
         let bound_s = if priority < 0 { 45 } else { 105 };
         require(cluster.wait_s(job, bound_s).is_some(), || format!("the job has waited for {bound_s} s"))
     });

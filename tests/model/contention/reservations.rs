@@ -55,7 +55,9 @@ fn large_job_in_random_cluster_starts_within_a_bounded_time() {
         let worker = Worker::new(&["g", "other"], 32).cores(64).gpus(gpus);
         let mut cluster = Cluster::new(level, vec![worker; random.random_range(1..4)]);
         cluster.define_limit("license", "3");
-        let (priority, needs_license) = (pick(random, &[0, -1]), random.random_bool(0.3));
+
+        let priority = pick(random, &[0, -1]);
+        let needs_license = random.random_bool(0.3);
         let mut submit_small = |cluster: &mut Cluster, count| {
             for _ in 0..count {
                 let run_s = random.random_range(LONGEST_S / 2..LONGEST_S);
@@ -66,11 +68,13 @@ fn large_job_in_random_cluster_starts_within_a_bounded_time() {
                 cluster.submit(5, &if random.random_bool(0.2) { task.limit("license") } else { task });
             }
         };
+
         let large = Task::new("g", 10).priority(priority).cores(8).gpus(if seed % 4 == 0 { 4 } else { gpus as u64 });
         let mut large = if needs_license { large.limit("license") } else { large };
         large.spec.when = raftq_types::job::StartTime::Delay(200_000);
         let job = cluster.submit(1, &large);
         submit_small(&mut cluster, 80);
+
         // The job can wait for a license, then for the jobs that run, and then for a backfilled job that overruns.
         let patience_s = if priority < 0 { 0 } else { 60 };
         let bound_s = 200 + patience_s + LONGEST_S * u64::from(needs_license) + LONGEST_S * 3 / 2;

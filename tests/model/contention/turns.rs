@@ -21,11 +21,15 @@ fn tenants_with_random_other_work_get_equal_turns_at_the_contended_thing() {
             2 => task.limit("api"),
             _ => task.kind("render"),
         };
+
         let general = Worker::new(&["lab"], random.random_range(2..6)).kinds(&["exec", "etl"]).gpus(1);
         let others = [Worker::new(&["lab"], 1).kinds(&["render"]), Worker::new(&["lab", "other"], 2).kinds(&["etl"])];
         let mut cluster = Cluster::new(level, [general].into_iter().chain(others));
         cluster.make_fair("lab");
-        [("db", "1"), ("api", "3/10s"), ("wide", "100")].iter().for_each(|(name, it)| cluster.define_limit(name, it));
+        for (name, definition) in [("db", "1"), ("api", "3/10s"), ("wide", "100")] {
+            cluster.define_limit(name, definition);
+        }
+
         let mut tasks = vec![Task::new("other", 2).kind("etl")];
         for tenant in TENANTS {
             let mut task = || Task::new("lab", random.random_range(1..4)).tenant(tenant);
@@ -38,7 +42,10 @@ fn tenants_with_random_other_work_get_equal_turns_at_the_contended_thing() {
             tasks.extend(other.into_iter().filter(|_| random.random_bool(0.4)));
         }
         tasks.shuffle(random);
-        tasks.iter().for_each(|task| _ = cluster.submit(300, task));
+        for task in &tasks {
+            cluster.submit(300, task);
+        }
+
         // The first turns go by age.
         cluster.run_for_s(15);
         cluster.starts.clear();

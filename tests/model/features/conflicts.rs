@@ -39,11 +39,14 @@ fn submit_taken_key_follows_each_policy() {
         (OnConflict::AddIfFailed, [Existing, Existing, Created, Created, Created]),
         (OnConflict::Replace, [Replaced, Created, Created, Created, Created]),
     ];
+
     for (policy, outcomes) in table {
         for (holder, expected) in holders.into_iter().zip(outcomes) {
             let (mut replica, old) = with_holder(holder);
             let status = replica.status(old);
+
             let Submitted { id, outcome } = replica.submit_all([resubmission(policy)]).remove(0);
+
             assert_eq!(outcome, expected, "{policy:?}, {holder:?}");
             assert_eq!(id == old, expected != Created, "{policy:?}, {holder:?}");
             if matches!(outcome, Created | Existing) {

@@ -34,9 +34,11 @@ struct Turns {
 fn claim_from_fair_queue_serves_no_tenant_twice_while_another_waits() {
     for_each_seed(12, |seed| {
         let random = &mut StdRng::seed_from_u64(seed);
-        let (mut replica, mut turns) = (Replica::new(), Turns::default());
+        let mut replica = Replica::new();
+        let mut turns = Turns::default();
         replica.checks_every_entry = false;
         turns.set_fair(&mut replica, true);
+
         for _ in 0..200 {
             match random.random_range(0..20) {
                 0..7 => {

@@ -22,6 +22,7 @@ fn finish_group_runs_exactly_the_callbacks_that_accept_its_outcome() {
         let outcome = worst.unwrap_or(Status::Success);
         let mut replica = Replica::new();
         let members = endings.map(|ending| (replica.submit(member(FailureRule::Error)), ending));
+
         let mut callbacks = Vec::new();
         for (id, ending) in members {
             callbacks.extend(submit_callbacks(&mut replica));
@@ -34,6 +35,7 @@ fn finish_group_runs_exactly_the_callbacks_that_accept_its_outcome() {
             }
             replica.reload();
         }
+
         callbacks.extend(submit_callbacks(&mut replica));
         assert_eq!(group_outcome(&replica), Some(outcome));
         for (id, accepted) in callbacks {

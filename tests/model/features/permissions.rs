@@ -37,14 +37,17 @@ fn change_scheduler_settings_requires_role_and_scope() {
         (Role::Operate, "*", [true, true, false]),
         (Role::Admin, "*", [true, true, true]),
     ];
+
     for (role, queue, expected) in table {
         let mut replica = with_tokens();
         replica.accept(register());
         let client = Client::new(&mut replica, "bob", role, queue);
+
         let is_allowed = |command: &Command| {
             !matches!(client.run(&mut replica, command.clone()), CommandResponse::Refused(Refusal::Denied(_)))
         };
         assert_eq!([&fair, &limit, &pause].map(is_allowed), expected, "{role:?} on {queue}");
+
         let state = &replica.state;
         let changed =
             [state.is_fair("default"), state.limit("smtp").blocked_until.is_some(), state.is_worker_paused("w")];

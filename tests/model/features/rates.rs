@@ -25,6 +25,7 @@ fn claim_through_failovers_never_exceeds_rate_and_finishes_all_jobs() {
         let mut replica = Replica::new();
         replica.checks_every_entry = false;
         replica.submit_all((0..JOBS_PER_GROUP).flat_map(|_| rates.iter().map(|(name, rate)| with_rate(name, *rate))));
+
         let mut grant_times: BTreeMap<String, Vec<u64>> = BTreeMap::new();
         while replica.state.live_count() > 0 {
             let granted = replica.take(random.random_range(1..5));
@@ -36,22 +37,25 @@ fn claim_through_failovers_never_exceeds_rate_and_finishes_all_jobs() {
             if granted.is_empty() {
                 wait_for_announcement(&mut replica);
             }
+
             replica.advance(random.random_range(0..5));
             if random.random_bool(0.1) {
-                (replica.leader_term.term, replica.leader_term.node) =
-                    (replica.leader_term.term + 1, random.random_range(1..4));
+                replica.leader_term.term += 1;
+                replica.leader_term.node = random.random_range(1..4);
                 replica.reload();
             }
         }
+
         for (name, rate) in rates {
-            let (times, count) = (&grant_times[name], rate.count as usize);
+            let times = &grant_times[name];
+            let count = rate.count as usize;
             assert!(
                 times.windows(count + 1).all(|window| window[count] - window[0] >= rate.per_ms),
                 "{rate}: {times:?}"
             );
             // The slack covers the window's slices and the time that the other groups' claims take.
-            let most_ms = u64::from(JOBS_PER_GROUP.div_ceil(rate.count)) * (rate.per_ms * 11 / 10 + 100);
-            assert!(times[times.len() - 1] - times[0] <= most_ms, "{rate} is not reached: {times:?}");
+            let limit_ms = u64::from(JOBS_PER_GROUP.div_ceil(rate.count)) * (rate.per_ms * 11 / 10 + 100);
+            assert!(times[times.len() - 1] - times[0] <= limit_ms, "{rate} is not reached: {times:?}");
         }
     });
 }

@@ -45,9 +45,11 @@ fn edit_start_time_counts_from_the_edit() {
 #[test]
 fn counts_after_random_commands_and_restarts_match_a_scan() {
     for_each_seed(4, |seed| {
-        let (random, mut replica) = (&mut StdRng::seed_from_u64(seed), Replica::new());
+        let random = &mut StdRng::seed_from_u64(seed);
+        let mut replica = Replica::new();
         replica.checks_every_entry = false;
         replica.submit_all((0..150).map(|_| with_retry(pick(random, &["default", "mail", "mail2"]))));
+
         for step in 0..600 {
             // The oldest jobs are archived, so that a restart has history to skip.
             let job = JobId(if step < 140 { step / 2 + 1 } else { random.random_range(71..=150) });
@@ -65,6 +67,7 @@ fn counts_after_random_commands_and_restarts_match_a_scan() {
             if step % 50 == 0 {
                 replica.reload();
             }
+
             assert_eq!(replica.state.state_counts(), scan(&replica), "step {step}");
         }
     });

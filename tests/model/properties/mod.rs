@@ -75,6 +75,7 @@ fn apply_all_commands_under_previous_rules_finds_their_faults() {
         Fault::JobNeverFinishes,
         Fault::UnboundedEntry,
     ]);
+
     for seed in 0..LOGS_MAX {
         for violation in Run::complete(FAULTY_LEVEL, seed % 2 == 0, &full_log(seed)).violations {
             if missing.remove(&violation.fault) {
