@@ -157,20 +157,24 @@ fn forward_with_low_file_limit_caps_concurrent_requests() {
     };
     let claim = Call::post("/v1/claim", &json!({"worker": {"id": "w"}, "queues": ["none"], "wait_ms": 10_000}));
     let submit = Call::post("/v1/jobs", &json!({"sleep": 0}));
+
     thread::scope(|scope| {
         let claims: Vec<_> = (0..FORWARDED_MAX).map(|_| scope.spawn(|| send(claim.clone()))).collect();
         eventually("all claims wait at the leader", SETTLE, || {
             (metric_or_zero(&cluster, leader, "raftq_waiting_claims") == FORWARDED_MAX).then_some(())
         });
-        let refused = send(submit.clone().header("raftq-timeout-ms", "500"));
-        assert!(refused.text.contains(&format!("send the request to {}", leader.api)), "{}", refused.text);
-        refused.refused(429, "busy");
+
+        let response = send(submit.clone().header("raftq-timeout-ms", "500"));
+        assert!(response.text.contains(&format!("send the request to {}", leader.api)), "{}", response.text);
+        response.refused(429, "busy");
         send(Call::get("/v1/stats")).ok();
+
         // Submit one job per claim, so that every claim completes.
         let jobs = vec![json!({"queue": "none", "kind": "task"}); FORWARDED_MAX];
         cluster.client_of(leader).post("/v1/jobs", &json!({"jobs": jobs})).ok();
         claims.into_iter().for_each(|claim| drop(claim.join().expect("it is answered").ok()));
     });
+
     send(submit).ok();
 }
 

@@ -95,26 +95,31 @@ fn start_with_data_of_another_cluster_fails_and_changes_nothing() {
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task(1));
     let first = cluster.node(1);
-    let own = cluster.status(first)["cluster"].clone();
-    let theirs = other.status(other.node(1))["cluster"].clone();
+    let own_id = cluster.status(first)["cluster"].clone();
+    let other_id = other.status(other.node(1))["cluster"].clone();
+
     first.kill();
     other.kill_all();
-    let (mine, moved_dir) = (first.data_dir(), cluster.directory().join("aside"));
-    fs::rename(&mine, &moved_dir).expect("the directory is there");
-    fs::rename(other.node(1).data_dir(), &mine).expect("the directory is there");
+    let data_dir = first.data_dir();
+    let moved_dir = cluster.directory().join("aside");
+    fs::rename(&data_dir, &moved_dir).expect("the directory is there");
+    fs::rename(other.node(1).data_dir(), &data_dir).expect("the directory is there");
+
     first.start();
     assert_eq!(first.wait_exit(SOON).code(), Some(2));
-    let (own, theirs) = (own.as_str().expect("formed"), theirs.as_str().expect("formed"));
-    let directory = mine.display().to_string();
-    assert_says(&first.log(), &[&directory, own, theirs, &cluster.node(2).peer, "[[member]]", "cluster replace"]);
+    let own_id = own_id.as_str().expect("formed");
+    let other_id = other_id.as_str().expect("formed");
+    let directory = data_dir.display().to_string();
+    assert_says(&first.log(), &[&directory, own_id, other_id, &cluster.node(2).peer, "[[member]]", "cluster replace"]);
     assert_eq!(session.status(id), "queued", "the others go on");
+
     // Both directories are unmodified, so each still works in its own cluster.
-    fs::rename(&mine, other.node(1).data_dir()).expect("moved back");
-    fs::rename(&moved_dir, &mine).expect("moved back");
+    fs::rename(&data_dir, other.node(1).data_dir()).expect("moved back");
+    fs::rename(&moved_dir, &data_dir).expect("moved back");
     cluster.heal();
     other.heal();
-    assert_eq!(other.status(other.node(1))["cluster"], theirs);
-    assert_eq!(cluster.status(first)["cluster"], own);
+    assert_eq!(other.status(other.node(1))["cluster"], other_id);
+    assert_eq!(cluster.status(first)["cluster"], own_id);
 }
 
 #[test]
@@ -188,15 +193,17 @@ fn invalid_requests_get_specific_errors_and_change_nothing() {
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task(1));
     let version = session.job(id)["version"].clone();
+
     let json = ("content-type", "application/json");
     let post = |body: &[u8]| Call::new(Method::POST, "/v1/jobs").raw(body.to_vec()).header(json.0, json.1);
     let oversized = format!("{{\"jobs\": [{{\"body\": \"{}\"}}]}}", "x".repeat(17 << 20));
-    let lone = |field: &str, value: Value| {
+    let submit_with = |field: &str, value: Value| {
         let mut spec = session.task(1);
         spec[field] = value;
         Call::post("/v1/jobs", &json!({"jobs": [spec]}))
     };
-    for (what, call, status, code, says) in [
+
+    for (case, call, status, code, expected_text) in [
         ("bad JSON", post(b"{\"jobs\": ["), 400, "invalid", "line 1"),
         ("no object", post(b"17"), 400, "invalid", ""),
         ("an unknown field", Call::post("/v1/jobs", &json!({"jobs": [], "colour": 1})), 400, "invalid", "colour"),
@@ -216,11 +223,12 @@ fn invalid_requests_get_specific_errors_and_change_nothing() {
         ("a foreign host", Call::get("/v1/jobs").header("host", "evil.example"), 403, "forbidden", ""),
         ("a foreign origin", post(b"{}").header("origin", "http://evil.example"), 403, "forbidden", ""),
     ] {
-        let answer = session.client.call(call);
-        assert_eq!(answer.status, status, "{what}: {}", answer.text);
-        assert!(code.is_empty() || answer.code() == code, "{what}: {}", answer.text);
-        assert!(answer.text.contains(says), "{what} is not named: {}", answer.text);
+        let response = session.client.call(call);
+        assert_eq!(response.status, status, "{case}: {}", response.text);
+        assert!(code.is_empty() || response.code() == code, "{case}: {}", response.text);
+        assert!(response.text.contains(expected_text), "{case} is not named: {}", response.text);
     }
+
     for (field, value) in [
         ("colour", json!("red")),
         ("priority", json!("urgentest")),
@@ -230,10 +238,11 @@ fn invalid_requests_get_specific_errors_and_change_nothing() {
         ("on_failure", json!("panic")),
         ("meta", json!(17)),
     ] {
-        let result = session.client.call(lone(field, value)).body["results"][0].clone();
+        let result = session.client.call(submit_with(field, value)).body["results"][0].clone();
         assert_eq!(result["error"]["code"], "invalid", "{field}: {result}");
         assert!(result.to_string().contains(field), "{field} is not named: {result}");
     }
+
     assert_eq!(session.client.list("queue=q").len(), 1);
     assert_eq!(session.job(id)["version"], version);
     assert_eq!(session.submit(&session.task(1)), id + 1, "a refused request used up an id");
@@ -258,14 +267,16 @@ fn usage_error_and_unreachable_server_have_distinct_exit_codes() {
 #[test]
 fn errors_with_json_flag_are_json() {
     let cluster = Cluster::of_one();
-    let (servers, nothing) = (cluster.servers().join(","), format!("127.0.0.1:{}", unused_port()));
+    let servers = cluster.servers().join(",");
+    let unused = format!("127.0.0.1:{}", unused_port());
     let peer = cluster.node(1).peer.clone();
-    for (arguments, exit, code, says) in [
+
+    for (arguments, exit, code, expected_text) in [
         (&["show", "99"][..], 1, "not_found", "99"),
         (&["pool", "resize", "9999999"], 2, "invalid", "size"),
-        (&["list", "--server", &nothing], 3, "unreachable", &nothing),
-        (&["cluster", "add", "9", "--api", &nothing, "--peer", &nothing], 3, "unavailable", &nothing),
-        (&["cluster", "add", "9", "--api", &nothing, "--peer", &peer], 1, "conflict", "node 1"),
+        (&["list", "--server", &unused], 3, "unreachable", &unused),
+        (&["cluster", "add", "9", "--api", &unused, "--peer", &unused], 3, "unavailable", &unused),
+        (&["cluster", "add", "9", "--api", &unused, "--peer", &peer], 1, "conflict", "node 1"),
         (&["cluster", "add", "9", "--api", "nowhere", "--peer", "nowhere"], 2, "invalid", "HOST:PORT"),
         (&["list", "--server", "nowhere"], 2, "usage", "nowhere"),
         (&["wait"], 2, "usage", "<ID>"),
@@ -277,13 +288,19 @@ fn errors_with_json_flag_are_json() {
         assert_eq!(output.stdout.len(), 0, "{arguments:?}: {}", output.combined());
         let [line] = &json_lines(&output)[..] else { panic!("{arguments:?}: not one line: {}", output.combined()) };
         let error = &line["error"];
-        assert!(error["code"] == code && error["details"].is_object(), "{arguments:?}: {line}");
-        assert!(error["message"].as_str().is_some_and(|message| message.contains(says)), "{arguments:?}: {line}");
+        assert_eq!(error["code"], code, "{arguments:?}: {line}");
+        assert!(error["details"].is_object(), "{arguments:?}: {line}");
+        assert!(
+            error["message"].as_str().is_some_and(|message| message.contains(expected_text)),
+            "{arguments:?}: {line}"
+        );
     }
+
     let several = Cli::new(&["--json", "show", "98", "99"]).servers(&servers).run();
     let jobs: Vec<Value> = json_lines(&several).into_iter().map(|line| line["job"].clone()).collect();
     assert_eq!(several.code, 1);
     assert_eq!(jobs, vec![json!(98), json!(99)]);
+
     let text = Cli::new(&["show", "99"]).servers(&servers).run();
     assert!(text.combined().starts_with("raftq: "), "{}", text.combined());
 }

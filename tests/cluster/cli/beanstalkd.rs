@@ -315,24 +315,31 @@ fn jobs_survive_failover_under_load() {
     });
     let socket = cluster.directory().join("socket");
     let _gateway = Process::start(&cluster, "beanstalkd", &["beanstalkd", "-l", &format!("unix:{}", socket.display())]);
-    let (put, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
-    let (mut acknowledged, mut done) = (BTreeSet::new(), BTreeSet::new());
+
+    let put = AtomicUsize::new(0);
+    let stop = AtomicBool::new(false);
+    let mut acknowledged = BTreeSet::new();
+    let mut done = BTreeSet::new();
     thread::scope(|scope| {
         let producers: Vec<_> = (0..CLIENTS).map(|_| scope.spawn(|| produce(&socket, &put, JOBS))).collect();
         let workers: Vec<_> = (0..CLIENTS).map(|_| scope.spawn(|| work(&socket, &stop))).collect();
         eventually("the load runs", SETTLE, || (put.load(Ordering::Relaxed) > JOBS / 4).then_some(()));
+
         cluster.kill_leader();
         producers.into_iter().for_each(|producer| acknowledged.extend(producer.join().expect("no panic")));
+
         let mut client = Client::connect(&socket);
         eventually("all jobs are done", SETTLE, || {
-            let left = ["ready", "reserved", "delayed", "buried"].map(|state| format!("current-jobs-{state}"));
-            left.iter().all(|key| client.number("stats", key) == 0).then_some(())
+            let counters = ["ready", "reserved", "delayed", "buried"].map(|state| format!("current-jobs-{state}"));
+            counters.iter().all(|key| client.number("stats", key) == 0).then_some(())
         });
         stop.store(true, Ordering::Relaxed);
         workers.into_iter().for_each(|worker| done.extend(worker.join().expect("no panic")));
     });
+
     let lost: Vec<_> = acknowledged.difference(&done).collect();
-    assert!(lost.is_empty() && acknowledged.len() >= JOBS, "{} acknowledged, lost: {lost:?}", acknowledged.len());
+    assert!(lost.is_empty(), "{} acknowledged, lost: {lost:?}", acknowledged.len());
+    assert!(acknowledged.len() >= JOBS, "only {} jobs were acknowledged", acknowledged.len());
 }
 
 /// beanstalkd clients have no tokens, so they get the permissions of the server's token.

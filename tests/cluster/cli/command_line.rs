@@ -33,6 +33,7 @@ fn interrupt_wait_reports_that_job_is_still_active() {
         let running = eventually("the command runs", SOON, || session.client.list("status=running").pop());
         let id = running["id"].as_u64().expect("an id");
         waiting.await_handler(Signal::SIGINT);
+
         // The process must die from the signal instead of exiting, so that a shell reports 130 and aborts its script.
         assert_eq!(waiting.end_with(Signal::SIGINT, SOON), None);
         let printed = std::fs::read_to_string(cluster.directory().join(format!("{name}.log"))).expect("a log");
@@ -41,13 +42,15 @@ fn interrupt_wait_reports_that_job_is_still_active() {
             "{printed}"
         );
         assert_eq!(session.status(id), "running");
-        let also = Process::start(&cluster, "also", &["wait", &id.to_string(), "987"]);
-        eventually("it waits", SOON, || {
+
+        let second_wait = Process::start(&cluster, "also", &["wait", &id.to_string(), "987"]);
+        eventually("the second command waits", SOON, || {
             std::fs::read_to_string(cluster.directory().join("also.log")).ok()?.contains("987").then_some(())
         });
-        assert_eq!(also.end_with(Signal::SIGINT, SOON), None);
+        assert_eq!(second_wait.end_with(Signal::SIGINT, SOON), None);
         let printed = std::fs::read_to_string(cluster.directory().join("also.log")).expect("a log");
         assert!(printed.contains(&format!("raftq: job {id} is still active;")), "{printed}");
+
         session.verb(id, "cancel", json!({"kill": true}));
         session.wait_status(id, "canceled");
     }
@@ -80,6 +83,7 @@ fn wait_with_selection_covers_matching_jobs() {
     submit(&["--wait", "-g", "evening", "--on-failure", "error", "--", "false"]);
     let ids = [(); 2].map(|()| submit(&["-g", "night", "-q", "later", "--", "true"]));
     submit(&["-g", "day", "--sleep", "600"]);
+
     // The jobs must not finish before they are selected.
     let waiting = Process::start(&cluster, "waiting", &["wait", "-g", "night"]);
     waiting.await_handler(Signal::SIGINT);
@@ -90,13 +94,16 @@ fn wait_with_selection_covers_matching_jobs() {
     rows.sort_unstable();
     assert_eq!(exit, Some(0));
     assert_eq!(rows, ids.each_ref().map(|id| format!("{id}\tsuccess\t0")));
+
     let named = raftq(&cluster, &["wait", "1-2", "-g", "evening"]);
     assert_eq!(named.code, 1, "{}{}", named.stdout, named.stderr);
     assert_eq!(named.stdout.lines().count(), 1, "{}{}", named.stdout, named.stderr);
+
     // Jobs that have already failed are included, so that the exit code does not depend on when the wait starts.
     let failed = raftq(&cluster, &["wait", "-g", "evening"]);
     assert_eq!(failed.code, 1, "{}", failed.stderr);
     assert_eq!(failed.stdout, "1\terror\t1\n", "{}", failed.stderr);
+
     let none = raftq(&cluster, &["wait", "-g", "nihgt"]);
     assert_eq!(none.code, 0);
     assert_eq!(none.stdout, "");

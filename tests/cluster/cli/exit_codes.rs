@@ -109,6 +109,7 @@ fn unread(cluster: &Cluster, arguments: &str) -> Option<i32> {
 fn closed_output_preserves_exit_code() {
     let cluster = Cluster::of_one();
     assert_eq!(bash(&cluster, "raftq submit --wait --shell 'echo a; echo b >&2; exit 3'").code, 3);
+
     for (arguments, code) in [
         ("wait 1", 1),
         ("wait 1 1", 1),
@@ -131,6 +132,7 @@ fn closed_output_preserves_exit_code() {
     ] {
         assert_eq!(unread(&cluster, arguments), Some(code), "{arguments}");
     }
+
     for command in ["list", "wait 1", "--help", "completions fish"] {
         let full = bash(&cluster, &format!("raftq {command} > /dev/full"));
         assert_eq!(full.code, 1, "{}", full.stderr);

@@ -59,6 +59,7 @@ fn promise_03_concurrent_claims_never_share_an_op() {
     let cluster = Cluster::builder().runtime_threads(4).start();
     let session = Session::new(&cluster, "q");
     session.submit_each(&vec![session.task(1); JOBS]);
+
     let grants: Mutex<Vec<Held>> = Mutex::default();
     thread::scope(|scope| {
         for worker in 0..4 {
@@ -78,12 +79,14 @@ fn promise_03_concurrent_claims_never_share_an_op() {
         }
         cluster.kill_leader();
     });
+
     let grants = grants.into_inner().expect("all claimers have ended");
     let jobs: BTreeSet<u64> = grants.iter().map(|held| held.job).collect();
     let leases: BTreeSet<u64> = grants.iter().map(|held| held.lease).collect();
     assert_eq!(grants.len(), JOBS, "each job is granted exactly once");
     assert_eq!(jobs.len(), JOBS, "a job was given twice");
     assert_eq!(leases.len(), JOBS, "a lease was given twice");
+
     for held in grants.iter().step_by(20) {
         let stale = Held { lease: held.lease + 1_000_000, ..held.clone() };
         session.lease_refused(stale.item("finish", json!({"outcome": "success"})), "stale_lease");
@@ -98,6 +101,7 @@ fn promise_04_canceled_jobs_never_start() {
     let cluster = Cluster::builder().runtime_threads(4).start();
     let session = Session::new(&cluster, "q");
     let ids = session.submit_each(&vec![session.task(1); JOBS]);
+
     let started: Mutex<BTreeSet<u64>> = Mutex::default();
     let canceled: Vec<u64> = thread::scope(|scope| {
         scope.spawn(|| {
@@ -118,6 +122,7 @@ fn promise_04_canceled_jobs_never_start() {
         cluster.kill_leader();
         canceler.join().expect("every cancel was answered")
     });
+
     assert!(!canceled.is_empty(), "nothing was canceled: nothing was tested");
     let started = started.into_inner().expect("the claimer has ended");
     for id in canceled {
@@ -261,8 +266,9 @@ fn promise_11_request_to_minority_fails_with_typed_error() {
     let cluster = Cluster::builder().runtime_threads(4).start();
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task(1));
-    let alone = cluster.leader();
-    cluster.nodes.iter().filter(|node| node.id != alone.id).for_each(Node::pause);
+
+    let isolated = cluster.leader();
+    cluster.nodes.iter().filter(|node| node.id != isolated.id).for_each(Node::pause);
     let calls = [
         Call::post("/v1/jobs", &session.task(1)),
         Call::post("/v1/claim", &session.claim_body(json!({"wait_ms": 60_000}))),
@@ -272,17 +278,20 @@ fn promise_11_request_to_minority_fails_with_typed_error() {
         Call::get(&format!("/v1/jobs/{id}")),
         Call::get("/v1/jobs?queue=q"),
     ];
-    for (place, call) in calls.into_iter().enumerate() {
+
+    for (index, call) in calls.into_iter().enumerate() {
         // The leader detects that it has lost the majority during the first request.
-        let timeout = if place == 0 { "1500" } else { "500" };
+        let timeout = if index == 0 { "1500" } else { "500" };
         // The client waits only as long as the server's default timeout, so a response shows that the header applies.
         let call = session.client.keyed(call).header("raftq-timeout-ms", timeout).within(Duration::from_secs(10));
-        let answer = session.client.once(&alone.api, &call).unwrap_or_else(|error| panic!("{call:?}: {error:?}"));
-        let typed = ["no_leader", "outcome_unknown", "timeout"].contains(&answer.code());
-        assert!(typed, "{call:?}: {} {}", answer.status, answer.text);
-        assert!(answer.text.len() < 300, "nothing of the inside: {}", answer.text);
+        let response = session.client.once(&isolated.api, &call).unwrap_or_else(|error| panic!("{call:?}: {error:?}"));
+
+        let is_typed = ["no_leader", "outcome_unknown", "timeout"].contains(&response.code());
+        assert!(is_typed, "{call:?}: {} {}", response.status, response.text);
+        assert!(response.text.len() < 300, "the error reveals internal details: {}", response.text);
     }
-    cluster.nodes.iter().filter(|node| node.id != alone.id).for_each(Node::resume);
+
+    cluster.nodes.iter().filter(|node| node.id != isolated.id).for_each(Node::resume);
     cluster.settle();
 }
 

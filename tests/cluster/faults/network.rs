@@ -30,6 +30,7 @@ fn restart_after_crash_of_all_nodes_preserves_state() {
     let delayed = session.submit(&session.task_with(1, json!({"delay_ms": 3_600_000})));
     let queued = session.submit(&session.task_with(1, json!({"priority": -3, "name": "kept"})));
     let ids = [success, buried, running, reserved, delayed, queued];
+
     // The cluster clock stops while there is no leader. The wall-clock times `ready_at`, `until` and `heard_at`
     // therefore shift by the duration of the outage.
     let job = |id: u64| {
@@ -48,14 +49,16 @@ fn restart_after_crash_of_all_nodes_preserves_state() {
 
     cluster.kill_all();
     cluster.heal();
+
     for (id, (before, ready_at)) in ids.iter().zip(before) {
-        let (after, later) = job(*id);
+        let (after, new_ready_at) = job(*id);
         assert_eq!(after, before);
-        assert!(later >= ready_at, "no delay is shorter than granted: {later:?}, {ready_at:?}");
+        assert!(new_ready_at >= ready_at, "no delay is shorter than granted: {new_ready_at:?}, {ready_at:?}");
     }
+
     session.touch(&held);
     session.start(&waiting);
-    assert_eq!(session.submit(&session.task(1)), queued + 1, "ids go on where they were");
+    assert_eq!(session.submit(&session.task(1)), queued + 1, "job IDs continue after the restart");
 }
 
 #[test]
@@ -245,17 +248,20 @@ fn rolling_restart_under_load_fails_no_request() {
                 }
             });
         }
+
         let long = session.submit(&json!({"sleep": 3}));
         for node in &cluster.nodes {
             assert!(node.terminate(SOON).success());
             node.start();
             cluster.settle();
         }
+
         let job = session.wait_status(long, "success");
         assert_eq!(job["lost"], 0, "a long job was not waited for");
         assert_eq!(job["attempts"], 1, "a long job was not waited for");
         stop.store(true, Ordering::Relaxed);
     });
+
     oracle.check(&session.client);
     cluster.wait_for_equal_hashes(SOON);
 }

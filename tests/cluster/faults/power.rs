@@ -30,7 +30,9 @@ fn left(round: u64) -> Left {
 #[test]
 fn promise_01_acknowledged_writes_survive_a_power_failure() {
     let cluster = Cluster::failing_from_the_start(Node::forget_unsynced);
-    let (oracle, is_over) = (Oracle::new("q"), AtomicBool::new(false));
+    let oracle = Oracle::new("q");
+    let is_over = AtomicBool::new(false);
+
     thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
@@ -40,10 +42,12 @@ fn promise_01_acknowledged_writes_survive_a_power_failure() {
                 }
             });
         }
+
         let _over = Over(&is_over);
         for (round, failing) in (0..).zip([1, 2, 3, 1, 2, 3]) {
             let enough = oracle.acknowledged().len() + 20;
             eventually("jobs are submitted", SOON, || (oracle.acknowledged().len() > enough).then_some(()));
+
             // In the later rounds, the power fails during a state store flush and log truncation.
             if round >= 3 {
                 scope.spawn(|| drop(cluster.client().attempt(&Call::post("/v1/cluster/snapshot", &json!({})))));
@@ -53,6 +57,7 @@ fn promise_01_acknowledged_writes_survive_a_power_failure() {
             cluster.heal();
         }
     });
+
     oracle.check(&cluster.client());
 }
 

@@ -130,18 +130,20 @@ fn archive_after_clock_jump_selects_only_older_jobs() {
     const APART_MS: u64 = 8000;
     let cluster = Cluster::failing();
     let session = Session::new(&cluster, "q");
-    let end_one = || {
+    let finish_job = || {
         let id = session.submit(&session.task(1));
         session.succeed(&session.take(), json!(null));
         (id, session.job(id)["ended_at"].as_u64().expect("ended"))
     };
-    let (old, old_end) = end_one();
-    stays("nobody asks for anything", Duration::from_millis(APART_MS), || true);
-    let (young, young_end) = eventually("the next ends some seconds later", Duration::from_secs(20), || {
-        Some(end_one()).filter(|(_, end)| *end >= old_end + APART_MS)
+
+    let (old, old_end) = finish_job();
+    stays("time passes", Duration::from_millis(APART_MS), || true);
+    let (young, young_end) = eventually("a job finishes several seconds later", Duration::from_secs(20), || {
+        Some(finish_job()).filter(|(_, end)| *end >= old_end + APART_MS)
     });
     let running = session.submit(&session.task(1));
     session.take();
+
     // The jump makes the older job at least 62 s old, and the younger job less than 60 s old.
     let passed_s = (young_end - old_end).div_ceil(1000);
     cluster.nodes.iter().for_each(|node| node.fail(Fault::ClockAhead(62 - passed_s)));
@@ -149,12 +151,14 @@ fn archive_after_clock_jump_selects_only_older_jobs() {
         let id = session.submit(&session.task(1));
         (session.job(id)["received_at"].as_u64()? > young_end + 40_000).then_some(())
     });
-    let answer = session.post("/v1/archive", &json!({"age_s": 60, "limit": 1000})).ok();
-    assert_eq!(answer["left"], 0, "{answer}");
+
+    let response = session.post("/v1/archive", &json!({"age_s": 60, "limit": 1000})).ok();
+    assert_eq!(response["left"], 0, "{response}");
     let archived = |id: u64| session.job(id)["archived"] == true;
-    assert!(archived(old), "{answer}");
-    assert!(!archived(running), "{answer}");
-    assert!(!archived(young) || age_ms(&session, young) >= 60_000, "archived too early: {answer}");
+    assert!(archived(old), "{response}");
+    assert!(!archived(running), "{response}");
+    assert!(!archived(young) || age_ms(&session, young) >= 60_000, "archived too early: {response}");
+
     session.post("/v1/archive", &json!({"age_s": "all"})).ok();
     assert!(archived(young));
     assert!(!archived(running));

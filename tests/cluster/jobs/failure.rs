@@ -18,30 +18,35 @@ fn failure_after_last_retry_buries_job_until_kicked() {
     scenario(|session| {
         let backoff = json!({"base_ms": 100, "cap_ms": 200});
         let id = session.submit(&session.task_with(1, json!({"retries": 2, "backoff": backoff})));
-        for (left, attempt, after) in [(2, 1, "delayed"), (1, 2, "delayed"), (0, 3, "buried")] {
-            assert_eq!(session.job(id)["retries_left"], left);
+
+        for (retries_left, attempt, next_status) in [(2, 1, "delayed"), (1, 2, "delayed"), (0, 3, "buried")] {
+            assert_eq!(session.job(id)["retries_left"], retries_left);
             let held = session.claim_with(json!({"start": true, "wait_ms": 5000})).pop().expect("the job comes back");
             let before_failure = Instant::now();
             session.fail(&held, "exit_nonzero");
+
             let job = session.job(id);
             assert_eq!(job["attempts"], attempt);
             // The backoff can expire before the read, after a failover or on a slow machine.
             let can_be_due = session.is_disturbed() || before_failure.elapsed() >= Duration::from_millis(100);
-            if !(after == "delayed" && can_be_due && job["status"] == "queued") {
-                assert_eq!(job["status"], after);
+            if !(next_status == "delayed" && can_be_due && job["status"] == "queued") {
+                assert_eq!(job["status"], next_status);
             }
         }
+
         session.verb(id, "kick", json!({}));
         let job = session.job(id);
         assert_eq!(job["status"], "queued");
         assert_eq!(job["attempts"], 3);
         assert_eq!(job["retries_left"], 2);
+
         let second = session.try_verb(id, "kick", json!({}));
         assert_eq!(
             session.job(id)["version"],
             job["version"],
             "a second kick of a queued job did something: {second:?}"
         );
+
         session.succeed(&session.take(), json!(null));
     });
 }

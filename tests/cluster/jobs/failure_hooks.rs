@@ -11,65 +11,72 @@ const SOON: Duration = Duration::from_secs(20);
 #[test]
 fn failure_hook_receives_job_and_cause() {
     let cluster = Cluster::of_one();
-    let heard = cluster.directory().canonicalize().expect("it is there").join("heard");
-    let command = format!("cat > {0}.new; mv {0}.new {0}", heard.display());
-    eventually("the cluster knows such commands", SOON, || {
+    let report = cluster.directory().canonicalize().expect("it is there").join("report");
+    let command = format!("cat > {0}.new; mv {0}.new {0}", report.display());
+    eventually("the cluster supports failure hooks", SOON, || {
         (Process::output(&cluster, &["policy", "--on-failure", &command]).0 == Some(0)).then_some(())
     });
+
     let line = "echo the disk is full '$(reboot)' \"$HOME\" >&2; exit 3";
     let id = raftq_ok(&cluster, &["submit", "--name", "nightly", "--shell", line]).stdout;
-    let notifications = eventually("the command ran", SOON, || fs::read_to_string(&heard).ok());
+    let notifications = eventually("the hook has run", SOON, || fs::read_to_string(&report).ok());
     for part in [&format!("job {} (nightly): buried", id.trim()), "exit code 3", line, "the disk is full $(reboot) /"] {
         assert!(notifications.contains(part), "no {part} in {notifications}");
     }
-    fs::remove_file(&heard).expect("it was there");
-    let telling = Session::new(&cluster, "default").get("/v1/jobs/2").ok()["ops"][0]["args"].clone();
-    assert_eq!(telling["timeout_s"], 300, "a command that never ends would take a slot for each failure: {telling}");
+    fs::remove_file(&report).expect("it was there");
+
+    let hook_args = Session::new(&cluster, "default").get("/v1/jobs/2").ok()["ops"][0]["args"].clone();
+    assert_eq!(
+        hook_args["timeout_s"], 300,
+        "a command that never ends would take a slot for each failure: {hook_args}"
+    );
+
     raftq_ok(&cluster, &["submit", "--on-failure-run", "", "--shell", "exit 4"]);
-    let own = format!("echo $RAFTQ_FAILED_REASON in $PWD > {}; exit 1", heard.display());
-    raftq_ok(&cluster, &["submit", "--on-failure-run", &own, "--cwd", "/usr", "--shell", "exit 5"]);
-    let notifications =
-        eventually("its own command ran", SOON, || fs::read_to_string(&heard).ok().filter(|it| !it.is_empty()));
+    let job_hook = format!("echo $RAFTQ_FAILED_REASON in $PWD > {}; exit 1", report.display());
+    raftq_ok(&cluster, &["submit", "--on-failure-run", &job_hook, "--cwd", "/usr", "--shell", "exit 5"]);
+    let notifications = eventually("the job's own hook has run", SOON, || {
+        fs::read_to_string(&report).ok().filter(|text| !text.is_empty())
+    });
     assert_eq!(notifications, "buried: exit_nonzero, exit code 5 in /usr\n");
+
     let client = cluster.client();
-    eventually("the command that told of it has failed", SOON, || {
-        (client.list("status=buried").len() == 4).then_some(())
-    });
+    eventually("the hook has failed", SOON, || (client.list("status=buried").len() == 4).then_some(()));
     let before = client.list("").len();
-    stays("nobody is told of a command that failed to tell", Duration::from_secs(1), || {
-        client.list("").len() == before
-    });
+    stays("a failed hook triggers no further hook", Duration::from_secs(1), || client.list("").len() == before);
 }
 
 #[test]
 fn failure_hook_runs_once_per_failure_across_failovers() {
     let cluster = Cluster::start();
-    let session = Session::new(&cluster, "told");
-    eventually("the cluster knows such commands", SOON, || {
+    let session = Session::new(&cluster, "hooks");
+    eventually("the cluster supports failure hooks", SOON, || {
         (Process::output(&cluster, &["policy", "--on-failure", "true"]).0 == Some(0)).then_some(())
     });
-    let ids: Vec<u64> = (0..30).map(|_| session.submit(&json!({"queue": "told", "sleep": 0}))).collect();
-    for some in ids.chunks(10) {
-        let claim = json!({"worker": {"id": "tester"}, "ids": some, "start": true});
+    let ids: Vec<u64> = (0..30).map(|_| session.submit(&json!({"queue": "hooks", "sleep": 0}))).collect();
+
+    for chunk in ids.chunks(10) {
+        let claim = json!({"worker": {"id": "tester"}, "ids": chunk, "start": true});
         let claimed = session.post("/v1/claim", &claim).ok();
         let failure = json!({"outcome": "failure", "fail_reason": "odd", "retryable": false});
         let held = claimed["jobs"].as_array().expect("a list").iter().map(Held::read);
         let items: Vec<Value> = held.map(|held| held.item("finish", failure.clone())).collect();
         session.post("/v1/leases", &json!({"items": items})).ok();
+
         let killed = cluster.kill_leader();
         cluster.node(killed).start();
         cluster.settle();
     }
+
     let client = cluster.client();
     let notifications = || {
         let names = client.list("").into_iter().filter_map(|job| job["name"].as_str().map(str::to_owned));
         names.filter(|name| name.starts_with("failure of")).collect::<Vec<_>>()
     };
-    let mut notifications = eventually("all are told", SOON, || {
+    let mut notifications = eventually("every failure has a hook job", SOON, || {
         Some(notifications()).filter(|notifications| notifications.len() >= ids.len())
     });
-    let mut wanted: Vec<String> = ids.iter().map(|id| format!("failure of job {id}")).collect();
+    let mut expected: Vec<String> = ids.iter().map(|id| format!("failure of job {id}")).collect();
     notifications.sort();
-    wanted.sort();
-    assert_eq!(notifications, wanted);
+    expected.sort();
+    assert_eq!(notifications, expected);
 }

@@ -59,24 +59,31 @@ fn lease_batch_returns_result_for_each_item() {
             (json!({"job": 1_000_000, "lease": 1, "do": "touch"}), "not_found"),
             (second.item("finish", success), "ok"),
         ];
+
         let items: Vec<&Value> = calls.iter().map(|(item, _)| item).collect();
-        let answer = session.post("/v1/leases", &json!({"items": items, "claim": session.claim_body(json!({}))})).ok();
-        let results = answer["results"].as_array().expect("a result for each");
-        assert_eq!(results.len(), calls.len(), "{answer}");
+        let response =
+            session.post("/v1/leases", &json!({"items": items, "claim": session.claim_body(json!({}))})).ok();
+
+        let results = response["results"].as_array().expect("a result for each");
+        assert_eq!(results.len(), calls.len(), "{response}");
         for ((item, expected), result) in calls.iter().zip(results) {
             let code = result["error"]["code"].as_str().unwrap_or("ok");
             assert_eq!(code, *expected, "{item} gave {result}");
             assert_eq!(result["ok"] == true, *expected == "ok", "{item} gave {result}");
         }
+
         // The claim is applied after the items, so it finds the job that was released.
-        assert_eq!(answer["jobs"][0]["job"]["id"], fourth.job, "{answer}");
+        assert_eq!(response["jobs"][0]["job"]["id"], fourth.job, "{response}");
         let statuses: Vec<String> = ids.iter().map(|id| session.status(*id)).collect();
         assert_eq!(statuses, ["running", "success", "success", "reserved"]);
-        let (running, log) = (session.job(first.job), session.get(&format!("/v1/jobs/{}/log", first.job)).ok());
+
+        let running = session.job(first.job);
+        let log = session.get(&format!("/v1/jobs/{}/log", first.job)).ok();
         assert_eq!(running["ops"][0]["host"], "h", "{running}");
         assert_eq!(running["ops"][0]["pid"], 7, "{running}");
         assert_eq!(running["attempts"], 1, "{running}");
         assert_eq!(log["log"].as_array().map(Vec::len), Some(1), "{log}");
+
         session.succeed(first, json!(1));
     });
 }
@@ -101,22 +108,24 @@ fn attempt_of_worker_without_host_has_no_location() {
 fn lease_expiry_passes_job_to_next_worker() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
-    for second in ["other", "tester"] {
+    for next_worker in ["other", "tester"] {
         let id = session.submit(&session.task(1));
         let silent = claim_as(&session, "tester", json!({"lease_ms": 100, "start": true}));
+
         // If the expiry is late, it ends the claim of the same worker, which then has to claim again.
-        let worker = json!({"id": second, "host": "localhost", "pid": 1});
+        let worker = json!({"id": next_worker, "host": "localhost", "pid": 1});
         let claim = || session.claim_with(json!({"worker": worker, "wait_ms": 20_000, "start": true})).pop();
-        let next = claim().or_else(|| (second == "tester").then(claim).flatten()).expect("the job is requeued");
+        let next = claim().or_else(|| (next_worker == "tester").then(claim).flatten()).expect("the job is requeued");
         assert_eq!(silent.job, id);
         assert_eq!(silent.lease_ms, 100);
         assert_eq!(next.job, id);
         assert!(next.lease > silent.lease, "lease numbers rise");
+
         for verb in EVERY_VERB {
-            let finish = silent.item(verb, outcome(verb));
-            session.lease_refused(finish, "stale_lease");
+            session.lease_refused(silent.item(verb, outcome(verb)), "stale_lease");
         }
         assert_eq!(session.status(id), "running");
+
         session.succeed(&next, json!("by the second"));
         let job = session.job(id);
         assert_eq!(job["status"], "success");

@@ -206,31 +206,30 @@ fn finish_with_child_jobs_submits_them() {
     cluster.wait_for_newest_level();
     let session = Session::new(&cluster, "children");
     let child = r#"{"queue": "children", "ops": [{"kind": "task"}]}"#;
-    let bad = r#"{"queue": "children", "ops": []}"#;
-    let before = |session: &Session| session.client.list("queue=children").len();
+    let invalid = r#"{"queue": "children", "ops": []}"#;
+    let child_count = || session.client.list("queue=children").len();
+
     for lines in [vec![], vec![child], vec![child, child]] {
-        let before = before(&session);
+        let before = child_count();
         let job = session.wait_status(session.submit(&leaves_jobs(&cluster, &lines)), "success");
         let jobs = job["ops"][0]["result"]["jobs"].as_array().cloned().unwrap_or_default();
         assert_eq!(jobs.len(), lines.len(), "{job}");
         assert!(jobs.iter().all(|job| job[0] == true && job[1].is_u64()), "{job}");
-        assert_eq!(
-            session.client.list("queue=children").len(),
-            before + lines.len(),
-            "they come with the parent's finish"
-        );
+        assert_eq!(child_count(), before + lines.len(), "the parent's finish submits its children");
     }
+
     // An invalid line is a bug in the command. Submitting the other lines would hide the bug.
-    let none_more = before(&session);
-    let job = session.wait_status(session.submit(&leaves_jobs(&cluster, &[child, bad, child])), "buried");
+    let before = child_count();
+    let job = session.wait_status(session.submit(&leaves_jobs(&cluster, &[child, invalid, child])), "buried");
     assert_eq!(job["fail_reason"], "invalid_exit", "{job}");
     assert!(job["ops"][0]["history"][0]["error"].as_str().is_some_and(|text| text.contains("jobs[1].ops")), "{job}");
-    assert_eq!(before(&session), none_more);
+    assert_eq!(child_count(), before);
+
     // A command that fails submits no jobs.
-    let before = session.client.list("queue=children").len();
+    let before = child_count();
     let id = session.submit(&json!({"shell": format!("echo '{child}' > $RAFTQ_JOBS_FILE; exit 1")}));
     session.wait_status(id, "buried");
-    assert_eq!(session.client.list("queue=children").len(), before);
+    assert_eq!(child_count(), before);
 }
 
 /// Returns the spec of a command that writes `lines` to its jobs file.
@@ -254,21 +253,25 @@ fn child_jobs_during_drain_are_submitted_afterward() {
             gate(&cluster, queue),
             parent["shell"].as_str().expect("a text")
         ));
-        let (before, id) = (session.client.list("queue=children").len(), session.submit(&parent));
+        let before = session.client.list("queue=children").len();
+        let id = session.submit(&parent);
         session.wait_status(id, "running");
+
         session.put("/v1/drain", &json!({"drained": true})).ok();
         fs::write(gate(&cluster, queue), "").expect("writable");
         let (code, stderr) = Process::stderr(&cluster, &["wait", &id.to_string()]);
         assert_eq!(code, Some(0), "{stderr}");
         assert!(stderr.contains("2 child jobs were not submitted yet"), "{stderr}");
         assert_eq!(session.client.list("queue=children").len(), before);
+
         cluster.kill_leader();
         cluster.heal();
         session.put("/v1/drain", &json!({"drained": false})).ok();
-        let count = || (session.client.list("queue=children").len() == before + 2).then_some(());
-        eventually("they are submitted", SETTLE, count);
+        let has_children = || (session.client.list("queue=children").len() == before + 2).then_some(());
+        eventually("the children are submitted", SETTLE, has_children);
         let (code, stderr) = Process::stderr(&cluster, &["wait", &id.to_string()]);
-        assert!(code == Some(0) && stderr.contains(": submitted jobs"), "{stderr}");
+        assert_eq!(code, Some(0), "{stderr}");
+        assert!(stderr.contains(": submitted jobs"), "{stderr}");
     }
 }
 

@@ -157,22 +157,25 @@ fn many_waits_during_failover_see_the_change() {
         let running = cluster.nodes.iter().filter(|node| node.is_running());
         running.map(|node| metric_or_zero(&cluster, node, "raftq_waiting_for_jobs")).sum::<usize>()
     };
+
     thread::scope(|scope| {
         let wait = || {
             let call = Call::get(&path).header("raftq-timeout-ms", "60000").within(Duration::from_secs(60));
             cluster.client().call(call).ok()
         };
-        let small = || thread::Builder::new().stack_size(256 << 10);
+        let small_thread = || thread::Builder::new().stack_size(256 << 10);
         let waits: Vec<_> =
-            (0..WAITS).map(|_| small().spawn_scoped(scope, wait).expect("a thread can be started")).collect();
+            (0..WAITS).map(|_| small_thread().spawn_scoped(scope, wait).expect("a thread can be started")).collect();
         eventually("all wait", Duration::from_secs(30), || (waiting() == WAITS).then_some(()));
+
         cluster.kill_leader();
         // The clients of the killed node have retried on the other nodes.
         eventually("all wait again", Duration::from_secs(30), || (waiting() == WAITS).then_some(()));
+
         session.verb(id, "priority", json!({"priority": -5}));
         for wait in waits {
-            let answer = wait.join().expect("it was answered");
-            assert_eq!(answer["job"]["priority"], -5, "{answer}");
+            let response = wait.join().expect("the wait succeeds");
+            assert_eq!(response["job"]["priority"], -5, "{response}");
         }
     });
 }

@@ -79,30 +79,38 @@ fn schedule_with_wrong_leader_clock_is_suspended() {
 fn schedule_commands_manage_full_lifecycle() {
     let cluster = Cluster::start();
     let raftq = |line: &str| Process::output(&cluster, &line.split(' ').collect::<Vec<_>>());
+
     let (code, shown) = raftq("schedule add poll --every 1s --json -- true");
     assert_eq!(code, Some(0), "{shown}");
     let shown: Value = serde_json::from_str(&shown).expect("JSON");
     assert_eq!(shown["every_ms"], 1000);
     assert_eq!(shown["spec"]["ops"][0]["argv"], json!(["true"]));
-    assert_eq!(raftq("schedule add poll --every 1s -- true").0, Some(1), "there is one of this name");
+
+    assert_eq!(raftq("schedule add poll --every 1s -- true").0, Some(1), "the name is taken");
     assert_eq!(raftq("schedule add poll --every 1s --replace -- true").0, Some(0));
     assert_eq!(raftq("schedule add bad --cron @never -- true").0, Some(2));
+
     eventually("a slot is taken", SOON, || raftq("schedule list").1.contains("submitted (job ").then_some(()));
     let events =
         |server: &str| raftq(&format!("events --server {server} --from 0.0 --kind schedule_slot --count 2 --json")).1;
     let event_lists: Vec<String> = cluster.servers().iter().map(|server| events(server)).collect();
-    assert!(event_lists.iter().all(|events| *events == event_lists[0]), "each node tells the same: {event_lists:?}");
+    assert!(event_lists.iter().all(|events| *events == event_lists[0]), "the nodes disagree: {event_lists:?}");
     let first: Value = serde_json::from_str(event_lists[0].lines().next().expect("two lines")).expect("JSON");
-    let (data, slot) = (&first["data"], &first["data"]["slot"]);
+    let data = &first["data"];
+    let slot = &data["slot"];
     assert_eq!(data["schedule"], "poll", "{first}");
     assert_eq!(slot["outcome"], "submitted", "{first}");
-    assert!(slot["job"].is_u64() && slot["slot_at"].is_u64(), "{first}");
+    assert!(slot["job"].is_u64(), "{first}");
+    assert!(slot["slot_at"].is_u64(), "{first}");
+
     let (code, id) = raftq("schedule run poll");
     assert_eq!(code, Some(0));
     assert_eq!(raftq(&format!("wait {}", id.trim())).0, Some(0));
+
     assert!(raftq("schedule pause poll").1.contains("paused\ttrue"));
     assert!(raftq("schedule resume poll").1.contains("paused\tfalse"));
     assert!(raftq("schedule show poll").1.contains("when\tevery 1.0s"));
+
     assert_eq!(raftq("schedule remove poll").0, Some(0));
     assert_eq!(raftq("schedule show poll").0, Some(1));
 }

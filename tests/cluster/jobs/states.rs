@@ -135,33 +135,41 @@ fn count_list_and_dry_run_of_each_state_select_the_same_jobs() {
     let [admin, mailer] = tokens.map(|token| User { session: &session, token: Some(token) });
     let seed = rand::random();
     println!("seed {seed}");
-    let (mut random, paths) = (StdRng::seed_from_u64(seed), paths());
+    let mut random = StdRng::seed_from_u64(seed);
+    let paths = paths();
+
     let mut jobs = BTreeMap::new();
-    for at in 0..paths.len() * 3 {
+    for index in 0..paths.len() * 3 {
         // Each path occurs in both queues, and further paths are random.
         let (state, spec, actions) =
-            &paths[if at < paths.len() * 2 { at / 2 } else { random.random_range(0..paths.len()) }];
-        let (queue, tenant) = (QUEUES[at % 2], ["acme", "zeta"][random.random_range(0..2)]);
+            &paths[if index < paths.len() * 2 { index / 2 } else { random.random_range(0..paths.len()) }];
+        let queue = QUEUES[index % 2];
+        let tenant = ["acme", "zeta"][random.random_range(0..2)];
         let base = json!({"queue": queue, "tenant": tenant, "groups": ["all"], "name": "job"});
         jobs.insert(admin.create(base, spec, actions), (*state, queue, tenant, actions.ends_with("archive")));
     }
+
     for (user, queues) in [(&admin, &QUEUES[..]), (&mailer, &QUEUES[..1])] {
-        let (stats, listed, group) = (user.get("/v1/stats"), user.get("/v1/queues"), user.get("/v1/groups/all"));
+        let stats = user.get("/v1/stats");
+        let listed = user.get("/v1/queues");
+        let group = user.get("/v1/groups/all");
         for state in STATES {
             let check = |more: Value| {
                 let select = extended(json!({"state": state}), &more);
                 let allows = |field: &str, value: &str| select.get(field).is_none_or(|wanted| wanted == value);
-                let selected = jobs.iter().filter(|(_, (own, queue, tenant, is_archived))| {
+                let selected = jobs.iter().filter(|(_, (job_state, queue, tenant, is_archived))| {
                     let is_listed = queues.contains(queue) && (!is_archived || select["archived"] == true);
-                    *own == state && is_listed && allows("queue", queue) && allows("tenant", tenant)
+                    *job_state == state && is_listed && allows("queue", queue) && allows("tenant", tenant)
                 });
                 let expected: Vec<u64> = selected.map(|(id, _)| *id).collect();
+
                 assert_eq!(user.list(&select), expected, "{select}");
                 let dry_run = user.post("/v1/jobs/bulk", &json!({"do": "cancel", "select": select, "dry_run": true}));
                 assert_eq!(dry_run["matched"], json!(expected.len()), "{select}");
                 assert_eq!(dry_run["next"], Value::Null, "{select}");
                 expected
             };
+
             let all = check(json!({}));
             assert_eq!(stats["states"][state], all.len(), "{state} in {stats}");
             assert_eq!(user.list(&json!({"filter": format!("state = {state}")})), all);
@@ -176,9 +184,11 @@ fn count_list_and_dry_run_of_each_state_select_the_same_jobs() {
             check(json!({"tenant": "zeta", "archived": true}));
         }
     }
+
     let failed_or_held = admin.list(&json!({"state": "failed,on-hold"}));
     assert_eq!(admin.list(&json!({"status": "failed"})), failed_or_held);
     assert_eq!(admin.list(&json!({"status": "queued", "state": "failed"})), [0; 0]);
+
     for invalid in ["state=", "state=queued", "status=retrying", "index=5-1"] {
         admin.call(Call::get(&format!("/v1/jobs?{invalid}"))).refused(400, "invalid");
     }

@@ -128,6 +128,7 @@ fn start_after_expiry_or_move_recovers_or_says_what_to_run() {
     for directory in ["m1/admin", "w1/worker/credentials"] {
         fs::write(cluster.path(directory).join("servers"), servers.join("\n")).expect("written");
     }
+
     eventually("everything has expired", 2 * SETTLE, || (now_ms() > expiry).then_some(()));
     for machine in ["m1", "m2", "m3"] {
         cluster.start_node(machine, "--paused");
@@ -141,6 +142,7 @@ fn start_after_expiry_or_move_recovers_or_says_what_to_run() {
             .eq(servers.iter().copied().map(Some))
             .then_some(())
     });
+
     cluster.await_voters(3);
     assert_same_problems(&cluster, "All queues are paused");
     assert!(cluster.run("raftq certs show m2/data/pki").contains("queue.example.org"));
@@ -148,7 +150,9 @@ fn start_after_expiry_or_move_recovers_or_says_what_to_run() {
 
     let job = cluster.run("raftq submit -- true");
     let expired = cluster.shell("timeout 100 raftq worker --credentials w1/worker/credentials").run();
-    assert!(expired.code == 4 && expired.stderr.contains("raftq cluster join-command --worker"), "{expired:?}");
+    assert_eq!(expired.code, 4, "{expired:?}");
+    assert!(expired.stderr.contains("raftq cluster join-command --worker"), "{expired:?}");
+
     cluster.run("$(raftq cluster join-command --worker) --dir w1");
     cluster.run(&format!("raftq --timeout 60s wait {job}"));
 }

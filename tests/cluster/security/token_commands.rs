@@ -108,17 +108,19 @@ fn worker_without_claim_permission_finishes_running_jobs() {
             let (_, id) = with_token(&cluster, &ops, &["submit", "-q", "remote", "--shell", &command]);
             (id.trim().to_owned(), end)
         });
-        let is = |id: &str, status: &str| (job(&cluster, &ops, id)["status"] == status).then_some(());
+        let has_status = |id: &str, status: &str| (job(&cluster, &ops, id)["status"] == status).then_some(());
         for (id, _) in &jobs {
-            eventually("the worker runs it", SETTLE, || is(id, "running"));
+            eventually("the worker runs the job", SETTLE, || has_status(id, "running"));
         }
+
         let id = &fs::read_to_string(&file).expect("there")[6..14];
         assert_eq!(with_token(&cluster, &ops, &[&["token"][..], change, &[id]].concat()).0, Some(0));
         for (id, end) in &jobs {
             fs::write(end, "").expect("written");
-            eventually("it ends as if nothing had happened", SETTLE, || is(id, "success"));
+            eventually("the job succeeds", SETTLE, || has_status(id, "success"));
         }
-        assert_ne!(worker.ended(SETTLE), Some(0), "it has nothing more to do, and says why");
+
+        assert_ne!(worker.ended(SETTLE), Some(0), "a worker that cannot claim exits with an error");
     }
 }
 
@@ -179,12 +181,13 @@ fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
     fs::write(&program, script).expect("written");
     fs::set_permissions(&program, Permissions::from_mode(0o755)).expect("allowed");
     node.runs(Some(&program));
+
     node.start();
     cluster.settle();
-    let (_, answer) = with_token(&cluster, &first, &["auth", "--json"]);
-    let answer: Value = serde_json::from_str(&answer).expect("JSON");
-    assert_eq!(answer["you"]["user"], "bootstrap", "{answer}");
-    assert_eq!(answer["you"]["roles"], json!(["admin"]), "{answer}");
+    let (_, stdout) = with_token(&cluster, &first, &["auth", "--json"]);
+    let auth: Value = serde_json::from_str(&stdout).expect("JSON");
+    assert_eq!(auth["you"]["user"], "bootstrap", "{auth}");
+    assert_eq!(auth["you"]["roles"], json!(["admin"]), "{auth}");
 
     // The file is ignored once the cluster exists.
     fs::write(&first, "nothing").expect("written");
@@ -202,17 +205,19 @@ fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
     let gone = on_node(&["token", "create", "gone", "--role", "read"]);
     on_node(&["cluster", "backup", "--out", text(&backup)]);
     on_node(&["token", "revoke", &gone[6..14]]);
+
     let tokens_after = |flags: &[&str]| {
         let new = Cluster::builder().nodes(1).lay_out();
         new.node(1).start_with(&[]);
         let server = socket(new.node(1));
         let restore = [&["--server", &server, "cluster", "restore", text(&backup)][..], flags].concat();
-        eventually("the node takes the backup", SETTLE, || {
+        eventually("the node accepts the backup", SETTLE, || {
             (Process::output(&new, &restore).0 == Some(0)).then_some(())
         });
         let (_, known) = Process::output(&new, &["--server", &server, "token", "list", "--json"]);
         serde_json::from_str::<Value>(&known).expect("JSON")["tokens"].clone()
     };
+
     assert_eq!(tokens_after(&["--no-tokens"]), json!([]));
     let known = tokens_after(&[]);
     let is_valid = |token: &Value| token["name"] == "gone" && token["revoked_at"].is_null();

@@ -42,12 +42,14 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
     let followers: Vec<String> = cluster.followers().iter().map(|node| node.api.clone()).collect();
     let node = cluster.followers()[0];
     let ops = create_admin_token(&cluster, node);
-    let us = format!("unix:{}", nix::unistd::geteuid());
-    eventually("the node's log says who has made it", SETTLE, || node.log().contains(&us).then_some(()));
+    let own_user = format!("unix:{}", nix::unistd::geteuid());
+    eventually("the node logs who created the token", SETTLE, || node.log().contains(&own_user).then_some(()));
     let created = with_token(&cluster, &ops, &["token", "create", "ci", "--role", "submit", "--queue", "guarded"]);
     let ci = save_token(&cluster, "ci", created);
+
     let (code, printed) = Process::stderr(&cluster, &["auth", "require"]);
-    assert!(code == Some(4) && printed.contains("locked out"), "{code:?} {printed}");
+    assert_eq!(code, Some(4), "{printed}");
+    assert!(printed.contains("locked out"), "{printed}");
     assert_eq!(with_token(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));
     assert_eq!(with_token(&cluster, &ci, &["submit", "-q", "elsewhere", "--", "true"]).0, Some(4), "out of reach");
 
@@ -57,6 +59,7 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
     let variable = format!("KEY={env}");
     assert_eq!(with_token(&cluster, &ci, &["submit", "-q", "guarded", "-e", &variable, "--", "true"]).0, Some(0));
     let mut jobs = 1;
+
     // The Python environment of `scripts/test` has the `requests` library.
     let python = cache_directory().unwrap_or_default().join("python/bin/python3");
     for (program, script) in [(Path::new("/bin/sh"), CURL), (&python, PYTHON)] {
@@ -73,12 +76,14 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
                 .output()
                 .expect("it starts");
             let printed = String::from_utf8_lossy(&output.stdout);
-            assert!(output.status.success() && printed.contains(r#""id":"#), "{script}: {printed}{output:?}");
+            assert!(output.status.success(), "{script}: {printed}{output:?}");
+            assert!(printed.contains(r#""id":"#), "{script}: {printed}{output:?}");
             jobs += 1;
         }
     }
-    let refused = cluster.client().get(&format!("/v1/jobs?name={query}"));
-    refused.refused(401, "unauthorized");
+
+    let response = cluster.client().get(&format!("/v1/jobs?name={query}"));
+    response.refused(401, "unauthorized");
 
     let secret = fs::read_to_string(&ci).expect("there")[15..40].to_owned();
     let canaries = [&env, &query, &secret];
@@ -95,14 +100,17 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
     for node in &cluster.nodes {
         assert_eq!(tells(&node.log(), &canaries), None);
     }
+
     let backup = cluster.directory().join("backup");
     let path = backup.to_str().expect("text");
     assert_eq!(with_token(&cluster, &ops, &["cluster", "backup", "--out", path]).0, Some(0));
     is_stored_nowhere(&cluster, &secret, &backup);
     assert!(has(&fs::read(&backup).expect("there"), &env), "jobs are not encrypted");
-    let shown = ["--token-file", ci.to_str().expect("text"), "cluster", "backup", "--out", "refused"];
-    let refused = Process::stderr(&cluster, &shown);
-    assert!(refused.0 == Some(4) && refused.1.contains("the role backup"), "{refused:?}");
+
+    let arguments = ["--token-file", ci.to_str().expect("text"), "cluster", "backup", "--out", "refused"];
+    let (code, stderr) = Process::stderr(&cluster, &arguments);
+    assert_eq!(code, Some(4), "{stderr}");
+    assert!(stderr.contains("the role backup"), "{stderr}");
 
     // This is the risk that `--same-user` accepted above.
     let socket = node.data_dir().join("admin.sock");

@@ -375,17 +375,20 @@ fn restore_backup_of_each_release_preserves_state() {
             node.wall_clock_off_by(release.wall_offset_ms());
             node.start_with(&[]);
         }
+
         let file = release.directory.join("backup.raftq");
         let restore = || {
             let (code, _) = Process::output(&cluster, &["cluster", "restore", file.to_str().expect("text")]);
             (code == Some(0)).then_some(())
         };
-        eventually("the nodes take the backup", crate::harness::SETTLE, restore);
+        eventually("the nodes accept the backup", crate::harness::SETTLE, restore);
         cluster.settle();
+
         let session = Session::new(&cluster, "q");
         let differences = release.differences(&session);
         let unexplained: Vec<_> = differences.iter().filter(|what| !follows_from_a_restore(&release, what)).collect();
         assert!(unexplained.is_empty(), "{}:\n{unexplained:#?}", release.name);
+
         if release.feature_level() >= 12 {
             session.put("/v1/drain", &json!({"drained": false})).ok();
             let (code, stdout) = Process::output(&cluster, &["resume", "--all"]);

@@ -29,6 +29,7 @@ fn resume_workflows_that_0_12_suspended_works_with_both_kinds_of_claims() {
         (cluster.client().post("/v1/claim", &claim).ok()["capabilities"][name] == true).then_some(())
     };
     eventually("the release supports steps", SETTLE, || has_capability("steps"));
+
     let sessions = ["older", "newer"].map(|queue| Session::new(&cluster, queue));
     let signal = |session: &Session, id: u64, name: &str| {
         session.post(&format!("/v1/jobs/{id}/signals"), &json!({"name": name, "value": name})).ok();

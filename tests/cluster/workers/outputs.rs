@@ -300,14 +300,16 @@ fn output_during_rolling_upgrade_is_complete() {
     let Some((cluster, released)) = released_cluster(LATEST_RELEASE) else { return };
     let _worker = Process::start_version(&released, &cluster, "old-worker", &["worker", "-q", "old", "--slots", "1"]);
     let expected = seq_output(300_000);
-    let last = cluster.leader().id;
-    let others = cluster.nodes.iter().filter(|node| node.id != last).map(Some);
+
+    let leader = cluster.leader().id;
+    let followers = cluster.nodes.iter().filter(|node| node.id != leader).map(Some);
     let mut jobs = 0;
-    for upgraded in [None].into_iter().chain(others).chain([Some(cluster.node(last))]) {
+    for upgraded in [None].into_iter().chain(followers).chain([Some(cluster.node(leader))]) {
         let stage = upgraded.map_or("before".to_owned(), |node| format!("with node {} upgraded", node.id));
         if let Some(node) = upgraded {
             restart_with(&cluster, node, None);
         }
+
         for queue in ["default", "old"] {
             let submit = ["submit", "--follow", "--queue", queue, "--shell", "seq 300000"];
             let (code, followed) = Process::output(&cluster, &submit);
@@ -315,12 +317,14 @@ fn output_during_rolling_upgrade_is_complete() {
             assert_same_text(&followed, &expected, &format!("{stage}: submit --follow in {queue}"));
             jobs += 1;
         }
+
         for node in &cluster.nodes {
             for id in [1, 2, jobs - 1, jobs] {
                 let (_, text) = Process::output(&cluster, &["logs", &id.to_string(), "--server", &node.api]);
                 assert_same_text(&text, &expected, &format!("{stage}: logs {id} at node {}", node.id));
             }
         }
+
         let old_client = Process::start_version(&released, &cluster, "old-client", &["logs", &jobs.to_string()]);
         assert_eq!(old_client.ended(SOON), Some(0), "{stage}");
         let text = fs::read_to_string(cluster.directory().join("old-client.log")).expect("readable");

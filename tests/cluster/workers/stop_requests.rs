@@ -49,6 +49,7 @@ fn grace_period_outlasts_default_after_cancel_and_time_limit() {
     let cluster = Cluster::builder().nodes(1).pool_size(2).start();
     let session = Session::new(&cluster, "q");
     let _worker = start_worker(&cluster, "2");
+
     let jobs = ["default", "remote"].map(|queue| {
         let canceled = session.submit(&stubborn(&cluster, queue, &format!("{queue}-canceled"), 3600));
         let mut spec = stubborn(&cluster, queue, &format!("{queue}-late"), 3600);
@@ -59,10 +60,12 @@ fn grace_period_outlasts_default_after_cancel_and_time_limit() {
         ["canceled", "late"].iter().for_each(|name| wait_for_file(&cluster, &format!("{queue}-{name}.term")));
         (canceled, late)
     });
+
     stays("the commands are alive", BEYOND_DEFAULT_GRACE, || {
         jobs.iter()
             .all(|(canceled, late)| session.status(*canceled) == "canceling" && session.status(*late) == "running")
     });
+
     fs::write(cluster.directory().join("exit"), "").expect("writable");
     for (canceled, late) in jobs {
         session.wait_status(canceled, "canceled");

@@ -222,11 +222,14 @@ fn start_moved_node_while_old_copy_runs_fails_with_hint() {
 fn request_that_panics_on_two_versions_is_skipped_manually() {
     let [status, why, folder, leave_out] = commands("A request that raftq fails on");
     let cluster = Cluster::builder().lay_out();
-    let runs =
+    let set_version =
         |id: u64, version: u64| cluster.node(id).runs_after(&format!("export RAFTQ_TEST_VERSION={version}+panics"));
-    [(1, 1), (2, 1), (3, 2)].into_iter().for_each(|(id, version)| runs(id, version));
+    for (id, version) in [(1, 1), (2, 1), (3, 2)] {
+        set_version(id, version);
+    }
     cluster.start_all();
     cluster.settle();
+
     let session = Session::new(&cluster, "panics");
     let stuck = session.submit(&session.task(1));
     let cancel = Call::post(&format!("/v1/jobs/{stuck}/cancel"), &json!({}));
@@ -237,33 +240,35 @@ fn request_that_panics_on_two_versions_is_skipped_manually() {
     });
     cluster.kill_all();
 
-    let log_message = |log: &str| {
+    let failed_entry = |log: &str| {
         let line = log.lines().find(|line| line.contains("cannot skip it"))?;
         Some(line.split_once("entry=")?.1.split(' ').next()?.to_owned())
     };
-    let entry = cluster.nodes.iter().find_map(|node| log_message(&node.log())).expect("a node says on what it fails");
+    let entry = cluster.nodes.iter().find_map(|node| failed_entry(&node.log())).expect("a node logs the failed entry");
     for node in &cluster.nodes {
-        runs(node.id, 2);
+        set_version(node.id, 2);
         let config = node.config_path().display().to_string();
         for command in [&folder, &leave_out] {
             let command = command.replace("81234", &entry);
             run_example(&cluster, &command.replace("/etc/raftq/node.toml", &config));
         }
     }
+
     cluster.heal();
     assert_eq!(session.status(stuck), "queued", "nobody has canceled it");
     for node in &cluster.nodes {
         let agreed = || node.log().contains("all members run the same version").then_some(());
         eventually("the nodes know that they run the same version", SETTLE, agreed);
     }
+
     // With identical versions, the nodes skip such entries automatically.
     assert!(session.claim().is_none());
-    for (command, log_message) in [
+    for (command, expected_text) in [
         (status, format!("Postponed after an internal error: job {stuck}.")),
         (format!("{why} {stuck}"), "raftq itself fails on it, and tries again later".to_owned()),
     ] {
         let stdout = run_example(&cluster, &command).stdout;
         let stdout = stdout.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(stdout.contains(&log_message), "{stdout}");
+        assert!(stdout.contains(&expected_text), "{stdout}");
     }
 }

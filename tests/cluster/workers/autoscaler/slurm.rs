@@ -262,6 +262,7 @@ fn allocation_on_slurm_runs_jobs_by_priority_and_turn() {
             let directory = cluster.directory();
             session.submit(&json!({"queue": "etl", "shell": shell, "cwd": directory, "tenant": tenant, "needs": needs, "priority": priority}))
         };
+
         let mut ids = vec![submit("big", 2, 10), submit("big", 2, 10), submit("big", 2, 10)];
         let _runners = slurm.runners(&cluster, &[], &[flags, &["--max", "1"]].concat());
         session.wait_status(ids[0], "running");
@@ -270,10 +271,12 @@ fn allocation_on_slurm_runs_jobs_by_priority_and_turn() {
         for id in ids {
             session.wait_status(id, "success");
         }
+
         let order = fs::read_to_string(cluster.directory().join("order")).expect("the jobs have run");
         let order: Vec<&str> = order.lines().collect();
         assert_eq!(order[..2], ["big", "urgent"], "{flags:?}");
-        assert!(order[2] != order[3] && order[4] != order[5], "{flags:?}: {order:?}");
+        assert_ne!(order[2], order[3], "{flags:?}: {order:?}");
+        assert_ne!(order[4], order[5], "{flags:?}: {order:?}");
     }
 }
 
