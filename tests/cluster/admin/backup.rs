@@ -22,8 +22,8 @@ fn restore_with_configuration_files_from_after_a_replacement_succeeds() {
     let file = old.directory().join("queue.raftq");
     raftq_ok(&old, &["cluster", "backup", "--out", text(&file)]);
 
-    let mut new = Cluster::builder().lay_out();
-    new.recruit(4, 3);
+    let mut new = Cluster::builder().configure();
+    new.configure_replacement(4, 3);
     new.nodes.iter().for_each(|node| node.start_with(&[]));
     new.nodes.iter().for_each(|node| drop(new.status(node)));
     raftq_ok(&new, &["cluster", "restore", text(&file)]);
@@ -207,7 +207,7 @@ fn killed_when(file: &Path, far_enough: impl Fn(&Node) -> bool) {
 
 #[test]
 fn restore_with_interrupted_upload_changes_nothing() {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let node = cluster.node(1);
     node.start_with(&[]);
     reachable(node);
@@ -338,7 +338,7 @@ fn damaged_files_are_refused(cluster: &Cluster, file: &Path) {
 
 /// Starts three uninitialized nodes.
 fn start_uninitialized_nodes() -> Cluster {
-    let cluster = Cluster::builder().lay_out();
+    let cluster = Cluster::builder().configure();
     for node in &cluster.nodes {
         node.start_with(&[]);
     }

@@ -10,7 +10,7 @@ const INNER_HOST: &str = "127.0.0.254";
 
 /// Starts a cluster whose nodes advertise unreachable client addresses.
 fn behind_a_balancer() -> Cluster {
-    let cluster = Cluster::builder().lay_out();
+    let cluster = Cluster::builder().configure();
     let inner = |node: &Node| format!("{INNER_HOST}:{}", node.api.rsplit(':').next().expect("a port"));
     for node in &cluster.nodes {
         let text = fs::read_to_string(node.config_path()).expect("written");

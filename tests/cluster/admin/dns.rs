@@ -17,7 +17,7 @@ fn machines(cluster: &Cluster) -> [Ipv4Addr; 3] {
 /// Prepares a cluster whose nodes use the same ports on separate addresses. Returns `None` if name resolution cannot be
 /// overridden.
 fn named() -> (Cluster, [Ipv4Addr; 3]) {
-    let mut cluster = Cluster::builder().lay_out();
+    let mut cluster = Cluster::builder().configure();
     let machines = machines(&cluster);
     move_to(&mut cluster, machines);
     let port = |address: &str| address.rsplit(':').next().expect("a port").to_owned();
@@ -47,7 +47,7 @@ fn move_to(cluster: &mut Cluster, machines: [Ipv4Addr; 3]) {
 #[test]
 fn members_with_swapped_addresses_reconnect_after_dns_update() {
     let (mut cluster, old) = named();
-    cluster.nodes.iter().for_each(|node| node.knows_hosts(NAMES.into_iter().zip(old)));
+    cluster.nodes.iter().for_each(|node| node.set_hosts(NAMES.into_iter().zip(old)));
     cluster.start_all();
     cluster.settle();
     let session = Session::new(&cluster, "q");
@@ -60,7 +60,7 @@ fn members_with_swapped_addresses_reconnect_after_dns_update() {
     for (own, node) in cluster.nodes.iter().enumerate() {
         // A container resolves its own name correctly from the start.
         let known = NAMES.into_iter().enumerate().map(|(at, name)| (name, if at == own { new[at] } else { old[at] }));
-        node.knows_hosts(known);
+        node.set_hosts(known);
     }
     cluster.start_all();
     let is_ready = |node: &Node| {
@@ -70,7 +70,7 @@ fn members_with_swapped_addresses_reconnect_after_dns_update() {
     stays("nobody leads, as each name leads to another node", Duration::from_secs(2), || {
         !cluster.nodes.iter().any(is_ready)
     });
-    cluster.nodes.iter().for_each(|node| node.knows_hosts(NAMES.into_iter().zip(new)));
+    cluster.nodes.iter().for_each(|node| node.set_hosts(NAMES.into_iter().zip(new)));
     cluster.settle();
     assert_eq!(Session::new(&cluster, "q").status(id), "queued");
     cluster.wait_for_equal_hashes(SETTLE);
@@ -81,7 +81,7 @@ fn members_with_swapped_addresses_reconnect_after_dns_update() {
 fn start_with_hostname_on_loopback_logs_hint() {
     let (cluster, machines) = named();
     let node = &cluster.nodes[0];
-    node.knows_hosts(NAMES.into_iter().zip(machines));
+    node.set_hosts(NAMES.into_iter().zip(machines));
     node.start();
     eventually("the log says it of both ports", SETTLE, || {
         let address_text = |port: &str| format!("the {port} address n1:");

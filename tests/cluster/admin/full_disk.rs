@@ -39,7 +39,7 @@ struct Site {
 
 impl Site {
     fn start(layout: Layout, program: &Path) -> Self {
-        let cluster = Cluster::builder().nodes(layout.nodes).lay_out();
+        let cluster = Cluster::builder().nodes(layout.nodes).configure();
         let disks: Vec<_> = cluster.nodes.iter().map(|node| SmallDisk::attach(node, program)).collect();
         disks.iter().for_each(|disk| disk.set_free(layout.disk_bytes));
         cluster.start_all();

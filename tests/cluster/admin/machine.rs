@@ -25,7 +25,7 @@ use crate::harness::{Call, Cluster, Node, Process, SETTLE, Session, eventually, 
 /// One node logs to a full disk. The other nodes log to pipes whose readers close after the first few bytes.
 #[test]
 fn node_with_unwritable_log_leads_and_runs_commands() {
-    let cluster = Cluster::builder().lay_out();
+    let cluster = Cluster::builder().configure();
     let (full, piped) = cluster.nodes.split_first().expect("three nodes");
     symlink("/dev/full", full.log_path()).expect("linked");
     let open = |node: &Node| {
@@ -94,8 +94,8 @@ fn data_directory_is_private_and_commands_inherit_umask() {
 
 /// Starts a cluster with a low limit on open files.
 fn with_few_files() -> Cluster {
-    let cluster = Cluster::builder().lay_out();
-    cluster.nodes.iter().for_each(|node| node.runs_after("ulimit -n 256"));
+    let cluster = Cluster::builder().configure();
+    cluster.nodes.iter().for_each(|node| node.set_shell_prelude("ulimit -n 256"));
     cluster.start_all();
     cluster.settle();
     cluster

@@ -34,7 +34,7 @@ fn run_without_timeout(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, S
 fn grown() -> Cluster {
     let mut cluster = Cluster::of_one();
     for id in [2, 3] {
-        cluster.enlist(id).start();
+        cluster.configure_new_node(id).start();
         eventually("it is taken in", SOON, || {
             (add(&cluster, cluster.node(id), &["--promote"]).0 == Some(0)).then_some(())
         });
@@ -46,7 +46,7 @@ fn grown() -> Cluster {
 #[test]
 fn start_without_config_file_serves_and_accepts_members() {
     // These nodes are never started. The cluster only provides free addresses, a directory and configured clients.
-    let cluster = Cluster::builder().nodes(2).lay_out();
+    let cluster = Cluster::builder().nodes(2).configure();
     let home = cluster.directory().join("home");
     let start = |name: &str, node: &Node, more: &[&str]| {
         let command = [&["node", "--api", &node.api, "--peer", &node.peer][..], more].concat();
@@ -73,7 +73,7 @@ fn start_without_config_file_serves_and_accepts_members() {
 /// The log and the state were deleted from the data directory, but other files remain.
 #[test]
 fn bootstrap_in_old_directory_discards_history_and_backup_time() {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let node = cluster.node(1);
     let point = json!({
         "at": 1_000, "submitted": 7, "succeeded": 7, "failed": 0, "waiting": 0, "oldest_ms": 0, "last_job": 7
@@ -105,7 +105,7 @@ fn stall_of_sole_voter_does_not_stop_commands() {
     stays("the command runs", Duration::from_secs(3), || process.exists());
     cluster.node(1).resume();
 
-    cluster.enlist(2).start();
+    cluster.configure_new_node(2).start();
     eventually("it is taken in", SOON, || (add(&cluster, cluster.node(2), &["--promote"]).0 == Some(0)).then_some(()));
     cluster.node(1).pause();
     eventually("the command ends", SOON, || (!process.exists()).then_some(()));
@@ -143,7 +143,7 @@ fn worker_after_replacement_of_all_nodes_keeps_running() {
     let _worker = Process::start(&cluster, "worker", &["--server", &given, "worker", "--queue", "remote"]);
     let run = ["submit", "--wait", "--timeout", "30s", "--queue", "remote", "--", "true"];
     assert_eq!(Process::stderr(&cluster, &run).0, Some(0));
-    (4..=6).for_each(|id| cluster.enlist(id).start());
+    (4..=6).for_each(|id| cluster.configure_new_node(id).start());
     for old in 1..=3 {
         let new = cluster.node(old + 3);
         let (old, id) = (old.to_string(), new.id.to_string());
@@ -259,11 +259,11 @@ fn cluster_status_reports_current_leader_and_unreachable_members() {
         let (_, _, message) = status_of(&[cluster.node(old), cluster.node(next)]);
         message.contains(&format!("node {old} at ")).then_some(())
     });
-    cluster.wires.mend();
+    cluster.wires.heal();
     cluster.settle();
 
     // The first server in the list is uninitialized, and the second is down.
-    cluster.enlist(9).start();
+    cluster.configure_new_node(9).start();
     let down = cluster.followers().iter().map(|node| node.id).find(|id| *id != 9).expect("there are two");
     cluster.node(down).kill();
     let nodes: Vec<&Node> = [9, down, cluster.leader().id].iter().map(|&id| cluster.node(id)).collect();
@@ -323,7 +323,7 @@ fn verify_with_member_down_compares_the_rest_and_reports_it() {
 
 #[test]
 fn lagging_follower_is_not_ready() {
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let late = cluster.followers()[0];
     // The follower acknowledges no entries, so the leader sends one window of 16 MiB and never sends the rest.
     late.fail(Fault::HungDisk);
@@ -334,7 +334,7 @@ fn lagging_follower_is_not_ready() {
         let answer = cluster.client().once(&late.api, &Call::get("/readyz")).ok()?;
         (answer.status == 503 && answer.text.contains("catching up")).then_some(())
     });
-    late.mend(Fault::HungDisk);
+    late.clear_fault(Fault::HungDisk);
     cluster.wait_ready(late);
 }
 

@@ -6,7 +6,7 @@ use crate::harness::{Call, Cluster, Process, SETTLE, eventually};
 
 #[test]
 fn policy_set_during_bootstrap_is_combined_with_initial_settings() {
-    let cluster = Cluster::builder().nodes(1).pool_size(3).lay_out();
+    let cluster = Cluster::builder().nodes(1).pool_size(3).configure();
     let (node, client) = (cluster.node(1), cluster.client());
     node.start();
     let change = Call::put("/v1/policy", &json!({"archive_after_ms": 1234, "pool_timeout_ms": 9000}));
@@ -35,7 +35,7 @@ fn longer_election_timeout_raises_pool_timeout() {
 
 #[test]
 fn feature_above_pinned_level_is_rejected_with_the_pin() {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     cluster.node(1).start_with(&["--init-if-new", "--feature-level-max", "10"]);
     cluster.wait_ready(cluster.node(1));
     eventually("the level is reached", SETTLE, || {

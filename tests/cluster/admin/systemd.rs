@@ -46,7 +46,7 @@ impl Manager {
 /// Otherwise, the `Type=notify` unit of the first of three nodes would never finish starting.
 #[test]
 fn node_is_ready_before_there_is_a_leader() {
-    let cluster = Cluster::builder().lay_out();
+    let cluster = Cluster::builder().configure();
     let manager = Manager::listen(&cluster);
     let config = cluster.nodes[0].config_path();
     let node = manager.start(&cluster, &["node", "--init-if-new", "--config", config.to_str().expect("text")]);
@@ -86,7 +86,7 @@ fn worker_notifies_systemd_of_readiness_and_outages() {
 /// `script` runs the node in a terminal, as in interactive use.
 #[test]
 fn sighup_reloads_config_unless_terminal_is_closed() {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let (node, pid) = (&cluster.nodes[0], cluster.directory().join("pid"));
     let config = node.config_path();
     let command = format!("echo $$ > '{}'; exec '{BINARY}' node --config '{}'", pid.display(), config.display());

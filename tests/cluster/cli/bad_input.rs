@@ -30,7 +30,7 @@ fn start_without_own_member_in_config_fails() {
 
 #[test]
 fn bootstrap_with_missing_member_fails_and_reports_it() {
-    let cluster = Cluster::builder().lay_out();
+    let cluster = Cluster::builder().configure();
     let (first, missing) = (cluster.node(1), cluster.node(3));
     first.start();
     cluster.node(2).start();
@@ -48,7 +48,7 @@ fn bootstrap_with_missing_member_fails_and_reports_it() {
 
 #[test]
 fn request_to_uninitialized_cluster_suggests_init() {
-    let cluster = Cluster::builder().lay_out();
+    let cluster = Cluster::builder().configure();
     for node in &cluster.nodes {
         node.start_with(&[]);
         eventually("it knows its problem", SOON, || {
@@ -65,7 +65,7 @@ fn request_to_uninitialized_cluster_suggests_init() {
 
 #[test]
 fn start_with_port_in_use_reports_the_address() {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let node = cluster.node(1);
     let _taken = TcpListener::bind(&node.api).expect("the port was free");
     node.start();
@@ -152,7 +152,7 @@ fn unreadable_store_stops_its_node_and_nothing_is_deleted() {
     for store in ["log", "state"] {
         let cluster = Cluster::start();
         let (mut whole, mut flipped) = (Vec::new(), Vec::new());
-        let node = cluster.spoil_one(|data_dir| {
+        let node = cluster.corrupt_follower(|data_dir| {
             let damaged = vital_file(data_dir, store);
             whole = fs::read(&damaged).expect("readable");
             flipped = whole.iter().map(|byte| byte ^ 0x55).collect();
@@ -314,7 +314,7 @@ fn json_lines(output: &CliOutput) -> Vec<Value> {
 /// Modifies node 1's configuration, and checks that the node reports the error and creates no data.
 #[track_caller]
 fn refuses_to_start(spoil: impl Fn(&Node), says: &[&str]) {
-    let cluster = Cluster::builder().lay_out();
+    let cluster = Cluster::builder().configure();
     let node = cluster.node(1);
     spoil(node);
     node.start();

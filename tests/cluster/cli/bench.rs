@@ -114,7 +114,7 @@ fn interrupt_bench_exec_restores_pool_size() {
 /// The benchmark can start right after a node, before the node knows the leader.
 #[test]
 fn bench_waits_for_a_leader() {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let node = cluster.node(1);
     node.start_with(&[]);
     let client = cluster.client_of(node);

@@ -202,8 +202,8 @@ fn unknown_group_or_queue_prints_warning() {
 
 #[test]
 fn follow_truncated_output_prints_hint() {
-    let cluster = Cluster::builder().nodes(1).lay_out();
-    cluster.node(1).runs_after("export RAFTQ_OUTPUT_STREAM_MB=2");
+    let cluster = Cluster::builder().nodes(1).configure();
+    cluster.node(1).set_shell_prelude("export RAFTQ_OUTPUT_STREAM_MB=2");
     cluster.start_all();
     cluster.settle();
     let output = raftq(&cluster, &["submit", "--follow", "--shell", "head -c 30000000 /dev/zero | tr '\\0' x"]);

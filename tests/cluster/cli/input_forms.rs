@@ -102,7 +102,7 @@ fn invalid_lease_item_does_not_fail_the_batch() {
 
 #[test]
 fn start_with_utf16_config_succeeds() {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let node = cluster.node(1);
     let text = fs::read_to_string(node.config_path()).expect("readable");
     let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();

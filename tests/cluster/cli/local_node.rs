@@ -30,7 +30,7 @@ fn restore_into_new_local_node_succeeds() {
     let file = old.directory().join("queue.raftq").display().to_string();
     raftq_ok(&old, &["cluster", "backup", "--out", &file]);
 
-    let new = Cluster::builder().nodes(1).lay_out();
+    let new = Cluster::builder().nodes(1).configure();
     let node = start(&new, 1, "first");
     printed(&new, "first", "The queue is ready");
     raftq_ok(&new, &["cluster", "restore", &file]);
@@ -42,7 +42,7 @@ fn restore_into_new_local_node_succeeds() {
 
 #[test]
 fn greeting_after_each_start_matches_the_state() {
-    let cluster = Cluster::builder().nodes(2).lay_out();
+    let cluster = Cluster::builder().nodes(2).configure();
     let (first, second) = (start(&cluster, 1, "founder"), start(&cluster, 2, "joiner"));
     printed(&cluster, "founder", "The queue is ready");
     printed(&cluster, "joiner", "Node 2 is waiting to be added");

@@ -97,8 +97,8 @@ fn resume_all_names_the_queues_that_stay_paused() {
 #[test]
 fn strict_wait_by_key_on_0_14_says_that_it_misses_a_finished_job() {
     let Some(released) = released_program(RELEASE_0_14) else { return };
-    let cluster = Cluster::builder().nodes(1).lay_out();
-    cluster.node(1).runs(Some(&released));
+    let cluster = Cluster::builder().nodes(1).configure();
+    cluster.node(1).set_program(Some(&released));
     cluster.start_all();
     cluster.settle();
     piped(&cluster, "submit --unique report --wait -- true");

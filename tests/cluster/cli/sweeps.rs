@@ -120,8 +120,8 @@ fn edit_large_group_uses_few_log_entries() {
 #[test]
 fn submit_table_and_edit_on_released_node_succeed() {
     let Some(released) = released_program(RELEASE_0_11) else { return };
-    let cluster = Cluster::builder().nodes(1).lay_out();
-    cluster.node(1).runs(Some(&released));
+    let cluster = Cluster::builder().nodes(1).configure();
+    cluster.node(1).set_program(Some(&released));
     cluster.node(1).start();
     cluster.settle();
     cluster.wait_for_newest_level();
@@ -139,7 +139,7 @@ fn submit_table_and_edit_on_released_node_succeed() {
 
 #[test]
 fn print_short_help_of_job_commands_omits_rare_flags() {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     for command in ["submit", "edit", "schedule create"] {
         let [short, long] =
             ["-h", "--help"].map(|flag| bash_ok(&cluster, &format!("COLUMNS=100 raftq {command} {flag}")));

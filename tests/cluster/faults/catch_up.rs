@@ -25,8 +25,8 @@ const CATCH_UP: Duration = Duration::from_secs(120);
 
 /// Returns a cluster whose node 3 is stopped, needs a snapshot, and has a small disk.
 fn with_node_3_behind(others_run: &Path, node_3_runs: &Path) -> (Cluster, SmallDisk) {
-    let cluster = Cluster::builder().lay_out();
-    cluster.nodes.iter().for_each(|node| node.runs(Some(others_run)));
+    let cluster = Cluster::builder().configure();
+    cluster.nodes.iter().for_each(|node| node.set_program(Some(others_run)));
     let disk = SmallDisk::attach(cluster.node(3), node_3_runs);
     cluster.start_all();
     cluster.settle();
@@ -130,7 +130,7 @@ fn catch_up_evicts_command_output_for_space() {
     if !SmallDisk::is_supported() {
         return;
     }
-    let cluster = Cluster::builder().pool_size(1).lay_out();
+    let cluster = Cluster::builder().pool_size(1).configure();
     let node = cluster.node(3);
     let disk = SmallDisk::attach(node, THIS_VERSION.as_ref());
     cluster.start_all();
@@ -155,7 +155,7 @@ fn add_node_with_small_disk_reports_cause_until_jobs_are_deleted() {
         return;
     }
     let mut cluster = Cluster::of_one();
-    cluster.enlist(2);
+    cluster.configure_new_node(2);
     let node = cluster.node(2);
     let disk = SmallDisk::attach(node, THIS_VERSION.as_ref());
     let start = || {

@@ -12,7 +12,7 @@ const HOUR_MS: i64 = 3_600_000;
 /// Restarts all nodes with a wall clock offset of `off_ms`.
 fn set_clocks(cluster: &Cluster, off_ms: i64) {
     cluster.kill_all();
-    cluster.nodes.iter().for_each(|node| node.wall_clock_off_by(off_ms));
+    cluster.nodes.iter().for_each(|node| node.set_wall_clock_offset(off_ms));
     cluster.heal();
 }
 
@@ -70,7 +70,7 @@ fn timed_job_with_leader_clock_ahead_stays_delayed() {
     wait_for_level_2(&cluster);
     let wrong = cluster.followers()[0];
     wrong.kill();
-    wrong.wall_clock_off_by(HOUR_MS);
+    wrong.set_wall_clock_offset(HOUR_MS);
     wrong.start();
     cluster.wait_ready(wrong);
     eventually("the one with the wrong clock leads", SOON, || {

@@ -27,7 +27,7 @@ fn restored() -> Cluster {
     let file = file.to_str().expect("text");
     raftq_ok(&old, &["cluster", "backup", "--out", file]);
 
-    let new = Cluster::builder().nodes(1).lay_out();
+    let new = Cluster::builder().nodes(1).configure();
     let node = new.node(1);
     node.start_with(&[]);
     eventually("it can be reached", SOON, || new.client_of(node).once(&node.api, &Call::get("/healthz")).ok());

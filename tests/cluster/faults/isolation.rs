@@ -45,8 +45,8 @@ fn probe(node: &Node, path: &str) -> Option<u16> {
 #[test]
 fn apply_slow_entry_delays_neither_heartbeats_nor_liveness_probe() {
     for threads in [1, 4] {
-        let cluster = Cluster::builder().runtime_threads(threads).lay_out();
-        cluster.nodes.iter().for_each(|node| node.runs_after("export RAFTQ_TEST_VERSION=1+slow"));
+        let cluster = Cluster::builder().runtime_threads(threads).configure();
+        cluster.nodes.iter().for_each(|node| node.set_shell_prelude("export RAFTQ_TEST_VERSION=1+slow"));
         cluster.start_all();
         cluster.settle();
         let command = LongCommand::start(&cluster);
@@ -71,7 +71,7 @@ fn apply_slow_entry_delays_neither_heartbeats_nor_liveness_probe() {
 /// The stall outlasts the pool timeout, and the time after which a leader with the only slow disk would step down.
 #[test]
 fn disk_stall_on_majority_delays_only_writes() {
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let command = LongCommand::start(&cluster);
     let client = cluster.client_of(cluster.leader());
     for (stalled, seconds) in [(cluster.followers(), 3), (cluster.nodes.iter().collect(), 8)] {
@@ -80,7 +80,7 @@ fn disk_stall_on_majority_delays_only_writes() {
             let write = scope.spawn(|| client.call(Call::post("/v1/jobs", &json!({ "kind": "x" })).within(SETTLE)));
             let is_waiting = || command.is_running() && !write.is_finished();
             stays("the command runs while the write waits", Duration::from_secs(seconds), is_waiting);
-            stalled.iter().for_each(|node| node.mend(Fault::HungDisk));
+            stalled.iter().for_each(|node| node.clear_fault(Fault::HungDisk));
             write.join().expect("no panic").ok();
         });
     }
@@ -107,6 +107,6 @@ fn follower_that_cannot_reach_the_leader_is_not_ready() {
     cluster.wires.block_connections(follower.id, leader.id);
     eventually("the follower is not ready", SETTLE, || (probe(follower, "/readyz") == Some(503)).then_some(()));
     assert_eq!(cluster.status(follower)["leader"]["id"], leader.id, "the follower still receives heartbeats");
-    cluster.wires.mend();
+    cluster.wires.heal();
     cluster.wait_ready(follower);
 }

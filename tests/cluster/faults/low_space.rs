@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use crate::harness::{Cluster, Fault, Held, Process, Session, eventually};
 
 const SOON: Duration = Duration::from_secs(60);
-const LOW: Fault = Fault::LittleSpace(256 << 20);
-const FULL: Fault = Fault::LittleSpace(64 << 20);
+const LOW: Fault = Fault::LowSpace(256 << 20);
+const FULL: Fault = Fault::LowSpace(64 << 20);
 const LEASE_MS: u64 = 6_000;
 
 /// Fills the disks, and calls `meanwhile` until the leader has noticed.
@@ -42,7 +42,7 @@ fn assert_ran_once(job: &Value) {
 
 #[test]
 fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     session.submit_each(&vec![session.task(1); 4]);
     session.submit(&json!({"queue": session.queue, "kind": "task", "timeout_s": 3, "grace_s": 600}));
@@ -78,7 +78,7 @@ fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
     assert_eq!(answer["jobs"], json!([]));
     session.verb(queued, "bury", json!({}));
 
-    cluster.nodes.iter().for_each(|node| node.mend(FULL));
+    cluster.nodes.iter().for_each(|node| node.clear_fault(FULL));
     let held_back = json!({"items": [large_finish, success(&timed, json!(2)), success(&running, json!(3))]});
     let answer = eventually("there is room again", SOON, || {
         Some(session.post("/v1/leases", &held_back)).filter(|answer| answer.status == 200)
@@ -89,7 +89,7 @@ fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
 
 #[test]
 fn full_disk_costs_remote_worker_no_job() {
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     let directory = cluster.directory();
     let command = |line: &str| {
@@ -116,7 +116,7 @@ fn full_disk_costs_remote_worker_no_job() {
     assert_eq!(session.client.list("queue=children").len(), 0);
 
     cluster.kill_leader();
-    cluster.nodes.iter().for_each(|node| node.mend(FULL));
+    cluster.nodes.iter().for_each(|node| node.clear_fault(FULL));
     fs::write(directory.join("room"), "").expect("writable");
     jobs.into_iter().for_each(|id| assert_ran_once(&session.wait_status(id, "success")));
     assert_eq!(started(), jobs.len());
@@ -125,7 +125,7 @@ fn full_disk_costs_remote_worker_no_job() {
 
 #[test]
 fn low_disk_rejects_child_jobs_and_lets_other_work_finish() {
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     let go = cluster.directory().join("go");
     let done = cluster.directory().join("done");
@@ -151,7 +151,7 @@ fn low_disk_rejects_child_jobs_and_lets_other_work_finish() {
     }
     assert_eq!(session.status(parent), "running");
 
-    cluster.nodes.iter().for_each(|node| node.mend(LOW));
+    cluster.nodes.iter().for_each(|node| node.clear_fault(LOW));
     assert_ran_once(&session.wait_status(parent, "success"));
     assert_eq!(session.post("/v1/leases", &children).ok()["results"][0]["ok"], true);
 }

@@ -150,7 +150,7 @@ fn restart_of_wiped_node_never_votes_and_needs_new_id() {
 
     wiped.kill();
     drop(session);
-    cluster.recruit(FRESH, WIPED);
+    cluster.configure_replacement(FRESH, WIPED);
     let fresh = cluster.node(FRESH);
     fresh.start();
     let healthy = || Some(cluster.client().once(&fresh.api, &Call::get("/healthz")).ok()?.status).filter(|s| *s == 200);
@@ -170,7 +170,7 @@ fn promote_lagging_learner_waits_for_catch_up() {
     let mut cluster = Cluster::start();
     let old = cluster.followers()[0].id;
     cluster.node(old).kill();
-    cluster.recruit(FRESH, old);
+    cluster.configure_replacement(FRESH, old);
     let fresh = cluster.node(FRESH);
     fresh.start();
     let add = ["cluster", "add", "4", "--api", &fresh.api, "--peer", &fresh.peer];
@@ -191,7 +191,7 @@ fn start_with_one_store_missing_fails() {
     for store in ["log", "state"] {
         let cluster = Cluster::start();
         let wipe = |data_dir: &Path| fs::remove_dir_all(data_dir.join(store)).expect("the store is there");
-        let node = cluster.spoil_one(wipe);
+        let node = cluster.corrupt_follower(wipe);
         assert!(node.log().contains("cluster replace"), "it does not say what to do");
     }
 }

@@ -37,7 +37,7 @@ fn partitioned_leader_rejects_requests_and_kills_commands_before_rerun() {
     assert!(!directory.join("overlap").exists(), "two runs overlapped");
     let submitted = others.call(write.clone()).ok()["results"][0]["id"].clone();
 
-    cluster.wires.mend();
+    cluster.wires.heal();
     fs::write(directory.join("end"), "").expect("writable");
     cluster.settle();
     let job = session.wait_status(id, "success");
@@ -61,14 +61,14 @@ fn partition_between_leader_and_one_follower_causes_no_election() {
         cluster.leader().id == leader.id
     });
     assert_eq!(cluster.status(leader)["term"], term, "somebody was elected");
-    cluster.wires.mend();
+    cluster.wires.heal();
     cluster.wait_ready(deaf);
     cluster.wait_for_equal_hashes(SOON);
 }
 
 #[test]
 fn leader_with_hung_disk_steps_down_and_rejoins() {
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task(1));
     let hung = cluster.leader();
@@ -81,7 +81,7 @@ fn leader_with_hung_disk_steps_down_and_rejoins() {
     assert_eq!(later, id + 1, "the write was taken twice");
     eventually("another node leads", SOON, || (cluster.leader().id != hung.id).then_some(()));
     eventually("the old leader finds its successor", SOON, || (cluster.status(hung)["role"] != "leader").then_some(()));
-    hung.mend(Fault::HungDisk);
+    hung.clear_fault(Fault::HungDisk);
     assert_eq!(hung.exited(), None, "{}", hung.log());
     cluster.heal();
     cluster.wait_for_equal_hashes(SOON);
@@ -89,7 +89,7 @@ fn leader_with_hung_disk_steps_down_and_rejoins() {
 
 #[test]
 fn node_with_full_disk_exits_with_error_and_recovers() {
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task(1));
     let full = cluster.leader();
@@ -99,7 +99,7 @@ fn node_with_full_disk_exits_with_error_and_recovers() {
     eventually("writes go on", SOON, || others.attempt(&write).ok().filter(|answer| answer.status == 200));
     assert_eq!(full.wait_exit(SOON).code(), Some(1), "{}", full.log());
     assert!(full.log().contains("no space is left"), "it does not say why");
-    full.mend(Fault::FullDisk);
+    full.clear_fault(Fault::FullDisk);
     cluster.heal();
     assert_eq!(session.status(id), "queued");
     cluster.wait_for_equal_hashes(SOON);
@@ -107,9 +107,9 @@ fn node_with_full_disk_exits_with_error_and_recovers() {
 
 #[test]
 fn low_space_on_majority_rejects_writes_until_space_is_freed() {
-    const LOW: Fault = Fault::LittleSpace(256 << 20);
-    const FULL: Fault = Fault::LittleSpace(64 << 20);
-    let cluster = Cluster::failing();
+    const LOW: Fault = Fault::LowSpace(256 << 20);
+    const FULL: Fault = Fault::LowSpace(64 << 20);
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     session.submit_each(&vec![session.task(1); 2]);
     let (first, second) = (session.take(), session.take());
@@ -142,7 +142,7 @@ fn low_space_on_majority_rejects_writes_until_space_is_freed() {
     let waiting = session.client.list("queue=q&status=queued");
     session.verb(waiting[0]["id"].as_u64().expect("an id"), "cancel", json!({}));
 
-    cluster.nodes.iter().take(2).for_each(|node| node.mend(FULL));
+    cluster.nodes.iter().take(2).for_each(|node| node.clear_fault(FULL));
     eventually("there is room again", SOON, || {
         (session.post("/v1/jobs", &session.task(1)).status == 200).then_some(())
     });

@@ -73,7 +73,7 @@ fn under_overload(cluster: &Cluster, scenario: impl FnOnce(&Outcomes)) {
 
 #[test]
 fn running_job_outlasts_overload_and_failover() {
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task(1));
     let held = session.take();
@@ -91,7 +91,7 @@ fn running_job_outlasts_overload_and_failover() {
 
 #[test]
 fn graceful_stop_cancellation_and_retention_complete_under_overload() {
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     session.put("/v1/policy", &json!({"archive_after_ms": 1000, "delete_after_ms": 1000})).ok();
     let id = session.submit(&session.task(1));
@@ -108,7 +108,7 @@ fn graceful_stop_cancellation_and_retention_complete_under_overload() {
 
 #[test]
 fn second_user_submits_and_runs_a_job_during_a_flood() {
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     under_overload(&cluster, |_| {
         cluster.client().call(Call::post("/v1/jobs", &session.task(1)).header("raftq-user", "bystander")).ok();

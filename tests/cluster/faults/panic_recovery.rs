@@ -11,8 +11,8 @@ const VERSION: &str = "1+panics";
 
 #[test]
 fn request_that_panics_on_all_nodes_is_rejected_without_crash() {
-    let cluster = Cluster::builder().lay_out();
-    cluster.nodes.iter().for_each(|node| node.runs_after(&format!("export RAFTQ_TEST_VERSION={VERSION}")));
+    let cluster = Cluster::builder().configure();
+    cluster.nodes.iter().for_each(|node| node.set_shell_prelude(&format!("export RAFTQ_TEST_VERSION={VERSION}")));
     cluster.start_all();
     cluster.settle();
     for node in &cluster.nodes {
@@ -54,7 +54,7 @@ fn request_that_panics_on_all_nodes_is_rejected_without_crash() {
 
     cluster.kill_all();
     // The next version does not panic on the entry, but must still skip it.
-    cluster.nodes.iter().for_each(|node| node.runs(None));
+    cluster.nodes.iter().for_each(|node| node.set_program(None));
     cluster.heal();
     assert_eq!(bad.status(stuck), "queued");
     assert_eq!(good.status(free), "canceled");

@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::json;
 
-use crate::harness::{Call, Cluster, Left, Node, Oracle, Process, Session, eventually};
+use crate::harness::{Call, Cluster, Node, Oracle, Process, Session, SurvivingWrites, eventually};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -23,13 +23,13 @@ impl Drop for Over<'_> {
 }
 
 /// Alternates between losing all unsynced data and losing part of it.
-fn left(round: u64) -> Left {
-    if round.is_multiple_of(2) { Left::Nothing } else { Left::Some(round) }
+fn surviving_writes(round: u64) -> SurvivingWrites {
+    if round.is_multiple_of(2) { SurvivingWrites::Nothing } else { SurvivingWrites::Some(round) }
 }
 
 #[test]
 fn promise_01_acknowledged_writes_survive_a_power_failure() {
-    let cluster = Cluster::failing_from_the_start(Node::forget_unsynced);
+    let cluster = Cluster::with_initial_faults(Node::forget_unsynced);
     let oracle = Oracle::new("q");
     let is_over = AtomicBool::new(false);
 
@@ -53,7 +53,7 @@ fn promise_01_acknowledged_writes_survive_a_power_failure() {
                 scope.spawn(|| drop(cluster.client().attempt(&Call::post("/v1/cluster/snapshot", &json!({})))));
             }
             cluster.nodes[..failing].iter().for_each(Node::kill);
-            cluster.nodes[..failing].iter().for_each(|node| node.lose_power(left(round)));
+            cluster.nodes[..failing].iter().for_each(|node| node.lose_power(surviving_writes(round)));
             cluster.heal();
         }
     });
@@ -63,7 +63,7 @@ fn promise_01_acknowledged_writes_survive_a_power_failure() {
 
 #[test]
 fn restart_after_power_failure_during_first_start_succeeds() {
-    let mut cluster = Cluster::builder().nodes(1).lay_out();
+    let mut cluster = Cluster::builder().nodes(1).configure();
     cluster.enable_faults();
     let node = &cluster.nodes[0];
     let is_ready = || cluster.client().once(&node.api, &Call::get("/readyz")).is_ok_and(|answer| answer.status == 200);
@@ -71,7 +71,7 @@ fn restart_after_power_failure_during_first_start_succeeds() {
         node.forget_unsynced();
         node.start();
         eventually("so much is synced", SOON, || (node.synced() >= synced || is_ready()).then_some(()));
-        node.lose_power(left(round));
+        node.lose_power(surviving_writes(round));
         cluster.heal();
         let session = Session::new(&cluster, "q");
         assert_eq!(session.submit(&session.task(1)), 1, "after {synced} syncs");
@@ -90,7 +90,7 @@ fn restored_cluster_survives_a_power_failure_of_all_nodes() {
     let file = file.to_str().expect("a path of these tests is UTF-8");
     assert_eq!(Process::output(&old, &["cluster", "backup", "--out", file]).0, Some(0));
     for round in 0..2 {
-        let mut new = Cluster::builder().lay_out();
+        let mut new = Cluster::builder().configure();
         new.enable_faults();
         new.nodes.iter().for_each(Node::forget_unsynced);
         new.nodes.iter().for_each(|node| node.start_with(&[]));
@@ -98,7 +98,7 @@ fn restored_cluster_survives_a_power_failure_of_all_nodes() {
         assert_eq!(Process::output(&new, &["cluster", "restore", file, "--resume"]).0, Some(0));
         let later = Session::new(&new, "q").submit(&session.task(1));
         new.kill_all();
-        new.nodes.iter().for_each(|node| node.lose_power(left(round)));
+        new.nodes.iter().for_each(|node| node.lose_power(surviving_writes(round)));
         new.heal();
         let session = Session::new(&new, "q");
         assert_eq!(session.status(job), "queued");

@@ -130,10 +130,10 @@ fn rollback_after_kill_to_0_11_opens_the_log() {
 
 fn alternate_with_release(release: &str, level: u32) {
     let Some(released) = released_program(release) else { return };
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let (node, session) = (cluster.node(1), Session::new(&cluster, "q"));
     for (job, program) in (1..).zip([Some(&released), None, Some(&released), None]) {
-        node.runs(program.map(PathBuf::as_path));
+        node.set_program(program.map(PathBuf::as_path));
         node.start_with(&["--init-if-new", "--feature-level-max", &level.to_string()]);
         cluster.settle();
         assert_eq!(session.submit(&session.task(1)), job);

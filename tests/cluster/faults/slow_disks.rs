@@ -21,14 +21,14 @@ fn term(cluster: &Cluster, node: &Node) -> u64 {
 
 #[test]
 fn slow_disk_on_one_node_causes_no_election() {
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     let (nodes, before) = two_of(&cluster);
     for node in nodes {
         let slow = Fault::SlowDisk(150);
         node.fail(slow);
         (0..WRITES).for_each(|_| _ = session.submit(&session.task(1)));
-        node.mend(slow);
+        node.clear_fault(slow);
         assert_eq!(
             term(&cluster, nodes[0]),
             before,
@@ -40,7 +40,7 @@ fn slow_disk_on_one_node_causes_no_election() {
 
 #[test]
 fn blocked_sync_on_one_node_delays_no_response() {
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     let (nodes, before) = two_of(&cluster);
     for node in nodes {
@@ -51,7 +51,7 @@ fn blocked_sync_on_one_node_delays_no_response() {
             let write = session.client.keyed(Call::post("/v1/jobs", &session.task(1)));
             cluster.client_of(nodes[0]).once(&nodes[0].api, &write).expect("an answer").ok();
         }
-        node.mend(Fault::HungDisk);
+        node.clear_fault(Fault::HungDisk);
         // An election is legitimate if a busy machine prolonged the stall this much.
         if began.elapsed() < STALL {
             assert_eq!(term(&cluster, nodes[0]), before, "one sync of node {} took long", node.id);

@@ -76,20 +76,20 @@ impl Builder {
 
     fn start_on_free_ports(&self) -> Cluster {
         for _ in 1..START_ATTEMPTS {
-            let cluster = self.lay_out();
+            let cluster = self.configure();
             cluster.start_all();
             if cluster.settles_unless_a_port_was_taken() {
                 return cluster;
             }
         }
-        let cluster = self.lay_out();
+        let cluster = self.configure();
         cluster.start_all();
         cluster.settle();
         cluster
     }
 
     /// Writes the configurations without starting the nodes.
-    pub fn lay_out(&self) -> Cluster {
+    pub fn configure(&self) -> Cluster {
         let directory = tempfile::Builder::new().prefix("raftq-").tempdir().expect("a directory can be made");
         let node = |id| match self.host {
             Some(host) => {
@@ -163,7 +163,7 @@ impl Cluster {
 
     /// Configures a new node at the addresses of the permanently stopped node `old`. The caller adds the node to the
     /// cluster.
-    pub fn recruit(&mut self, id: u64, old: u64) {
+    pub fn configure_replacement(&mut self, id: u64, old: u64) {
         let place =
             self.nodes.iter().position(|node| node.id == old).unwrap_or_else(|| panic!("there is no node {old}"));
         let gone = &self.nodes[place];
@@ -174,7 +174,7 @@ impl Cluster {
     }
 
     /// Configures an additional node that is not an initial member.
-    pub fn enlist(&mut self, id: u64) -> &Node {
+    pub fn configure_new_node(&mut self, id: u64) -> &Node {
         let node = Node::new(id, self.directory());
         fs::write(node.config_path(), self.builder.config(&node, &[])).expect("a file can be written");
         self.nodes.push(node);
@@ -186,7 +186,7 @@ impl Cluster {
         let place = self.nodes.iter().position(|node| node.id == id).unwrap_or_else(|| panic!("there is no node {id}"));
         assert!(!self.nodes[place].is_running(), "node {id} still runs where it was");
         self.nodes.remove(place);
-        self.enlist(id);
+        self.configure_new_node(id);
     }
 
     pub fn start_all(&self) {

@@ -27,9 +27,9 @@ pub enum Fault {
     /// All file writes fail.
     FullDisk,
     /// The file system reports this many free bytes.
-    LittleSpace(u64),
+    LowSpace(u64),
     /// A power failure discards unsynced writes.
-    Forgetful,
+    VolatileWrites,
 }
 
 impl Fault {
@@ -39,21 +39,21 @@ impl Fault {
             Self::HungDisk => ("hang", 0),
             Self::SlowDisk(ms) => ("slow", ms),
             Self::FullDisk => ("full", 0),
-            Self::LittleSpace(bytes) => ("space", bytes),
-            Self::Forgetful => ("forget", 0),
+            Self::LowSpace(bytes) => ("space", bytes),
+            Self::VolatileWrites => ("forget", 0),
         }
     }
 }
 
 impl Cluster {
     /// Starts three nodes with fault injection.
-    pub fn failing() -> Self {
-        Self::failing_from_the_start(|_| ())
+    pub fn with_faults() -> Self {
+        Self::with_initial_faults(|_| ())
     }
 
-    /// Like [`Self::failing`], but calls `prepare` to inject faults before the first start.
-    pub fn failing_from_the_start(prepare: impl Fn(&Node)) -> Self {
-        let mut cluster = Self::builder().lay_out();
+    /// Like [`Self::with_faults`], but calls `prepare` to inject faults before the first start.
+    pub fn with_initial_faults(prepare: impl Fn(&Node)) -> Self {
+        let mut cluster = Self::builder().configure();
         cluster.enable_faults();
         cluster.nodes.iter().for_each(prepare);
         cluster.start_all();
@@ -61,17 +61,17 @@ impl Cluster {
         cluster
     }
 
-    /// Kills a follower and corrupts its data directory with `spoil`. Asserts that the follower fails to restart and
+    /// Kills a follower and corrupts its data directory with `corrupt`. Asserts that the follower fails to restart and
     /// that the cluster remains available.
-    pub fn spoil_one(&self, spoil: impl FnOnce(&Path)) -> &Node {
+    pub fn corrupt_follower(&self, corrupt: impl FnOnce(&Path)) -> &Node {
         let session = Session::new(self, "q");
         let id = session.submit(&session.task(1));
         let node = self.followers()[0];
         node.kill();
-        spoil(&node.data_dir());
+        corrupt(&node.data_dir());
         node.start();
-        assert!(!node.wait_exit(SETTLE).success(), "it started with a spoilt store");
-        assert_eq!(session.status(id), "queued", "the others go on");
+        assert!(!node.wait_exit(SETTLE).success(), "it started with a corrupt store");
+        assert_eq!(session.status(id), "queued", "the other nodes remain available");
         node
     }
 
@@ -83,14 +83,14 @@ impl Cluster {
 }
 
 impl Node {
-    /// Injects `fault` until [`Self::mend`] is called.
+    /// Injects `fault` until [`Self::clear_fault`] is called.
     pub fn fail(&self, fault: Fault) {
         let (name, number) = fault.file();
         self.write_control_file(name, &number.to_string());
     }
 
     /// Overrides name resolution for this node.
-    pub fn knows_hosts<'n>(&self, hosts: impl IntoIterator<Item = (&'n str, Ipv4Addr)>) {
+    pub fn set_hosts<'n>(&self, hosts: impl IntoIterator<Item = (&'n str, Ipv4Addr)>) {
         let lines = hosts.into_iter().map(|(name, address)| format!("{name} {address}\n"));
         self.write_control_file("hosts", &lines.collect::<String>());
     }
@@ -103,7 +103,7 @@ impl Node {
         fs::rename(written, path).expect("a file can be renamed");
     }
 
-    pub fn mend(&self, fault: Fault) {
+    pub fn clear_fault(&self, fault: Fault) {
         fs::remove_file(self.faults().join(fault.file().0)).expect("the fault was active");
     }
 }

@@ -51,9 +51,9 @@ fn kill_background(pid_file: &Path) {
 impl JoinedCluster {
     /// Creates a cluster with one node, in the directory `m1`. There are addresses for six machines.
     pub fn init(lifetime: &str) -> Self {
-        let mut layout = Cluster::builder().lay_out();
+        let mut layout = Cluster::builder().configure();
         (4..=6).for_each(|id| {
-            layout.enlist(id);
+            layout.configure_new_node(id);
         });
         let cluster = Self { _processes: BackgroundProcesses(layout.directory().to_owned()), layout };
         cluster

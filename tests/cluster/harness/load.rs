@@ -33,7 +33,7 @@ impl Load {
     }
 
     /// Waits for five more successful iterations.
-    pub fn goes_on(&self) {
+    pub fn wait_for_progress(&self) {
         let enough = self.done.load(Ordering::Relaxed) + 5;
         eventually("requests succeed", SETTLE, || {
             assert!(!self.thread.is_finished(), "a request failed");

@@ -35,13 +35,13 @@ pub type StoredRows = BTreeMap<(&'static str, Bytes), Bytes>;
 
 /// Applies the first `percent` of a log's entries with `program`, or with the binary under test if `program` is `None`.
 pub fn replay_rows(archive: &Path, percent: u64, program: Option<&Path>) -> StoredRows {
-    let mut cluster = Cluster::builder().nodes(0).lay_out();
-    cluster.enlist(OUTSIDER);
+    let mut cluster = Cluster::builder().nodes(0).configure();
+    cluster.configure_new_node(OUTSIDER);
     let node = cluster.node(OUTSIDER);
     unpack_log(archive, node);
     let index = adopt_log(node, percent);
 
-    node.runs(program);
+    node.set_program(program);
     node.start_with(&[]);
     wait_for_startup(node);
     eventually("the log is replayed", SETTLE, || (cluster.status(node)["applied"] == index).then_some(()));

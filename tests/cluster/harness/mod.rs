@@ -62,7 +62,7 @@ pub use faults::{Fault, compile_library};
 pub use load::Load;
 pub use node::Node;
 pub use oracle::Oracle;
-pub use power::Left;
+pub use power::SurvivingWrites;
 pub use process::Process;
 pub use releases::{
     LATEST_RELEASE, LATEST_RELEASE_LEVEL, RELEASE_0_11, RELEASE_0_12, RELEASE_0_13, RELEASE_0_14, cache_directory,

@@ -71,27 +71,27 @@ impl Node {
     }
 
     /// Selects the binary for subsequent starts. `None` selects the binary under test.
-    pub fn runs(&self, program: Option<&Path>) {
+    pub fn set_program(&self, program: Option<&Path>) {
         *self.program.lock().expect("no test panics while it holds this") = program.map(Path::to_owned);
     }
 
     /// On subsequent starts, runs a shell command and then executes the binary under test in the same process.
-    pub fn runs_after(&self, line: &str) {
+    pub fn set_shell_prelude(&self, line: &str) {
         let program = self.directory.join(format!("node{}.sh", self.id));
         let script = format!("#!/bin/sh\n{line}\nexec {BINARY} \"$@\"\n");
         fs::write(&program, script).expect("a file can be written");
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("its owner may change it");
-        self.runs(Some(&program));
+        self.set_program(Some(&program));
     }
 
     /// Offsets the node's wall clock by `ms` on subsequent starts.
-    pub fn wall_clock_off_by(&self, ms: i64) {
+    pub fn set_wall_clock_offset(&self, ms: i64) {
         *self.wall_offset_ms.lock().expect("no test panics while it holds this") = Some(ms);
     }
 
     /// Places a proxy in front of the peer listener.
     pub fn wire(&mut self, wires: &Wires) {
-        self.wires = Some((wires.clone(), wires.lay(self.id, &self.peer)));
+        self.wires = Some((wires.clone(), wires.start_proxy(self.id, &self.peer)));
     }
 
     /// Returns the address that peers connect to.
@@ -126,7 +126,7 @@ impl Node {
         assert!(child.is_none(), "node {} is running already", self.id);
         let process = self.spawn(arguments);
         if let Some((wires, _)) = &self.wires {
-            wires.belongs(process.id(), self.id);
+            wires.register_process(process.id(), self.id);
         }
         *child = Some(process);
     }

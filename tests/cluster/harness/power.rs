@@ -14,7 +14,7 @@ use super::{faults::Fault, node::Node};
 
 /// Selects which unsynced changes survive a power failure.
 #[derive(Clone, Copy, Debug)]
-pub enum Left {
+pub enum SurvivingWrites {
     /// This is stricter than most file systems, because a new file survives only if its directory was also synced.
     Nothing,
     /// A random subset survives, based on this seed. A renamed file can be empty, a write can be torn, and a deletion
@@ -27,14 +27,14 @@ impl Node {
     pub fn forget_unsynced(&self) {
         fs::create_dir_all(self.data_dir()).expect("a directory can be made");
         self.keep_all();
-        self.fail(Fault::Forgetful);
+        self.fail(Fault::VolatileWrites);
     }
 
     /// Simulates a power failure on the node's machine.
-    pub fn lose_power(&self, left: Left) {
+    pub fn lose_power(&self, surviving: SurvivingWrites) {
         self.kill();
         let (data, survived) = (self.data_dir(), self.faults().join("survived"));
-        Disk::of(self.durable(), &data, left).restore(&durable_name(&data), &survived);
+        Disk::of(self.durable(), &data, surviving).restore(&durable_name(&data), &survived);
         fs::remove_dir_all(&data).expect("the data directory can be removed");
         fs::rename(survived, data).expect("a directory can be renamed");
         self.keep_all();
@@ -102,9 +102,9 @@ struct Disk {
 }
 
 impl Disk {
-    fn of(durable: PathBuf, data: &Path, left: Left) -> Self {
+    fn of(durable: PathBuf, data: &Path, surviving: SurvivingWrites) -> Self {
         let mut disk = Self { durable, last: BTreeMap::new(), chance: None };
-        if let Left::Some(seed) = left {
+        if let SurvivingWrites::Some(seed) = surviving {
             disk.chance = Some(StdRng::seed_from_u64(seed));
             disk.find(data);
         }

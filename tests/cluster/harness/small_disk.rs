@@ -58,7 +58,7 @@ impl SmallDisk {
 
     /// Makes the node run `program` on this disk from its next start.
     pub fn run(&self, node: &Node, program: &Path) {
-        node.runs_after(&format!("exec {} {} \"$@\"", self.enter().join(" "), program.display()));
+        node.set_shell_prelude(&format!("exec {} {} \"$@\"", self.enter().join(" "), program.display()));
     }
 
     pub fn free_bytes(&self) -> u64 {

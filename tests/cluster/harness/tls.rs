@@ -11,7 +11,7 @@ use super::{
 
 /// Starts a cluster that requires TLS. All nodes are on one machine, so tokens are not required yet.
 pub fn start_tls_cluster() -> Cluster {
-    let cluster = Cluster::builder().lay_out();
+    let cluster = Cluster::builder().configure();
     let mut operator = Operator::new(&cluster);
     steps(NEW_CLUSTER)[..2].iter().for_each(|step| operator.follow(step));
     for node in &cluster.nodes {

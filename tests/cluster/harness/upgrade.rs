@@ -11,8 +11,8 @@ use super::{
 /// Starts three nodes of a release, and returns the cluster and the binary. Returns `None` if the binary is not cached.
 pub fn released_cluster(release: &str) -> Option<(Cluster, PathBuf)> {
     let released = released_program(release)?;
-    let cluster = Cluster::builder().lay_out();
-    cluster.nodes.iter().for_each(|node| node.runs(Some(&released)));
+    let cluster = Cluster::builder().configure();
+    cluster.nodes.iter().for_each(|node| node.set_program(Some(&released)));
     cluster.start_all();
     cluster.settle();
     Some((cluster, released))
@@ -22,7 +22,7 @@ pub fn released_cluster(release: &str) -> Option<(Cluster, PathBuf)> {
 pub fn restart_with(cluster: &Cluster, node: &Node, program: Option<&Path>) {
     let ended = node.terminate(SETTLE);
     assert!(ended.success(), "node {} ended with {ended}", node.id);
-    node.runs(program);
+    node.set_program(program);
     node.start();
     cluster.wait_ready(node);
 }

@@ -33,12 +33,12 @@ struct State {
     processes: BTreeMap<u32, u64>,
     /// The (client, server) pairs whose connections are blocked in both directions.
     cut: BTreeSet<(u64, u64)>,
-    gone: bool,
+    stopped: bool,
 }
 
 impl Wires {
     /// Starts a proxy for `node`, which listens at `target`. Returns the proxy's address.
-    pub fn lay(&self, node: u64, target: &str) -> String {
+    pub fn start_proxy(&self, node: u64, target: &str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         listener.set_nonblocking(true).expect("a listener can be told not to block");
         let address = listener.local_addr().expect("bound").to_string();
@@ -47,7 +47,7 @@ impl Wires {
         address
     }
 
-    pub fn belongs(&self, process: u32, node: u64) {
+    pub fn register_process(&self, process: u32, node: u64) {
         self.state().processes.insert(process, node);
     }
 
@@ -61,13 +61,13 @@ impl Wires {
         self.state().cut.insert((client, server));
     }
 
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         self.state().cut.clear();
     }
 
     /// Stops the proxy threads. The nodes must have exited.
     pub fn tear_down(&self) {
-        self.state().gone = true;
+        self.state().stopped = true;
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -78,12 +78,12 @@ impl Wires {
         self.state().cut.contains(&(from, to))
     }
 
-    fn is_gone(&self) -> bool {
-        self.state().gone
+    fn is_stopped(&self) -> bool {
+        self.state().stopped
     }
 
     fn accept(&self, listener: &TcpListener, to: u64, target: &str) {
-        while !self.is_gone() {
+        while !self.is_stopped() {
             match listener.accept() {
                 Ok((stream, _)) => {
                     let (wires, target) = (self.clone(), target.to_owned());
@@ -98,13 +98,13 @@ impl Wires {
         near.set_nonblocking(false).expect("a stream can be told to block");
         // Only nodes connect here, so an unknown sender is a node that has exited.
         let Some(from) = self.connecting_node(&near) else { return };
-        self.hold(from, to);
+        self.wait_while_cut(from, to);
         // If the node is unreachable, close the connection immediately, as a direct connection would fail.
         let Ok(far) = TcpStream::connect(target) else { return };
         let copy = |stream: &TcpStream| stream.try_clone().expect("a stream can be duplicated");
         let (back_from, back_to, wires) = (copy(&far), copy(&near), self.clone());
-        thread::spawn(move || wires.carry(back_from, back_to, from, to));
-        self.carry(near, far, from, to);
+        thread::spawn(move || wires.forward(back_from, back_to, from, to));
+        self.forward(near, far, from, to);
     }
 
     /// Returns the node that opened a local connection.
@@ -115,19 +115,19 @@ impl Wires {
     }
 
     /// Blocks while the wire is cut.
-    fn hold(&self, from: u64, to: u64) {
-        while self.is_cut(from, to) && !self.is_gone() {
+    fn wait_while_cut(&self, from: u64, to: u64) {
+        while self.is_cut(from, to) && !self.is_stopped() {
             thread::sleep(POLL_INTERVAL);
         }
     }
 
-    fn carry(&self, mut near: TcpStream, mut far: TcpStream, from: u64, to: u64) {
+    fn forward(&self, mut near: TcpStream, mut far: TcpStream, from: u64, to: u64) {
         near.set_nodelay(true).expect("a stream can be told not to gather");
         near.set_read_timeout(Some(POLL_INTERVAL)).expect("a stream can have a time-out");
         let mut bytes = vec![0; 64 << 10];
-        while !self.is_gone() {
+        while !self.is_stopped() {
             let read = near.read(&mut bytes);
-            self.hold(from, to);
+            self.wait_while_cut(from, to);
             match read {
                 Ok(count) if count > 0 && far.write_all(&bytes[..count]).is_ok() => {}
                 Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}

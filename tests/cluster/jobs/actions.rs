@@ -128,7 +128,7 @@ fn archive_requires_finished_job_and_is_idempotent(session: &Session) {
 #[test]
 fn archive_after_clock_jump_selects_only_older_jobs() {
     const APART_MS: u64 = 8000;
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     let finish_job = || {
         let id = session.submit(&session.task(1));

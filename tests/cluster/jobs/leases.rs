@@ -157,7 +157,7 @@ fn failover_with_active_leases_preserves_them() {
 fn leader_clock_jump_expires_no_lease() {
     const LEASES: usize = 1000;
     const YEAR_S: u64 = 365 * 24 * 3600;
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     session.submit_each(&vec![session.task(1); LEASES]);
     let held = session.claim_with(json!({"max": LEASES, "start": true, "lease_ms": 20_000}));

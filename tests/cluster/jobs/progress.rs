@@ -8,7 +8,7 @@ const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 86_400_000;
 
 fn cluster_with_test_clock() -> Cluster {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     cluster.node(1).start_with(&["--test-clock"]);
     cluster.settle();
     cluster.wait_for_newest_level();

@@ -213,9 +213,9 @@ fn resubmit_fixed_line_at_level_9_replaces_dependents() {
 #[test]
 fn submit_list_in_batches_to_older_node_succeeds() {
     let Some(released) = released_program("a4ce49b") else { return };
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let node = cluster.node(1);
-    node.runs(Some(&released));
+    node.set_program(Some(&released));
     node.start();
     cluster.settle();
     let is_at_newest_level = || (cluster.status(node)["feature_level"] == 5).then_some(());
@@ -224,7 +224,7 @@ fn submit_list_in_batches_to_older_node_succeeds() {
 }
 
 fn at_level_9(start: impl FnOnce(&Node)) -> Cluster {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     start(cluster.node(1));
     cluster.settle();
     eventually("the level is in force", SETTLE, || {

@@ -54,7 +54,7 @@ fn schedule_with_wrong_leader_clock_is_suspended() {
     let session = Session::new(&cluster, "q");
     let wrong = cluster.followers()[0];
     wrong.kill();
-    wrong.wall_clock_off_by(365 * 24 * 3_600_000);
+    wrong.set_wall_clock_offset(365 * 24 * 3_600_000);
     wrong.start();
     cluster.wait_ready(wrong);
     session.put("/v1/schedules/tick", &json!({"every_ms": EVERY_MS, "spec": session.task(1)})).ok();

@@ -221,7 +221,7 @@ fn workflow_of_another_user_rejects_signals_and_hides_jobs() {
 
 #[test]
 fn workflow_requests_below_level_12_are_rejected() {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     cluster.node(1).start_with(&["--init-if-new", "--feature-level-max", "11"]);
     cluster.settle();
     eventually("level 11 is active", SETTLE, || (cluster.status(cluster.node(1))["feature_level"] == 11).then_some(()));

@@ -8,7 +8,7 @@ use crate::harness::{Cluster, Node, Process, SETTLE, eventually};
 /// Prepares one node with an API address such as `0x7f000001:7401`. The C library resolves that form to loopback, but
 /// raftq treats it as a hostname that could be public.
 fn cluster_with_a_name() -> (Cluster, String) {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let name = use_name(cluster.node(1));
     (cluster, name)
 }
@@ -83,7 +83,7 @@ fn restart_of_local_cluster_on_the_network_needs_insecure() {
 #[test]
 fn add_open_node_to_local_cluster_needs_insecure() {
     let mut cluster = Cluster::of_one();
-    let name = use_name(cluster.enlist(2));
+    let name = use_name(cluster.configure_new_node(2));
     let (first, second) = (cluster.node(1), cluster.node(2));
     second.start();
     cluster.status(second);

@@ -52,7 +52,7 @@ fn status_code(response: &str) -> &str {
 }
 
 fn cluster_admitting(users: &str) -> Cluster {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     cluster.node(1).start_with(&["--init-if-new", "--local-users", users]);
     cluster.settle();
     cluster
@@ -75,7 +75,7 @@ fn new_node_without_file_rejects_other_users_after_every_start() {
     if skip_unless_root() {
         return;
     }
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     for name in ["first", "second"] {
         let (node, greeting) = start_without_file(&cluster, name);
         assert!(!greeting.contains("Warning"), "{greeting}");
@@ -122,7 +122,7 @@ fn group_or_everyone_admits_other_users() {
 
 #[test]
 fn invalid_setting_or_unknown_group_prevents_start() {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let node = cluster.node(1);
     for (users, code, message) in
         [("lab", 2, "invalid local_users 'lab'"), ("group:no-such", 1, "'no-such' does not exist")]
@@ -161,7 +161,7 @@ fn token_admits_other_user_only_while_required_and_never_to_peer_port() {
     assert_eq!(status_code(&get_as("nobody", &cluster, "/v1/jobs")), "401");
 
     // Relay the leader's requests to a new private node through a connection of another user.
-    cluster.enlist(2).start_with(&["--local-users", "owner"]);
+    cluster.configure_new_node(2).start_with(&["--local-users", "owner"]);
     cluster.status(cluster.node(2));
     let relay = relay_as("nobody", cluster.node(2).peer.clone());
     let (_, report) = with_token(&cluster, &ops, &["--json", "cluster", "add", "2", "--api", &api, "--peer", &relay]);
@@ -197,7 +197,7 @@ fn beanstalkd_gateway_admits_the_same_users_as_its_cluster() {
         return;
     }
     let cluster = cluster_admitting("group:daemon");
-    let unused = Cluster::builder().nodes(1).lay_out();
+    let unused = Cluster::builder().nodes(1).configure();
     let address = &unused.node(1).api;
     let (host, port) = address.split_once(':').expect("host and port");
     let _gateway = Process::start(&cluster, "gateway", &["beanstalkd", "-l", host, "-p", port]);

@@ -51,16 +51,16 @@ fn renew_and_rotate_under_load_fails_no_request() {
     let mut keys = key_lines(&cluster);
     let first_expiry = last_expiry(&cluster);
     let load = cluster.load();
-    load.goes_on();
+    load.wait_for_progress();
 
     let [one_step, prepare, finish, ..] = &documented("Rotating the CAs")[..] else { panic!("steps are missing") };
     cluster.run("raftq cluster ca > old-ca.pem");
     cluster.run(prepare);
     assert_eq!(read(&cluster.path("api-ca.pem")).matches("BEGIN CERTIFICATE").count(), 2);
     assert_same_problems(&cluster, "rotate-ca --finish");
-    load.goes_on();
+    load.wait_for_progress();
     assert!(cluster.shell(finish).run_ok().stderr.contains("save pki/keyring.json"));
-    load.goes_on();
+    load.wait_for_progress();
     keys.extend(key_lines(&cluster));
     cluster.run("raftq --ca api-ca.pem list");
     let outdated = cluster.shell("raftq --ca old-ca.pem list").run();
@@ -79,10 +79,10 @@ fn renew_and_rotate_under_load_fails_no_request() {
     keys.extend(key_lines(&cluster));
 
     eventually("the first certificates and tokens have expired", 3 * SETTLE, || {
-        load.goes_on();
+        load.wait_for_progress();
         (now_ms() > first_expiry).then_some(())
     });
-    load.goes_on();
+    load.wait_for_progress();
     load.end();
     assert!(last_expiry(&cluster) > first_expiry);
 
@@ -169,7 +169,7 @@ fn adopt_offline_ca_renews_without_failed_request() {
     let load = Load::start(move || {
         Cli::new(&["--timeout", "60s", "submit", "--wait", "--", "true"]).servers(&servers).envs(&client).run_ok();
     });
-    load.goes_on();
+    load.wait_for_progress();
     for (line, message) in [
         ("raftq cluster join-command", "adopt-ca"),
         ("raftq certs init other --name prod && raftq cluster adopt-ca other", "did not sign"),
@@ -185,12 +185,12 @@ fn adopt_offline_ca_renews_without_failed_request() {
     let certificates: Vec<_> = cluster.nodes.iter().map(|node| node.data_dir().join("pki/api.pem")).collect();
     let adopted: Vec<String> = certificates.iter().map(|path| read(path)).collect();
     eventually("every node has renewed its certificate", 2 * SETTLE, || {
-        load.goes_on();
+        load.wait_for_progress();
         certificates.iter().zip(&adopted).all(|(path, adopted)| read(path) != *adopted).then_some(())
     });
     cluster.node(2).terminate(SETTLE);
     cluster.node(2).start_with(&[]);
-    load.goes_on();
+    load.wait_for_progress();
     load.end();
     shell("$(raftq cluster join-command --worker) --dir w1").run_ok();
     shell("raftq cluster rotate-ca").run_ok();

@@ -10,7 +10,7 @@ use std::{
 use serde_json::json;
 
 use crate::harness::{
-    Answer, Call, Cluster, Left, Node, SETTLE, Session, eventually, raftq_ok, tokens::create_admin_token,
+    Answer, Call, Cluster, Node, SETTLE, Session, SurvivingWrites, eventually, raftq_ok, tokens::create_admin_token,
 };
 
 struct Token {
@@ -79,7 +79,7 @@ fn restart_after_kill_accepts_no_anonymous_submission() {
 
 #[test]
 fn restart_alone_after_power_failure_rejects_anonymous_and_revoked_clients() {
-    let cluster = Cluster::failing_from_the_start(Node::forget_unsynced);
+    let cluster = Cluster::with_initial_faults(Node::forget_unsynced);
     let token = require_tokens(&cluster, cluster.leader());
     administer(&cluster, cluster.node(1), &["token", "create", "second", "--role", "admin"]);
     administer(&cluster, cluster.node(1), &["token", "revoke", &token.id]);
@@ -90,7 +90,7 @@ fn restart_alone_after_power_failure_rejects_anonymous_and_revoked_clients() {
     }
     cluster.kill_all();
     for node in &cluster.nodes {
-        node.lose_power(Left::Nothing);
+        node.lose_power(SurvivingWrites::Nothing);
         node.start();
         let recover = Call::post("/v1/cluster/recover", &json!({"accept_data_loss": true}));
         for call in [local("/v1/jobs"), local("/v1/cluster/backup"), Call::get("/v1/cluster/backup"), recover] {
@@ -129,7 +129,7 @@ fn read_from_lagging_follower_is_authorized_against_the_current_state() {
             });
         }
         first_response(&cluster, follower, &local("/v1/jobs")).ok();
-        cluster.wires.mend();
+        cluster.wires.heal();
     });
 }
 
@@ -146,6 +146,6 @@ fn request_with_new_token_to_lagging_follower_must_be_retried() {
     let read = token.sign(local("/v1/jobs").header("raftq-timeout-ms", "500"));
     first_response(&cluster, follower, &read).refused(503, "no_leader");
 
-    cluster.wires.mend();
+    cluster.wires.heal();
     eventually("the follower accepts the token", SETTLE, || (status(&read) == 200).then_some(()));
 }

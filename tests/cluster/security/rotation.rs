@@ -23,7 +23,7 @@ fn rotate_certificates_and_cas_fails_no_request() {
     let follow = ["submit", "--follow", "--timeout", "30s", "--shell", &inner];
     assert_eq!(Process::output_with(&cluster, &environment, &follow).0, Some(0));
     let load = whole_lives(&cluster, &trusted);
-    load.goes_on();
+    load.wait_for_progress();
 
     let blocks = console_blocks("docs/reference/manual-setup.md", "\n## When certificates expire\n");
     // The four steps are: renew the certificates, trust both CAs, switch to the new CAs, and remove the old CAs.
@@ -34,9 +34,9 @@ fn rotate_certificates_and_cas_fails_no_request() {
             run_example(&cluster, &format!("{}{all}", example.command));
         }
         operator.install_certificates();
-        load.goes_on();
+        load.wait_for_progress();
         give(&ca_file(&cluster), &trusted);
-        load.goes_on();
+        load.wait_for_progress();
     }
 
     // The command validates files in the same way as the nodes.
@@ -51,7 +51,7 @@ fn rotate_certificates_and_cas_fails_no_request() {
     let (code, printed) = Process::stderr(&cluster, &["--ca", old.to_str().expect("text"), "--timeout", "2s", "list"]);
     assert!(code == Some(3) && printed.contains("not signed by any CA"), "{code:?} {printed}");
     cluster.node(1).kill();
-    load.goes_on();
+    load.wait_for_progress();
     load.end();
 }
 

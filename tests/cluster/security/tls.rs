@@ -20,7 +20,7 @@ use crate::harness::{
 
 #[test]
 fn new_secure_cluster_requires_tls_and_tokens() {
-    let cluster = Cluster::builder().lay_out();
+    let cluster = Cluster::builder().configure();
     let mut operator = Operator::new(&cluster);
     let steps = steps(NEW_CLUSTER);
     assert_eq!(steps.len(), 7);
@@ -70,7 +70,7 @@ impl User {
 
     fn gets(&self, name: &'static str, file: PathBuf) {
         self.environment.lock().expect("nobody panics with it").push((name, file.display().to_string()));
-        self.work.goes_on();
+        self.work.wait_for_progress();
     }
 }
 
@@ -108,8 +108,8 @@ impl Crowd {
         Self { acknowledged, script, ann, bob, worker }
     }
 
-    fn goes_on(&self) {
-        [&self.script, &self.ann.work, &self.bob.work].into_iter().for_each(Load::goes_on);
+    fn wait_for_progress(&self) {
+        [&self.script, &self.ann.work, &self.bob.work].into_iter().for_each(Load::wait_for_progress);
     }
 
     /// Migrates the clients to TLS and tokens at different times, and kills the leader during the migration.
@@ -118,9 +118,9 @@ impl Crowd {
         self.ann.gets("RAFTQ_CA", ca_file(cluster));
         operator.follow(start_worker);
         assert_eq!(self.worker.end_with(Signal::SIGTERM, SETTLE), Some(0));
-        self.bob.work.goes_on();
+        self.bob.work.wait_for_progress();
         let dead = cluster.kill_leader();
-        self.ann.work.goes_on();
+        self.ann.work.wait_for_progress();
         cluster.node(dead).start_with(&[]);
         cluster.settle();
         self.ann.gets("RAFTQ_TOKEN_FILE", token());
@@ -170,7 +170,7 @@ fn half_closed_tls_client_receives_response_without_waiting() {
 
 /// Starts a cluster that appears to be reachable from other machines and has `insecure = true`.
 fn start_insecure() -> Cluster {
-    let cluster = Cluster::builder().pool_size(0).lay_out();
+    let cluster = Cluster::builder().pool_size(0).configure();
     for node in &cluster.nodes {
         let text = fs::read_to_string(node.config_path()).expect("written");
         let text = cluster.nodes.iter().fold(text, |text, member| text.replace(&member.peer, &as_name(&member.peer)));
@@ -189,7 +189,7 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
     let mut operator = Operator::new(&cluster);
     assert!(operator.run("raftq cluster status").contains("set up TLS and tokens"));
     let crowd = Crowd::start(&cluster);
-    crowd.goes_on();
+    crowd.wait_for_progress();
     let account = nix::unistd::User::from_uid(nix::unistd::geteuid()).expect("looked up").expect("a user").name;
     assert!(operator.run("raftq list --json -o submitted_by").contains(&format!("\"{account}\"")));
 
@@ -200,7 +200,7 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
         (!operator.run("raftq cluster status").contains("other nodes connect to node")).then_some(())
     });
     operator.follow(&steps[2]);
-    crowd.goes_on();
+    crowd.wait_for_progress();
 
     assert!(steps[3].text.contains("as in step 5 of the manual setup, but without `cluster init`"));
     operator.follow(&new[4].without("raftq cluster init"));
@@ -217,7 +217,7 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
     let authority = ca_file(&cluster);
     let stranger = ["--ca", authority.to_str().expect("text"), "list"];
     eventually("strangers are refused", SETTLE, || (Process::stderr(&cluster, &stranger).0 == Some(4)).then_some(()));
-    users.iter().for_each(|user| user.work.goes_on());
+    users.iter().for_each(|user| user.work.wait_for_progress());
     let status = operator.run("raftq cluster status");
     assert!(["anyone who can connect", "without TLS"].iter().all(|no| !status.contains(no)), "{status}");
 
@@ -225,7 +225,7 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
     operator.run("raftq auth off");
     operator.set("api_mode", "require", "optional");
     wait_until_plain_requests_get(200, &cluster);
-    users.iter().for_each(|user| user.work.goes_on());
+    users.iter().for_each(|user| user.work.wait_for_progress());
     users.into_iter().for_each(|user| user.work.end());
     all_are_done(&operator, &acknowledged.lock().expect("nobody panics with it"));
 }

@@ -172,7 +172,7 @@ fn revoke_user_after_token_releases_leases() {
 
 #[test]
 fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let node = cluster.node(1);
     let (code, token) = Process::output(&cluster, &["token", "draw"]);
     let first = save_token(&cluster, "first", (code, token));
@@ -180,7 +180,7 @@ fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
     let script = format!("#!/bin/sh\nRAFTQ_BOOTSTRAP_TOKEN_FILE='{}' exec {BINARY} \"$@\"\n", first.display());
     fs::write(&program, script).expect("written");
     fs::set_permissions(&program, Permissions::from_mode(0o755)).expect("allowed");
-    node.runs(Some(&program));
+    node.set_program(Some(&program));
 
     node.start();
     cluster.settle();
@@ -207,7 +207,7 @@ fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
     on_node(&["token", "revoke", &gone[6..14]]);
 
     let tokens_after = |flags: &[&str]| {
-        let new = Cluster::builder().nodes(1).lay_out();
+        let new = Cluster::builder().nodes(1).configure();
         new.node(1).start_with(&[]);
         let server = socket(new.node(1));
         let restore = [&["--server", &server, "cluster", "restore", text(&backup)][..], flags].concat();

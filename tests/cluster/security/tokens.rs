@@ -16,7 +16,7 @@ use crate::harness::{
 
 /// Starts a cluster that logs at trace level.
 fn talkative() -> Cluster {
-    let cluster = Cluster::builder().lay_out();
+    let cluster = Cluster::builder().configure();
     for node in &cluster.nodes {
         let file = OpenOptions::new().append(true).open(node.config_path());
         file.and_then(|mut file| file.write_all(b"\n[log]\nlevel = \"trace\"\n")).expect("written");
@@ -120,7 +120,7 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
 
 #[test]
 fn transfer_through_admin_socket_of_follower_at_level_13_names_the_leader() {
-    let cluster = Cluster::builder().lay_out();
+    let cluster = Cluster::builder().configure();
     (1..=3).for_each(|id| cluster.node(id).start_with(&["--init-if-new", "--feature-level-max", "13"]));
     let ops = create_admin_token(&cluster, cluster.leader());
     let leader = cluster.leader();
@@ -160,7 +160,7 @@ fn partitioned_node_uses_last_known_tokens() {
     let revoke = Call::post(&format!("/v1/tokens/{}/revoke", &reader[6..14]), &json!({}));
     cluster.client_of(leader).call(revoke.header("authorization", format!("Bearer {ops}"))).ok();
     assert_eq!(read(), 200);
-    cluster.wires.mend();
+    cluster.wires.heal();
     eventually("it hears of the end", SETTLE, || (read() == 401).then_some(()));
 }
 

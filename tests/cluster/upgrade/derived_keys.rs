@@ -13,8 +13,8 @@ const SUBMISSIONS: [&str; 3] =
 #[test]
 fn resubmit_after_0_13_with_session_variables_repeats_nothing() {
     let Some(released) = released_program(RELEASE_0_13) else { return };
-    let cluster = Cluster::builder().nodes(1).lay_out();
-    cluster.node(1).runs(Some(&released));
+    let cluster = Cluster::builder().nodes(1).configure();
+    cluster.node(1).set_program(Some(&released));
     cluster.start_all();
     cluster.settle();
     bash_ok(&cluster, r"echo 'echo line >> runs' > list; printf 'n\n1\n2\n' > t.csv");
@@ -38,8 +38,8 @@ fn resubmit_after_0_13_with_session_variables_repeats_nothing() {
 #[test]
 fn resubmit_keys_with_either_cli_before_and_after_upgrade_from_0_14_repeats_only_changes() {
     let Some(released) = released_program(RELEASE_0_14) else { return };
-    let cluster = Cluster::builder().nodes(1).lay_out();
-    cluster.node(1).runs(Some(&released));
+    let cluster = Cluster::builder().nodes(1).configure();
+    cluster.node(1).set_program(Some(&released));
     cluster.start_all();
     cluster.settle();
     cluster.wait_for_newest_level();

@@ -19,8 +19,8 @@ const PINNED_LEVEL: u64 = 14;
 #[test]
 fn upgrade_and_rollback_with_pin_keep_the_feature_level() {
     let Some(released) = released_program(LATEST_RELEASE) else { return };
-    let cluster = Cluster::builder().lay_out();
-    cluster.nodes.iter().for_each(|node| node.runs(Some(&released)));
+    let cluster = Cluster::builder().configure();
+    cluster.nodes.iter().for_each(|node| node.set_program(Some(&released)));
     // The flag simulates a release whose newest level is the pinned level. Restarts omit the flag, so only the documented pin
     // holds the level afterward.
     let arguments = ["--init-if-new", "--feature-level-max", &PINNED_LEVEL.to_string()];
@@ -43,16 +43,16 @@ fn upgrade_and_rollback_with_pin_keep_the_feature_level() {
         let ends_with_notice = |text: &str| text.ends_with(&end);
         (health["level"] == "ok" && health["text"].as_str().is_some_and(ends_with_notice)).then_some(())
     });
-    load.iter().for_each(Load::goes_on);
+    load.iter().for_each(Load::wait_for_progress);
 
     restart_all(&cluster, Some(&released));
-    load.iter().for_each(Load::goes_on);
+    load.iter().for_each(Load::wait_for_progress);
     restart_all(&cluster, None);
     is_held(&cluster, &hold);
 
     page_says(&cluster, holder, "To unpin the level");
     is_at(&cluster, newest);
-    load.iter().for_each(Load::goes_on);
+    load.iter().for_each(Load::wait_for_progress);
     load.into_iter().for_each(Load::end);
     let (code, stdout) = Process::output(&cluster, &["cluster", "verify"]);
     assert_eq!(code, Some(0), "{stdout}");

@@ -60,7 +60,7 @@ fn replay_of_each_recorded_level_reproduces_the_state_hash() {
 
 /// Starts a node that has only the recorded log. Also returns the first hash mark that it reports at or after `index`.
 fn replay(level: u32, index: u64) -> (Cluster, HashMark) {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let node = cluster.node(1);
     unpack_log(&recorded_log(level, "tar.gz"), node);
     // The node must not run the recorded commands.

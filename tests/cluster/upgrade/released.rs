@@ -109,13 +109,13 @@ fn alone() -> File {
 fn open_data_of_each_release_preserves_state() {
     let _lock = alone();
     for archive in releases() {
-        let cluster = Cluster::builder().on_host(HOST).lay_out();
+        let cluster = Cluster::builder().on_host(HOST).configure();
         let release = Release::unpack(&archive, cluster.directory());
         for node in &cluster.nodes {
             fs::create_dir_all(node.data_dir().parent().expect("it has one")).expect("a directory can be made");
             let stored = release.directory.join(format!("data{}", node.id));
             fs::rename(stored, node.data_dir()).expect("on one file system");
-            node.wall_clock_off_by(release.wall_offset_ms());
+            node.set_wall_clock_offset(release.wall_offset_ms());
         }
         cluster.start_all();
         cluster.settle();
@@ -369,10 +369,10 @@ fn last_job(release: &Release) -> u64 {
 #[test]
 fn restore_backup_of_each_release_preserves_state() {
     for archive in releases() {
-        let cluster = Cluster::builder().lay_out();
+        let cluster = Cluster::builder().configure();
         let release = Release::unpack(&archive, cluster.directory());
         for node in &cluster.nodes {
-            node.wall_clock_off_by(release.wall_offset_ms());
+            node.set_wall_clock_offset(release.wall_offset_ms());
             node.start_with(&[]);
         }
 

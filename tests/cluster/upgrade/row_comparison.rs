@@ -33,7 +33,7 @@ fn replay_of_random_log_writes_the_rows_of_the_release() {
     let Some(released) = released_program(LATEST_RELEASE) else { return };
     let seed = env::var("RAFTQ_SEED").unwrap_or_else(|_| "1".to_owned());
     // Timing also affects the log, so it goes into a directory that a failed test keeps.
-    let scratch = Cluster::builder().nodes(0).lay_out();
+    let scratch = Cluster::builder().nodes(0).configure();
     let archive = scratch.directory().join(format!("seed-{seed}.tar.gz"));
     let recorded = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/dev/record-random-log"))
         .arg(&released)

@@ -16,7 +16,7 @@ fn start_with_data_that_crashed_a_release_succeeds() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/stopped");
     let archives: Vec<_> = fs::read_dir(directory).expect("readable").map(|entry| entry.expect("readable")).collect();
     assert!(!archives.is_empty());
-    let cluster = Cluster::builder().nodes(1).on_host(HOST).lay_out();
+    let cluster = Cluster::builder().nodes(1).on_host(HOST).configure();
     let node = cluster.node(1);
     for archive in archives {
         fs::create_dir_all(node.data_dir()).expect("a directory can be made");

@@ -19,9 +19,9 @@ fn outcomes(page: &Value) -> Value {
 #[test]
 fn resume_workflows_that_0_12_suspended_works_with_both_kinds_of_claims() {
     let Some(released) = released_program(RELEASE_0_12) else { return };
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let node = cluster.node(1);
-    node.runs(Some(&released));
+    node.set_program(Some(&released));
     cluster.start_all();
     cluster.settle();
     let has_capability = |name: &str| {
@@ -87,9 +87,9 @@ fn resume_workflows_that_0_14_suspended_delivers_each_signal_once_and_in_order()
 #[test]
 fn resume_continuation_that_0_14_suspended_keeps_its_receipt_and_mailbox() {
     let Some(released) = released_program(RELEASE_0_14) else { return };
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let node = cluster.node(1);
-    node.runs(Some(&released));
+    node.set_program(Some(&released));
     cluster.start_all();
     cluster.settle();
     cluster.wait_for_newest_level();
@@ -121,9 +121,9 @@ fn resume_continuation_that_0_14_suspended_keeps_its_receipt_and_mailbox() {
 
 fn assert_signals_survive_upgrade(release: &str) {
     let Some(released) = released_program(release) else { return };
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let node = cluster.node(1);
-    node.runs(Some(&released));
+    node.set_program(Some(&released));
     cluster.start_all();
     cluster.settle();
     cluster.wait_for_newest_level();

@@ -28,12 +28,12 @@ fn copies<'a>(nodes: impl IntoIterator<Item = &'a Node>, length: usize) -> usize
 /// Less free space than output needs, and more than the queue needs.
 fn little_space(cluster: &Cluster) -> Fault {
     let disk = statvfs(cluster.directory()).expect("the directory exists");
-    Fault::LittleSpace((1_u64 << 30).min(disk.blocks() * disk.fragment_size() / 4) / 3 * 2)
+    Fault::LowSpace((1_u64 << 30).min(disk.blocks() * disk.fragment_size() / 4) / 3 * 2)
 }
 
 #[test]
 fn running_stream_on_a_disk_that_fills_up_stops_growing() {
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "default");
     let line = "seq 5000; until test -e go; do sleep 0.05; done; seq 2000000";
     let id = session.submit(&json!({ "shell": line, "cwd": cluster.directory() }));
@@ -51,7 +51,7 @@ fn running_stream_on_a_disk_that_fills_up_stops_growing() {
 
 #[test]
 fn idle_node_with_little_space_evicts_output_and_accepts_jobs() {
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     run_verbose_job(&cluster);
     wait_for_output_copy(&cluster);
     cluster.nodes.iter().for_each(|node| node.fail(little_space(&cluster)));
@@ -108,7 +108,7 @@ fn new_member_receives_the_output_of_a_sole_node() {
     let expected = run_verbose_job(&cluster);
     let unreplicated = |cluster: &Cluster| metric(cluster, cluster.node(1), "raftq_output_unreplicated");
     eventually("the gauge counts it", SOON, || (unreplicated(&cluster) == Some(1)).then_some(()));
-    cluster.enlist(2).start_with(&[]);
+    cluster.configure_new_node(2).start_with(&[]);
     let new = cluster.node(2);
     let add = ["cluster", "add", "2", "--api", &new.api, "--peer", &new.peer, "--server", &cluster.node(1).api];
     eventually("the node is added", SOON, || (Process::stderr(&cluster, &add).0 == Some(0)).then_some(()));

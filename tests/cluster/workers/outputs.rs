@@ -66,12 +66,12 @@ fn logs_with_missing_output_reports_unreachable_member() {
 
 #[test]
 fn low_disk_space_drops_output_without_failing_commands() {
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     let disk = statvfs(cluster.directory()).expect("the directory is there");
     // Output is stored while 1 GiB is free, or a quarter of a small disk. Jobs are accepted down to half of that.
     let reserve = (1_u64 << 30).min(disk.blocks() * disk.fragment_size() / 4);
-    let little = Fault::LittleSpace(reserve / 3 * 2);
+    let little = Fault::LowSpace(reserve / 3 * 2);
     let has_notice = || {
         let problems = session.get("/v1/health").ok()["problems"].clone();
         problems.as_array().expect("a list").iter().any(|problem| problem["code"] == "output")
@@ -86,7 +86,7 @@ fn low_disk_space_drops_output_without_failing_commands() {
     assert!(!output_directory(cluster.leader()).exists(), "it was kept");
     eventually("health tells it", SOON, || has_notice().then_some(()));
 
-    cluster.nodes.iter().for_each(|node| node.mend(little));
+    cluster.nodes.iter().for_each(|node| node.clear_fault(little));
     assert_eq!(run(), Some(0));
     assert_same_text(&Process::output(&cluster, &["logs", "2"]).1, &expected, "logs once there is room");
     eventually("all is well again", SOON, || (!has_notice()).then_some(()));
@@ -185,10 +185,10 @@ fn new_cluster_in_old_directory_shows_no_old_output() {
 #[test]
 fn partitioned_worker_buffers_output() {
     const WORKER: u64 = 99;
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     let node = &cluster.nodes[0];
     // Advertise the proxy's address to clients and workers.
-    let wire = cluster.wires.lay(node.id, &node.api);
+    let wire = cluster.wires.start_proxy(node.id, &node.api);
     let text = fs::read_to_string(node.config_path()).expect("written");
     let (own, members) = text.split_once("[[member]]").expect("it is a founder");
     let text = format!("{own}advertise_api = \"{wire}\"\n\n[[member]]{}", members.replace(&node.api, &wire));
@@ -196,7 +196,7 @@ fn partitioned_worker_buffers_output() {
     cluster.start_all();
     cluster.settle();
     let worker = Process::start(&cluster, "worker", &["--server", &wire, "worker", "-q", "remote", "--slots", "1"]);
-    cluster.wires.belongs(worker.pid(), WORKER);
+    cluster.wires.register_process(worker.pid(), WORKER);
 
     let session = Session::new(&cluster, "remote");
     let line = "for n in $(seq 0 29); do seq $((n * 10000 + 1)) $((n * 10000 + 10000)); touch part$n; sleep 0.2; done";
@@ -209,7 +209,7 @@ fn partitioned_worker_buffers_output() {
     writes("part2");
     cluster.wires.cut(WORKER, node.id);
     writes("part10");
-    cluster.wires.mend();
+    cluster.wires.heal();
     writes("part15");
     node.kill();
     writes("part23");
@@ -232,7 +232,7 @@ fn start_with_blocked_output_scan_becomes_ready() {
     eventually("the output is stored", SOON, || (stored_bytes(node, 1) > 0).then_some(()));
     node.kill();
 
-    node.runs_after(&format!(
+    node.set_shell_prelude(&format!(
         "export LD_PRELOAD='{}' SCAN_DIRECTORY='{}' SCAN_BLOCKED='{}'",
         library.display(),
         node.data_dir().join("output").display(),

@@ -81,7 +81,7 @@ fn claim_with_prefetch_grants_additional_jobs_until_their_start() {
 
 #[test]
 fn claim_with_prefetch_below_level_11_grants_only_free_slots() {
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     cluster.node(1).start_with(&["--init-if-new", "--feature-level-max", "10"]);
     cluster.settle();
     let session = Session::new(&cluster, "q");

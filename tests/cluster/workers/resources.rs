@@ -51,7 +51,7 @@ fn pool_with_gpus_packs_fractions_within_its_devices() {
     let cluster = Cluster::builder().nodes(1).pool_size(8).start();
     let node = cluster.node(1);
     node.kill();
-    node.runs_after("export CUDA_VISIBLE_DEVICES=0,4,6");
+    node.set_shell_prelude("export CUDA_VISIBLE_DEVICES=0,4,6");
     node.start_with(&["--pool-gpus", "4,6"]);
     cluster.wait_ready(node);
     check_device_assignment(&cluster, "default");

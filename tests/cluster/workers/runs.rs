@@ -150,8 +150,8 @@ fn stalls_of_a_busy_leader_bury_no_job() {
 
 #[test]
 fn worker_keeps_commands_running_while_cluster_is_out_of_space() {
-    const FULL: Fault = Fault::LittleSpace(64 << 20);
-    let cluster = Cluster::failing();
+    const FULL: Fault = Fault::LowSpace(64 << 20);
+    let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     let [go, end] = ["go", "end"].map(|name| cluster.directory().join(name));
     let until = |file: &Path| format!("until test -e {}; do sleep 0.05; done", file.display());
@@ -164,7 +164,7 @@ fn worker_keeps_commands_running_while_cluster_is_out_of_space() {
     eventually("the watermark is noticed", SOON, || is_full().then_some(()));
     fs::write(&go, "").expect("writable");
     stays("its end is not taken", Duration::from_secs(3), || session.status(ids[0]) == "running");
-    cluster.nodes.iter().for_each(|node| node.mend(FULL));
+    cluster.nodes.iter().for_each(|node| node.clear_fault(FULL));
     fs::write(&end, "").expect("writable");
     for id in ids {
         let job = session.wait_status(id, "success");
@@ -234,10 +234,10 @@ fn forget_worker_with_force_requeues_its_jobs() {
 /// This happens when nodes share an environment file, or when a worker's unit file is copied.
 #[test]
 fn shared_scratch_directory_isolates_files_of_each_process() {
-    let cluster = Cluster::builder().lay_out();
+    let cluster = Cluster::builder().configure();
     let directory = cluster.directory().display().to_string();
     let scratch = format!("{directory}/scratch");
-    cluster.nodes.iter().for_each(|node| node.runs_after(&format!("export RAFTQ_SCRATCH_DIR='{scratch}'")));
+    cluster.nodes.iter().for_each(|node| node.set_shell_prelude(&format!("export RAFTQ_SCRATCH_DIR='{scratch}'")));
     cluster.start_all();
     cluster.settle();
     let worker = |queue: &str| {

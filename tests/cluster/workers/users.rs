@@ -19,7 +19,7 @@ fn cluster() -> Option<Cluster> {
     if skip_unless_root() {
         return None;
     }
-    let cluster = Cluster::builder().nodes(1).lay_out();
+    let cluster = Cluster::builder().nodes(1).configure();
     fs::set_permissions(cluster.directory(), Permissions::from_mode(0o711)).expect("ours");
     let config = OpenOptions::new().append(true).open(cluster.node(1).config_path());
     config.and_then(|mut file| file.write_all(SETTINGS.as_bytes())).expect("written");

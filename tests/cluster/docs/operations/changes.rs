@@ -25,31 +25,31 @@ fn cluster_grows_to_five_and_shrinks_again() {
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
     for id in [4, 5] {
-        site.cluster.enlist(id);
+        site.cluster.configure_new_node(id);
         site.place(id, id);
         site.start(id);
     }
-    site.types(1, &add);
+    site.run(1, &add);
     assert_eq!(role(&site, 4), "voter");
-    site.types(1, &add);
+    site.run(1, &add);
     let for_5 = |command: &str| command.replace(" 4", " 5").replace(".4:", ".5:");
-    site.types(1, &for_5(&add).replace(" --promote", ""));
+    site.run(1, &for_5(&add).replace(" --promote", ""));
     assert_eq!(role(&site, 5), "learner");
-    site.types(1, &for_5(&promote));
+    site.run(1, &for_5(&promote));
     assert_eq!(role(&site, 5), "voter");
-    traffic.goes_on();
+    traffic.wait_for_progress();
 
-    site.types(1, "raftq cluster transfer 4");
+    site.run(1, "raftq cluster transfer 4");
     assert_eq!(site.cluster.leader().id, 4);
-    traffic.goes_on();
+    traffic.wait_for_progress();
     for (id, remove) in [(4, remove.clone()), (5, for_5(&remove))] {
-        site.types(1, &remove);
+        site.run(1, &remove);
         let node = site.cluster.node(id);
         assert!(node.wait_exit(SETTLE).success(), "{}", node.log());
         assert_eq!(role(&site, id), "none");
     }
-    traffic.goes_on();
-    traffic.ends(&site.cluster).fits(&[], once);
+    traffic.wait_for_progress();
+    traffic.finish(&site.cluster).assert_consistent(&[], once);
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn node_moves_to_another_machine() {
     let [_certificate, announce] = commands("Move a node manually");
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
-    traffic.goes_on();
+    traffic.wait_for_progress();
     site.stop(3, "raftq");
     let node = site.cluster.node(3);
     let (path, api, peer) = (node.config_path(), node.api.clone(), node.peer.clone());
@@ -68,10 +68,10 @@ fn node_moves_to_another_machine() {
     let node = site.cluster.node(3);
     fs::write(&path, file.replace(&api, &node.api).replace(&peer, &node.peer)).expect("written");
     site.start(33);
-    site.types(1, &announce);
-    site.waits_for(33, "raftq cluster status");
-    traffic.goes_on();
-    traffic.ends(&site.cluster).fits(&[], once);
+    site.run(1, &announce);
+    site.wait_for_catch_up(33, "raftq cluster status");
+    traffic.wait_for_progress();
+    traffic.finish(&site.cluster).assert_consistent(&[], once);
     site.cluster.wait_for_equal_hashes(SETTLE);
 }
 
@@ -80,7 +80,7 @@ fn start_with_lost_disk_prints_working_replace_command() {
     let [replace] = commands("Replace a node manually");
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
-    traffic.goes_on();
+    traffic.wait_for_progress();
     let lost = site.node(3);
     lost.kill();
     lost.wipe();
@@ -90,17 +90,17 @@ fn start_with_lost_disk_prints_working_replace_command() {
     let says = format!("raftq cluster replace 3 NEW_ID --peer {} --api {}", lost.peer, lost.api);
     assert!(lost.log().contains(&says), "{}", lost.log());
 
-    site.cluster.recruit(4, 3);
+    site.cluster.configure_replacement(4, 3);
     site.place(4, 3);
     site.start(3);
-    site.types(1, &replace);
+    site.run(1, &replace);
     assert_eq!(role(&site, 3), "none");
     assert_eq!(role(&site, 4), "voter");
-    traffic.goes_on();
+    traffic.wait_for_progress();
     // The new node must vote, because there would be no majority without it.
     site.node(2).kill();
-    traffic.goes_on();
+    traffic.wait_for_progress();
     site.start(2);
-    traffic.ends(&site.cluster).fits(&[], again_after_a_loss);
+    traffic.finish(&site.cluster).assert_consistent(&[], again_after_a_loss);
     site.cluster.wait_for_equal_hashes(SETTLE);
 }

@@ -36,19 +36,19 @@ fn status_with_machines_down_points_to_procedure() {
     let [status] = commands("Runbooks");
     let site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
-    traffic.goes_on();
+    traffic.wait_for_progress();
     let first = site.cluster.kill_leader();
-    traffic.goes_on();
+    traffic.wait_for_progress();
     is_sent_to(&site, &status, "One machine is down");
 
     let second = site.cluster.leader().id;
     site.node(second).kill();
     is_sent_to(&site, &status, "Two of three are down");
     site.start(first);
-    traffic.goes_on();
+    traffic.wait_for_progress();
     site.start(second);
-    site.waits_for(second, &status);
-    traffic.ends(&site.cluster).fits(&[], again_after_a_loss);
+    site.wait_for_catch_up(second, &status);
+    traffic.finish(&site.cluster).assert_consistent(&[], again_after_a_loss);
     site.cluster.wait_for_equal_hashes(SETTLE);
 }
 
@@ -70,59 +70,59 @@ fn recover_after_losing_two_of_three_nodes_resumes_traffic() {
     let [add_2, add_3] = commands("Add nodes after a recovery");
     let site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
-    traffic.goes_on();
+    traffic.wait_for_progress();
     eventually("jobs have ended", SETTLE, || (!ended_at(&site, 1).is_empty()).then_some(()));
     let ended = ended_at(&site, 1);
     lose_two_and_recover(&site, &recover);
-    site.types(1, &list);
+    site.run(1, &list);
     assert!(ended_at(&site, 1).is_superset(&ended));
-    site.types(1, &resume);
+    site.run(1, &resume);
     // The existing clients and the worker continue without a restart.
-    traffic.goes_on();
+    traffic.wait_for_progress();
     add_two_machines(&site, [&add_2, &add_3]);
-    traffic.goes_on();
+    traffic.wait_for_progress();
 
-    let account = traffic.ends(&site.cluster);
+    let account = traffic.finish(&site.cluster);
     let (missing, mut before) = (account.missing(), account.acknowledged());
     before.retain(|id| *id < FIRST_AFTER_RESTORE);
     assert!(before.ends_with(&missing), "more is missing than what was acknowledged last: {missing:?}");
     let may_run = |job: &Value| if job["id"].as_u64().is_some_and(|id| ended.contains(&id)) { 1 } else { 3 };
-    account.without(&missing).fits(&[], may_run);
+    account.without(&missing).assert_consistent(&[], may_run);
 }
 
 #[test]
 fn full_disk_procedure_restores_service() {
-    const LOW: Fault = Fault::LittleSpace(256 << 20);
-    const FULL: Fault = Fault::LittleSpace(64 << 20);
+    const LOW: Fault = Fault::LowSpace(256 << 20);
+    const FULL: Fault = Fault::LowSpace(64 << 20);
     let [status, policy, snapshot] = commands("A disk is full");
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let site = Site::new(cluster);
     let traffic = Traffic::start(&site.cluster);
-    traffic.goes_on();
+    traffic.wait_for_progress();
     for (fault, state) in [(LOW, "low"), (FULL, "full")] {
         [1, 2].iter().for_each(|machine| site.node(*machine).fail(fault));
         eventually("the status shows it", SETTLE, || {
-            let shown = site.types(1, &status);
+            let shown = site.run(1, &status);
             let mut lines = shown.lines().map(|line| line.split_whitespace());
             lines.any(|words| words.eq(["space", state])).then_some(())
         });
         is_sent_to(&site, &status, "A disk is full");
-        traffic.is_refused("no_space");
-        site.types(1, &policy);
-        site.types(1, &snapshot);
+        traffic.wait_for_rejection("no_space");
+        site.run(1, &policy);
+        site.run(1, &snapshot);
     }
-    [1, 2].iter().for_each(|machine| site.node(*machine).mend(FULL));
-    traffic.goes_on();
+    [1, 2].iter().for_each(|machine| site.node(*machine).clear_fault(FULL));
+    traffic.wait_for_progress();
 
     let full = site.cluster.leader();
     full.fail(Fault::FullDisk);
     assert_eq!(full.wait_exit(SETTLE).code(), Some(1), "{}", full.log());
     assert!(full.log().contains("docs/operations/runbooks.md, `A disk is full`"), "{}", full.log());
-    traffic.goes_on();
-    full.mend(Fault::FullDisk);
+    traffic.wait_for_progress();
+    full.clear_fault(Fault::FullDisk);
     site.start(full.id);
-    site.waits_for(full.id, &status);
-    traffic.ends(&site.cluster).fits(&["no_space"], again_after_a_loss);
+    site.wait_for_catch_up(full.id, &status);
+    traffic.finish(&site.cluster).assert_consistent(&["no_space"], again_after_a_loss);
     site.cluster.wait_for_equal_hashes(SETTLE);
 }
 
@@ -130,10 +130,10 @@ fn full_disk_procedure_restores_service() {
 fn wrong_leader_clock_procedure_restores_timed_jobs() {
     const HOUR_S: u64 = 3600;
     let [status, transfer] = commands("A clock is wrong");
-    let cluster = Cluster::failing();
+    let cluster = Cluster::with_faults();
     let site = Site::new(cluster);
     let traffic = Traffic::start(&site.cluster);
-    traffic.goes_on();
+    traffic.wait_for_progress();
     let wrong = site.cluster.leader();
     wrong.fail(Fault::ClockAhead(HOUR_S));
     is_sent_to(&site, &status, "A clock is wrong");
@@ -141,14 +141,14 @@ fn wrong_leader_clock_procedure_restores_timed_jobs() {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970");
     let at = now.as_millis() as u64 + 1_000;
     let due = session.submit(&session.task_with(1, json!({ "run_at_ms": at })));
-    traffic.goes_on();
+    traffic.wait_for_progress();
 
-    site.types(1, &transfer);
+    site.run(1, &transfer);
     assert_ne!(site.cluster.leader().id, wrong.id);
     session.wait_status(due, "queued");
-    traffic.goes_on();
-    wrong.mend(Fault::ClockAhead(HOUR_S));
-    traffic.ends(&site.cluster).fits(&[], once);
+    traffic.wait_for_progress();
+    wrong.clear_fault(Fault::ClockAhead(HOUR_S));
+    traffic.finish(&site.cluster).assert_consistent(&[], once);
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn corrupt_file_procedure_replaces_node_without_loss() {
     let [replace] = commands("Replace a node manually");
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
-    traffic.goes_on();
+    traffic.wait_for_progress();
     let node = site.node(3);
     node.kill();
     let file = node.data_dir().join("log/00000001.log");
@@ -169,13 +169,13 @@ fn corrupt_file_procedure_replaces_node_without_loss() {
         assert!(node.log().contains(part), "{part}: {}", node.log());
     }
 
-    site.cluster.recruit(4, 3);
+    site.cluster.configure_replacement(4, 3);
     site.place(4, 3);
     site.start(3);
-    site.types(1, &replace);
-    site.waits_for(3, "raftq cluster status");
+    site.run(1, &replace);
+    site.wait_for_catch_up(3, "raftq cluster status");
     assert!(fs::read(&file).expect("still there") == damaged, "the damaged file was changed");
-    traffic.ends(&site.cluster).fits(&[], again_after_a_loss);
+    traffic.finish(&site.cluster).assert_consistent(&[], again_after_a_loss);
     site.cluster.wait_for_equal_hashes(SETTLE);
 }
 
@@ -185,7 +185,7 @@ fn start_moved_node_while_old_copy_runs_fails_with_hint() {
     let [add, status] = commands("A duplicate node is running");
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
-    traffic.goes_on();
+    traffic.wait_for_progress();
     site.stop(3, "raftq");
     let directory = site.cluster.directory().to_owned();
     let (config, data) = (directory.join("old.toml"), directory.join("old"));
@@ -210,10 +210,10 @@ fn start_moved_node_while_old_copy_runs_fails_with_hint() {
     assert_eq!(copy.end_with(Signal::SIGTERM, SETTLE), Some(0));
     fs::remove_dir_all(data).expect("it can be deleted");
     site.start(33);
-    site.types(33, &add);
-    site.waits_for(33, &status);
-    traffic.goes_on();
-    traffic.ends(&site.cluster).fits(&[], once);
+    site.run(33, &add);
+    site.wait_for_catch_up(33, &status);
+    traffic.wait_for_progress();
+    traffic.finish(&site.cluster).assert_consistent(&[], once);
     site.cluster.wait_for_equal_hashes(SETTLE);
 }
 
@@ -221,9 +221,10 @@ fn start_moved_node_while_old_copy_runs_fails_with_hint() {
 #[test]
 fn request_that_panics_on_two_versions_is_skipped_manually() {
     let [status, why, folder, leave_out] = commands("A request that raftq fails on");
-    let cluster = Cluster::builder().lay_out();
-    let set_version =
-        |id: u64, version: u64| cluster.node(id).runs_after(&format!("export RAFTQ_TEST_VERSION={version}+panics"));
+    let cluster = Cluster::builder().configure();
+    let set_version = |id: u64, version: u64| {
+        cluster.node(id).set_shell_prelude(&format!("export RAFTQ_TEST_VERSION={version}+panics"))
+    };
     for (id, version) in [(1, 1), (2, 1), (3, 2)] {
         set_version(id, version);
     }

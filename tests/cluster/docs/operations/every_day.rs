@@ -19,20 +19,20 @@ fn rolling_restart_and_transfer_interrupt_no_job() {
     let traffic = Traffic::start(&site.cluster);
     let last = site.cluster.leader().id;
     for machine in (1..=3).filter(|machine| *machine != last).chain([last]) {
-        traffic.goes_on();
+        traffic.wait_for_progress();
         let on_leader =
-            |command: &str| (machine == last).then(|| site.types(machine, &command.replace("ID", &last.to_string())));
+            |command: &str| (machine == last).then(|| site.run(machine, &command.replace("ID", &last.to_string())));
         on_leader(&pause);
-        site.types(machine, &restart);
-        site.waits_for(machine, &status);
+        site.run(machine, &restart);
+        site.wait_for_catch_up(machine, &status);
         on_leader(&resume);
     }
-    traffic.goes_on();
+    traffic.wait_for_progress();
     let before = site.cluster.leader().id;
-    site.types(1, &transfer);
+    site.run(1, &transfer);
     assert_ne!(site.cluster.leader().id, before);
-    traffic.goes_on();
-    traffic.ends(&site.cluster).fits(&[], once);
+    traffic.wait_for_progress();
+    traffic.finish(&site.cluster).assert_consistent(&[], once);
     site.cluster.wait_for_equal_hashes(SETTLE);
 }
 
@@ -41,23 +41,23 @@ fn full_shutdown_and_restart_lose_no_job() {
     let [drain, pause, backup, stop, resume, open] = commands("Shut down all machines");
     let site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
-    traffic.goes_on();
-    site.types(1, &drain);
-    traffic.is_refused("drained");
-    site.types(1, &pause);
-    site.types(1, &backup);
+    traffic.wait_for_progress();
+    site.run(1, &drain);
+    traffic.wait_for_rejection("drained");
+    site.run(1, &pause);
+    site.run(1, &backup);
     let acknowledged = traffic.acknowledged().len();
-    (1..=3).for_each(|machine| drop(site.types(machine, &stop)));
+    (1..=3).for_each(|machine| drop(site.run(machine, &stop)));
 
     // Two machines start before the third.
     [1, 2].iter().for_each(|machine| site.start(*machine));
     site.start_worker();
     site.cluster.settle();
-    site.types(1, &resume);
-    site.types(1, &open);
-    traffic.goes_on();
+    site.run(1, &resume);
+    site.run(1, &open);
+    traffic.wait_for_progress();
     site.start(3);
-    traffic.ends(&site.cluster).fits(&["drained"], once);
+    traffic.finish(&site.cluster).assert_consistent(&["drained"], once);
     let (_, holds) = Process::output(&site.cluster, &["--json", "cluster", "verify", "before.raftq"]);
     let holds: serde_json::Value = serde_json::from_str(&holds).expect("JSON");
     let jobs = ["live_jobs", "ended_jobs"].map(|count| holds[count].as_u64().expect("a count"));
@@ -70,38 +70,38 @@ fn drain_and_pause_match_documented_table() {
         commands("Drain and pause");
     let site = Site::new(Cluster::of_one());
     let etl = Session::new(&site.cluster, "etl");
-    let traffic = Traffic::of_lives(&site.cluster);
+    let traffic = Traffic::of_runnable_jobs(&site.cluster);
     let active = |queue: &str| etl.client.list(&format!("queue={queue}&status=running,reserved&fields=id")).len();
     let ended = |queue: &str| etl.client.list(&format!("queue={queue}&status=success&fields=id")).len();
-    traffic.goes_on();
+    traffic.wait_for_progress();
 
-    site.types(1, &drain);
+    site.run(1, &drain);
     assert_eq!(etl.get("/v1/stats").ok()["live_jobs"], 0);
-    traffic.is_refused("drained");
-    site.types(1, &open);
-    traffic.goes_on();
+    traffic.wait_for_rejection("drained");
+    site.run(1, &open);
+    traffic.wait_for_progress();
 
-    site.types(1, &pause_one);
+    site.run(1, &pause_one);
     etl.submit(&etl.task(1));
     assert!(etl.claim().is_none(), "a paused queue hands out a job");
-    traffic.goes_on();
-    site.types(1, &pause_all);
+    traffic.wait_for_progress();
+    site.run(1, &pause_all);
     let before = ended("remote") + ended("default");
-    traffic.goes_on();
+    traffic.wait_for_progress();
     assert_eq!(active("remote") + active("default"), 0);
     assert_eq!(ended("remote") + ended("default"), before);
-    site.types(1, &resume_one);
-    site.types(1, &resume_all);
+    site.run(1, &resume_one);
+    site.run(1, &resume_all);
     etl.succeed(&etl.take(), json!(null));
 
-    site.types(1, &quiesce);
-    site.types(1, &deactivate);
+    site.run(1, &quiesce);
+    site.run(1, &deactivate);
     eventually("what runs in the pool ends", SETTLE, || (active("default") == 0).then_some(()));
     let (pool, remote) = (ended("default"), ended("remote"));
     eventually("remote workers go on", SETTLE, || (ended("remote") > remote).then_some(()));
     assert_eq!(ended("default"), pool, "the pool goes on");
-    site.types(1, &activate);
-    traffic.ends(&site.cluster).fits(&["drained"], once);
+    site.run(1, &activate);
+    traffic.finish(&site.cluster).assert_consistent(&["drained"], once);
 }
 
 #[test]
@@ -114,6 +114,6 @@ fn monitoring_commands_succeed() {
     let session = Session::new(&site.cluster, "q");
     let why = why.replace("ID", &session.submit(&session.task(1)).to_string());
     for typed in [&status, &health, &members, &why, &workers, &failed, &by_queue, &by_name, &table, &json, &verify] {
-        site.types(1, typed);
+        site.run(1, typed);
     }
 }

@@ -66,7 +66,7 @@ fn replace_first_machine(site: &Deployment) {
 }
 
 fn fill_disks(site: &Deployment) {
-    const FULL: Fault = Fault::LittleSpace(64 << 20);
+    const FULL: Fault = Fault::LowSpace(64 << 20);
     const SUBMIT: &str = "sudo raftq submit --queue later -- true && echo accepted";
     let steps: [String; 3] = commands("A disk is full");
     [2, 3].into_iter().for_each(|machine| site.fail(machine, FULL));
@@ -76,7 +76,7 @@ fn fill_disks(site: &Deployment) {
         site.run(DESK, step);
     }
 
-    [2, 3].into_iter().for_each(|machine| site.mend(machine, FULL));
+    [2, 3].into_iter().for_each(|machine| site.clear_fault(machine, FULL));
     site.await_output(DESK, SUBMIT, "\naccepted");
 }
 
@@ -89,7 +89,7 @@ fn skew_clock(site: &Deployment) {
 
     site.run(DESK, &transfer);
     assert_ne!(site.run(DESK, &format!("{status} --json")).json()["leader"]["id"], 3);
-    site.mend(3, AHEAD);
+    site.clear_fault(3, AHEAD);
 }
 
 fn clone_and_move_node(site: &Deployment) {

@@ -28,22 +28,22 @@ fn backup_timer_works_with_required_tokens() {
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
     let ops = create_admin_token(&site.cluster, site.cluster.node(1));
-    traffic.goes_on();
+    traffic.wait_for_progress();
     let before = traffic.acknowledged();
-    site.types(1, &enable);
+    site.run(1, &enable);
     let made = backup(&site);
     let (code, holds) = Process::output(&site.cluster, &["--json", "cluster", "verify", made.to_str().expect("text")]);
     assert_eq!(code, Some(0), "{holds}");
     let holds: Value = serde_json::from_str(&holds).expect("JSON");
     assert!(holds["last_job"].as_u64() >= before.last().copied(), "{holds}");
-    traffic.ends(&site.cluster).fits(&[], once);
+    traffic.finish(&site.cluster).assert_consistent(&[], once);
 
     site.export("RAFTQ_TOKEN_FILE", &ops);
-    site.types(1, "raftq auth require --same-user");
+    site.run(1, "raftq auth require --same-user");
     fs::remove_file(made).expect("it can be removed");
-    site.types(1, &first);
+    site.run(1, &first);
     backup(&site);
     // These commands are for a machine without a node.
-    site.types(1, &token);
-    site.types(1, &keep);
+    site.run(1, &token);
+    site.run(1, &keep);
 }

@@ -27,7 +27,7 @@ fn follow_readme_from_top_to_bottom_prints_the_documented_output() {
     if let Some(program) = ["curl", "python3"].into_iter().find(is_missing) {
         return skip(Tier::Quick, &format!("{program} is not installed"));
     }
-    let cluster = Cluster::builder().lay_out();
+    let cluster = Cluster::builder().configure();
     create_checkout(&cluster);
     install_python_example(&cluster);
     let examples: Vec<Example> = console_blocks("README.md", "").into_iter().flatten().collect();
@@ -49,7 +49,7 @@ fn follow_readme_from_top_to_bottom_prints_the_documented_output() {
 
 #[test]
 fn follow_tutorial_through_a_failover_prints_the_documented_output() {
-    let cluster = Cluster::builder().lay_out();
+    let cluster = Cluster::builder().configure();
     let _processes = BackgroundProcesses(cluster.directory().join("raftq-tutorial"));
     let examples: Vec<Example> = console_blocks("docs/getting-started.md", "").into_iter().flatten().collect();
 
@@ -80,7 +80,7 @@ fn follow_tutorial_through_a_failover_prints_the_documented_output() {
 
 #[test]
 fn quickstart_with_an_occupied_port_reports_the_port_before_building() {
-    let cluster = Cluster::builder().lay_out();
+    let cluster = Cluster::builder().configure();
     create_checkout(&cluster);
     // A build would fail immediately, with a different message.
     write_program(&cluster, "cargo", "exit 1");

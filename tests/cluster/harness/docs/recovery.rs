@@ -6,7 +6,7 @@ use super::site::Site;
 pub fn lose_two_and_recover(site: &Site, recover: &str) {
     [2, 3].iter().for_each(|gone| site.node(*gone).kill());
     [2, 3].iter().for_each(|gone| site.node(*gone).wipe());
-    let printed = site.types(1, recover);
+    let printed = site.run(1, recover);
     for part in ["acknowledged writes", "raftq resume --all", "raftq cluster add 2", "raftq cluster add 3"] {
         assert!(printed.contains(part), "{part}: {printed}");
     }
@@ -16,7 +16,7 @@ pub fn lose_two_and_recover(site: &Site, recover: &str) {
 pub fn add_two_machines(site: &Site, commands: [&String; 2]) {
     for (machine, add) in [2, 3].into_iter().zip(commands) {
         site.start(machine);
-        site.types(1, add);
-        site.waits_for(machine, "raftq cluster status");
+        site.run(1, add);
+        site.wait_for_catch_up(machine, "raftq cluster status");
     }
 }

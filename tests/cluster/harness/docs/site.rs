@@ -82,7 +82,7 @@ impl Site {
     }
 
     /// Runs a documented command on a machine, and returns its output. Panics if the command fails.
-    pub fn types(&self, machine: u64, typed: &str) -> String {
+    pub fn run(&self, machine: u64, typed: &str) -> String {
         let command = self.translated(machine, typed);
         match command.split(' ').collect::<Vec<_>>()[..] {
             ["systemctl", "stop", ref units @ ..] => units.iter().for_each(|unit| self.stop(machine, unit)),
@@ -152,7 +152,7 @@ impl Site {
     }
 
     /// Runs `raftq cluster status` until it shows this machine's node as reachable with a lag near 0.
-    pub fn waits_for(&self, machine: u64, status: &str) {
+    pub fn wait_for_catch_up(&self, machine: u64, status: &str) {
         let (id, words) = (self.node(machine).id.to_string(), status.split(' ').skip(1).collect::<Vec<_>>());
         eventually(&format!("`{status}` shows node {id} without a lag"), SETTLE, || {
             let exports: Vec<_> = self.exports.iter().map(|(variable, value)| (*variable, value.as_str())).collect();

@@ -15,7 +15,7 @@ use crate::harness::{Answer, Call, Client, Cluster, Load, SETTLE, eventually};
 const UNCLAIMED_QUEUE: &str = "kept";
 /// Most jobs stay queued. The worker and the leader's pool run the rest.
 const MIXED: &[&str] = &[UNCLAIMED_QUEUE, UNCLAIMED_QUEUE, "remote", UNCLAIMED_QUEUE, UNCLAIMED_QUEUE, "default"];
-const LIVES: &[&str] = &["remote", "default"];
+const RUNNABLE: &[&str] = &["remote", "default"];
 /// The number of jobs that are acknowledged before a procedure starts, so that even a quick procedure has jobs to lose.
 const MIN_ACKNOWLEDGED: usize = 20;
 
@@ -41,8 +41,8 @@ impl Traffic {
     }
 
     /// Starts traffic in which every job runs.
-    pub fn of_lives(cluster: &Cluster) -> Self {
-        Self::of(cluster, LIVES)
+    pub fn of_runnable_jobs(cluster: &Cluster) -> Self {
+        Self::of(cluster, RUNNABLE)
     }
 
     fn of(cluster: &Cluster, queues: &'static [&'static str]) -> Self {
@@ -54,7 +54,7 @@ impl Traffic {
             let queue = queues.next().expect("it has no end");
             let script = format!("sleep 0.1; echo $RAFTQ_JOB_ID $RAFTQ_LEASE >> '{}'", file.display());
             let spec = json!({"name": "traffic", "queue": queue, "argv": ["sh", "-c", script]});
-            let answer = patiently(&client, &client.keyed(Call::post("/v1/jobs", &spec)));
+            let answer = retry_until_definite(&client, &client.keyed(Call::post("/v1/jobs", &spec)));
             known.lock().expect("no holder panics").note(queue, &answer);
         });
         let traffic = Self { load, answers, runs };
@@ -67,8 +67,8 @@ impl Traffic {
     }
 
     /// Waits until more jobs have been accepted.
-    pub fn goes_on(&self) {
-        self.load.goes_on();
+    pub fn wait_for_progress(&self) {
+        self.load.wait_for_progress();
         self.wait_for_acknowledged(self.acknowledged().len() + 10);
     }
 
@@ -78,19 +78,19 @@ impl Traffic {
     }
 
     /// Waits until a submission is rejected with `code`.
-    pub fn is_refused(&self, code: &str) {
+    pub fn wait_for_rejection(&self, code: &str) {
         let refused = || self.answers.lock().expect("no holder panics").refused.contains(code);
         eventually(&format!("submissions are refused as {code}"), SETTLE, || refused().then_some(()));
     }
 
     /// Stops submitting, waits until all runnable jobs have finished, and collects the results.
-    pub fn ends(self, cluster: &Cluster) -> Account {
+    pub fn finish(self, cluster: &Cluster) -> TrafficReport {
         self.load.end();
         let client = cluster.client();
         eventually("all jobs have run", SETTLE * 3, || {
             let live = "status=queued,delayed,blocked,reserved,running,canceling&name=traffic&fields=id";
             let is_done = |queue: &&str| client.list(&format!("{live}&queue={queue}")).is_empty();
-            LIVES.iter().all(is_done).then_some(())
+            RUNNABLE.iter().all(is_done).then_some(())
         });
         let jobs = client.list("name=traffic&fields=id,status,lost,attempts");
         let mut runs = BTreeMap::<u64, Vec<String>>::new();
@@ -100,7 +100,7 @@ impl Traffic {
         }
         let jobs = jobs.into_iter().map(|job| (job["id"].as_u64().expect("an id"), job)).collect();
         let answers = std::mem::take(&mut *self.answers.lock().expect("no holder panics"));
-        Account { answers, jobs, runs }
+        TrafficReport { answers, jobs, runs }
     }
 }
 
@@ -115,13 +115,13 @@ impl Answers {
 }
 
 /// Retries the request with the same idempotency key until its outcome is known, even through a long outage.
-fn patiently(client: &Client, call: &Call) -> Value {
+fn retry_until_definite(client: &Client, call: &Call) -> Value {
     let attempt = || client.attempt(call).ok().filter(Answer::is_definite);
     eventually("a definite answer", SETTLE * 5, attempt).body
 }
 
 /// The client's responses, the cluster's job records and the observed runs.
-pub struct Account {
+pub struct TrafficReport {
     answers: Answers,
     jobs: BTreeMap<u64, Value>,
     /// The leases under which each job has run.
@@ -138,7 +138,7 @@ pub fn again_after_a_loss(job: &Value) -> usize {
     1 + job["lost"].as_u64().map_or(0, |lost| usize::try_from(lost).expect("a small number"))
 }
 
-impl Account {
+impl TrafficReport {
     /// Excludes acknowledged jobs that were lost. The documentation must warn about such a loss.
     pub fn without(mut self, lost: &[u64]) -> Self {
         self.answers.acknowledged.retain(|id, _| !lost.contains(id));
@@ -155,23 +155,23 @@ impl Account {
     }
 
     /// Checks that submissions failed with exactly the codes in `refusals`, that the cluster has exactly the
-    /// acknowledged jobs, and that no job ran more often than `most_runs` allows.
+    /// acknowledged jobs, and that no job ran more often than `max_runs` allows.
     #[track_caller]
-    pub fn fits(&self, refusals: &[&str], most_runs: impl Fn(&Value) -> usize) {
+    pub fn assert_consistent(&self, refusals: &[&str], max_runs: impl Fn(&Value) -> usize) {
         assert!(self.answers.refused.iter().eq(refusals), "refused as {:?}", self.answers.refused);
         assert!(self.answers.acknowledged.len() >= MIN_ACKNOWLEDGED, "there was no load");
         assert!(self.missing().is_empty(), "acknowledged and lost: {:?}", self.missing());
         for (id, job) in &self.jobs {
-            let queue = self.answers.acknowledged.get(id).unwrap_or_else(|| panic!("nobody was told of {job}"));
+            let queue = self.answers.acknowledged.get(id).unwrap_or_else(|| panic!("never acknowledged: {job}"));
             let runs = self.runs.get(id).map_or(&[][..], Vec::as_slice);
             if *queue == UNCLAIMED_QUEUE {
                 assert!(job["status"] == "queued" && runs.is_empty(), "{job} ran: {runs:?}");
                 continue;
             }
             assert_eq!(job["status"], "success", "{job}");
-            let most = most_runs(job);
-            assert!((1..=most).contains(&runs.len()), "{job} ran under these leases: {runs:?}");
-            assert!(job["attempts"].as_u64() <= Some(most as u64), "{job} was interrupted");
+            let limit = max_runs(job);
+            assert!((1..=limit).contains(&runs.len()), "{job} ran under these leases: {runs:?}");
+            assert!(job["attempts"].as_u64() <= Some(limit as u64), "{job} was interrupted");
             assert_eq!(runs.iter().collect::<BTreeSet<_>>().len(), runs.len(), "{job} ran twice under one lease");
         }
     }

@@ -116,7 +116,7 @@ impl Deployment {
         self.run(machine, &format!("sudo cd /run/faults && echo {number} >new && chmod 644 new && mv new {name}"));
     }
 
-    pub fn mend(&self, machine: usize, fault: Fault) {
+    pub fn clear_fault(&self, machine: usize, fault: Fault) {
         self.run(machine, &format!("sudo rm /run/faults/{}", fault.file().0));
     }
 }
