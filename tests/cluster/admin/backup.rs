@@ -65,12 +65,12 @@ fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
     }
 
     // Workers and event subscribers of the old cluster receive errors for their leases and positions.
-    session.lease_refused(held.item("touch", json!({})), "not_claimed");
-    session.call(Call::get("/v1/drain").header("raftq-min-index", token.clone())).refused(410, "gone");
+    session.assert_lease_error(held.item("touch", json!({})), "not_claimed");
+    session.call(Call::get("/v1/drain").header("raftq-min-index", token.clone())).assert_error(410, "gone");
     let (_, index) = token.rsplit_once('.').expect("CLUSTER.N");
     for old in [format!("{index}.0"), "0.0".to_owned()] {
         let gone = session.get(&format!("/v1/events?from={old}"));
-        gone.refused(410, "gone");
+        gone.assert_error(410, "gone");
         assert!(gone.body["error"]["details"]["oldest"].is_string(), "{}", gone.text);
     }
 
@@ -120,7 +120,7 @@ fn promise_05_and_07_hold_from_the_index_of_the_backup() {
     assert_eq!(drained["drained"], true);
     assert_eq!(drained["reason"], "moving");
     assert_eq!(session.call(keyed).ok(), first, "what was acknowledged before the backup is not done again");
-    session.call(Call::post("/v1/jobs", &session.task(1))).refused(503, "drained");
+    session.call(Call::post("/v1/jobs", &session.task(1))).assert_error(503, "drained");
     session.put("/v1/drain", &json!({"drained": false})).ok();
     assert_eq!(session.submit(&session.task(1)), 41);
     assert_eq!(session.claim().expect("nothing is paused").job, 1);
@@ -140,13 +140,13 @@ fn restore_with_unreachable_or_initialized_member_is_rejected() {
     reachable(new.node(3));
 
     let call = Call::post("/v1/cluster/restore", &json!({}));
-    new.client_of(new.node(1)).call(call).refused(415, "unsupported_media_type");
+    new.client_of(new.node(1)).call(call).assert_error(415, "unsupported_media_type");
     new.client().call(Call::post("/v1/cluster/init", &json!({}))).ok();
     new.settle();
     let bytes = fs::read(&file).expect("readable");
     let call = Call::post("/v1/cluster/restore", &json!({})).raw(bytes);
     let call = call.replacing("content-type", "application/octet-stream");
-    new.client().call(call).refused(409, "conflict");
+    new.client().call(call).assert_error(409, "conflict");
 }
 
 #[test]
@@ -329,7 +329,7 @@ fn damaged_files_are_refused(cluster: &Cluster, file: &Path) {
         // The API also rejects the file, because other clients may not verify it first.
         let call = Call::post("/v1/cluster/restore", &json!({})).raw(bytes);
         let call = call.replacing("content-type", "application/octet-stream");
-        cluster.client().call(call).refused(400, "invalid");
+        cluster.client().call(call).assert_error(400, "invalid");
     }
     for node in &cluster.nodes {
         assert_eq!(cluster.status(node)["role"], "pristine");

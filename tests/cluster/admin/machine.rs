@@ -166,7 +166,7 @@ fn forward_with_low_file_limit_caps_concurrent_requests() {
 
         let response = send(submit.clone().header("raftq-timeout-ms", "500"));
         assert!(response.text.contains(&format!("send the request to {}", leader.api)), "{}", response.text);
-        response.refused(429, "busy");
+        response.assert_error(429, "busy");
         send(Call::get("/v1/stats")).ok();
 
         // Submit one job per claim, so that every claim completes.

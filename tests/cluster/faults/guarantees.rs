@@ -89,7 +89,7 @@ fn promise_03_concurrent_claims_never_share_an_op() {
 
     for held in grants.iter().step_by(20) {
         let stale = Held { lease: held.lease + 1_000_000, ..held.clone() };
-        session.lease_refused(stale.item("finish", json!({"outcome": "success"})), "stale_lease");
+        session.assert_lease_error(stale.item("finish", json!({"outcome": "success"})), "stale_lease");
         session.touch(held);
     }
 }
@@ -141,7 +141,7 @@ fn promise_05_drain_persists_across_failovers() {
     client.put("/v1/drain", &json!({"drained": true})).ok();
     let refused = || {
         for node in cluster.nodes.iter().filter(|node| node.is_running()) {
-            cluster.client_of(node).post("/v1/jobs", &json!({"queue": "q", "body": "x"})).refused(503, "drained");
+            cluster.client_of(node).post("/v1/jobs", &json!({"queue": "q", "body": "x"})).assert_error(503, "drained");
         }
     };
     refused();
@@ -192,7 +192,7 @@ fn promise_07_retry_with_same_key_is_applied_once() {
     assert_eq!(session.client.call(submit).ok(), first);
     assert_eq!(session.client.call(refused).body, refusal);
     let other = Call::post("/v1/jobs", &session.task(2)).header("idempotency-key", "mine/0");
-    session.client.call(other).refused(409, "conflict");
+    session.client.call(other).assert_error(409, "conflict");
     assert_eq!(session.client.list("queue=q").len(), 1);
 }
 

@@ -62,7 +62,7 @@ fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
     outlast_lease(&session, &canary, || {
         let finishes = json!([success(&small, json!(1)), value, success(&timed, json!(2))]);
         for items in [json!([touch, large_finish]), finishes] {
-            session.post("/v1/leases", &json!({"items": items})).refused(507, "no_space");
+            session.post("/v1/leases", &json!({"items": items})).assert_error(507, "no_space");
         }
     });
     assert_eq!([&running, &small, &large].map(|held| session.status(held.job)), ["running"; 3]);
@@ -139,7 +139,7 @@ fn low_disk_rejects_child_jobs_and_lets_other_work_finish() {
 
     let record = |step: Value| json!({"items": [workflow.item("record", json!({"steps": [step]}))]});
     let children = record(json!({"name": "fan-out", "type": "children", "jobs": [session.task(1)]}));
-    session.post("/v1/leases", &children).refused(507, "no_space");
+    session.post("/v1/leases", &children).assert_error(507, "no_space");
     let answer = session.post("/v1/leases", &record(json!({"name": "small", "type": "run", "result": 1}))).ok();
     assert_eq!(answer["results"][0]["ok"], true, "{answer}");
 

@@ -138,7 +138,7 @@ fn low_space_on_majority_rejects_writes_until_space_is_freed() {
     let finish = json!({"items": [second.item("finish", json!({"outcome": "success"}))]});
     eventually("the disks are full", SOON, || (cluster.status(cluster.leader())["space"] == "full").then_some(()));
     session.touch(&second);
-    session.post("/v1/leases", &finish).refused(507, "no_space");
+    session.post("/v1/leases", &finish).assert_error(507, "no_space");
     let waiting = session.client.list("queue=q&status=queued");
     session.verb(waiting[0]["id"].as_u64().expect("an id"), "cancel", json!({}));
 

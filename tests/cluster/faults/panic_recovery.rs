@@ -24,7 +24,7 @@ fn request_that_panics_on_all_nodes_is_rejected_without_crash() {
     let (stuck, free) = (bad.submit(&bad.task(1)), good.submit(&good.task(1)));
     let pids = || cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>();
     let before = pids();
-    bad.try_verb(stuck, "cancel", json!({})).refused(400, "invalid");
+    bad.try_verb(stuck, "cancel", json!({})).assert_error(400, "invalid");
     good.verb(free, "cancel", json!({}));
     assert_eq!(bad.status(stuck), "queued");
     assert_eq!(good.status(free), "canceled");

@@ -231,7 +231,7 @@ impl Answer {
 
     /// Asserts that the call was rejected with this status and code.
     #[track_caller]
-    pub fn refused(&self, status: u16, code: &str) {
+    pub fn assert_error(&self, status: u16, code: &str) {
         assert_eq!(self.status, status, "{} said {}", self.server, self.text);
         assert_eq!(self.code(), code, "{} said {}", self.server, self.text);
     }

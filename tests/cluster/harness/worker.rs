@@ -110,7 +110,7 @@ impl Session<'_> {
 
     /// Asserts that a lease call is rejected with `code`, and returns the error.
     #[track_caller]
-    pub fn lease_refused(&self, item: Value, code: &str) -> Value {
+    pub fn assert_lease_error(&self, item: Value, code: &str) -> Value {
         let result = self.lease(item.clone());
         assert_eq!(result["ok"], false, "{item} gave {result}");
         assert_eq!(result["error"]["code"], json!(code), "{item} gave {result}");

@@ -40,7 +40,7 @@ fn cancel_of_reserved_op_prevents_start(session: &Session) {
 fn cancel_of_running_op_requires_kill(session: &Session) {
     let id = session.submit(&session.task(3));
     let held = session.take();
-    session.try_verb(id, "cancel", json!({})).refused(409, "not_cancelable");
+    session.try_verb(id, "cancel", json!({})).assert_error(409, "not_cancelable");
     session.verb(id, "cancel", json!({"after_op": true}));
     session.succeed(&held, json!("done"));
     assert_eq!(session.op_statuses(id), ["success", "canceled", "canceled"]);
@@ -78,10 +78,10 @@ fn cancel_with_kill_terminates_entire_process_tree() {
 fn cancel_of_finished_or_unknown_job_is_rejected(session: &Session) {
     let id = session.submit(&session.task(1));
     session.succeed(&session.take(), json!(null));
-    session.try_verb(id, "cancel", json!({})).refused(409, "finished");
+    session.try_verb(id, "cancel", json!({})).assert_error(409, "finished");
     session.verb(id, "archive", json!({}));
-    session.try_verb(id, "cancel", json!({})).refused(409, "finished");
-    session.try_verb(987_654_321, "cancel", json!({})).refused(404, "not_found");
+    session.try_verb(id, "cancel", json!({})).assert_error(409, "finished");
+    session.try_verb(987_654_321, "cancel", json!({})).assert_error(404, "not_found");
 }
 
 fn priority_change_applies_to_every_queued_op(session: &Session) {
@@ -111,9 +111,9 @@ fn archive_requires_finished_job_and_is_idempotent(session: &Session) {
         let second = session.try_verb(id, "archive", json!({}));
         assert_eq!(session.job(id)["version"], version, "a second archive did something: {second:?}");
     }
-    session.try_verb(running, "archive", json!({})).refused(409, "not_final");
-    session.try_verb(queued, "archive", json!({})).refused(409, "not_final");
-    session.try_verb(987_654_321, "archive", json!({})).refused(404, "not_found");
+    session.try_verb(running, "archive", json!({})).assert_error(409, "not_final");
+    session.try_verb(queued, "archive", json!({})).assert_error(409, "not_final");
+    session.try_verb(987_654_321, "archive", json!({})).assert_error(404, "not_found");
 
     let listed = |more: &str| -> Vec<u64> {
         let jobs = session.client.list(&format!("queue={}{more}", session.queue));

@@ -180,7 +180,7 @@ fn stats_of_a_queue_show_percentiles_by_name() {
     assert_eq!(activity["total"]["summary"]["run_ms"]["p99"], 9000);
     assert_eq!(session.get("/v1/stats/activity?by=queue&range=week").ok()["names"][0]["name"], "mail");
     for query in ["range=year", "by=tenant", "queue=a%20b"] {
-        session.get(&format!("/v1/stats/activity?{query}")).refused(400, "invalid");
+        session.get(&format!("/v1/stats/activity?{query}")).assert_error(400, "invalid");
     }
 
     assert_view(&cluster, "stats -q mail", &["4 succeeded, 1 failed (20.0%)", "250ms 250ms 250ms bounce - 1"]);

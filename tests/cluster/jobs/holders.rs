@@ -54,7 +54,7 @@ fn release_and_bury_set_the_priority_and_are_counted() {
         session.verb(ids[0], "kick", json!({}));
         assert_eq!(session.job(ids[0])["kicks"], 1);
         let refused = json!({"items": [held.item("finish", json!({"outcome": "success", "priority": 1}))]});
-        session.post("/v1/leases", &refused).refused(400, "invalid");
+        session.post("/v1/leases", &refused).assert_error(400, "invalid");
     });
 }
 
@@ -78,7 +78,7 @@ fn claim_by_id_with_any_state_takes_unready_jobs() {
         }
         session.put(&queue, &json!({"paused": false})).ok();
         let without_ids = json!({"worker": {"id": "tester"}, "queues": [session.queue], "any_state": true});
-        session.post("/v1/claim", &without_ids).refused(400, "invalid");
+        session.post("/v1/claim", &without_ids).assert_error(400, "invalid");
     });
 }
 

@@ -13,14 +13,14 @@ fn call_with_unknown_lease_is_rejected_and_changes_nothing() {
     scenario(|session| {
         let id = session.submit(&session.task(1));
         for verb in EVERY_VERB {
-            session.lease_refused(made_up(id, verb), "not_claimed");
+            session.assert_lease_error(made_up(id, verb), "not_claimed");
         }
         assert_eq!(session.status(id), "queued");
 
         let held = session.take();
         let version = session.job(id)["version"].clone();
         for verb in EVERY_VERB {
-            let error = session.lease_refused(made_up(id, verb), "stale_lease");
+            let error = session.assert_lease_error(made_up(id, verb), "stale_lease");
             assert_eq!(error["details"]["owner"], "tester", "{error}");
         }
         assert_eq!(session.status(id), "running");
@@ -29,7 +29,7 @@ fn call_with_unknown_lease_is_rejected_and_changes_nothing() {
         let finish = held.item("finish", json!({"outcome": "success", "result": 1}));
         session.lease_ok(finish.clone());
         session.lease_ok(finish);
-        session.lease_refused(made_up(id, "finish"), "not_claimed");
+        session.assert_lease_error(made_up(id, "finish"), "not_claimed");
     });
 }
 
@@ -122,7 +122,7 @@ fn lease_expiry_passes_job_to_next_worker() {
         assert!(next.lease > silent.lease, "lease numbers rise");
 
         for verb in EVERY_VERB {
-            session.lease_refused(silent.item(verb, outcome(verb)), "stale_lease");
+            session.assert_lease_error(silent.item(verb, outcome(verb)), "stale_lease");
         }
         assert_eq!(session.status(id), "running");
 

@@ -44,6 +44,6 @@ fn job_waits_for_the_earlier_jobs_of_a_group() {
         assert_eq!(session.status(later), "queued");
         let accepting = |status: &str| session.task_with(1, json!({"depends": [[format!("group:{group}"), [status]]]}));
         assert_eq!(session.status(session.submit(&accepting("success"))), "blocked");
-        session.post("/v1/jobs", &accepting("running")).refused(400, "invalid");
+        session.post("/v1/jobs", &accepting("running")).assert_error(400, "invalid");
     });
 }

@@ -22,8 +22,8 @@ fn drain_rejects_submissions_and_lets_jobs_finish() {
     let refused_everywhere = || {
         for node in cluster.nodes.iter().filter(|node| node.is_running()) {
             let client = cluster.client_of(node);
-            client.post("/v1/jobs", &json!({"jobs": [session.task(1)]})).refused(503, "drained");
-            client.post("/v1/jobs", &session.task(1)).refused(503, "drained");
+            client.post("/v1/jobs", &json!({"jobs": [session.task(1)]})).assert_error(503, "drained");
+            client.post("/v1/jobs", &session.task(1)).assert_error(503, "drained");
         }
     };
     refused_everywhere();
@@ -64,7 +64,7 @@ fn drain_and_pause_wait_for_jobs_until_timeout() {
     assert_eq!(pause("20s"), Some(0));
     session.verb(held, "bury", json!({}));
     assert_eq!(drain("20s"), Some(0), "a buried one is waited for by nobody");
-    session.client.post("/v1/jobs", &session.task(1)).refused(503, "drained");
+    session.client.post("/v1/jobs", &session.task(1)).assert_error(503, "drained");
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn wait_returns_when_job_changes() {
     let version = session.job(id)["version"].clone();
     let answer = session.get(&format!("/v1/jobs/{id}/wait?since={version}&timeout_ms=10000")).ok();
     assert_eq!(answer["job"]["status"], "success", "a final job answers at once");
-    session.get("/v1/jobs/987654321/wait?timeout_ms=100").refused(404, "not_found");
+    session.get("/v1/jobs/987654321/wait?timeout_ms=100").assert_error(404, "not_found");
 }
 
 #[test]

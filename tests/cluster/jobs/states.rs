@@ -190,7 +190,7 @@ fn count_list_and_dry_run_of_each_state_select_the_same_jobs() {
     assert_eq!(admin.list(&json!({"status": "queued", "state": "failed"})), [0; 0]);
 
     for invalid in ["state=", "state=queued", "status=retrying", "index=5-1"] {
-        admin.call(Call::get(&format!("/v1/jobs?{invalid}"))).refused(400, "invalid");
+        admin.call(Call::get(&format!("/v1/jobs?{invalid}"))).assert_error(400, "invalid");
     }
 }
 
@@ -258,7 +258,7 @@ fn graph_connects_finished_jobs_and_groups_within_the_token_scope() {
         assert_eq!(graph(&admin, id), (vec![root, left, right, callback, hidden, beyond], edges.into(), false));
     }
     assert_eq!(graph(&mailer, root), (vec![root, left, right, callback], edges[..4].iter().copied().collect(), false));
-    mailer.call(Call::get(&format!("/v1/jobs/{hidden}/graph"))).refused(404, "not_found");
+    mailer.call(Call::get(&format!("/v1/jobs/{hidden}/graph"))).assert_error(404, "not_found");
 
     admin.post("/v1/jobs", &json!({"jobs": vec![json!({"kind": "task", "groups": ["wide"]}); 200]}));
     let failed = add(json!({"groups": ["wide"]}), "start fail");
@@ -295,6 +295,6 @@ fn bulk_edit_repeated_after_failover_changes_each_job_once() {
     let outcomes: Vec<_> = results.map(|result| json!([result["changed"], result["error"]["code"]])).collect();
     assert_eq!(outcomes, [json!([false, null]), json!([true, null]), json!([null, "not_found"])]);
     for invalid in [json!({"version": 1}), json!({"as": "name"}), json!([]), Value::Null] {
-        edit(invalid, json!({})).refused(400, "invalid");
+        edit(invalid, json!({})).assert_error(400, "invalid");
     }
 }

@@ -84,7 +84,7 @@ fn promise_05_drain_accepts_only_the_children_of_steps() {
         &claim_workflow(&session),
         &json!([{"name": "ship", "type": "children", "jobs": [session.task(1)]}]),
     );
-    session.post("/v1/jobs", &session.task(1)).refused(503, "drained");
+    session.post("/v1/jobs", &session.task(1)).assert_error(503, "drained");
     session.succeed(&session.take(), json!(1));
     assert_eq!(claim_workflow(&session).job, parent);
 }
@@ -167,15 +167,15 @@ fn read_by_lease_requires_own_lease_and_shows_only_jobs_of_submitter() {
     for route in ["replay", "inputs"] {
         let read = |user: &User, lease: u64| user.call(Call::get(&format!("/v1/jobs/{id}/{route}?lease={lease}")));
         read(&worker, lease).ok();
-        read(&worker, lease + 1).refused(409, "stale_lease");
-        read(&other, lease).refused(409, "stale_lease");
-        read(&ann, lease).refused(403, "forbidden");
+        read(&worker, lease + 1).assert_error(409, "stale_lease");
+        read(&other, lease).assert_error(409, "stale_lease");
+        read(&ann, lease).assert_error(403, "forbidden");
     }
     for route in ["steps", "steps/summary", "dependencies"] {
         let read = |user: &User| user.call(Call::get(&format!("/v1/jobs/{id}/{route}")));
         read(&ann).ok();
-        read(&bob).refused(404, "not_found");
-        read(&worker).refused(403, "forbidden");
+        read(&bob).assert_error(404, "not_found");
+        read(&worker).assert_error(403, "forbidden");
     }
     // A command can use the token of its submitter or of its worker.
     for (token, arguments) in [("worker", ""), ("ann", ""), ("ann", "-g shared")] {
@@ -213,9 +213,9 @@ fn workflow_of_another_user_rejects_signals_and_hides_jobs() {
     assert_eq!([&ann, &reader].map(|user| items(&read(user, "why"), "root_causes").len()), [1, 0]);
 
     let signal = |user: &User| user.call(Call::post(&format!("/v1/jobs/{id}/signals"), &json!({"name": "go"})));
-    signal(&bob).refused(404, "not_found");
-    signal(&reader).refused(403, "forbidden");
-    signal(&worker).refused(403, "forbidden");
+    signal(&bob).assert_error(404, "not_found");
+    signal(&reader).assert_error(403, "forbidden");
+    signal(&worker).assert_error(403, "forbidden");
     assert_eq!(signal(&ann).ok()["changed"], true);
 }
 
@@ -233,6 +233,6 @@ fn workflow_requests_below_level_12_are_rejected() {
         ("/v1/leases".to_owned(), json!({"items": [record]})),
         (format!("/v1/jobs/{id}/signals"), json!({"name": "go"})),
     ] {
-        session.post(&path, &body).refused(429, "busy");
+        session.post(&path, &body).assert_error(429, "busy");
     }
 }

@@ -94,8 +94,8 @@ fn restart_alone_after_power_failure_rejects_anonymous_and_revoked_clients() {
         node.start();
         let recover = Call::post("/v1/cluster/recover", &json!({"accept_data_loss": true}));
         for call in [local("/v1/jobs"), local("/v1/cluster/backup"), Call::get("/v1/cluster/backup"), recover] {
-            first_response(&cluster, node, &call).refused(401, "unauthorized");
-            first_response(&cluster, node, &token.sign(call)).refused(401, "unauthorized");
+            first_response(&cluster, node, &call).assert_error(401, "unauthorized");
+            first_response(&cluster, node, &token.sign(call)).assert_error(401, "unauthorized");
         }
         node.kill();
     }
@@ -144,7 +144,7 @@ fn request_with_new_token_to_lagging_follower_must_be_retried() {
     cluster.nodes.iter().filter(|node| node.id != follower.id).for_each(|node| cluster.wires.cut(node.id, follower.id));
     let token = Token::parse(&administer(&cluster, leader, &["token", "create", "new", "--role", "read"]));
     let read = token.sign(local("/v1/jobs").header("raftq-timeout-ms", "500"));
-    first_response(&cluster, follower, &read).refused(503, "no_leader");
+    first_response(&cluster, follower, &read).assert_error(503, "no_leader");
 
     cluster.wires.heal();
     eventually("the follower accepts the token", SETTLE, || (status(&read) == 200).then_some(()));

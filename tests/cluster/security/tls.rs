@@ -30,7 +30,7 @@ fn new_secure_cluster_requires_tls_and_tokens() {
 
     let node = cluster.node(1);
     let refused = cluster.client_of(node).once(&node.api, &Call::get("/v1/cluster")).expect("an answer in clear");
-    refused.refused(426, "tls_required");
+    refused.assert_error(426, "tls_required");
     let ca = ca_file(&cluster);
     let peer_ca = cluster.directory().join("ca/peer-ca.pem");
     for (flags, code, expected) in [
@@ -149,7 +149,7 @@ fn tls_1_2_works_on_client_port_but_not_on_peer_port() {
         .client_of(node)
         .once(&node.api, &Call::get("/v1/cluster"))
         .expect("an answer in clear")
-        .refused(426, "tls_required");
+        .assert_error(426, "tls_required");
 }
 
 #[test]

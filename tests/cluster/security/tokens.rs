@@ -83,7 +83,7 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
     }
 
     let response = cluster.client().get(&format!("/v1/jobs?name={query}"));
-    response.refused(401, "unauthorized");
+    response.assert_error(401, "unauthorized");
 
     let secret = fs::read_to_string(&ci).expect("there")[15..40].to_owned();
     let canaries = [&env, &query, &secret];

@@ -101,7 +101,7 @@ fn claim_with_invalid_prefetch_is_rejected() {
         json!({"prefetch": 2, "start": true}),
     ] {
         let response = session.post("/v1/claim", &session.claim_body(fields.clone()));
-        response.refused(400, "invalid");
+        response.assert_error(400, "invalid");
         assert_eq!(response.body["error"]["details"]["field"], "prefetch", "{fields}");
     }
 }
