@@ -49,23 +49,29 @@ fn tick_with_many_old_jobs_archives_and_deletes_in_chunks() {
     submit_many(&mut log, StartTime::Now);
     let ids = log.pair.model.jobs.keys().copied().collect();
     log.run(Command::Cancel { ids, how: CancelHow::Waiting, reason: None });
-    let (archive_after_ms, delete_after_ms) = (Some(Some(10)), Some(Some(20)));
-    log.run(Command::Policy(PolicyChange { archive_after_ms, delete_after_ms, ..PolicyChange::default() }));
+    log.run(Command::Policy(PolicyChange {
+        archive_after_ms: Some(Some(10)),
+        delete_after_ms: Some(Some(20)),
+        ..PolicyChange::default()
+    }));
     log.cluster_ms += 11;
+
     let archived = |log: &Log| log.pair.model.jobs.values().filter(|job| job.archived).count();
-    let left = |log: &Log| log.pair.model.jobs.len();
+    let stored = |log: &Log| log.pair.model.jobs.len();
     let all = CHUNK + 10;
     tick(&mut log);
     assert_eq!(archived(&log), RETENTION_CHUNK);
-    assert_eq!(left(&log), all);
+    assert_eq!(stored(&log), all);
+
     log.cluster_ms += 10;
     for ticks in 1..=CHUNK / RETENTION_CHUNK {
         tick(&mut log);
         assert_eq!(archived(&log), 0);
-        assert_eq!(left(&log), all - ticks * RETENTION_CHUNK);
+        assert_eq!(stored(&log), all - ticks * RETENTION_CHUNK);
     }
+
     tick(&mut log);
-    assert_eq!(left(&log), 0);
+    assert_eq!(stored(&log), 0);
 }
 
 fn of_status(log: &Log, status: Status) -> usize {

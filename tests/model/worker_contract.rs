@@ -41,24 +41,35 @@ fn apply_random_requests_keeps_worker_contract() {
     let mut reached = BTreeMap::new();
     for_each_seed(24, |seed| {
         let entries = if seed.is_multiple_of(6) { seeded_log(seed, 250) } else { draw(seed, &attempts_log(8)) };
-        let (replica, builder) = (Replica::new(), RequestBuilder::new());
-        let mut run = Run { replica, builder, grace_ends: BTreeMap::new(), reached: &mut reached };
+        let mut run = Run {
+            replica: Replica::new(),
+            builder: RequestBuilder::new(),
+            grace_ends: BTreeMap::new(),
+            reached: &mut reached,
+        };
         run.replica.checks_every_entry = false;
         entries.iter().for_each(|entry| run.apply(entry));
     });
+
     // Random logs rarely make a claim overtake a job and then leave it nothing to take.
-    let (replica, builder) = (Replica::new(), RequestBuilder::new());
-    let mut run = Run { replica, builder, grace_ends: BTreeMap::new(), reached: &mut reached };
+    let mut run = Run {
+        replica: Replica::new(),
+        builder: RequestBuilder::new(),
+        grace_ends: BTreeMap::new(),
+        reached: &mut reached,
+    };
     let job = |ram_mb, priority| Spec {
         needs: Some(Needs { ram_mb, ..Needs::default() }),
         priority: Some(Priority(priority)),
         ..spec()
     };
     let claim = |ram_mb| Claim { free: Some(Free { ram_mb: Some(ram_mb), ..Free::default() }), ..claim(true) };
+
     run.replica.submit(job(1, 0));
     run.replica.claim(claim(2));
     run.replica.submit_all([job(2, -1), job(1, 0)]);
     run.check_idle_claim(&request(Command::Claim(claim(1))));
+
     assert!(SITUATIONS.iter().all(|situation| reached.contains_key(situation)), "reached only {reached:?}");
 }
 

@@ -14,18 +14,21 @@ use crate::harness::{
 fn slot_in_random_cluster_never_goes_to_a_lower_priority_than_an_available_worker_could_run() {
     assert_holds_only_now_for_seeds(12, |level, seed| {
         let random = &mut StdRng::seed_from_u64(seed);
-        let (queues, kinds) = (["a", "b", "c"], ["exec", "etl"]);
+        let queues = ["a", "b", "c"];
+        let kinds = ["exec", "etl"];
         // Each worker has more slots than the group, so it is always available.
         let workers = queues.iter().flat_map(|queue| kinds.map(|kind| Worker::new(&[queue], 4).kinds(&[kind])));
         let mut cluster = Cluster::new(level, workers);
         cluster.make_fair("b");
         cluster.define_limit("db", pick(random, &["1", "3", "1/2s", "3/5s"]));
+
         for _ in 0..25 {
             let task = Task::new(pick(random, &queues), random.random_range(1..4)).kind(pick(random, &kinds));
             let task = task.priority(random.random_range(0..3)).tenant(pick(random, &["ann", "bob"])).limit("db");
             cluster.submit(random.random_range(1..6), &task);
             let first = cluster.starts.len();
             cluster.run_for_s(2);
+
             let waiting = cluster.replica.live_jobs().filter(|job| job.status() == Status::Queued);
             let most_urgent = waiting.map(|job| job.priority()).min();
             let least_urgent = cluster.starts[first..].iter().filter_map(|start| start.spec.priority).max();

@@ -65,10 +65,12 @@ fn submit_taken_key_follows_each_policy() {
 fn replace_started_job_never_runs_the_old_payload_last() {
     let snooze = LeaseAction::Release { delay_ms: 0, reason: None };
     for (action, replaces_first) in [(failure(), false), (failure(), true), (snooze, true)] {
-        let (mut replica, mut first) = (Replica::new(), Spec { groups: ["index".into()].into(), ..keyed() });
+        let mut replica = Replica::new();
+        let mut first = Spec { groups: ["index".into()].into(), ..keyed() };
         first.policy.retries = 3;
         let old = replica.submit(first);
         replica.start(old);
+
         if !replaces_first {
             replica.call(old, action.clone());
         }
@@ -78,8 +80,10 @@ fn replace_started_job_never_runs_the_old_payload_last() {
             replica.reload();
             replica.call(old, action);
         }
+
         assert_eq!(replica.status(old), Status::Canceled);
         assert_eq!(replica.job(old).extras().replaced_by, Some(new));
+
         replica.advance(DELAY_MS + 1);
         replica.run_to_success(new);
         let group = replica.state.group(&replica.rows, "index", |_| true).expect("the group has a job");

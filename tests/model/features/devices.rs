@@ -27,6 +27,7 @@ const SMALL: Machine = ("small", &["0"]);
 fn sweep_with_one_dead_gpu_and_one_retry_succeeds_and_suspects_that_gpu() {
     let mut replica = with_machines(&[FIRST, SECOND]);
     let jobs = replica.submit_all(vec![gpu_job(); 40]);
+
     let mut failures = 0;
     while replica.live_jobs().next().is_some() {
         // The dead GPU fails its jobs at once, so it is offered again and again while the other jobs run.
@@ -38,10 +39,12 @@ fn sweep_with_one_dead_gpu_and_one_retry_succeeds_and_suspects_that_gpu() {
             dead.into_iter().for_each(|job| replica.call(job, failure()));
             running.extend(healthy);
         }
+
         assert!(!running.is_empty(), "a retry must be able to run");
         replica.reload();
         running.into_iter().for_each(|job| replica.call(job, success(None)));
     }
+
     assert!(jobs.iter().all(|job| replica.status(job.id) == Status::Success));
     assert!(failures > 30, "the dead GPU received only {failures} jobs");
     assert_eq!(replica.state.workers()["first"].more.suspected_devices, [("2".into(), failures)].into());
@@ -64,6 +67,7 @@ fn pause_follows_the_device_of_a_host_through_restarts_and_renumbering() {
             gpu_host: GpuHost::of_worker("node7", &ids(gpus), ids(uuids)),
         }))));
     };
+
     let mut replica = with_machines(&[]);
     let before: Machine = ("before", &["0", "1"]);
     register_on_host(&mut replica, before, &["GPU-a", "GPU-b"]);

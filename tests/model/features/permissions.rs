@@ -133,9 +133,11 @@ fn resubmit_key_of_another_user_never_changes_that_job() {
         if has_failed {
             replica.run_to_failure(id);
         }
+
         let before = replica.job(id).clone();
         stranger.submit(&mut replica, new.clone());
         assert_eq!(*replica.job(id), before, "{policy:?}");
+
         owner.submit(&mut replica, new.clone());
         assert_eq!(replica.spec(id).expect("the job exists").ops, new.ops, "{policy:?}");
     }

@@ -32,7 +32,8 @@ fn index_after_random_logs_matches_scan() {
 #[test]
 fn index_after_each_transition_matches_scan() {
     let mut replica = Replica::new();
-    let (id, live) = (replica.submit(named("first")), replica.submit(named("first")));
+    let id = replica.submit(named("first"));
+    let live = replica.submit(named("first"));
     let edited = Spec { queue: "other".into(), ..named("second") };
     let edit = Box::new(JobEdit { spec: Ok(Some(Arc::new(edited))), read_at: None });
     let commands = [
@@ -46,6 +47,7 @@ fn index_after_each_transition_matches_scan() {
         Command::Archive { ids: vec![id] },
         Command::Delete { ids: vec![id, live] },
     ];
+
     for command in commands {
         replica.accept(command);
         check_index(&replica);

@@ -47,12 +47,14 @@ fn abandon_waits_returns_their_signals_in_order_and_consumes_no_more() {
     }
     replica.accept(signal(id, "go", "1", None));
     replica.accept(signal(id, "go", "2", None));
+
     let steps = ["a", "b", "open"].into_iter().flat_map(|name| abandon(name, StepType::Signal).steps).collect();
     let abandon_all = Record(NewSteps { steps, jobs: Vec::new() });
     replica.call(id, abandon_all.clone());
     replica.call(id, abandon_all);
     replica.accept(signal(id, "go", "3", None));
     replica.reload();
+
     for name in ["a", "c", "d", "e", "f"] {
         replica.call(id, Record(wait_for(name, "go", None)));
     }
@@ -171,6 +173,7 @@ fn signal_by_key_submits_a_job_only_if_no_live_job_has_the_key() {
     };
     let job = || Some(Spec { unique: Some("chat".into()), ..spec() });
     let id = JobId(1);
+
     assert_eq!(send("1", None), CommandResponse::Refused(StateCause::NoUniqueJob { name: "chat".into() }.into()));
     for (key, job, created, changed) in [("1", job(), true, true), ("1", job(), false, false), ("2", None, false, true)]
     {
@@ -179,6 +182,7 @@ fn signal_by_key_submits_a_job_only_if_no_live_job_has_the_key() {
         assert_eq!(delivery.created, created);
         assert_eq!(delivery.job.changed, changed);
     }
+
     replica.resume_with_outcomes(id);
     replica.call(id, Record(wait_for("a", "go", None)));
     replica.call(id, Record(wait_for("b", "go", None)));

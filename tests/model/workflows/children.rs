@@ -130,6 +130,7 @@ fn submit_child_that_waits_for_ancestor_is_rejected() {
     replica.call(root, Suspend(all("parts", vec![child()])));
     let parent = replica.child_ids(root)[0];
     replica.resume(parent);
+
     let after = |on| {
         let mut spec = child();
         spec.ops[0].depends = vec![Depends { on, accept: FinalStatuses::default() }];
@@ -142,6 +143,7 @@ fn submit_child_that_waits_for_ancestor_is_rejected() {
         (after(JobRef::Id(callback)), "depends"),
         (after(JobRef::Group("nightly".into())), "depends"),
     ];
+
     for (spec, field) in cases {
         let rejection = Constraint::WaitCycle.at(format!("steps[0].jobs[1].{field}"));
         assert_eq!(replica.try_call(parent, Suspend(all("parts", vec![child(), spec]))), Err(rejection));

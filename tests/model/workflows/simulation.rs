@@ -46,6 +46,7 @@ fn run_workflows_under_interference_keeps_records_and_terminates() {
         let retention = PolicyChange { delete_after_ms: Some(Some(300_000)), ..PolicyChange::default() };
         simulation.replica.accept(Command::Policy(retention));
         simulation.replica.submit_all(vec![spec(); 4]);
+
         for _ in 0..300 {
             if simulation.random.random_bool(0.75) {
                 simulation.work(0.15);
@@ -54,6 +55,7 @@ fn run_workflows_under_interference_keeps_records_and_terminates() {
             }
             simulation.check();
         }
+
         simulation.finish();
     });
 }
