@@ -143,21 +143,25 @@ fn worker_after_replacement_of_all_nodes_keeps_running() {
     let _worker = Process::start(&cluster, "worker", &["--server", &given, "worker", "--queue", "remote"]);
     let run = ["submit", "--wait", "--timeout", "30s", "--queue", "remote", "--", "true"];
     assert_eq!(Process::stderr(&cluster, &run).0, Some(0));
+
     (4..=6).for_each(|id| cluster.configure_new_node(id).start());
     for old in 1..=3 {
         let new = cluster.node(old + 3);
-        let (old, id) = (old.to_string(), new.id.to_string());
-        eventually("it is taken in", SOON, || {
-            let order = ["cluster", "replace", &old, &id, "--api", &new.api, "--peer", &new.peer];
-            (Process::stderr(&cluster, &order).0 == Some(0)).then_some(())
+        let old = old.to_string();
+        let id = new.id.to_string();
+        eventually("the new node replaces the old node", SOON, || {
+            let replace = ["cluster", "replace", &old, &id, "--api", &new.api, "--peer", &new.peer];
+            (Process::stderr(&cluster, &replace).0 == Some(0)).then_some(())
         });
+
         // The worker refreshes the member list every second and passes the list to its commands.
-        let knows = format!("[[ $RAFTQ_SERVER = *{}* ]]", new.api);
-        let submit_remote = ["submit", "--wait", "--timeout", "30s", "--queue", "remote", "--shell", &knows];
-        eventually("the worker knows it", SOON, || {
+        let has_new_server = format!("[[ $RAFTQ_SERVER = *{}* ]]", new.api);
+        let submit_remote = ["submit", "--wait", "--timeout", "30s", "--queue", "remote", "--shell", &has_new_server];
+        eventually("the worker knows the new node", SOON, || {
             (Process::stderr(&cluster, &submit_remote).0 == Some(0)).then_some(())
         });
     }
+
     let (code, message) = Process::stderr(&cluster, &run);
     assert_eq!(code, Some(0), "{message}");
 }

@@ -124,14 +124,17 @@ fn start_with_data_of_another_cluster_fails_and_changes_nothing() {
 
 #[test]
 fn foreign_node_stops_no_member_and_is_reported_without_leader() {
-    let (cluster, other) = (Cluster::start(), Cluster::of_one());
-    let (first, second, third) = (cluster.node(1), cluster.node(2), cluster.node(3));
+    let cluster = Cluster::start();
+    let other = Cluster::of_one();
+    let [first, second, third] = [1, 2, 3].map(|id| cluster.node(id));
+
     // A node of another cluster responds at the address of a stopped member. A second member is also down.
     cluster.kill_all();
     other.kill_all();
     first.start();
-    let stranger = other.node(1);
-    stranger.start_with(&["--peer", &third.peer, "--advertise-peer", &stranger.peer]);
+    let foreign = other.node(1);
+    foreign.start_with(&["--peer", &third.peer, "--advertise-peer", &foreign.peer]);
+
     eventually("the node without a leader says why", SOON, || {
         let ready = cluster.client_of(first).once(&first.api, &Call::get("/readyz")).ok()?;
         (ready.status == 503 && ready.body["problem"].as_str()?.contains(&third.peer)).then_some(())
@@ -139,12 +142,13 @@ fn foreign_node_stops_no_member_and_is_reported_without_leader() {
     let status_output = Cli::new(&["cluster", "status", "--server", &first.api]).run();
     assert_eq!(status_output.code, 3, "{}", status_output.combined());
     assert_says(&status_output.combined(), &[&third.peer, "belongs to cluster", "data_dir"]);
+
     // The foreign node has not stopped any member, and is harmless once there is a leader.
     second.start();
     cluster.wait_ready(second);
     cluster.wait_ready(first);
-    let seen = cluster.status(first);
-    assert!(seen["problem"].is_null(), "{seen}");
+    let status = cluster.status(first);
+    assert!(status["problem"].is_null(), "{status}");
 }
 
 #[test]

@@ -236,16 +236,21 @@ fn list_unknown_job_prints_error_and_no_row() {
 fn priority_command_confirms_job_and_value() {
     let cluster = Cluster::of_one();
     bash(&cluster, "for i in 1 2 3 4 5 6; do raftq submit -q idle --kind x --args 1; done");
+
     let swapped = bash(&cluster, "raftq priority 6 5");
     assert_eq!(swapped.code, 0);
     assert_eq!(swapped.stdout, "5\tqueued\n");
     assert_eq!(swapped.stderr, "raftq: job 5 has priority 6\n");
+
     let plain = bash(&cluster, "raftq priority 6 --to 5");
     assert_eq!(plain.stdout, "6\tqueued\n");
     assert_eq!(plain.stderr, "raftq: job 6 has priority 5\n");
     assert_eq!(bash(&cluster, "raftq list -o id,priority 5 6").stdout, "5\t6\n6\t5\n");
-    let behind = bash(&cluster, "raftq priority 6 high");
-    assert!(behind.code == 2 && behind.stderr.contains("raftq priority ID... --to high"), "{}", behind.stderr);
+
+    let misplaced = bash(&cluster, "raftq priority 6 high");
+    assert_eq!(misplaced.code, 2, "{}", misplaced.stderr);
+    assert!(misplaced.stderr.contains("raftq priority ID... --to high"), "{}", misplaced.stderr);
+
     bash(&cluster, "raftq cancel 4");
     let ended = bash(&cluster, "raftq priority 6 4");
     assert_eq!(ended.code, 0, "as it was released");

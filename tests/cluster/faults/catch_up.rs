@@ -158,6 +158,7 @@ fn add_node_with_small_disk_reports_cause_until_jobs_are_deleted() {
     cluster.configure_new_node(2);
     let node = cluster.node(2);
     let disk = SmallDisk::attach(node, THIS_VERSION.as_ref());
+
     let start = || {
         node.start_with(&[]);
         eventually("node 2 listens", SETTLE, || cluster.client_of(node).once(&node.api, &Call::get("/healthz")).ok());
@@ -170,6 +171,7 @@ fn add_node_with_small_disk_reports_cause_until_jobs_are_deleted() {
         assert!(stderr.contains("node 2 cannot catch up: a snapshot needs"), "{stderr}");
         cluster.status(cluster.node(1))["members"].as_array().expect("a list").len()
     };
+
     start();
     disk.set_free(4 << 20);
     assert_eq!(add_fails(), 1, "a member would have received the log");

@@ -50,6 +50,7 @@ fn apply_slow_entry_delays_neither_heartbeats_nor_liveness_probe() {
         cluster.start_all();
         cluster.settle();
         let command = LongCommand::start(&cluster);
+
         let client = cluster.client_of(cluster.leader());
         let mut was_slow = false;
         thread::scope(|scope| {
@@ -63,6 +64,7 @@ fn apply_slow_entry_delays_neither_heartbeats_nor_liveness_probe() {
                 was_slow = was_slow || probe(&cluster.nodes[0], "/readyz") == Some(503);
             }
         });
+
         assert!(was_slow, "the entry must have kept reads waiting");
         command.assert_undisturbed();
     }

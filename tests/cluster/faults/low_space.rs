@@ -104,9 +104,11 @@ fn full_disk_costs_remote_worker_no_job() {
         command(until_full),
         command("until test -e room; do echo '::raftq log working'; sleep 0.2; done"),
     ];
+
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "4"]);
     let started = || fs::read_to_string(directory.join("started")).map_or(0, |text| text.lines().count());
     eventually("the commands run", SOON, || (started() == jobs.len()).then_some(()));
+
     session.submit(&session.task(1));
     let canary = take(&session, LEASE_MS + 2_000);
     fill(&cluster, FULL, "full", || drop(session.touch(&canary)));

@@ -96,22 +96,25 @@ fn restart_of_lagging_follower_installs_snapshot_with_equal_hash() {
     let session = Session::new(&cluster, "q");
     let behind = cluster.followers()[0];
     behind.kill();
+
     // Submit 100,000 ops in batches of 1,000. Their size exceeds what the log retains after a snapshot.
     let task = json!({"queue": session.queue, "kind": "task", "body": "x".repeat(1000)});
     let submit = Call::post("/v1/jobs", &json!({"jobs": vec![task; 1000]}));
     for _ in 0..100 {
         session.call(submit.clone()).ok();
     }
+
     // On a busy machine, either node can be the leader by the time the follower returns.
     for node in cluster.nodes.iter().filter(|node| node.id != behind.id) {
-        eventually("the node's log is cut", SOON * 2, || {
+        eventually("the node has purged its log", SOON * 2, || {
             drop(cluster.client_of(node).once(&node.api, &Call::post("/v1/cluster/snapshot", &json!({}))));
             (metric_or_zero(&cluster, node, "raftq_log_purged_index") > 0).then_some(())
         });
     }
+
     behind.start();
     cluster.wait_ready(behind);
-    eventually("it gets a snapshot", SOON, || behind.log().contains("snapshot received").then_some(()));
+    eventually("the follower receives a snapshot", SOON, || behind.log().contains("snapshot received").then_some(()));
     cluster.wait_for_equal_hashes(SOON * 2);
     assert_eq!(cluster.client_of(behind).get("/v1/jobs/100000").ok()["status"], "queued");
 }

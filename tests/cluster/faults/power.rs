@@ -89,17 +89,21 @@ fn restored_cluster_survives_a_power_failure_of_all_nodes() {
     let file = old.directory().join("queue.raftq");
     let file = file.to_str().expect("a path of these tests is UTF-8");
     assert_eq!(Process::output(&old, &["cluster", "backup", "--out", file]).0, Some(0));
+
     for round in 0..2 {
         let mut new = Cluster::builder().configure();
         new.enable_faults();
         new.nodes.iter().for_each(Node::forget_unsynced);
         new.nodes.iter().for_each(|node| node.start_with(&[]));
         new.nodes.iter().for_each(|node| assert_eq!(new.status(node)["role"], "pristine"));
+
         assert_eq!(Process::output(&new, &["cluster", "restore", file, "--resume"]).0, Some(0));
         let later = Session::new(&new, "q").submit(&session.task(1));
+
         new.kill_all();
         new.nodes.iter().for_each(|node| node.lose_power(surviving_writes(round)));
         new.heal();
+
         let session = Session::new(&new, "q");
         assert_eq!(session.status(job), "queued");
         assert_eq!(session.status(later), "queued");

@@ -76,14 +76,17 @@ fn backup_of_node_that_restarted_alone_has_every_committed_job() {
     // A linearizable read waits until the node knows that the jobs are committed.
     cluster.nodes.iter().for_each(|node| drop(cluster.client_of(node).get("/v1/stats").ok()));
     cluster.kill_all();
+
     for node in &cluster.nodes {
         node.start();
         let last = Call::get("/v1/jobs/500").header("raftq-consistency", "local");
         eventually("the node responds", SETTLE, || cluster.client().once(&node.api, &last).ok()).ok();
+
         let file = cluster.directory().join(format!("backup{}", node.id));
         let file = file.to_str().expect("a path of these tests is UTF-8");
         let backup = ["--server", &node.api, "--local", "--json", "cluster", "backup", "--out", file];
         let (code, printed) = Process::output(&cluster, &backup);
+
         assert_eq!(code, Some(0), "{printed}");
         let summary: serde_json::Value = serde_json::from_str(&printed).expect("the output is JSON");
         assert_eq!(summary["live_jobs"], 500, "node {}: {printed}", node.id);

@@ -196,12 +196,14 @@ fn stats_of_a_queue_show_percentiles_by_name() {
 fn health_with_jobs_that_fail_on_one_gpu_names_it_until_it_is_paused() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "train");
-    let (supply, ids) = (json!({ "gpu": [1, 1] }), json!(["0", "1"]));
+    let supply = json!({ "gpu": [1, 1] });
+    let ids = json!(["0", "1"]);
     session.put("/v1/workers/tester", &json!({ "ttl_ms": 600_000, "named_resources": supply, "gpu_ids": ids })).ok();
     let claim = || -> Held {
         let claim = json!({ "start": true, "wait_ms": 10_000, "named_resources": supply, "gpu_ids": ids });
         session.claim_with(claim).pop().expect("a GPU is free")
     };
+
     let spec = json!({ "resources": { "gpu": 1 }, "retries": 1, "backoff": { "base_ms": 0, "cap_ms": 0 } });
     for _ in 0..2 {
         assert_eq!(warnings(&session.client, "gpu_suspected"), [""; 0]);
@@ -211,10 +213,12 @@ fn health_with_jobs_that_fail_on_one_gpu_names_it_until_it_is_paused() {
         session.fail(&first, "exit_nonzero");
         session.succeed(&claim(), json!(null));
     }
+
     let warning = "GPU 0 of worker tester may be faulty: 2 jobs failed on it and then succeeded elsewhere. Take it \
                    out of service with `raftq pause --worker tester --gpus 0`.";
     assert_eq!(warnings(&session.client, "gpu_suspected"), [warning]);
     assert!(session.get("/metrics").text.contains("raftq_gpu_suspected{worker=\"tester\",gpu=\"0\"} 1\n"));
+
     session.post("/v1/workers/tester/pause", &json!({ "gpus": ["0"] })).ok();
     assert_eq!(warnings(&session.client, "gpu_suspected"), [""; 0]);
 

@@ -105,6 +105,7 @@ fn job_with_missing_program_runs_on_another_worker() {
     fs::create_dir(&tools).expect("a new directory");
     fs::write(tools.join("tool"), "#!/bin/sh\nsleep 0.1\n").expect("a program");
     fs::set_permissions(tools.join("tool"), Permissions::from_mode(0o755)).expect("it can be run");
+
     let arguments = ["worker", "--queue", "remote", "--slots", "2"];
     let _bad = Process::start_with(&cluster, "bad", &[("PATH", "/usr/bin:/bin")], &arguments);
     let path = format!("{}:/usr/bin:/bin", tools.display());
@@ -113,13 +114,15 @@ fn job_with_missing_program_runs_on_another_worker() {
         let known = session.get("/v1/workers").ok();
         (known["workers"].as_array().map(Vec::len) == Some(3)).then_some(())
     });
-    let spec = |at: u32| json!({"queue": "remote", "argv": ["tool"], "retries": 0, "rerun_on_loss": at % 2 == 1});
+
+    let spec = |index: u32| json!({"queue": "remote", "argv": ["tool"], "retries": 0, "rerun_on_loss": index % 2 == 1});
     let jobs = session.submit_each(&(0..60).map(spec).collect::<Vec<_>>());
-    let nobody = session.submit(&json!({"queue": "remote", "argv": ["no-such-tool"], "retries": 5}));
+    let missing_everywhere = session.submit(&json!({"queue": "remote", "argv": ["no-such-tool"], "retries": 5}));
+
     for id in jobs {
         session.wait_status(id, "success");
     }
-    let job = session.wait_status(nobody, "buried");
+    let job = session.wait_status(missing_everywhere, "buried");
     assert_eq!(last_attempt(&job)["fail_reason"], "not_found", "{job}");
 }
 
@@ -153,21 +156,23 @@ fn command_that_kills_leader_is_buried_and_others_finish() {
     let runs = cluster.directory().join("runs");
     // The other job runs concurrently, and must not be lost on every attempt.
     let script = format!("echo run >> {}; sleep 1; {KILL_THE_WORKER}; sleep 300", runs.display());
-    let deadly = session.submit(&json!({"shell": script, "lost_limit": 3}));
-    let innocent = session.submit(&json!({"shell": "echo done", "priority": 1, "keep_output": true}));
-    let job = eventually("it is buried", Duration::from_secs(90), || {
+    let crashing = session.submit(&json!({"shell": script, "lost_limit": 3}));
+    let harmless = session.submit(&json!({"shell": "echo done", "priority": 1, "keep_output": true}));
+
+    let job = eventually("the crashing job is buried", Duration::from_secs(90), || {
         for node in cluster.nodes.iter().filter(|node| node.exited().is_some()) {
             node.wait_exit(Duration::ZERO);
             node.start();
         }
-        let job = session.job(deadly);
+        let job = session.job(crashing);
         (job["status"] == "buried").then_some(job)
     });
+
     assert_eq!(job["lost"], 4, "{job}");
     assert_eq!(job["attempts"], 4, "{job}");
     assert!(job.to_string().contains("lost_contact"), "{job}");
     assert_eq!(fs::read_to_string(runs).expect("it ran").lines().count(), 4);
-    session.wait_status(innocent, "success");
+    session.wait_status(harmless, "success");
 }
 
 #[test]

@@ -70,12 +70,15 @@ fn claim_by_id_with_any_state_takes_unready_jobs() {
         session.verb(ids[1], "bury", json!({}));
         let queue = format!("/v1/queues/{}", session.queue);
         session.put(&queue, &json!({"paused": true})).ok();
+
         let plain = json!({"worker": {"id": "tester"}, "ids": ids});
         let refused = session.post("/v1/claim", &plain).ok();
         assert!(refused["jobs"].as_array().expect("a list").iter().all(|job| job["ok"] == false), "{refused}");
+
         for claimed in claim_any(session, &ids) {
             session.succeed(&Held::read(&claimed), json!(1));
         }
+
         session.put(&queue, &json!({"paused": false})).ok();
         let without_ids = json!({"worker": {"id": "tester"}, "queues": [session.queue], "any_state": true});
         session.post("/v1/claim", &without_ids).assert_error(400, "invalid");

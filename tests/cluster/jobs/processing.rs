@@ -82,6 +82,7 @@ fn job_with_several_ops_runs_each_once_in_order() {
     scenario(|session| {
         for ops in [1, 3, 10, 100] {
             let id = session.submit(&session.task(ops));
+
             for op in 0..ops {
                 let held = session.take();
                 assert_eq!(held.job, id);
@@ -90,9 +91,11 @@ fn job_with_several_ops_runs_each_once_in_order() {
                 if op == 0 && ops > 1 {
                     let job = session.job(id);
                     assert_eq!(job["status"], "queued");
-                    assert!(job["started_at"].is_u64() && job["ended_at"].is_null(), "between two ops: {job}");
+                    assert!(job["started_at"].is_u64(), "between two ops: {job}");
+                    assert!(job["ended_at"].is_null(), "between two ops: {job}");
                 }
             }
+
             assert!(session.claim().is_none(), "an op is run a second time");
             let job = session.job(id);
             assert_eq!(job["status"], "success");
@@ -307,13 +310,16 @@ fn watch_prints_output_of_every_op_and_attempt() {
         {"shell": "echo never"},
     ]}));
     let id_text = id.to_string();
+
     for when in ["while it runs", "and again after it has ended"] {
         let (code, text) = Process::output(&cluster, &["watch", &id_text]);
-        let (log, output): (Vec<_>, Vec<_>) = text.lines().partition(|line| line.contains("told"));
+        let (log, output): (Vec<&str>, Vec<&str>) = text.lines().partition(|line| line.contains("told"));
         assert_eq!(code, Some(1), "{when}");
         assert_eq!(output, vec!["first", "try 1", "try 2"], "{when}");
-        assert!(log.len() == 1 && log[0].ends_with("  told"), "{when}: {log:?}");
+        assert_eq!(log.len(), 1, "{when}: {log:?}");
+        assert!(log[0].ends_with("  told"), "{when}: {log:?}");
     }
+
     assert_eq!(Process::output(&cluster, &["show", &id_text, "--output"]).1, "try 2\n");
     let (_, listed) = Process::output(&cluster, &["list", "--similar", "1", "-o", "id,exit_code,fail_reason"]);
     assert_eq!(listed, format!("{id}\t3\texit_nonzero\t1\n"));

@@ -186,6 +186,7 @@ fn leader_change_during_wait_loses_no_log_line() {
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task(1));
     let held = session.take();
+
     let mut seen: Vec<String> = Vec::new();
     for round in 0..4 {
         let lines = [format!("{round} a"), format!("{round} b")];
@@ -194,13 +195,15 @@ fn leader_change_during_wait_loses_no_log_line() {
         if round == 1 {
             cluster.kill_leader();
         }
-        eventually("the lines are told", Duration::from_secs(20), || {
+
+        eventually("the wait returns the lines", Duration::from_secs(20), || {
             let path = format!("/v1/jobs/{id}/wait?since=999999999999&log_serial={}&timeout_ms=1000", seen.len());
-            let answer = session.get(&path).ok();
-            let news = answer["log"].as_array().cloned().unwrap_or_default();
-            seen.extend(news.iter().map(|line| line["text"].as_str().expect("a line has text").to_owned()));
+            let response = session.get(&path).ok();
+            let new_lines = response["log"].as_array().cloned().unwrap_or_default();
+            seen.extend(new_lines.iter().map(|line| line["text"].as_str().expect("a line has text").to_owned()));
             (seen.len() >= 2 * (round + 1)).then_some(())
         });
     }
+
     assert_eq!(seen, ["0 a", "0 b", "1 a", "1 b", "2 a", "2 b", "3 a", "3 b"]);
 }

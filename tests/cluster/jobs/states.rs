@@ -202,9 +202,11 @@ fn failures_group_by_standard_output_and_include_retrying_jobs_on_request() {
     let fail = |spec: Value| user.create(json!({"queue": "mail"}), &spec, "start fail");
     let blocker = fail(json!({}));
     user.create(json!({}), &json!({"depends": [[blocker, ["success"]]]}), "");
-    let (newer, elsewhere) = (fail(json!({})), fail(json!({"queue": "reports"})));
+    let newer = fail(json!({}));
+    let elsewhere = fail(json!({"queue": "reports"}));
     let other = fail(json!({"comment": "2 tests failed", "index": 20, "params": {"lr": "1e-3"}}));
     let retrying = fail(json!({"retries": 1, "backoff": {"base_ms": DAY_MS, "cap_ms": DAY_MS}}));
+
     let superseded = fail(json!({"comment": "fixed since", "groups": ["night"], "index": 7, "params": {"n": 1}}));
     let copy = user.post(&format!("/v1/jobs/{superseded}/rerun"), &json!({"set": {"kind": "fixed", "args": [1]}}));
     let copy = user.get(&format!("/v1/jobs/{}?fields=index,params,title,state", copy["id"]));
@@ -221,10 +223,9 @@ fn failures_group_by_standard_output_and_include_retrying_jobs_on_request() {
         groups.iter().map(summarize).collect::<Vec<_>>()
     };
     let outage = |ids: &[u64]| json!(["failed", "503 from mail", blocker, ids]);
-    let (tests, again) = (
-        json!(["failed", "2 tests failed", other, [other]]),
-        json!(["retrying", "503 from mail", retrying, [retrying]]),
-    );
+    let tests = json!(["failed", "2 tests failed", other, [other]]);
+    let again = json!(["retrying", "503 from mail", retrying, [retrying]]);
+
     assert_eq!(report(json!({})), [outage(&[blocker, newer, elsewhere]), tests.clone()]);
     assert_eq!(report(json!({"retrying": true, "queue": "mail", "words": "503"})), [outage(&[blocker, newer]), again]);
     for select in [json!({"index": "10-50:10"}), json!({"filter": "params.lr < 0.01 or index = 0"})] {

@@ -60,6 +60,7 @@ fn submit_during_failover_loses_and_duplicates_nothing() {
     const JOBS: usize = 20;
     let cluster = Cluster::start();
     let submitted = AtomicUsize::new(0);
+
     let submit = |client: usize| -> Vec<u64> {
         let http = cluster.client();
         let submit_one = |job: usize| {
@@ -73,6 +74,7 @@ fn submit_during_failover_loses_and_duplicates_nothing() {
         };
         (0..JOBS).map(submit_one).collect()
     };
+
     let ids: Vec<Vec<u64>> = thread::scope(|scope| {
         let threads: Vec<_> = (0..CLIENTS).map(|client| scope.spawn(move || submit(client))).collect();
         threads.into_iter().map(|thread| thread.join().expect("every submission was answered")).collect()

@@ -55,6 +55,7 @@ fn promise_13_steps_and_waits_survive_a_leader_kill() {
         let parent = session.submit(&session.task(1));
         let held = claim_workflow(session);
         session.lease_ok(held.item("record", json!({"steps": [{"name": "pay", "type": "run", "result": 1}]})));
+
         let waits = json!([
             {"name": "pay", "type": "run", "result": 2},
             {"name": "ship", "type": "children", "jobs": [session.task(1)]},
@@ -64,9 +65,11 @@ fn promise_13_steps_and_waits_survive_a_leader_kill() {
         // The leader is killed about here.
         suspend_workflow(session, &held, &waits);
         assert_eq!(session.status(parent), "blocked");
+
         session.succeed(&session.take(), json!("shipped"));
         assert!(session.claim().is_none(), "the child was submitted once, and this worker cannot replay steps");
         session.post(&format!("/v1/jobs/{parent}/signals"), &json!({"name": "approval", "value": true})).ok();
+
         let replay = &claim_workflow(session).raw["job"]["steps"];
         let results = [&replay["steps"][0], &replay["children"][0], &replay["steps"][2]].map(|entry| &entry["result"]);
         assert_eq!(results, [&json!(1), &json!("shipped"), &json!(true)], "{replay}");
@@ -171,12 +174,14 @@ fn read_by_lease_requires_own_lease_and_shows_only_jobs_of_submitter() {
         read(&other, lease).assert_error(409, "stale_lease");
         read(&ann, lease).assert_error(403, "forbidden");
     }
+
     for route in ["steps", "steps/summary", "dependencies"] {
         let read = |user: &User| user.call(Call::get(&format!("/v1/jobs/{id}/{route}")));
         read(&ann).ok();
         read(&bob).assert_error(404, "not_found");
         read(&worker).assert_error(403, "forbidden");
     }
+
     // A command can use the token of its submitter or of its worker.
     for (token, arguments) in [("worker", ""), ("ann", ""), ("ann", "-g shared")] {
         let line = format!("RAFTQ_JOB_ID={id} RAFTQ_LEASE={lease} raftq --token-file {token} results {arguments}");

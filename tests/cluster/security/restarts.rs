@@ -60,10 +60,12 @@ fn restart_after_kill_accepts_no_anonymous_submission() {
     for _ in 0..3 {
         cluster.client().call(token.sign(Call::post("/v1/jobs", &batch))).ok();
     }
+
     let is_over = AtomicBool::new(false);
     let statuses = thread::scope(|scope| {
-        let stranger = scope.spawn(|| {
-            let (client, submit) = (cluster.client(), Call::post("/v1/jobs", &json!({"queue": "q", "body": "y"})));
+        let anonymous = scope.spawn(|| {
+            let client = cluster.client();
+            let submit = Call::post("/v1/jobs", &json!({"queue": "q", "body": "y"}));
             let attempts = (0..100_000).take_while(|_| !is_over.load(Ordering::Relaxed));
             attempts.filter_map(|_| Some(client.once(&node.api, &submit).ok()?.status)).collect::<Vec<_>>()
         });
@@ -72,9 +74,11 @@ fn restart_after_kill_accepts_no_anonymous_submission() {
             cluster.heal();
         }
         is_over.store(true, Ordering::Relaxed);
-        stranger.join().expect("the client does not panic")
+        anonymous.join().expect("the client does not panic")
     });
-    assert!(!statuses.is_empty() && statuses.iter().all(|status| *status == 401), "{statuses:?}");
+
+    assert!(!statuses.is_empty(), "the node never responded");
+    assert!(statuses.iter().all(|status| *status == 401), "{statuses:?}");
 }
 
 #[test]
@@ -88,6 +92,7 @@ fn restart_alone_after_power_failure_rejects_anonymous_and_revoked_clients() {
             (first_response(&cluster, node, &token.sign(local("/v1/jobs"))).status == 401).then_some(())
         });
     }
+
     cluster.kill_all();
     for node in &cluster.nodes {
         node.lose_power(SurvivingWrites::Nothing);

@@ -47,24 +47,29 @@ fn login_stores_token_and_errors_report_its_source() {
         let output = Cli::new(arguments).client_of(&cluster).env("XDG_CONFIG_HOME", &home).stdin(input).run();
         (Some(output.code), output.stderr)
     };
+
     let (code, printed) = raftq(&["login"], File::open(&ci).expect("there").into());
-    assert!(code == Some(0) && printed.contains("logged in as ci"), "{code:?} {printed}");
+    assert_eq!(code, Some(0), "{printed}");
+    assert!(printed.contains("logged in as ci"), "{printed}");
     assert_eq!(raftq(&["submit", "--", "true"], Stdio::null()).0, Some(0));
+
     // `RAFTQ_TOKEN` overrides the stored token, and `RAFTQ_TOKEN_FILE` overrides both.
     let administrator = fs::read_to_string(&ops).expect("there");
-    for (user, own) in [
+    for (user, variables) in [
         ("ci", &[][..]),
         ("ops", &[("RAFTQ_TOKEN", administrator.trim())][..]),
         ("ops", &[("RAFTQ_TOKEN", "none"), ("RAFTQ_TOKEN_FILE", text(&ops))][..]),
     ] {
-        let environment = [&[("XDG_CONFIG_HOME", text(&home))][..], own].concat();
+        let environment = [&[("XDG_CONFIG_HOME", text(&home))][..], variables].concat();
         let (_, stdout) = Process::output_with(&cluster, &environment, &["auth", "--json"]);
         let stdout: Value = serde_json::from_str(&stdout).expect("JSON");
-        assert_eq!(stdout["you"]["user"], user, "{own:?}");
+        assert_eq!(stdout["you"]["user"], user, "{variables:?}");
     }
 
     let (code, printed) = raftq(&["--token-file", text(&ops), "token", "revoke", "ci"], Stdio::null());
-    assert!(code != Some(0) && printed.contains("ci is a user; pass a token's ID"), "{printed}");
+    assert_ne!(code, Some(0), "{printed}");
+    assert!(printed.contains("ci is a user; pass a token's ID"), "{printed}");
+
     let id = fs::read_to_string(&ci).expect("there")[6..14].to_owned();
     assert_eq!(with_token(&cluster, &ops, &["token", "revoke", &id]).0, Some(0));
     let (code, printed) = raftq(&["submit", "--", "true"], Stdio::null());

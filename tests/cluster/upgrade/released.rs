@@ -117,6 +117,7 @@ fn open_data_of_each_release_preserves_state() {
             fs::rename(stored, node.data_dir()).expect("on one file system");
             node.set_wall_clock_offset(release.wall_offset_ms());
         }
+
         cluster.start_all();
         cluster.settle();
         let session = Session::new(&cluster, "q");
@@ -141,9 +142,11 @@ fn open_data_of_each_release_preserves_state() {
         if release.feature_level() >= 14 {
             continue_work_of_level_14(&release, &session);
         }
+
         let next = session.submit(&json!({"shell": "echo 1"}));
         session.wait_status(next, "success");
         assert!(next > last_job(&release), "{next} was given before");
+
         cluster.kill_leader();
         cluster.heal();
         let (code, stdout) = Process::output(&cluster, &["cluster", "verify"]);

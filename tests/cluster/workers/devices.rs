@@ -36,6 +36,7 @@ fn sweep_with_one_dead_gpu_succeeds_and_paused_gpu_gets_no_job() {
     let session = Session::new(&cluster, "q");
     let _workers = [("left", "0-3"), ("right", "4-7")]
         .map(|(name, gpus)| start_worker(&cluster, name, &[], &["--gpus", gpus, "--slots", "8"]));
+
     // Filling every device shows that both workers are claiming, so the dead device will receive jobs.
     let fill = |count: usize| {
         let ids = session.submit_each(&vec![holding_job(&cluster, "gpu", json!({"gpu": 1})); count]);
@@ -45,10 +46,12 @@ fn sweep_with_one_dead_gpu_succeeds_and_paused_gpu_gets_no_job() {
     };
     let (holders, devices) = fill(8);
     assert_eq!(devices, "01234567");
+
     let script = "echo $CUDA_VISIBLE_DEVICES > $RAFTQ_RESULT_FILE; test $CUDA_VISIBLE_DEVICES != 2";
     let flags = "submit -q gpu --array 1-40 --gpus 1 --retries 1 --backoff 10ms --shell".split(' ');
     let (code, printed) = Process::output(&cluster, &flags.chain([script]).collect::<Vec<_>>());
     assert_eq!(code, Some(0), "{printed}");
+
     let dead = *holders.iter().find(|id| devices_of(&cluster, **id) == "2").expect("a job holds the device");
     finish_holding_job(&cluster, dead);
     let sweep: Vec<u64> = (1..=40).map(|offset| holders[7] + offset).collect();

@@ -46,6 +46,7 @@ fn stop_worker_while_job_is_granted_fails_no_unstarted_job() {
     let session = Session::new(&cluster, "q");
     let spec = json!({"queue": "remote", "shell": "true", "rerun_on_loss": false});
     let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
+
     // A job that takes a slot of an open offer is reserved, even while the worker is frozen.
     let id = eventually("a frozen worker is granted a job", SETTLE, || {
         session.wait_status(session.submit(&spec), "success");
@@ -58,8 +59,10 @@ fn stop_worker_while_job_is_granted_fails_no_unstarted_job() {
         session.wait_status(id, "success");
         None
     });
+
     worker.terminate();
     assert_eq!(worker.end_with(Signal::SIGCONT, SETTLE), Some(0));
+
     let job = session.job(id);
     assert_eq!(job["status"], "queued", "{job}");
     assert_eq!(job["attempts"], 0, "{job}");

@@ -252,6 +252,7 @@ fn logs_with_filters_prints_selected_part() {
     let spec = json!({ "retries": 1, "backoff": { "base_ms": 1 }, "ops": [{ "shell": fails_once }, { "shell": "echo last" }] });
     let id = Session::new(&cluster, "default").submit(&spec).to_string();
     assert_eq!(Process::output(&cluster, &["wait", &id]).0, Some(0));
+
     for follow in [&[][..], &["--follow"]] {
         for (flags, text) in [
             (&["--op", "1"][..], "last\n"),

@@ -108,18 +108,21 @@ fn sigterm_to_worker_and_commands_reruns_jobs() {
     // On SIGTERM, a worker stops its running commands instead of waiting for them.
     specs[2]["shell"] = json!(twice(&cluster, "deaf", "-", "true"));
     let ids = session.submit_each(&specs);
+
     let arguments = ["worker", "--queue", "remote", "--slots", "4"];
     let worker = Process::start(&cluster, "worker", &arguments);
     let groups: Vec<Pid> = [0, 1, 3].iter().map(|at| Pid::from_raw(-group(&session, ids[*at]).as_raw())).collect();
     until_all_run(&cluster);
     session.wait_status(ids[2], "success");
+
     // Signal the worker first, as in the previous test. The worker also stops its commands, so some may have exited.
     worker.terminate();
     let log = cluster.directory().join("worker.log");
-    let has_heard = || fs::read_to_string(&log).unwrap_or_default().contains("stopping running jobs").then_some(());
-    eventually("the worker has heard it", SOON, has_heard);
+    let is_stopping = || fs::read_to_string(&log).unwrap_or_default().contains("stopping running jobs").then_some(());
+    eventually("the worker handles the signal", SOON, is_stopping);
     groups.iter().for_each(|group| _ = kill(*group, Signal::SIGTERM));
     assert_eq!(worker.ended(SOON), Some(0));
+
     let _next = Process::start(&cluster, "next", &arguments);
     check_ends(&cluster, &session, &ids);
 }
@@ -130,6 +133,7 @@ fn stalls_of_a_busy_leader_bury_no_job() {
     let session = Session::new(&cluster, "q");
     let specs = vec![json!({"argv": ["sleep", "0.02"]}); 500];
     let ids = session.submit_each(&specs);
+
     for _ in 0..5 {
         let leader = cluster.leader();
         leader.pause();
@@ -137,9 +141,10 @@ fn stalls_of_a_busy_leader_bury_no_job() {
         leader.resume();
         std::thread::sleep(Duration::from_millis(300));
     }
+
     let count = |status: &str| {
-        let answer = session.get(&format!("/v1/jobs?status={status}&limit=1")).ok();
-        answer["jobs"].as_array().expect("a list").len()
+        let response = session.get(&format!("/v1/jobs?status={status}&limit=1")).ok();
+        response["jobs"].as_array().expect("a list").len()
     };
     eventually("all have ended", SOON * 4, || {
         assert_eq!(count("buried"), 0, "{}", session.get("/v1/jobs?status=buried&limit=1&fields=id,ops").ok());
@@ -159,11 +164,15 @@ fn worker_keeps_commands_running_while_cluster_is_out_of_space() {
     let ids = session.submit_each(&specs);
     let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "3"]);
     ids.iter().for_each(|id| drop(session.wait_status(*id, "running")));
+
     cluster.nodes.iter().for_each(|node| node.fail(FULL));
     let is_full = || cluster.status(cluster.leader())["space"] == "full";
     eventually("the watermark is noticed", SOON, || is_full().then_some(()));
     fs::write(&go, "").expect("writable");
-    stays("its end is not taken", Duration::from_secs(3), || session.status(ids[0]) == "running");
+    stays("the cluster does not record the finished command", Duration::from_secs(3), || {
+        session.status(ids[0]) == "running"
+    });
+
     cluster.nodes.iter().for_each(|node| node.clear_fault(FULL));
     fs::write(&end, "").expect("writable");
     for id in ids {
@@ -171,7 +180,7 @@ fn worker_keeps_commands_running_while_cluster_is_out_of_space() {
         assert_eq!(job["attempts"], 1, "{job}");
         assert_eq!(job["lost"], 0, "{job}");
     }
-    assert_eq!(worker.end_with(Signal::SIGTERM, SOON), Some(0), "it works on");
+    assert_eq!(worker.end_with(Signal::SIGTERM, SOON), Some(0), "the worker is still running");
 }
 
 #[test]
@@ -240,6 +249,7 @@ fn shared_scratch_directory_isolates_files_of_each_process() {
     cluster.nodes.iter().for_each(|node| node.set_shell_prelude(&format!("export RAFTQ_SCRATCH_DIR='{scratch}'")));
     cluster.start_all();
     cluster.settle();
+
     let worker = |queue: &str| {
         let arguments = ["worker", "-q", queue, "--slots", "1", "--scratch-dir", &scratch];
         Process::start(&cluster, &format!("worker-{queue}"), &arguments)
@@ -264,6 +274,7 @@ fn shared_scratch_directory_isolates_files_of_each_process() {
     assert!(follower.terminate(SOON).success());
     follower.start();
     cluster.wait_ready(follower);
+
     fs::write(cluster.directory().join("go"), "").expect("writable");
     for (queue, id) in jobs {
         assert_eq!(session.wait_status(id, "success")["ops"][0]["result"], json!({ "of": queue }));

@@ -99,6 +99,7 @@ fn full_disk_procedure_restores_service() {
     let site = Site::new(cluster);
     let traffic = Traffic::start(&site.cluster);
     traffic.wait_for_progress();
+
     for (fault, state) in [(LOW, "low"), (FULL, "full")] {
         [1, 2].iter().for_each(|machine| site.node(*machine).fail(fault));
         eventually("the status shows it", SETTLE, || {
@@ -111,6 +112,7 @@ fn full_disk_procedure_restores_service() {
         site.run(1, &policy);
         site.run(1, &snapshot);
     }
+
     [1, 2].iter().for_each(|machine| site.node(*machine).clear_fault(FULL));
     traffic.wait_for_progress();
 

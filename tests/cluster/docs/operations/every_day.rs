@@ -17,6 +17,7 @@ fn rolling_restart_and_transfer_interrupt_no_job() {
     let [pause, restart, status, resume, transfer] = commands("Restart");
     let site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
+
     let last = site.cluster.leader().id;
     for machine in (1..=3).filter(|machine| *machine != last).chain([last]) {
         traffic.wait_for_progress();
@@ -27,10 +28,12 @@ fn rolling_restart_and_transfer_interrupt_no_job() {
         site.wait_for_catch_up(machine, &status);
         on_leader(&resume);
     }
+
     traffic.wait_for_progress();
     let before = site.cluster.leader().id;
     site.run(1, &transfer);
     assert_ne!(site.cluster.leader().id, before);
+
     traffic.wait_for_progress();
     traffic.finish(&site.cluster).assert_consistent(&[], once);
     site.cluster.wait_for_equal_hashes(SETTLE);

@@ -141,23 +141,27 @@ fn http_examples_run_as_written() {
     if Command::new("curl").arg("--version").stdout(Stdio::null()).status().is_err() {
         return skip(Tier::Quick, "curl is not installed");
     }
+
     let cluster = Cluster::start();
     let examples = console_blocks("docs/clients/http.md", "## Quick start with curl").swap_remove(0);
     assert!(examples.len() > 5, "{} are left", examples.len());
+
     for Example { command, printed } in examples {
         let servers = ["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"].into_iter().zip(cluster.servers());
-        let command = servers.fold(command, |command, (theirs, ours)| command.replace(theirs, &ours));
-        let answer = run_example(&cluster, &command).stdout;
+        let command = servers.fold(command, |command, (documented, actual)| command.replace(documented, &actual));
+        let response = run_example(&cluster, &command).stdout;
+
         if !printed.is_empty() {
             let expected = printed.join("\n");
             match expected.split_once("...") {
                 Some((start, end)) => {
-                    assert!(answer.starts_with(start) && answer.trim_end().ends_with(end), "{answer}");
+                    assert!(response.starts_with(start), "{response}");
+                    assert!(response.trim_end().ends_with(end), "{response}");
                 }
-                None => assert_eq!(answer.trim_end(), expected, "{command}"),
+                None => assert_eq!(response.trim_end(), expected, "{command}"),
             }
         }
-        check_answer(&command, &answer);
+        check_answer(&command, &response);
     }
 }
 

@@ -107,11 +107,13 @@ fn autoscale_on_lsf_requests_gpus_for_gpu_jobs() {
 #[test]
 fn autoscale_on_lsf_adapts_to_site_units_and_limits() {
     let cluster = Cluster::of_one();
-    let (session, lsf) = (Session::new(&cluster, "etl"), Lsf::new(&cluster, 1));
+    let session = Session::new(&cluster, "etl");
+    let lsf = Lsf::new(&cluster, 1);
     lsf.write("unit", "GB");
     lsf.write("parameters", "    RESOURCE_RESERVE_PER_TASK = Y\n");
     let host = |name: &str, factor: &str| format!("{name} LINUX {name} {factor} 8 64G 4G Yes ()\n");
     lsf.write("hosts", &format!("HOST_NAME type\n{}{}", host("hostA", "10.0"), host("hostB", "20.0")));
+
     let _runners = lsf.runners(&cluster, "runners", &["--max", "1"]);
     let id = session.submit(&json!({"queue": "etl", "shell": "sleep 600", "needs": {"cores": 4, "ram_mb": 4096}}));
     session.wait_status(id, "running");
@@ -119,8 +121,10 @@ fn autoscale_on_lsf_adapts_to_site_units_and_limits() {
     for part in ["select[mem>5] rusage[mem=2]", "-M 5", "-W 360/hostB"] {
         assert!(submitted.contains(part), "{part} is not in {submitted}");
     }
+
     let op = || session.get(&format!("/v1/jobs/{id}")).ok()["ops"][0].clone();
-    let (before, entry) = (op(), lsf.entries().pop().expect("a worker runs"));
+    let before = op();
+    let entry = lsf.entries().pop().expect("a worker runs");
     let pid = fs::read_to_string(entry.join("pid")).expect("it runs").trim().parse().expect("a number");
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGUSR2).expect("it is there");
     let op = eventually("the job runs in the next allocation", SOON, || {
