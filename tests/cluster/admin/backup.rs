@@ -159,7 +159,8 @@ fn backup_from_minority_requires_local_flag() {
     cluster.nodes.iter().filter(|node| node.id != alone.id).for_each(Node::kill);
     let file = cluster.directory().join("queue.raftq");
     let strict = raftq(&cluster, &["cluster", "backup", "--out", text(&file), "--timeout", "2s"]);
-    assert!(strict.code != 0 && !file.exists(), "a minority cannot know what was acknowledged");
+    assert_ne!(strict.code, 0, "a minority cannot know what was acknowledged");
+    assert!(!file.exists(), "a minority cannot know what was acknowledged");
     assert!(!file.with_extension("raftq.partial").exists(), "nothing half-written is left");
     raftq_ok(&cluster, &["--local", "cluster", "backup", "--out", text(&file)]);
     assert_eq!(verified(&cluster, &file)["live_jobs"], 1);

@@ -113,7 +113,8 @@ fn idle_connections_do_not_exhaust_file_descriptors() {
     let session = Session::new(&cluster, "q");
     let large = json!({"queue": session.queue, "kind": "task", "body": "x".repeat(900_000)});
     let ids: Vec<u64> = (0..40).map(|_| session.submit(&large)).collect();
-    assert!(ids.is_sorted() && cluster.nodes.iter().all(|node| node.exited().is_none()));
+    assert!(ids.is_sorted());
+    assert!(cluster.nodes.iter().all(|node| node.exited().is_none()));
     cluster.wait_for_equal_hashes(SETTLE);
     drop(idle);
 }

@@ -122,7 +122,8 @@ fn remove_member_needed_for_majority_is_rejected() {
     for id in [other, leader] {
         let (code, message) = run_without_timeout(&cluster, &["cluster", "remove", &id.to_string()]);
         let expect = format!("without node {id}, only node {} of the remaining two responds", leader + other - id);
-        assert!(code == Some(1) && message.contains(&expect), "{code:?}: {message}");
+        assert_eq!(code, Some(1), "{message}");
+        assert!(message.contains(&expect), "{message}");
         session.submit(&session.task(1));
     }
     let (code, message) = Process::stderr(&cluster, &["cluster", "remove", &down.to_string()]);
@@ -200,7 +201,8 @@ fn server_list_with_two_clusters_prints_warning() {
         assert_eq!(code, Some(0), "{message}");
         for cluster in [&one, &other] {
             let id = cluster.status(cluster.node(1))["cluster"].as_str().expect("an id").to_owned();
-            assert!(message.contains("different clusters") && message.contains(&id), "{message}");
+            assert!(message.contains("different clusters"), "{message}");
+            assert!(message.contains(&id), "{message}");
         }
     }
 }
@@ -288,11 +290,14 @@ fn backup_without_leader_suggests_local_flag() {
     let file = cluster.directory().join("backup.raftq");
     let file = file.to_str().expect("text");
     let (code, message) = Process::stderr(&cluster, &["--timeout", "4s", "cluster", "backup", "--out", file]);
-    assert!(matches!(code, Some(3 | 6)) && message.contains("--local"), "{code:?}: {message}");
+    assert!(matches!(code, Some(3 | 6)), "{code:?}: {message}");
+    assert!(message.contains("--local"), "{code:?}: {message}");
     let (code, message) = Process::stderr(&cluster, &["--local", "cluster", "backup", "--out", file]);
-    assert!(code == Some(0) && fs::exists(file).expect("readable"), "{message}");
+    assert_eq!(code, Some(0), "{message}");
+    assert!(fs::exists(file).expect("readable"), "{message}");
     let (code, message) = Process::stderr(&cluster, &["cluster", "status"]);
-    assert!(code == Some(3) && message.contains("is not responding"), "{code:?}: {message}");
+    assert_eq!(code, Some(3), "{message}");
+    assert!(message.contains("is not responding"), "{message}");
 }
 
 #[test]
@@ -322,7 +327,9 @@ fn verify_with_member_down_compares_the_rest_and_reports_it() {
     down.kill();
     let (code, message) = run_without_timeout(&cluster, &["cluster", "verify"]);
     let names = message.contains(&format!("member {} at {}", down.id, down.api));
-    assert!(code == Some(6) && names && message.contains("have the same state"), "{code:?}: {message}");
+    assert_eq!(code, Some(6), "{message}");
+    assert!(names, "{message}");
+    assert!(message.contains("have the same state"), "{message}");
 }
 
 #[test]
@@ -350,7 +357,8 @@ fn remove_leader_lets_running_jobs_finish() {
     session.wait_status(id, "running");
     let leader = cluster.leader();
     let (code, message) = Process::stderr(&cluster, &["cluster", "remove", &leader.id.to_string()]);
-    assert!(code == Some(0) && message.contains("running jobs on the leader have"), "{code:?}: {message}");
+    assert_eq!(code, Some(0), "{message}");
+    assert!(message.contains("running jobs on the leader have"), "{message}");
     assert_eq!(leader.wait_exit(SOON).code(), Some(0));
     let job = session.wait_status(id, "success");
     assert_eq!(job["attempts"], 1, "{job}");

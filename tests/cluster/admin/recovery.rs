@@ -25,7 +25,8 @@ fn recover_after_restart_keeps_jobs_and_stops_returning_members() {
 
     let (code, stderr) = Process::stderr(&cluster, &["cluster", "recover"]);
     assert_eq!(code, Some(2), "{stderr}");
-    assert!(stderr.contains("nodes 2 and 3") && stderr.contains("--yes"), "{stderr}");
+    assert!(stderr.contains("nodes 2 and 3"), "{stderr}");
+    assert!(stderr.contains("--yes"), "{stderr}");
     let (code, printed) = Process::output(&cluster, &["--json", "cluster", "recover", "--yes"]);
     assert_eq!(code, Some(0), "{printed}");
     let recovered: Value = serde_json::from_str(&printed).expect("JSON");

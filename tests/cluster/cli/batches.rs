@@ -16,7 +16,8 @@ fn submit_array_with_follow_prints_output_of_each_index() {
 
     let groups = bash_ok(&cluster, "raftq list -o groups");
     let first = groups.lines().next().expect("a job");
-    assert!(first.starts_with("array-") && groups.lines().all(|group| group == first), "{groups}");
+    assert!(first.starts_with("array-"), "{groups}");
+    assert!(groups.lines().all(|group| group == first), "{groups}");
 }
 
 #[test]
@@ -41,7 +42,8 @@ fn submit_array_with_max_fails_holds_the_remaining_jobs() {
     let line = "raftq submit -g sweep --array 1-4 --limit serial:1 --max-fails 2 --wait -- false";
     assert_eq!(bash(&cluster, line).code, 1);
     let wait = bash(&cluster, "raftq wait -g sweep");
-    assert!(wait.code == 1 && wait.stderr.contains("4 jobs: 0 succeeded, 2 failed, 2 on hold"), "{}", wait.stderr);
+    assert_eq!(wait.code, 1, "{}", wait.stderr);
+    assert!(wait.stderr.contains("4 jobs: 0 succeeded, 2 failed, 2 on hold"), "{}", wait.stderr);
 }
 
 #[test]
@@ -61,7 +63,8 @@ fn wait_for_group_after_cancel_fails_and_reports_totals() {
     bash_ok(&cluster, "raftq cancel 1");
 
     let wait = bash(&cluster, "raftq wait -g night");
-    assert!(wait.code == 1 && wait.stderr.contains("3 jobs: 2 succeeded, 1 canceled"), "{}", wait.stderr);
+    assert_eq!(wait.code, 1, "{}", wait.stderr);
+    assert!(wait.stderr.contains("3 jobs: 2 succeeded, 1 canceled"), "{}", wait.stderr);
 
     assert_eq!(bash(&cluster, "raftq delete 1 && raftq wait -g night").code, 1);
     bash_ok(&cluster, "raftq groups night --reset && raftq submit -g night -- true && raftq wait -g night");

@@ -67,7 +67,8 @@ fn bench_with_http_client_options_loses_no_job() {
     for manners in [&["--random-keys"][..], &["--reconnect"], &["--http2"], &["--http2", "--connections", "1"]] {
         let load = ["life", "--total", "30", "--in-flight", "5", "--usual-headers", "--keep"];
         let report = bench(&cluster, &[&load, manners].concat());
-        assert!(report["runs"][0]["missing"] == 0 && report.to_string().contains(manners[0]), "{report}");
+        assert_eq!(report["runs"][0]["missing"], 0, "{report}");
+        assert!(report.to_string().contains(manners[0]), "{report}");
     }
     let (_, ended) = Process::output(&cluster, &["list", "--status", "success", "-o", "id"]);
     assert!(ended.lines().count() >= 4 * 30, "{ended}");

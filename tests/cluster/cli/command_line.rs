@@ -177,7 +177,8 @@ fn kick_reports_skipped_jobs() {
     session.verb(ids[1], "cancel", json!({}));
     session.verb(ids[2], "cancel", json!({}));
     let output = raftq(&cluster, &["kick", "-g", "night"]);
-    assert!(output.code == 0 && output.stdout.starts_with("matched\t1\n"), "{}", output.stdout);
+    assert_eq!(output.code, 0, "{}", output.stdout);
+    assert!(output.stdout.starts_with("matched\t1\n"), "{}", output.stdout);
     assert_says(
         &output,
         "skipped 2 jobs that finished as failed or canceled; to retry them too, add --state failed,canceled",
@@ -207,7 +208,8 @@ fn follow_truncated_output_prints_hint() {
     cluster.start_all();
     cluster.settle();
     let output = raftq(&cluster, &["submit", "--follow", "--shell", "head -c 30000000 /dev/zero | tr '\\0' x"]);
-    assert!(output.code == 0 && output.stdout.contains("... omitting "), "{}", output.stdout.len());
+    assert_eq!(output.code, 0, "{}", output.stdout.len());
+    assert!(output.stdout.contains("... omitting "), "{}", output.stdout.len());
     assert_says(&output, "with --stdout FILE");
 }
 

@@ -271,7 +271,8 @@ fn errors_are_printed_once_with_hint() {
     assert_eq!(result.stderr.lines().count(), 1, "{}", result.stderr);
     bash(&cluster, "raftq drain on");
     let result = bash(&cluster, "raftq submit -- true");
-    assert!(result.code == 4 && result.stderr.ends_with("reopen them with `raftq drain off`\n"), "{}", result.stderr);
+    assert_eq!(result.code, 4, "{}", result.stderr);
+    assert!(result.stderr.ends_with("reopen them with `raftq drain off`\n"), "{}", result.stderr);
 }
 
 #[test]
@@ -283,7 +284,9 @@ fn events_missing_on_one_node_are_read_from_another() {
     first.start();
     cluster.wait_ready(first);
     let alone = bash(&cluster, "raftq events --server ${RAFTQ_SERVER%%,*} --from 0.0 --count 1 --timeout 5s");
-    assert!(alone.code == 1 && alone.stderr.contains("no longer kept here"), "{}{}", alone.stdout, alone.stderr);
+    assert_eq!(alone.code, 1, "{}{}", alone.stdout, alone.stderr);
+    assert!(alone.stderr.contains("no longer kept here"), "{}{}", alone.stdout, alone.stderr);
     let all = bash(&cluster, "raftq events --from 0.0 --kind posted --count 1 --timeout 5s");
-    assert!(all.code == 0 && all.stdout.contains("\"job\":1"), "{}{}", all.stdout, all.stderr);
+    assert_eq!(all.code, 0, "{}{}", all.stdout, all.stderr);
+    assert!(all.stdout.contains("\"job\":1"), "{}{}", all.stdout, all.stderr);
 }

@@ -51,6 +51,7 @@ fn logs_of_many_jobs_reads_concurrently_and_prints_in_order() {
         let proxy = start_barrier_proxy(cluster.node(1).api.clone(), 8);
         let output = bash(&cluster, &format!("raftq logs 1-5 99 6-40 {filter} --server http://{proxy} --timeout 60s"));
         assert_eq!(output.stdout, expected, "{filter}: {}", output.stderr);
-        assert!(output.code == 1 && output.stderr.contains("99"), "{filter}: {}", output.stderr);
+        assert_eq!(output.code, 1, "{filter}: {}", output.stderr);
+        assert!(output.stderr.contains("99"), "{filter}: {}", output.stderr);
     }
 }

@@ -11,7 +11,8 @@ fn retry_by_selection_repeatedly_never_lifts_a_hold() {
     bash_ok(&cluster, "raftq pause default");
     for _ in 0..2 {
         let retry = bash(&cluster, "raftq retry -g night");
-        assert!(retry.code == 0 && retry.stderr.contains("skipped 1 job on hold"), "{}", retry.stderr);
+        assert_eq!(retry.code, 0, "{}", retry.stderr);
+        assert!(retry.stderr.contains("skipped 1 job on hold"), "{}", retry.stderr);
         assert_eq!(listed_statuses(&cluster), "queued delayed buried");
     }
     assert_eq!(bash_ok(&cluster, "raftq retry 3"), "3\tqueued\n");

@@ -27,7 +27,8 @@ fn resubmit_corrected_table_repairs_the_batch_and_runs_its_callback() {
     assert_eq!(bash_ok(&cluster, "raftq submit -d group:s:success -- true"), "4\n");
     assert_eq!(bash(&cluster, "raftq wait -g s").code, 1);
     let forecast = bash_ok(&cluster, "raftq retry -g s --state failed,succeeded --dry-run");
-    assert!(forecast.contains("matched\t3") && forecast.contains("would_change\t1"), "{forecast}");
+    assert!(forecast.contains("matched\t3"), "{forecast}");
+    assert!(forecast.contains("would_change\t1"), "{forecast}");
 
     let output = bash(&cluster, &format!("{} && {submit}", table("a b new c")));
     assert!(output.stderr.contains("replaces 1 job in group s: 2"), "{}", output.stderr);

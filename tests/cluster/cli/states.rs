@@ -57,7 +57,8 @@ fn inspect_jobs_in_each_state_shows_counts_and_selects_the_same_jobs() {
     assert_eq!(piped(&cluster, "list --status waiting -o id"), "2\n3\n5\n");
     assert!(!piped(&cluster, "show 2").contains("retrying"));
     let misplaced = bash(&cluster, "raftq list --status retrying");
-    assert!(misplaced.code == 2 && misplaced.stderr.contains("use --state retrying"), "{}", misplaced.stderr);
+    assert_eq!(misplaced.code, 2, "{}", misplaced.stderr);
+    assert!(misplaced.stderr.contains("use --state retrying"), "{}", misplaced.stderr);
 }
 
 #[test]
@@ -102,7 +103,8 @@ fn check_status_while_every_attempt_fails_reports_the_error() {
         let view = on_terminal(&cluster, "status");
         view.split("\n\n").next()?.replace('\n', " ").contains("503 Service Unavailable").then_some(view)
     });
-    assert!(status.contains("40 retrying") && !status.contains("All is well"), "{status}");
+    assert!(status.contains("40 retrying"), "{status}");
+    assert!(!status.contains("All is well"), "{status}");
 
     let verbose = on_terminal(&cluster, "failures 1-7 --verbose");
     let retry = verbose.lines().find_map(|line| line.strip_prefix("Retry raftq ")).expect("a retry command");
@@ -123,7 +125,8 @@ fn inspect_application_job_shows_title_arguments_log_and_error() {
     session.succeed(&session.take(), json!({ "sent": [1] }));
 
     let list = on_terminal(&cluster, "list");
-    assert!(list.contains("1 failed send_mail(\"ann\", ") && list.matches("ValueError").count() == 1, "{list}");
+    assert!(list.contains("1 failed send_mail(\"ann\", "), "{list}");
+    assert_eq!(list.matches("ValueError").count(), 1, "{list}");
     assert_view(&cluster, "show 1", &["\nRun time ", "Arguments [\n\"ann\",\n"]);
     assert_view(&cluster, "show 2", &["Result {\n\"sent\": [\n1\n]\n}\n"]);
     assert_view(&cluster, "logs 1", &[" connecting\nTraceback:\nValueError: no address\n"]);

@@ -47,7 +47,8 @@ fn submit_changed_script_warns_about_the_waiting_job() {
     // An explicit time keeps the test independent of the file system's clock resolution.
     bash_ok(&cluster, r"printf '#SBATCH --gres=gpu:1\ntrue\n' > job.sh && touch -d '1 minute' job.sh");
     let stderr = bash(&cluster, "raftq submit -q idle job.sh").stderr;
-    assert!(stderr.contains("has changed since job 2") && stderr.contains("(--gres)"), "{stderr}");
+    assert!(stderr.contains("has changed since job 2"), "{stderr}");
+    assert!(stderr.contains("(--gres)"), "{stderr}");
 }
 
 #[test]

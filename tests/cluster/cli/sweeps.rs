@@ -46,7 +46,8 @@ fn submit_table_with_a_bad_row_submits_nothing() {
     for table in [&b"a\n1\ncaf\xe9\n"[..], b"a\n1\n\"2\n3\n", b"{\"a\":1}\n\n{\"b\":2}\n", long.as_bytes()] {
         write(&cluster, "table", table);
         let output = bash(&cluster, "raftq submit --batch 1 --table table -- echo {a}");
-        assert!(output.code == 2 && output.stderr.contains("line 3"), "{}", output.stderr);
+        assert_eq!(output.code, 2, "{}", output.stderr);
+        assert!(output.stderr.contains("line 3"), "{}", output.stderr);
     }
     assert_eq!(listed_statuses(&cluster), "");
 }
@@ -69,12 +70,14 @@ fn submit_second_run_into_failed_batch_warns_until_it_is_discarded() {
     let cluster = Cluster::of_one();
     let submit = "raftq submit -g s --array '1, 2' --wait -- test -e fixed";
     let first = bash(&cluster, submit);
-    assert!(first.code == 1 && !first.stderr.contains("already has"), "{}", first.stderr);
+    assert_eq!(first.code, 1, "{}", first.stderr);
+    assert!(!first.stderr.contains("already has"), "{}", first.stderr);
     let second = bash(&cluster, submit);
     assert!(second.stderr.contains("already has 2 failed jobs"), "{}", second.stderr);
 
     let third = bash(&cluster, &format!("raftq cancel -g s --kill && touch fixed && {submit} && raftq wait -g s"));
-    assert!(third.code == 0 && !third.stderr.contains("already has"), "{}", third.stderr);
+    assert_eq!(third.code, 0, "{}", third.stderr);
+    assert!(!third.stderr.contains("already has"), "{}", third.stderr);
 }
 
 #[test]
@@ -129,7 +132,8 @@ fn submit_table_and_edit_on_released_node_succeed() {
     write(&cluster, "t.csv", "lr\n1e-3\n");
     let flags = "--follow --table t.csv --limit api:100/min --limit typo";
     let output = bash(&cluster, &format!("raftq submit {flags} -- echo {{lr}}"));
-    assert!(output.stdout == "1e-3\n" && output.stderr.contains("`typo` does not exist"), "{}", output.stderr);
+    assert_eq!(output.stdout, "1e-3\n", "{}", output.stderr);
+    assert!(output.stderr.contains("`typo` does not exist"), "{}", output.stderr);
 
     let array = "submit --once -q idle -g s --array 1-2 -- true";
     assert_eq!(bash_ok(&cluster, &format!("{} {array}", released.display())), "2\n3\n");
@@ -143,7 +147,10 @@ fn print_short_help_of_job_commands_omits_rare_flags() {
     for command in ["submit", "edit", "schedule create"] {
         let [short, long] =
             ["-h", "--help"].map(|flag| bash_ok(&cluster, &format!("COLUMNS=100 raftq {command} {flag}")));
-        assert!(short.lines().count() <= 60 && short.contains("--retries") && !short.contains("--lease"), "{short}");
-        assert!(long.contains("--lease") && long.contains("--server"), "{long}");
+        assert!(short.lines().count() <= 60, "{short}");
+        assert!(short.contains("--retries"), "{short}");
+        assert!(!short.contains("--lease"), "{short}");
+        assert!(long.contains("--lease"), "{long}");
+        assert!(long.contains("--server"), "{long}");
     }
 }

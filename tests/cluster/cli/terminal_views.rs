@@ -42,7 +42,8 @@ fn inspect_pipeline_on_terminal_uses_the_vocabulary() {
     assert_eq!(piped(&cluster, "queues"), "default\tfalse\t0\t0\t2\t4\t0\t0\t0\t1\t0\t0\n");
     assert!(piped(&cluster, "groups night").starts_with("night\t5\t2\t0\t1\t1\t1\t0\t"));
     let fields = piped(&cluster, "show 1");
-    assert!(fields.contains("status\tburied\n") && !fields.contains("wait_reasons"), "{fields}");
+    assert!(fields.contains("status\tburied\n"), "{fields}");
+    assert!(!fields.contains("wait_reasons"), "{fields}");
     assert_eq!(bash(&cluster, "raftq groups nihgt").code, 1);
 }
 
@@ -73,10 +74,8 @@ fn list_failures_puts_the_blocking_failure_first() {
 
     assert_view(&cluster, "failures --since 1h", &["LAST\n1 2 1 echo no table", "\n2 - 7 ", "exit code 3: bad image"]);
     let verbose = on_terminal(&cluster, "failures --verbose");
-    assert!(
-        verbose.contains("Blocks 2 jobs\n") && verbose.contains("raftq retry --state failed --filter"),
-        "{verbose}"
-    );
+    assert!(verbose.contains("Blocks 2 jobs\n"), "{verbose}");
+    assert!(verbose.contains("raftq retry --state failed --filter"), "{verbose}");
     assert_view(&cluster, "failures --until 2020-01-01", &["No jobs failed in this period."]);
 
     let rows = piped(&cluster, "failures | cut -f 1-6,8");
@@ -140,6 +139,7 @@ fn watch_on_terminal_hides_control_lines() {
     piped(&cluster, "submit --wait --shell 'echo ::raftq progress 0.5; echo done'");
 
     let view = on_terminal(&cluster, "watch 1");
-    assert!(view.contains("done\n") && !view.contains("::raftq"), "{view}");
+    assert!(view.contains("done\n"), "{view}");
+    assert!(!view.contains("::raftq"), "{view}");
     assert_eq!(piped(&cluster, "watch 1"), "::raftq progress 0.5\ndone\n");
 }

@@ -132,7 +132,8 @@ fn delete_started_workflow_warns_in_dry_run_and_prompt() {
     assert!(!piped(&cluster, "delete 2 --dry-run --json").contains("started_workflows"));
 
     let declined = bash(&cluster, "echo n | script -qec 'exec raftq delete 1' /dev/null").stdout;
-    assert!(declined.contains(warning) && declined.contains("delete 1 job? [y/N]"), "{declined}");
+    assert!(declined.contains(warning), "{declined}");
+    assert!(declined.contains("delete 1 job? [y/N]"), "{declined}");
     session.get("/v1/jobs/1").ok();
 }
 

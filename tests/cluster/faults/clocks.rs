@@ -42,7 +42,8 @@ fn schedule_after_clocks_were_a_day_ahead_continues() {
     assert!(ahead > right + 23 * HOUR_MS.unsigned_abs(), "the clocks are not ahead: {right}, {ahead}");
     set_clocks(&cluster, 0);
     let right_again = last_slot(&session, 2);
-    assert!(right < right_again && right_again < right + HOUR_MS.unsigned_abs(), "{right}, {right_again}");
+    assert!(right < right_again, "{right}, {right_again}");
+    assert!(right_again < right + HOUR_MS.unsigned_abs(), "{right}, {right_again}");
 }
 
 #[test]
@@ -115,6 +116,7 @@ fn add_schedule_with_cron_expression_preserves_and_validates_it() {
         [("0 2 * fri *", "field 4 (`fri`)"), ("@reboot", "startup scripts"), ("0 2 * * fri-mon", "field 5")]
     {
         let (code, stderr) = Process::stderr(&cluster, &[&add[..], &[cron]].concat());
-        assert!(code == Some(2) && stderr.contains(part), "{cron}: {code:?} {stderr}");
+        assert_eq!(code, Some(2), "{cron}: {stderr}");
+        assert!(stderr.contains(part), "{cron}: {stderr}");
     }
 }

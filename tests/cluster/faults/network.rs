@@ -180,7 +180,8 @@ fn promote_lagging_learner_waits_for_catch_up() {
     eventually("it is added", SOON, || (Process::stderr(&cluster, &add).0 == Some(0)).then_some(()));
     fresh.kill();
     let (code, stderr) = Process::stderr(&cluster, &["--timeout", "2", "cluster", "promote", "4"]);
-    assert!(code == Some(6) && stderr.contains("run the command again"), "{code:?}: {stderr}");
+    assert_eq!(code, Some(6), "{stderr}");
+    assert!(stderr.contains("run the command again"), "{stderr}");
     let promotion = Process::start(&cluster, "promote", &["cluster", "promote", "4"]);
     let log = cluster.directory().join("promote.log");
     let is_catching_up = || fs::read_to_string(&log).is_ok_and(|text| text.contains("catching up"));

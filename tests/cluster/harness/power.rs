@@ -167,13 +167,14 @@ fn power_failure_preserves_synced_data() {
     let mut left =
         |synced: &[u8], last: &[u8]| -> Vec<Vec<u8>> { (0..200).map(|_| torn(synced, last, &mut chance)).collect() };
     let written = left(&old, &new);
-    assert!(written.contains(&old.to_vec()) && written.contains(&new.to_vec()));
+    assert!(written.contains(&old.to_vec()));
+    assert!(written.contains(&new.to_vec()));
     assert!(written.iter().any(|bytes| bytes[0] != bytes[4096]), "no write was torn");
     let appended = left(b"", &new);
-    assert!(
-        appended.iter().all(|bytes| new.starts_with(bytes))
-            && appended.iter().any(|bytes| !bytes.len().is_multiple_of(4096))
-    );
+    assert!(appended.iter().all(|bytes| new.starts_with(bytes)));
+    assert!(appended.iter().any(|bytes| !bytes.len().is_multiple_of(4096)));
     let cut = left(&old, b"");
-    assert!(cut.contains(&Vec::new()) && cut.contains(&old.to_vec()) && cut.iter().all(|bytes| old.starts_with(bytes)));
+    assert!(cut.contains(&Vec::new()));
+    assert!(cut.contains(&old.to_vec()));
+    assert!(cut.iter().all(|bytes| old.starts_with(bytes)));
 }

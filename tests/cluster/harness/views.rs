@@ -42,6 +42,7 @@ pub fn piped(cluster: &Cluster, arguments: &str) -> String {
 #[track_caller]
 pub fn piped_with_note(cluster: &Cluster, arguments: &str, note: &str) -> String {
     let output = bash(cluster, &format!("raftq {arguments}"));
-    assert!(output.code == 0 && output.stderr.contains(note), "`raftq {arguments}` lacks `{note}`:\n{}", output.stderr);
+    assert_eq!(output.code, 0, "`raftq {arguments}` lacks `{note}`:\n{}", output.stderr);
+    assert!(output.stderr.contains(note), "`raftq {arguments}` lacks `{note}`:\n{}", output.stderr);
     output.stdout
 }

@@ -23,7 +23,8 @@ fn cancel_of_queued_job_is_permanent(session: &Session) {
     session.verb(id, "cancel", json!({}));
     let job = session.job(id);
     assert_eq!(session.op_statuses(id), vec!["canceled"; 5]);
-    assert!(job["started_at"].is_null() && job["ended_at"].is_u64(), "{job}");
+    assert!(job["started_at"].is_null(), "{job}");
+    assert!(job["ended_at"].is_u64(), "{job}");
     assert!(session.claim().is_none());
     assert_eq!(session.job(id)["version"], job["version"]);
 }
@@ -183,7 +184,8 @@ fn archive_by_age_selects_only_older_jobs() {
     session.take();
 
     let answer = session.post("/v1/archive", &json!({"age_s": 1, "limit": 1000})).ok();
-    assert!(answer["archived"].as_u64() >= Some(1) && answer["left"] == 0, "{answer}");
+    assert!(answer["archived"].as_u64() >= Some(1), "{answer}");
+    assert_eq!(answer["left"], 0, "{answer}");
     assert_eq!(session.job(old)["archived"], true);
     assert!(session.job(young)["archived"] == false || age_ms(&session, young) >= 1000, "archived too early: {answer}");
 

@@ -87,7 +87,8 @@ fn outage_across_failover_and_restart_is_reported_and_counted_once() {
     // A warning must not take a node out of a load balancer, or fail a script.
     assert_eq!(session.get("/readyz").status, 200);
     let (code, status) = Process::output(&cluster, &["--json", "status"]);
-    assert!(code == Some(0) && status.contains(ERROR), "{status}");
+    assert_eq!(code, Some(0), "{status}");
+    assert!(status.contains(ERROR), "{status}");
     let metrics = session.get("/metrics").text;
     for sample in [
         format!("raftq_queue_failing{{queue=\"mail\",error=\"{ERROR}\"}} 1\n").as_str(),
@@ -187,7 +188,8 @@ fn stats_of_a_queue_show_percentiles_by_name() {
     assert_view(&cluster, "stats -q mail -n bounce --history day", &["last day of bounce", "p50 9s, p95 9s, p99 9s"]);
     assert_view(&cluster, "stats", &["1 retrying"]);
     let rows = Process::output(&cluster, &["stats", "-q", "mail"]).1;
-    assert!(rows.starts_with("send\t4\t0\t") && rows.ends_with("\t9000\t9000\t9000\n"), "{rows}");
+    assert!(rows.starts_with("send\t4\t0\t"), "{rows}");
+    assert!(rows.ends_with("\t9000\t9000\t9000\n"), "{rows}");
     assert_eq!(Process::output(&cluster, &["stats", "-q", "mail", "--history"]).1.lines().count(), 60);
     assert_eq!(Process::output(&cluster, &["stats", "-q", "mail", "--history", "year"]).0, Some(2));
 }

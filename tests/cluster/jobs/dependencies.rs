@@ -60,7 +60,8 @@ fn finish_of_dependency_decides_dependent_status(session: &Session) {
     let job = session.job(id);
     assert!(matches!(job["status"].as_str(), Some("error" | "buried")), "{job}");
     let op = job["ops"][0].to_string();
-    assert!(op.contains("dependency") && op.contains(&x.to_string()), "{op} does not name {x}");
+    assert!(op.contains("dependency"), "{op} does not name {x}");
+    assert!(op.contains(&x.to_string()), "{op} does not name {x}");
 
     // An archived job still satisfies a dependency on its success.
     let x = session.submit(&session.task(1));

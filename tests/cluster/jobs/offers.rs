@@ -56,7 +56,8 @@ fn offer_starts_only_rerunnable_jobs_and_only_on_request() {
         let held = Held::read(&response["jobs"][0]);
         assert_eq!(session.status(held.job), status);
         assert_eq!(held.raw["started"] == true, status == "running");
-        assert!(response["waited_ms"].is_u64() && response["capabilities"]["offers"] == true, "{response}");
+        assert!(response["waited_ms"].is_u64(), "{response}");
+        assert_eq!(response["capabilities"]["offers"], true, "{response}");
     }
 }
 

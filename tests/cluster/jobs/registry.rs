@@ -29,7 +29,8 @@ fn forget_worker_removes_it_from_registry() {
     assert_eq!(code, Some(0));
     assert_eq!(printed, json!({"id": "gone", "removed": true}));
     let names = known(&session);
-    assert!(!names.contains(&"gone".to_owned()) && names.contains(&"stays".to_owned()), "{names:?}");
+    assert!(!names.contains(&"gone".to_owned()), "{names:?}");
+    assert!(names.contains(&"stays".to_owned()), "{names:?}");
     assert_eq!(forget().0, Some(1), "there is none any more");
 }
 

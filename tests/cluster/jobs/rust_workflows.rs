@@ -139,7 +139,8 @@ async fn check_rules(client: &Client) -> anyhow::Result<()> {
 
     let parent = client.submit(Flow::FailingChild).retries(3).await?;
     let error = error_of(&parent).await;
-    assert!(error.contains("step 'parts' failed: 1 of 2 children failed") && error.ends_with("zero"), "{error}");
+    assert!(error.contains("step 'parts' failed: 1 of 2 children failed"), "{error}");
+    assert!(error.ends_with("zero"), "{error}");
     parent.retry().await?;
     assert_eq!(parent.wait().await?, json!([4, 0]));
 

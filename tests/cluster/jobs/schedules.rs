@@ -29,7 +29,8 @@ fn schedule_submits_each_run_once_across_failovers() {
     let taken = paused["submitted"].as_u64().expect("a count");
     let slots = scheduled_times(&session, "tick");
     assert_eq!(slots.len() as u64, taken, "as many jobs as slots: {slots:?}");
-    assert!(slots.is_sorted() && slots.windows(2).all(|pair| pair[0] != pair[1]), "each slot once: {slots:?}");
+    assert!(slots.is_sorted(), "each slot once: {slots:?}");
+    assert!(slots.windows(2).all(|pair| pair[0] != pair[1]), "each slot once: {slots:?}");
     let last = &paused["last"];
     let passed = (last["slot_at"].as_u64().expect("a time") - made["defined_at"].as_u64().expect("a time")) / EVERY_MS;
     assert!(taken <= passed, "{taken} jobs for {passed} slots");

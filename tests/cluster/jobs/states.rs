@@ -266,8 +266,11 @@ fn graph_connects_finished_jobs_and_groups_within_the_token_scope() {
     let join = add(json!({"depends": [["group:wide", ["success"]]]}), "");
     let last = add(json!({"depends": [[join, []]]}), "");
     let (ids, edges, is_truncated) = graph(&admin, join);
-    assert!(is_truncated && ids.len() == 52 && edges.len() == 51, "{ids:?}");
-    assert!(edges.contains(&(failed, join)) && edges.contains(&(join, last)), "{edges:?}");
+    assert!(is_truncated, "{ids:?}");
+    assert_eq!(ids.len(), 52, "{ids:?}");
+    assert_eq!(edges.len(), 51, "{ids:?}");
+    assert!(edges.contains(&(failed, join)), "{edges:?}");
+    assert!(edges.contains(&(join, last)), "{edges:?}");
 }
 
 #[test]

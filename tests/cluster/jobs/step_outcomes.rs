@@ -100,7 +100,8 @@ fn resume_stream(session: &Session) {
     assert_eq!(rest, json!({"events": events, "next": 5, "done": true, "status": "success", "state": "succeeded"}));
     let browser = Call::get(&format!("/v1/jobs/{id}/stream")).header("accept", "text/event-stream");
     let sent = session.call(browser.header("last-event-id", "4")).text;
-    assert!(sent.starts_with("id: 5\nevent: value\ndata: {\"id\":5,") && sent.contains("\n\nevent: done\n"), "{sent}");
+    assert!(sent.starts_with("id: 5\nevent: value\ndata: {\"id\":5,"), "{sent}");
+    assert!(sent.contains("\n\nevent: done\n"), "{sent}");
 }
 
 /// Starts a long poll, makes a change once the node has registered it, and returns the response.

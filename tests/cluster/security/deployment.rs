@@ -40,7 +40,8 @@ fn follow_deployment_guide_runs_jobs_through_failover_and_renewal() {
     for (line, error) in [(application, "requires a token"), ("raftq --server 10.0.0.2:7401", "TLS")] {
         // The login in this user's home directory would supply the CA and a token.
         let rejected = machines.shell(1, &format!("HOME=/nonexistent {line} list")).run();
-        assert!(rejected.code != 0 && rejected.stderr.contains(error), "{rejected:?}");
+        assert_ne!(rejected.code, 0, "{rejected:?}");
+        assert!(rejected.stderr.contains(error), "{rejected:?}");
     }
 
     // One attempt of a job outlasts the leader, and the renewal of a certificate and of the worker's token.

@@ -32,7 +32,8 @@ fn bootstrap_exposed_cluster_requires_insecure() {
         let message = cluster.client_of(node).get("/readyz").body["problem"].as_str().map(str::to_owned);
         message.filter(|problem| problem.contains(&name))
     });
-    assert!(problem.contains("`insecure = true`") && problem.contains("127.0.0.1:7401"), "{problem}");
+    assert!(problem.contains("`insecure = true`"), "{problem}");
+    assert!(problem.contains("127.0.0.1:7401"), "{problem}");
 
     let (code, message) = Process::stderr(&cluster, &["cluster", "init"]);
     assert_eq!(code, Some(4), "{message}");
@@ -70,7 +71,8 @@ fn restart_of_local_cluster_on_the_network_needs_insecure() {
     assert_eq!(node.wait_exit(SETTLE).code(), Some(2), "{}", node.log());
     let log = node.log();
     let last = log.lines().last().expect("it says why");
-    assert!(last.contains(&name) && last.contains("--insecure"), "{last}");
+    assert!(last.contains(&name), "{last}");
+    assert!(last.contains("--insecure"), "{last}");
 
     node.start_with(&["--insecure"]);
     cluster.settle();
@@ -90,7 +92,8 @@ fn add_open_node_to_local_cluster_needs_insecure() {
     let add = ["cluster", "add", "2", "--api", &name, "--peer", &second.peer];
     let (code, message) = Process::stderr(&cluster, &add);
     assert_eq!(code, Some(4), "{message}");
-    assert!(message.contains(&name) && message.contains("--insecure"), "{message}");
+    assert!(message.contains(&name), "{message}");
+    assert!(message.contains("--insecure"), "{message}");
 
     first.terminate(SETTLE);
     first.start_with(&["--insecure"]);

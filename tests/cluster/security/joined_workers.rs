@@ -11,7 +11,8 @@ const JOIN: &str = "$(raftq cluster join-command --worker)";
 #[track_caller]
 fn assert_fails(cluster: &JoinedCluster, line: &str, message: &str) {
     let output = cluster.shell(line).run();
-    assert!(output.code != 0 && output.stderr.contains(message), "{output:?}");
+    assert_ne!(output.code, 0, "{output:?}");
+    assert!(output.stderr.contains(message), "{output:?}");
 }
 
 #[test]

@@ -32,7 +32,8 @@ fn join_interrupted_simultaneous_or_misused_is_safe() {
 
     let on_fifth = on(5).replace(&join, "$(raftq cluster join-command)");
     let rejected = cluster.shell(&format!("{on_fifth} --replace 99")).run();
-    assert!(rejected.code != 0 && rejected.stderr.contains("stopped the new node"), "{rejected:?}");
+    assert_ne!(rejected.code, 0, "{rejected:?}");
+    assert!(rejected.stderr.contains("stopped the new node"), "{rejected:?}");
     let replacement = cluster.json(&format!("{on_fifth} --json --replace 1"));
     assert_eq!(replacement["replaced"], 1);
     cluster.await_voters(4);
@@ -49,7 +50,8 @@ fn reject_misuse(cluster: &JoinedCluster) {
     };
     let assert_fails = |line: &str, message: &str| {
         let output = cluster.shell(line).run();
-        assert!(output.code != 0 && output.stderr.contains(message), "{output:?}");
+        assert_ne!(output.code, 0, "{output:?}");
+        assert!(output.stderr.contains(message), "{output:?}");
     };
 
     assert_fails(&format!("{} --dir other", command.replace(fingerprint, &"0".repeat(64))), "was not sent");

@@ -80,7 +80,8 @@ fn new_node_without_file_rejects_other_users_after_every_start() {
         let (node, greeting) = start_without_file(&cluster, name);
         assert!(!greeting.contains("Warning"), "{greeting}");
         let rejected = exchange(connect_as("nobody", &cluster.node(1).api), SUBMISSION);
-        assert!(status_code(&rejected) == "403" && rejected.contains("--local-users group:NAME"), "{rejected}");
+        assert_eq!(status_code(&rejected), "403", "{rejected}");
+        assert!(rejected.contains("--local-users group:NAME"), "{rejected}");
         for (path, code) in [("/", "403"), ("/metrics", "403"), ("/healthz", "200"), ("/readyz", "200")] {
             assert_eq!(status_code(&get_as("nobody", &cluster, path)), code, "{path}");
         }
@@ -221,7 +222,8 @@ fn existing_cluster_stays_open_and_warns_without_affecting_health() {
     assert_eq!(health["level"], "ok");
     assert_eq!(health["notes"][0]["code"], "open_to_local_users");
     let (_, status) = Process::output(&cluster, &["status"]);
-    assert!(status.starts_with("All is well.") && status.contains(OPEN_NOTE), "{status}");
+    assert!(status.starts_with("All is well."), "{status}");
+    assert!(status.contains(OPEN_NOTE), "{status}");
     assert_eq!(client.get("/v1/cluster").ok()["local_users"], Value::Null);
 
     let ops = create_admin_token(&cluster, node);
@@ -236,6 +238,7 @@ fn existing_cluster_stays_open_and_warns_without_affecting_health() {
     assert_eq!(with_token(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));
     assert!(!revoke("bob"));
     let (_, status) = with_token(&cluster, &ops, &["status"]);
-    assert!(status.starts_with("All is well.") && status.contains("Tokens do not protect the peer port"), "{status}");
+    assert!(status.starts_with("All is well."), "{status}");
+    assert!(status.contains("Tokens do not protect the peer port"), "{status}");
     assert!(!status.contains(OPEN_NOTE), "{status}");
 }

@@ -176,7 +176,8 @@ fn adopt_offline_ca_renews_without_failed_request() {
         ("RAFTQ_TOKEN_FILE= raftq cluster adopt-ca ca", "administrator"),
     ] {
         let rejected = shell(line).run();
-        assert!(rejected.code != 0 && rejected.stderr.contains(message), "{rejected:?}");
+        assert_ne!(rejected.code, 0, "{rejected:?}");
+        assert!(rejected.stderr.contains(message), "{rejected:?}");
     }
 
     let adopt = format!("{} --lifetime 36s", documented("Adopting automatic renewal")[0]);

@@ -45,11 +45,13 @@ fn rotate_certificates_and_cas_fails_no_request() {
     assert_eq!(Process::stderr(&cluster, &show).0, Some(0));
     fs::copy(cluster.directory().join("node2/peer.key"), node.join("peer.key")).expect("copied");
     let (code, printed) = Process::stderr(&cluster, &show);
-    assert!(code != Some(0) && printed.contains("does not match the certificate"), "{code:?} {printed}");
+    assert_ne!(code, Some(0), "{code:?} {printed}");
+    assert!(printed.contains("does not match the certificate"), "{code:?} {printed}");
 
     let old = cluster.directory().join("ca/api-ca.pem");
     let (code, printed) = Process::stderr(&cluster, &["--ca", old.to_str().expect("text"), "--timeout", "2s", "list"]);
-    assert!(code == Some(3) && printed.contains("not signed by any CA"), "{code:?} {printed}");
+    assert_eq!(code, Some(3), "{printed}");
+    assert!(printed.contains("not signed by any CA"), "{printed}");
     cluster.node(1).kill();
     load.wait_for_progress();
     load.end();

@@ -26,7 +26,8 @@ fn new_secure_cluster_requires_tls_and_tokens() {
     assert_eq!(steps.len(), 7);
     steps.iter().for_each(|step| operator.follow(step));
     let jobs = operator.run("raftq list --json -o status,submitted_by,worker");
-    assert!(jobs.contains("\"success\"") && jobs.contains("\"ci\""), "{jobs}");
+    assert!(jobs.contains("\"success\""), "{jobs}");
+    assert!(jobs.contains("\"ci\""), "{jobs}");
 
     let node = cluster.node(1);
     let refused = cluster.client_of(node).once(&node.api, &Call::get("/v1/cluster")).expect("an answer in clear");

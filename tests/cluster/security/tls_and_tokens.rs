@@ -73,7 +73,9 @@ fn commands_of_a_worker_get_no_token() {
     let _worker = Process::start_with(cluster, "worker", &environment, &["worker", "-q", "remote", "--slots", "1"]);
     let submit = ["submit", "-q", "remote", "--env-inherit", "--follow", "--timeout", "60s", "--shell", "env"];
     let (code, printed) = guarded.run(&submit);
-    assert!(code == Some(0) && printed.contains("RAFTQ_CA=") && !printed.contains("RAFTQ_TOKEN"), "{code:?} {printed}");
+    assert_eq!(code, Some(0), "{printed}");
+    assert!(printed.contains("RAFTQ_CA="), "{printed}");
+    assert!(!printed.contains("RAFTQ_TOKEN"), "{printed}");
     let worker_log = fs::read_to_string(cluster.directory().join("worker.log")).expect("written");
     assert_eq!(worker_log.matches("expires on").count(), 1, "the token expires soon: {worker_log}");
 }

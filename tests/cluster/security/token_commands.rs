@@ -240,7 +240,9 @@ fn token_edit_changes_roles_and_revoke_user_stops_all_work() {
     assert_eq!(with_token(&cluster, &op, &schedule).0, Some(0));
     let (_, job_id) = with_token(&cluster, &op, &["submit", "-q", "remote", "--", "true"]);
     let (_, stdout) = with_token(&cluster, &op, &["auth"]);
-    assert!(stdout.contains("op") && stdout.contains("operate") && stdout.contains("limits"), "{stdout}");
+    assert!(stdout.contains("op"), "{stdout}");
+    assert!(stdout.contains("operate"), "{stdout}");
+    assert!(stdout.contains("limits"), "{stdout}");
 
     assert_eq!(with_token(&cluster, &ops, &["token", "revoke", "--user", "op"]).0, Some(0));
     assert_ne!(with_token(&cluster, &op, &["list"]).0, Some(0));
@@ -254,7 +256,8 @@ fn token_edit_changes_roles_and_revoke_user_stops_all_work() {
     assert_eq!(with_token(&cluster, &gone, &nightly).0, Some(0));
     let id = &fs::read_to_string(&gone).expect("there")[6..14];
     let (code, printed) = Process::stderr(&cluster, &["--token-file", text(&ops), "token", "revoke", id]);
-    assert!(code == Some(0) && printed.contains("schedules of gone stay active: nightly"), "{code:?} {printed}");
+    assert_eq!(code, Some(0), "{printed}");
+    assert!(printed.contains("schedules of gone stay active: nightly"), "{printed}");
     let (_, printed) = Process::stderr(&cluster, &["--token-file", text(&ops), "token", "revoke", "--user", "gnoe"]);
     assert!(printed.contains("gnoe has no tokens"), "{printed}");
 }

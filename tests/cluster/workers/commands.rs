@@ -35,7 +35,9 @@ fn binary_logs_and_checkpoints_are_delivered_without_failure() {
         let log = session.get(&format!("/v1/jobs/{id}/log")).ok();
         let texts: Vec<&str> =
             log["log"].as_array().expect("lines").iter().filter_map(|line| line["text"].as_str()).collect();
-        assert!(texts.len() == 2 && texts[0].starts_with('\u{fffd}') && texts[1] == "told", "{queue}: {texts:?}");
+        assert_eq!(texts.len(), 2, "{queue}: {texts:?}");
+        assert!(texts[0].starts_with('\u{fffd}'), "{queue}: {texts:?}");
+        assert_eq!(texts[1], "told", "{queue}: {texts:?}");
     });
 }
 

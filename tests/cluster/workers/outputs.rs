@@ -57,11 +57,13 @@ fn logs_with_missing_output_reports_unreachable_member() {
     for command in [&["logs", "1"][..], &["watch", "1"]] {
         let (code, printed) = Process::stderr(&cluster, command);
         let expected = format!("part of the output of job 1 is missing: node {} may have it", holder.id);
-        assert!(code == Some(0) && printed.contains(&expected), "{command:?}: {printed}");
+        assert_eq!(code, Some(0), "{command:?}: {printed}");
+        assert!(printed.contains(&expected), "{command:?}: {printed}");
     }
 
     let (code, printed) = Process::stderr(&cluster, &["logs", "2"]);
-    assert!(code == Some(0) && !printed.contains("is missing"), "an application job has no files: {printed}");
+    assert_eq!(code, Some(0), "an application job has no files: {printed}");
+    assert!(!printed.contains("is missing"), "an application job has no files: {printed}");
 }
 
 #[test]
@@ -285,8 +287,10 @@ fn remove_member_waits_for_output_copies_and_resumes_on_retry() {
     }
     let remove = ["cluster", "remove", &gone.id.to_string()];
     let (code, printed) = Process::stderr(&cluster, &[&["--timeout", "3s"][..], &remove].concat());
-    assert!(code == Some(6) && printed.contains("until it has copied"), "{code:?}: {printed}");
-    assert!(printed.contains("run the command again to continue") && gone.exited().is_none(), "{printed}");
+    assert_eq!(code, Some(6), "{printed}");
+    assert!(printed.contains("until it has copied"), "{printed}");
+    assert!(printed.contains("run the command again to continue"), "{printed}");
+    assert!(gone.exited().is_none(), "{printed}");
     let (code, printed) = Process::stderr(&cluster, &remove);
     assert_eq!(code, Some(0), "{printed}");
     for job in [1, 2] {
@@ -345,7 +349,8 @@ fn remove_member_of_older_version_warns_about_output() {
         (cluster.leader().id != old).then_some(())
     });
     let (code, printed) = Process::stderr(&cluster, &["cluster", "remove", &old.to_string()]);
-    assert!(code == Some(0) && printed.contains("runs a version that cannot copy output"), "{code:?}: {printed}");
+    assert_eq!(code, Some(0), "{printed}");
+    assert!(printed.contains("runs a version that cannot copy output"), "{printed}");
 }
 
 #[test]

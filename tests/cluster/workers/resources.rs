@@ -104,6 +104,7 @@ fn worker_with_invalid_resource_flags_exits_with_usage_error() {
         ("--pass-env", "A=1", "name of an environment variable"),
     ] {
         let (code, stderr) = Process::stderr(&cluster, &["worker", flag, value]);
-        assert!(code == Some(2) && stderr.contains(expected), "{flag} {value}: {code:?} {stderr}");
+        assert_eq!(code, Some(2), "{flag} {value}: {stderr}");
+        assert!(stderr.contains(expected), "{flag} {value}: {stderr}");
     }
 }

@@ -146,9 +146,11 @@ fn submit_and_edit_set_grace_period_and_time_limit_of_any_kind() {
     assert_eq!(job()["ops"][0]["timeout_s"], 90);
     assert_eq!(job()["grace_s"], json!(0.5));
     let (_, shown) = Process::output(&cluster, &["show", id]);
-    assert!(shown.contains("grace_s") && shown.contains("timeout_s"), "{shown}");
+    assert!(shown.contains("grace_s"), "{shown}");
+    assert!(shown.contains("timeout_s"), "{shown}");
     let (code, error) = Process::stderr(&cluster, &["submit", "--grace", "2d", "--", "true"]);
-    assert!(code == Some(2) && error.contains("--grace"), "{error}");
+    assert_eq!(code, Some(2), "{error}");
+    assert!(error.contains("--grace"), "{error}");
 }
 
 /// Each run holds a lock for as long as its processes live, so a second run fails if it overlaps with the first.

@@ -63,10 +63,8 @@ fn command_as_other_user_cannot_access_node() {
     assert!(!shell(&[], &format!("cat /proc/{node}/environ")).0);
 
     let (code, refused) = Process::output(&cluster, &["submit", "--wait", "--json", "--run-as", "games", "--", "true"]);
-    assert!(
-        code != Some(0) && refused.contains("cannot run the command as games: this machine allows only daemon, nobody"),
-        "{refused}"
-    );
+    assert_ne!(code, Some(0), "{refused}");
+    assert!(refused.contains("cannot run the command as games: this machine allows only daemon, nobody"), "{refused}");
 }
 
 #[test]

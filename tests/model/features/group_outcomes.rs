@@ -83,8 +83,10 @@ fn fail_max_fails_members_holds_the_waiting_members() {
         assert_eq!(replica.status(ready), Status::Queued);
         replica.reload();
         replica.run_to_failure(second);
-        assert!(replica.job(ready).is_on_hold() && replica.job(delayed).is_on_hold());
-        assert!(replica.job(first).has_failed() && replica.job(second).has_failed());
+        assert!(replica.job(ready).is_on_hold());
+        assert!(replica.job(delayed).is_on_hold());
+        assert!(replica.job(first).has_failed());
+        assert!(replica.job(second).has_failed());
         assert_eq!(replica.take(10), [outsider]);
         replica.call(running, success(None));
 

@@ -101,7 +101,8 @@ fn end_wait_during_run_takes_its_place_in_the_order_and_restarts_time_limit() {
     replica.advance(700);
     replica.call(id, Record(run("late", "1")));
     let steps = replica.steps(id);
-    assert!(steps[0].order.is_some() && steps[0].order < steps[1].order, "{steps:?}");
+    assert!(steps[0].order.is_some(), "{steps:?}");
+    assert!(steps[0].order < steps[1].order, "{steps:?}");
     let time_limit = replica.job(id).lease().and_then(|lease| lease.time_limit);
     assert_eq!(time_limit, Some(TimeLimit::At(replica.clocks.cluster.after(1_000))));
 }

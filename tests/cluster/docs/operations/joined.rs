@@ -162,7 +162,8 @@ fn lose_majority(site: &Deployment) {
     await_referral(site, "Two of three are down");
 
     let advice = site.run(DESK, &recover).stderr;
-    assert!(advice.contains("raftq cluster join-command") && !advice.contains("cluster add"), "{advice}");
+    assert!(advice.contains("raftq cluster join-command"), "{advice}");
+    assert!(!advice.contains("cluster add"), "{advice}");
     assert!(site.run(DESK, &list).stdout.contains("later"));
     site.run(DESK, &resume);
 

@@ -165,7 +165,8 @@ impl TrafficReport {
             let queue = self.answers.acknowledged.get(id).unwrap_or_else(|| panic!("never acknowledged: {job}"));
             let runs = self.runs.get(id).map_or(&[][..], Vec::as_slice);
             if *queue == UNCLAIMED_QUEUE {
-                assert!(job["status"] == "queued" && runs.is_empty(), "{job} ran: {runs:?}");
+                assert_eq!(job["status"], "queued", "{job} ran: {runs:?}");
+                assert!(runs.is_empty(), "{job} ran: {runs:?}");
                 continue;
             }
             assert_eq!(job["status"], "success", "{job}");

@@ -54,7 +54,8 @@ impl Deployment {
     #[track_caller]
     pub fn assert_fails(&self, machine: usize, line: &str, message: &str) {
         let output = self.attempt(machine, line);
-        assert!(output.code != 0 && output.stderr.contains(message), "{line}: {output:?}");
+        assert_ne!(output.code, 0, "{line}: {output:?}");
+        assert!(output.stderr.contains(message), "{line}: {output:?}");
     }
 
     /// Repeats a command until it prints `text`.

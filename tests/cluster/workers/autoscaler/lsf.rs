@@ -99,7 +99,8 @@ fn autoscale_on_lsf_requests_gpus_for_gpu_jobs() {
     let script =
         eventually("a worker is submitted", SOON, || Some(lsf.read("script")).filter(|text| text.contains("--name")));
     assert!(lsf.read("submitted").contains("-gpu num=2"), "{}", lsf.read("submitted"));
-    assert!(script.contains("--gpus auto") && script.contains("--start-with-largest"), "{script}");
+    assert!(script.contains("--gpus auto"), "{script}");
+    assert!(script.contains("--start-with-largest"), "{script}");
 }
 
 /// Simulates a site that measures memory in GB, reserves memory per core, and has hosts of different speeds. Time

@@ -52,7 +52,8 @@ fn autoscale_with_shape_packs_jobs_and_keeps_cpu_workers_off_gpus() {
     ] {
         assert!(parts.iter().all(|part| line.contains(part)), "{line}");
     }
-    assert!(!cpu.contains("--gres") && !gpu.contains("--exclusive"), "{submitted:?}");
+    assert!(!cpu.contains("--gres"), "{submitted:?}");
+    assert!(!gpu.contains("--exclusive"), "{submitted:?}");
 }
 
 #[test]

@@ -105,10 +105,8 @@ async fn long_output_of_failure_retains_head_and_tail() {
     let line = "for n in $(seq 60); do for i in $(seq 130); do printf %s $n; done; echo p; done";
     let report = rig.shell(&format!("{line}; exit 1")).await;
     assert_eq!(report.stdout.text.len(), 2 * 4096 + "\n... omitting 6358 bytes ...\n".len());
-    assert!(
-        report.stdout.text.starts_with(&"1".repeat(130))
-            && report.stdout.text.contains("\n... omitting 6358 bytes ...\n")
-    );
+    assert!(report.stdout.text.starts_with(&"1".repeat(130)));
+    assert!(report.stdout.text.contains("\n... omitting 6358 bytes ...\n"));
     let success = rig.shell(line).await;
     assert_eq!(success.stdout.text.len(), 4096);
     let mut running = rig.task("exec", json!({ "shell": line }));
@@ -249,7 +247,8 @@ async fn resource_usage_covers_entire_process_tree() {
     let rig = SupervisorRig::new();
     let burn = "i=0; while [ $i -lt 100000 ]; do i=$((i+1)); done";
     let report = rig.shell(&format!("(bash -c '{burn}') & ({burn}) & wait")).await;
-    assert!(report.cpu_ms >= 50 && report.wall_ms >= 30, "{report:?}");
+    assert!(report.cpu_ms >= 50, "{report:?}");
+    assert!(report.wall_ms >= 30, "{report:?}");
     let end = rig.directory.path().join("end");
     let hold =
         format!("x=$(head -c 30000000 /dev/zero | tr '\\0' x); until test -e {}; do sleep 0.05; done", end.display());
@@ -301,7 +300,8 @@ async fn sleep_op_waits_without_a_process() {
     let started = Instant::now();
     let report = report_of(&rig.runner.run(rig.task("sleep", json!({"seconds": 0.2})))).await;
     assert_succeeded(&report);
-    assert!(started.elapsed() >= Duration::from_millis(200) && report.wall_ms >= 200, "{report:?}");
+    assert!(started.elapsed() >= Duration::from_millis(200), "{report:?}");
+    assert!(report.wall_ms >= 200, "{report:?}");
     assert_eq!(report.pid, None);
     rig.end().await;
 }

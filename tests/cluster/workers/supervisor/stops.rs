@@ -162,10 +162,8 @@ async fn memory_pressure_kills_command_furthest_over_its_request() {
     available(900_000);
     let report = report_of(&over).await;
     assert_failed(&report, FailureReason::Ram);
-    assert!(
-        report.peak_ram_mb >= 95 && report.error.as_deref().is_some_and(|text| text.contains("low on memory")),
-        "{report:?}"
-    );
+    assert!(report.peak_ram_mb >= 95, "{report:?}");
+    assert!(report.error.as_deref().is_some_and(|text| text.contains("low on memory")), "{report:?}");
     assert_succeeded(&rig.shell("sleep 0.6").await);
     assert_eq!(rig.runner.running(), 2, "the others have what they need, or too little to matter");
     rig.runner.kill_all(Duration::ZERO).await.unwrap();

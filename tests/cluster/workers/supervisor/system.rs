@@ -186,7 +186,8 @@ async fn command_runs_in_submit_directory_if_it_exists() {
     let elsewhere = rig.start(json!({"shell": "pwd", "env": {"RAFTQ_SUBMIT_DIR": "/no/such/place"}}));
     assert_eq!(report_of(&elsewhere).await.stdout.text, "/\n");
     let log = elsewhere.take_updates().log;
-    assert!(log.len() == 1 && log[0].contains("/no/such/place"), "{log:?}");
+    assert_eq!(log.len(), 1, "{log:?}");
+    assert!(log[0].contains("/no/such/place"), "{log:?}");
     let link = home.join("current");
     std::os::unix::fs::symlink(&home, &link).unwrap();
     let through_link = rig.run(json!({"shell": "pwd; printenv PWD", "cwd": link})).await;
@@ -205,7 +206,8 @@ async fn oversized_checkpoint_is_logged_and_ignored() {
     let large = rig.start(json!({"shell": line(MB)}));
     assert_succeeded(&report_of(&large).await);
     let updates = large.take_updates();
-    assert!(updates.checkpoint.is_none() && updates.log[0].contains("over 262144 bytes"), "{updates:?}");
+    assert!(updates.checkpoint.is_none(), "{updates:?}");
+    assert!(updates.log[0].contains("over 262144 bytes"), "{updates:?}");
     rig.end().await;
 }
 
