@@ -139,7 +139,8 @@ fn edit_exceeding_size_limit_with_stored_data_is_rejected() {
     let free_bytes = job(&log).free_bytes();
     run(&mut log, success_with(free_bytes - 1_000, 0));
     let grown = |by: usize| Spec { comment: Some(text(by)), ..spec_of(&log) };
-    let (fits, oversized) = (grown(1_000), grown(1_001));
+    let fits = grown(1_000);
+    let oversized = grown(1_001);
     assert!(
         matches!(edit(&mut log, oversized), CommandResponse::Jobs(jobs) if jobs[0].as_ref().is_err_and(|why| why.code() == "too_large"))
     );

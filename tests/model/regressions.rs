@@ -93,7 +93,8 @@ fn finish_with_atomic_children_while_queue_closed_is_rejected() {
     log.run(Command::Claim(claim(true)));
     for is_closed in [true, false] {
         log.run(Command::Drain { drained: is_closed, reason: None });
-        let (jobs, report) = (vec![Ok(Arc::new(spec()))], Box::default());
+        let jobs = vec![Ok(Arc::new(spec()))];
+        let report = Box::default();
         let finish = LeaseAction::Success { result: None, jobs, atomic_children: true, report };
         let CommandResponse::Leases { results, .. } = log.call(1, 1, finish) else { panic!("it is judged") };
         assert_eq!(matches!(results[0], Err(Refusal::Drained { .. })), is_closed, "{results:?}");
@@ -167,7 +168,8 @@ fn submit_duplicate_of_immediately_finished_job_adds_groups() {
 }
 
 fn register(log: &mut Log, name: &str) {
-    let (info, queues) = (Json("{}".into()), vec!["default".into()]);
+    let info = Json("{}".into());
+    let queues = vec!["default".into()];
     log.run(Command::Worker(WorkerChange::Serving {
         id: name.into(),
         info,
@@ -182,7 +184,8 @@ fn exclude_worker(log: &mut Log, spec: Spec) {
     register(log, "w");
     log.submit(vec![spec]);
     log.run(Command::Claim(claim(true)));
-    let (fail_reason, report) = ("cwd_missing".into(), Box::default());
+    let fail_reason = "cwd_missing".into();
+    let report = Box::default();
     log.call(1, 1, LeaseAction::Failure { fail_reason, retryable: None, delay_ms: None, report });
 }
 

@@ -31,7 +31,8 @@ fn apply_with_random_tokens_preserves_invariants() {
     let mut seen = BTreeMap::new();
     for seed in 0..SEEDS {
         let level = FeatureLevel(OLDEST + seed as u32 % (FeatureLevel::NEWEST.0 - OLDEST + 1));
-        let (mut run, mut random) = (RandomRun::at(level), StdRng::seed_from_u64(seed));
+        let mut run = RandomRun::at(level);
+        let mut random = StdRng::seed_from_u64(seed);
         for steps in seeded_log(seed, ENTRIES).chunks(BRANCH) {
             let mut branch = Branch::of(&run.replica, &mut random);
             for log_step in steps.iter().flat_map(|step| run.step(step)) {
@@ -102,7 +103,8 @@ fn change(level: FeatureLevel, now: WallMs, random: &mut StdRng) -> TokenChange 
         0 => TokenChange::Revoke { id },
         1 => TokenChange::Expire { id, at: WallMs(now.0 + random.random_range(0..1_000)) },
         2 if level.rules().token_edits => {
-            let (roles, queues) = (Some(roles(random)), Some(queues(random)));
+            let roles = Some(roles(random));
+            let queues = Some(queues(random));
             let run_as = random.random_bool(0.3).then(|| run_as(random));
             TokenChange::Edit { id, edit: Box::new(TokenEdit { name: None, roles, queues, run_as, tenant: None }) }
         }

@@ -36,7 +36,8 @@ fn named() -> (Cluster, [Ipv4Addr; 3]) {
 /// Assigns each node its address from `machines`. The nodes must be stopped.
 fn move_to(cluster: &mut Cluster, machines: [Ipv4Addr; 3]) {
     let at = |address: &str, machine: Ipv4Addr| format!("{machine}:{}", address.rsplit(':').next().expect("a port"));
-    let (api, peer) = (cluster.nodes[0].api.clone(), cluster.nodes[0].peer.clone());
+    let api = cluster.nodes[0].api.clone();
+    let peer = cluster.nodes[0].peer.clone();
     let directory = cluster.directory().to_owned();
     let nodes =
         (1..).zip(machines).map(|(id, machine)| Node::at(id, at(&api, machine), at(&peer, machine), &directory));

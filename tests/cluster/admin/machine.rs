@@ -151,7 +151,8 @@ fn forward_with_low_file_limit_caps_concurrent_requests() {
     /// One eighth of the 256 file descriptors is available for forwarding.
     const FORWARDED_MAX: usize = 32;
     let cluster = with_few_files();
-    let (leader, follower) = (cluster.leader(), cluster.followers()[0]);
+    let leader = cluster.leader();
+    let follower = cluster.followers()[0];
     let send = |call: Call| {
         let call = call.header("raftq-forward", "1").within(SETTLE);
         cluster.client_of(follower).once(&follower.api, &call).expect("the node answers")

@@ -116,7 +116,8 @@ fn stall_of_sole_voter_does_not_stop_commands() {
 fn remove_member_needed_for_majority_is_rejected() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
-    let (down, other) = (cluster.followers()[0].id, cluster.followers()[1].id);
+    let down = cluster.followers()[0].id;
+    let other = cluster.followers()[1].id;
     let leader = cluster.leader().id;
     cluster.node(down).kill();
     for id in [other, leader] {
@@ -194,7 +195,8 @@ fn start_wiped_initial_member_does_not_bootstrap_second_cluster() {
 
 #[test]
 fn server_list_with_two_clusters_prints_warning() {
-    let (one, other) = (Cluster::of_one(), Cluster::of_one());
+    let one = Cluster::of_one();
+    let other = Cluster::of_one();
     let servers = format!("{},{}", one.node(1).api, other.node(1).api);
     for command in [&["queues"][..], &["cluster", "status"]] {
         let (code, message) = Process::stderr(&one, &[&["--server", &servers], command].concat());
@@ -303,7 +305,8 @@ fn backup_without_leader_suggests_local_flag() {
 #[test]
 fn add_moved_member_updates_its_address() {
     let mut cluster = Cluster::start();
-    let (moved, other) = (cluster.followers()[0].id, cluster.followers()[1].id);
+    let moved = cluster.followers()[0].id;
+    let other = cluster.followers()[1].id;
     cluster.node(moved).kill();
     cluster.relocate(moved);
     cluster.node(moved).start();

@@ -88,7 +88,8 @@ fn recover_on(cluster: &Cluster, survivor: u64) -> Value {
 fn recover_with_live_worker_runs_each_job_once() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "remote");
-    let (starts, go) = (cluster.directory().join("starts"), cluster.directory().join("go"));
+    let starts = cluster.directory().join("starts");
+    let go = cluster.directory().join("go");
     let line =
         format!("echo started >> {}; until test -e {}; do sleep 0.05; done; echo done", starts.display(), go.display());
     let jobs =
@@ -159,7 +160,8 @@ fn superseded_members_stay_fenced_until_overridden() {
     former.iter().for_each(|node| node.start());
     for node in former {
         assert_eq!(node.wait_exit(SETTLE).code(), Some(2), "{}", node.log());
-        let (log, marker) = (node.log(), node.data_dir().join("superseded"));
+        let log = node.log();
+        let marker = node.data_dir().join("superseded");
         let last = log.lines().last().expect("it says why");
         assert!(last.contains(&format!("delete {}", marker.display())), "{last}");
         fs::remove_file(marker).expect("the marker exists");

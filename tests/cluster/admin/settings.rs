@@ -7,7 +7,8 @@ use crate::harness::{Call, Cluster, Process, SETTLE, eventually};
 #[test]
 fn policy_set_during_bootstrap_is_combined_with_initial_settings() {
     let cluster = Cluster::builder().nodes(1).pool_size(3).configure();
-    let (node, client) = (cluster.node(1), cluster.client());
+    let node = cluster.node(1);
+    let client = cluster.client();
     node.start();
     let change = Call::put("/v1/policy", &json!({"archive_after_ms": 1234, "pool_timeout_ms": 9000}));
     // Polling with pauses would miss the moment between the election and the initial settings.

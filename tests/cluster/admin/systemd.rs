@@ -30,7 +30,8 @@ impl Manager {
 
     /// Returns all received lines, up to the message with a line that starts with one of `beginnings`.
     fn hear(&self, beginnings: &[&str]) -> Vec<String> {
-        let (mut lines, mut buffer) = (Vec::new(), [0; 4096]);
+        let mut lines = Vec::new();
+        let mut buffer = [0; 4096];
         loop {
             let length =
                 self.socket.recv(&mut buffer).unwrap_or_else(|error| panic!("{beginnings:?}: {error}: {lines:?}"));
@@ -87,7 +88,8 @@ fn worker_notifies_systemd_of_readiness_and_outages() {
 #[test]
 fn sighup_reloads_config_unless_terminal_is_closed() {
     let cluster = Cluster::builder().nodes(1).configure();
-    let (node, pid) = (&cluster.nodes[0], cluster.directory().join("pid"));
+    let node = &cluster.nodes[0];
+    let pid = cluster.directory().join("pid");
     let config = node.config_path();
     let command = format!("echo $$ > '{}'; exec '{BINARY}' node --config '{}'", pid.display(), config.display());
     let terminal = Process::start_version(Path::new("script"), &cluster, "terminal", &["-qfc", &command, "/dev/null"]);

@@ -31,7 +31,8 @@ fn start_without_own_member_in_config_fails() {
 #[test]
 fn bootstrap_with_missing_member_fails_and_reports_it() {
     let cluster = Cluster::builder().configure();
-    let (first, missing) = (cluster.node(1), cluster.node(3));
+    let first = cluster.node(1);
+    let missing = cluster.node(3);
     first.start();
     cluster.node(2).start();
     eventually("readiness names who is missing", SOON, || {
@@ -77,8 +78,10 @@ fn start_with_port_in_use_reports_the_address() {
 fn start_with_data_of_another_node_fails() {
     let cluster = Cluster::start();
     cluster.kill_all();
-    let (first, second) = (cluster.node(1), cluster.node(2));
-    let (mine, theirs) = (first.data_dir(), second.data_dir());
+    let first = cluster.node(1);
+    let second = cluster.node(2);
+    let mine = first.data_dir();
+    let theirs = second.data_dir();
     let moved_dir = cluster.directory().join("aside");
     fs::rename(&mine, &moved_dir).expect("the directory is there");
     fs::rename(&theirs, &mine).expect("the directory is there");
@@ -91,7 +94,8 @@ fn start_with_data_of_another_node_fails() {
 
 #[test]
 fn start_with_data_of_another_cluster_fails_and_changes_nothing() {
-    let (cluster, other) = (Cluster::start(), Cluster::start());
+    let cluster = Cluster::start();
+    let other = Cluster::start();
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task(1));
     let first = cluster.node(1);
@@ -155,7 +159,8 @@ fn foreign_node_stops_no_member_and_is_reported_without_leader() {
 fn unreadable_store_stops_its_node_and_nothing_is_deleted() {
     for store in ["log", "state"] {
         let cluster = Cluster::start();
-        let (mut whole, mut flipped) = (Vec::new(), Vec::new());
+        let mut whole = Vec::new();
+        let mut flipped = Vec::new();
         let node = cluster.corrupt_follower(|data_dir| {
             let damaged = vital_file(data_dir, store);
             whole = fs::read(&damaged).expect("readable");

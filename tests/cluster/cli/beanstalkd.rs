@@ -227,7 +227,8 @@ fn binary_body_round_trips() {
 #[test]
 fn disconnect_releases_reserved_jobs() {
     let server = Server::start();
-    let (mut leaving, mut next) = (server.connect(), server.connect());
+    let mut leaving = server.connect();
+    let mut next = server.connect();
     for id in 1..=3 {
         assert_eq!(leaving.request("put 0 0 3600 1\r\nx"), format!("INSERTED {id}"));
         assert_eq!(leaving.request("reserve"), format!("RESERVED {id} 1\r\nx"));
@@ -242,7 +243,8 @@ fn disconnect_releases_reserved_jobs() {
 #[test]
 fn reservation_sends_deadline_soon_and_then_expires() {
     let server = Server::start();
-    let (mut holder, mut other) = (server.connect(), server.connect());
+    let mut holder = server.connect();
+    let mut other = server.connect();
     let begun = Instant::now();
     assert_eq!(holder.request("put 0 0 2 1\r\nx"), "INSERTED 1");
     assert_eq!(holder.request("reserve"), "RESERVED 1 1\r\nx");
@@ -257,7 +259,8 @@ fn reservation_sends_deadline_soon_and_then_expires() {
 #[test]
 fn disconnect_while_waiting_reserves_no_job() {
     let server = Server::start();
-    let (mut leaving, mut client) = (server.connect(), server.connect());
+    let mut leaving = server.connect();
+    let mut client = server.connect();
     leaving.send(b"reserve\r\n");
     eventually("it waits", SETTLE, || (client.number("stats", "current-waiting") == 1).then_some(()));
     drop(leaving);
@@ -271,7 +274,8 @@ fn disconnect_while_waiting_reserves_no_job() {
 #[test]
 fn reserve_after_idempotency_key_eviction_gets_job() {
     let server = Server::start();
-    let (mut waiting, mut busy) = (server.connect(), server.connect());
+    let mut waiting = server.connect();
+    let mut busy = server.connect();
     assert_eq!(waiting.request("watch rare"), "WATCHING 2");
     assert_eq!(waiting.request("ignore default"), "WATCHING 1");
     waiting.send(b"reserve\r\n");
@@ -375,7 +379,8 @@ fn server_token_applies_to_its_clients() {
 
 /// Puts jobs until the shared counter reaches `enough`. Returns the acknowledged IDs.
 fn produce(socket: &Path, put: &AtomicUsize, enough: usize) -> Vec<u64> {
-    let (mut client, mut ids) = (Client::connect(socket), Vec::new());
+    let mut client = Client::connect(socket);
+    let mut ids = Vec::new();
     while put.fetch_add(1, Ordering::Relaxed) < enough {
         let answer = client.request("put 0 0 60 1\r\nx");
         ids.push(answer.strip_prefix("INSERTED ").expect(&answer).parse().expect("an id"));
@@ -385,7 +390,8 @@ fn produce(socket: &Path, put: &AtomicUsize, enough: usize) -> Vec<u64> {
 
 /// Reserves and deletes jobs until `stop` is set. Returns the reserved IDs.
 fn work(socket: &Path, stop: &AtomicBool) -> Vec<u64> {
-    let (mut client, mut ids) = (Client::connect(socket), Vec::new());
+    let mut client = Client::connect(socket);
+    let mut ids = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         let answer = client.request("reserve-with-timeout 1");
         let Some(reserved) = answer.strip_prefix("RESERVED ") else { continue };

@@ -101,7 +101,8 @@ fn bench_exec_with_failing_commands_exits_after_last_failure() {
 #[test]
 fn interrupt_bench_exec_restores_pool_size() {
     let cluster = Cluster::of_one();
-    let (client, time_limit) = (cluster.client(), std::time::Duration::from_secs(20));
+    let client = cluster.client();
+    let time_limit = std::time::Duration::from_secs(20);
     let size = || client.get("/v1/pool").ok()["size"].clone();
     for (signal, code) in [(Signal::SIGINT, 130), (Signal::SIGTERM, 143)] {
         let arguments = ["bench", "exec", "--jobs", "100", "--pool-size", "3", "--", "/bin/sleep", "1"];

@@ -123,7 +123,8 @@ fn submit_records_working_directory() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let directory = tempfile::tempdir().expect("a directory");
-    let (release, current) = (directory.path().join("release-1"), directory.path().join("current"));
+    let release = directory.path().join("release-1");
+    let current = directory.path().join("current");
     fs::create_dir(&release).expect("made");
     std::os::unix::fs::symlink(&release, &current).expect("made");
     fs::write(release.join("jobs.json"), r#"{"queue": "hold", "argv": ["./work"]}"#).expect("written");

@@ -19,7 +19,8 @@ fn user_json_numbers_preserve_all_digits() {
     let id = printed(&cluster, &["submit", "-q", "hold", "--kind", "x", "--args", "{}", "--meta", &meta]);
     printed(&cluster, &["edit", &id, "--set", &format!(r#"args={{"b":{DIGITS},"c":0.10}}"#)]);
     // A complete job repeats its arguments in the title.
-    let (complete, list) = (["show", &id, "--json"], ["list", &id, "--json", "-o", "meta,ops"]);
+    let complete = ["show", &id, "--json"];
+    let list = ["list", &id, "--json", "-o", "meta,ops"];
     for (arguments, count) in [(&complete[..], 3), (&["show", &id], 2), (&list, 2)] {
         let shown = printed(&cluster, arguments);
         assert_eq!(shown.matches(DIGITS).count(), count, "{arguments:?}: {shown}");

@@ -9,7 +9,8 @@ use crate::harness::{Cluster, Process, SETTLE, Session, eventually, raftq_ok};
 /// Starts a node at the addresses that `cluster` reserved for it. Its output goes to `NAME.log`.
 fn start(cluster: &Cluster, id: u64, name: &str) -> Process {
     let node = cluster.node(id);
-    let (id, data_dir) = (id.to_string(), node.data_dir().display().to_string());
+    let id = id.to_string();
+    let data_dir = node.data_dir().display().to_string();
     let arguments =
         ["node", "--id", &id, "--data-dir", &data_dir, "--api", &node.api, "--peer", &node.peer, "--profile", "test"];
     Process::start(cluster, name, &arguments)
@@ -43,7 +44,8 @@ fn restore_into_new_local_node_succeeds() {
 #[test]
 fn greeting_after_each_start_matches_the_state() {
     let cluster = Cluster::builder().nodes(2).configure();
-    let (first, second) = (start(&cluster, 1, "founder"), start(&cluster, 2, "joiner"));
+    let first = start(&cluster, 1, "founder");
+    let second = start(&cluster, 2, "joiner");
     printed(&cluster, "founder", "The queue is ready");
     printed(&cluster, "joiner", "Node 2 is waiting to be added");
     let node = cluster.node(2);

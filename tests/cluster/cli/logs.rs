@@ -14,7 +14,8 @@ fn start_barrier_proxy(node: String, jobs: usize) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("the listener is bound");
     thread::spawn(move || {
-        let (mut requests, mut waiting) = (BTreeSet::new(), Vec::new());
+        let mut requests = BTreeSet::new();
+        let mut waiting = Vec::new();
         while let Ok((client, _)) = listener.accept() {
             if requests.len() < jobs {
                 let mut start = [0; "GET /v1/jobs/10/".len()];

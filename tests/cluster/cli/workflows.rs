@@ -35,7 +35,8 @@ fn assert_contains(text: &str, fragments: &[&str]) {
 fn inspect_suspended_workflow_shows_waits_steps_and_stuck_child() {
     let cluster = Cluster::of_one();
     start_workflow(&cluster);
-    let (children, signal) = ("waiting for 2 child jobs of step resize", "raftq signal 1 approval [VALUE]");
+    let children = "waiting for 2 child jobs of step resize";
+    let signal = "raftq signal 1 approval [VALUE]";
     assert_view(&cluster, "why 1", &[children, signal, "step cool-off ends at ", "Root cause: job 4 is on hold\n"]);
     assert_view(&cluster, "list 1", &[children]);
     let rows =

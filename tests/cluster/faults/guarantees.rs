@@ -63,7 +63,8 @@ fn promise_03_concurrent_claims_never_share_an_op() {
     let grants: Mutex<Vec<Held>> = Mutex::default();
     thread::scope(|scope| {
         for worker in 0..4 {
-            let (grants, cluster) = (&grants, &cluster);
+            let grants = &grants;
+            let cluster = &cluster;
             scope.spawn(move || {
                 let session = Session::new(cluster, "q");
                 loop {

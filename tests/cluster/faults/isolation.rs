@@ -92,7 +92,8 @@ fn disk_stall_on_majority_delays_only_writes() {
 #[test]
 fn leader_lease_expiry_stops_commands_only_after_pool_timeout() {
     let cluster = Cluster::start();
-    let (leader, followers) = (cluster.leader(), cluster.followers());
+    let leader = cluster.leader();
+    let followers = cluster.followers();
     cluster.client().put("/v1/policy", &json!({ "pool_timeout_ms": 12_000 })).ok();
     let command = LongCommand::start(&cluster);
     followers.iter().for_each(|node| node.pause());
@@ -105,7 +106,8 @@ fn leader_lease_expiry_stops_commands_only_after_pool_timeout() {
 #[test]
 fn follower_that_cannot_reach_the_leader_is_not_ready() {
     let cluster = Cluster::builder().wired().start();
-    let (leader, follower) = (cluster.leader(), cluster.followers()[0]);
+    let leader = cluster.leader();
+    let follower = cluster.followers()[0];
     cluster.wires.block_connections(follower.id, leader.id);
     eventually("the follower is not ready", SETTLE, || (probe(follower, "/readyz") == Some(503)).then_some(()));
     assert_eq!(cluster.status(follower)["leader"]["id"], leader.id, "the follower still receives heartbeats");

@@ -112,7 +112,8 @@ fn low_space_on_majority_rejects_writes_until_space_is_freed() {
     let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     session.submit_each(&vec![session.task(1); 2]);
-    let (first, second) = (session.take(), session.take());
+    let first = session.take();
+    let second = session.take();
     let refusal = |call: &dyn Fn() -> Value| {
         eventually("the watermark is noticed", SOON, || {
             Some(call()).filter(|answer| answer["error"]["code"] == "no_space")

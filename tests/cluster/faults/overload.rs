@@ -61,7 +61,8 @@ fn under_overload(cluster: &Cluster, scenario: impl FnOnce(&Outcomes)) {
     thread::scope(|scope| {
         let _stop = StopOnDrop(&outcomes);
         for _ in 0..SUBMITTERS {
-            let (outcomes, client) = (&outcomes, cluster.client());
+            let outcomes = &outcomes;
+            let client = cluster.client();
             scope.spawn(move || outcomes.submit_until_over(&client));
         }
         outcomes.wait_for_overload();

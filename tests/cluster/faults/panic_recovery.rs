@@ -20,8 +20,10 @@ fn request_that_panics_on_all_nodes_is_rejected_without_crash() {
         eventually("the nodes know that they run the same version", SETTLE, has_logged);
     }
 
-    let (bad, good) = (Session::new(&cluster, "panics"), Session::new(&cluster, "other"));
-    let (stuck, free) = (bad.submit(&bad.task(1)), good.submit(&good.task(1)));
+    let bad = Session::new(&cluster, "panics");
+    let good = Session::new(&cluster, "other");
+    let stuck = bad.submit(&bad.task(1));
+    let free = good.submit(&good.task(1));
     let pids = || cluster.nodes.iter().map(|node| node.pid()).collect::<Vec<_>>();
     let before = pids();
     bad.try_verb(stuck, "cancel", json!({})).assert_error(400, "invalid");
@@ -46,7 +48,8 @@ fn request_that_panics_on_all_nodes_is_rejected_without_crash() {
 
     // Delays still expire while a job is deferred and other entries arrive continuously.
     let later = good.submit(&json!({ "queue": "other", "kind": "x", "delay_ms": 100 }));
-    let (path, until) = (format!("/v1/jobs/{later}"), Instant::now() + SETTLE);
+    let path = format!("/v1/jobs/{later}");
+    let until = Instant::now() + SETTLE;
     while good.get(&path).ok()["status"] == "delayed" {
         assert!(Instant::now() < until, "the delay does not end");
         good.put("/v1/limits/busy", &json!({ "max": 1 })).ok();

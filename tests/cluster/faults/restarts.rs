@@ -58,7 +58,8 @@ impl LogTail {
 /// Kills one follower, submits a job that only the other two nodes acknowledge, and kills those too. Returns the job,
 /// and the leader, the follower that has the job and the follower that lacks it.
 fn submit_to_majority_and_crash(cluster: &Cluster) -> (u64, [&Node; 3]) {
-    let (leader, followers) = (cluster.leader(), cluster.followers());
+    let leader = cluster.leader();
+    let followers = cluster.followers();
     followers[1].kill();
     let session = Session::new(cluster, "q");
     let job = session.submit(&session.task(1));
@@ -134,7 +135,8 @@ fn rollback_after_kill_to_0_11_opens_the_log() {
 fn alternate_with_release(release: &str, level: u32) {
     let Some(released) = released_program(release) else { return };
     let cluster = Cluster::builder().nodes(1).configure();
-    let (node, session) = (cluster.node(1), Session::new(&cluster, "q"));
+    let node = cluster.node(1);
+    let session = Session::new(&cluster, "q");
     for (job, program) in (1..).zip([Some(&released), None, Some(&released), None]) {
         node.set_program(program.map(PathBuf::as_path));
         node.start_with(&["--init-if-new", "--feature-level-max", &level.to_string()]);

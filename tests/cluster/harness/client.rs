@@ -199,7 +199,8 @@ impl Client {
 impl Answer {
     fn read(server: &str, mut response: Response<ureq::Body>) -> Result<Self, Unknown> {
         let header = |name: &str| Some(response.headers().get(name)?.to_str().ok()?.to_owned());
-        let (index, location) = (header("raftq-index"), header("location"));
+        let index = header("raftq-index");
+        let location = header("location");
         let text = response.body_mut().read_to_string().map_err(|error| Unknown(error.to_string()))?;
         Ok(Self {
             status: response.status().as_u16(),

@@ -123,7 +123,8 @@ impl Builder {
             )
             .expect("a string can be written to");
         }
-        let (size, queues) = (self.pool_size, &self.pool_queues);
+        let size = self.pool_size;
+        let queues = &self.pool_queues;
         write!(text, "[pool]\nsize = {size}\nqueues = {queues:?}\n\n[raft]\nprofile = \"test\"\n")
             .expect("a string can be written to");
         text

@@ -97,7 +97,8 @@ impl Node {
 
     fn write_control_file(&self, name: &str, text: &str) {
         // Rename the file into place, so that the node never reads a partial file.
-        let (written, path) = (self.faults().join("written"), self.faults().join(name));
+        let written = self.faults().join("written");
+        let path = self.faults().join(name);
         fs::create_dir_all(self.faults()).expect("a directory can be made");
         fs::write(&written, text).expect("a file can be written");
         fs::rename(written, path).expect("a file can be renamed");

@@ -20,8 +20,10 @@ pub struct Load {
 
 impl Load {
     pub fn start(mut once: impl FnMut() + Send + 'static) -> Self {
-        let (stop, done) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
-        let (is_over, count) = (Arc::clone(&stop), Arc::clone(&done));
+        let stop = Arc::<AtomicBool>::default();
+        let done = Arc::<AtomicU64>::default();
+        let is_over = Arc::clone(&stop);
+        let count = Arc::clone(&done);
         let thread = thread::spawn(move || {
             while !is_over.load(Ordering::Relaxed) {
                 once();

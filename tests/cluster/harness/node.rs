@@ -244,7 +244,8 @@ fn append(path: &Path) -> File {
 /// Returns a free address. Nodes bind their ports later, so no port is returned twice in this process.
 fn free_address() -> String {
     static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let (mut given, host) = (GIVEN.lock().expect("no holder of this lock panics"), own_host());
+    let mut given = GIVEN.lock().expect("no holder of this lock panics");
+    let host = own_host();
     let free = (0..1000)
         .map(|_| rand::random_range(PORTS))
         .find(|port| given.insert(*port) && TcpListener::bind((host, *port)).is_ok());

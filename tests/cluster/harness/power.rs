@@ -33,7 +33,8 @@ impl Node {
     /// Simulates a power failure on the node's machine.
     pub fn lose_power(&self, surviving: SurvivingWrites) {
         self.kill();
-        let (data, survived) = (self.data_dir(), self.faults().join("survived"));
+        let data = self.data_dir();
+        let survived = self.faults().join("survived");
         Disk::of(self.durable(), &data, surviving).restore(&durable_name(&data), &survived);
         fs::remove_dir_all(&data).expect("the data directory can be removed");
         fs::rename(survived, data).expect("a directory can be renamed");
@@ -162,7 +163,8 @@ fn torn(synced: &[u8], last: &[u8], chance: &mut StdRng) -> Vec<u8> {
 
 #[test]
 fn power_failure_preserves_synced_data() {
-    let (old, new) = ([1; 3 * 4096], [2; 3 * 4096]);
+    let old = [1; 3 * 4096];
+    let new = [2; 3 * 4096];
     let mut chance = StdRng::seed_from_u64(1);
     let mut left =
         |synced: &[u8], last: &[u8]| -> Vec<Vec<u8>> { (0..200).map(|_| torn(synced, last, &mut chance)).collect() };

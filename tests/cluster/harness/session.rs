@@ -60,7 +60,8 @@ pub fn scenarios(all: &[Scenario]) {
     let failover = FailoverBarrier { pending: AtomicUsize::new(all.len()), kill: Once::new() };
     thread::scope(|scope| {
         for (&(name, body), calls) in all.iter().zip(calls) {
-            let (cluster, failover) = (&cluster, &failover);
+            let cluster = &cluster;
+            let failover = &failover;
             let run = move || run_with_failover(cluster, name, body, calls / 2, failover);
             thread::Builder::new().name(name.to_owned()).spawn_scoped(scope, run).expect("a thread can be started");
         }

@@ -42,7 +42,8 @@ impl Wires {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         listener.set_nonblocking(true).expect("a listener can be told not to block");
         let address = listener.local_addr().expect("bound").to_string();
-        let (wires, target) = (self.clone(), target.to_owned());
+        let wires = self.clone();
+        let target = target.to_owned();
         thread::spawn(move || wires.accept(&listener, node, &target));
         address
     }
@@ -86,7 +87,8 @@ impl Wires {
         while !self.is_stopped() {
             match listener.accept() {
                 Ok((stream, _)) => {
-                    let (wires, target) = (self.clone(), target.to_owned());
+                    let wires = self.clone();
+                    let target = target.to_owned();
                     thread::spawn(move || wires.connect(stream, to, &target));
                 }
                 Err(_) => thread::sleep(POLL_INTERVAL),
@@ -102,7 +104,9 @@ impl Wires {
         // If the node is unreachable, close the connection immediately, as a direct connection would fail.
         let Ok(far) = TcpStream::connect(target) else { return };
         let copy = |stream: &TcpStream| stream.try_clone().expect("a stream can be duplicated");
-        let (back_from, back_to, wires) = (copy(&far), copy(&near), self.clone());
+        let back_from = copy(&far);
+        let back_to = copy(&near);
+        let wires = self.clone();
         thread::spawn(move || wires.forward(back_from, back_to, from, to));
         self.forward(near, far, from, to);
     }

@@ -124,7 +124,8 @@ fn outage_across_failover_and_restart_is_reported_and_counted_once() {
 #[test]
 fn health_on_node_without_a_record_still_reports_the_outage() {
     let cluster = Cluster::of_one();
-    let (mail, flaky) = (Session::new(&cluster, "mail"), Session::new(&cluster, "flaky"));
+    let mail = Session::new(&cluster, "mail");
+    let flaky = Session::new(&cluster, "flaky");
     submit(&mail, "send", 5);
     fail(&mail, 5);
     submit(&flaky, "send", 33);

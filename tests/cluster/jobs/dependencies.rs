@@ -15,7 +15,8 @@ fn dependencies_with_and_without_failover_are_enforced() {
 }
 
 fn get_of_blocked_job_lists_pending_dependencies(session: &Session) {
-    let (x, y) = (session.submit(&session.task(1)), session.submit(&session.task(1)));
+    let x = session.submit(&session.task(1));
+    let y = session.submit(&session.task(1));
     let id = session.submit(&depending(session, json!([[x, []], [y, []]])));
     let job = session.job(id);
     assert_eq!(job["status"], "blocked");

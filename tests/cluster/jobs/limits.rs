@@ -42,7 +42,8 @@ fn claim_across_failover_respects_limit_groups() {
 fn finish_in_resource_group_updates_learned_requests() {
     scenario(|session| {
         session.cluster.wait_for_newest_level();
-        let (one, ten) = (format!("{}-g1", session.queue), format!("{}-g10", session.queue));
+        let one = format!("{}-g1", session.queue);
+        let ten = format!("{}-g10", session.queue);
         for peak in 0..20_u64 {
             session.submit(&session.task_with(1, json!({"resource_group": one})));
             let finish = json!({"outcome": "success", "peak_ram_mb": 1 + peak / 2, "wall_ms": 1000});

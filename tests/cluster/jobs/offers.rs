@@ -122,7 +122,8 @@ fn finish_and_claim(session: &Session, held: &Held) -> Value {
 #[test]
 fn finish_with_claim_leaves_limit_slot_to_offer_for_urgent_job() {
     let cluster = Cluster::of_one();
-    let (bulk, urgent) = (Session::new(&cluster, "bulk"), Session::new(&cluster, "urgent"));
+    let bulk = Session::new(&cluster, "bulk");
+    let urgent = Session::new(&cluster, "urgent");
     let held = hold_limit_group(&bulk);
     let job = urgent.submit(&urgent.task_with(1, json!({"limits": ["db:1"], "priority": -1})));
     let worker = json!({"worker": {"id": "other", "host": "localhost", "pid": 2}});

@@ -61,7 +61,8 @@ impl User<'_> {
 
     /// Lists the IDs of a selection in small pages.
     fn list(&self, select: &Value) -> Vec<u64> {
-        let (mut ids, mut after) = (Vec::new(), String::new());
+        let mut ids = Vec::new();
+        let mut after = String::new();
         loop {
             let page = self.get(&format!("/v1/jobs?limit=3&fields=id&{}{after}", query(select)));
             ids.extend(numbers(&page["jobs"], "id"));
@@ -242,7 +243,8 @@ fn graph_connects_finished_jobs_and_groups_within_the_token_scope() {
     let add = |spec: Value, actions: &str| admin.create(json!({"queue": "mail"}), &spec, actions);
     let root = add(json!({}), "start succeed archive");
     let member = json!({"groups": ["stage"], "depends": [[root, ["success"]]]});
-    let (left, right) = (add(member.clone(), "start succeed"), add(member, "start fail"));
+    let left = add(member.clone(), "start succeed");
+    let right = add(member, "start fail");
     let callback = add(json!({"depends": [["group:stage", ["success"]]]}), "");
     let hidden = add(json!({"queue": "reports", "depends": [[callback, []]]}), "");
     let beyond = add(json!({"depends": [[hidden, ["error"]]]}), "");

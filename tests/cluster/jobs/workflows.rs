@@ -15,7 +15,8 @@ fn items(page: &Value, list: &str) -> Vec<Value> {
 #[test]
 fn replay_with_ten_thousand_children_takes_at_most_twenty_requests() {
     let cluster = Cluster::of_one();
-    let (parents, children) = (Session::new(&cluster, "parents"), Session::new(&cluster, "children"));
+    let parents = Session::new(&cluster, "parents");
+    let children = Session::new(&cluster, "children");
     let parent = parents.submit(&parents.task(1));
     let jobs = vec![children.task(1); 10_000];
     suspend_workflow(&parents, &claim_workflow(&parents), &json!([{"name": "all", "type": "children", "jobs": jobs}]));

@@ -86,7 +86,8 @@ fn restart_of_local_cluster_on_the_network_needs_insecure() {
 fn add_open_node_to_local_cluster_needs_insecure() {
     let mut cluster = Cluster::of_one();
     let name = use_name(cluster.configure_new_node(2));
-    let (first, second) = (cluster.node(1), cluster.node(2));
+    let first = cluster.node(1);
+    let second = cluster.node(2);
     second.start();
     cluster.status(second);
     let add = ["cluster", "add", "2", "--api", &name, "--peer", &second.peer];

@@ -184,7 +184,8 @@ fn relay_as(user: &'static str, target: String) -> String {
         for client in listener.incoming().flatten() {
             let server = connect_as(user, &target);
             for (from, to) in [(&client, &server), (&server, &client)] {
-                let (mut from, mut to) = (from.try_clone().expect("cloned"), to.try_clone().expect("cloned"));
+                let mut from = from.try_clone().expect("cloned");
+                let mut to = to.try_clone().expect("cloned");
                 thread::spawn(move || drop(std::io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Write))));
             }
         }

@@ -110,7 +110,8 @@ fn restart_alone_after_power_failure_rejects_anonymous_and_revoked_clients() {
 #[test]
 fn read_from_lagging_follower_is_authorized_against_the_current_state() {
     let cluster = Cluster::builder().wired().start();
-    let (leader, follower) = (cluster.leader(), cluster.followers()[0]);
+    let leader = cluster.leader();
+    let follower = cluster.followers()[0];
     let valid = Token::parse(&fs::read_to_string(create_admin_token(&cluster, leader)).expect("the token was saved"));
     let revoked = Token::parse(&administer(&cluster, leader, &["token", "create", "old", "--role", "admin"]));
     let session = Session::new(&cluster, "q");
@@ -141,7 +142,8 @@ fn read_from_lagging_follower_is_authorized_against_the_current_state() {
 #[test]
 fn request_with_new_token_to_lagging_follower_must_be_retried() {
     let cluster = Cluster::builder().wired().start();
-    let (leader, follower) = (cluster.leader(), cluster.followers()[0]);
+    let leader = cluster.leader();
+    let follower = cluster.followers()[0];
     require_tokens(&cluster, leader);
     let status = |call: &Call| first_response(&cluster, follower, call).status;
     eventually("the follower requires tokens", SETTLE, || (status(&local("/v1/jobs")) == 401).then_some(()));

@@ -65,7 +65,8 @@ fn give(ca: &Path, trusted: &Path) {
 
 /// Starts a load that submits jobs and waits for them to finish.
 fn whole_lives(cluster: &Cluster, ca: &Path) -> Load {
-    let (servers, ca) = (cluster.servers().join(","), ca.to_owned());
+    let servers = cluster.servers().join(",");
+    let ca = ca.to_owned();
     Load::start(move || {
         let arguments = ["--server", &servers, "--timeout", "60s", "submit", "--wait", "--", "true"];
         Cli::new(&arguments).env("RAFTQ_CA", &ca).run_ok();

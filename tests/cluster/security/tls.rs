@@ -57,7 +57,9 @@ struct User {
 impl User {
     fn start(cluster: &Cluster, acknowledged: &Acknowledged, flags: &'static [&'static str]) -> Self {
         let environment = Arc::<Mutex<Vec<(&'static str, String)>>>::default();
-        let (known, servers, acknowledged) = (Arc::clone(&environment), cluster.servers(), Arc::clone(acknowledged));
+        let known = Arc::clone(&environment);
+        let servers = cluster.servers();
+        let acknowledged = Arc::clone(acknowledged);
         let work = Load::start(move || {
             let environment = known.lock().expect("nobody panics with it").clone();
             let arguments =
@@ -90,7 +92,8 @@ struct Crowd {
 impl Crowd {
     fn start(cluster: &Cluster) -> Self {
         let acknowledged = Acknowledged::default();
-        let (client, ids) = (cluster.client(), Arc::clone(&acknowledged));
+        let client = cluster.client();
+        let ids = Arc::clone(&acknowledged);
         let job = json!({ "queue": "build", "ops": [{ "shell": "true", "cwd": "/" }] });
         // The script waits for each job, because a backlog of its jobs would delay the other clients.
         let script = Load::start(move || {
@@ -185,7 +188,8 @@ fn start_insecure() -> Cluster {
 #[test]
 fn running_cluster_becomes_secure_without_a_failed_request() {
     let cluster = start_insecure();
-    let (new, steps) = (steps(NEW_CLUSTER), steps(RUNNING_CLUSTER));
+    let new = steps(NEW_CLUSTER);
+    let steps = steps(RUNNING_CLUSTER);
     assert_eq!(steps.len(), 7);
     let mut operator = Operator::new(&cluster);
     assert!(operator.run("raftq cluster status").contains("set up TLS and tokens"));

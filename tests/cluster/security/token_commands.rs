@@ -268,7 +268,8 @@ fn backup_role_permits_only_backups() {
     let create = |name: &str, role: &str| {
         save_token(&cluster, name, with_token(&cluster, &ops, &["token", "create", name, "--role", role]))
     };
-    let (vault, operator) = (create("vault", "backup"), create("operator", "operate"));
+    let vault = create("vault", "backup");
+    let operator = create("operator", "operate");
     let file = cluster.directory().join("queue.raftq");
     assert_ne!(with_token(&cluster, &operator, &["cluster", "backup", "--out", text(&file)]).0, Some(0));
     assert_eq!(with_token(&cluster, &vault, &["cluster", "backup", "--out", text(&file)]).0, Some(0));

@@ -144,7 +144,8 @@ fn transfer_through_admin_socket_of_follower_at_level_13_names_the_leader() {
 #[test]
 fn partitioned_node_uses_last_known_tokens() {
     let cluster = Cluster::builder().wired().start();
-    let (leader, alone) = (cluster.leader(), cluster.followers()[0]);
+    let leader = cluster.leader();
+    let alone = cluster.followers()[0];
     let ops = create_admin_token(&cluster, leader);
     let created = with_token(&cluster, &ops, &["token", "create", "reader", "--role", "read"]);
     let reader = save_token(&cluster, "reader", created);

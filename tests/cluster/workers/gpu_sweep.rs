@@ -21,10 +21,12 @@ fn gpu_sweep_with_failover_never_oversubscribes_a_device() {
     eventually("the cluster has the newest feature level", SETTLE, || {
         (cluster.status(cluster.leader())["feature_level"] == FeatureLevel::NEWEST.0).then_some(())
     });
-    let (journal, gate) = (cluster.directory().join("journal"), cluster.directory().join("gate"));
+    let journal = cluster.directory().join("journal");
+    let gate = cluster.directory().join("gate");
     fs::write(&gate, "").expect("the gate can be created");
     for (gpus, jobs) in ARRAYS {
-        let (indexes, script) = (format!("1-{jobs}"), job_script(gpus, &journal, &gate));
+        let indexes = format!("1-{jobs}");
+        let script = job_script(gpus, &journal, &gate);
         let submit = ["submit", "--queue", "sweep", "--gpus", gpus, "--array", &indexes, "--shell", &script];
         let (code, errors) = Process::stderr(&cluster, &submit);
         assert_eq!(code, Some(0), "{errors}");
@@ -66,7 +68,8 @@ fn started_jobs(journal: &str) -> Vec<&str> {
 
 /// Returns the highest load of each device, in half devices.
 fn peak_halves_by_device(journal: &str) -> BTreeMap<&str, i32> {
-    let (mut loads, mut peaks) = (BTreeMap::new(), BTreeMap::new());
+    let mut loads = BTreeMap::new();
+    let mut peaks = BTreeMap::new();
     for line in journal.lines() {
         let [event, job, devices] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("no devices in '{line}'") };
         let (device_count, halves) = match job.split_once('/') {

@@ -89,7 +89,8 @@ fn deleted_second_copy_is_recreated() {
 #[test]
 fn graceful_stop_copies_output_that_finishes_during_it() {
     let cluster = Cluster::start();
-    let (session, leader) = (Session::new(&cluster, "default"), cluster.leader());
+    let session = Session::new(&cluster, "default");
+    let leader = cluster.leader();
     let line = format!(
         "touch started; until grep -q 'stopping gracefully' {}; do sleep 0.05; done; seq {LINES}",
         leader.log_path().display()
@@ -119,7 +120,8 @@ fn new_member_receives_the_output_of_a_sole_node() {
 #[test]
 fn usage_after_restart_and_deletion_is_accurate() {
     let cluster = Cluster::of_one();
-    let (node, length) = (cluster.node(1), run_verbose_job(&cluster).len() as u64);
+    let node = cluster.node(1);
+    let length = run_verbose_job(&cluster).len() as u64;
     eventually("the output is stored", SOON, || (stored_bytes(node, 1) == length).then_some(()));
     node.kill();
     node.start();

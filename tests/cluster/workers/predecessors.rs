@@ -56,7 +56,8 @@ fn restarted_worker_reports_jobs_of_killed_worker_as_lost() {
 #[test]
 fn repeated_crashes_strand_no_short_job() {
     let cluster = Cluster::of_one();
-    let (session, scratch) = (Session::new(&cluster, "q"), cluster.directory().join("scratch"));
+    let session = Session::new(&cluster, "q");
+    let scratch = cluster.directory().join("scratch");
     let spec = json!({"queue": "short", "argv": ["true"], "lease_ms": 3_600_000, "lost_limit": 10});
     let succeeded = || session.get("/v1/stats").ok()["totals"]["success"].as_u64().expect("a count");
     for round in 1..=3 {
@@ -115,7 +116,8 @@ fn restarted_worker_reports_jobs_from_before_reboot() {
 
 #[test]
 fn worker_leaves_record_of_other_cluster_to_that_cluster() {
-    let (cluster, other) = (Cluster::of_one(), Cluster::of_one());
+    let cluster = Cluster::of_one();
+    let other = Cluster::of_one();
     let scratch = cluster.directory().join("scratch");
     let (worker, id, _) = start_busy_worker(&cluster, &scratch);
     let (_other_worker, other_id, _) = start_busy_worker(&other, &scratch);

@@ -37,7 +37,8 @@ fn worker_releases_prefetched_job_that_waits_behind_long_job() {
     let released = eventually("a job is prefetched and released", SETTLE, || {
         let long = json!({"queue": "remote", "sleep": 300});
         let ids = session.submit_each(&[vec![short_job(); 60], vec![long, short_job()]].concat());
-        let (long, next) = (ids[60], ids[61]);
+        let long = ids[60];
+        let next = ids[61];
         eventually("the long job starts", SETTLE, || (session.job(long)["lease_phase"] == "running").then_some(()));
         let job = session.wait_status(next, "queued");
         session.verb(long, "cancel", json!({"kill": true}));

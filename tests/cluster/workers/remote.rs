@@ -29,7 +29,8 @@ fn worker_claims_and_starts_several_jobs_in_one_entry() {
 fn worker_finishes_and_claims_next_job_in_one_entry() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
-    let (first, next) = (command(&session, "sleep 0.5", json!({})), command(&session, "sleep 300", json!({})));
+    let first = command(&session, "sleep 0.5", json!({}));
+    let next = command(&session, "sleep 300", json!({}));
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
     let running = session.wait_status(next, "running");
     let ended = session.job(first);
@@ -68,7 +69,8 @@ fn worker_reports_pid_of_each_command() {
 fn worker_batches_reports_despite_one_expired_lease() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
-    let (go, again) = (cluster.directory().join("go"), cluster.directory().join("again"));
+    let go = cluster.directory().join("go");
+    let again = cluster.directory().join("again");
     let line = format!("echo '::raftq log begun'; while ! test -e {}; do sleep 0.05; done", go.display());
     let running: Vec<u64> = (0..3).map(|_| command(&session, &line, json!({"lease_ms": 60_000}))).collect();
     let line = format!("test -e {0} && exit 0; touch {0}; sleep 300", again.display());
@@ -113,7 +115,8 @@ fn log(session: &Session, id: u64) -> Vec<String> {
 fn failover_loses_no_job_of_remote_worker() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
-    let (runs, go) = (cluster.directory().join("runs"), cluster.directory().join("go"));
+    let runs = cluster.directory().join("runs");
+    let go = cluster.directory().join("go");
     let line = format!("echo $$ >> {}; while ! test -e {}; do sleep 0.05; done", runs.display(), go.display());
     let id = command(&session, &line, json!({}));
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--lease", "4s"]);
@@ -155,8 +158,10 @@ fn worker_never_exceeds_its_resources() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let needs = |needs: Value| command(&session, "sleep 300", json!({"needs": needs}));
-    let (first, second) = (needs(json!({"cores": 0.6})), needs(json!({"cores": 0.6})));
-    let (small, large) = (needs(json!({"cores": 0.4})), needs(json!({"ram_mb": 1001})));
+    let first = needs(json!({"cores": 0.6}));
+    let second = needs(json!({"cores": 0.6}));
+    let small = needs(json!({"cores": 0.4}));
+    let large = needs(json!({"ram_mb": 1001}));
     let arguments = ["worker", "--queue", "remote", "--slots", "4", "--cores", "1", "--ram", "1000M"];
     let _worker = Process::start(&cluster, "worker", &arguments);
     session.wait_status(first, "running");
@@ -296,7 +301,8 @@ fn first_signal_to_stopping_worker_preserves_grace_period() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let directory = cluster.directory().to_owned();
-    let (signal_file, checkpoint_file) = (directory.join("asked"), directory.join("kept"));
+    let signal_file = directory.join("asked");
+    let checkpoint_file = directory.join("kept");
     let script = format!(
         "trap 'touch {0}; sleep 1; touch {1}; exit 0' TERM; while true; do sleep 0.05; done",
         signal_file.display(),

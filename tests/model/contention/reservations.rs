@@ -33,7 +33,8 @@ fn urgent_four_gpu_job_starts_within_one_job_length_without_delaying_a_cpu_job()
     for (length_s, declared_s) in [(80, 80), (80, 0), (DAY_S, DAY_S), (DAY_S, 0)] {
         assert_holds_only_now(|level| {
             let mut cluster = busy_cluster(level, 1, &Task::new("g", length_s).declares_s(declared_s));
-            let (urgent, since) = (submit_urgent(&mut cluster), cluster.now());
+            let urgent = submit_urgent(&mut cluster);
+            let since = cluster.now();
             for _ in 0..3 {
                 cluster.run_for_s(length_s / 4);
                 let cpu = cluster.submit(1, &Task::new("g", DAY_S).priority(1).cores(1));

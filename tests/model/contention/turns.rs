@@ -175,6 +175,7 @@ fn queue_position_behind_many_tenants_reaches_the_maximum() {
 /// A round can be incomplete at each end of the measured time, so the counts can differ by two.
 fn equal_turns(cluster: &Cluster, tenants: &[&str], is_counted: impl Fn(&Spec) -> bool) -> Verdict {
     let counts: Vec<usize> = tenants.iter().map(|tenant| cluster.count(tenant, &is_counted)).collect();
-    let (least, most) = (counts.iter().min().expect("there are tenants"), counts.iter().max().expect("likewise"));
+    let least = counts.iter().min().expect("there are tenants");
+    let most = counts.iter().max().expect("likewise");
     require(*least > 2 && most - least <= 2, || format!("{tenants:?} got {counts:?} turns"))
 }

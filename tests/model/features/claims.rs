@@ -127,7 +127,8 @@ impl Run {
     }
 
     fn step(&mut self) {
-        let (name, now) = (pick(&mut self.random, &LIMIT_GROUPS), self.replica.now());
+        let name = pick(&mut self.random, &LIMIT_GROUPS);
+        let now = self.replica.now();
         match self.random.random_range(0..24) {
             0..6 => {
                 let specs: Vec<Spec> = (0..2).map(|_| self.spec()).collect();
@@ -156,7 +157,8 @@ impl Run {
     }
 
     fn spec(&mut self) -> Spec {
-        let (is_upgraded, random) = (self.is_upgraded(), &mut self.random);
+        let is_upgraded = self.is_upgraded();
+        let random = &mut self.random;
         let mut spec = Spec {
             queue: pick(random, &QUEUES).into(),
             priority: Some(Priority(random.random_range(-1..2))),
@@ -232,7 +234,8 @@ impl Run {
         let mut ready: Vec<&Job> = replica.live_jobs().filter(is_wanted).collect();
         ready.sort_by_key(|job| (job.priority(), job.id));
         let mut leased: Vec<&Job> = replica.live_jobs().filter(|job| job.lease().is_some()).collect();
-        let (mut free, mut supplies) = (claim.free.unwrap_or_default(), claim.named_resources.clone());
+        let mut free = claim.free.unwrap_or_default();
+        let mut supplies = claim.named_resources.clone();
         let mut granted = Vec::new();
         for job in ready {
             let admits = |name: &Arc<str>| {

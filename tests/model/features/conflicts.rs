@@ -103,7 +103,8 @@ fn retry_failed_job_after_its_replacement_succeeded_is_rejected() {
 
 #[test]
 fn atomic_submission_with_impossible_replacement_creates_nothing() {
-    let (mut replica, mut longer) = (Replica::new(), resubmission(OnConflict::Replace));
+    let mut replica = Replica::new();
+    let mut longer = resubmission(OnConflict::Replace);
     longer.ops.push(longer.ops[0].clone());
     let jobs = [resubmission(OnConflict::Replace), longer, spec()].map(|spec| Ok(Arc::new(spec))).into();
     let CommandResponse::Submitted(results) = replica.run(Command::Submit { jobs, atomic: true }) else {
@@ -200,7 +201,8 @@ fn resubmit_list_with_changed_dependency_stores_replacement() {
         let CommandResponse::Submitted(results) = response else { panic!("{response:?}") };
         results[1].as_ref().expect("the list is valid").id
     };
-    let (old, new) = (submit_list("first"), submit_list("corrected"));
+    let old = submit_list("first");
+    let new = submit_list("corrected");
     assert_eq!(replica.job(old).extras().replaced_by, Some(new));
     replica.run(Command::Kick { ids: vec![old] });
     assert_eq!(replica.status(old), Status::Canceled);

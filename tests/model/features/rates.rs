@@ -62,7 +62,8 @@ fn claim_through_failovers_never_exceeds_rate_and_finishes_all_jobs() {
 
 #[test]
 fn submit_after_group_has_emptied_still_obeys_rate() {
-    let (mut replica, rate) = (Replica::new(), Rate { count: 1, per_ms: 10_000 });
+    let mut replica = Replica::new();
+    let rate = Rate { count: 1, per_ms: 10_000 };
     let first = replica.submit(with_rate("smtp", rate));
     replica.run_to_success(first);
     replica.advance(9_999);
@@ -75,7 +76,8 @@ fn submit_after_group_has_emptied_still_obeys_rate() {
 
 #[test]
 fn submit_different_rate_leaves_existing_group_unchanged() {
-    let (mut replica, rate) = (Replica::new(), Rate { count: 1, per_ms: 10_000 });
+    let mut replica = Replica::new();
+    let rate = Rate { count: 1, per_ms: 10_000 };
     replica.submit(with_rate("smtp", rate));
     replica.submit(with_rate("smtp", Rate { count: 100, per_ms: 1_000 }));
     assert_eq!(replica.state.limit("smtp").rate, Some(rate));

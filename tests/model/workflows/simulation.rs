@@ -74,7 +74,8 @@ impl Simulation {
     }
 
     fn next_call(&self, id: JobId, fails: bool) -> LeaseAction {
-        let (job, stored) = (self.replica.job(id), self.replica.steps(id));
+        let job = self.replica.job(id);
+        let stored = self.replica.steps(id);
         let depth = QUEUES.iter().position(|queue| **queue == *job.shape.queue).expect("a known queue");
         for name in &STEPS[..if depth == 2 { 1 } else { STEPS.len() }] {
             let Some(step) = stored.iter().find(|step| *step.name == **name && !step.status.is_void()) else {

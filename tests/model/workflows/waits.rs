@@ -141,7 +141,8 @@ fn hold_suspended_job_keeps_its_waits() {
     let mut replica = Replica::new();
     let id = replica.begin(spec());
     replica.call(id, Suspend(wait_for("go", "go", None)));
-    let (hold, unhold) = (Command::Bury { ids: vec![id], reason: None }, Command::Kick { ids: vec![id] });
+    let hold = Command::Bury { ids: vec![id], reason: None };
+    let unhold = Command::Kick { ids: vec![id] };
     replica.accept(hold.clone());
     replica.accept(unhold.clone());
     assert_eq!(replica.status(id), Status::Blocked);
@@ -202,7 +203,8 @@ fn resubmit_failed_job_with_steps_keeps_its_payload() {
 fn record_beyond_limits_is_rejected() {
     let mut replica = Replica::new();
     replica.checks_every_entry = false;
-    let (long, large) = (replica.begin(spec()), replica.begin(spec()));
+    let long = replica.begin(spec());
+    let large = replica.begin(spec());
     let steps = (0..limits::STEPS_MAX).flat_map(|number| run(&number.to_string(), "1").steps).collect();
     replica.call(long, Record(NewSteps { steps, jobs: Vec::new() }));
     assert_eq!(replica.try_call(long, Record(run("more", "1"))), Err(StateCause::TooManySteps { max: 10_000 }.into()));

@@ -60,7 +60,9 @@ fn node_moves_to_another_machine() {
     traffic.wait_for_progress();
     site.stop(3, "raftq");
     let node = site.cluster.node(3);
-    let (path, api, peer) = (node.config_path(), node.api.clone(), node.peer.clone());
+    let path = node.config_path();
+    let api = node.api.clone();
+    let peer = node.peer.clone();
     let file = fs::read_to_string(&path).expect("the file is there");
 
     site.cluster.relocate(3);

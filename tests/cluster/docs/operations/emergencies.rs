@@ -83,7 +83,8 @@ fn recover_after_losing_two_of_three_nodes_resumes_traffic() {
     traffic.wait_for_progress();
 
     let account = traffic.finish(&site.cluster);
-    let (missing, mut before) = (account.missing(), account.acknowledged());
+    let missing = account.missing();
+    let mut before = account.acknowledged();
     before.retain(|id| *id < FIRST_AFTER_RESTORE);
     assert!(before.ends_with(&missing), "more is missing than what was acknowledged last: {missing:?}");
     let may_run = |job: &Value| if job["id"].as_u64().is_some_and(|id| ended.contains(&id)) { 1 } else { 3 };
@@ -190,7 +191,8 @@ fn start_moved_node_while_old_copy_runs_fails_with_hint() {
     traffic.wait_for_progress();
     site.stop(3, "raftq");
     let directory = site.cluster.directory().to_owned();
-    let (config, data) = (directory.join("old.toml"), directory.join("old"));
+    let config = directory.join("old.toml");
+    let data = directory.join("old");
     fs::copy(site.node(3).config_path(), &config).expect("copied");
     run_example(&site.cluster, &format!("cp -a '{}' '{}'", site.node(3).data_dir().display(), data.display()));
     let [config, data] = [&config, &data].map(|path| path.to_str().expect("text"));

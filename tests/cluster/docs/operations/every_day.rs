@@ -100,7 +100,8 @@ fn drain_and_pause_match_documented_table() {
     site.run(1, &quiesce);
     site.run(1, &deactivate);
     eventually("what runs in the pool ends", SETTLE, || (active("default") == 0).then_some(()));
-    let (pool, remote) = (ended("default"), ended("remote"));
+    let pool = ended("default");
+    let remote = ended("remote");
     eventually("remote workers go on", SETTLE, || (ended("remote") > remote).then_some(()));
     assert_eq!(ended("default"), pool, "the pool goes on");
     site.run(1, &activate);

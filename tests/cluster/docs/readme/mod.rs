@@ -126,7 +126,8 @@ fn backup_examples_restore_the_jobs_on_a_new_node() {
     let mut examples: Vec<Example> = console_blocks(page, "\n## Create a backup\n").remove(0);
     examples.extend(console_blocks(page, "\n## Restore\n").into_iter().flatten());
     let [backup, restore, resume] = &examples[..] else { panic!("expected 3 commands, found {}", examples.len()) };
-    let (old, new) = (Cluster::of_one(), Cluster::of_one());
+    let old = Cluster::of_one();
+    let new = Cluster::of_one();
     run_example(&old, "raftq submit -q later -- true");
     run_example(&old, &backup.command);
     fs::copy(old.directory().join("queue.raftq"), new.directory().join("queue.raftq")).expect("the backup exists");

@@ -22,7 +22,8 @@ fn printed_by(cluster: &Cluster, command: &str) -> String {
 fn worker_examples_start_and_drain_a_worker() {
     let cluster = Cluster::of_one();
     let blocks = console_blocks("docs/guides/workers.md", "## `raftq worker`");
-    let (start, list) = (&blocks[0][0].command, &blocks[1][0].command);
+    let start = &blocks[0][0].command;
+    let list = &blocks[1][0].command;
     let _worker = Process::start(&cluster, "worker", &start.split(' ').skip(1).collect::<Vec<_>>());
     eventually("the worker is listed", SETTLE, || printed_by(&cluster, list).contains("gpu-1").then_some(()));
 

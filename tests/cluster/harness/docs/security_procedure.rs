@@ -43,7 +43,8 @@ impl Step {
 pub fn steps(heading: &str) -> Vec<Step> {
     let page = PAGES.map(super::operations::read_page).concat();
     let (_, below) = page.split_once(heading).expect("the heading is there");
-    let (mut steps, mut is_code) = (Vec::<Step>::new(), false);
+    let mut steps = Vec::<Step>::new();
+    let mut is_code = false;
     for line in below.split("\n## ").next().expect("a part").lines() {
         if !is_code && line.split_once(". ").is_some_and(|(number, _)| number.parse::<u8>().is_ok()) {
             steps.push(Step::default());
@@ -176,7 +177,8 @@ impl<'c> Operator<'c> {
             text = text.replace(&format!("{theirs}:7501"), &as_name(&member.peer));
             text = text.replace(&theirs, host);
         }
-        let (etc, data) = (self.etc(node), node.data_dir());
+        let etc = self.etc(node);
+        let data = node.data_dir();
         text = text.replace("/etc/raftq", &etc.display().to_string());
         text = text.replace("/var/lib/raftq", &data.display().to_string());
         ["sudo -u raftq ", "sudo ", "-o raftq-worker ", "-o raftq "]

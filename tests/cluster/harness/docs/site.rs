@@ -153,7 +153,8 @@ impl Site {
 
     /// Runs `raftq cluster status` until it shows this machine's node as reachable with a lag near 0.
     pub fn wait_for_catch_up(&self, machine: u64, status: &str) {
-        let (id, words) = (self.node(machine).id.to_string(), status.split(' ').skip(1).collect::<Vec<_>>());
+        let id = self.node(machine).id.to_string();
+        let words = status.split(' ').skip(1).collect::<Vec<_>>();
         eventually(&format!("`{status}` shows node {id} without a lag"), SETTLE, || {
             let exports: Vec<_> = self.exports.iter().map(|(variable, value)| (*variable, value.as_str())).collect();
             let (_, shown) = Process::output_with(&self.cluster, &exports, &words);

@@ -46,9 +46,11 @@ impl Traffic {
     }
 
     fn of(cluster: &Cluster, queues: &'static [&'static str]) -> Self {
-        let (client, runs) = (cluster.client(), cluster.directory().join("runs"));
+        let client = cluster.client();
+        let runs = cluster.directory().join("runs");
         let answers = Arc::<Mutex<Answers>>::default();
-        let (known, file) = (Arc::clone(&answers), runs.clone());
+        let known = Arc::clone(&answers);
+        let file = runs.clone();
         let mut queues = queues.iter().copied().cycle();
         let load = Load::start(move || {
             let queue = queues.next().expect("it has no end");

@@ -73,7 +73,8 @@ impl Drop for Lsf {
 #[test]
 fn autoscale_on_lsf_runs_jobs_and_cancels_surplus_workers() {
     let cluster = Cluster::of_one();
-    let (session, lsf) = (Session::new(&cluster, "etl"), Lsf::new(&cluster, 1));
+    let session = Session::new(&cluster, "etl");
+    let lsf = Lsf::new(&cluster, 1);
     let _runners = lsf.runners(&cluster, "runners", &["--max", "3", "--", "-P", "lab"]);
     let ids = session.submit_each(&vec![json!({"queue": "etl", "shell": "sleep 1", "needs": {"ram_mb": 2000}}); 5]);
     eventually("workers were submitted", SOON, || lsf.read("submitted").contains("[1-3]").then_some(()));
@@ -93,7 +94,8 @@ fn autoscale_on_lsf_runs_jobs_and_cancels_surplus_workers() {
 #[test]
 fn autoscale_on_lsf_requests_gpus_for_gpu_jobs() {
     let cluster = Cluster::of_one();
-    let (session, lsf) = (Session::new(&cluster, "etl"), Lsf::new(&cluster, 0));
+    let session = Session::new(&cluster, "etl");
+    let lsf = Lsf::new(&cluster, 0);
     let _runners = lsf.runners(&cluster, "runners", &["--max", "1"]);
     session.submit(&json!({"queue": "etl", "shell": "true", "resources": {"gpu": 2}}));
     let script =
@@ -137,7 +139,8 @@ fn autoscale_on_lsf_adapts_to_site_units_and_limits() {
 #[test]
 fn autoscale_with_lsf_rejection_reports_the_cause() {
     let cluster = Cluster::of_one();
-    let (session, lsf) = (Session::new(&cluster, "etl"), Lsf::new(&cluster, 4));
+    let session = Session::new(&cluster, "etl");
+    let lsf = Lsf::new(&cluster, 4);
     lsf.write("refuses", "");
     let _runners = lsf.runners(&cluster, "runners", &[]);
     let id = session.submit(&json!({"queue": "etl", "shell": "true"}));
@@ -157,7 +160,8 @@ fn autoscale_with_lsf_rejection_reports_the_cause() {
 #[test]
 fn autoscale_after_repeated_crashes_respects_max_workers() {
     let cluster = Cluster::of_one();
-    let (session, lsf) = (Session::new(&cluster, "etl"), Lsf::new(&cluster, 2));
+    let session = Session::new(&cluster, "etl");
+    let lsf = Lsf::new(&cluster, 2);
     session.submit_each(&vec![json!({"queue": "etl", "shell": "sleep 300"}); 20]);
     for round in 0..5 {
         let runners = lsf.runners(&cluster, &format!("runners-{round}"), &["--max", "4"]);

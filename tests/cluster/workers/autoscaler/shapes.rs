@@ -15,8 +15,8 @@ const SOON: Duration = Duration::from_secs(30);
 
 /// Starts `raftq runners` with the mock, which keeps its files in the cluster's directory.
 fn start_runners(cluster: &Cluster, flags: &[&str]) -> Process {
-    let (directory, script) =
-        (cluster.directory(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/workers/autoscaler/slurm"));
+    let directory = cluster.directory();
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/workers/autoscaler/slurm");
     for name in ["sinfo", "squeue", "sbatch", "scancel"] {
         symlink(script, directory.join(name)).expect("the directory is writable");
     }

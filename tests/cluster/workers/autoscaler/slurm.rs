@@ -61,7 +61,8 @@ impl Slurm {
         for directory in ["state", "n1", "n2"] {
             fs::create_dir_all(self.run.join(directory)).expect("a directory");
         }
-        let (run, root) = (self.run.display().to_string(), self.root.display().to_string());
+        let run = self.run.display().to_string();
+        let root = self.root.display().to_string();
         let host = fs::read_to_string("/proc/sys/kernel/hostname").expect("readable");
         let host = host.trim().split('.').next().expect("the first part");
         let text = include_str!("slurm.conf").replace("RUN", &run).replace("ROOT", &root).replace("HOSTNAME", host);

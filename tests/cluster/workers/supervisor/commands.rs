@@ -221,7 +221,8 @@ async fn directives_and_output_are_available_while_running() {
                 echo cp > $RAFTQ_CHECKPOINT_FILE; sleep 1000";
     let handle = rig.start(json!({ "shell": line }));
     let mut log = Vec::new();
-    let (mut progress, mut checkpoint) = (None, None);
+    let mut progress = None;
+    let mut checkpoint = None;
     while checkpoint.is_none() || progress.is_none() {
         tokio::time::timeout(DEADLINE, handle.wait_for_updates()).await.expect("there are updates");
         let updates = handle.take_updates();

@@ -153,7 +153,9 @@ async fn memory_pressure_kills_command_furthest_over_its_request() {
         let hold = format!("x=$(head -c {megabytes}000000 /dev/zero | tr '\\0' x); echo ready; sleep 1000; echo $x");
         rig.runner.run(Task { needs_ram_mb, ..rig.task("exec", json!({ "shell": hold })) })
     };
-    let (within, small, over) = (holding(150, 4_000), holding(1, 0), holding(100, 10));
+    let within = holding(150, 4_000);
+    let small = holding(1, 0);
+    let over = holding(100, 10);
     for handle in [&within, &small, &over] {
         until_output(handle, "ready").await;
     }
@@ -248,7 +250,8 @@ async fn leadership_permit_expiry_interrupts_commands() {
     let directory = tempfile::tempdir().unwrap();
     let runner = Runner::new(SupervisorHandle::start(supervisor_options(directory.path().into())).unwrap());
     let early = |lease| runner.run(task(lease, "exec", json!({"argv": ["true"]})));
-    let (stopped, waits) = (early(10), early(11));
+    let stopped = early(10);
+    let waits = early(11);
     stopped.interrupt(Duration::ZERO);
     let report = report_of(&stopped).await;
     assert_failed(&report, FailureReason::Interrupted);
@@ -320,7 +323,8 @@ async fn lease_expiry_interrupts_only_its_command() {
         task.permit = RunPermit::Lease(Boottime::now().after_ms(ms));
         rig.runner.run(task)
     };
-    let (left, extended) = (leased(1001, 400), leased(1002, 400));
+    let left = leased(1001, 400);
+    let extended = leased(1002, 400);
     rig.runner.extend_lease(LeaseId(1002), Boottime::now().after_ms(60_000));
     assert_failed(&report_of(&left).await, FailureReason::Interrupted);
     until_async("the other runs", || extended.pid().is_some()).await;
