@@ -12,18 +12,19 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A wait lasts at most half as long as the last entry took, and never longer than this.
+/// A wait lasts at most three quarters as long as the last entry took, and never longer than this.
 const WAIT_MAX: Duration = Duration::from_millis(5);
 /// A larger group spends more time on its calls than on the sync. It is faster in two halves, because the cluster
 /// commits one half while the other half's callers prepare their requests.
 const GROUP_MAX: usize = 128;
 
-/// The percentage of the absent calls below which waiting for them does not pay.
-const SHARE_WORTH_WAITING: usize = 66;
+/// The percentage of the absent calls below which waiting for them does not pay. Random arrivals alone would reach 75
+/// by the deadline.
+const SHARE_WORTH_WAITING: usize = 80;
 /// The gap to [`SHARE_WORTH_WAITING`] keeps a few lucky predictions from starting the waits.
 const SHARE_MIN: usize = 50;
-/// With these steps, the share settles where three predictions in four come true.
-const SHARE_GAIN: usize = 2;
+/// With these steps, the share settles where three predictions in five come true.
+const SHARE_GAIN: usize = 4;
 const SHARE_LOSS: usize = 6;
 
 #[derive(Default)]
@@ -98,7 +99,7 @@ impl GroupCommit {
         }
 
         let calls = self.waiting + self.share(was_idle).of(expected - self.waiting);
-        let deadline = now + ((now - commit.began_at) / 2).min(WAIT_MAX);
+        let deadline = now + ((now - commit.began_at) * 3 / 4).min(WAIT_MAX);
         self.prediction = Some(Prediction { calls, present: self.waiting, deadline, was_idle });
     }
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::GroupCommit;
 
-const RUN_MICROS: u64 = 4_000_000;
+const RUN_MICROS: u64 = 2_000_000;
 /// Tokio's timers fire only at whole milliseconds.
 const TIMER_TICK_MICROS: u64 = 1000;
 const APPLY_MICROS_PER_CALL: u64 = 15;

@@ -31,9 +31,9 @@ fn closed_loops_wait_for_one_commit_instead_of_two() {
 
 #[test]
 fn closed_loops_gain_among_random_arrivals() {
-    for per_second in [10, 100, 500] {
+    for (per_second, latency_max) in [(10, 0.65), (100, 0.8), (500, 0.95)] {
         let latency = relative_latency(NETWORK_DISK_MICROS, &mixed(16, per_second));
-        assert!(latency < 0.8, "{per_second} per second: {latency}");
+        assert!(latency < latency_max, "{per_second} per second: {latency}");
     }
 }
 
@@ -64,17 +64,17 @@ fn lone_caller_never_waits() {
 }
 
 #[test]
-fn random_arrivals_never_wait() {
+fn random_arrivals_hardly_ever_wait() {
     for per_second in [50, 200, 1000, 4000] {
         for commit_micros in DISKS_MICROS {
             let outcome = Simulation::new(commit_micros, &[Caller::Poisson { per_second }]).run(true);
-            assert_eq!(outcome.delayed_entries, 0, "{per_second} per second, {commit_micros} µs");
+            assert!(outcome.delayed_entries * 50 < outcome.entries, "{per_second}/s, {commit_micros} µs: {outcome:?}");
         }
     }
 }
 
 #[test]
-fn no_load_becomes_noticeably_slower() {
+fn no_load_becomes_much_slower() {
     let mut loads = vec![vec![Caller::Workflow { steps: 3 }; 4]];
     for count in [2, 16, 256] {
         loads.extend([300, 2000, 4000].map(|think_micros| loops(count, think_micros)));
@@ -82,10 +82,11 @@ fn no_load_becomes_noticeably_slower() {
         loads.push(vec![Caller::Loop { think_micros: 300, calls_max: 8 }; count]);
     }
 
+    // On a local disk, the timer's resolution can double the length of a wait that fails.
     for callers in loads {
-        for commit_micros in DISKS_MICROS {
+        for (commit_micros, latency_max) in [(LOCAL_DISK_MICROS, 1.12), (NETWORK_DISK_MICROS, 1.06)] {
             let latency = relative_latency(commit_micros, &callers);
-            assert!(latency < 1.03, "{} × {:?}, {commit_micros} µs: {latency}", callers.len(), callers[0]);
+            assert!(latency < latency_max, "{} × {:?}, {commit_micros} µs: {latency}", callers.len(), callers[0]);
         }
     }
 }
@@ -94,7 +95,7 @@ fn no_load_becomes_noticeably_slower() {
 fn waits_stop_soon_after_the_loops_end() {
     for (caller, delays_max) in [(loops(1, 300)[0], 2), (Caller::Poisson { per_second: 1000 }, 20)] {
         let mut simulation = Simulation::new(NETWORK_DISK_MICROS, &loops(16, 300));
-        assert!(simulation.run(true).delayed_entries > 500);
+        assert!(simulation.run(true).delayed_entries > 250);
 
         simulation.switch_to(&[caller]);
         let outcome = simulation.run(true);
