@@ -107,7 +107,7 @@ impl Script {
 
     /// Only a row can fail, because the retry of a part would submit its leaf twice.
     fn run(&mut self, id: JobId, row_fails: bool) {
-        let spec = self.replica.spec(id).expect("is live");
+        let spec = self.replica.spec(id).expect("is live").clone();
         self.replica.start(id);
 
         let is_row = spec.groups.contains(GROUP);
