@@ -227,7 +227,7 @@ fn request_that_panics_on_two_versions_is_skipped_manually() {
     let [status, why, folder, leave_out] = commands("A request that raftq fails on");
     let cluster = Cluster::builder().configure();
     let set_version = |id: u64, version: u64| {
-        cluster.node(id).set_shell_prelude(&format!("export RAFTQ_TEST_VERSION={version}+panics"))
+        cluster.node(id).set_shell_prelude(&format!("export RAFTQ_TEST_VERSION={version}+panics"));
     };
     for (id, version) in [(1, 1), (2, 1), (3, 2)] {
         set_version(id, version);
