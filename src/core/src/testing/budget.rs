@@ -270,7 +270,7 @@ fn unhold_costs_the_same_however_many_batches_exist() {
 #[test]
 fn charges_of_common_commands_are_stable() {
     assert_eq!(charges_at(FeatureLevel(14)), [7, 1, 14, 20, 10, 18]);
-    assert_eq!(charges_at(FeatureLevel::NEWEST), [7, 1, 14, 20, 10, 17]);
+    assert_eq!(charges_at(FeatureLevel::NEWEST), [7, 1, 16, 20, 10, 17]);
 }
 
 fn charges_at(level: FeatureLevel) -> Vec<u64> {

@@ -57,6 +57,7 @@ fn extend_outdated(
                 let input_of = |on: &JobRef| job_of(list.resolve_position(position, on)?);
                 let retries_input = spec.awaited().any(|on| match on {
                     JobRef::Group(group) => retried_groups.contains(group),
+                    JobRef::Id(input) => is_retried(view, *input) && lines.contains(&LineOutcome::Job(*input)),
                     _ => input_of(on).is_some_and(|input| is_retried(view, input)),
                 });
                 if is_retried(view, id) {
