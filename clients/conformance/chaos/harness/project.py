@@ -25,6 +25,7 @@ class Rule:
 class Command:
     arguments: list[str]
     stdin: str = ""
+    exit_codes: tuple[int, ...] = (0,)
 
 
 class Names:
@@ -93,6 +94,51 @@ class Table:
 
         rules += own
         members[self.group] = [rule.target for rule in own]
+
+
+@dataclass
+class Fanout:
+    """Each row submits a table of parts, whose keys and commands stay the same when the row's file changes."""
+
+    group: str
+    rows: dict[str, Row]
+    parts_group: str
+
+    def edit(self, names: Names, _earlier: list[str]) -> None:
+        choices = names.choices
+        sample = choices.choice(list(self.rows))
+        match choices.choice(["label", "label", "label", "parts", "remove", "add", "group"]):
+            case "label":
+                self.rows[sample].label = names.label()
+            case "parts":
+                self.rows[sample].children = 3 - self.rows[sample].children
+            case "group":
+                self.parts_group = f"{self.group}.parts" if self.parts_group == self.group else self.group
+            case "remove" if len(self.rows) > 1:
+                del self.rows[sample]
+            case _:
+                self.rows[names.fresh()] = Row(children=1)
+
+    def repair(self) -> None:
+        for row in self.rows.values():
+            row.label = row.label.replace(BAD, "fixed")
+
+    def command(self) -> Command:
+        lines = ["sample,label,parts", *(f"{sample},{row.label},{row.children}" for sample, row in self.rows.items())]
+        job = ["sh", "job.sh", "{sample}", "{label}", "0", "0", self.parts_group, "{parts}"]
+        flags = ["--group", self.group, "--key", "sample", "--table", "-"]
+
+        # A merge does not wait for the jobs that have yet to be submitted to another group.
+        waiting = [] if self.parts_group == self.group else ["--wait"]
+        return Command([*flags, *waiting, "--", *job], "\n".join(lines), (0, 1) if waiting else (0,))
+
+    def add_rules(self, rules: list[Rule], members: dict[str, list[str]]) -> None:
+        members[self.group] = list(self.rows)
+        members[f"{self.group}.parts"] = []
+        for sample, row in self.rows.items():
+            parts = [f"{sample}.{part}.{self.parts_group}" for part in range(1, row.children + 1)]
+            rules += [Rule(sample, row.label, []), *(Rule(part, "part", [sample]) for part in parts)]
+            members[self.parts_group] += parts
 
 
 @dataclass
@@ -191,11 +237,12 @@ class Merge:
 
 @dataclass
 class Project:
-    stages: list[Table | Pipeline | Merge]
+    stages: list[Table | Fanout | Pipeline | Merge]
 
     @classmethod
     def start(cls, group: str, names: Names) -> "Project":
         steps = f"{group}.steps"
+        fan = f"{group}.fan"
         first = names.fresh()
         return cls(
             [
@@ -204,6 +251,8 @@ class Project:
                 Pipeline(steps, {first: Step([steps]), names.fresh(): Step([steps, f"{steps}.side"], after=[first])}),
                 Table(f"{group}.rows", [steps], {names.fresh(): Row()}),
                 Merge(f"{group}.all", [group, f"{group}.rows"], names.fresh()),
+                Fanout(fan, {names.fresh(): Row(children=1), names.fresh(): Row(children=2)}, f"{fan}.parts"),
+                Merge(f"{fan}.all", [fan, f"{fan}.parts"], names.fresh()),
             ]
         )
 

@@ -4,26 +4,36 @@ import copy
 import json
 import shlex
 import subprocess
+from contextlib import closing
 
-from chaos.harness.project import BAD, Names, Project
+import pytest
+
+from chaos.harness.project import BAD, Names, Project, Row
+from chaos.harness.terminal import Terminal
 from chaos.promises import Promise
 from runner.polling import until
 
-ROUNDS = 5
+ROUNDS = 4
 ACTIVE = "queued,reserved,running,canceling"
-#: Its arguments are the target, the label, the number of dependencies, and the number and the group of the children.
+#: Its arguments are the target, the label, the number of dependencies, the number and the group of the children, and the
+#: number of keyed parts for that group. A part has the name of its input instead of the number of dependencies.
 JOB_SCRIPT = r"""
 set -e
 echo "$1" >>runs
 case $2 in bad*) exit 1 ;; esac
-inputs=
-[ "$3" = 0 ] || inputs=$(raftq inputs)
+case $3 in
+    0) inputs= ;;
+    x*) inputs="\"result\":\"$(cat "$3")\"" ;;
+    *) inputs=$(raftq inputs) ;;
+esac
 text="$1:$2:$(printf %s "$inputs" | sed -n 's/.*"result":"\([^"]*\)".*/\1\n/p' | grep . | sort | cksum)"
 echo "$text" >"$1"
 echo "\"$text\"" >"$RAFTQ_RESULT_FILE"
 for child in $(seq "${4:-0}"); do
     echo "{\"groups\": [\"$5\"], \"argv\": [\"sh\", \"job.sh\", \"$1.$child.$2\", \"$2\", \"0\"]}" >>"$RAFTQ_JOBS_FILE"
 done
+[ -z "$6" ] || { echo part; seq "$6"; } |
+    raftq submit --group "$5" --table - --key part --prune -- sh job.sh "$1.{part}.$5" part "$1"
 """
 
 
@@ -40,11 +50,18 @@ def run_script(terminal, project, choices):
         flags = ["--prune", "--per-request", choices.choice(["1", "1000"])]
         if "--file" not in command.arguments:
             flags += ["--on-failure", choices.choice(["bury", "error"])]
-        terminal.run("submit", *flags, *command.arguments, stdin=command.stdin)
+        terminal.run("submit", *flags, *command.arguments, stdin=command.stdin, exit_codes=command.exit_codes)
 
 
 def wait_for_none(terminal, statuses):
     until(f"no job to be {statuses}", lambda: not terminal.api.pages("/v1/jobs", "jobs", status=statuses))
+
+
+def change_jobs(terminal, command, status):
+    """A job can leave this status before the command arrives, and then rejects it."""
+    jobs = terminal.api.pages("/v1/jobs", "jobs", status=status)
+    if jobs:
+        terminal.run(command, *(str(job["id"]) for job in jobs), exit_codes=(0, 1, 4))
 
 
 def compare_with_make(terminal, project, verdict, directory):
@@ -70,7 +87,7 @@ def test_script_after_edits_and_failures_equals_make(lifetime, verdict, repetiti
     for round_number in range(ROUNDS * repetitions):
         # This version can fail, and the next edit can arrive while it runs.
         history.append(copy.deepcopy(project))
-        for position in choices.sample(range(len(project.stages)), 3):
+        for position in choices.sample(range(len(project.stages)), 4):
             project.edit(names, position)
         run_script(user, project, choices)
 
@@ -79,10 +96,14 @@ def test_script_after_edits_and_failures_equals_make(lifetime, verdict, repetiti
             project = copy.deepcopy(choices.choice(history))
             run_script(user, project, choices)
         elif any(BAD in rule.label for rule in project.rules()) or choices.random() < 0.3:
+            # The jobs on hold must also receive the new row.
+            change_jobs(user, "hold", "blocked")
             for stage in project.stages:
                 stage.repair()
             project.stages[0].version = names.fresh()
+            project.stages[0].rows[names.fresh()] = Row()
             run_script(user, project, choices)
+            change_jobs(user, "unhold", "buried")
 
         wait_for_none(user, f"{ACTIVE},blocked")
         compare_with_make(user, project, verdict, tmp_path / f"make{round_number}")
@@ -92,6 +113,41 @@ def test_script_after_edits_and_failures_equals_make(lifetime, verdict, repetiti
     run_script(user, project, choices)
     wait_for_none(user, f"{ACTIVE},blocked")
     assert (user.directory / "runs").read_text() == "", user.take_transcript()
+
+
+@pytest.mark.parametrize("by_group", [False, True], ids=["job", "group"])
+def test_cleanup_runs_after_each_failure_of_a_retried_job(terminal, by_group):
+    for _ in range(2):
+        load = terminal.run("submit", "--group", terminal.name, "--key", "load", "--", "false").strip()
+        failure = f"group:{terminal.name}:failed" if by_group else f"{load}:failed"
+        cleanup = ["--group", f"{terminal.name}.cleanup", "--key", "cleanup", "--depends", failure]
+        terminal.run("submit", *cleanup, "--wait", "--shell", "echo cleaned >>log")
+
+    assert (terminal.directory / "log").read_text() == "cleaned\n" * 2
+    assert "does not wait" not in terminal.take_transcript()
+
+
+def test_prune_names_the_unfinished_jobs_of_a_removed_stage(terminal):
+    first = {"as": "first", "groups": [terminal.name], "queue": terminal.name, "shell": "true"}
+    second = first | {"as": "second", "groups": [f"{terminal.name}.second"], "depends": [["@first", ["success"]]]}
+    pipeline = ["submit", "--key", "as", "--prune", "--file", "-"]
+    _, removed = terminal.run(*pipeline, stdin=f"{json.dumps(first)}\n{json.dumps(second)}").split()
+
+    terminal.run(*pipeline, stdin=json.dumps(first))
+
+    assert f"in groups that the file does not name ({removed})" in terminal.last_notes
+
+
+def test_merge_in_the_group_of_another_operator_warns(node, terminal, tmp_path):
+    submit = ["submit", "--queue", terminal.name, "--group"]
+    warnings = []
+    for name in ("first", "second"):
+        with closing(Terminal(node, tmp_path, node.token_file(f"{name}-operator", "operate"))) as operator:
+            operator.run(*submit, terminal.name, "--key", "row", "--", "true")
+            operator.run(*submit, operator.name, "--key", "merge", "--depends", f"group:{terminal.name}:success", "--", "true")
+            warnings.append("jobs of another user" in operator.last_notes)
+
+    assert warnings == [False, True]
 
 
 def test_second_project_warns_and_cancels_the_first_ones_merge(terminal):

@@ -4,10 +4,11 @@ import json
 import random
 import re
 import shlex
+from contextlib import closing
 
 import pytest
 
-from chaos.harness.terminal import finish
+from chaos.harness.terminal import Terminal, finish
 from chaos.promises import Promise
 from runner.polling import until
 
@@ -123,6 +124,35 @@ def test_keyed_rows_replace_only_the_rows_of_their_own_night(node, terminal, ver
         verdict.compare(Promise.RUN_OUTCOMES, {"expected": states, "shown": shown}, terminal.take_transcript())
         assert summary in terminal.last_notes
     assert {job["index"] for job in terminal.api.pages("/v1/jobs", "jobs", group=terminal.name, fields="id,index")} == {1}
+
+
+def test_keyed_work_below_a_run_belongs_to_its_own_night(node, terminal, verdict):
+    add_schedule(node, terminal, "--cron", "@daily", "--paused")
+    backfill(node, terminal, 1, 2)
+    senders = claim(terminal, "run")
+    for kind in ("stage", "load"):
+        job = ["--group", f"{terminal.name}.{kind}", "--queue", terminal.name, "--key", kind, "--kind", kind, "--args", "0"]
+        for sender in senders:
+            terminal.run("submit", *job, in_job=sender["job"]["id"])
+        end(terminal, senders)
+        senders = claim(terminal, kind)
+
+    end(terminal, senders[:1], "failure")
+    end(terminal, senders[1:])
+
+    shown = sorted(run["state"] for run in schedule(node, terminal, "show")["runs"])
+    verdict.compare(Promise.RUN_OUTCOMES, {"expected": ["failed", "succeeded"], "shown": shown}, terminal.take_transcript())
+
+
+def test_backfill_of_successful_night_says_that_it_keeps_named_work(node, terminal, tmp_path):
+    add_schedule(node, terminal, "--cron", "@daily", "--paused")
+    backfill(node, terminal, 1, 1)
+    end(terminal, claim(terminal, "run"))
+
+    with closing(Terminal(node, tmp_path, node.admin_token_file)) as admin:
+        admin.run("schedule", "backfill", terminal.name, "--from", "1970-01-02T00:00:00Z", "--to", "1970-01-03T00:00:00Z")
+
+    assert "this repeats 1 run that did not fail; unchanged jobs with --key or --once are kept" in admin.last_notes
 
 
 @pytest.mark.parametrize("identity", [["--once"], ["--unique", "publish"]], ids=["replaced", "kept"])
