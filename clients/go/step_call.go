@@ -306,9 +306,7 @@ func (c *stepCall) receive() (*step, *storedStep, error) {
 	if s.isFailedByFinalRun && stored.Error != "" {
 		r.finalRun = nil
 	}
-	if stored.isCancellation() {
-		r.receivedCancellations = append(r.receivedCancellations, s.Name)
-	}
+	r.isCancellationUnanswered = r.isCancellationUnanswered || stored.isCancellation()
 	r.failedSteps = append(r.failedSteps, s.Name)
 	return s, nil, newStepError(stored)
 }

@@ -23,9 +23,10 @@ type catchUpState struct {
 	interrupted            []string
 	hasReachedInterruption bool
 	// causes has the failed steps for which the handler is compensating, until it calls one of them.
-	causes                []string
-	receivedCancellations []string
-	held                  []*stepCall
+	causes []string
+	held   []*stepCall
+	// isCancellationUnanswered means that the handler has called no step since it received its cancellation.
+	isCancellationUnanswered bool
 }
 
 func newCatchUpState(outcomes []*storedStep, replay *replayState, isFinal bool) catchUpState {
@@ -64,14 +65,19 @@ func (s *catchUpState) isBehind() bool {
 	return s.awaitsCause() || len(s.unreached) > 0 && len(s.landmarks) > 0
 }
 
-// hasSkippedCompensation judges a handler that has ended. An uncalled step may have been removed, or moved behind the
-// cancellation, where nothing has undone it.
-func (s *catchUpState) hasSkippedCompensation(isSuccess bool, failedSteps []string) bool {
+func (s *catchUpState) hasSkippedCompensation(isSuccess bool) bool {
 	if s.awaitsCause() {
 		return isSuccess
 	}
-	isOwnFailure := func(name string) bool { return !slices.Contains(s.receivedCancellations, name) }
-	return len(s.unreached) > 0 && len(s.receivedCancellations) > 0 && (isSuccess || !slices.ContainsFunc(failedSteps, isOwnFailure))
+	return s.isCancellationUnanswered && s.unreached[s.last]
+}
+
+// skippedStepsWarning names the steps that a canceled handler has skipped. Only its author knows whether they had to be undone.
+func (r *workflowRun) skippedStepsWarning() string {
+	if len(r.unreached) == 0 || !r.hasReceivedCancellation {
+		return ""
+	}
+	return fmt.Sprintf("raftq: the handler ended without calling the finished steps %s; check their effects", r.listUnreached())
 }
 
 func (s *catchUpState) noteCalled(name string) {
@@ -81,9 +87,10 @@ func (s *catchUpState) noteCalled(name string) {
 	}
 	delete(s.landmarks, name)
 	delete(s.unreached, name)
+	s.isCancellationUnanswered = false
 }
 
-func (s *catchUpState) unreachedError() error {
+func (s *catchUpState) listUnreached() string {
 	names := slices.Clone(s.causes)
 	for name := range s.unreached {
 		names = append(names, name)
@@ -95,26 +102,20 @@ func (s *catchUpState) unreachedError() error {
 	if len(names) > maxNamedSteps {
 		names, more = names[:maxNamedSteps], fmt.Sprintf(" and %d more", len(names)-maxNamedSteps)
 	}
+	return fmt.Sprintf("%q%s", names, more)
+}
+
+func (s *catchUpState) unreachedError() error {
 	const hint = "deploy code that calls them, and retry the job"
-	return fmt.Errorf("cannot compensate: the handler has not reached the finished steps %q%s; %s", names, more, hint)
+	return fmt.Errorf("cannot compensate: the handler has not reached the finished steps %s; %s", s.listUnreached(), hint)
 }
 
 // The remaining methods require the run's mutex.
 
-func (r *workflowRun) isCanceled() bool {
-	return r.finalRun != nil && r.finalRun.Reason == reasonCanceled
-}
-
-// canSkipRemovedSteps never lets a cancellation precede the newest outcome, so that a rollback can still undo all steps in order.
-func (r *workflowRun) canSkipRemovedSteps() bool {
-	isEarly := r.isCanceled() && r.unreached[r.last]
-	return r.hasReachedInterruption && !r.awaitsCause() && !isEarly
-}
-
 // canStartEarly reports whether a held step is new and can run. A wait for a signal never can, because it might never end.
 func (s *step) canStartEarly() bool {
 	r := s.call.run
-	if r.awaitsCause() || r.isCanceled() {
+	if r.awaitsCause() || r.finalRun != nil && r.finalRun.Reason == reasonCanceled {
 		return false
 	}
 
@@ -148,7 +149,7 @@ func (r *workflowRun) advanceHeldCalls() bool {
 	case r.releaseHeldCalls((*stepCall).acceptIfAdded):
 	case len(r.undecided) > len(r.held):
 		return false
-	case r.canSkipRemovedSteps():
+	case r.hasReachedInterruption && !r.awaitsCause():
 		clear(r.landmarks) // A deploy has removed the remaining steps.
 		r.releaseHeldCalls((*stepCall).canBegin)
 	default:

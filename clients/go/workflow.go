@@ -140,9 +140,12 @@ func (w *workflow) run() (r *workflowRun, extraPatience time.Duration) {
 	defer r.mu.Unlock()
 	r.isDetached = r.endCause == nil
 	isOwnOutcome, isSuccess := r.isDetached && outcome.Action == "finish", outcome.Outcome == "success"
-	if isOwnOutcome && r.hasSkippedCompensation(isSuccess, r.failedSteps) {
+	if isOwnOutcome && r.hasSkippedCompensation(isSuccess) {
 		// A retry must replay the cancellation.
 		outcome, r.failedSteps = permanentFailureCall(r.unreachedError()), nil
+	} else if warning := r.skippedStepsWarning(); isOwnOutcome && warning != "" {
+		w.attempt.task.endReplay()
+		w.attempt.task.Logf("%s", warning)
 	}
 	r.end(errHandlerReturned, outcome)
 	if r.outcome.Outcome == "success" || r.outcome.Cause == releaseSnoozed || r.endCause == ErrSuspended {

@@ -70,22 +70,35 @@ def test_cancellation_after_deploy_arrives_after_finished_steps(scenario: Scenar
         assert [step for step in step_names(worker, job_id) if step != "audit"] == ["reserve", "charge", "refund"]
 
 
-def test_cancellation_that_misses_finished_steps_fails_until_rollback(scenario: Scenario) -> None:
-    #: Each program has the step that it misses, and says whether it can compensate for the others.
-    deploys: list[tuple[list[Json], str, bool]] = [
-        ([{"run": "audit"}, RESERVE, *ORDER], "charge", False),
-        ([{"wait": "consent"}, RESERVE, *ORDER], "charge", False),
-        ([CHARGE, {"try": [{"wait": "consent"}, RESERVE], "undo": [REFUND]}, APPROVAL], "reserve", False),
-        ([RESERVE, SHIP], "charge", False),
-        ([SHIP], "charge", False),
-        ([RESERVE, APPROVAL, CHARGE], "charge", False),
-        ([*ORDER, RESERVE], "reserve", True),
+def test_cancellation_after_removal_of_finished_step_compensates_and_names_that_step(scenario: Scenario) -> None:
+    deploys: list[tuple[list[Json], str]] = [
+        (ORDER, "reserve"),
+        ([RESERVE, APPROVAL], "charge"),
+        ([RESERVE, APPROVAL, CHARGE], "charge"),
     ]
-    worker, jobs = cancel_after_deploys(scenario, [program for program, _, _ in deploys])
+    worker, jobs = cancel_after_deploys(scenario, [program for program, _ in deploys])
 
-    for job_id, (_, missed, compensates) in zip(jobs, deploys, strict=True):
+    for job_id, (_, skipped) in zip(jobs, deploys, strict=True):
+        assert scenario.finished_job(job_id)["status"] == "canceled"
+        assert step_names(worker, job_id) == ["reserve", "charge", "refund"]
+        (warning,) = [line for line in log_lines(scenario, job_id) if "without calling the finished steps" in line]
+        assert skipped in warning
+
+
+def test_cancellation_that_cannot_reach_finished_steps_fails_until_rollback(scenario: Scenario) -> None:
+    deploys: list[tuple[list[Json], str]] = [
+        ([{"run": "audit"}, RESERVE, *ORDER], "charge"),
+        ([{"wait": "consent"}, RESERVE, *ORDER], "charge"),
+        ([CHARGE, {"try": [{"wait": "consent"}, RESERVE], "undo": [REFUND]}, APPROVAL], "reserve"),
+        ([RESERVE, SHIP], "charge"),
+        ([SHIP], "charge"),
+        ([RESERVE, {"wait": "approval"}, CHARGE], "charge"),
+    ]
+    worker, jobs = cancel_after_deploys(scenario, [program for program, _ in deploys])
+
+    for job_id, (_, missed) in zip(jobs, deploys, strict=True):
         assert_failed_for(scenario, job_id, missed)
-        assert ("refund" in step_names(worker, job_id)) == compensates
+        assert "refund" not in step_names(worker, job_id)
 
     scenario.release_file.unlink()
     for job_id in jobs:

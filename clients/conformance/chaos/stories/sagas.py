@@ -56,7 +56,7 @@ def saga_with_full_history(story: Story) -> None:
 def redeployed_saga(story: Story) -> None:
     """A deploy adds, removes or reorders the finished steps of a waiting saga, which is then canceled."""
     steps: list[Json] = [{"run": f"book-{index}"} for index in range(3)]
-    after = story.random.sample(steps, story.random.choice([1, 2, 3, 3]))
+    after = story.random.sample(steps, story.random.randint(1, 3))
     for index in range(story.random.randint(0, 2)):
         added: list[Json] = [{"run": f"added-{index}"}, {"sleep": f"added-{index}", "ms": 1}]
         after.insert(story.random.randint(0, len(after)), story.random.choice(added))
@@ -81,8 +81,9 @@ def redeployed_saga(story: Story) -> None:
     view = story.finished(job)
     story.excuse_losses(job)
 
-    # A new step could follow a removed wait, and an uncalled booking could have moved behind the approval.
-    if any(step not in after[: len(steps)] for step in steps):
+    # A new step could follow a removed wait, so it must not start before the handler has called every booking.
+    additions = [index for index, step in enumerate(after) if step not in steps]
+    if additions and additions[0] < len(steps):
         error = str(view["ops"][0]["history"][-1]["error"]) if view["status"] == "buried" else ""
         story.expect(Promise.COMPENSATION, "cannot compensate" in error, f"the saga is {view['status']}: {error}")
         Path(story.gate("deploy")).unlink()

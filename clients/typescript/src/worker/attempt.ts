@@ -360,10 +360,12 @@ export class Attempt implements ActiveJob {
     const { interruption } = run;
     const isFinish = interruption ? interruption.continuation !== undefined : handlerOutcome.type !== "release";
     const isSuccess = interruption !== undefined || handlerOutcome.type === "success";
-    if (isFinish && run.finalRun.hasSkippedCompensation(isSuccess, run.failedSteps)) {
+    if (isFinish && run.finalRun.hasSkippedCompensation(isSuccess)) {
       run.end();
       return this.#toFailure(run.finalRun.failure());
     }
+    const warning = isFinish && run.finalRun.warning();
+    if (warning) this.#send({ type: "log", slot: this.#slot, text: warning });
 
     if (interruption?.continuation) return this.#concludeContinuation(run, interruption.continuation);
     if (!interruption) run.replay.end();

@@ -40,14 +40,13 @@ export class FinalRun {
   readonly #landmarks: Set<string>;
   /** The failed steps for which the handler is compensating, until it calls one of them. */
   #causes: string[];
-  readonly #canceledSteps: PendingStep[] = [];
+  #hasReceivedCancellation = false;
+  /** The step with the cancellation, until the handler calls another. */
+  #unanswered: PendingStep | undefined;
   /** The steps whose children might still do the work that a compensation would undo, until they have settled. */
   readonly #childSteps = new Set<PendingStep>();
 
-  constructor(
-    { job, replay }: Grant,
-    private readonly history: StepHistory,
-  ) {
+  constructor({ job, replay }: Grant, history: StepHistory) {
     this.cause = job.final_run;
     this.#interrupted = replay?.interrupted;
     const steps = [...history.steps.values()];
@@ -72,10 +71,8 @@ export class FinalRun {
     return this.#awaitsCause || (this.#unreached.size > 0 && this.#landmarks.size > 0);
   }
 
-  /** A cancellation never precedes the newest outcome, so that a rollback can still undo all steps in order. */
   get canSkipRemovedSteps(): boolean {
-    const isEarly = this.cause?.reason === "canceled" && this.#last.some((name) => this.#unreached.has(name));
-    return this.#hasReachedInterruption && !this.#awaitsCause && !isEarly;
+    return this.#hasReachedInterruption && !this.#awaitsCause;
   }
 
   get heldCount(): number {
@@ -83,11 +80,15 @@ export class FinalRun {
     return this.#held.length;
   }
 
-  /** An uncalled step may have been removed, or moved behind the cancellation, where nothing has undone it. */
-  hasSkippedCompensation(isSuccess: boolean, failedSteps: ReadonlySet<string>): boolean {
+  hasSkippedCompensation(isSuccess: boolean): boolean {
     if (this.#awaitsCause) return isSuccess;
-    const hasOwnFailure = !isSuccess && [...failedSteps].some((name) => !this.history.steps.get(name)?.isCancellation);
-    return this.#unreached.size > 0 && this.#canceledSteps.some((step) => step.isAwaited) && !hasOwnFailure;
+    return this.#unanswered?.isAwaited === true && this.#last.some((name) => this.#unreached.has(name));
+  }
+
+  /** Names the steps that a canceled handler has skipped. Only its author knows whether they had to be undone. */
+  warning(): string | undefined {
+    if (this.#unreached.size === 0 || !this.#hasReceivedCancellation) return undefined;
+    return `the handler ended without calling the finished steps ${listSteps([...this.#unreached])}; check their effects`;
   }
 
   onCalled(name: string): void {
@@ -95,12 +96,16 @@ export class FinalRun {
     this.#landmarks.delete(name);
     if (this.#interrupted?.includes(name)) this.#hasReachedInterruption = true;
     if (this.#causes.includes(name)) this.#causes = [];
+    this.#unanswered = undefined;
   }
 
   onDelivered({ step, outcome }: Delivery): void {
     this.#childSteps.delete(step);
     if (!("error" in outcome)) return;
-    if (outcome.error instanceof StepCanceledError) this.#canceledSteps.push(step);
+    if (outcome.error instanceof StepCanceledError) {
+      this.#hasReceivedCancellation = true;
+      this.#unanswered = step;
+    }
     // A wait can end in the usual way just before its failure is recorded.
     if (this.#failing.has(step.name) && outcome.error.reason === this.cause?.reason) this.cause = undefined;
   }

@@ -139,6 +139,9 @@ impl Attempt {
         if let Some(warning) = workflow.inspect(|run| run.suspension_warning()) {
             self.task.updates().push_log(warning);
         }
+        if let Some(warning) = workflow.inspect(|run| run.skipped_steps_warning(&outcome)) {
+            self.task.updates().push_log(&warning);
+        }
         let call = workflow.change(|run| run.conclude(outcome));
         let has_succeeded = call.outcome.as_deref() == Some(LeaseItem::SUCCESS);
         if has_succeeded && self.task.interrupt() == Some(Interrupt::Shutdown) {

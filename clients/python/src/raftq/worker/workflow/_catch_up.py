@@ -41,7 +41,9 @@ class CatchUp:
         self._causes = [name for name, step in history.outcomes() if step.is_cancellation]
         if not self._causes and "compensates_for" in replay:
             self._causes = [replay["compensates_for"]]
-        self._received_cancellations: set[str] = set()
+        #: Whether the handler has received its cancellation, and whether it has called no step since.
+        self._has_received_cancellation = False
+        self._is_cancellation_unanswered = False
 
     @property
     def awaits_cause(self) -> bool:
@@ -53,27 +55,32 @@ class CatchUp:
 
     @property
     def can_skip_removed_steps(self) -> bool:
-        """A cancellation never precedes the newest outcome, so that a rollback can still undo all steps in order."""
-        is_early = self._is_canceled and any(name in self._unreached for name in self._last)
-        return self._has_reached_interruption and not self.awaits_cause and not is_early
+        return self._has_reached_interruption and not self.awaits_cause
 
-    def has_skipped_compensation(self, failed_steps: list[str], *, is_success: bool) -> bool:
-        """An uncalled step may have been removed, or moved behind the cancellation, where nothing has undone it."""
+    def has_skipped_compensation(self, *, is_success: bool) -> bool:
         if self.awaits_cause:
             return is_success
-        has_own_failure = not is_success and not self._received_cancellations.issuperset(failed_steps)
-        return bool(self._unreached and self._received_cancellations) and not has_own_failure
+        return self._is_cancellation_unanswered and any(name in self._unreached for name in self._last)
+
+    def take_warning(self) -> str | None:
+        """Names the steps that a canceled handler has skipped. Only its author knows whether they had to be undone."""
+        skipped, self._unreached = self._unreached, {}
+        if skipped and self._has_received_cancellation:
+            return f"the handler ended without calling the finished steps {list_steps(skipped)}; check their effects"
+        return None
 
     def on_called(self, name: str) -> None:
         self._unreached.pop(name, None)
         self._has_reached_interruption |= name in (self._interrupted or ())
         self._landmarks.discard(name)
+        self._is_cancellation_unanswered = False
         if name in self._causes:
             self._causes.clear()
 
     def on_delivered(self, step: Step) -> None:
         if step.is_canceled:
-            self._received_cancellations.add(step.name)
+            self._has_received_cancellation = True
+            self._is_cancellation_unanswered = True
 
     def skip_removed_steps(self) -> None:
         self._landmarks.clear()

@@ -162,9 +162,13 @@ class RunState(RunRules):
 
     def review_outcome(self, *, is_success: bool) -> None:
         with self.changed:
-            if not self.is_cut_short and self._catch_up.has_skipped_compensation(self.failed_steps, is_success=is_success):
+            if self.is_cut_short:
+                return
+            if self._catch_up.has_skipped_compensation(is_success=is_success):
                 self.ending, self.decides_outcome, self.is_closed = self._catch_up.failure(), True, False
                 self.failed_steps = []  # A retry must replay the cancellation.
+            elif warning := self._catch_up.take_warning():
+                self.task.log_always(warning)
 
     def hand_back(self) -> None:
         """Ends the run at a step boundary, and returns the job to its queue."""

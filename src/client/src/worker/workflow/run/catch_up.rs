@@ -30,7 +30,9 @@ pub(super) struct CatchUp {
     causes: BTreeSet<Arc<str>>,
     /// The steps that neither start nor fail yet, with the definitions of new waits.
     held: Vec<(Arc<str>, Option<StepSpec>)>,
-    received_cancellations: HashSet<Arc<str>>,
+    has_received_cancellation: bool,
+    /// Whether the handler has called no step since it received its cancellation.
+    is_cancellation_unanswered: bool,
 }
 
 impl CatchUp {
@@ -50,14 +52,16 @@ impl CatchUp {
         self.unreached.remove(name);
         self.landmarks.remove(name);
         self.has_reached_interruption |= self.interrupted.contains(name);
+        self.is_cancellation_unanswered = false;
         if self.causes.contains(name) {
             self.causes.clear();
         }
     }
 
-    pub fn note_failure(&mut self, name: &Arc<str>, reason: Option<&str>) {
+    pub fn note_failure(&mut self, reason: Option<&str>) {
         if reason == Some(REASON_CANCELED) {
-            self.received_cancellations.insert(Arc::clone(name));
+            self.has_received_cancellation = true;
+            self.is_cancellation_unanswered = true;
         }
     }
 
@@ -65,24 +69,25 @@ impl CatchUp {
         self.held.push((Arc::clone(name), new_wait));
     }
 
-    /// An uncalled step may have been removed, or moved behind the cancellation, where nothing has undone it.
-    fn has_skipped_compensation(&self, is_success: bool, failed_steps: &[Arc<str>]) -> bool {
+    fn has_skipped_compensation(&self, is_success: bool) -> bool {
         if self.awaits_cause() {
             return is_success;
         }
-        let has_own_failure =
-            !is_success && failed_steps.iter().any(|name| !self.received_cancellations.contains(name));
-        !self.unreached.is_empty() && !self.received_cancellations.is_empty() && !has_own_failure
+        self.is_cancellation_unanswered && self.last.as_ref().is_some_and(|last| self.unreached.contains(last))
     }
 
-    fn failure(&self) -> Failure {
+    fn list_unreached(&self) -> String {
         let mut unreached = self.causes.union(&self.unreached);
         let names: Vec<_> = unreached.by_ref().take(NAMED_STEPS_MAX).map(|name| format!("'{name}'")).collect();
         let more = if unreached.next().is_some() { " and more" } else { "" };
+        format!("{}{more}", names.join(", "))
+    }
+
+    fn failure(&self) -> Failure {
         let message = format!(
-            "cannot compensate: the handler has not reached the finished steps {}{more}; deploy code that calls them, \
-             and retry the job",
-            names.join(", ")
+            "cannot compensate: the handler has not reached the finished steps {}; deploy code that calls them, and \
+             retry the job",
+            self.list_unreached()
         );
         Failure::permanent(message).with_reason("invalid_step")
     }
@@ -162,7 +167,8 @@ impl Run {
         }
         if !new.is_empty() {
             new.into_iter().for_each(|(name, new_wait)| self.start_added_step(name, new_wait));
-        } else if self.can_skip_removed_steps() {
+        } else if self.catch_up.has_reached_interruption && !self.catch_up.awaits_cause() {
+            // A deploy has removed the remaining steps.
             self.catch_up.landmarks.clear();
         } else if self.catch_up.is_holding() {
             self.end(self.catch_up.failure(), None);
@@ -171,14 +177,28 @@ impl Run {
         true
     }
 
-    /// Returns the failure that replaces the end of a handler that has skipped its compensation, or a part of it.
-    pub(super) fn skipped_compensation(&mut self, outcome: &LeaseItem) -> Option<LeaseItem> {
+    /// Names the steps that a canceled handler has skipped. Only its author knows whether they had to be undone.
+    pub fn skipped_steps_warning(&self, outcome: &LeaseItem) -> Option<String> {
+        let catch_up = &self.catch_up;
         let is_success = outcome.outcome.as_deref() == Some(LeaseItem::SUCCESS);
-        if !self.catch_up.has_skipped_compensation(is_success, &self.failed_steps) {
+        let is_own_outcome = self.ending.is_none() && outcome.outcome.is_some();
+        let has_skipped_steps = catch_up.has_received_cancellation && !catch_up.unreached.is_empty();
+        if !is_own_outcome || !has_skipped_steps || catch_up.has_skipped_compensation(is_success) {
+            return None;
+        }
+
+        let names = catch_up.list_unreached();
+        Some(format!("the handler ended without calling the finished steps {names}; check their effects"))
+    }
+
+    /// Returns the failure that replaces the end of a handler that its cause has reached too early, or not at all.
+    pub(super) fn skipped_compensation(&mut self, outcome: &LeaseItem) -> Option<LeaseItem> {
+        if !self.catch_up.has_skipped_compensation(outcome.outcome.as_deref() == Some(LeaseItem::SUCCESS)) {
             return None;
         }
 
         // A retry must replay the cancellation.
+        self.catch_up.is_cancellation_unanswered = false;
         self.failed_steps.clear();
         Some(self.catch_up.failure().to_lease_call(None))
     }
@@ -190,20 +210,10 @@ impl Run {
         held
     }
 
-    fn is_canceled(&self) -> bool {
-        self.settings.final_run.as_ref().is_some_and(|cause| &*cause.reason == REASON_CANCELED)
-    }
-
-    /// A cancellation never precedes the newest outcome, so that a rollback can still undo all steps in order.
-    fn can_skip_removed_steps(&self) -> bool {
-        let CatchUp { last, unreached, has_reached_interruption, .. } = &self.catch_up;
-        let is_early = self.is_canceled() && last.as_ref().is_some_and(|last| unreached.contains(last));
-        *has_reached_interruption && !self.catch_up.awaits_cause() && !is_early
-    }
-
     /// Returns whether a held step is new and can run. A wait for a signal never can, because it might never end.
     fn can_start_early(&self, name: &Arc<str>) -> bool {
-        if self.is_canceled() || self.catch_up.awaits_cause() {
+        let is_canceled = self.settings.final_run.as_ref().is_some_and(|cause| &*cause.reason == REASON_CANCELED);
+        if is_canceled || self.catch_up.awaits_cause() {
             return false;
         }
 

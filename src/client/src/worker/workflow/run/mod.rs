@@ -410,7 +410,7 @@ impl Run {
                         // A wait can fail by itself before the cluster receives the final run's failure for it.
                         let cause = self.settings.final_run.as_ref().map(|cause| &*cause.reason);
                         self.has_received_final_failure |= step.is_final_failure && error.reason() == cause;
-                        self.catch_up.note_failure(name, error.reason());
+                        self.catch_up.note_failure(error.reason());
                         self.failed_steps.push(Arc::clone(name));
                     }
                     self.note_delivery(name, order, &outcome);
