@@ -238,8 +238,10 @@ fn request_that_panics_on_two_versions_is_skipped_manually() {
     let session = Session::new(&cluster, "panics");
     let stuck = session.submit(&session.task(1));
     let cancel = Call::post(&format!("/v1/jobs/{stuck}/cancel"), &json!({}));
-    // The leader exits before it can respond.
-    assert!(session.client.attempt(&cancel).is_err());
+    // The leader exits without a response, unless it is so slow that the request times out first.
+    if let Ok(response) = session.client.attempt(&cancel) {
+        assert_eq!(response.status, 504);
+    }
     eventually("no majority is left", SETTLE, || {
         (cluster.nodes.iter().filter(|node| node.exited().is_some()).count() > 1).then_some(())
     });
