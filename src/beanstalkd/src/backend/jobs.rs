@@ -113,10 +113,10 @@ impl Backend {
             return Ok(None);
         }
         let query = JobQuery { fields: Some(with_state_fields(fields)) };
-        match self.request(ShowJob(JobId(id))).query(&query).send().await {
+        match self.request(ShowJob(JobId(id))).query(&query).send().await.map_err(BackendError::from) {
             Ok(job) => Ok(Some(job).filter(is_visible)),
-            Err(error) if matches!(error.code().and_then(ErrorCode::parse), Some(ErrorCode::NotFound | ErrorCode::Invalid)) => Ok(None),
-            Err(error) => Err(error.into()),
+            Err(error) if matches!(error.code(), Some(ErrorCode::NotFound | ErrorCode::Invalid)) => Ok(None),
+            Err(error) => Err(error),
         }
     }
 
