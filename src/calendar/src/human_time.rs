@@ -5,7 +5,7 @@
 use std::ops::Range;
 
 use jiff::{
-    Timestamp, Zoned,
+    Timestamp, ZonedDateTime,
     civil::{Date, DateTime, Time, Weekday},
     tz::TimeZone,
 };
@@ -24,7 +24,7 @@ pub enum Direction {
 /// The reference time and time zone for parsing.
 #[derive(Clone, Debug)]
 pub struct ReferenceTime {
-    now: Zoned,
+    now: ZonedDateTime,
 }
 
 const SECOND_MS: u64 = 1_000;
@@ -58,7 +58,7 @@ impl ReferenceTime {
     }
 
     fn at(now: WallMs, zone: TimeZone) -> Self {
-        Self { now: timestamp(now).unwrap_or_default().to_zoned(zone) }
+        Self { now: timestamp(now).unwrap_or_default().to_zoned_datetime(zone) }
     }
 
     /// Parses `text` into a range of milliseconds since the Unix epoch. Returns `None` if the text is not a valid time.
@@ -105,7 +105,7 @@ impl ReferenceTime {
     }
 
     fn to_unix_ms(&self, date: Date, time: Time) -> Option<u64> {
-        let at = DateTime::from_parts(date, time).to_zoned(self.now.time_zone().clone()).ok()?;
+        let at = DateTime::from_parts(date, time).to_zoned_datetime(self.now.time_zone().clone()).ok()?;
         u64::try_from(at.timestamp().as_millisecond()).ok()
     }
 
@@ -194,7 +194,7 @@ mod tests {
 
     fn show(at: u64, place: &str) -> String {
         let zone = load_time_zone(place).expect("a zone");
-        timestamp(WallMs(at)).expect("a time").to_zoned(zone).strftime("%Y-%m-%d %H:%M:%S").to_string()
+        timestamp(WallMs(at)).expect("a time").to_zoned_datetime(zone).strftime("%Y-%m-%d %H:%M:%S").to_string()
     }
 
     /// Parses `text` relative to a Thursday at 12:06 in Berlin.

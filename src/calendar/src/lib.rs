@@ -101,7 +101,7 @@ impl Calendar {
             Recurrence::Every { .. } => &TimeZone::UTC,
             Recurrence::Cron(cron) => &cron.zone,
         };
-        let shown = |slot: Timestamp| slot.to_zoned(zone.clone()).strftime("%Y-%m-%d %H:%M:%S %Z").to_string();
+        let shown = |slot: Timestamp| slot.to_zoned_datetime(zone.clone()).strftime("%Y-%m-%d %H:%M:%S %Z").to_string();
         timestamp(slot).map_or_else(|| slot.to_string(), shown)
     }
 }

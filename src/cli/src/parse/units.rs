@@ -242,7 +242,9 @@ pub fn parse_wall_time(text: &str) -> Result<u64, String> {
     if let Ok(number) = text.parse() {
         return Ok(number);
     }
-    let local = || text.parse::<civil::DateTime>().ok()?.to_zoned(TimeZone::system()).ok().map(|time| time.timestamp());
+    let local = || {
+        text.parse::<civil::DateTime>().ok()?.to_zoned_datetime(TimeZone::system()).ok().map(|time| time.timestamp())
+    };
     let time = text.parse::<Timestamp>().ok().or_else(local);
     let milliseconds = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
     let coming = || reference_time().parse_span(text, Direction::Future).map(|span| span.start);
@@ -263,7 +265,7 @@ pub fn format_time_with_zone(milliseconds: u64) -> String {
 
 fn format_local_time(milliseconds: u64, format: &str) -> String {
     match i64::try_from(milliseconds).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()) {
-        Some(time) => time.to_zoned(TimeZone::system()).strftime(format).to_string(),
+        Some(time) => time.to_zoned_datetime(TimeZone::system()).strftime(format).to_string(),
         None => milliseconds.to_string(),
     }
 }

@@ -54,7 +54,7 @@ impl BackupDir {
     /// Creates the directory if necessary, with access for the owner only.
     pub fn open(path: &Path, keep: RetentionPolicy, now: Timestamp) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-        Ok(Self { path: path.to_owned(), keep, now: now.to_zoned(TimeZone::UTC).datetime() })
+        Ok(Self { path: path.to_owned(), keep, now: now.to_zoned_datetime(TimeZone::UTC).datetime() })
     }
 
     /// Starts a backup, allowing for another backup that started in the same second.
