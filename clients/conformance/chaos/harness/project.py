@@ -98,7 +98,10 @@ class Table:
 
 @dataclass
 class Fanout:
-    """Each row submits a table of parts, whose keys and commands stay the same when the row's file changes."""
+    """Each row submits a table of parts, whose keys and commands stay the same when the row's file changes.
+
+    The rows with several parts also share one reference.
+    """
 
     group: str
     rows: dict[str, Row]
@@ -139,6 +142,11 @@ class Fanout:
             parts = [f"{sample}.{part}.{self.parts_group}" for part in range(1, row.children + 1)]
             rules += [Rule(sample, row.label, []), *(Rule(part, "part", [sample]) for part in parts)]
             members[self.parts_group] += parts
+
+        if any(row.children > 1 for row in self.rows.values()):
+            reference = f"reference.{self.parts_group}"
+            rules.append(Rule(reference, "shared", []))
+            members[self.parts_group].append(reference)
 
 
 @dataclass
@@ -251,7 +259,7 @@ class Project:
                 Pipeline(steps, {first: Step([steps]), names.fresh(): Step([steps, f"{steps}.side"], after=[first])}),
                 Table(f"{group}.rows", [steps], {names.fresh(): Row()}),
                 Merge(f"{group}.all", [group, f"{group}.rows"], names.fresh()),
-                Fanout(fan, {names.fresh(): Row(children=1), names.fresh(): Row(children=2)}, f"{fan}.parts"),
+                Fanout(fan, {names.fresh(): Row(children=2), names.fresh(): Row(children=2)}, f"{fan}.parts"),
                 Merge(f"{fan}.all", [fan, f"{fan}.parts"], names.fresh()),
             ]
         )

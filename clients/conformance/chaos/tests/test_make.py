@@ -32,8 +32,9 @@ echo "\"$text\"" >"$RAFTQ_RESULT_FILE"
 for child in $(seq "${4:-0}"); do
     echo "{\"groups\": [\"$5\"], \"argv\": [\"sh\", \"job.sh\", \"$1.$child.$2\", \"$2\", \"0\"]}" >>"$RAFTQ_JOBS_FILE"
 done
-[ -z "$6" ] || { echo part; seq "$6"; } |
-    raftq submit --group "$5" --table - --key part --prune -- sh job.sh "$1.{part}.$5" part "$1"
+[ -n "$6" ] || exit 0
+{ echo part; seq -f "$1.%.0f" "$6"; } | raftq submit --group "$5" --table - --key part -- sh job.sh "{part}.$5" part "$1"
+[ "$6" = 1 ] || raftq submit --group "$5" --key reference -- sh job.sh "reference.$5" shared 0
 """
 
 

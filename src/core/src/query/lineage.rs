@@ -1,29 +1,62 @@
 //! Finds the run and the keyed job that a job belongs to (docs/reference/tables.md, Jobs that submit jobs).
 //!
-//! A job without a key passes its own lineage on. A script therefore finds the same keys whether a user runs it in a
-//! terminal or submits it as a job.
+//! A job without a key passes its own lineage on. A script therefore behaves alike whether a user runs it in a terminal or
+//! submits it as a job.
+
+use std::sync::Arc;
 
 use raftq_types::ids::JobId;
 
 use crate::{
     rows::{
         RowReader, TypedRows,
-        batches::{KeyedAncestor, Lineage, ScheduleRun},
+        batches::{KeyedAncestor, Lineage, Membership, ScheduleRun, Standing},
         keys, workflow,
     },
     state::State,
 };
 
-/// Returns whether the submissions with this lineage can find and prune job `id`, which starts its chain.
-pub fn is_in_scope(rows: &dyn RowReader, id: JobId, submitter: &Lineage) -> bool {
-    match rows.read(workflow::lineage_key(id)).and_then(|lineage| lineage.owner) {
-        Some(owner) => submitter.owner_key() == Some(&*owner.key),
-        // Before feature level 15, all submitters shared their keys.
-        None => submitter.owner.is_none() || rows.read(keys::LineagesFrom).is_none_or(|first| id.0 < first),
-    }
+/// Returns the stored lineage of a job that starts its chain.
+pub fn read(rows: &dyn RowReader, id: JobId) -> Lineage {
+    rows.read(workflow::lineage_key(id)).map(|lineage| *lineage).unwrap_or_default()
 }
 
 impl State {
+    /// Returns a current job whose work in the group was replaced or pruned by another submission, so that this callback
+    /// does not receive it.
+    pub fn overridden_owner(
+        &self,
+        rows: &dyn RowReader,
+        group: &Arc<str>,
+        callback: JobId,
+        user: &str,
+    ) -> Option<JobId> {
+        let mut batches = self.awaited_batches(rows, group, callback, Some(user));
+        batches.retain(|batch| *batch.owner == *self.batch_owner(Some(user)));
+
+        let owners = batches.iter().filter_map(|batch| self.changes.read(rows, keys::OverriddenOwner(batch.id)));
+        owners.map(JobId).find(|owner| self.is_current_owner(rows, *owner))
+    }
+
+    /// Returns whether the chain that starts with this job exists, and was neither replaced nor pruned.
+    pub(crate) fn is_current_owner(&self, rows: &dyn RowReader, first: JobId) -> bool {
+        self.live_or_finished(rows, first).is_some() && !self.is_abandoned(rows, self.follow_continuations(rows, first))
+    }
+
+    /// Returns whether the job was replaced, or pruned from every group that still counted it.
+    pub(crate) fn is_abandoned(&self, rows: &dyn RowReader, id: JobId) -> bool {
+        if self.live_or_finished(rows, id).is_some_and(|job| job.has_lost_place()) {
+            return true;
+        }
+
+        let places = match self.job(id) {
+            Some(_) => self.dependencies.batches.memberships(id),
+            None => self.changes.read(rows, keys::Memberships(id)).unwrap_or_default(),
+        };
+        let is_current = |place: &Membership| place.is_counted() && !self.batch(rows, place.batch).is_replaced;
+        places.iter().any(|place| place.standing == Standing::Replaced) && !places.iter().any(is_current)
+    }
+
     /// Returns the lineage of a job that starts its chain.
     pub(crate) fn lineage(&self, rows: &dyn RowReader, id: JobId) -> Lineage {
         if !self.rules().descendants_follow_parents {
@@ -35,7 +68,7 @@ impl State {
     /// Returns the lineage of the jobs that `parent` submits.
     pub(crate) fn lineage_of_children(&self, rows: &dyn RowReader, parent: JobId) -> Lineage {
         let first = self.live_or_finished(rows, parent).map_or(parent, |job| job.first_of_chain());
-        let mut lineage = self.lineage(rows, first);
+        let mut lineage = Lineage { sharing: None, ..self.lineage(rows, first) };
         let read_spec = |id: JobId| self.changes.read(rows, keys::Spec(id));
         let Some(spec) = read_spec(first).or_else(|| read_spec(parent)).map(|stored| stored.spec) else {
             return lineage;

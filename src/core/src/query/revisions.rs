@@ -85,15 +85,12 @@ pub struct TableBatch {
 }
 
 impl TableBatch {
-    /// Identifies the run and the keyed job that submit the table. A backfill has the same text as the run that it
-    /// repeats, and a keyed job has that of its predecessors.
+    /// Identifies the run that submits the table. A backfill has the same text as the run that it repeats.
     pub fn key_scope(&self) -> Option<String> {
-        let run = self.lineage.run.as_ref().map(|run| match self.lineage.slot {
+        self.lineage.run.as_ref().map(|run| match self.lineage.slot {
             Some(slot) => format!("slot {} of {}", slot.0, run.schedule),
             None => format!("job {}", run.job),
-        });
-        let Some(key) = self.lineage.owner_key() else { return run };
-        Some(format!("{} below {key}", run.unwrap_or_default()))
+        })
     }
 }
 

@@ -124,6 +124,17 @@ pub struct Lineage {
     pub run: Option<ScheduleRun>,
     pub slot: Option<WallMs>,
     pub owner: Option<KeyedAncestor>,
+    /// Set once a second submitter has used the job's key.
+    pub sharing: Option<Sharing>,
+}
+
+/// The submitters that rely on a keyed job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sharing {
+    /// The number of keyed jobs that have submitted the key, and were neither replaced nor pruned since.
+    pub owners: u64,
+    /// Whether the key was also submitted from outside any keyed job, as from a terminal.
+    pub is_direct: bool,
 }
 
 /// The nearest ancestor that has a revision. Its key is stored too, because retention can delete it first.
@@ -138,9 +149,13 @@ impl Lineage {
         self.owner.as_ref().map(|owner| &*owner.key)
     }
 
-    /// Returns whether job `id` is older than the owner, so that only a predecessor of the owner can have submitted it.
-    pub fn predates_owner(&self, id: JobId) -> bool {
-        self.owner.as_ref().is_some_and(|owner| id < owner.job)
+    /// Returns whether the owners of this job are gone. They may have written its inputs, so a new owner repeats it.
+    pub fn is_outdated_for(&self, submitter: &Self) -> bool {
+        let Some(new_owner) = &submitter.owner else { return false };
+        match self.sharing {
+            Some(sharing) => sharing.owners == 0,
+            None => self.owner.as_ref().is_some_and(|owner| owner.key == new_owner.key && owner.job < new_owner.job),
+        }
     }
 }
 

@@ -219,8 +219,8 @@ macro_rules! row_keys {
             DeferredRemoval(job: JobId) = INDEX 90 Independent;
             /// The jobs whose descendants have yet to follow them. Requires feature level 15.
             MovingParents = SETTINGS 100 Independent;
-            /// The first keyed job for which a missing lineage means that no job owns it. Requires feature level 15.
-            LineagesFrom = SETTINGS 101 Independent;
+            /// The last keyed job whose work another submission has taken out of a batch. Requires feature level 15.
+            OverriddenOwner(batch: u64) = INDEX 101 Independent;
         }
     };
 }

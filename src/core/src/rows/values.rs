@@ -85,7 +85,7 @@ values! {
     // Job IDs
     keys::MovingDependents, keys::OutdatedCallbacks, keys::CountedRunBatch, keys::DiscardedRuns => Count(u64);
     keys::Halting, keys::PlainJobsFrom, keys::MailboxOwner, keys::LatestContinuation => Count(u64);
-    keys::LineagesFrom => Count(u64);
+    keys::OverriddenOwner => Count(u64);
 
     // Log indexes
     keys::LimitUsedAt => Count(u64);
@@ -154,7 +154,7 @@ marks! {
     keys::RunOfSchedule, keys::WholeRunOverlap,
     keys::Fair, keys::SharedLimit,
     workflow::ReceivedKey, workflow::SharedResultUseKey,
-    workflow::DescendantKey, workflow::SharedDescendantKey, workflow::OwnedKey,
+    workflow::DescendantKey, workflow::SharedDescendantKey, workflow::OwnedKey, workflow::ShareKey,
     keys::PausedWorker, keys::PausedDevice, keys::PausedHostGpu,
     keys::BatchExpiry, keys::Guest, keys::BatchReader, keys::RetainedInput, keys::DeferredRemoval,
 }

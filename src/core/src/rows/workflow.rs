@@ -38,6 +38,7 @@ pub type SharedDescendantKey = WorkflowKey<21>;
 pub type NextDescendantKey = WorkflowKey<22>;
 pub type LineageKey = WorkflowKey<23>;
 pub type OwnedKey = WorkflowKey<24>;
+pub type ShareKey = WorkflowKey<25>;
 
 /// A step, by its position among the steps of its job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -162,7 +163,7 @@ pub fn lineage_key(job: JobId) -> LineageKey {
     LineageKey { job, id: 0 }
 }
 
-/// The key of a mark for a job whose lineage names this owner.
+/// The key of a mark for a job that this owner has submitted.
 pub(crate) fn owned_key(owner: JobId, job: JobId) -> OwnedKey {
     OwnedKey { job: owner, id: job.0.into() }
 }
@@ -171,6 +172,11 @@ impl OwnedKey {
     pub(crate) fn owned_job(self) -> JobId {
         JobId(self.id as u64)
     }
+}
+
+/// The key of a mark for an owner that counts among the submitters of a shared key.
+pub(crate) fn share_key(owner: JobId, unique: &str) -> ShareKey {
+    ShareKey { job: owner, id: hash(unique, 0) }
 }
 
 pub fn read_step(rows: &dyn RowReader, id: StepId) -> Option<Box<Step>> {

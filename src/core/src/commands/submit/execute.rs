@@ -150,6 +150,7 @@ fn merge_groups(context: &mut ApplyContext, spec: &Spec, id: JobId) {
         extend_groups(context, spec, id);
         record_shared_row(context, spec, id);
     }
+    context.share_job(id, spec);
     context.adopt_descendant(id, spec);
     context.join_batches_by_key(id, spec);
     context.count_in_run(id, spec);

@@ -32,7 +32,7 @@ pub fn reruns_failure(context: &ApplyContext, holder: &Job, spec: &Spec) -> bool
 pub fn is_up_to_date(context: &ApplyContext, job: &Job, spec: &Spec) -> bool {
     context.spec(job.id).is_some_and(|stored| stored.revision == spec.revision)
         && revisions::is_reusable(job, &context.places_of(job.id))
-        && !context.predates_owner(job.id, spec.origin)
+        && !context.is_outdated_for(job, spec.origin)
 }
 
 /// Returns the finished job that has done this revision's work. A live job with the key may still undo that work.
@@ -109,6 +109,9 @@ impl Predecessors {
             bury::suspend(context, AuthorizedJob::system(successor), Some("the job that it replaces was on hold"));
         }
 
+        if let Some(newest) = self.0.iter().max() {
+            context.pass_submitters_to(*newest, successor);
+        }
         for id in self.0 {
             context.pass_row_to(id, successor);
             context.hand_over_steps(id);

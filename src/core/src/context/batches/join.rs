@@ -60,7 +60,7 @@ impl ApplyContext<'_> {
         }
         inherited.extend(places);
         inherited.extend(self.place_in_run(spec, origin));
-        self.record_lineage(id, spec, origin);
+        self.record_lineage(id, origin);
 
         let mut is_repair = false;
         if let Some(key) = &spec.unique {

@@ -3,7 +3,7 @@
 
 use raftq_types::{
     ids::JobId,
-    job::{Origin, Spec},
+    job::{Job, Origin, Spec},
     limits,
 };
 
@@ -11,8 +11,8 @@ use super::{Displaced, Parent};
 use crate::{
     context::ApplyContext,
     rows::{
-        batches::{Batch, Lineage, Membership, Standing},
-        keys, workflow,
+        batches::{Batch, Lineage, Membership},
+        workflow,
     },
 };
 
@@ -47,20 +47,21 @@ impl ApplyContext<'_> {
         if is_reachable { lineage } else { Lineage { run: None, slot: None, ..lineage } }
     }
 
-    /// Returns whether job `id` did the work of a keyed job that the submitter, or its owner, has replaced.
-    pub fn predates_owner(&self, id: JobId, origin: Option<Origin>) -> bool {
-        let sender = self.sender(origin).filter(|_| self.state.rules().descendants_follow_parents);
-        sender.is_some_and(|sender| self.state.lineage_of_children(self.rows, sender).predates_owner(id))
+    /// Returns whether the submitter must repeat a job because that job's owners are gone.
+    pub fn is_outdated_for(&self, job: &Job, origin: Option<Origin>) -> bool {
+        let Some(sender) = self.sender(origin).filter(|_| self.state.rules().descendants_follow_parents) else {
+            return false;
+        };
+
+        let submitter = self.state.lineage_of_children(self.rows, sender);
+        self.state.lineage(self.rows, job.first_of_chain()).is_outdated_for(&submitter)
     }
 
     /// Call this for every new job.
-    pub(super) fn record_lineage(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
+    pub(super) fn record_lineage(&mut self, id: JobId, origin: Option<Origin>) {
         if !self.state.rules().descendants_follow_parents || matches!(self.batches.parent, Some(Parent::Continuing(_)))
         {
             return;
-        }
-        if spec.revision.is_some() && self.read(keys::LineagesFrom).is_none() {
-            self.state.changes.put(keys::LineagesFrom, id.0);
         }
 
         let lineage = match origin {
@@ -71,16 +72,19 @@ impl ApplyContext<'_> {
             _ => self.inherited_lineage(origin),
         };
 
-        // A rerun is found through its original, and a workflow stops the children of its steps itself.
-        let follows_owner = match (self.batches.parent, origin) {
-            (None, Some(Origin::RunningJob(sender))) => self.can_submit_for(sender),
-            (parent, _) => matches!(parent, Some(Parent::Finishing(_) | Parent::Deferred(_))),
-        };
-        if let Some(owner) = lineage.owner.as_ref().filter(|_| follows_owner) {
+        if let Some(owner) = lineage.owner.as_ref().filter(|_| self.follows_owner(origin)) {
             self.mark_owned(owner.job, id);
         }
         if lineage != Lineage::default() {
             self.put_lineage(id, lineage);
+        }
+    }
+
+    /// A rerun is found through its original, and a workflow stops the children of its steps itself.
+    pub(super) fn follows_owner(&self, origin: Option<Origin>) -> bool {
+        match (self.batches.parent, origin) {
+            (None, Some(Origin::RunningJob(sender))) => self.can_submit_for(sender),
+            (parent, _) => matches!(parent, Some(Parent::Finishing(_) | Parent::Deferred(_))),
         }
     }
 
@@ -102,24 +106,30 @@ impl ApplyContext<'_> {
 
     /// Lets a job leave its batches with its owner, or join the run that has taken its owner over.
     pub(super) fn follow_owner(&mut self, owner: JobId, child: JobId) -> Vec<Displaced> {
+        let first_of_owner = self.first_of_chain(owner).unwrap_or(owner);
+        let is_abandoned = self.is_abandoned(owner);
+        if is_abandoned && let Some(id) = self.release_share(first_of_owner, child) {
+            let spec = self.spec(id).expect("each job has a spec");
+            return self.leave_with_owner(owner, id, &spec);
+        }
+
         let Some(id) = self.current_descendant(owner, child) else { return Vec::new() };
         let (Some(first), Some(spec)) = (self.first_of_chain(id), self.spec(id)) else { return Vec::new() };
 
         // The job's successor can belong to the owner's successor.
         let lineage = self.state.lineage(self.rows, first);
-        let first_of_owner = self.first_of_chain(owner).unwrap_or(owner);
-        if lineage.owner.as_ref().is_none_or(|stored| stored.job != first_of_owner) {
+        if lineage.sharing.is_none() && lineage.owner.as_ref().is_none_or(|stored| stored.job != first_of_owner) {
             return Vec::new();
         }
 
-        // Other submitters can rely on a job that has a unique key without a revision.
-        if self.is_abandoned(owner) {
-            let is_shared = spec.unique.is_some() && spec.revision.is_none();
+        // Anyone can rely on a job that has a unique key without a revision.
+        if is_abandoned {
+            let is_shared = lineage.sharing.is_some() || (spec.unique.is_some() && spec.revision.is_none());
             return if is_shared { Vec::new() } else { self.leave_with_owner(owner, id, &spec) };
         }
 
         let Lineage { run, slot, .. } = self.state.lineage(self.rows, first_of_owner);
-        if run != lineage.run {
+        if run.as_ref().map(|run| run.job) > lineage.run.as_ref().map(|run| run.job) {
             let lineage = Lineage { run, slot, ..lineage };
             self.join_repeating_run(id, &spec, &lineage);
             self.put_lineage(first, lineage);
@@ -170,15 +180,11 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Returns whether the job was replaced, or pruned from every group that still counted it.
-    fn is_abandoned(&self, id: JobId) -> bool {
-        let places = self.places_of(id);
-        let is_current = |place: &Membership| place.is_counted() && !self.batch(place.batch).is_replaced;
-        self.find_unchecked(id).is_some_and(|found| found.job().has_lost_place())
-            || (places.iter().any(|place| place.standing == Standing::Replaced) && !places.iter().any(is_current))
+    pub(super) fn is_abandoned(&self, id: JobId) -> bool {
+        self.state.is_abandoned(self.rows, id)
     }
 
-    fn mark_owned(&mut self, owner: JobId, id: JobId) {
+    pub(super) fn mark_owned(&mut self, owner: JobId, id: JobId) {
         if self.find_unchecked(owner).is_none() {
             return;
         }
@@ -190,7 +196,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    fn put_lineage(&mut self, id: JobId, lineage: Lineage) {
+    pub(super) fn put_lineage(&mut self, id: JobId, lineage: Lineage) {
         self.state.changes.put(workflow::lineage_key(id), Box::new(lineage));
         self.batches.last_lineage.take_if(|(sender, _)| *sender >= id);
 
@@ -198,7 +204,7 @@ impl ApplyContext<'_> {
         self.list_as_not_plain(id);
     }
 
-    fn first_of_chain(&self, id: JobId) -> Option<JobId> {
+    pub(super) fn first_of_chain(&self, id: JobId) -> Option<JobId> {
         self.find_unchecked(id).map(|found| found.job().first_of_chain())
     }
 }

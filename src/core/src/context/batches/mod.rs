@@ -10,6 +10,7 @@
 //! | `succession` | How a job takes the place of another job |
 //! | `descendants` | Which jobs follow a member into and out of a batch |
 //! | `lineage` | Which run and which keyed job a job belongs to, whatever its groups are |
+//! | `sharing` | How long a keyed job with several submitters stays |
 //! | `failed_keys` | Which failures a resubmission supersedes |
 //! | `finish` | What a job leaves behind when it finishes, and what a retry or a deletion changes about that |
 //! | `callbacks` | Which batches a dependency waits for |
@@ -33,6 +34,7 @@ mod outdated_callbacks;
 mod reopen;
 mod repeated_runs;
 mod runs;
+mod sharing;
 mod succession;
 
 use std::{

@@ -118,6 +118,9 @@ impl ApplyContext<'_> {
         if membership.is_counted() {
             // The next batch could otherwise bring the old job back.
             self.discard_next_batch(batch);
+            if new.is_none() {
+                self.note_overridden_owner(batch, old);
+            }
 
             let successor = new.filter(|_| self.can_change(old));
             self.give_up_place(old, membership, successor);

@@ -2,7 +2,7 @@
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
-pub const UNSET_FIELDS: [&str; 37] = [
+pub const UNSET_FIELDS: [&str; 38] = [
     ".Batch.finished.fair.error",
     ".Batch.legacy",
     ".Batch.owner",
@@ -24,6 +24,7 @@ pub const UNSET_FIELDS: [&str; 37] = [
     ".LearnedProportionally[].cores_milli",
     ".LearnedProportionally[].disk_mb",
     ".Lineage.owner",
+    ".Lineage.sharing",
     ".Lineage.slot",
     ".QueueRetention.unindexed_span",
     ".RunHistory.unknown_through",
@@ -45,7 +46,7 @@ pub const UNSET_FIELDS: [&str; 37] = [
 /// These kinds of rows exist only while work exceeds the budget of an entry, after a retention period, in a full
 /// table, at an older level, or with keyed jobs.
 pub const UNWRITTEN_KINDS: [&str; 14] = [
-    "LineagesFrom",
+    "OverriddenOwner",
     "LimitUsedAt",
     "DiscardedRuns",
     "MovingDependents",

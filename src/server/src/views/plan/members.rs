@@ -3,7 +3,10 @@
 use raftq_api::endpoints::{ExistingJob, KeyKind};
 use raftq_core::{
     query::lineage,
-    rows::{RowReader, batches::read_memberships},
+    rows::{
+        RowReader,
+        batches::{Lineage, read_memberships},
+    },
 };
 use raftq_types::{
     ids::JobId,
@@ -22,12 +25,13 @@ impl Planner<'_> {
         let Some(batch) = &self.table.batch else { return (Vec::new(), None) };
         let pinned = read::query_and_pin(self.view, |_| ()).rows;
         let ids = self.table.listed.candidates_after(&*pinned, after, CANDIDATES_PER_PAGE);
+        let scope = self.prune_scope(&*pinned, &self.table.lineage, kind);
 
         let members = self.describe_each(&ids, |rows, job, spec| {
             // A child leaves with its parent. A continuation has a parent too.
             let is_child = spec.parent.is_some() && spec.revision.is_none() && job.chain().is_none();
             !is_child
-                && lineage::is_in_scope(rows, job.first_of_chain(), &self.table.lineage)
+                && self.is_in_scope(rows, job, scope, kind)
                 && KeyKind::of_member(spec.unique.as_deref(), spec.params.is_some()) == Some(kind)
                 && read_memberships(rows, job.id).iter().any(|place| place.batch == batch.id && is_member(place))
         });
@@ -48,6 +52,28 @@ impl Planner<'_> {
         ids.sort_unstable();
         ids.dedup();
         self.describe_each(&ids, |_, job, spec| self.is_own(spec) && job.status() != Status::Canceling)
+    }
+
+    /// Returns the key of the owner to whose jobs `--prune` is confined.
+    ///
+    /// A table stands for all rows of its group, whoever has submitted them. The exception is a table that one of those
+    /// rows submits, because it would remove its own submitter.
+    fn prune_scope<'a>(&self, rows: &dyn RowReader, lineage: &'a Lineage, kind: KeyKind) -> Option<&'a str> {
+        let owner = lineage.owner.as_ref()?;
+        let is_confined = kind != KeyKind::Table
+            || read::stored_spec(rows, owner.job)
+                .is_some_and(|spec| spec.params.is_some() && spec.groups.contains(&self.group));
+        is_confined.then_some(&owner.key)
+    }
+
+    fn is_in_scope(&self, rows: &dyn RowReader, job: &Job, scope: Option<&str>, kind: KeyKind) -> bool {
+        let lineage = lineage::read(rows, job.first_of_chain());
+        match lineage.sharing {
+            // Other submitters rely on a shared job.
+            Some(_) if scope.is_some() => false,
+            Some(sharing) if sharing.is_direct => true,
+            _ => self.prune_scope(rows, &lineage, kind) == scope,
+        }
     }
 
     fn describe_each(

@@ -103,7 +103,7 @@ impl<'a> Planner<'a> {
         response.members = self.table.members;
         response.deleted = batch.map_or(0, |batch| batch.deleted);
         response.reset = batch.is_some_and(|batch| batch.is_reset);
-        // A keyed job lists only its own rows, whose indexes therefore cannot start over.
+        // A keyed job might list only its own rows, whose indexes therefore cannot start over.
         response.in_run = (self.table.lineage.run.is_some() && self.table.lineage.owner.is_none()).then_some(true);
 
         if let Some(after) = request.list_after {
@@ -113,23 +113,10 @@ impl<'a> Planner<'a> {
         AtIndex { index: self.view.min_index(), value: response }
     }
 
-    /// Unique keys are global, whereas each user has separate rows in each group. So does each run of a schedule and each
-    /// keyed job, or the rows of one would replace those of another, which would then report their outcome.
+    /// Unique keys are global, whereas each user has separate rows in each group. So does each run of a schedule, or the
+    /// rows of one would replace those of another, which would then report their outcome.
     fn unique_key(&self, kind: KeyKind, version: &RowVersion) -> Arc<str> {
-        let key = self.scoped_key(self.table.key_scope().as_deref(), kind, version);
-        let submitter = &self.table.lineage;
-        if submitter.owner.is_none() || submitter.run.is_some() || self.newest_job(&key).is_some() {
-            return key;
-        }
-
-        // In 0.14.0, a keyed job had no keys of its own.
-        let released = self.scoped_key(None, kind, version);
-        let pinned = read::query_and_pin(self.view, |_| ()).rows;
-        let is_own = self.newest_job(&released).is_some_and(|id| lineage::is_in_scope(&*pinned, id, submitter));
-        if is_own { released } else { key }
-    }
-
-    fn scoped_key(&self, scope: Option<&str>, kind: KeyKind, version: &RowVersion) -> Arc<str> {
+        let scope = &self.table.key_scope();
         let owner = &self.table.owner;
         let row_key =
             |group: &str, key: &str| format!("{}{}", KeyKind::Table.prefix(), text_digest(&(owner, scope, group, key)));
@@ -165,7 +152,7 @@ impl<'a> Planner<'a> {
         let memberships = read_memberships(rows, job.id);
         let finished = job.status().is_final();
         let reason = match &version.revision {
-            Some(_) if self.table.lineage.predates_owner(job.id) => Some(ReplaceReason::Inputs),
+            Some(_) if self.is_outdated(rows, job) => Some(ReplaceReason::Inputs),
             Some(_) if revisions::is_displaced(job, &memberships) => return None,
             None if finished && job.has_lost_place() => return None,
             Some(revision) if spec.revision != Some(revision_digest(revision)) => Some(ReplaceReason::Revision),
@@ -206,6 +193,11 @@ impl<'a> Planner<'a> {
         let is_pending = |deps: Box<[Dependency]>| deps.iter().any(Dependency::is_pending);
         let is_blocked = has_inputs && !finished && rows.read(keys::Dependencies(job.id)).is_some_and(is_pending);
         Some(ComparedRow { plan, has_inputs, is_blocked })
+    }
+
+    fn is_outdated(&self, rows: &dyn RowReader, job: &Job) -> bool {
+        let submitter = &self.table.lineage;
+        submitter.owner.is_some() && lineage::read(rows, job.first_of_chain()).is_outdated_for(submitter)
     }
 
     fn former_groups(

@@ -126,7 +126,8 @@ fn first_callbacks(submission: &Submission) -> BTreeMap<Arc<str>, usize> {
     callbacks
 }
 
-/// Two operators can pick the same name for their groups, and each callback then receives the jobs of both.
+/// Two operators can pick the same name for their groups, and each callback then receives the jobs of both. Two jobs can
+/// pick the same keys, and a callback then receives the jobs of only one.
 async fn shared_group_warnings(
     call: &ApiRequest,
     index: u64,
@@ -143,6 +144,15 @@ async fn shared_group_warnings(
             warnings.push(format!(
                 "job {id} also receives the jobs of another user in group `{group}`; if that is another project, use \
                  another group"
+            ));
+        }
+
+        let overridden =
+            view.with_state(|reading| reading.state().overridden_owner(&**reading.rows(), group, id, user));
+        if let Some(owner) = overridden {
+            warnings.push(format!(
+                "job {id} does not receive everything that job {owner} submitted to group `{group}`, because another \
+                 submission replaced or pruned it; if several jobs fill one group, give them different keys and omit --prune"
             ));
         }
     }

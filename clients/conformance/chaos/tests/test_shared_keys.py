@@ -1,0 +1,119 @@
+"""A key names the same work whoever submits it, and that work stays for as long as a submitter relies on it."""
+
+import json
+
+import pytest
+
+from chaos.harness.terminal import finish
+from chaos.promises import Promise
+
+ROUNDS = 8
+REFERENCES = ("human", "mouse", "rat")
+
+
+def submit_table(terminal, group, rows, *options, in_job=None):
+    """`rows` maps each key to a value. The queue has no worker, so the test runs the jobs itself."""
+    table = "\n".join(["key,value", *(f"{key},{value}" for key, value in rows.items())])
+    flags = ["--group", group, "--queue", terminal.name, "--key", "key", "--table", "-", *options]
+    return [int(job) for job in terminal.run("submit", *flags, "--", "true", stdin=table, in_job=in_job).split()]
+
+
+def claim(terminal):
+    return terminal.worker_api.call("POST", "/v1/claim", terminal.claim(100))["jobs"]
+
+
+def succeed(terminal, grants):
+    terminal.worker_api.call("POST", "/v1/leases", {"items": [finish(grant, outcome="success") for grant in grants]})
+
+
+def keys_in(terminal, group):
+    terminal.echo_queued_jobs()
+    lines = terminal.run("results", "--params", "--group", group).splitlines()
+    return sorted(json.loads(line)["params"]["key"] for line in lines)
+
+
+@pytest.mark.parametrize("suffix", ["", ".references"], ids=["own group", "other group"])
+def test_reference_runs_once_and_leaves_with_its_last_sample(lifetime, verdict, repetitions, suffix):
+    user = lifetime.user
+    choices = lifetime.choices
+    group = user.name + suffix
+    samples = dict.fromkeys("abc", REFERENCES[0])
+
+    for round_number in range(ROUNDS * repetitions):
+        ids = submit_table(user, user.name, samples, "--prune")
+        needs = dict(zip(ids, samples.values(), strict=True))
+        for grant in claim(user):
+            sample = grant["job"]["id"]
+            submit_table(user, group, {needs[sample]: choices.choice(["v1", "v1", "v2"])}, in_job=sample)
+            succeed(user, [grant])
+
+        present = [key for key in keys_in(user, group) if key in REFERENCES]
+        outcomes = {"expected": sorted(set(samples.values())), "present": present}
+        verdict.compare(Promise.CONVERGENT_TABLES, outcomes, user.take_transcript())
+
+        del samples[choices.choice(list(samples))]
+        samples |= {name: choices.choice(REFERENCES) for name in choices.sample("abcd", 2)}
+        if round_number % ROUNDS == 1:
+            lifetime.age()
+            submit_table(lifetime.colleague, group, {REFERENCES[0]: "other"})
+
+
+def test_row_submitted_by_hand_and_by_a_job_runs_once_and_stays(terminal):
+    group = f"{terminal.name}.references"
+    [sample] = submit_table(terminal, terminal.name, {"a": 1})
+    grants = claim(terminal)
+    by_job = submit_table(terminal, group, {"human": 1}, in_job=sample)
+    succeed(terminal, grants)
+
+    by_hand = submit_table(terminal, group, {"human": 1})
+    submit_table(terminal, terminal.name, {"b": 1}, "--prune")
+
+    assert by_hand == by_job
+    assert keys_in(terminal, group) == ["human"]
+
+
+def test_successor_of_the_only_owner_repeats_a_row_that_was_also_submitted_by_hand(terminal):
+    group = f"{terminal.name}.parts"
+    parts = submit_table(terminal, group, {"part": 1})
+
+    for version in (1, 2):
+        [sample] = submit_table(terminal, terminal.name, {"a": version})
+        grants = claim(terminal)
+        parts += submit_table(terminal, group, {"part": 1}, in_job=sample)
+        succeed(terminal, grants)
+
+    assert parts[1] == parts[0]
+    assert parts[2] != parts[0]
+
+
+def test_prune_in_own_group_keeps_the_rows_of_other_submitters(terminal):
+    samples = {"a": 1, "b": 1}
+    ids = submit_table(terminal, terminal.name, samples, "--prune")
+    grants = claim(terminal)
+
+    for name, sample in zip(samples, ids, strict=True):
+        submit_table(terminal, terminal.name, {f"{name}1": 1}, "--prune", in_job=sample)
+    succeed(terminal, grants)
+    submit_table(terminal, terminal.name, samples, "--prune")
+
+    assert keys_in(terminal, terminal.name) == ["a", "a1", "b", "b1"]
+
+
+@pytest.mark.parametrize(("key", "options"), [("part", []), ("part{}", ["--prune"])], ids=["same key", "prune"])
+def test_merge_warns_until_samples_stop_displacing_each_others_rows(terminal, key, options):
+    group = f"{terminal.name}.parts"
+    warnings = []
+
+    for version, (pattern, flags) in enumerate([(key, options), ("part{}", [])]):
+        ids = submit_table(terminal, terminal.name, {"a": version, "b": version})
+        grants = claim(terminal)
+        for name, sample in zip("ab", ids, strict=True):
+            submit_table(terminal, group, {pattern.format(name): name}, *flags, in_job=sample)
+        succeed(terminal, grants)
+
+        merge = ["--group", f"{terminal.name}.merge", "--key", "merge", "--depends", f"group:{group}:succeeded"]
+        terminal.run("submit", *merge, "--", "true")
+        warnings.append("does not receive everything" in terminal.last_notes)
+
+    assert warnings == [True, False]
+    assert keys_in(terminal, group) == ["parta", "partb"]

@@ -1,0 +1,143 @@
+//! Keeps a keyed job that several submitters rely on until the last of them is gone. Applies since feature level 15.
+//!
+//! A key names the same work whoever submits it, so many samples can ask for one reference genome. A job can have any
+//! number of owners, and each new revision inherits them all. The job therefore stores only their number, and each owner
+//! has a mark for the key.
+
+use std::sync::Arc;
+
+use raftq_types::{ids::JobId, job::Spec};
+
+use crate::{
+    context::ApplyContext,
+    query::revisions,
+    rows::{
+        batches::{BatchId, KeyedAncestor, Lineage, Sharing},
+        keys, workflow,
+    },
+};
+
+impl ApplyContext<'_> {
+    /// Call this when the key of a submitted spec has found job `id`.
+    pub fn share_job(&mut self, id: JobId, submitted: &Spec) {
+        let Some(key) = self.shareable_key(submitted) else { return };
+        let Some(first) = self.changeable_job(id).map(|job| job.first_of_chain()) else { return };
+        let submitter = self.inherited_lineage(submitted.origin).owner;
+
+        // A job that submitted its own key would otherwise keep itself forever.
+        if submitter.as_ref().is_some_and(|owner| owner.key == *key) {
+            return;
+        }
+
+        let lineage = self.state.lineage(self.rows, first);
+        let Some(mut sharing) = self.earlier_submitters(&lineage, submitter.as_ref(), key) else { return };
+        self.add_submitter(&mut sharing, submitter.as_ref(), key);
+
+        if let Some(owner) = submitter.filter(|_| self.follows_owner(submitted.origin)) {
+            self.mark_owned(owner.job, id);
+        }
+        if lineage.sharing != Some(sharing) {
+            self.put_lineage(first, Lineage { sharing: Some(sharing), ..lineage });
+        }
+    }
+
+    /// Gives the submitters of job `id` to the next job with its key. Call this before job `id` loses its places.
+    pub fn pass_submitters_to(&mut self, id: JobId, successor: JobId) {
+        if !self.state.rules().descendants_follow_parents {
+            return;
+        }
+        let spec = self.spec(successor).expect("each job has a spec");
+        let (Some(key), Some(first)) = (self.shareable_key(&spec), self.first_of_chain(id)) else { return };
+
+        let earlier = self.state.lineage(self.rows, first);
+        let lineage = self.state.lineage(self.rows, successor);
+        let Some(mut sharing) = self.earlier_submitters(&earlier, lineage.owner.as_ref(), key) else { return };
+
+        // A user who has pruned the job no longer asks for it.
+        sharing.is_direct &= !self.is_abandoned(id);
+        if sharing.owners == 0 && (!sharing.is_direct || lineage.owner.is_none()) {
+            return;
+        }
+
+        // A correction by hand is deliberate, whereas two jobs can pick the same key by accident.
+        let is_other_owner = lineage.owner.is_some() && lineage.owner_key() != earlier.owner_key();
+        if is_other_owner && self.spec(id).is_some_and(|old| old.revision != spec.revision) {
+            for place in self.places_of(id).into_iter().filter(|place| place.is_counted()) {
+                self.note_overridden_owner(place.batch, id);
+            }
+        }
+
+        self.add_submitter(&mut sharing, lineage.owner.as_ref(), key);
+        self.put_lineage(successor, Lineage { sharing: Some(sharing), ..lineage });
+    }
+
+    /// Ends an owner's share in the work of job `child`. Returns the job that does this work by now, if nobody else
+    /// relies on it.
+    pub(super) fn release_share(&mut self, owner: JobId, child: JobId) -> Option<JobId> {
+        let spec = self.spec(child)?;
+        let key = self.shareable_key(&spec)?;
+        let share = workflow::share_key(owner, key);
+        self.read(share)?;
+        self.state.changes.delete(share);
+
+        let live = self.state.job_with_unique_key(key);
+        let id = live.or_else(|| revisions::last_finished(&self.state.changes, self.rows, key))?;
+        let first = self.first_of_chain(id)?;
+        let lineage = self.state.lineage(self.rows, first);
+
+        // If the job was deleted and submitted again, the new job has not counted this owner.
+        let mut sharing = lineage.sharing?;
+        sharing.owners = sharing.owners.checked_sub(1)?;
+        self.put_lineage(first, Lineage { sharing: Some(sharing), ..lineage });
+
+        (sharing.owners == 0 && !sharing.is_direct).then(|| self.follow_continuations(id))
+    }
+
+    /// Call this when a submission takes job `id` out of a batch. A kept owner does not submit the job again, so the
+    /// batch's callbacks get a warning.
+    pub(super) fn note_overridden_owner(&mut self, batch: BatchId, id: JobId) {
+        if !self.state.rules().descendants_follow_parents {
+            return;
+        }
+
+        let owner = self.first_of_chain(id).and_then(|first| self.state.lineage(self.rows, first).owner);
+        if let Some(owner) = owner.filter(|owner| self.state.is_current_owner(self.rows, owner.job)) {
+            self.state.changes.put(keys::OverriddenOwner(batch), owner.job.0);
+        }
+    }
+
+    pub(super) fn forget_overridden_owner(&mut self, batch: BatchId) {
+        if self.state.rules().descendants_follow_parents && self.read(keys::OverriddenOwner(batch)).is_some() {
+            self.state.changes.delete(keys::OverriddenOwner(batch));
+        }
+    }
+
+    fn shareable_key<'a>(&self, spec: &'a Spec) -> Option<&'a Arc<str>> {
+        spec.unique.as_ref().filter(|_| spec.revision.is_some() && self.state.rules().descendants_follow_parents)
+    }
+
+    /// Returns who has submitted a job with this lineage, or `None` if that was only `submitter` or its predecessors.
+    fn earlier_submitters(&mut self, job: &Lineage, submitter: Option<&KeyedAncestor>, key: &str) -> Option<Sharing> {
+        if job.sharing.is_some() || job.owner_key() == submitter.map(|owner| &*owner.key) {
+            return job.sharing;
+        }
+
+        let mut sharing = Sharing::default();
+        self.add_submitter(&mut sharing, job.owner.as_ref(), key);
+        Some(sharing)
+    }
+
+    fn add_submitter(&mut self, sharing: &mut Sharing, owner: Option<&KeyedAncestor>, key: &str) {
+        let Some(owner) = owner else {
+            sharing.is_direct = true;
+            return;
+        };
+
+        // A replaced owner can submit jobs until it has stopped, and a retried owner submits them twice.
+        let share = workflow::share_key(owner.job, key);
+        if self.state.is_current_owner(self.rows, owner.job) && self.read(share).is_none() {
+            self.state.changes.mark(share);
+            sharing.owners += 1;
+        }
+    }
+}
