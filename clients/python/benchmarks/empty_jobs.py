@@ -126,8 +126,8 @@ def redis_server(program: str, *options: str) -> Iterator[Any]:
 
     (port,) = free_ports(1, HOST)
     with tempfile.TemporaryDirectory() as directory:
-        listens = ["--port", str(port), "--bind", HOST, "--dir", directory, "--save", ""]
-        with process(program, *listens, *options) as server:
+        base_options = ["--port", str(port), "--bind", HOST, "--dir", directory, "--save", ""]
+        with process(program, *base_options, *options) as server:
             connection = redis.Redis(HOST, port)
             while True:
                 server.check(is_late=False)
@@ -176,14 +176,17 @@ def show(what: str, measure: Callable[..., float], *arguments: Any) -> None:
 def main() -> None:
     jobs = int(sys.argv[1]) if len(sys.argv) > 1 else 20_000
     os.environ.setdefault("RAFTQ_BIN", str(ROOT / "target/release/raftq"))
+
     with tempfile.TemporaryDirectory() as directory, Cluster(pathlib.Path(directory)) as cluster:
         show(f"raftq, {SLOTS} processes", measure_raftq, cluster.servers, jobs)
         show(f"raftq, {SLOTS} threads", measure_raftq, cluster.servers, jobs, "--threads")
+
     server = shutil.which("redis-server")
     missing = [package for package in ("redis", "rq", "celery", "packaging") if importlib.util.find_spec(package) is None]
     if server is None or missing:
         print(f"RQ and Celery were not measured: there is no {', '.join(missing) or 'redis-server'}")
         return
+
     modes = {"in memory": [], "with an fsync for each write": ["--appendonly", "yes", "--appendfsync", "always"]}
     for mode, options in modes.items():
         with redis_server(server, *options) as (connection, url):

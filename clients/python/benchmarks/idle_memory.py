@@ -93,6 +93,7 @@ def measure_mb(node: Node, settings: str, command: list[str]) -> float:
         (project / "shop").mkdir()
         for name, text in FILES.items():
             (project / "shop" / name).write_text(text)
+
         with subprocess.Popen([sys.executable, "-m", *command], cwd=project, env=environment) as worker:
             try:
                 deadline = time.monotonic() + START_S
@@ -100,6 +101,7 @@ def measure_mb(node: Node, settings: str, command: list[str]) -> float:
                     if worker.poll() is not None or time.monotonic() > deadline:
                         sys.exit(f"cannot start {' '.join(command)}: see its output above")
                     time.sleep(0.1)
+
                 time.sleep(SETTLE_S)
                 return sum(map(pss_kb, {worker.pid, *descendants(worker.pid)})) / 1024
             finally:

@@ -63,8 +63,10 @@ def postgres() -> Iterator[Postgres]:
     with tempfile.TemporaryDirectory() as directory:
         if user:
             shutil.chown(directory, user)
+
         create = ["initdb", "--no-sync", "--auth=trust", "--username=app", "--locale=C", "--encoding=UTF8", "data"]
         subprocess.run(create, cwd=directory, user=user, check=True)
+
         serve = ["postgres", "-D", "data", "-F", "-h", "", "-p", "5432", "-k", directory]
         with subprocess.Popen(serve, cwd=directory, user=user) as process:
             try:

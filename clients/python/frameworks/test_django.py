@@ -70,14 +70,17 @@ def exists(result: Any) -> bool:
 def test_tasks_after_all_connections_are_closed_recover_without_restart(tasks: Any, postgres: Postgres, mode: list[str]) -> None:
     order = tasks.Order.objects.create(item="tea").pk
     readers = [tasks.read, tasks.read_async, tasks.read_in_own_loop]
+
     with worker(*mode) as process:
         before = [finished(task.enqueue(order)).return_value for task in readers]
         assert postgres.close_all_connections() >= 2
         connections.close_all()
+
         # Like a request, the first job discovers that the persistent connection is dead.
         assert finished(tasks.read.enqueue(order)).errors[0].exception_class is django.db.OperationalError
         after = [finished(task.enqueue(order)).return_value for task in readers * 2]
         eventually(lambda: postgres.connections("worker") == 1)
+
     assert before[0][0] == "tea"
     assert before + after == [before[0]] * 9
     assert process.returncode == 0
@@ -98,17 +101,19 @@ def test_pooled_connection_is_reused_and_replaced_after_it_is_closed(tasks: Any,
 def test_worker_after_misbehaving_tasks_runs_task_of_another_backend(tasks: Any) -> None:
     value = {"text": "\0\U0001f600", "number": 2**70}
     with worker("--preload"):
-        ways = ("exit", "binary message", "huge result", "surrogate", "crash")
-        failures = [finished(tasks.misbehave.enqueue(how)) for how in ways]
+        behaviors = ("exit", "binary message", "huge result", "surrogate", "crash")
+        failures = [finished(tasks.misbehave.enqueue(behavior)) for behavior in behaviors]
         failures.append(finished(with_options(tasks.misbehave, timeout_s=0.5).enqueue("hang")))
         assert finished(tasks.echo.using(backend="default", queue_name="default").enqueue(value)).return_value == value
         workers = get_client().request("GET", "/v1/workers")["workers"]
+
     assert [(result.status, len(result.errors)) for result in failures] == [(TaskResultStatus.FAILED, 1)] * 6
     classes = [SystemExit, ValueError, TypeError, TypeError, raftq.JobFailed, raftq.JobFailed]
     assert [result.errors[0].exception_class for result in failures] == classes
     assert failures[0].errors[0].traceback.endswith("SystemExit: 3\n")
     assert [tasks.Event.objects.get(task_id=result.id).status for result in failures] == ["FAILED"] * 6
-    served = {queue for one in workers for queue in one.get("metadata", {}).get("queues", ())}
+
+    served = {queue for entry in workers for queue in entry.get("metadata", {}).get("queues", ())}
     assert served == {"default", "idle", "urgent"}
 
 
@@ -127,13 +132,16 @@ def test_worker_reports_results_and_errors_through_djangos_api(tasks: Any) -> No
     assert fetched.enqueued_at <= fetched.started_at <= fetched.last_attempted_at <= fetched.finished_at
     assert fetched.attempts == 1
     assert fetched.errors == []
+
     assert reserved.return_value == [reserved.id, 1]
+
     assert failed.status == TaskResultStatus.FAILED
     assert failed.errors[0].exception_class == tasks.OutOfStock
     assert "OutOfStock: attempt 1" in failed.errors[0].traceback
     assert failed.finished_at is not None
+
     assert unstorable.errors[0].exception_class is TypeError
-    assert [tasks.Event.objects.get(task_id=one.id).status for one in (reserved, failed)] == ["SUCCESSFUL", "FAILED"]
+    assert [tasks.Event.objects.get(task_id=result.id).status for result in (reserved, failed)] == ["SUCCESSFUL", "FAILED"]
 
 
 def test_graceful_stop_during_a_task_adds_no_error(tasks: Any) -> None:
@@ -173,14 +181,17 @@ def test_enqueue_in_transaction_submits_only_after_every_commit(tasks: Any) -> N
         with transaction.atomic(using="audit"):
             committed = read.enqueue(1)
         assert not exists(committed)
+
         with suppress(ZeroDivisionError), transaction.atomic():
             savepoint = read.enqueue(2)
             raise ZeroDivisionError
         with suppress(ZeroDivisionError), transaction.atomic(using="audit"):
             other_database = read.enqueue(3)
             raise ZeroDivisionError
+
         with pytest.raises(ValueError, match="JSON"):
             read.enqueue(float("nan"))
+
     assert [exists(result) for result in (committed, savepoint, other_database)] == [True, False, False]
     job_of(committed).delete()
 
@@ -286,9 +297,11 @@ def test_options_of_task_and_call_override_those_of_the_backend(tasks: Any) -> N
     first, duplicate = insist.enqueue(failures=2), insist.enqueue(failures=0)
     assert job_of(first).fields["tenant"] == "ann"
     assert duplicate.id == first.id
+
     with worker("--backend", "retrying", "--threads"):
         assert finished(first).return_value == 3
         assert finished(insist.enqueue(failures=0)).return_value == 1, "a finished job no longer holds the key"
+
     with pytest.raises(ValueError, match="unknown option 'retry'"):
         with_options(retry=1)
     with pytest.raises(TypeError, match="above @task"):
@@ -346,12 +359,14 @@ def test_test_switch_runs_both_apis_inside_a_test_case(tasks: Any) -> None:
                 assert tasks.Event.objects.get(task_id=failed.id).status == "FAILED"
                 delay_on_commit(divide, 2)
                 assert jobs[-1].result == 0.5
+
             with raftq.django.testing(propagate=True):
                 assert finished(tasks.insist.enqueue(failures=2)).return_value == 3
                 with pytest.raises(tasks.OutOfStock, match="attempt 3"):
                     tasks.insist.enqueue(failures=3)
                 with pytest.raises(ZeroDivisionError):
                     divide.delay(0)
+
             with raftq.django.testing(run=False):
                 assert tasks.read.get_result(tasks.read.enqueue(1).id).status == TaskResultStatus.READY
 
@@ -369,11 +384,13 @@ def test_waiting_task_has_djangos_priority_start_time_and_status(tasks: Any) -> 
     assert job.status == "delayed"
     assert job.fields["priority"] == -50
     assert job.fields["ready_at"] == start.timestamp() * 1000
+
     job.bury()
     fetched = tasks.read.get_result(result.id)
     assert fetched.status == TaskResultStatus.READY
     assert fetched.task.priority == 50
     assert fetched.task.run_after == start
+
     job.cancel()
     assert finished(result).errors[0].exception_class is raftq.JobFailed
 

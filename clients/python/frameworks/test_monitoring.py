@@ -31,12 +31,16 @@ def observed(node: Node, tmp_path_factory: pytest.TempPathFactory) -> Observed:
     environment.update(RAFTQ_SERVER=node.address, TELEMETRY=str(directory))
     submit = [sys.executable, "-c", "import observed; observed.submit()"]
     jobs, *trace_ids = json.loads(subprocess.check_output(submit, cwd=HERE, env=environment, timeout=PATIENCE_S))
+
     with running("-m", "raftq", "worker", "observed", "--slots", "1", "--preload", env=environment), node.client() as client:
         for job in jobs.values():
             with suppress(raftq.JobFailed):
                 client.job(job).wait(PATIENCE_S)
+
     processes = [json.loads(file.read_text()) for file in directory.iterdir()]
-    return Observed(jobs, *trace_ids, {name: [one for process in processes for one in process[name]] for name in processes[0]})
+    return Observed(
+        jobs, *trace_ids, {name: [record for process in processes for record in process[name]] for name in processes[0]}
+    )
 
 
 def attempts(observed: Observed, how: str) -> list[Any]:

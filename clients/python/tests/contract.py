@@ -88,19 +88,20 @@ class Contract:
         return exchange(node or self.node, operation.method, target, sent, {**media, **shown, **(headers or {})})
 
     def _check_request(self, name: str, body: Any, headers: dict[str, str], query: dict[str, Any]) -> None:
-        described = self.operations[name].described
-        parameters = [self.resolved(parameter) for parameter in described.get("parameters", [])]
-        for place, given in (("header", headers), ("query", query)):
-            known = {parameter["name"]: parameter["schema"] for parameter in parameters if parameter["in"] == place}
-            for parameter, value in given.items():
-                if parameter not in known:
+        operation = self.operations[name].described
+        parameters = [self.resolved(parameter) for parameter in operation.get("parameters", [])]
+        for location, values in (("header", headers), ("query", query)):
+            schemas = {parameter["name"]: parameter["schema"] for parameter in parameters if parameter["in"] == location}
+            for parameter, value in values.items():
+                if parameter not in schemas:
                     self.faults.append(f"{name}: there is no parameter {parameter}")
                 else:
                     self._check(
-                        f"{name}, {parameter}", known[parameter], read(value, known[parameter]), self.document["components"]
+                        f"{name}, {parameter}", schemas[parameter], read(value, schemas[parameter]), self.document["components"]
                     )
+
         if body is not None and not isinstance(body, bytes):
-            schema = described["requestBody"]["content"][JSON]["schema"]
+            schema = operation["requestBody"]["content"][JSON]["schema"]
             self._check(f"{name}, request", schema, body, self.document["components"])
 
     def _check_answer(self, name: str, answer: Answer) -> None:
@@ -110,12 +111,14 @@ class Contract:
         if media not in described.get("content", {}) and (answer.body or media):
             self.faults.append(f"{name}, {answer.status}: {media} is not described")
             return
-        for header, found in described.get("headers", {}).items():
-            if self.resolved(found).get("required") and header not in answer.headers:
+
+        for header, definition in described.get("headers", {}).items():
+            if self.resolved(definition).get("required") and header not in answer.headers:
                 self.faults.append(f"{name}, {answer.status}: has no header {header}")
         for header in answer.headers:
             if header.startswith("raftq-") and header not in described.get("headers", {}):
                 self.faults.append(f"{name}, {answer.status}: the header {header} is not described")
+
         if media == JSON:
             self._check(f"{name}, {answer.status}", described["content"][JSON]["schema"], answer.body, self._answers)
 
@@ -147,11 +150,11 @@ def exchange(node: str, method: str, target: str, body: bytes | None = None, hea
         connection = http.client.HTTPSConnection(node, timeout=30, context=ssl.create_default_context(cafile=CA_FILES[node]))
     try:
         connection.request(method, target, body, headers or {})
-        answer = connection.getresponse()
-        known = {header.lower(): value for header, value in answer.getheaders()}
-        media = known.get("content-type", "")
-        read = b"".join(events(answer)) if media == "text/event-stream" else answer.read()
-        return Answer(answer.status, known, json.loads(read) if media == JSON else read)
+        response = connection.getresponse()
+        response_headers = {header.lower(): value for header, value in response.getheaders()}
+        media = response_headers.get("content-type", "")
+        content = b"".join(events(response)) if media == "text/event-stream" else response.read()
+        return Answer(response.status, response_headers, json.loads(content) if media == JSON else content)
     finally:
         connection.close()
 

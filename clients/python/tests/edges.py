@@ -80,10 +80,11 @@ def faults(contract: Contract) -> Iterator[str]:
         fields = contract.document["components"]["schemas"][part.schema]["properties"]
         for name, schema in fields.items():
             if (part.schema, name) not in OTHERS:
-                beside = BESIDE.get((part.schema, name), part.usual)
+                other_fields = BESIDE.get((part.schema, name), part.usual)
                 for value, fits in edges(contract, schema):
-                    yield from fault(contract, part, {**beside, name: value}, fits=fits)
+                    yield from fault(contract, part, {**other_fields, name: value}, fits=fits)
         yield from fault(contract, part, {**part.usual, "colour": 1}, fits=False)
+
     for name, operation in contract.operations.items():
         # The response to `followEvents` never terminates.
         if operation.method == "GET" and name != "followEvents":
@@ -98,6 +99,7 @@ def faults_of_parameters(contract: Contract, name: str) -> Iterator[str]:
         # A finished job makes the long poll return immediately.
         path = (submitted(contract, {"queue": "edges", "body": ""}),)
         contract.ask("cancelJob", *path, body={})
+
     for parameter in parameters:
         is_range = parameter["in"] != "path" and (name, parameter["name"]) not in OTHERS
         for value, fits in edges(contract, parameter["schema"]) if is_range else ():
@@ -105,6 +107,7 @@ def faults_of_parameters(contract: Contract, name: str) -> Iterator[str]:
             headers, query = (given, {}) if parameter["in"] == "header" else ({}, given)
             outdated = {"since": "1"} if name == "watchStops" else {}  # Makes the long poll return immediately.
             group = {"group": "edges"} if parameter["name"] == "members" else {}
+
             answer = contract.send(name, path, headers=headers, query={**outdated, **group, **query})
             if (answer.status == 400) == fits:
                 yield f"{name}: {given} is answered {answer.status} {answer.body!r}"
@@ -179,6 +182,7 @@ def edges(contract: Contract, schema: Fields) -> Iterator[tuple[Any, bool]]:
     if "enum" in schema:
         yield from ((value, True) for value in schema["enum"])
         yield "nothing", False
+
     makers: dict[str, Callable[[int], Any]] = {
         "imum": lambda number: number,
         "Length": lambda length: ("/" if schema.get("pattern") == "^/" else "a") * length,

@@ -48,14 +48,15 @@ class Mock:
                 body = json.loads(self.rfile.read(length)) if length else None
                 headers = {name.lower(): value for name, value in self.headers.items()}
                 request = Request(self.command, self.path, headers.get("idempotency-key"), body, headers)
-                answer = mock.answer(request)
-                if answer is None:
+                response = mock.answer(request)
+                if response is None:
                     self.close_connection = True
                     return
-                text = json.dumps(answer[1]).encode()
-                self.send_response(answer[0])
-                if answer[0] == 307:
-                    self.send_header("location", f"http://{answer[1]['error']['details']['leader']['api']}{self.path}")
+
+                text = json.dumps(response[1]).encode()
+                self.send_response(response[0])
+                if response[0] == 307:
+                    self.send_header("location", f"http://{response[1]['error']['details']['leader']['api']}{self.path}")
                 self.send_header("content-length", str(len(text)))
                 self.end_headers()
                 self.wfile.write(text)

@@ -39,12 +39,15 @@ def _call_all(contract: Contract, directory: Path, api: str, peer: str) -> None:
     for_nodes, for_workers, worker, renewed = (run_raftq("token", "draw").strip() for _ in range(4))
     ask("createJoinToken", admin, {"token": _digest(for_nodes), "kind": "node", "lifetime_ms": 600_000})
     ask("createJoinToken", admin, {"token": _digest(for_workers), "kind": "worker", "lifetime_ms": 600_000})
+
     ask("enrollNode", for_nodes)
     ask("joinNode", for_nodes, {"id": 1, "peer": peer})
     ask("joinWorker", for_workers, {"token": _digest(worker), "host": "w1"})
+
     renewal = {"token": _digest(renewed), "ca_version": 1}
     ask("renewWorkerToken", worker, renewal, expect=409)
     ask("listTokens", admin)
+
     signer = json.loads((directory / "data/pki/keyring.json").read_text())["signer"]
     files = {f"{port}_{part}": signer[port][part] for port in ("peer", "api") for part in ("certificate", "key")}
     ask("adoptCa", admin, {**files, "lifetime_s": 3600})

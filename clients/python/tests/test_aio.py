@@ -32,13 +32,16 @@ def test_job_actions_appear_in_listings_and_events(cluster: Cluster, queue: str)
         async with raftq.aio.Client(cluster.servers) as client:
             jobs = await client.submit_all([{"queue": queue, "body": "x"}] * 3)
             assert [job async for job in client.jobs(queue=queue, limit=2)] == jobs
+
             assert (await jobs[0].cancel()).status == "canceled"
             assert (await jobs[0].rerun()).id > jobs[2].id
             with pytest.raises(TimeoutError):
                 await jobs[1].wait(0.1)
+
             async for event in client.events("0.0"):
                 if event.data.get("job") == jobs[0].id and event.kind == "finished":
                     break
+
             with pytest.raises(raftq.NotFound):
                 await client.job(10**9)
 
@@ -51,12 +54,14 @@ def test_call_is_retried_and_cancellation_leaves_client_usable(mock: Mock) -> No
         mock.answers = [None, refusal("no_leader"), SUBMITTED]
         assert (await client.submit(body="x")).id == 7
         assert len({request.key for request in mock.requests}) == 1
+
         mock.otherwise = lambda _: SUBMITTED
         call = asyncio.ensure_future(client.submit(body="y"))
         await asyncio.sleep(0)
         call.cancel()
         with pytest.raises(asyncio.CancelledError):
             await call
+
         mock.otherwise = lambda _: (200, {"queues": []})
         assert await client.queues() == []
 

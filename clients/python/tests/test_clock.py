@@ -62,9 +62,11 @@ def test_advance_reopens_rate_limit_and_paused_queue(node: Node) -> None:
     client.submit_all([{"queue": "limited", "body": "x", "limits": ["api"]}] * 2)
     client.submit(queue="paused", body="x")
     client.pause("paused", 3600)
+
     assert report(client, claim(client, "limited")[0], do="finish", outcome="success")["ok"]
     node.wait_until_idle()
     assert claim(client, "limited") == claim(client, "paused") == []
+
     node.advance(2 * HOUR)
     with pytest.raises(TimeoutError, match="0 running and 2 ready jobs"):
         node.wait_until_idle(0)
@@ -88,9 +90,11 @@ def test_advance_keeps_leases_and_registrations(node: Node) -> None:
     client.enter_worker("w", ttl_ms=600_000)
     job = client.submit(queue="q", body="x", rerun_on_loss=False)
     (grant,) = claim(client, "q")
+
     for duration in (3 * DAY, HOUR / 12, HOUR / 12, HOUR / 12, 3650 * DAY):
         node.advance(duration)
         assert "w" in [worker["id"] for worker in client.workers()]
+
     assert report(client, grant, do="finish", outcome="success")["ok"]
     assert job.wait(60).fields["ops"][0]["attempts"] == 1
     assert client.submit(shell="echo later").wait(60).output()["stdout"] == "later\n"

@@ -27,6 +27,7 @@ def contract(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Contract]:
     with closing(Cluster(tmp_path_factory.mktemp("contract"), 1)) as cluster:
         cluster.start_uninitialized(1)
         contract = Contract(cluster.addresses[1])
+
         form(contract)
         submit(contract)
         work(contract)
@@ -43,6 +44,7 @@ def contract(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Contract]:
         grow(contract, cluster)
         skip_time(contract)
         join_routes.call_all(contract, tmp_path_factory.mktemp("join"))
+
         yield contract
 
 
@@ -78,9 +80,11 @@ def form(contract: Contract) -> None:
     ask("showCluster")
     ask("showHealth")
     ask("listJobs", expect=503)
+
     ask("initCluster", body={"colour": 1}, expect=400)
     ask("initCluster", body={"insecure": False})
     ask("initCluster", expect=409)
+
     while (cluster := ask("showCluster"))["feature_level"] < cluster["feature_level_known"]:
         time.sleep(0.05)
     ask("isReady")
@@ -148,36 +152,46 @@ def work(contract: Contract) -> None:
     ask("claim", body={"worker": {"id": "v"}, "ids": [job, 10**9], "start": True})
     ask("claim", body={"worker": {"id": "v"}, "queues": ["nothing"], "wait_ms": 1, "start_rerunnable": True})
     ask("claim", body={"queues": ["work"]}, expect=400)
-    held = {"job": job, "lease": lease}
+
+    lease_fields = {"job": job, "lease": lease}
     log = [{"text": "t"}, {"type": "note", "text": "u"}]
     touch = {"log": log, "log_seq": 1, "progress": {"at": 1}, "checkpoint": [1], "output": {"stdout": "so far"}}
-    counted = {"raftq-output-bytes": f"{lease}:6:0"}
-    ask("updateLeases", body={"items": [{**held, "do": "start", "host": "h", "pid": 8}]})
-    ask("updateLeases", body={"items": [{**held, "do": "touch", **touch}]}, headers=counted)
-    ask("updateLeases", body={"items": [{**held, "do": "touch", "output": "o"}, {**held, "lease": 10**9, "do": "touch"}]})
+    byte_counts = {"raftq-output-bytes": f"{lease}:6:0"}
+    ask("updateLeases", body={"items": [{**lease_fields, "do": "start", "host": "h", "pid": 8}]})
+    ask("updateLeases", body={"items": [{**lease_fields, "do": "touch", **touch}]}, headers=byte_counts)
+    ask(
+        "updateLeases",
+        body={"items": [{**lease_fields, "do": "touch", "output": "o"}, {**lease_fields, "lease": 10**9, "do": "touch"}]},
+    )
     ask("showOutput", job)
-    first: dict[str, Any] = {"from": 0}
+
+    from_start: dict[str, Any] = {"from": 0}
     for stream in ("Stdout", "Stderr"):
-        kept = ask(f"keep{stream}", job, body=b"a\xff", lease=lease, last="true", **first)
-        assert kept["next"] == 2
+        upload = ask(f"keep{stream}", job, body=b"a\xff", lease=lease, last="true", **from_start)
+        assert upload["next"] == 2
         ask(f"keep{stream}", job, body=b"a", lease=lease + 1, expect=409)
         ask(f"read{stream}", job, headers={"range": "bytes=-1"}, expect=206)
         ask(f"read{stream}", job, headers={"range": "bytes=9-"}, expect=416)
-        ask(f"read{stream}", job, op=0, attempt=1, **first)
+        ask(f"read{stream}", job, op=0, attempt=1, **from_start)
+
     ask("showJob", job)
     ask("whyJob", job)
     ask("cancelJob", job, expect=409)
     ask("deleteJob", job, expect=409)
+
     report = {"exit_code": 0, "stdout": "o", "stderr": "e", "wall_ms": 1, "cpu_ms": 1, "peak_ram_mb": 1, "shell": "/bin/sh"}
-    done = {
+    success = {
         "outcome": "success",
         "result": {"a": 1},
         "jobs": [{"queue": "work", "body": "child"}, {"body": "", "depends": [[10**9]]}],
     }
-    following = {"claim": {"worker": {"id": "w"}, "queues": ["work"], "start": True}}
-    answer = ask("updateLeases", body={"items": [{**held, "do": "finish", **done, **report, "log": log}], **following})
-    held = {"job": answer["jobs"][0]["job"]["id"], "lease": answer["jobs"][0]["lease"]}
-    failed = {
+    next_claim = {"claim": {"worker": {"id": "w"}, "queues": ["work"], "start": True}}
+    response = ask(
+        "updateLeases", body={"items": [{**lease_fields, "do": "finish", **success, **report, "log": log}], **next_claim}
+    )
+
+    lease_fields = {"job": response["jobs"][0]["job"]["id"], "lease": response["jobs"][0]["lease"]}
+    failure = {
         "outcome": "failure",
         "fail_reason": "odd",
         "retryable": True,
@@ -186,10 +200,12 @@ def work(contract: Contract) -> None:
         **report,
         "exit_code": 3,
     }
-    ask("updateLeases", body={"items": [{**held, "do": "finish", **failed}]})
+    ask("updateLeases", body={"items": [{**lease_fields, "do": "finish", **failure}]})
+
     for verb in ({"do": "release", "delay_ms": 5, "reason": "r", "cause": "unstarted"}, {"do": "bury", "reason": "r"}):
         job, lease = claim(contract, "work")
         ask("updateLeases", body={"items": [{"job": job, "lease": lease, **verb}]})
+
     job, lease = claim(contract, "work", start=True)
     ask("cancelJob", job, body={"kill": True, "reason": "r"})
     assert ask("watchStops", "w", since=0, wait_ms=10_000)["stops"][0]["lease"] == lease
@@ -205,26 +221,31 @@ def change(contract: Contract) -> None:
     ask = contract.ask
     results = ask("submitJobs", body={"jobs": [{"queue": "change", "shell": "true"}] * 8})["results"]
     job, *others = (result["id"] for result in results)
+
     ask("editJob", job, body={"priority": "low", "env": {"A": "b", "C": None}, "comment": None, "needs": {"cores": 1}})
     ask("editJob", job, body={"comment": "c", "version": 1}, expect=409)
     ask("setPriority", job, body={"priority": -5})
     ask("setPriority", job, body={"priority": "urgent"}, expect=400)
+
     ask("buryJob", job, body={"reason": "r"})
     ask("whyJob", job)
     ask("kickJob", job)
     ask("retryJob", job)
     ask("rerunJob", job)
     ask("rerunJob", job, body={"set": {"shell": "false"}})
+
     dependent = ask("submitJobs", body={"queue": "graph", "shell": "true", "depends": [[others[-1], []]], "index": 3})
     assert len(ask("showGraph", dependent["results"][0]["id"])["edges"]) == 1
     ask("showGraph", 10**9, expect=404)
     select = {"queue": "graph", "state": ["waiting"], "index": "1-5"}
     assert ask("changeJobs", body={"do": "edit", "set": {"params": {"lr": 1}}, "select": select})["changed"] == 1
+
     ask("rerunJobs", body={"ids": [job, 10**9]})
     ask("rerunJobs", body={"ids": []}, expect=400)
     ask("rerunJobs", body={"ids": [job], "dry_run": True})
     ask("selectJobs", purpose="rerun", state="failed")
     ask("selectJobs", purpose="rerun", state="done", expect=400)
+
     ask("archiveJob", job, expect=409)
     ask("cancelJob", job, body={"after_op": False})
     ask("buryJob", job, expect=409)
@@ -233,10 +254,12 @@ def change(contract: Contract) -> None:
     ask("deleteJob", job)
     for name in ("showJob", "deleteJob", "whyJob", "showLog", "showOutput", "waitJob", "kickJob", "retryJob", "rerunJob"):
         ask(name, job, expect=404)
+
     ask("changeJobs", body={"do": "bury", "reason": "r", "select": {"queue": "change", "status": ["queued"]}, "limit": 2})
     ask("changeJobs", body={"do": {"verb": "cancel", "kill": True}, "select": {"ids": [others[0], 10**9]}})
     ask("changeJobs", body={"do": "kick", "select": {}, "dry_run": True, "after": "1"})
     ask("changeJobs", body={"do": "leap", "select": {}}, expect=400)
+
     ask("autoarchive", body={"age_s": 10**6, "limit": 10})
     ask("autoarchive", body={"age_s": "all"})
     ask("autoarchive", body={"all": True, "after": "1.1"})
@@ -248,6 +271,7 @@ def suspend(contract: Contract) -> None:
     ask = contract.ask
     ask("submitJobs", body={"queue": "flow", "kind": "order"})
     job, lease = claim(contract, "flow", start=True, steps=True)
+
     done = [{"name": "list", "type": "run", "result": [1], "wall_ms": 1}, {"name": "pay", "type": "run", "error": "declined"}]
     waits = [
         {"name": "parts", "type": "children", "jobs": [{"queue": "parts", "kind": "part", "groups": ["parts"]}] * 2},
@@ -257,12 +281,14 @@ def suspend(contract: Contract) -> None:
     for verb, steps in (("record", done), ("suspend", waits)):
         assert ask("updateLeases", body={"items": [{"job": job, "lease": lease, "do": verb, "steps": steps}]})["results"][0]["ok"]
     ask("whyJob", job)
+
     for outcome in ({"outcome": "success", "result": 1}, {"outcome": "failure", "fail_reason": "odd", "error": "e"}):
         child, child_lease = claim(contract, "parts", start=True)
         ask("updateLeases", body={"items": [{"job": child, "lease": child_lease, "do": "finish", **outcome}]})
     ask("sendSignal", job, body={"name": "yes", "value": True, "key": "k"})
     ask("listSteps", job, after=ask("listSteps", job, limit=1)["next"])
     ask("summarizeSteps", job)
+
     job, lease = claim(contract, "flow", start=True, steps=True)
     assert len(ask("replaySteps", job, lease=lease)["children"]) == 2
     ask("replaySteps", job, lease=lease + 1, expect=409)
@@ -270,6 +296,7 @@ def suspend(contract: Contract) -> None:
     ask("updateLeases", body={"items": [{"job": job, "lease": lease, **failure}]})
     ask("sendSignal", 10**9, body={"name": "yes"}, expect=404)
     check_step_outcomes(contract)
+
     ask("listGroupResults", "parts", limit=1)
     ask("listGroupResults", "parts", limit=0, expect=400)
     ask("submitJobs", body={"queue": "flow", "kind": "report", "depends": [[child], ["group:parts"]]})
@@ -277,6 +304,7 @@ def suspend(contract: Contract) -> None:
     assert ask("listDependencies", job) == ask("listInputs", job, lease=lease)
     ask("listInputs", job, lease=lease + 1, expect=409)
     ask("updateLeases", body={"items": [{"job": job, "lease": lease, "do": "finish", "outcome": "success"}]})
+
     for name in ("listSteps", "summarizeSteps", "listDependencies"):
         ask(name, 10**9, expect=404)
 
@@ -294,6 +322,7 @@ def operate(contract: Contract) -> None:
     ask("evictWorker", "gpu", body={"force": True})
     for name in ("pauseWorker", "resumeWorker", "evictWorker"):
         ask(name, "gpu", body={"colour": 1}, expect=400)
+
     member = {"queue": "sweep", "body": "", "groups": ["sweep"], "tenant": "acme", "resources": {"gpu": 0.5}, "max_fails": 2}
     ask("submitJobs", body={"jobs": [{**member, "limits": ["smtp:5/s"]}, {**member, "limits": ["smtp:3"]}]})
     ask("listGroups", prefix="sw", active="true")
@@ -302,10 +331,12 @@ def operate(contract: Contract) -> None:
     ask("showGroup", "unknown", expect=404)
     ask("resetGroup", "sweep")
     ask("resetGroup", "unknown", expect=404)
+
     ask("setQueue", "sweep", body={"fair": True})
     ask("setLimit", "smtp", body={"rate": "100/m", "delay_ms": 1000})
     ask("removeWorker", "another")
     ask("removeWorker", "another", expect=404)
+
     ask("setQueue", QUEUE, body={"paused": True})
     ask("setQueue", "-", body={"paused": True}, expect=400)
     ask("showHealth")
@@ -314,19 +345,23 @@ def operate(contract: Contract) -> None:
     ask("forgetQueue", "default")
     ask("forgetQueue", "nobody's", expect=404)
     ask("listQueues")
+
     ask("showDrain")
     ask("setDrain", body={"drained": True, "reason": "r"}, headers={"raftq-user": "ann"})
     ask("submitJobs", body={"sleep": 1}, expect=503)
     ask("setDrain", body={"drained": False})
     ask("setDrain", body={}, expect=400)
+
     ask("showPool")
     ask("setPool", body={"active": True, "size": 2, "queues": ["default"]})
     ask("setPool", body={"size": 10**6}, expect=400)
+
     ask("listLimits")
     ask("listLimits", limit=1)
     ask("showLimit", "l")
     ask("setLimit", "l", body={"max": None})
     ask("setLimit", "l", body={}, expect=400)
+
     ask("showPolicy")
     policy = {"live_jobs_max": 10**6, "archive_after_ms": 10**9, "delete_after_ms": None, "on_failure_run": None}
     ask("setPolicy", body={**policy, "bury_impossible": False, "pool_timeout_ms": 10_000})
@@ -358,25 +393,30 @@ def schedule(contract: Contract) -> None:
     ask("addSchedule", "daily", body={**daily, "if_absent": True, "spec": spec})
     ask("addSchedule", "daily", body={**daily, "if_absent": True, "spec": spec}, expect=409)
     ask("addSchedule", "soon", body={"every_ms": 1_000, "spec": {**spec, "unique": "one"}})
+
     ask("pauseSchedule", "daily")
     ask("showSchedule", "daily", whole="true")
     ask("resumeSchedule", "daily")
     ask("runSchedule", "daily")
     ask("backfillSchedule", "daily", body={"from": 1_600_000_000_000, "to": 1_600_086_400_000})
     ask("backfillSchedule", "missing", body={"from": 1_600_000_000_000, "to": 1_600_086_400_000}, expect=404)
+
     while not ask("showSchedule", "soon")["last"]:
         time.sleep(0.1)
     ask("listSchedules")
     ask("removeSchedule", "soon")
+
     declared = {"schedules": {"daily": {**daily, "spec": spec}}, "limits": {"smtp": ["50/s", 4]}}
     ask("deployApplication", "shop", body={**declared, "prune": True, "dry_run": False})
     ask("deployApplication", "blog", body=declared, expect=409)
     ask("addSchedule", "daily", body={**daily, "unless_deployed": True, "spec": spec}, expect=409)
     ask("showSchedule", "daily")
     ask("showLimit", "smtp")
+
     ask("setQueue", "kept", body={"delete_after_ms": "never", "finish_failed_after_ms": 60_000, "failed_jobs_max": 9})
     ask("listQueues")
     ask("setQueue", "kept", body={"delete_after_ms": None, "finish_failed_after_ms": None, "failed_jobs_max": None})
+
     for name in ("showSchedule", "pauseSchedule", "resumeSchedule", "runSchedule", "removeSchedule"):
         ask(name, "soon", expect=404)
 
@@ -388,18 +428,21 @@ def authenticate(contract: Contract, cluster: Cluster) -> None:
     ask("logIn", body={"token": "x"}, expect=401)
     ask("logOut")
     ask("logOut", body={"colour": 1}, expect=400)
+
     contract.token = token
     new = {"id": "abcdefgh", "name": "n", "roles": ["submit"], "queues": ["build-*"], "sha256": "0" * 64}
     ask("createToken", body=new)
     ask("createToken", body={**new, "name": "other"}, expect=409)
     ask("editToken", "abcdefgh", body={"name": "m", "roles": ["submit", "read"], "queues": [], "run_as": None})
     ask("editToken", "abcdefgh", body={"colour": 1}, expect=400)
+
     ask("revokeToken", "abcdefgh", body={"at": 10**13})
     ask("revokeToken", "abcdefgh")
     ask("listTokens")
     ask("deleteToken", "abcdefgh")
     for name in ("revokeToken", "deleteToken"):
         ask(name, "abcdefgh", expect=404)
+
     contract.token = None
     ask("createToken", body=new, expect=403)
     ask("setAuth", body={"mode": "observe"})
@@ -443,10 +486,12 @@ def look(contract: Contract) -> None:
     ask("listJobs", state="waiting,on_hold", tenant="t", index="1-5,7")
     ask("listJobs", limit=10**6, expect=400)
     ask("listFailures", retrying="true", queue=QUEUE)
+
     ask("showJob", 1, fields="id,status")
     ask("showJob", 1, headers={"raftq-consistency": "local"})
     new = ask("submitJobs", body={"queue": QUEUE, "body": "b"})["results"][0]["id"]
     ask("waitJob", new, since=10**9, timeout_ms=1)
+
     ask("showStats")
     ask("showDemand", queues=QUEUE, workers="w")
     ask("showDemand", wait_ms=60_001, expect=400)
@@ -455,17 +500,20 @@ def look(contract: Contract) -> None:
     ask("showHistory")
     ask("showHistory", range="day")
     ask("showHistory", range="century", expect=400)
+
     ask("showMetrics")
     ask("showContract")
     ask("showPage")
     ask("showPageFile", "main.js")
     ask("showPageFile", "nothing.js", expect=404)
+
     beginning: dict[str, Any] = {"from": "0.0"}
     events = [json.loads(line[5:]) for line in ask("followEvents", **beginning).splitlines() if line.startswith(b"data:")]
     for event in events:
         contract.check("Event", event)
     assert {"job", "schedule", "slot"} <= {name for event in events for name in event}
     ask("followEvents", headers={"last-event-id": "x"}, expect=400)
+
     settings = ["showDrain", "showPool", "listLimits", "showPolicy", "listQueues", "listSchedules", "listWorkers", "listFailures"]
     for name in [*settings, "showStats", "showHealth", "showCluster", "backup", "confirmBackup"]:
         ask(name, colour=1, expect=400)
@@ -508,14 +556,17 @@ def grow(contract: Contract, cluster: Cluster) -> None:
     while not ask("showCluster", node=cluster.addresses[2])["leader"]:
         time.sleep(0.05)
     ask("submitJobs", body={"sleep": 0}, node=cluster.addresses[2], expect=307)
+
     ask("promoteMember", 2, headers={"raftq-timeout-ms": "20000"})
     ask("promoteMember", 9, expect=404)
     ask("showCluster")
     ask("showHealth")
+
     ask("snapshot")
     ask("snapshot", body={"colour": 1}, expect=400)
     ask("transfer", body={"to": 9}, expect=404)
     ask("transfer", body={"to": 1, "now": True})
+
     ask("removeMember", 2)
     ask("removeMember", 2, expect=404)
 
@@ -525,6 +576,7 @@ def check_step_outcomes(contract: Contract) -> None:
     ask("signalByKey", body={"unique": "order", "name": "yes"}, expect=404)
     ask("signalByKey", body={"unique": "order", "name": "yes", "job": {"queue": "orders", "kind": "order", "retries": 0}})
     job, lease = claim(contract, "orders", start=True, steps=True, step_outcomes=True)
+
     steps = [
         {"name": "card", "type": "run", "error": "no", "error_type": "Declined", "reason": "error", "data": 1},
         {"name": "parts", "type": "children", "children": 2, "abandoned": True},
@@ -536,6 +588,7 @@ def check_step_outcomes(contract: Contract) -> None:
     ]
     for call in calls:
         assert ask("updateLeases", body={"items": [{"job": job, "lease": lease, **call}]})["results"][0]["ok"]
+
     assert ask("summarizeSteps", job)["final_run"]["reason"] == "time"
     job, lease = claim(contract, "orders", start=True, steps=True, step_outcomes=True)
     assert ask("replaySteps", job, lease=lease, since="other")["reset"]

@@ -122,21 +122,25 @@ def test_dev_starts_node_and_worker_and_reloads(run: Run, tmp_path: pathlib.Path
     module = tmp_path / "developed.py"
     module.write_text(MODULE.format(name="developed", options='cron="@yearly"', result="first"))
     address = _reserve_address()
+
     dev = run("-m", "raftq", "dev", "--slots", "1", "developed", "--api", address, "--ready-file", "ready")
     try:
         assert dev.stdout is not None
         assert dev.stdout.readline() == f"The web UI is at http://{address}/\n"
+
         client = raftq.Client(address)
         report = client.task("developed", queue="developed")(lambda: "")
         assert report.delay().get(60) == "first"
         eventually(lambda: [schedule.get("application") for schedule in client.schedules()] == ["dev"], 60)
         assert (tmp_path / "ready").exists()
+
         module.write_text(MODULE.format(name="developed", options="", result="the second"))
         eventually(lambda: report.delay().get(60) == "the second", 60)
         eventually(lambda: not client.schedules(), 60)
         assert "pass another with --api" in run("-m", "raftq", "dev", "developed", "--api", address).communicate(timeout=60)[1]
     finally:
         dev.terminate()
+
     assert dev.wait(60) == 0
     assert not (tmp_path / "ready").exists()
     with pytest.raises(ConnectionRefusedError):

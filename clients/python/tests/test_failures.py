@@ -123,10 +123,12 @@ def test_each_failed_attempt_reaches_log_and_hook_once(app: App, tmp_path: pathl
             (misbehave.using(timeout_s=0.2).delay("swallow"), [("time", True, "TimeoutError", None)]),
         ]
     cases.append((misbehave.delay("huge"), [("refused", True, "Fail", None)]))
+
     app.start(*mode, setup=LOGGING)
     for pending, _ in cases:
         settle(pending)
     app.stop()
+
     hooks, log = lines(tmp_path / "hooks"), lines(tmp_path / "log")
     for pending, expected in cases:
         assert [tuple(line[1:]) for line in hooks if line[0] == pending.id] == expected, pending.job.fields["ops"][0]["args"]
@@ -181,12 +183,15 @@ def test_failure_in_custom_worker_reaches_hook(client: raftq.Client, queue: str)
 def test_replaced_process_runs_its_exit_handlers_once(app: App, tmp_path: pathlib.Path, mode: tuple[str, ...]) -> None:
     tasks = app.load()
     app.start(*mode, setup=EXIT_HANDLER)
+
     timed_out = tasks.nap.delay(0).get(60)
     settle(tasks.nap.using(timeout_s=0.2, grace_s=60).delay(600))
+
     canceled = tasks.nap.delay(0).get(60)
     job = tasks.slow_async.using(grace_s=60).delay().job
     until(job, progress="began")
     until(job.cancel(kill=True), status="canceled")
+
     retired = tasks.nap.delay(0).get(60)
     app.stop()
     # The preloading process exits last.

@@ -60,10 +60,12 @@ def test_calls_without_run_are_only_recorded(client: raftq.Client) -> None:
         specs.append(send.spec(to))
         client.submit_all(specs)
         pending = send.delay(["cid"])
+
         with pytest.raises(RuntimeError, match="nothing runs it in this test"):
             pending.get()
         with pytest.raises(NotImplementedError, match="needs a cluster"):
             client.queues()
+
     assert [job.fields["args"]["args"] for job in jobs] == [[["ann"]], [["bob"]], [["cid"]]]
     assert jobs[0].fields["queue"] == "mail"
     assert jobs[0].fields["delay_ms"] == 60_000

@@ -35,29 +35,32 @@ def outcomes(client: raftq.Client, act: raftq.Function[[str], Any]) -> dict[str,
         "return at the time limit": quick.using(timeout_s=0.01, retries=1).delay("watch"),
         "coroutine at the time limit": act.using(timeout_s=0.01).delay("sleep"),
     }
-    found: dict[str, Any] = {}
+
+    observations: dict[str, Any] = {}
     for name, pending in calls.items():
         with contextlib.suppress(raftq.JobFailed):
             pending.get(60)
-        found[name] = (
+        observations[name] = (
             pending.job.state,
             pending.job.status,
             pending.job.suspended,
             pending.job.fields["fail_reason"],
             pending.job.fields["ops"][-1]["attempts"],
         )
+
     keyed = act.using(idempotency_key="order", on_failure="error")
     first = keyed.delay("fail")
     with pytest.raises(raftq.JobFailed):
         first.get(60)
-    found["repeated key"] = keyed.delay("fail").job.id == first.job.id
+    observations["repeated key"] = keyed.delay("fail").job.id == first.job.id
     with pytest.raises(raftq.Conflict):
         keyed.delay("flaky")
-    found["retry of a success"] = calls["success after retry"].job.retry().status
-    found["other kind"] = client.submit(kind="other", args={"function": "act", "args": ["fail"]}).status
-    found["by state"] = [job.id for job in client.jobs(state=["failed", "on_hold"])], client.count(state="succeeded")
-    found["listing"] = [job.id for job in client.jobs(status="failed", order="newest")], client.count(queue="default")
-    return found
+
+    observations["retry of a success"] = calls["success after retry"].job.retry().status
+    observations["other kind"] = client.submit(kind="other", args={"function": "act", "args": ["fail"]}).status
+    observations["by state"] = [job.id for job in client.jobs(state=["failed", "on_hold"])], client.count(state="succeeded")
+    observations["listing"] = [job.id for job in client.jobs(status="failed", order="newest")], client.count(queue="default")
+    return observations
 
 
 @pytest.mark.filterwarnings("ignore::raftq.testing.IgnoredOptionWarning")

@@ -43,6 +43,7 @@ def test_max_fails_and_callbacks_follow_group_outcome(client: raftq.Client) -> N
     divisors = [0]
     divide = client.task("divide", max_fails=1)(lambda number: number // divisors[-1])
     notify = client.task("notify")(lambda: None)
+
     with client.testing():
         group = divide.map([2, 4, 6])
         on_error, on_success = (notify.using(depends=[group.dependency(outcome)]).delay() for outcome in ("error", "success"))
@@ -50,11 +51,13 @@ def test_max_fails_and_callbacks_follow_group_outcome(client: raftq.Client) -> N
             group.wait()
         assert on_error.status == "success"
         assert on_success.status == "blocked"
+
         divisors.append(2)
         assert client.retry(group=group.name) == (1, 0, 2)
         assert client.unhold(group=group.name).changed == 2
         assert group.results() == [1, 2, 3]
         assert on_success.status == "success"
+
         assert notify.using(depends=[group.dependency("error")]).delay().status == "canceled"
         assert [copy.wait().result for copy in client.rerun_all(group.jobs[::-1])] == [3, 2, 1]
 

@@ -273,25 +273,26 @@ def test_function_waits_for_several_at_once(module: Module, name: str, threads: 
 
 
 def test_concurrent_waits_lend_one_slot() -> None:
-    seen = []
+    events = []
 
     @contextmanager
     def lend() -> Iterator[None]:
-        seen.append("lent")
+        events.append("lent")
         yield
-        seen.append("back")
+        events.append("back")
 
     loan = SlotLoan(lend)
     with ExitStack() as thread:
         thread.enter_context(loan())
         with loan():
             pass
-        assert seen == ["lent"]
+        assert events == ["lent"]
+
         loan.close()  # The task finishes while its thread is still waiting.
         with loan():
             thread.close()
-            assert seen == ["lent", "back", "lent"]
-    assert seen == ["lent", "back"] * 2
+            assert events == ["lent", "back", "lent"]
+    assert events == ["lent", "back"] * 2
 
 
 @pytest.mark.parametrize("threads", [(), ("--threads",)])

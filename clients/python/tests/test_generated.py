@@ -57,11 +57,13 @@ def test_generated_client_works_for_a_worker(
     grant = call("workers.claim", body=claim).jobs[0]
     assert grant.job.id == job
     assert grant.op.body == "to ann"
+
     finish = models.LeaseItem(job=job, lease=grant.lease, do=models.LeaseItemDo.FINISH, outcome=models.LeaseItemOutcome.SUCCESS)
     assert call("workers.update_leases", body=models.Leases(items=[finish])).results[0].ok
     assert call("jobs.wait_job", job).job.status == models.Status.SUCCESS
     assert [listed.id for listed in call("jobs.list_jobs", queue=queue).jobs] == [job]
     assert call("jobs.read_stdout", job) == ""
-    refused = call("jobs.cancel_job", job)
-    assert refused.error.code == "finished"
-    assert refused.error.details.status == models.Status.SUCCESS
+
+    rejection = call("jobs.cancel_job", job)
+    assert rejection.error.code == "finished"
+    assert rejection.error.details.status == models.Status.SUCCESS

@@ -37,12 +37,14 @@ def install_driver(machine: str, root: pathlib.Path) -> None:
         cards[1:1] = ["  MIG 3g Device 0: (UUID: MIG-x)", "  MIG 3g Device 1: (UUID: MIG-y)"]
     listing = "\n".join(cards)
     files = {"nvidia-smi": "#!/bin/sh\n" + ("echo mismatch; exit 18" if machine == "Broken" else f"echo '{listing}'")}
+
     if machine == "AMD":
         files = {"dev/kfd": "", "sys/class/kfd/kfd/topology/nodes/0/properties": "simd_count 0\n"}
         for node in range(1, 5):
             files[f"dev/dri/renderD{127 + node}"] = ""
             properties = f"simd_count 440\ndrm_render_minor {127 + node}\nunique_id {node}\n"
             files[f"sys/class/kfd/kfd/topology/nodes/{node}/properties"] = properties
+
     for name, text in files.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(text)

@@ -126,7 +126,8 @@ def test_async_client_submits_and_awaits_groups(cluster: Cluster, queue: str) ->
                 await group.wait(60)
             with pytest.raises(raftq.JobFailed):
                 await group.results(60)
-            assert [found.outcome async for found in client.groups(queue)] == ["error"]
+            assert [listed.outcome async for listed in client.groups(queue)] == ["error"]
+
             assert (await client.retry(group=queue)).changed == 1
             (copy,) = await client.rerun_all(group.jobs[:1])
             assert (await copy.wait(60)).status == "success"

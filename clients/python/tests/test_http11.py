@@ -80,6 +80,7 @@ def test_generated_responses_whole_or_truncated_parse_as_in_h11() -> None:
         rng = random.Random(seed)
         method = rng.choice([b"GET", b"POST", b"PUT", b"HEAD"])
         whole = generate(rng)
+
         for data in (whole, whole[:-1], whole[: rng.randrange(1, len(whole))]):
             expected, is_reusable = parse_with_h11(h11, method, data)
             assert expected or data != whole

@@ -51,15 +51,18 @@ def test_actions_change_a_job(client: raftq.Client, queue: str) -> None:
     job = client.submit(queue=queue, body=b"\xff", priority="high")
     assert job.bury("wrong day").status == "buried"
     assert job.kick().status == "queued"
+
     job.set_priority(7)
     job.edit(retries=2)
     fields = job.refresh().fields
     assert fields["priority"] == 7
     assert fields["retries"] == 2
+
     assert job.cancel(reason="done").status == "canceled"
     with pytest.raises(raftq.JobFailed):
         job.wait(60)
     assert job.why()
+
     job.delete()
     with pytest.raises(raftq.NotFound):
         job.refresh()
@@ -147,15 +150,17 @@ def test_events_resume_after_an_id_on_any_node(cluster: Cluster, client: raftq.C
     client.submit(queue=queue, body="marker")
     since = next(stream).id
     stream.close()
+
     jobs = [client.submit(queue=queue, body="x") for _ in range(3)]
-    seen: list[raftq.Event] = []
+    posted_events: list[raftq.Event] = []
     for node in cluster.addresses.values():
         for event in raftq.Client(node).events(since):
             since = event.id
             if event.kind == "posted" and event.data["job"] >= jobs[0].id:
-                seen.append(event)
+                posted_events.append(event)
                 break
-    assert [event.data["job"] for event in seen] == [job.id for job in jobs]
+
+    assert [event.data["job"] for event in posted_events] == [job.id for job in jobs]
 
 
 def test_events_without_id_skip_earlier_events(client: raftq.Client, queue: str) -> None:
@@ -216,11 +221,13 @@ def test_follower_does_not_mix_attempts_of_the_same_number(client: raftq.Client,
     first = write("first 1\nfirst 2\nfi")
     lines = job.follow()
     assert [next(lines), next(lines)] == ["first 1\n", "first 2\n"]
+
     finish(first, outcome="failure", fail_reason="interrupted")
     second = "second 1\nsecond 2\nsecond 3\n"
     run = write(second)
     assert job.refresh().fields["attempts"] == 1
     assert next(lines) == "fi"
     assert "".join(next(lines) for _ in range(3)) == second
+
     finish(run, outcome="success")
     assert list(lines) == []

@@ -72,6 +72,7 @@ def test_worker_on_older_cluster_drops_instance_and_delay_limit(
             assert task.retries is None
             assert task.scheduled_at is None
             raise raftq.Snooze(30, delay_limit="smtp")
+
     assert {"job": 1, "lease": 5, "do": "release", "delay_ms": 30_000} in accepted
     assert "cannot delay the limit group of job 1" in caplog.text
     assert not any("named_resources" in (request.body or {}) for request in mock.requests)

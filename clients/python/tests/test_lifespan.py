@@ -96,11 +96,14 @@ def expect_echo(directory: pathlib.Path) -> None:
 def test_hooks_run_once_around_all_jobs(app: App, tmp_path: pathlib.Path, mode: tuple[str, ...]) -> None:
     tasks = app.load(HOOKS)
     app.start(*mode, "--slots", "2" if mode else "1", "--grace", "600")
+
     first = tasks.inspect_process.delay().get(60)
     assert first[1:] == [True, "from the hook", None]
+
     with pytest.raises(raftq.JobFailed):
         tasks.nap.delay("not a number").get(60)
     assert tasks.inspect_process.delay().get(60) == first, "a failure affects neither the process nor the hook's subprocess"
+
     until(tasks.gated.delay().job, progress="began")
     app.worker.send_signal(signal.SIGTERM)
     (tmp_path / "gate").touch()
@@ -170,6 +173,7 @@ def test_threads_cancel_only_the_coroutine_of_a_stopped_job(app: App, tmp_path: 
     app.start("--threads", "--slots", "3")
     tasks.start_echo.delay().get(60)
     canceled, polite, neighbor = tasks.slow_async.delay(), tasks.polite.delay(), tasks.slow_async.delay()
+
     for pending in (canceled, polite):
         until(pending.job, progress="began")
         pending.job.cancel(kill=True)
@@ -177,9 +181,11 @@ def test_threads_cancel_only_the_coroutine_of_a_stopped_job(app: App, tmp_path: 
         until(pending.job, status="canceled")
     assert (tmp_path / "cleaned").exists()
     assert (tmp_path / "returned").exists(), "a function that checks for cancellation can return by itself"
+
     with pytest.raises(raftq.JobFailed) as raised:
         tasks.slow_async.using(timeout_s=0.1).delay().get(60)
     assert raised.value.reason == "time"
+
     expect_echo(tmp_path)
     (tmp_path / "gate").touch()
     assert neighbor.get(60) == "done"

@@ -99,11 +99,13 @@ def test_worker_finds_functions_at_any_depth_of_a_package(tmp_path: pathlib.Path
         file = tmp_path / "app" / name
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(text)
+
     program = f"from raftq.functions.loader import load; print(*load({given!r}).functions.kinds)"
     environment = {**os.environ, "PYTHONPATH": str(PACKAGE / "src")}
-    done = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-c", program], cwd=tmp_path, env=environment, capture_output=True, text=True, check=True
     )
-    assert done.stdout == "python python:app.jobs.mail:send python:app.jobs.without_init.sms:send python:app.top:send\n"
-    assert "cannot import app.jobs.broken" in done.stderr
-    assert "use another client" in done.stderr
+
+    assert process.stdout == "python python:app.jobs.mail:send python:app.jobs.without_init.sms:send python:app.top:send\n"
+    assert "cannot import app.jobs.broken" in process.stderr
+    assert "use another client" in process.stderr

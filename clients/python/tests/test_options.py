@@ -65,8 +65,10 @@ def test_misspelled_option_warns_and_is_rejected_at_submission(client: raftq.Cli
     with pytest.warns(UserWarning, match="did you mean retries") as warnings:
         function = client.task(**typo)(print)
     assert warnings[0].filename == __file__
+
     with pytest.warns(UserWarning, match="did you mean retries"):
         client.task(print).using(**typo)
+
     with client.testing() as jobs:
         with pytest.raises(raftq.Invalid, match="did you mean retries"):
             function.delay()

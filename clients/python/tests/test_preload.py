@@ -47,10 +47,12 @@ def importers(directory: pathlib.Path) -> list[int]:
 def test_replacements_are_forked_without_another_import(app: App, tmp_path: pathlib.Path) -> None:
     tasks = app.load(FUNCTIONS)
     app.start("--preload", "--slots", "3", "--jobs-per-process", "1", setup=COUNT_IMPORTS)
+
     with pytest.raises(raftq.JobFailed, match="exit code 3"):
         tasks.crash.delay().get(60)
     children, parents, numbers = zip(*(tasks.describe.delay().get(60) for _ in range(5)))
     assert tasks.draw.delay().get(60) != tasks.draw.delay().get(60)
+
     app.worker.terminate()
     assert app.worker.communicate(timeout=60)[0] == "imported\n"
     assert app.worker.returncode == 0

@@ -91,13 +91,16 @@ def test_functions_run_by_name(tasks: Any, client: raftq.Client, queue: str) -> 
     assert tasks.add.delay(1, b=2).get(60) == 3
     assert tasks.add.using(priority="high").delay(1).get(60) == 2
     assert tasks.add(1, 2) == 3
+
     with pytest.raises(raftq.JobFailed, match="ZeroDivisionError: division by zero"):
         tasks.divide.delay(1, 0).get(60)
+
     calls = [{"function": name, "args": ["true"]} for name in ("tasks:undecorated", "os:system", "tasks:client.close")]
     for job in client.submit_all([{"queue": queue, "kind": "python", "args": call} for call in calls]):
         with pytest.raises(raftq.JobFailed, match="has no function") as raised:
             job.wait(60)
         assert raised.value.reason == "not_found"
+
     with pytest.raises(TypeError, match="JSON"):
         tasks.add.delay(object())
 
@@ -151,11 +154,13 @@ def test_sigterm_ends_a_loop(
     process = run("-c", LOOP.format(queue=queue, grace=grace))
     assert process.stdout is not None
     assert process.stdout.readline() == "began\n"
+
     process.send_signal(signal.SIGTERM)
     until(waiting, seconds=30, status="queued")  # This proves that the worker received the signal.
     if status == "success":
         (tmp_path / "gate").touch()
     output, errors = process.communicate(timeout=10)
+
     assert process.returncode == 0
     assert errors == ""
     assert output == ("ended\nleft in order\n" if status == "success" else "ended\n")
@@ -177,12 +182,14 @@ def test_reload_after_code_change_restarts_worker(
     file.write_text(module.format(queue, 1))
     worker = run("-m", "raftq", "worker", "changing", "--reload", "--slots", "1")
     assert result() == 1
+
     file.write_text("this is no Python")
     time.sleep(1)
     file.write_text(module.format(queue, "'the second'"))
-    end = time.monotonic() + 60
+    deadline = time.monotonic() + 60
     while result() != "the second":
-        assert time.monotonic() < end
+        assert time.monotonic() < deadline
+
     worker.terminate()
     assert worker.wait(20) == 0
 

@@ -93,10 +93,11 @@ def test_reload_of_module_replaces_its_functions(tmp_path: pathlib.Path, monkeyp
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
     tasks = importlib.import_module("reload_tasks")
-    before = tasks.version
+    old_function = tasks.version
+
     (tmp_path / "reload_tasks.py").write_text(module.format(30))
     importlib.reload(tasks)
     with tasks.client.testing():
-        assert before.delay().get() == 30
+        assert old_function.delay().get() == 30
         assert tasks.version.delay().get() == 30
         assert tasks.scaled.delay(1).get() == 30

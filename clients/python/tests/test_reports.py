@@ -35,16 +35,19 @@ class Queue:
             return self.claim_refusal or (200, {"jobs": [] if is_empty else self.claim(request.body)})
         if request.path != "/v1/leases":
             return 200, {"jobs": [], "next": None}
+
         items = request.body["items"]
         if all(item["do"] == "start" for item in items):
             if self.start_refusals:
                 return self.start_refusals.pop(0)
             return 200, {"results": [self.result(item, {}) for item in items], "jobs": []}
-        refused = self.refusals.pop(0) if self.refusals else None
-        if isinstance(refused, tuple):
-            return refused
+
+        rejection = self.refusals.pop(0) if self.refusals else None
+        if isinstance(rejection, tuple):
+            return rejection
+
         self.calls += items
-        results = [self.result(item, refused or {}) for item in items]
+        results = [self.result(item, rejection or {}) for item in items]
         return 200, {"results": results, "jobs": self.claim(request.body.get("claim"))}
 
     def claim(self, claim: Any) -> list[dict[str, Any]]:
@@ -125,11 +128,13 @@ def test_tasks_of_one_claim_share_a_report(mock: Mock, monkeypatch: pytest.Monke
     monkeypatch.setattr("raftq.worker.lease_keeper.COHORT_WINDOW_S", 600)
     queue = Queue(mock, jobs=3)
     queue.is_first_claim_empty = True
+
     with raftq.Client(mock.address, timeout=5).worker("q", slots=3) as worker:
         for task in [next(worker) for _ in range(3)]:
             task.succeed()
             time.sleep(0.01)
         eventually(queue.ends)
+
     assert queue.ends() == [(1, "success"), (2, "success"), (3, "success")]
     sent = [request.body["items"] for request in mock.requests if request.path == "/v1/leases"]
     assert [len(items) for items in sent] == [3, 3], "they are started together, and end together"
@@ -226,11 +231,12 @@ def test_loop_that_completes_no_task_warns(mock: Mock, caplog: pytest.LogCapture
     Queue(mock, jobs=2)
     with raftq.Client(mock.address, timeout=5).worker("q", grace=0) as worker:
         task = next(worker)
-        waits = threading.Thread(target=lambda: list(worker), daemon=True)
-        waits.start()
-        end = time.monotonic() + 10
+        consumer = threading.Thread(target=lambda: list(worker), daemon=True)
+        consumer.start()
+
+        deadline = time.monotonic() + 10
         while "put `with task:` around the work" not in caplog.text:
-            assert time.monotonic() < end
+            assert time.monotonic() < deadline
             time.sleep(0.01)
         task.succeed()
 

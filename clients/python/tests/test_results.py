@@ -52,12 +52,15 @@ def finish(client: raftq.Client, queue: str, count: int) -> None:
 def test_worker_serves_typed_functions_and_plain_kinds(app: App, client: raftq.Client, queue: str, mode: tuple[str, ...]) -> None:
     tasks = app.load(TYPED)
     app.start(*mode)
+
     day = tasks.datetime.date
     pending = tasks.postpone.delay(tasks.Mail("ann", day(2026, 1, 2)))
     assert asyncio.run(pending.aget(60)) == tasks.Mail("ann", day(2026, 1, 3))
     assert client.job(pending.id).result == {"to": "ann", "day": "2026-01-03"}, "a client without the function reads JSON"
+
     foreign = client.submit(queue=queue, kind="mail", args={"to": "bob", "day": "2026-01-02", "timeout_s": 0.001})
     assert foreign.wait(60).fields["ops"][0]["result"] == "2026-01-02"
+
     with pytest.raises(raftq.JobFailed) as raised:
         tasks.hang.delay().get(60)
     assert raised.value.reason == "time"
@@ -68,6 +71,7 @@ def test_results_are_read_from_any_handle(client: raftq.Client, queue: str, monk
     submitted = client.submit_array([1, 2, 3], group=queue, queue=queue, kind="square")
     with pytest.raises(TimeoutError):
         client.group(queue).results(0)
+
     finish(client, queue, 3)
     assert [job.result for job in client.jobs(group=queue)] == [1, 4, 9]
     assert client.count(group=queue) == 3
@@ -75,6 +79,7 @@ def test_results_are_read_from_any_handle(client: raftq.Client, queue: str, monk
     assert submitted.counts["succeeded"] == 3
     assert submitted.jobs[1].status == "success"
     assert submitted.jobs[2].results == [9]
+
     submitted.jobs[0].archive()
     assert client.group(queue).results() == [1, 4, 9]
     assert client.group(queue).jobs == submitted.jobs
@@ -150,9 +155,11 @@ def test_async_handles_raise_instead_of_guessing(cluster: Cluster, client: raftq
             await asyncio.to_thread(finish, client, queue, 2)
             listed, _ = [job async for job in other.jobs(group=queue)]
             fetched = await other.group(queue)
+
             for handle, name in [(listed, "result"), (listed, "results"), (submitted, "counts"), (fetched, "jobs")]:
                 with pytest.raises(raftq.NotFetched):
                     getattr(handle, name)
+
             assert (await listed.refresh()).result == 4
             assert await fetched.results() == [4, 9]
             assert await other.count(queue=queue) == 2

@@ -54,6 +54,7 @@ class Schedules:
 def test_schedule_is_defined_once_and_again_if_it_has_changed(mock: Mock) -> None:
     schedules = Schedules(mock)
     daily = {"cron": "30 2 * * *", "time_zone": "Europe/Berlin", "overlap": "skip"}
+
     for _ in range(2):
         schedules.start_worker(queue="mail", **daily)
     (first,) = schedules.defined
@@ -62,6 +63,7 @@ def test_schedule_is_defined_once_and_again_if_it_has_changed(mock: Mock) -> Non
     assert spec["kind"] == "python"
     assert spec["queue"] == "mail"
     assert spec["args"]["function"] == "report"
+
     schedules.start_worker(queue="mail", every_ms=datetime.timedelta(minutes=5))
     assert [schedule.get("every_ms") for schedule in schedules.defined] == [None, 300_000]
 

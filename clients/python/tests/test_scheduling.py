@@ -43,12 +43,14 @@ def test_worker_with_gpus_assigns_devices_without_oversubscribing(client: raftq.
     with client.worker(queue, slots=8, gpus=[3, 5]) as worker:
         tasks = {task.id: task for task in (next(worker) for _ in range(4))}
         assert [tasks[job.id].gpus for job in jobs[:4]] == [["3"], ["5"], ["3"], []]
+
         for job in (jobs[0], jobs[1]):
             tasks.pop(job.id).succeed()
         last = next(worker)
         assert last.id == jobs[4].id
         assert last.gpus == ["5"]
         assert last.resources == {"gpu": 1}
+
         for task in (last, *tasks.values()):
             task.succeed()
 
@@ -62,6 +64,7 @@ def test_worker_with_amount_and_label_claims_only_fitting_jobs(client: raftq.Cli
             overtaking = task.id
         assert licensed.id == first.id
         assert overtaking == marker.id
+
         licensed.succeed()
         next(worker).succeed()
         eventually(lambda: registration(client, queue).get("named_resources") == {"license": 2, "avx512": True})
@@ -81,14 +84,17 @@ def test_function_with_gpus_runs_in_process_that_sees_only_its_devices(
 ) -> None:
     (tmp_path / "gpu_tasks.py").write_text(GPU_MODULE.format(queue=queue))
     worker = run("-m", "raftq", "worker", "gpu_tasks", "--slots", "1", "--gpus", "3,5", "--resource", "io=2,fast")
+
     devices = client.task("devices", queue=queue, resources={"io": 1, "fast": 1})(lambda: None)
     results = [devices.using(gpus=gpus).delay().get(60) for gpus in (2, 1, 0)]
     assert results == [["3,5", ["3", "5"]], ["3", ["3"]], ["", []]]
+
     crash = client.task("crash", queue=queue)(lambda: None).delay()
     with pytest.raises(raftq.JobFailed) as raised:
         crash.get(60)
     assert raised.value.signal == 9
     assert crash.job.signal == 9
+
     worker.terminate()
     assert worker.wait(60) == 0
 
@@ -167,10 +173,12 @@ def test_paused_worker_claims_only_after_resume(client: raftq.Client, queue: str
         eventually(lambda: registration(client, queue))
         client.submit(queue=queue, body="x")
         next(worker).succeed()
+
         client.pause_worker(queue, wait=True)
         job = client.submit(queue=queue, body="x")
         assert registration(client, queue)["paused"] is True
         assert job.refresh().status == "queued"
+
         client.resume_worker(queue)
         next(worker).succeed()
     assert job.refresh().status == "success"

@@ -43,6 +43,7 @@ def test_import_waiting_for_job_warns_and_continues(
     log = tmp_path / "log"
     with log.open("w") as output:
         process = subprocess.Popen(command, cwd=tmp_path, env=environment, stdout=output, stderr=output)
+
     try:
         eventually(lambda: 'if __name__ == "__main__"' in log.read_text())
         with client.worker(queue) as worker, next(iter(worker)):

@@ -76,12 +76,14 @@ class TestBoard(test.TestCase, base.BoardTestMixin):
         with base.connect_close(self.board, board):
             job = board.post("test", persistence_utils.temporary_log_book())
             board.claim(job, "me")
+
             time.sleep(OUTLIVED_S)
             assert self.board.find_owner(job) == "me"
             with pytest.raises(exceptions.UnclaimableJob):
                 board.claim(job, "me")
             with pytest.raises(exceptions.JobFailure):
                 self.board.consume(job, "me")  # A different board uses the same owner name.
+
             board.consume(job, "me")
 
     def test_jobs_come_by_priority_and_age(self) -> None:
@@ -100,13 +102,16 @@ class TestBoard(test.TestCase, base.BoardTestMixin):
         with base.connect_close(self.board):
             self.board.notifier.register(jobs.REMOVAL, lambda _, details: removed.put(details["job"]))
             self.board.notifier.register(jobs.POSTED, lambda _, details: posted.put(details["job"]))
+
             job = self.board.post("test")
             assert posted.get(timeout=10) == job
+
             self.board.claim(job, "me")
             self.board.trash(job, "me")
             assert removed.get(timeout=10) == job
             assert job.state == states.COMPLETE
             assert self.board.job_count == 0
+
             raftq.Client().job(job.id).kick()
             assert posted.get(timeout=10) == job
             assert job.state == states.UNCLAIMED
@@ -117,6 +122,7 @@ def test_conductor_killed_between_two_tasks_loses_and_repeats_none(tmp_path: pat
     # TaskFlow finds the board through the installed package's entry point.
     environment = {**os.environ, "PYTHONPATH": str(install("wheel", tmp_path))}
     expected = [f"{name} {step}" for name in ("a", "b", "c") for step in dying_conductor.STEPS]
+
     with persistences.backend({"connection": "dir", "path": str(directory)}) as persistence:
         persistence.get_connection().upgrade()
         board = RaftqJobBoard("flows", {"queue": queue}, persistence=persistence)
@@ -125,6 +131,7 @@ def test_conductor_killed_between_two_tasks_loses_and_repeats_none(tmp_path: pat
                 book, flow = persistence_utils.temporary_flow_detail(persistence)
                 engines.save_factory_details(flow, dying_conductor.make_flow, [], {}, backend=persistence)
                 board.post(name, book, details={"store": {"path": str(log), "job": name}})
+
             # The third crash comes after a flow's last step, but before its job is consumed.
             for steps in (1, 5, 2, 100):
                 command = [sys.executable, dying_conductor.__file__, queue, str(directory), str(steps)]
@@ -134,6 +141,7 @@ def test_conductor_killed_between_two_tasks_loses_and_repeats_none(tmp_path: pat
                     died = conductor.poll() is not None
                     conductor.kill()
                 assert died == (steps < 100)
+
             assert sorted(log.read_text().splitlines()) == sorted(expected)
             assert [job.status for job in raftq.Client().jobs(queue=queue)] == ["success"] * 3
 

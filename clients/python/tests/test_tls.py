@@ -54,11 +54,13 @@ def test_calls_worker_and_events_use_tls(secure: Cluster, queue: str) -> None:
         events = client.events()
         text = "x" * 50_000  # Larger than one TLS record.
         job = client.submit(queue=queue, body=text)
+
         with client.worker(queue, slots=4) as worker:
             for task in worker:
                 with task:
                     task.result = task.body
                 worker.stop()
+
         assert job.wait(20).result == text
         assert next(event.kind for event in events if event.data.get("job") == job.id) == "posted"
         events.close()
@@ -118,13 +120,15 @@ with client.worker("{queue}", slots=2, grace=0.1) as worker:
         job = client.submit(queue=queue, body="x")
         environment = {**os.environ, "PYTHONPATH": str(PACKAGE / "src")}
         command = [sys.executable, "-c", program]
+
         with subprocess.Popen(command, cwd=secure.ca.parents[1], env=environment, stdout=subprocess.PIPE) as process:
             assert process.stdout is not None
             assert process.stdout.readline() == b"began\n"
             process.terminate()
-        end = time.monotonic() + 10
+
+        deadline = time.monotonic() + 10
         while job.refresh().status != "queued":
-            assert time.monotonic() < end, job.fields
+            assert time.monotonic() < deadline, job.fields
             time.sleep(0.02)
 
 
@@ -205,6 +209,7 @@ def test_tls_applies_to_all_servers_or_none(other_ca: pathlib.Path, tmp_path: pa
     assert NodeSelector("a:1, b:2", other_ca).named == "https://a:1,https://b:2"
     assert NodeSelector(["https://a:1/", "b:2"]).named == "https://a:1,https://b:2"
     assert NodeSelector("http://a:1,b:2", other_ca).named == "a:1,b:2"
+
     with pytest.raises(ValueError, match="use the same scheme"):
         NodeSelector("http://a:1,https://b:2")
     with pytest.raises(ValueError, match="No such file"):

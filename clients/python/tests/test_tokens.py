@@ -55,17 +55,20 @@ def test_submitter_and_worker_send_their_own_tokens(guarded: Guarded, queue: str
     ca = guarded.cluster.ca
     with (
         raftq.Client(guarded.servers, ca=ca, token_file=guarded.submitter) as submitter,
-        raftq.Client(guarded.servers, ca=ca, token=guarded.worker.read_text()) as hands,
+        raftq.Client(guarded.servers, ca=ca, token=guarded.worker.read_text()) as worker_client,
     ):
         events = submitter.events()
         job = submitter.submit(queue=queue, body="x")
+
         with pytest.raises(raftq.Forbidden, match="role submit"):
-            hands.submit(queue=queue, body="x")
-        with hands.worker(queue) as worker:
+            worker_client.submit(queue=queue, body="x")
+
+        with worker_client.worker(queue) as worker:
             for task in worker:
                 with task:
                     task.result = task.body
                 worker.stop()
+
         assert job.wait(20).result == "x"
         assert next(event.kind for event in events if event.data.get("job") == job.id) == "posted"
         events.close()
@@ -80,9 +83,10 @@ def test_async_client_connects(guarded: Guarded) -> None:
             async for event in client.events("0.0"):
                 if event.data.get("job") == job.id:
                     break
-        async with raftq.aio.Client(guarded.servers, ca=ca) as stranger:
+
+        async with raftq.aio.Client(guarded.servers, ca=ca) as anonymous:
             with pytest.raises(raftq.Unauthorized):
-                await stranger.submit(sleep=0.01)
+                await anonymous.submit(sleep=0.01)
 
     asyncio.run(main())
 
@@ -111,14 +115,15 @@ def greet(name):
     (tmp_path / "greeting.py").write_text(program)
     environment = {**os.environ, "PYTHONPATH": str(PACKAGE / "src"), "RAFTQ_TOKEN_FILE": str(guarded.worker)}
     command = [sys.executable, "-m", "raftq", "worker", "greeting"]
+
     with subprocess.Popen(command, cwd=tmp_path, env=environment, stderr=subprocess.PIPE, text=True) as worker:
         call = "import greeting; print(greeting.greet.delay('ann').get(timeout=20))"
         environment = {**environment, "RAFTQ_TOKEN_FILE": "", "RAFTQ_TOKEN": guarded.submitter.read_text()}
-        said = subprocess.run(
+        submitter = subprocess.run(
             [sys.executable, "-c", call], cwd=tmp_path, env=environment, check=True, capture_output=True, text=True
         )
         worker.terminate()
-        assert said.stdout == "hello ann\n"
+        assert submitter.stdout == "hello ann\n"
         assert "WARNING" not in worker.communicate()[1]
     assert worker.returncode == 0
 

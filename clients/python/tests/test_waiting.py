@@ -19,17 +19,17 @@ from raftq import _waiting
 
 def test_many_waits_share_four_connections_and_rotate(mock: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftq._transport.retry.ATTEMPT_S", 60)  # A slow response would cause a new connection.
-    count, seen, all_seen = 6000, set[int](), threading.Event()
+    count, polled_ids, all_polled = 6000, set[int](), threading.Event()
 
     def respond(request: Request) -> tuple[int, Any]:
         url = urlsplit(request.path)
         is_list = url.path == "/v1/jobs"
         ids = list(map(int, parse_qs(url.query)["ids"][0].split(",") if is_list else url.path.split("/")[3:4]))
         assert len(ids) <= 1000
-        seen.update(ids)
-        if len(seen) == count:
-            all_seen.set()
-        status = "success" if all_seen.wait(0.01) else "queued"
+        polled_ids.update(ids)
+        if len(polled_ids) == count:
+            all_polled.set()
+        status = "success" if all_polled.wait(0.01) else "queued"
         jobs = [{"id": number, "version": 1, "status": status, "ops": [{"result": -number}]} for number in ids]
         return 200, {"jobs": [job for job in jobs if status == "success"], "next": None} if is_list else {"job": jobs[0]}
 
@@ -63,16 +63,19 @@ def test_lone_wait_skips_intermediate_versions(mock: Mock) -> None:
 
 def test_listed_outcomes_match_those_of_single_jobs(client: raftq.Client, queue: str) -> None:
     specs: list[Any] = [{"shell": "true"}, {"shell": "exit 3"}, *[{"queue": queue, "body": "x"}] * 4]
-    good, bad, held, canceled, deleted, waiting = jobs = client.submit_all(specs)
-    good.wait(60).archive()
+    succeeded, failed, buried, canceled, deleted, waiting = jobs = client.submit_all(specs)
+    succeeded.wait(60).archive()
+
     with client._waiter.watch(job.id for job in jobs) as futures:
-        held.bury()
+        buried.bury()
         canceled.cancel()
         deleted.delete()
-        for job, future in zip((good, bad, held, canceled), futures):
+
+        for job, future in zip((succeeded, failed, buried, canceled), futures):
             assert future.result(60) == job.refresh().fields
         assert isinstance(futures[4].exception(60), raftq.NotFound)
         assert not futures[5].done()
+
     eventually(lambda: not client._waiter._pollers, 10)
     with pytest.raises(TimeoutError, match="is waiting"):
         waiting.wait(0.01)

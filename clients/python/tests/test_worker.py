@@ -38,6 +38,7 @@ def test_tasks_run_in_order(client: raftq.Client, queue: str, slots: int) -> Non
 
 def test_result_and_exception_are_reported(client: raftq.Client, queue: str) -> None:
     jobs = client.submit_all([{"queue": queue, "kind": "sum", "args": args} for args in ([1, 2], None, "fail", "nan")])
+
     with client.worker(queue, "sum") as worker:
         for task, _ in zip(worker, jobs):
             with task:
@@ -46,11 +47,14 @@ def test_result_and_exception_are_reported(client: raftq.Client, queue: str) -> 
                 task.result = float("nan") if task.args == "nan" else sum(task.args)
             if task.id == jobs[-1].id:
                 break
+
     assert jobs[0].wait(10).result == 3
+
     done = jobs.pop().wait(10)
     with pytest.raises(raftq.ResultDiscarded, match="Out of range float"):
         _ = done.result
     assert any("not valid JSON" in line["text"] for line in done.log()), "the work has been done, so it must not be done again"
+
     reasons = []
     for job in jobs[1:]:
         with pytest.raises(raftq.JobFailed) as raised:
@@ -69,9 +73,11 @@ def test_running_task_keeps_lease_and_sees_cancellation(client: raftq.Client, qu
         time.sleep(OUTLIVED_S)
         assert not task.lost
         assert job.refresh().fields["progress"] == {"done": 0.5}
+
         job.cancel(kill=True)
         eventually(lambda: task.canceled)
         task.release()
+
     assert job.refresh().status == "canceled"
     assert [line["text"] for line in job.log() if line["text"] == "it goes on"]
 
@@ -112,9 +118,11 @@ def test_checkpoint_comes_with_the_next_attempt(client: raftq.Client, queue: str
         task.checkpoint({"row": 17})
         time.sleep(1.2)
         task.release()
+
         task = next(worker)
         assert task.job["checkpoint"] == {"row": 17}
         task.succeed(jobs=[{"queue": queue, "body": "child"}])
+
         child = next(worker)
         assert child.body == "child"
         child.succeed()
@@ -125,20 +133,22 @@ def test_checkpoint_comes_with_the_next_attempt(client: raftq.Client, queue: str
 def test_invalid_update_is_dropped_alone(
     client: raftq.Client, queue: str, name: str, size: int, how: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    most = "ä" * (size // 2 - 1) if how == "large" else json.loads("[" * 100 + "]" * 100)
-    more = most + "x" if how == "large" else [most]
+    at_limit = "ä" * (size // 2 - 1) if how == "large" else json.loads("[" * 100 + "]" * 100)
+    over_limit = at_limit + "x" if how == "large" else [at_limit]
+
     eventually(lambda: client.request("GET", "/v1/cluster")["feature_level"] >= 2)  # A new cluster starts with lower limits.
     job = client.submit(queue=queue, body="x")
     with client.worker(queue) as worker:
         task = next(worker)
         task.checkpoint({"row": 17})
         task.log("x")
-        for value in (most, more, more):
+        for value in (at_limit, over_limit, over_limit):
             getattr(task, name)(value)
         task.release()
         task = next(worker)
         task.succeed()
-    assert task.job["checkpoint"] == (most if name == "checkpoint" else {"row": 17})
+
+    assert task.job["checkpoint"] == (at_limit if name == "checkpoint" else {"row": 17})
     lines = [line["text"].split(":")[0] for line in job.log()]
     assert lines.count("x") == 1
     assert lines.count(f"cannot store the {name}") == 1
@@ -157,12 +167,14 @@ def test_jobs_of_a_success_are_kept_while_submissions_are_closed(client: raftq.C
     parent = client.submit(queue=queue, body="x")
     with client.worker(queue) as worker:
         task = next(worker)
+
         client.request("PUT", "/v1/drain", {"drained": True})
         try:
             task.succeed(jobs=[{"queue": queue, "body": "child"}])
             parent.wait(10)
         finally:
             client.request("PUT", "/v1/drain", {"drained": False})
+
         child = next(worker)
         assert child.body == "child"
         child.succeed()

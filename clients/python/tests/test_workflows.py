@@ -161,10 +161,12 @@ def test_each_step_gets_all_retries_and_final_error_replays(flows: Flows) -> Non
     def parent() -> Any:
         task, errors = current_task(), []
         task.step("a", flows.failing, "a", 1)
+
         try:
             task.step("b", flows.failing, "b")
         except raftq.StepFailed as error:
             errors.append([error.step, error.error, error.timed_out])
+
         try:
             task.wait_for("never", timeout=0.001)
         except raftq.StepFailed as error:
@@ -284,8 +286,10 @@ def test_race_keeps_its_winner_in_replays(flows: Flows) -> None:
         slow = asyncio.ensure_future(steps.step("slow", has_winner.wait))
         fast = asyncio.ensure_future(asyncio.wait_for(steps.step("fast", int), 600))
         never = asyncio.ensure_future(steps.wait_for("never"))
+
         done, _ = await asyncio.wait([slow, fast, never], return_when=asyncio.FIRST_COMPLETED)
         flows.effect(done == {fast})
+
         has_winner.set()
         never.cancel()
         await slow

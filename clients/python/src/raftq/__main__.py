@@ -36,34 +36,48 @@ def main(arguments: list[str] | None = None) -> int:
     """Runs the command. Returns 0 after a requested stop, 1 if a lifespan hook broke, and 2 after a usage or startup error."""
     parser = argparse.ArgumentParser(prog="raftq-python", description="Runs Python functions as raftq jobs.")
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
+
     worker = commands.add_parser("worker", help="run the functions that the modules register with @client.task")
+    _add_modules_argument(worker)
+    _add_worker_options(worker)
+
     dev = commands.add_parser(
         "dev",
         help="run a temporary node, and a worker that reloads on changes",
         usage="%(prog)s [-h] [--api HOST:PORT] [OPTION ...] [MODULE ...]",
         epilog="Accepts the modules and options of `worker`.",
     )
-    deploy = commands.add_parser("deploy", help="declare the application's schedules, limits and queue settings")
-    count = "*" if os.environ.get("DJANGO_SETTINGS_MODULE") else "+"
-    for command in (worker, deploy):
-        command.add_argument("modules", nargs=count, metavar="MODULE", help="a module to import (default: the Django project)")
-    _add_worker_options(worker)
     dev.add_argument(
         "--api", default=_commands.DEV_ADDRESS, metavar="HOST:PORT", help="the node's address (default: %(default)s)"
     )
+
+    deploy = commands.add_parser("deploy", help="declare the application's schedules, limits and queue settings")
+    _add_modules_argument(deploy)
+    _add_deploy_options(deploy)
+
+    args, worker_arguments = parser.parse_known_args(arguments)
+    if args.command == "dev":
+        # Only the worker's parser can tell a module from the value of a worker's option.
+        _check_arguments(parser, worker.parse_args(worker_arguments, args))
+        return _commands.dev(args, worker_arguments)
+
+    # The other commands forward nothing, so they must reject unknown arguments.
+    args = parser.parse_args(arguments)
+    return _commands.deploy(args) if args.command == "deploy" else _work(parser, args, arguments)
+
+
+def _add_modules_argument(command: argparse.ArgumentParser) -> None:
+    count = "*" if os.environ.get("DJANGO_SETTINGS_MODULE") else "+"
+    command.add_argument("modules", nargs=count, metavar="MODULE", help="a module to import (default: the Django project)")
+
+
+def _add_deploy_options(deploy: argparse.ArgumentParser) -> None:
     deploy.add_argument("--app", required=True, metavar="NAME", help="the application that owns the schedules and limits")
     deploy.add_argument("--prune", action="store_true", help="remove what the application no longer declares")
     deploy.add_argument("--force", action="store_true", help="prune even if no function was loaded, or an import failed")
     deploy.add_argument("--dry-run", action="store_true", help="list the changes without making them")
     # The address of the node that `dev` has started.
     deploy.add_argument("--only-at", help=argparse.SUPPRESS)
-    args, worker_arguments = parser.parse_known_args(arguments)
-    if args.command == "dev":
-        # Only the worker's parser can tell a module from the value of a worker's option.
-        _check_arguments(parser, worker.parse_args(worker_arguments, args))
-        return _commands.dev(args, worker_arguments)
-    args = parser.parse_args(arguments)
-    return _commands.deploy(args) if args.command == "deploy" else _work(parser, args, arguments)
 
 
 def _add_worker_options(worker: argparse.ArgumentParser) -> None:
@@ -75,6 +89,7 @@ def _add_worker_options(worker: argparse.ArgumentParser) -> None:
         "--grace", type=float, default=5, help="seconds to let functions finish after SIGTERM (default: %(default)s)"
     )
     worker.add_argument("--name", help="the name shown in `raftq worker list`")
+
     worker.add_argument("--gpus", type=_gpus, default=[], metavar="IDS", help="the GPUs to assign to jobs, such as 0,1, or auto")
     worker.add_argument(
         "--resource",
@@ -84,10 +99,12 @@ def _add_worker_options(worker: argparse.ArgumentParser) -> None:
         metavar="NAME[=AMOUNT]",
         help="a named resource that jobs can request, or a label without an amount (repeatable)",
     )
+
     worker.add_argument("--jobs-per-process", type=int, metavar="N", help="replace a child process after N jobs")
     worker.add_argument(
         "--ram-per-process", type=_megabytes, metavar="SIZE", help="replace a child process above SIZE, such as 500M"
     )
+
     worker.add_argument(
         "--pending-work-timeout",
         type=_positive_seconds,
@@ -102,6 +119,7 @@ def _add_worker_options(worker: argparse.ArgumentParser) -> None:
         metavar="SIZE",
         help="the memory per process for the steps of suspended workflows (default: %(default)sM)",
     )
+
     worker.add_argument(
         "--contact-timeout",
         type=_positive_seconds,
@@ -116,6 +134,7 @@ def _add_worker_options(worker: argparse.ArgumentParser) -> None:
         help="with --threads, exit after functions that ignore their stop have left no usable slot for this long",
     )
     worker.add_argument("--ready-file", type=_ready_file, metavar="PATH", help="create this file once the worker can claim jobs")
+
     worker.add_argument("--reload", action="store_true", help="restart when a Python file changes (for development)")
     # Marks the process that `--reload` starts.
     worker.add_argument("--loaded", action="store_true", help=argparse.SUPPRESS)
@@ -128,6 +147,7 @@ def _work(parser: argparse.ArgumentParser, args: argparse.Namespace, arguments: 
     else:
         # This process imports no user code, so there is no application configuration to respect.
         logging.basicConfig(level=logging.INFO, handlers=[log_setup.default_handler()])
+
     try:
         if args.reload and not args.loaded:
             command, *options = sys.argv[1:] if arguments is None else arguments
@@ -164,14 +184,15 @@ def _reduce_logging_cost() -> None:
 
 
 def _run_in_processes(args: argparse.Namespace) -> int:
-    replace = RecyclePolicy(args.jobs_per_process, args.ram_per_process)
+    recycle_policy = RecyclePolicy(args.jobs_per_process, args.ram_per_process)
     with _warning_if_slow(args.modules):
-        pool = ProcessPool(args.modules, args.slots, replace, has_gpus=bool(args.gpus), preloads=args.preload)
+        pool = ProcessPool(args.modules, args.slots, recycle_policy, has_gpus=bool(args.gpus), preloads=args.preload)
+
     with closing(pool):
-        found = pool.found
-        client = Client(**found["client"])
-        worker = _worker(client, args, found["queues"], found["kinds"], in_processes=True)
-        with started(client, worker, found["schedules"], args.ready_file):
+        configuration = pool.found
+        client = Client(**configuration["client"])
+        worker = _worker(client, args, configuration["queues"], configuration["kinds"], in_processes=True)
+        with started(client, worker, configuration["schedules"], args.ready_file):
             Dispatcher(pool, worker).run()
             worker.check()
     return 0
@@ -181,6 +202,7 @@ def _run_in_threads(args: argparse.Namespace, arguments: list[str] | None = None
     with _warning_if_slow(args.modules), _restarting_for_gevent(sys.argv[1:] if arguments is None else arguments):
         client = load(args.modules)
     log_setup.set_default_levels()
+
     functions = client.functions
     if functions.blocking_limits:
         log.warning(
@@ -188,7 +210,9 @@ def _run_in_threads(args: argparse.Namespace, arguments: list[str] | None = None
         )
     if args.gpus:
         log.warning("threads share one device list, so each function must use only the devices in raftq.current_task().gpus")
+
     worker = _worker(client, args, functions.queues, functions.kinds)
+
     # A coroutine that blocks the shared loop would keep asynchronous shutdown code from ever finishing.
     shutdown_limit = threading.Timer(SHUTDOWN_S, _abandon_shutdown)
     shutdown_limit.daemon = True
@@ -199,6 +223,7 @@ def _run_in_threads(args: argparse.Namespace, arguments: list[str] | None = None
         except Exception as error:
             log.exception("cannot start a lifespan hook")
             raise LoadError(f"cannot start a lifespan hook: {error!r}") from None
+
         stack.callback(shutdown_limit.start)
         stack.enter_context(started(client, worker, functions.schedules, args.ready_file))
         worker._run_in_slots(functions.run_in_thread)  # noqa: SLF001  Nothing can add middleware to this worker itself.
@@ -298,6 +323,7 @@ def _resources(text: str) -> list[tuple[str, float | bool]]:
             resources.append((name, float(amount) if separator else True))
         except ValueError:
             raise argparse.ArgumentTypeError(f"invalid amount {amount!r} for {name}: expected a number") from None
+
         try:
             check_resource(*resources[-1])
         except ValueError as error:

@@ -50,6 +50,7 @@ class BaseClient:
             session = idle.pop()
         except IndexError:
             session = self.session()
+
         seconds = self.timeout if timeout is None else timeout
         try:
             if may_need_fallback(call):

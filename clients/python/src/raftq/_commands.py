@@ -72,6 +72,7 @@ def deploy(args: argparse.Namespace) -> int:
             changes = client.deploy(args.app, prune=args.prune, force=args.force, dry_run=args.dry_run)
     except (Error, LoadError, ValueError) as error:
         return _fail(error)
+
     for change in changes:
         _say(f"{change.action:<9}  {change.type:<8}  {change.name}")
     if any(change.action == "obsolete" for change in changes):

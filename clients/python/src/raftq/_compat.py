@@ -374,6 +374,7 @@ class _Finder:
             return None
         if name in MOVED_MODULES:
             return ModuleSpec(name, _AliasLoader())
+
         # The other finders do the search, so that the package still loads from a zip file or a frozen application.
         for finder in sys.meta_path:
             spec = finder.find_spec(name, path, target) if finder is not _Finder and hasattr(finder, "find_spec") else None

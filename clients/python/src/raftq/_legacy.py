@@ -43,6 +43,7 @@ def list_members(name: str) -> Generator[Request[Any], Any, tuple[list[dict[str,
     """
     query = {"group": name, "archived": True, "order": "newest", "fields": "id,status,version,replaced_by,ops"}
     group = yield endpoints.group(name)
+
     # A job that is submitted between the count and the first page would displace the oldest member.
     while True:
         total = group["total"]
@@ -50,6 +51,7 @@ def list_members(name: str) -> Generator[Request[Any], Any, tuple[list[dict[str,
         group = yield endpoints.group(name)
         if group["total"] == total:
             break
+
     members = [row for row in rows if row.get("replaced_by") is None]
     while after is not None and len(members) < total:
         rows, after = yield endpoints.page({**query, "after": after})

@@ -137,19 +137,22 @@ class OutputFollower:
         self.pauses = not chunk.data
         if fields is None:
             return []
-        before, lease = (_lease(known, chunk.of) for known in (self._fields, fields))
+
+        old_lease, lease = (_lease(snapshot, chunk.of) for snapshot in (self._fields, fields))
         self._fields = fields
         if lease is None or lease == self._last:
             self.pauses = True
             return self._restart()
-        if lease != before:
+        if lease != old_lease:
             return self._restart()
+
         *lines, self._partial_line = (self._partial_line + self._decoder.decode(self._reader.consume(chunk))).split("\n")
-        whole = [f"{line}\n" for line in lines]
+        complete_lines = [f"{line}\n" for line in lines]
         if not self._reader.is_over(chunk):
-            return whole
+            return complete_lines
+
         self._last, self.pauses = lease, False
-        return whole + self._restart()
+        return complete_lines + self._restart()
 
     @property
     def is_over(self) -> bool:

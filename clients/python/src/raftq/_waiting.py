@@ -170,17 +170,20 @@ class SharedWaiter:
             self._queue.update(dict.fromkeys(wait for wait in poller.waits if not wait.settled.done()))
             if poller.session.is_closed:
                 poller.session = self._new_session()
+
             others = [other for other in self._pollers if other is not poller]
             # Waits that have lasted for a whole request join a short request, which frees this poller for new waits.
             can_merge = now() >= poller.sent_at + JobWaiter.POLL_S and any(
                 other.seconds == SHORT_POLL_S and len(other.waits) + len(self._queue) <= endpoints.PAGE // 2 for other in others
             )
             waits = [] if can_merge else self._next_waits()
+
             poller.waits, poller.has_response = dict.fromkeys(waits), False
             poller.sent_at = now()
             for wait in waits:
                 del self._queue[wait]
                 wait.poller = poller
+
             if not waits:
                 self._pollers.remove(poller)
                 self._idle.append(poller.session)
@@ -206,6 +209,7 @@ class SharedWaiter:
         names = self._field_names
         if names is None:
             return self._poll_one(poller, waits[0], poller.seconds if len(waits) == 1 else 0)
+
         ids = list(dict.fromkeys(wait.job_id for wait in waits))
         counters = self._counters
         try:
@@ -217,6 +221,7 @@ class SharedWaiter:
             self._field_names = None
             self._counters = counters[:-1]
             return None
+
         poller.has_response = True
         jobs = {row["id"]: {name: value for name, value in row.items() if value or name not in COUNTERS} for row in rows}
         for wait in (wait for wait in waits if wait.job_id in jobs):
@@ -230,6 +235,7 @@ class SharedWaiter:
             fields = poller.session.call(endpoints.wait(wait.job_id, wait.version if seconds else 0, seconds), REQUEST_S)
         except NotFound as error:
             return wait.resolve(error)
+
         if fields is not None:
             poller.has_response = True
             self._field_names = [name for name in fields if name not in (*COUNTERS, *LINKS)]

@@ -76,6 +76,7 @@ class _Session:
                 if not failure.idle:
                     self._nodes.addresses.demote(self._node, self._peer)
                 pause = retry.on_failure(failure)
+
             if pause is None:
                 return retry.result()
             await asyncio.sleep(pause)
@@ -91,9 +92,10 @@ class _Session:
             except OSError as error:
                 raise connect_failure(node, error) from None
             self._node, self._peer = node, self._streams[1].get_extra_info("peername")
-        reader, response, cause = ResponseParser(data), None, "the node closed the connection"
+
+        parser, response, cause = ResponseParser(data), None, "the node closed the connection"
         try:
-            response = await asyncio.wait_for(self._round_trip(reader, data), max(deadline - now(), 0.001))
+            response = await asyncio.wait_for(self._round_trip(parser, data), max(deadline - now(), 0.001))
         except asyncio.TimeoutError:
             raise SlowNode(node, sent=True) from None
         except OSError as error:
@@ -104,8 +106,9 @@ class _Session:
             # An aborted request leaves an unread response on the connection, so the connection can't be reused.
             if response is None or response.closes:
                 self.close()
+
         if response is None:
-            raise TransportFailure(f"{node}: {cause}", sent=True, idle=idle and not reader.began)
+            raise TransportFailure(f"{node}: {cause}", sent=True, idle=idle and not parser.began)
         return response
 
     async def _round_trip(self, reader: ResponseParser, data: bytes) -> Response | None:
@@ -262,14 +265,15 @@ class Client(PicklableClient):
                 if settled and settled.done():
                     waiter.ended(settled.result())
                     continue
+
                 waiter.job_id = settled.job_id if settled else job.id
                 async with self._loop_state().final_checks:
                     fields = await self.call(waiter.call(), waiter.left)
                     while waiter.follow(fields):
                         fields = await self.call(waiter.call(), waiter.left)
                     if not waiter.ended(fields):
-                        why = await Job(self, waiter.job_id).why() if job.status == "blocked" else []
-                        raise TimeoutError(waiter.timeout_message(why))
+                        wait_reasons = await Job(self, waiter.job_id).why() if job.status == "blocked" else []
+                        raise TimeoutError(waiter.timeout_message(wait_reasons))
 
     async def jobs(self, **query: object) -> AsyncIterator[Job]:
         """Lists the matching jobs with their summary fields, for example `client.jobs(queue="mail", state="failed")`."""
@@ -428,6 +432,7 @@ class Client(PicklableClient):
                 reader, writer = await connect(self._nodes, failover.node, SILENCE_MAX_S)
                 failover.peer = writer.get_extra_info("peername")
                 writer.write(parser.request(failover.node))
+
                 while data := await asyncio.wait_for(reader.read(CHUNK_SIZE), SILENCE_MAX_S):
                     events = parser.feed(data)
                     if parser.is_streaming:
@@ -442,6 +447,7 @@ class Client(PicklableClient):
             finally:
                 if writer is not None:
                     writer.transport.abort()
+
             await asyncio.sleep(PAUSE_S)
 
     async def close(self) -> None:

@@ -128,10 +128,12 @@ class Client(BaseClient, PicklableClient):
                 if settled and not settled.done():
                     with blocking_wait(job.id):
                         futures.wait([settled], waiter.remaining)
+
                 waiter.job_id = settled.job_id if settled else job.id
                 fields = settled.result() if settled and settled.done() else self.call(waiter.call(), waiter.left)
                 while waiter.follow(fields):
                     fields = self.call(waiter.call(), waiter.left)
+
                 if not waiter.ended(fields):
                     raise TimeoutError(waiter.timeout_message(Job(self, waiter.job_id).why() if job.status == "blocked" else []))
 

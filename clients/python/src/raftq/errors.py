@@ -242,6 +242,7 @@ class JobFailed(Error):
         self.fields = fields
         self.status: str = fields["status"]
         self.reason: str | None = fields.get("fail_reason")
+
         last = _last_attempt(fields)
         self.exit_code: int | None = last.get("exit_code")
         #: The number of the signal that terminated the process.
@@ -251,6 +252,7 @@ class JobFailed(Error):
         self.summary: str | None = last.get("summary")
         self.stdout: str = last.get("stdout") or ""
         self.stderr: str = last.get("stderr") or ""
+
         super().__init__(self._text())
 
     def _text(self) -> str:

@@ -133,6 +133,7 @@ class StreamFailover:
             self._foreign[self.node] += 1
             if self._nodes.is_exhausted(self._foreign, self._tried):
                 raise error
+
         self.node, self.peer = self._nodes.after(self.node), None
         if isinstance(error, Gone):
             # A restarted node retains few events, but other nodes may retain more.
@@ -208,9 +209,11 @@ class EventStream(Iterator[Event]):
             if self.closed:
                 connection.close()
             connection.send(self._parser.request(self._failover.node), SILENCE_MAX_S)
+
         data = b"" if self._parser.has_ended else connection.receive(SILENCE_MAX_S)
         if not data:
             raise self._parser.error_at_eof()
+
         events = self._parser.feed(data)
         if self._parser.is_streaming:
             self._failover.on_data(self._parser.members)

@@ -122,6 +122,7 @@ def _capture_failure(failure: Failure) -> None:
             stack.enter_context(_job_scope(task))
         elif failure.step is None:
             attempt[1].status = "internal_error" if _uses_transactions() else "error"
+
         event, hint = event_from_exception(failure.error, mechanism={"type": "raftq", "handled": False})
         event["level"] = "error" if failure.is_final else "warning"
         event["tags"] = {"raftq.reason": failure.reason, "raftq.attempt": str(task.attempt)}

@@ -67,8 +67,9 @@ def _select(annotation: Any, namespace: dict[str, Any], variables: Variables) ->
         return variables.get(origin, Untyped())
     if arguments and _name_of(origin) in QUALIFIERS and origin.__module__.startswith("typing"):
         return select(arguments[0])
+
     if origin in UNIONS:
-        members = sorted((one for one in arguments if one is not type(None)), key=_generality)
+        members = sorted((argument for argument in arguments if argument is not type(None)), key=_generality)
         union = select(members[0]) if len(members) == 1 else OneOf(sorted(map(select, members), key=_is_untyped))
         return union if len(members) == len(arguments) else Nullable(union)
     if _name_of(origin) == "Literal" and origin.__module__.startswith("typing"):
@@ -78,10 +79,11 @@ def _select(annotation: Any, namespace: dict[str, Any], variables: Variables) ->
     if type(origin).__name__ == "TypeAliasType":
         bound = dict(zip(origin.__type_params__, map(select, arguments)))
         return Deferred(lambda: converter_for(origin.__value__, _namespace_of(origin), bound))
+
     if not isinstance(origin, type) or origin in (Any, object):
         return Untyped()
     if origin is tuple and arguments and arguments[-1] is not ...:
-        return FixedTuple([select(one) for one in arguments], tuple)
+        return FixedTuple([select(argument) for argument in arguments], tuple)
     if origin in COLLECTIONS:
         return Items(select(arguments[0]) if arguments else Untyped(), COLLECTIONS[origin])
     if origin in MAPPINGS:
@@ -103,8 +105,10 @@ def _for_class(kind: Any, variables: Variables) -> Converter:  # noqa: PLR0911
     if hasattr(kind, "__required_keys__"):
         return Record(kind, lambda: _typed_dict_fields(kind, variables))
     if issubclass(kind, tuple) and hasattr(kind, "_fields"):
-        named: Any = kind
-        return Deferred(lambda: FixedTuple([_member(named, name, variables) for name in named._fields], named._make))
+        tuple_class: Any = kind
+        return Deferred(
+            lambda: FixedTuple([_member(tuple_class, name, variables) for name in tuple_class._fields], tuple_class._make)
+        )
     return Untyped("use a dataclass or a pydantic model, or pass `encode` to the client")
 
 

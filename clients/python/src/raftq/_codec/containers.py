@@ -118,18 +118,21 @@ class Record:
         if not isinstance(data, dict):
             raise Mismatch.expected(f"an object for {self._kind.__name__}", data)
         self._check_required(data)
+
         values = {name: at(f".{name}", field.converter.decode, data[name]) for name, field in self.fields.items() if name in data}
         if self._is_dict:
             return values
+
         declared = self._kind.__dataclass_fields__  # type: ignore[attr-defined]
-        later = {name: values.pop(name) for name in list(values) if not declared[name].init}
+        non_init_values = {name: values.pop(name) for name in list(values) if not declared[name].init}
         try:
-            built = self._kind(**values)
+            instance = self._kind(**values)
         except (TypeError, ValueError) as error:
             raise Mismatch(f"cannot create {self._kind.__name__}: {error}") from None
-        for name, item in later.items():
-            object.__setattr__(built, name, item)  # The class may be frozen.
-        return built
+
+        for name, item in non_init_values.items():
+            object.__setattr__(instance, name, item)  # The class may be frozen.
+        return instance
 
     def _check_required(self, present: Mapping[str, Any]) -> None:
         for name, field in self.fields.items():
@@ -151,6 +154,7 @@ class Model:
         generic = getattr(self._kind, "__pydantic_generic_metadata__", {}).get("origin")
         if type(value) not in (self._kind, generic):
             raise Mismatch.expected(self._kind.__name__, value)
+
         original = value.model_dump(round_trip=True)
         problem = "its JSON form doesn't preserve all values, such as secrets"
         for by_alias in (True, False):
@@ -160,6 +164,7 @@ class Model:
             except Mismatch as error:
                 problem = error.problem
                 continue
+
             # A field without a specific type keeps only its JSON form, which is acceptable unless that form loses data.
             if rebuilt.model_dump(round_trip=True) == original or (
                 _stable_dump(rebuilt, by_alias=by_alias) == data and not _is_lossy(original)

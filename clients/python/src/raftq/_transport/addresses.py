@@ -77,28 +77,30 @@ def new_socket(candidate: Candidate) -> socket.socket:
 
 
 def _race(candidates: list[Candidate], stagger: float, timeout: float) -> tuple[socket.socket, Candidate]:
-    waiting = deque(candidates)
+    untried = deque(candidates)
     error: OSError = ConnectionError("the name has no addresses")
     with selectors.DefaultSelector() as selector:
         try:
-            while waiting or selector.get_map():
-                if waiting:
+            while untried or selector.get_map():
+                if untried:
                     try:
-                        candidate = waiting.popleft()
-                        opened = _start_connecting(candidate)
+                        candidate = untried.popleft()
+                        sock = _start_connecting(candidate)
                     except OSError as failure:
                         error = failure
                         continue
-                    selector.register(opened, selectors.EVENT_WRITE, (opened, candidate))
-                ready = selector.select(stagger if waiting else timeout)
-                if not ready and not waiting:
+                    selector.register(sock, selectors.EVENT_WRITE, (sock, candidate))
+
+                ready = selector.select(stagger if untried else timeout)
+                if not ready and not untried:
                     raise ConnectTimeout(TIMED_OUT)
+
                 for key, _ in ready:
-                    opened, candidate = selector.unregister(key.fileobj).data
-                    code = opened.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+                    sock, candidate = selector.unregister(key.fileobj).data
+                    code = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
                     if code == 0:
-                        return opened, candidate
-                    opened.close()
+                        return sock, candidate
+                    sock.close()
                     error = OSError(code, os.strerror(code))
         finally:
             for key in list(selector.get_map().values()):

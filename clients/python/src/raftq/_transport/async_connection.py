@@ -27,11 +27,13 @@ async def connect(nodes: NodeSelector, node: str, seconds: float) -> Streams:
     addresses, context = nodes.addresses, nodes.security.context
     host, _ = address(node)
     candidates = addresses.order(node, await _resolve(addresses.resolver.look_up(node), max(seconds, CONNECT_S)))
-    opened, winner = await _race(candidates, stagger_s(candidates, seconds), CONNECT_S)
+    sock, winner = await _race(candidates, stagger_s(candidates, seconds), CONNECT_S)
     addresses.demote_losers(node, candidates, winner)
+
     if context is None:
-        return await asyncio.open_connection(sock=opened)
-    handshake = asyncio.open_connection(sock=opened, ssl=context, server_hostname=host)
+        return await asyncio.open_connection(sock=sock)
+
+    handshake = asyncio.open_connection(sock=sock, ssl=context, server_hostname=host)
     try:
         return await asyncio.wait_for(handshake, max(min(seconds, HANDSHAKE_S), 0.001))
     except (OSError, asyncio.TimeoutError) as error:
@@ -50,17 +52,19 @@ async def _resolve(lookup: Lookup, seconds: float) -> list[Candidate]:
 
 
 async def _race(candidates: list[Candidate], stagger: float, timeout: float) -> tuple[socket.socket, Candidate]:
-    waiting = deque(candidates)
+    untried = deque(candidates)
     error: OSError = ConnectionError("the name has no addresses")
     attempts: dict[asyncio.Task[socket.socket], Candidate] = {}
     try:
-        while waiting or attempts:
-            if waiting:
-                candidate = waiting.popleft()
+        while untried or attempts:
+            if untried:
+                candidate = untried.popleft()
                 attempts[asyncio.create_task(_connect_socket(candidate))] = candidate
-            ready, _ = await asyncio.wait(attempts, timeout=stagger if waiting else timeout, return_when=asyncio.FIRST_COMPLETED)
-            if not ready and not waiting:
+
+            ready, _ = await asyncio.wait(attempts, timeout=stagger if untried else timeout, return_when=asyncio.FIRST_COMPLETED)
+            if not ready and not untried:
                 raise ConnectTimeout(TIMED_OUT)
+
             for attempt in ready:
                 candidate = attempts.pop(attempt)
                 try:

@@ -68,15 +68,17 @@ class Connection:
 
 def _connect(node: str, security: TlsConfig, seconds: float, addresses: AddressBook) -> tuple[socket.socket, tuple[Any, ...]]:
     host, _ = address(node)
-    opened, peer = addresses.connect(node, seconds, CONNECT_S)
+    sock, peer = addresses.connect(node, seconds, CONNECT_S)
+
     context = security.context
     if context is None:
-        return opened, peer
-    opened.settimeout(max(min(seconds, HANDSHAKE_S), 0.001))
+        return sock, peer
+
+    sock.settimeout(max(min(seconds, HANDSHAKE_S), 0.001))
     try:
-        return context.wrap_socket(opened, server_hostname=host), peer
+        return context.wrap_socket(sock, server_hostname=host), peer
     except OSError as error:
-        opened.close()
+        sock.close()
         addresses.demote(node, peer)
         if isinstance(error, socket.timeout):
             raise SlowHandshake from None

@@ -34,10 +34,12 @@ class Credentials:
     def __init__(self, token: str | None = None, token_file: Path | None = None) -> None:
         if token is not None and token_file is not None:
             raise ValueError("cannot use both token and token_file: pass either argument alone")
+
         file = (token_file or os.environ.get("RAFTQ_TOKEN_FILE")) if token is None else None
         # The process may change its working directory later.
         self._file = os.path.abspath(file) if file else None
         self._seen = file_version(self._file)
+
         if file:
             self._token = _checked(_read(file), str(file))
         elif token is None:

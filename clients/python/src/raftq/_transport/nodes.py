@@ -47,6 +47,7 @@ class NodeSelector:
     ) -> None:
         if servers is None:
             servers = os.environ.get("RAFTQ_SERVER") or DEFAULT
+
         listed = split_servers(servers)
         #: The server list as the caller wrote it.
         self.given = ",".join(listed)
@@ -55,11 +56,13 @@ class NodeSelector:
         self._known = self._configured
         if not self._known:
             raise ValueError("the server list is empty: expected host:port")
+
         self.security = TlsConfig(listed, ca)
         self.guard = ClusterGuard(self._configured, trusts_members=self.security.has_cluster_ca)
         self.credentials = credentials or Credentials()
         self.named = ",".join(self.security.scheme + node for node in self._known)
         self.addresses = AddressBook()
+
         self._current = self._known[0]
         #: The latest valid `raftq-members` header.
         self.members = ""
@@ -96,12 +99,14 @@ class NodeSelector:
         """Replaces the learned nodes with those of a `raftq-members` header, unless the header is malformed."""
         if not members or members == self.members:
             return
+
         listed = [part.strip() for part in members.split(",")]
         try:
             if len(listed) > KNOWN_MAX or any(authority(part) != part for part in listed):
                 return
         except ValueError:
             return
+
         with self._lock:
             self.members = members
             self._known = list(dict.fromkeys([*self._configured, *listed]))

@@ -123,6 +123,7 @@ class RetryState(Generic[T]):
     def __init__(self, call: Request[T], nodes: NodeSelector, keys: IdempotencyKeys, user: str | None, timeout: float) -> None:
         self._call = call
         self._nodes = nodes
+
         self._key = (call.key or keys.next()) if call.is_write else None
         self._headers = f"idempotency-key: {self._key}\r\n" if self._key else ""
         self._headers += call.headers + nodes.credentials.headers
@@ -130,17 +131,20 @@ class RetryState(Generic[T]):
             self._headers += f"raftq-user: {header_value(user)}\r\n"
         if call.local:
             self._headers += "raftq-consistency: local\r\n"
+
         self._started = now()
         self._deadline = self._started + timeout
         self._failures = 0
         self._redirects = 0
         self._maybe_applied = call.is_uncertain
+
         # How many nodes have returned an error that another node might not return.
         self._node_errors = 0
         self._foreign: Counter[str] = Counter()
         self._tried: set[str] = set()
-        #: Whether every attempt has met a refusal. Otherwise the call uses its whole timeout.
+        #: Whether every connection attempt was refused. Otherwise the call uses its whole timeout.
         self._is_refused = True
+
         self._slow_node: SlowNode | None = None
         self._last: Exception | None = None
         #: The last transient error response, which explains a failure better than a later connection error.
@@ -149,6 +153,7 @@ class RetryState(Generic[T]):
         # Whether the node should forward the request because the leader is unreachable, for example behind a load balancer.
         self._forwards = False
         self._expected_cluster: str | None = None
+
         self._result: T
         self.node = nodes.current
 
@@ -177,37 +182,51 @@ class RetryState(Generic[T]):
             self._on_node_response(response)
             self._on_contact()
             return None
+
         try:
             error = with_advice(_parse_error(response), self._nodes)
         except errors.BadAnswer as bad:
             raise self._proxy_error(response.status, bad) from None
+
         self._on_node_response(response)
         self._foreign.pop(self.node, None)
+
         leader = _parse_leader(response, error)
         if leader and leader != self.node:
-            self._redirected_to = leader
-            self._forwards = self._nodes.is_unreachable(leader)
-            if not self._forwards:
-                self._nodes.prefer(leader)
-            self._last = error
-            self._redirects += 1
-            if self._redirects > REDIRECTS_MAX:
-                self._on_no_contact(error)
-            return self._pause() if self._redirects > REDIRECTS_MAX else self._within_deadline(0)
+            return self._follow_redirect(leader, error)
+
         if self._should_try_another_node(error):
             self._nodes.avoid(self.node)
             return self._within_deadline(0)
+
         # A response with job results is the verdict on the jobs. In particular, `busy` then means a cluster limit.
         is_verdict = _has_results(response) and isinstance(error, (errors.Busy, errors.Invalid, errors.TooLarge))
         if is_verdict or not self._is_transient(error):
             self._on_contact()
             is_settled = is_verdict or not self._maybe_applied or self._is_stored_error(error)
             raise error if is_settled else self._unknown(error)
+
         if isinstance(error, (errors.OutcomeUnknown, errors.Internal)):
             self._maybe_applied |= self._call.is_write
         if isinstance(error, (errors.NoLeader, errors.Busy, errors.Timeout)):
             self._last_rejection = error
         return self._failed(error)
+
+    def _follow_redirect(self, leader: str, error: errors.ApiError) -> float:
+        """Returns the delay before the next attempt."""
+        self._redirected_to = leader
+        self._forwards = self._nodes.is_unreachable(leader)
+        if not self._forwards:
+            self._nodes.prefer(leader)
+
+        self._last = error
+        self._redirects += 1
+        if self._redirects <= REDIRECTS_MAX:
+            return self._within_deadline(0)
+
+        # Nodes that disagree about the leader can redirect to each other indefinitely.
+        self._on_no_contact(error)
+        return self._pause()
 
     def on_failure(self, failure: TransportFailure) -> float:
         """Returns the delay before the next attempt, after an attempt that produced no response from a node."""

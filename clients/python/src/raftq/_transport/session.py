@@ -48,6 +48,7 @@ class Session:
                     raise SessionClosed from None
                 self._abandon(failure)
                 pause = retry.on_failure(failure)
+
             if pause is None:
                 return retry.result()
             if pause and self._closed.wait(pause):
@@ -94,17 +95,17 @@ class Session:
         return opened
 
     def _round_trip(self, connection: Connection, data: bytes, deadline: float, *, idle: bool) -> Response:
-        reader, keep, cause = ResponseParser(data), False, "the node closed the connection"
+        parser, is_reusable, cause = ResponseParser(data), False, "the node closed the connection"
         try:
             # A proxy can reject a large request and close the connection before it has read the body.
             with suppress(ConnectionError, ssl.SSLEOFError):
                 connection.send(data, deadline - now())
             while part := connection.receive(deadline - now()):
-                response = reader.feed(part)
+                response = parser.feed(part)
                 if response is not None:
-                    keep = not response.closes
+                    is_reusable = not response.closes
                     return response
-            if (response := reader.feed_eof()) is not None:
+            if (response := parser.feed_eof()) is not None:
                 return response
         except socket.timeout:
             raise SlowNode(self._node, sent=True) from None
@@ -114,10 +115,11 @@ class Session:
             raise ForeignResponse(f"{self._node}: {error}") from None
         finally:
             # An aborted request leaves an unread response on the connection, so the connection can't be reused.
-            if not keep:
+            if not is_reusable:
                 connection.close()
                 self._connection = None
-        raise TransportFailure(f"{self._node}: {cause}", sent=True, idle=idle and not reader.began)
+
+        raise TransportFailure(f"{self._node}: {cause}", sent=True, idle=idle and not parser.began)
 
     def _abandon(self, failure: TransportFailure) -> None:
         """Makes the next attempt use a new connection, to another address of the node if this address is at fault."""

@@ -92,9 +92,11 @@ def _context(ca: str | None) -> ssl.SSLContext:
     # A proxy in front of the nodes may not support TLS 1.3.
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.set_alpn_protocols(["http/1.1"])
+
     if ca is None:
         context.load_default_certs()
         return context
+
     # The file may contain an intermediate CA. Python 3.9 has no constant for this flag.
     context.verify_flags |= getattr(ssl, "VERIFY_X509_PARTIAL_CHAIN", 0x80000)
     try:

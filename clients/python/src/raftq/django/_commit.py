@@ -128,8 +128,9 @@ def _run_deferring_error(action: Callable[[], object]) -> None:
 
 def _run_commit_callbacks(connection: Any) -> None:
     commit = _Commit()
-    before = _current_commit.set(commit)
-    flush_before = flush_deferred_jobs.set(commit.flush)
+    commit_token = _current_commit.set(commit)
+    flush_token = flush_deferred_jobs.set(commit.flush)
+
     try:
         try:
             type(connection).run_and_clear_commit_hooks(connection)
@@ -140,7 +141,7 @@ def _run_commit_callbacks(connection: Any) -> None:
         if commit.errors:
             raise commit.errors.pop(0)
     finally:
-        flush_deferred_jobs.reset(flush_before)
-        _current_commit.reset(before)
+        flush_deferred_jobs.reset(flush_token)
+        _current_commit.reset(commit_token)
         for error in commit.errors:
             log.error("cannot submit a job after the commit: %s", error, exc_info=error)

@@ -99,14 +99,17 @@ def _report_start_and_success(client: Client, backend: Any, job: Task) -> Iterat
     result = _running_result(client, backend, job)
     _running.set((job, result))
     signals.task_started.send(type(backend), task_result=result)
+
     try:
         yield
     except Stopped:
         raise
     except SystemExit as error:
         raise as_fail(job, error) from error
+
     if job.reporting.is_announced or (job.stop.noticed not in (None, "canceled") and not job.ended):
         return  # The task reported a failure or stopped partway, so it has no result.
+
     job.result = _return_value(client, job)
     update(result, _return_value=job.result)
     _finish(backend, result, TaskResultStatus.SUCCESSFUL)

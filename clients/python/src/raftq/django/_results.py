@@ -47,13 +47,16 @@ def update_from_job(result: Any, job: Job) -> None:
     """Copies the state of a job that was fetched with all its fields."""
     fields, op = job.fields, job.fields["ops"][0]
     status = _status(job)
+
     failed = [attempt for attempt in op["history"] if attempt.get("fail_reason") not in NOT_FAILURES]
     errors = [task_error(attempt["fail_reason"], attempt.get("error")) for attempt in failed]
     if job.status == "canceled" or (status == TaskResultStatus.FAILED and not errors):
         errors.append(TaskError(exception_class_path=GENERIC_ERROR, traceback=f"job {job.id} is {job.status}"))
+
     workers = [attempt["worker"] for attempt in op["history"] if attempt.get("worker")]
     if status == TaskResultStatus.RUNNING:
         workers.append(fields.get("worker", ""))
+
     is_finished = status in (TaskResultStatus.SUCCESSFUL, TaskResultStatus.FAILED)
     update(
         result,

@@ -60,6 +60,7 @@ def parse_options(alias: str, options: Mapping[str, Any]) -> BackendOptions:
         reject_unknown(options.get("JOB", {}), JOB_OPTIONS)
         defaults = {name: value for name, value in dict(options.get("DEFAULTS", {})).items() if name in TASK_OPTIONS}
         job = function_options.validate({**defaults, **options.get("JOB", {})})
+
         arguments = {name.lower(): options[name] for name in CLIENT_OPTIONS if name in options}
         # The key includes the arguments, because tests can override the settings.
         key = (alias, repr(arguments))

@@ -109,10 +109,12 @@ class Function(Generic[P, T]):
         self.client = client
         self.body = body
         self._values: FunctionValues = origin[0]._values if origin else FunctionValues(body, client.functions.plain)  # noqa: SLF001
+
         if "kind" in self.options:
             plain_kind.validate(self.options, self._signature)
         if self.options.keys() & set(FIELDS):
             self._check((), {})  # A schedule passes no arguments.
+
         self._origin = origin
         functools.update_wrapper(self, body)
 
@@ -363,14 +365,17 @@ class FunctionRegistry:
         self.unique_calls = UniqueCallSubmitter(client)
         self._encode = encoder(encode)
         self._aio: aio.Client | None = None
+
         self._known: dict[str, Function[..., Any]] = {}
         #: The names of the functions that serve plain kinds, by kind.
         self._plain_kinds: dict[str, str] = {}
         self._definitions: dict[str, Definition] = {}
         self._shadowed: list[Callable[..., Any]] = []
+
         self.pipeline = Pipeline()
         self.failure_hooks = FailureHooks(self.pipeline)
         self.lifespan = Lifespan(self.pipeline)
+
         self.workers = WorkerDirectory(lambda: client.request("GET", "/v1/workers")["workers"])
         self.older_workers = OlderWorkerCheck(client.workers)
 
@@ -381,11 +386,13 @@ class FunctionRegistry:
         def decorate(body: Callable[..., Any]) -> Any:
             if is_generator_function(body):
                 raise TypeError(f"{name or qualified_name(body)} {NEVER_RUNS}")
-            kind = AsyncFunction if inspect.iscoroutinefunction(body) else Function
-            function: Function[..., Any] = kind(self.client, name or qualified_name(body), body, options)
+
+            function_class = AsyncFunction if inspect.iscoroutinefunction(body) else Function
+            function: Function[..., Any] = function_class(self.client, name or qualified_name(body), body, options)
             served_by = self._plain_kinds.get(options.get("kind", ""), function.name)
             if served_by != function.name:
                 raise ValueError(f"cannot register {function.name}: {served_by} already serves the kind {options['kind']}")
+
             self._define(function.name, Definition(body))
             self._known[function.name] = function
             self._plain_kinds = {kind: owner for kind, owner in self._plain_kinds.items() if owner != function.name}
@@ -530,21 +537,24 @@ class FunctionRegistry:
         function = self._known.get(name)
         if function is None:
             return self._defer_unknown(task, name)
+
         # A workflow that has started can resume at any time.
         job = task.job
         if job.get("steps") is None and job.get("final_run") is None:
             function_options.reject_expired(call, job.get("scheduled_at"))
+
         task.retry_on = function.options.get("retry_on", BaseException)
         task.is_removed = bool(call.get("remove", function.options.get("remove")))
         task.compensate_on_cancel = function.options.get("compensate_on_cancel", False)
         task.stop.limit(function_options.time_limit(task, call, function.options.get("timeout_s")))
+
         watch = new_watch(task) if new_watch else None
-        before = _running.set(task)
+        context_token = _running.set(task)
         try:
             self.pipeline.run(functools.partial(_invoke, function, call), task, watch)
             return _stored_result(function, call, task)
         finally:
-            _running.reset(before)
+            _running.reset(context_token)
 
     def _defer_unknown(self, task: Task, name: str) -> None:
         """Releases or fails a job whose function is not registered here.
@@ -572,6 +582,7 @@ def _invoke(function: Function[..., Any], call: function_options.Invocation, tas
 def _stored_result(function: Function[..., Any], call: function_options.Invocation, task: Task) -> Any:
     if task.ended:  # The function has reported its own outcome.
         return None
+
     values = function._values  # noqa: SLF001
     try:
         if task.kind == function.options.get("kind"):

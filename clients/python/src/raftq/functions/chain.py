@@ -40,11 +40,13 @@ def build_chain(first: Mapping[str, Any], others: tuple[Function[..., Any], ...]
     """
     if not is_function_kind(first.get("kind", GENERIC_KIND)) or any("kind" in function.options for function in others):
         raise ValueError("cannot chain a job of a plain kind: it has no place for a previous result; use `depends` instead")
+
     job = {name: value for name, value in first.items() if name not in ("kind", "args")}
     calls = [first["args"], *(function.call_after() for function in others)]
     names = [call["function"] for call in calls]
     for function in others:
         _check_options(function, job, names[0])
+
     if job["name"] == job_name(names[0]):
         job["name"] = job_name(" | ".join(names))
     if others and isinstance(job.get("unique"), function_options.CallKey):

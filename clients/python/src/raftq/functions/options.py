@@ -33,22 +33,26 @@ def validate(options: Mapping[str, Any]) -> dict[str, Any]:
     if unknown is not None:
         # The function remains usable locally and in a worker, and a newer cluster might know the option.
         warnings.warn(f"the cluster may reject the option {unknown[0]}: {unknown[1]}", stacklevel=caller_level())
-    own = expand_shorthands(copy.deepcopy(times_to_ms(options)))
-    limit = own.get("timeout_s", 1)
+
+    validated = expand_shorthands(copy.deepcopy(times_to_ms(options)))
+    limit = validated.get("timeout_s", 1)
     if not (isinstance(limit, (int, float)) and limit > 0):
         raise ValueError(f"invalid timeout_s {limit!r}: expected a number of seconds")
+
     # A deadline that was computed from a time can have a fraction, or can have passed.
-    if (expire_ms := own.pop("expire_ms", None)) is not None:
-        own["expire_ms"] = max(round(expire_ms), 0)
-    if isinstance(own.get("retry_on"), list):
-        own["retry_on"] = tuple(own["retry_on"])
+    if (expire_ms := validated.pop("expire_ms", None)) is not None:
+        validated["expire_ms"] = max(round(expire_ms), 0)
+
+    if isinstance(validated.get("retry_on"), list):
+        validated["retry_on"] = tuple(validated["retry_on"])
+    # `isinstance` raises unless its second argument is a class, or a tuple or union of classes.
     try:
-        isinstance(None, own.get("retry_on", ()))
+        isinstance(None, validated.get("retry_on", ()))
     except TypeError:
         raise TypeError(
-            f"invalid retry_on {own['retry_on']!r}: expected exceptions, such as (ConnectionError, TimeoutError)"
+            f"invalid retry_on {validated['retry_on']!r}: expected exceptions, such as (ConnectionError, TimeoutError)"
         ) from None
-    return own
+    return validated
 
 
 def caller_level() -> int:

@@ -67,6 +67,7 @@ def _is_equivalent(first: Any, second: Any, depth: int = 0) -> bool:
         return False
     if isinstance(first, FunctionType) and first.__code__ is not second.__code__:
         return False
+
     if isinstance(first, (FunctionType, MethodType, functools.partial, tuple)):
         left, right = _captured(first), _captured(second)
         return len(left) == len(right) and all(_is_equivalent(a, b, depth + 1) for a, b in zip(left, right))

@@ -67,6 +67,7 @@ class WorkerDirectory:
     def _refresh(self) -> None:
         if now() < self._refreshed_at + PASS_ON_S:
             return
+
         self._refreshed_at = now()
         try:
             workers = [entry.get("metadata", {}) for entry in self._list_workers() if entry.get("kind") == GENERIC_KIND]
@@ -74,6 +75,7 @@ class WorkerDirectory:
             log.info("cannot list the workers, so another worker might have the function: %s", error)
             workers = [{}]
             self._refreshed_at = now()  # A timeout can outlast the cache, and every call would then wait for its own.
+
         self._has_legacy_workers = any("kinds" not in worker for worker in workers)
-        functions = [worker for worker in workers if GENERIC_KIND in worker.get("kinds", ())]
-        self._kinds = {kind for worker in functions for kind in worker["kinds"]}
+        function_workers = [worker for worker in workers if GENERIC_KIND in worker.get("kinds", ())]
+        self._kinds = {kind for worker in function_workers for kind in worker["kinds"]}

@@ -50,9 +50,9 @@ def sync_schedules(
     """Creates or updates the schedules, retrying after transient errors. `supports` looks up a capability of the cluster."""
     pause = threading.Event()
     while schedules:
-        name, wanted = next(iter(schedules.items()))
+        name, definition = next(iter(schedules.items()))
         try:
-            (_define if supports("declarations") else _define_on_older_cluster)(client, name, wanted)
+            (_define if supports("declarations") else _define_on_older_cluster)(client, name, definition)
         except (Invalid, TooLarge, Forbidden, Unauthorized) as error:
             log.error("cannot create or update the schedule for %s: %s", name, error)
         except Error as error:

@@ -60,6 +60,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
             conf.get("host"), ca=conf.get("ca"), token=conf.get("token"), token_file=conf.get("token_file")
         )
         self._persistence = persistence
+
         self._lock = threading.RLock()
         self._connected = False
         #: The owner and task of each lease that this board holds, by job ID.
@@ -76,12 +77,14 @@ class RaftqJobBoard(base.NotifyingJobBoard):
         with self._lock:
             if self._connected:
                 return
+
             self._connected = True
             try:
                 self._call(endpoints.custom_request("GET", "/v1/drain", None, None))
             except exceptions.JobFailure:
                 self._connected = False
                 raise
+
             self._heartbeat = Heartbeat(self._client)
             self._lease_keeper = LeaseKeeper(self._client.session(), lambda _: None, lambda *_: None)
             self._lease_keeper.start()
@@ -156,6 +159,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
         owner = self.find_owner(job) if job.row["status"] in CLAIMED else None
         if owner is not None:
             raise exceptions.UnclaimableJob(f"job {job.uuid} is claimed by {owner}")
+
         request = {
             "worker": {"id": who, "host": socket.gethostname(), "pid": os.getpid()},
             "ids": [job.id],
@@ -163,12 +167,14 @@ class RaftqJobBoard(base.NotifyingJobBoard):
             "start": True,
             "lease_ms": self._lease_ms if expiry is None else int(expiry * 1000),
         }
-        sent = now()
+
+        sent_at = now()
         (claimed,) = self._call(endpoints.claim(request))
         if not claimed.get("ok", True):
-            gone = claimed["error"]["code"] in {"not_found", "finished"}
-            raise (exceptions.NotFound if gone else exceptions.UnclaimableJob)(claimed["error"]["message"])
-        task = Task(claimed, sent, self._lease_keeper)
+            is_gone = claimed["error"]["code"] in {"not_found", "finished"}
+            raise (exceptions.NotFound if is_gone else exceptions.UnclaimableJob)(claimed["error"]["message"])
+
+        task = Task(claimed, sent_at, self._lease_keeper)
         self._claims[job.id] = who, task
         if expiry is None:
             self._lease_keeper.hold(task)
@@ -211,6 +217,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
             query.update(order="priority", status=[*UNCLAIMED, *(() if unclaimed else CLAIMED)])
         else:
             query["ids"] = list(ids)
+
         after: str | None = None
         while True:
             rows, after = self._call(endpoints.page({**query, "after": after}))

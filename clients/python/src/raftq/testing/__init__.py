@@ -79,16 +79,19 @@ class FakeCluster:
         self.workflows = FakeWorkflows(self._submit_child, self._kick)
         self._handlers = handlers or {}
         self._settings = FakeSettings()
+
         #: The spec of each job, for reruns.
         self._specs: dict[int, Fields] = {}
         #: The jobs that wait for the outcome of a group, by ID.
         self._blocked: dict[int, Fields] = {}
         #: The IDs of the queued jobs that a handler has snoozed or released.
         self.released: set[int] = set()
+
         self._by_key: dict[str, tuple[Any, Fields]] = {}
         self._lock = threading.Lock()
         self._make = make
         self._run = run
+
         #: The jobs, in submission order.
         self.jobs: list[Job] = []
         #: The IDs of the jobs that were deleted on success.
@@ -103,23 +106,26 @@ class FakeCluster:
         path, _, query = call.path.partition("?")
         route, *rest = map(unquote, path[len("/v1/") :].split("/"))
         body = json.loads(call.body or b"{}")
+
         if call.method == "POST" and path == "/v1/jobs":
             return self._submit_once(call.key, body) if call.key else self._submit_all(body)
+
         if call.method == "POST" and route == "jobs":
-            found = self._action_response(rest, body)
+            response = self._action_response(rest, body)
         elif call.method == "GET" and route == "jobs":
-            found = self._job_response(int(rest[0]), rest[1:], query) if rest else self._list_jobs(parse_qs(query))
+            response = self._job_response(int(rest[0]), rest[1:], query) if rest else self._list_jobs(parse_qs(query))
         elif call.method == "GET" and route == "groups" and rest[1:] == ["results"]:
-            found = {"results": self._group_results(rest[0]), "deleted": self._deleted_members(rest[0]), "next": None}
+            response = {"results": self._group_results(rest[0]), "deleted": self._deleted_members(rest[0]), "next": None}
         elif call.method == "GET" and route == "groups":
-            found = self._awaited_group(rest[0], query) if rest else self._list_groups(parse_qs(query))
+            response = self._awaited_group(rest[0], query) if rest else self._list_groups(parse_qs(query))
         else:
-            found = self._settings.respond(call.method, route, rest, body)
+            response = self._settings.respond(call.method, route, rest, body)
             if self._run and call.method == "PUT" and route in ignored.SETTINGS:
                 ignored.warn(ignored.SETTINGS[route])
-        if found is None:
+
+        if response is None:
             raise NotImplementedError(f"cannot send {call.method} {path} in test mode: this request {NEEDS_NODE}")
-        return found
+        return response
 
     @property
     def _stored(self) -> list[Fields]:
@@ -149,6 +155,7 @@ class FakeCluster:
         ops = [{"kind": "body", "result": None, "attempts": 0, "history": [], **op} for op in ops]
         fields = {**DEFAULTS, **spec, "ops": ops, "log": [], "wait_reasons": [], "scheduled_at": _start_time(spec)}
         fields["on_failure"] = spec.get("on_failure") or ("error" if len(ops) > 1 else "bury")
+
         with self._lock:
             stored = self._stored if spec.get("unique") else []
             holder, outcome = conflicts.resolve(stored, {**spec, "on_conflict": "skip_succeeded"} if once else spec)
@@ -163,6 +170,7 @@ class FakeCluster:
             if outcome != "existing":
                 self._specs[holder["id"]] = spec
                 self.released.discard(holder["id"])
+
         if outcome != "existing":
             self._start(holder)
         return {"ok": True, "id": holder["id"], "existed": outcome != "created", "outcome": outcome}
@@ -175,12 +183,14 @@ class FakeCluster:
         if rest == ["bulk"] and body.get("do") in ("kick", "retry", "unhold"):
             return self._bulk_response(body["do"], body["select"])
         if rest == ["rerun"]:
-            originals = [self._job_response(number, [], "")["id"] for number in body["ids"]]
-            copies = {number: self._rerun(number) for number in sorted(originals)}
-            return {"results": [{**copies[number], "of": number} for number in originals]}
+            originals = [self._job_response(job_id, [], "")["id"] for job_id in body["ids"]]
+            copies = {job_id: self._rerun(job_id) for job_id in sorted(originals)}
+            return {"results": [{**copies[job_id], "of": job_id} for job_id in originals]}
+
         if rest[1:] not in (["rerun"], ["kick"], ["signals"]):
             return None
         fields = self._job_response(int(rest[0]), [], "")
+
         if rest[1] == "rerun":
             return self._rerun(fields["id"])
         if rest[1] == "signals":
@@ -259,14 +269,17 @@ class FakeCluster:
         handlers = [self._handler(op) for op in fields["ops"]]
         if not self._run or None in handlers:
             return
+
         ignored.warn_of_options(self._specs[fields["id"]])
         if fields["id"] not in self.released:
             fields["failures"] = 0
         self.released.discard(fields["id"])
+
         # Jobs run during their submission, so the failures that would have put this job on hold have already happened.
         if fields.get("max_fails") and "held_by" not in fields and groups.has_too_many_failures(fields, self._stored):
             fields.update(status="buried", suspended="on_hold", held_by=["on hold"])
             return
+
         for op, handle in zip(fields["ops"], handlers):
             if handle is not None and op.get("status") != "success" and not FakeExecution(self, fields, op).run(handle):
                 return
@@ -289,12 +302,14 @@ class FakeCluster:
         order = select.pop("order", "id")
         if order not in ("id", "newest"):
             raise NotImplementedError(f"cannot list jobs by {order} in test mode: this order {NEEDS_NODE}")
+
         if "ids" in select:
-            select["ids"] = [int(number) for number in select["ids"].split(",")]
+            select["ids"] = [int(job_id) for job_id in select["ids"].split(",")]
         if "state" in select:
             select["state"] = select["state"].split(",")
         if "status" in select:
             select["status"] = select["status"].replace("failed", "buried,error").split(",")
+
         jobs = [] if "worker" in select else [job for job in self._stored if _matches(job, select)]
         return {"jobs": jobs[::-1] if order == "newest" else jobs, "next": None}
 
@@ -339,20 +354,21 @@ class FakeCluster:
         names = {name for job in jobs for name in job.get("groups") or () if name.startswith(query.get("prefix", [""])[0])}
         return {"groups": [self._group_response(name) for name in sorted(names)], "next": None}
 
-    def _job_response(self, number: int, what: list[str], query: str) -> Any:
-        if not 1 <= number <= len(self.jobs) or number in self.removed:
-            raise NotFound(f"there is no job {number}")
-        fields = self.jobs[number - 1].fields
-        if what == ["wait"]:
+    def _job_response(self, job_id: int, subpath: list[str], query: str) -> Any:
+        if not 1 <= job_id <= len(self.jobs) or job_id in self.removed:
+            raise NotFound(f"there is no job {job_id}")
+
+        fields = self.jobs[job_id - 1].fields
+        if subpath == ["wait"]:
             self._resume([fields])
             if fields["status"] not in SETTLED:
-                raise RuntimeError(f"job {number} is {fields['status']}, and nothing runs it in this test")
+                raise RuntimeError(f"job {job_id} is {fields['status']}, and nothing runs it in this test")
             return {"job": fields}
-        if what == ["inputs"]:
+        if subpath == ["inputs"]:
             return self._inputs(fields)
-        if what == ["log"]:
+        if subpath == ["log"]:
             return {"log": fields["log"] if query.startswith("after=0&") else []}
-        return None if what else fields
+        return None if subpath else fields
 
 
 def _start_time(spec: Fields) -> int:
@@ -404,13 +420,16 @@ class FakeExecution:
             task = Task(self._grant(), math.inf, self, self._cluster.client)
             with task:
                 task.result = invoke_handler(handle, task)
+
             self._end(self._outcome)
             if self._fields["status"] in ENDED:
                 self._cluster.workflows.end_op(self._fields)
             if self._outcome["do"] == "release":
                 return False
+
         if self._fields["status"] != "success":
             return False
+
         self._op["status"] = "success"
         if self._op is not self._fields["ops"][-1]:
             self._fields.update(status="queued", failures=0)
@@ -440,18 +459,24 @@ class FakeExecution:
             else:
                 self._cluster.released.add(self._fields["id"])
         else:
-            self._cluster.workflows.mark_failed(self._fields, reported.get("failed_steps", []))
-            reason = self._fields["fail_reason"] = reported.get("fail_reason") or "buried"
-            self._op["history"].append({"fail_reason": reason, "error": reported.get("error"), "ended_at": self._op["attempts"]})
-            is_last = reported["do"] == "bury" or not reported.get("retryable", True)
-            if not is_last and self._fields["failures"] < self._fields["retries"]:
-                self._fields["failures"] += 1
-            else:
-                is_error = self._fields["on_failure"] == "error" and reported["do"] != "bury"
-                self._fields["status"] = "error" if is_error else "buried"
-                if self._fields["status"] == "buried":
-                    self._fields["suspended"] = "failed"
-                self._fields["held_by"] = [f"buried; {reason}"]
+            self._fail(reported)
+
+    def _fail(self, reported: Fields) -> None:
+        self._cluster.workflows.mark_failed(self._fields, reported.get("failed_steps", []))
+        reason = self._fields["fail_reason"] = reported.get("fail_reason") or "buried"
+        self._op["history"].append({"fail_reason": reason, "error": reported.get("error"), "ended_at": self._op["attempts"]})
+
+        is_last = reported["do"] == "bury" or not reported.get("retryable", True)
+        if not is_last and self._fields["failures"] < self._fields["retries"]:
+            # The job stays queued, so `run` retries it.
+            self._fields["failures"] += 1
+            return
+
+        is_error = self._fields["on_failure"] == "error" and reported["do"] != "bury"
+        self._fields["status"] = "error" if is_error else "buried"
+        if self._fields["status"] == "buried":
+            self._fields["suspended"] = "failed"
+        self._fields["held_by"] = [f"buried; {reason}"]
 
     def _suspend(self, steps: list[Fields]) -> None:
         try:

@@ -142,11 +142,13 @@ class Node:
         if program is None:
             hint = "install raftq, or set RAFTQ_BIN to its path; without Linux, set RAFTQ_TEST_SERVER to a node in a container"
             raise FileNotFoundError(f"cannot find the program {self._binary!r}: {hint}")
+
         with ExitStack() as cleanup:
             directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="raftq-")))
             api = self._choose_address()
             peer = _reserve_address()
             command = [program, "node", "--data-dir", str(directory / "data"), "--api", api, "--peer", peer, *self._options]
+
             # These variables could make the node use a real configuration, or send a real token to a job.
             environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTQ_")}
             environment["RAFTQ_TEST_CLOCK"] = "1"  # An older binary ignores the variable, but would reject the flag.
@@ -155,9 +157,11 @@ class Node:
                 process = subprocess.Popen(
                     command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
                 )
+
             cleanup.callback(process.wait)
             cleanup.callback(process.kill)  # A graceful shutdown is unnecessary, because the data is discarded.
             cleanup.enter_context(_watchdog(process.pid, directory))
+
             self._address = f"http://{api}"
             cleanup.callback(setattr, self, "_address", None)
             self._wait_until_ready(process, directory / "log")

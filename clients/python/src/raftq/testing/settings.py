@@ -23,12 +23,14 @@ class FakeSettings:
         if not rest:
             # A list of queues would need job counts.
             return None if route == "queues" else {route: list(entries.values())}
+
         name, *action = rest
         if action:
             return self._worker_action(name, action[0]) if route == "workers" else None
+
         if method == "PUT":
-            kept = {} if route == "schedules" else entries.get(name, {})
-            entries[name] = {**kept, "id" if route == "workers" else "name": name, **body}
+            old_fields = {} if route == "schedules" else entries.get(name, {})
+            entries[name] = {**old_fields, "id" if route == "workers" else "name": name, **body}
         if name not in entries:
             raise NotFound(f"there is no {route.removesuffix('s')} {name}")
         return entries.pop(name) if method == "DELETE" else entries[name]

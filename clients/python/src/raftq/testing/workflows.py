@@ -100,6 +100,7 @@ class FakeWorkflows:
         """Cancels the open waits of an op that has ended, and their unfinished children."""
         if not self.has_steps(job):
             return
+
         workflow = self._of(job)
         workflow.is_suspended = False
         for step in workflow.waits:
@@ -107,6 +108,7 @@ class FakeWorkflows:
             for child in (child for child in step.get("owned", ()) if child["status"] not in ENDED):
                 child["status"] = "canceled"
                 self.end_op(child)
+
         if job["status"] == "success":
             workflow.steps, workflow.news = {}, []
 

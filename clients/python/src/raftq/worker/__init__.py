@@ -107,6 +107,7 @@ class Worker:
     ) -> None:
         if not 1 <= slots <= SLOTS_MAX:
             raise ValueError(f"invalid slots {slots}: expected 1 to {SLOTS_MAX}")
+
         self._resources = ResourceLedger(gpus, resources)
         host = socket.gethostname()
         self.name = name or f"{host}-{os.getpid()}-{uuid.uuid4().hex[:6]}"
@@ -116,6 +117,7 @@ class Worker:
         self.stopping = False
         #: Whether the worker has stopped, and will deliver no further tasks.
         self.is_drained = False
+
         self._client = client
         self._claim: dict[str, Any] = {
             "worker": {"id": self.name, "host": host, "pid": os.getpid()},
@@ -124,6 +126,7 @@ class Worker:
         }
         if lease is not None:
             self._claim["lease_ms"] = int(lease * 1000)
+
         #: The tasks that have not started, followed by `None` after a stop.
         self._ready: SimpleQueue[Task | None] = SimpleQueue()
         #: Called when tasks become ready, and when the worker stops.
@@ -132,9 +135,11 @@ class Worker:
         self.on_ready: Callable[[], None] = lambda: None
         #: Counts of free slots for the next long poll, followed by `None` after a stop.
         self._free: SimpleQueue[int | None] = SimpleQueue()
+
         self._offers = OfferSender(client, self.name)
         self._lease_keeper = LeaseKeeper(client.session(), self._next_claim, self._on_slots_freed)
         self._claims = threading.Thread(target=self._claim_all, name="raftq claims", daemon=True)
+
         self._rejection: ApiError | None = None
         self._stopped_at = math.inf
         #: Gives up on the last claims of a stopping worker if the cluster doesn't respond.
@@ -142,28 +147,34 @@ class Worker:
         self._last_claim_timer.daemon = True
         #: Acquired, and never released, by the first caller that stops the worker.
         self._first_stop = threading.Lock()
+
         self._has_warned = False
         #: Whether each slot has a thread, so that no ready task waits for another task.
         self._has_slot_threads = False
         #: Whether the first claim for jobs, which doesn't wait, has returned.
         self._has_claimed = False
+
         self._heartbeat = Heartbeat(client)
         self._registration: dict[str, Any] = {}
         #: Whether the registration declares the queues and kinds, or `None` until the cluster has listed its capabilities.
         self._is_declared: bool | None = None
         self._has_capabilities = threading.Event()
+
         self._nodes = client._nodes  # noqa: SLF001  A worker is a part of its client.
         self._contact = ContactMonitor(contact_timeout)
+
         self.link = WorkerLink(self._claim["queues"], pending_work_timeout, history_cache_mb)
         self.link.is_stopping = lambda: self.stopping
         self.waiting_runs = WaitingRuns(self, lambda: len(self._stop_watcher.tasks) - self.lender.lent_slots)
         self.link.slot_lender = self.waiting_runs
         self.link.has_free_slot = lambda: len(self._stop_watcher.tasks) < self.slots + self.waiting_runs.lent_slots
         self.link.has_backlog = lambda: not (self._has_slot_threads or self._ready.empty())
+
         #: In this mode, the process pool opens slots individually, and terminates its functions at `ends_at`.
         self._in_processes = in_processes
         self._signals = StopSignals(self.stop, grace, self.hurry if in_processes else None, self._signal_shutdown)
         self.link.has_interrupted_caller = self._signals.has_interrupted_caller
+
         self._stop_watcher = StopWatcher(
             client.session(), self.name, partial(self._supports, "stop_requests"), self._lease_keeper.renew
         )
@@ -176,6 +187,7 @@ class Worker:
         self._signals.install()
         self._offers.session.look_up_nodes()
         self._nodes.add_monitor(self._contact)
+
         self._registration = {
             "kind": "python",
             "slots": self.slots,
@@ -185,12 +197,14 @@ class Worker:
             "instance": uuid.uuid4().hex,
             **self._resources.capacity.fields,
         }
+
         # A registration without the devices would hide their pauses from the first claim, so it waits for the capabilities.
         if not self._resources.gpus:
             self._heartbeat.enter(self.name, **self._registration)
         if not self._in_processes:
             self._free.put(self.slots)
             self._stuck.start()
+
         self._lease_keeper.start()
         self._claims.start()
         self._stop_watcher.start()
@@ -283,6 +297,7 @@ class Worker:
             grants = session.call(endpoints.claim({**request, "ids": [job_id], "start": True, **offer.fields}), math.inf)
             offer.assign(grants)
             tasks = self._accept(grants, sent, has_started=True)
+
         for task in tasks:
             task.is_borrowed = True
         self._admit(tasks)
@@ -343,11 +358,13 @@ class Worker:
     def _stop_claiming(self) -> None:
         if not self._first_stop.acquire(blocking=False):
             return
+
         self.stopping = True
         self._offers.stop()
         self.lender.stop()
         self._free.put(None)
         self._release_ready()
+
         if self._claims.ident is not None:
             self._last_claim_timer.start()
         if self._claims.ident is None or self._supports("release_causes"):
@@ -374,6 +391,7 @@ class Worker:
                 self._signals.disarm()
             except Stopped:
                 self._signals.disarm()  # The interrupt raced with the last task, and the worker is closing anyway.
+
             self.stop()
             self._drain()  # Nothing would run a task that arrives now.
             if self._claims.ident is not None:
@@ -443,6 +461,7 @@ class Worker:
             if has_gpus and self._supports("devices"):
                 entry = self._resources.with_gpu_identities(entry)
             self._heartbeat.enter(self.name, **entry, **declaration)
+
         if self._is_declared is None:
             self._has_capabilities.set()
             self.on_ready()
@@ -470,6 +489,7 @@ class Worker:
             request["wait_ms"] = WAIT_MS
             if self._supports("offers"):
                 request["start_rerunnable"] = True
+
         try:
             with self._exclusive_claim():
                 offer, sent = self._resources.offer(identifies_gpus=self._supports("devices")), now()
@@ -547,6 +567,7 @@ class Worker:
         for task in tasks:
             is_fresh = now() <= (task.began + task.ends) / 2
             (ready if task.claimed["started"] and is_fresh else pending).append(task)
+
         if ready:
             self._deliver(ready)
         if self.stopping:

@@ -35,10 +35,12 @@ class StuckMonitor:
     def __init__(self, worker: Worker, heartbeat: Heartbeat, tasks: Callable[[], list[Task]], exit_after: float | None) -> None:
         if exit_after is not None and not exit_after >= 0:
             raise ValueError(f"invalid exit_when_stuck {exit_after}: expected a number of seconds, or None")
+
         self._worker = worker
         self._heartbeat = heartbeat
         self._unfinished_tasks = tasks
         self._exit_after = math.inf if exit_after is None else exit_after
+
         #: When each task that has to stop counts as stuck.
         self._deadlines: dict[Task, float] = {}
         #: Oldest first.

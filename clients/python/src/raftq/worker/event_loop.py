@@ -198,6 +198,7 @@ class JobPortal:
         """
         step = _Step(awaitable, contextvars.copy_context(), Future())
         self._call_soon(self._steps.put_nowait, step)
+
         try:
             if should_cancel is not None:
                 self._watch(step, should_cancel)
@@ -210,6 +211,7 @@ class JobPortal:
             else:
                 self._finished.cancel()
             raise
+
         value, error, context = step.outcome.result()
         _copy_variables(context)
         if error is not None:

@@ -47,18 +47,20 @@ def query() -> Hardware:
 def _query_nvidia() -> Hardware:
     command = ["nvidia-smi", "-L"]
     try:
-        found = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False, timeout=DETECTION_TIMEOUT_S)
+        process = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False, timeout=DETECTION_TIMEOUT_S)
     except FileNotFoundError:
         # CUDA numbers the accessible devices from 0, whatever their file names are.
         return Hardware(tuple(Card(index) for index, _ in enumerate(_numbered_files(ROOT / "dev", "nvidia"))))
     except (OSError, subprocess.SubprocessError) as error:
         return Hardware(error=f"cannot run nvidia-smi: {error}")
-    if found.returncode != 0:
-        lines = (found.stdout + b"\n" + found.stderr).decode(errors="replace").splitlines()
+
+    if process.returncode != 0:
+        lines = (process.stdout + b"\n" + process.stderr).decode(errors="replace").splitlines()
         text = " ".join(line.strip() for line in lines if line.strip() and not _NVIDIA_LINE.fullmatch(line))
-        return Hardware(error=f"nvidia-smi failed with exit code {found.returncode}: {text}")
+        return Hardware(error=f"nvidia-smi failed with exit code {process.returncode}: {text}")
+
     cards: list[Card] = []
-    for match in filter(None, map(_NVIDIA_LINE.fullmatch, found.stdout.decode(errors="replace").splitlines())):
+    for match in filter(None, map(_NVIDIA_LINE.fullmatch, process.stdout.decode(errors="replace").splitlines())):
         if match["index"] is not None:
             cards.append(Card(int(match["index"]), match["uuid"]))
         elif cards:

@@ -50,9 +50,11 @@ def resolve(gpus: Gpus) -> list[Device]:
     ids = None if gpus == "auto" else _parse_selection(gpus)
     if ids == []:
         return []
+
     hardware = gpu_hardware.query()
     if hardware.error is not None:
         log.warning("cannot query the GPUs: %s", hardware.error)
+
     table = _DeviceTable(hardware)
     if ids is not None:
         return table.selected(ids)
@@ -72,6 +74,7 @@ def device_environment(gpus: Iterable[str]) -> dict[str, str]:
     ids = list(gpus)
     if not ids:
         return dict.fromkeys(DEVICE_VARIABLES, "")
+
     name = _list_variable()
     variables = {name: ",".join(ids)}
     if name == ROCR_LIST:
@@ -119,6 +122,7 @@ class _DeviceTable:
                 raise ValueError(f"cannot use GPU {id_}: it matches several devices; specify more of the UUID")
             if not matches:
                 log.warning("the driver does not list GPU %s, so jobs that receive it will probably fail", id_)
+
             devices = matches[0] if matches else [Device(id_)]
             self._check_inherited(id_, devices)
             if _identities(devices) & _identities(selected):
@@ -165,6 +169,7 @@ def _inherited_ids(variable: str) -> list[str]:
 def _parse_selection(gpus: Gpus) -> list[str]:
     if isinstance(gpus, (int, float)):
         raise ValueError(f'invalid gpus {gpus!r}: expected device IDs such as [0, 1], or "auto"')
+
     ids: list[str] = []
     for entry in gpus.split(",") if isinstance(gpus, str) else gpus:
         text = str(entry).strip()

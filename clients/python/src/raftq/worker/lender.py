@@ -112,6 +112,7 @@ class Lender:
             if self._thread.ident is None:
                 self._thread.start()
         self._changed.set()
+
         try:
             yield
         finally:
@@ -125,6 +126,7 @@ class Lender:
             self._changed.clear()
             if self._is_stopped:
                 return
+
             try:
                 has_claimed = self._fill_slots()
             except SessionClosed:
@@ -133,6 +135,7 @@ class Lender:
                 # The thread must survive, or waiting tasks could deadlock.
                 log.exception("cannot claim an awaited job")
                 has_claimed = False
+
             has_changed = self._changed.wait(interval if self._slots else None)
             interval = POLL_MIN_S if has_claimed or has_changed else min(2 * interval, POLL_MAX_S)
 
@@ -153,6 +156,7 @@ class Lender:
                     # Let the regular job in this slot finish without a successor, to make space for the awaited job.
                     self._reserve(slot)
                     return False
+
                 slot.task = self._worker.claim_by_id(self._session, job_id)
                 if slot.task is not None:
                     self._reserve(slot)
@@ -185,14 +189,15 @@ class Lender:
             job = self._session.call(endpoints.job(job_id), TIMEOUT_S)
         except NotFound:
             return []
-        found: list[int] = []
+
+        job_ids: list[int] = []
         for target, *_ in (dependency for op in job["ops"] for dependency in op.get("depends", ())):
             if isinstance(target, int):
-                found.append(target)
+                job_ids.append(target)
             else:
                 members = self._list(group=target.removeprefix("group:"), status=["queued", "blocked"])
-                found += [row["id"] for row in members if row["id"] < job_id]
-        return found
+                job_ids += [row["id"] for row in members if row["id"] < job_id]
+        return job_ids
 
     def _list(self, **query: object) -> list[dict[str, Any]]:
         rows, _ = self._session.call(endpoints.page({**query, "fields": "id,status,queue"}), TIMEOUT_S)

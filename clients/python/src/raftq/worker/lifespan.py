@@ -51,7 +51,7 @@ class Lifespan:
                 stop()
 
         self.is_aborted = False
-        before, context = contextvars.copy_context(), contextvars.copy_context()
+        old_context, context = contextvars.copy_context(), contextvars.copy_context()
         awaiter = Awaiter(owns_process=self._pipeline.owns_process, on_cancel=abort)
         with ExitStack() as stack:
             stack.callback(awaiter.close)
@@ -59,8 +59,11 @@ class Lifespan:
                 manager = SyncContext(context.run(hook), awaiter)
                 context.run(manager.__enter__)
                 stack.callback(context.run, _shut_down, manager)
+
             self._pipeline.variables = {
-                variable: value for variable, value in context.items() if variable not in before or before[variable] is not value
+                variable: value
+                for variable, value in context.items()
+                if variable not in old_context or old_context[variable] is not value
             }
             stack.callback(self._pipeline.variables.clear)
             yield

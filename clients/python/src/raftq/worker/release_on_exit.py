@@ -42,6 +42,7 @@ def release_after_exit(client: WorkerClient, tasks: Iterable[Task]) -> None:
     # The token is passed on standard input, because the file may be deleted or its path may be relative.
     environment.pop("RAFTQ_TOKEN_FILE", None)
     environment.pop(orphan_reaper.VARIABLE, None)
+
     # A separate session shields the helper from signals to the worker's process group.
     process = subprocess.Popen(
         [sys.executable, "-m", __name__, client.servers],
@@ -51,9 +52,10 @@ def release_after_exit(client: WorkerClient, tasks: Iterable[Task]) -> None:
         stderr=subprocess.DEVNULL,
         start_new_session=True,
     )
+
     if process.stdin is not None:
-        given = {"token": client.token, "items": items, "process": os.getpid(), "mark": orphan_reaper.current_marker()}
-        process.stdin.write(json.dumps(given).encode() + b"\n")
+        request = {"token": client.token, "items": items, "process": os.getpid(), "mark": orphan_reaper.current_marker()}
+        process.stdin.write(json.dumps(request).encode() + b"\n")
         process.stdin.flush()
     _processes.append(process)
 

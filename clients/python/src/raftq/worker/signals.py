@@ -87,15 +87,18 @@ class StopSignals:
     def _watch(self) -> None:
         if self._inbox.get() is None:
             return
+
         self._stop()
         message = self._receive(self._grace)
         if message is None:
             return
+
         if self._hurry is not None:
             return self._hurry()
         seconds = self._warn()
         if message == _EXPIRED and self._receive(seconds) is None:
             return
+
         self._interrupts = True
         signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
 

@@ -84,19 +84,19 @@ class SlotThreads:
         self._threads.add(thread)
 
     def _work(self, *, is_extra: bool = False) -> None:
-        before = current_loan.set(self._worker.lender.new_loan(self.lent))
-        process = os.getpid()
+        loan_token = current_loan.set(self._worker.lender.new_loan(self.lent))
+        worker_pid = os.getpid()
         try:
             for task in self._worker:
                 run_guarded(self._execute, task)
-                if os.getpid() != process:
+                if os.getpid() != worker_pid:
                     os._exit(0)  # The function forked and returned in both processes, and this is the child.
                 if is_extra and self._take_spare():
                     return
         except ApiError:
             pass  # The worker raises a rejected claim once, in `check`.
         finally:
-            current_loan.reset(before)
+            current_loan.reset(loan_token)
 
 
 def run_guarded(execute: Callable[[Task], None], task: Task) -> None:

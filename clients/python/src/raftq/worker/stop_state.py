@@ -37,6 +37,7 @@ class StopState:
         self.grace_s: float | None = None if grace_ms is None else grace_ms / 1000
         self.grace_ends = self.limit_s = self.limit_at = math.inf
         #: The causes that user code checks for, and for which it can therefore stop voluntarily.
+
         self.watched: frozenset[str] = frozenset()
         #: The cause that user code has been told about.
         self.noticed: StopCause | None = None
@@ -46,6 +47,7 @@ class StopState:
         self.is_in_hooks = False
         #: Whether the cluster wants the job back. That interrupts nothing, but a workflow starts no further step.
         self.is_recalled = False
+
         if timeout_ms is not None:
             self.limit(timeout_ms / 1000)
 

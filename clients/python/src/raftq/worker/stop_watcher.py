@@ -65,9 +65,9 @@ class StopWatcher:
     def _run(self) -> None:
         version, pause = 0, PAUSE_S
         while self._wait_for_tasks():
-            sent = now()
+            sent_at = now()
             try:
-                latest, stops = self._session.call(endpoints.stops(self._worker, version, WAIT_MS), math.inf)
+                new_version, stops = self._session.call(endpoints.stops(self._worker, version, WAIT_MS), math.inf)
             except SessionClosed:
                 return
             except Error as error:
@@ -75,13 +75,15 @@ class StopWatcher:
                 self._session.pause(pause)
                 pause = min(2 * pause, PAUSE_MAX_S)
                 continue
-            if latest == version:
-                self._session.pause(sent + PAUSE_S - now())
-            version, pause = latest, PAUSE_S
+
+            if new_version == version:
+                self._session.pause(sent_at + PAUSE_S - now())
+            version, pause = new_version, PAUSE_S
+
             with self._changed:
-                known, self._stops = self._stops, stops
+                old_stops, self._stops = self._stops, stops
                 self._apply(
-                    [task for task in self._tasks if known.get((task.id, task.lease)) != stops.get((task.id, task.lease))]
+                    [task for task in self._tasks if old_stops.get((task.id, task.lease)) != stops.get((task.id, task.lease))]
                 )
 
     def _wait_for_tasks(self) -> bool:

@@ -113,6 +113,7 @@ class Task(TaskUpdates):
         #: The lease number, which increases with each claim and can serve as a fencing token.
         self.lease: int = claimed["lease"]
         #: The JSON value to store on success.
+
         self.result: Any = None
         #: Whether the outcome has been passed to the lease holder.
         self.ended = False
@@ -124,15 +125,18 @@ class Task(TaskUpdates):
         self.is_taken = False
         self.stop = StopState(claimed)
         #: Whether the task runs in a lent slot, which a regular claim must not refill.
+
         self.is_borrowed = False
         #: Whether a success deletes the job.
         self.is_removed = False
         #: The exceptions that permit a retry.
+
         self.retry_on: Exceptions = BaseException
         #: The retries that apply to a failure of this attempt: those of the job, or of the step that has ended the attempt.
         self.retry_limit = self.retries
         self.reporting = FailureReporting(None if client is None else client.functions.failure_hooks)
         #: Whether the lease holder has stopped renewing the lease.
+
         self.left = False
         #: The earliest time at which the lease can have begun. After a retried claim, this is long before the job arrived.
         self.began = sent
@@ -275,9 +279,11 @@ class Task(TaskUpdates):
         """Completes the task successfully, and submits `jobs` in the same step. `remove` deletes the job."""
         if self.stop.noticed == "lost":
             return self.interrupt()  # The code was told that its outcome is discarded, so its work may be incomplete.
+
         specs = [self._serialize_child(spec) for spec in jobs]
         if result is None and not specs and not remove and not self._is_workflow:
             return self._send(SUCCESS)
+
         fields: dict[str, Any] = {"do": "finish", "outcome": "success", "result": result}
         if specs:
             fields["jobs"] = specs
@@ -302,22 +308,23 @@ class Task(TaskUpdates):
         """
         if self.stop.cause == "timeout" or self.stop.noticed in ("shutdown", "lost"):
             return self.interrupt(str(error))
+
         fields = {"do": "finish", "outcome": "failure", "fail_reason": printable(reason) or "failed"}
         fields["error"] = shorten(str(error), ERROR_BYTES_MAX)
-        more: dict[str, Any] = {} if retryable else {"retryable": False}
+        optional_fields: dict[str, Any] = {} if retryable else {"retryable": False}
         if delay is not None:
-            more["delay_ms"] = _ms(delay)
+            optional_fields["delay_ms"] = _ms(delay)
         if self._workflow is not None and self._workflow.failed_steps:
-            more["failed_steps"] = self._workflow.failed_steps
+            optional_fields["failed_steps"] = self._workflow.failed_steps
         if self._workflow is not None:
             self._workflow.is_last = not retryable
         if self._is_failed_by_handler:
-            more["raised_by_handler"] = True
+            optional_fields["raised_by_handler"] = True
         if summary and self.supports("summaries"):
-            more["summary"] = summary
+            optional_fields["summary"] = summary
         if signal is not None and self.supports("attempt_facts"):
-            more["signal"] = signal
-        self._end_with_failure({**fields, **more, **_delay_limit_field(delay_limit, delay)})
+            optional_fields["signal"] = signal
+        self._end_with_failure({**fields, **optional_fields, **_delay_limit_field(delay_limit, delay)})
 
     @property
     def _is_failed_by_handler(self) -> bool:
@@ -379,17 +386,18 @@ class Task(TaskUpdates):
         # A step that ends the run unwinds the handler, for example by canceling it.
         is_unwinding = self._workflow is not None and self._workflow.ending is not None
         is_exit = isinstance(error, (SystemExit, KeyboardInterrupt))
-        ends = error is not None and _is_shutdown(error) and (is_exit or not is_unwinding)
+        must_propagate = error is not None and _is_shutdown(error) and (is_exit or not is_unwinding)
+
         if self.ended:
-            if error is not None and not (ends or is_unwinding or isinstance(error, Suspended)):
+            if error is not None and not (must_propagate or is_unwinding or isinstance(error, Suspended)):
                 log.warning("job %s had already finished before this error: %r", self.id, error, exc_info=error)
         elif self.ending is not None:
             self._report_ending(self.ending)
         elif error is None and self.stop.noticed in (None, "canceled"):
             self._succeed()
         else:
-            self._report(Interrupted() if error is None or ends else error)
-        return not ends
+            self._report(Interrupted() if error is None or must_propagate else error)
+        return not must_propagate
 
     def _report_ending(self, ending: BaseException) -> None:
         self._run.decides_outcome = False
@@ -489,6 +497,7 @@ class Task(TaskUpdates):
             raise RuntimeError(f"cannot complete job {self.id}: it already has an outcome")
         if self.ending is not None:
             return self._report_ending(self.ending)
+
         if self.is_revoked:
             log.warning("cannot report the outcome of job %s: its lease was lost", self.id)
         if self._emitted is not None:
@@ -496,6 +505,7 @@ class Task(TaskUpdates):
         if self._workflow is not None:
             self._workflow.conclude(item)
             self.reporting.announce_step_errors(self)
+
         self.ended = True
         self.link.slot_lender.forget(self)
         if self._workflow is not None:

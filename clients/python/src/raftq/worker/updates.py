@@ -77,9 +77,10 @@ class TaskUpdates(WorkflowMethods):
         if not self._task.supports("streams"):
             hint = "upgrade all nodes to raftq 0.13.0, or test with raftq.testing.Node"
             raise Fail("unsupported", f"cannot emit a value: streams require feature level 13; {hint}", retryable=False)
-        why = excess_of(value, len(to_json(value)), VALUE_BYTES_MAX)
-        if why is not None:
-            raise ValueError(f"cannot emit the value: {why}; emit it in parts")
+        violation = excess_of(value, len(to_json(value)), VALUE_BYTES_MAX)
+        if violation is not None:
+            raise ValueError(f"cannot emit the value: {violation}; emit it in parts")
+
         step = None if self._workflow is None else self._workflow.origin_step
         if step is None:
             self._emit_outside_steps(to_json(value).decode())
@@ -97,27 +98,29 @@ class TaskUpdates(WorkflowMethods):
         """Encodes a renewal with the pending updates. Only the lease holder's thread can call this method."""
         self.told_at = now()
         self.has_values = False
-        latest: dict[str, str] = {}
+
+        fields: dict[str, str] = {}
         lines: list[str] = []
         size = 0
-        values = 0
+        value_count = 0
         for name, text in self.take_news():
             if name not in ("log", "value"):
-                latest[name] = text
+                fields[name] = text
                 continue
             lines.append(text)
             size += len(text)
-            values += name == "value"
-            if values and (values >= VALUES_PER_TOUCH or size >= VALUE_BYTES_PER_TOUCH):
+            value_count += name == "value"
+            if value_count and (value_count >= VALUES_PER_TOUCH or size >= VALUE_BYTES_PER_TOUCH):
                 self.has_values = True
                 break
+
         if lines:
-            latest["log"] = f"[{','.join(_newest(lines))}]"
-        if values:
+            fields["log"] = f"[{','.join(_newest(lines))}]"
+        if value_count:
             # A call can be sent again under a new idempotency key, and a reader must not see a value twice.
             self._log_seq += 1
-            latest["log_seq"] = str(self._log_seq)
-        return self._task.item('"do":"touch"' + "".join(f',"{name}":{text}' for name, text in latest.items()))
+            fields["log_seq"] = str(self._log_seq)
+        return self._task.item('"do":"touch"' + "".join(f',"{name}":{text}' for name, text in fields.items()))
 
     def take_news(self) -> Iterator[tuple[str, str]]:
         """Removes and yields the pending updates, as field names and JSON values."""

@@ -32,16 +32,21 @@ def run(command: list[str], companion: list[str] | None = None) -> int:
 
     for number in EXIT_CODES:
         signal.signal(number, receive)
+
     while True:
-        before = files()
-        with subprocess.Popen(command) as worker, subprocess.Popen(companion) if companion else nullcontext() as other:
+        old_files = files()
+        with (
+            subprocess.Popen(command) as worker,
+            subprocess.Popen(companion) if companion else nullcontext() as companion_process,
+        ):
             try:
-                while not (changed := before ^ files()) and not received and worker.poll() != 0:
+                while not (changed := old_files ^ files()) and not received and worker.poll() != 0:
                     time.sleep(POLL_INTERVAL_S)
             finally:
                 worker.terminate()
-                if other is not None:
-                    other.kill()
+                if companion_process is not None:
+                    companion_process.kill()
+
         if received:
             return EXIT_CODES[received[0]]
         if not changed:
@@ -51,18 +56,19 @@ def run(command: list[str], companion: list[str] | None = None) -> int:
 
 def files() -> set[tuple[str, int]]:
     """Returns the Python files below the working directory and their mtimes, skipping hidden and virtualenv paths."""
-    found = set()
-    for directory, below, names in os.walk("."):
+    versions = set()
+    for directory, subdirectories, names in os.walk("."):
         if "pyvenv.cfg" in names:
-            below.clear()
+            subdirectories.clear()
             continue
-        below[:] = [name for name in below if not name.startswith((".", "__"))]
+
+        subdirectories[:] = [name for name in subdirectories if not name.startswith((".", "__"))]
         for name in names:
             if name.endswith(".py"):
                 path = os.path.join(directory, name)
                 with suppress(OSError):  # An editor may be replacing the file.
-                    found.add((os.path.relpath(path), os.stat(path).st_mtime_ns))
-    return found
+                    versions.add((os.path.relpath(path), os.stat(path).st_mtime_ns))
+    return versions
 
 
 def _end(number: int, _: object) -> NoReturn:

@@ -66,10 +66,12 @@ class ChildRunner(SlotLender):
         self._functions = functions
         self._link = WorkerLink()
         self._can_lend = os.environ.pop(LENDS_VARIABLE, None) is not None
+
         #: The worker's state, as of the latest message on the channel for results.
         self._is_stopping = False
         self._has_free_slot = False
         self._process = os.getpid()
+
         self._task: Task | None = None
         #: The causes for which the worker knows that the function stops voluntarily.
         self._watched: frozenset[str] = frozenset()
@@ -77,11 +79,13 @@ class ChildRunner(SlotLender):
         self._has_early_signal = False
         #: The task's outcome, which the worker reports after the function returns.
         self._item = ""
+
         #: A function's threads can send updates concurrently.
         self._lock = threading.Lock()
         #: Whether the main thread is in the middle of a message, in which case signal handling is deferred.
         self._is_busy = False
         self._signal_pending = False
+
         self._orphans = Orphans()
         self._directory = os.getcwd()
         self._has_alarm = any(signal.getitimer(signal.ITIMER_REAL))

@@ -40,6 +40,7 @@ class Dispatcher:
     def __init__(self, processes: ProcessPool, worker: Worker) -> None:
         self._pool = processes
         self._worker = worker
+
         #: The running functions, by the descriptor of their child's socket.
         self._executions: dict[int, Execution] = {}
         #: No running function needs a check before this time.
@@ -48,8 +49,10 @@ class Dispatcher:
         self._waiting: deque[Task] = deque()
         #: The tasks for whose devices a process has been started.
         self._prepared: deque[tuple[Task, ChildProcess]] = deque()
+
         #: One entry for each background thread that is starting or stopping a process.
         self._background: deque[None] = deque()
+
         self._wake_receiver, self._wake_sender = socket.socketpair()
         self._wake_sender.setblocking(False)
         self._poll = select.poll()
@@ -61,8 +64,10 @@ class Dispatcher:
         self._worker.ring = self._wake
         # `_take` starts a process once a task needs one.
         self._worker.waiting_runs.enable(nullcontext, self._worker.slots + OPEN_MAX)
+
         for _ in range(self._worker.slots):
             self._in_background(lambda: self._pool.open(self._worker))
+
         self._thread.start()
         try:
             join_interruptibly(self._thread)
@@ -115,6 +120,7 @@ class Dispatcher:
             self._waiting.append(task)
             if len(self._waiting) > len(idle):  # The task uses a lent slot, which has no process yet.
                 self._in_background(lambda: self._pool.start_with_retry(self._worker))
+
         while self._prepared:
             task, child = self._prepared.popleft()
             idle.append(child)
@@ -126,16 +132,19 @@ class Dispatcher:
         # Only a stopping worker gets here without an idle child.
         if self._worker.returns_unstarted_tasks or not self._pool.idle or task.is_canceled or task.is_lost:
             return task.requeue("unstarted")
+
         limit_s = self._pool.limit_s(task)
         child = self._pool.take_idle(task.claimed.get("gpus"))
         if child.gpus != task.claimed.get("gpus"):
             return self._in_background(lambda: self._restart_for(task, child))
+
         task.reporting.deliver = self._forward_failure
         execution = Execution(task, limit_s, child, self._worker, self._pool.allow, self._worker.lender.new_loan)
-        number = child.fileno()
-        self._executions[number] = execution
-        self._poll.register(number, select.POLLIN)
+        descriptor = child.fileno()
+        self._executions[descriptor] = execution
+        self._poll.register(descriptor, select.POLLIN)
         self._check_at = min(self._check_at, execution.check_at)
+
         execution.begin()
         return self._end_if_over(execution)
 
@@ -158,10 +167,11 @@ class Dispatcher:
             return
 
         child = execution.child
-        number = child.fileno()
-        del self._executions[number]
-        self._poll.unregister(number)
+        descriptor = child.fileno()
+        del self._executions[descriptor]
+        self._poll.unregister(descriptor)
         execution.close()
+
         if execution.is_unread:
             self._waiting.appendleft(execution.task)
             self._in_background(lambda: self._pool.replace_idle(child, self._worker))
@@ -169,6 +179,7 @@ class Dispatcher:
         if not execution.is_reusable or self._pool.needs_recycling(child):
             self._in_background(lambda: self._pool.replace(execution, self._worker))
             return
+
         idle = self._pool.idle
         idle.append(child)
         execution.report()

@@ -57,6 +57,7 @@ class Execution:
         self._worker = worker
         self._allow = allow
         task.stop.limit(limit_s)
+
         #: The time before the lease expires that is reserved for stopping the function.
         self._lease_margin_s: float = min(LEASE_MARGIN_S, task.claimed["lease_ms"] / 6000)
         #: Why the function must stop, as far as the child has been told.
@@ -64,6 +65,7 @@ class Execution:
         self._interrupted_at = self._lost_at = math.inf
         #: Whether the function has received the interrupt.
         self._is_interrupted = False
+
         self._has_sent = False
         self._knows_of_stop = False
         self._knows_of_recall = False
@@ -71,6 +73,7 @@ class Execution:
         self._hooks_end_at = -math.inf
         #: When to call `check` next.
         self.check_at = min(now() + POLL_INTERVAL_S, task.stop.interrupt_at, task.ends - self._lease_margin_s)
+
         #: The outcome that the function reported, and the traceback of an interruption.
         self._item = ""
         self._traceback = ""
@@ -79,6 +82,7 @@ class Execution:
         self._loan: SlotLoan | None = None
         #: Whether the start was logged. Short functions are logged only when they finish.
         self._is_logged = False
+
         #: Whether the function has finished or must be killed.
         self.is_over = False
         #: Whether the function has returned or raised, so that the child is idle.
@@ -244,10 +248,12 @@ class Execution:
         if not self._is_logged:
             self._is_logged = True
             log.info("job %s (%s) runs in process %s", self.task.id, self.task.title, self.child.id)
+
         current = now()
         if current >= self._kill_at:
             self.is_over = True
             return
+
         self._allow(self.child, self.task.ends - self._lease_margin_s / 2)
         if self.task.is_recalled and not self._knows_of_recall:
             self._knows_of_recall = True

@@ -87,6 +87,7 @@ class Preloader:
                         socket.send_fds(self.process.results_socket, [b"!"], descriptors)
                     self.process.send(message)
                     response = self.process.receive(RESPONSE_S)
+
             if response is None:
                 self._is_broken = True  # A late response would be mistaken for the next one.
                 raise OSError("the preloading process does not respond")

@@ -98,17 +98,19 @@ def _referenced_children() -> set[int]:
     Scanning the heap is slow, but works for every library and is necessary only when an unknown process appears.
     """
     gc.collect()
+
     # The standard library keeps the handles of abandoned processes in these collections, to reap them later.
     abandoned = getattr(subprocess, "_active", None) or ()
     registry = getattr(sys.modules.get("multiprocessing.process"), "_children", ())
     handles = [value for value in gc.get_objects() if issubclass(type(value), subprocess.Popen) and value not in abandoned]
-    found = {getattr(handle, "pid", None) for handle in handles}
+    pids = {getattr(handle, "pid", None) for handle in handles}
+
     children = list(registry)
     for holder in gc.get_referrers(*children) if children else ():
         if holder is not registry and holder is not children and not _has_same_items(holder, children):
             referenced = set(map(id, gc.get_referents(holder)))
-            found.update(child.pid for child in children if id(child) in referenced)
-    return {pid for pid in found if pid}
+            pids.update(child.pid for child in children if id(child) in referenced)
+    return {pid for pid in pids if pid}
 
 
 def _has_same_items(holder: object, children: list[object]) -> bool:

@@ -62,21 +62,23 @@ class ChildProcess:
     def __init__(self, launch: Launch, gpus: list[str] | None = None) -> None:
         """Starts the process. `gpus` lists the devices that `launch` lets it see."""
         self.gpus = gpus
-        ours, theirs = socket.socketpair()
-        self.results_socket, their_results = socket.socketpair()
+        worker_socket, child_socket = socket.socketpair()
+        self.results_socket, child_results_socket = socket.socketpair()
         self._results = Channel(self.results_socket)
         self._results_lock = threading.Lock()
         #: The worker's settings and the cluster's members, as the child knows them.
         self.configuration: messages.Configure | None = None
-        with theirs, their_results:
-            self._process = launch(theirs.fileno(), their_results.fileno())
+
+        with child_socket, child_results_socket:
+            self._process = launch(child_socket.fileno(), child_results_socket.fileno())
         self.id = self._process.pid
         #: The number of functions that the child has run.
         self.jobs = 0
-        self._socket = ours
+
+        self._socket = worker_socket
         # A frozen child must not block the dispatcher.
-        ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", SEND_S, 0))
-        self._channel = Channel(ours)
+        worker_socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", SEND_S, 0))
+        self._channel = Channel(worker_socket)
         self.send = self._channel.send
         self.receive = self._channel.receive
         self.arrived = self._channel.arrived
@@ -228,16 +230,20 @@ class ProcessPool:
         self._policy = replace
         #: The devices of a child that no job has needed yet.
         self._default_gpus: list[str] | None = [] if has_gpus else None
+
         self._preloads = preloads
         self._preloader: Preloader | None = None
         self._preloader_lock = threading.Lock()
+
         #: The failures that the next new child must announce.
         self.unannounced: deque[Failure] = deque()
         self._announcer_lock = threading.Lock()
+
         waiting_workflows_max = slots + OPEN_MAX
         # A replacement can start while its predecessor is exiting. The other two rows are for the preloader and an announcer.
         self._watchdog = Watchdog(2 * (slots + waiting_max(slots) + waiting_workflows_max) + 2)
         self.allow = self._watchdog.allow
+
         #: The idle children. The list is used as a stack, so a light load reuses the same few processes.
         self.idle: list[ChildProcess] = []
         try:
@@ -290,6 +296,7 @@ class ProcessPool:
                 self._preloader.abandon()
                 self._watchdog.remove(self._preloader.process)
                 self._preloader = None
+
             if self._preloader is None:
                 process = ChildProcess(partial(SpawnedProcess, "preloader", self._modules, None))
                 with self._ending_on_error(process):
@@ -355,6 +362,7 @@ class ProcessPool:
         log.info("replacing process %s: %s", execution.child.id, execution.replacement_reason)
         if not execution.task.is_borrowed:
             worker.close_slot()
+
         if execution.is_reusable:
             execution.report()
             self.retire([execution.child])
@@ -371,6 +379,7 @@ class ProcessPool:
                 execution.child.wait(1)
             execution.child.shut_down(execution.shutdown_s)
             execution.report(self._end(execution.child))
+
         if not execution.task.is_borrowed:
             self.open(worker)
 

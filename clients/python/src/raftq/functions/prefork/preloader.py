@@ -33,6 +33,7 @@ def _fork_on_request(channel: Channel, descriptor_socket: socket.socket) -> list
                 if isinstance(request, messages.Fork) and result == 0:
                     return descriptors
                 channel.send(messages.PreloaderResult(result))
+
             for descriptor in descriptors:
                 os.close(descriptor)
     return None
@@ -57,20 +58,23 @@ def _reseed_numpy() -> None:
 
 def main() -> None:
     """The entry point: `python -m raftq.functions.prefork.preloader FD MODULE...`."""
-    number, *modules = sys.argv[1:]
-    channel = Channel(inherited_socket(number))
+    channel_descriptor, *modules = sys.argv[1:]
+    channel = Channel(inherited_socket(channel_descriptor))
     descriptor_socket = inherited_socket(os.environ.pop(RESULTS_VARIABLE))
     client = load_application(channel, modules)
     if client is None:
         return
+
     # The collector writes to every object that it examines, which would give each child its own copy of the heap.
     gc.collect()
     gc.freeze()
+
     # A service manager signals all of a worker's processes, and the worker decides what happens to them.
     on_sigterm = signal.signal(signal.SIGTERM, signal.SIG_IGN)
     descriptors = _fork_on_request(channel, descriptor_socket)
     channel.close()
     descriptor_socket.close()
+
     if descriptors is not None:
         os.setsid()
         signal.signal(signal.SIGTERM, on_sigterm or signal.SIG_DFL)

@@ -38,18 +38,19 @@ def descendants(root: int) -> set[int]:
     `root` is a session leader, so the session identifies its descendants even after `root` has exited.
     """
     children: dict[int, list[int]] = {}
-    found: set[int] = set()
+    pids: set[int] = set()
     for process, parent, session, is_dead in _processes():
         if is_dead:
             continue
         children.setdefault(parent, []).append(process)
         if session == root != process:
-            found.add(process)
-    new = [root, *found]
-    while new:
-        new = [child for process in new for child in children.get(process, ()) if child not in found]
-        found.update(new)
-    return found
+            pids.add(process)
+
+    frontier = [root, *pids]
+    while frontier:
+        frontier = [child for process in frontier for child in children.get(process, ()) if child not in pids]
+        pids.update(frontier)
+    return pids
 
 
 def subtrees(roots: set[int]) -> set[int]:
@@ -151,15 +152,16 @@ def main() -> None:
     """The entry point: `python watchdog.py FD`. Standard input closes when the worker exits."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
+
     with mmap.mmap(int(sys.argv[1]), 0, access=mmap.ACCESS_READ) as table:
-        is_alone = False
-        ended: set[int] = set()
-        while not is_alone:
-            is_alone = bool(select.select([0], [], [], POLL_INTERVAL_S)[0])
-            for process, until in ROW.iter_unpack(table[:]):
-                if process and (is_alone or until <= now()) and process not in ended:
+        has_worker_exited = False
+        killed_pids: set[int] = set()
+        while not has_worker_exited:
+            has_worker_exited = bool(select.select([0], [], [], POLL_INTERVAL_S)[0])
+            for process, deadline in ROW.iter_unpack(table[:]):
+                if process and (has_worker_exited or deadline <= now()) and process not in killed_pids:
                     kill_tree(process)
-                    ended.add(process)
+                    killed_pids.add(process)
 
 
 if __name__ == "__main__":

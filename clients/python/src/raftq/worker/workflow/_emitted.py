@@ -20,6 +20,7 @@ class EmittedValues:
         #: An earlier run had emitted this many values, and had nothing left to do, when it reached `_settled_place`.
         self._settled_count: int = replay.get("emitted", 0)
         self._settled_place: int = replay.get("received", 0) if self._settled_count else -1
+
         self._lock = threading.RLock()
         self.count = 0
         self._place = 0
@@ -27,9 +28,11 @@ class EmittedValues:
         #: The place, the number and the JSON of the replay's values, which wait until the counts are known.
         self._held: list[tuple[int, int, str]] = []
         #: The places that a concurrent branch could have filled with a new value, and whether such a branch was seen.
+
         self._is_settled = self._settled_place >= 0
         self._unsettled: set[int] = set()
         self._has_raced = False
+
         self._received: int = replay.get("received", 0)
         #: Up to this place, an earlier run had work left that could emit more values.
         self._unfinished_place = self._received if replay.get("emitted") == 0 else -1

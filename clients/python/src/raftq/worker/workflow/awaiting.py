@@ -73,6 +73,7 @@ class CallScheduler(SettlingScheduler):
         except Suspended:
             if run.is_inside_step:
                 raise  # The enclosing step would otherwise wait for itself.
+
         # asyncio would log any other exception in a task that nobody awaits.
         if not self._has_canceled:
             await self._park(None)
@@ -163,6 +164,7 @@ class CallScheduler(SettlingScheduler):
                 if run.task.ended or not run.is_busy:
                     self._cancel_handler()
                 return
+
             run.emitted.on_paused(partial(run.scope.has_busy_tasks, counts_timeouts=False))
             first = self._first_ready()
             if first is not None and first.order <= run.position.last_order:
@@ -177,6 +179,7 @@ class CallScheduler(SettlingScheduler):
                 and not run.scope.has_busy_tasks(counts_timeouts=False)
             ):
                 run.note_idle()
+
             self._start_calls()
             if first is not None:
                 self._wake(first, starts=False)
@@ -199,6 +202,7 @@ class CallScheduler(SettlingScheduler):
                 later.was_held = later.order <= run.position.last_order
             self._decide_after(POLL_INTERVAL_S)
             return
+
         patience_s = min(patience_s, MISSING_STEP_S, (run.task.stop.limit_at - run.active_at) / 2)
         is_early = run.position.next_order < call.order and now() < run.active_at + patience_s
         if is_early and run.scope.has_busy_tasks(counts_timeouts=False):

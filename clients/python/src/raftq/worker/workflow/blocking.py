@@ -21,16 +21,16 @@ if TYPE_CHECKING:
 def call(run: RunState, enter: Enter) -> tuple[Step, Any]:
     if run.is_over:
         run.suspender.resume_for_late_branch()
-    opened = run.open_call(enter)
+    step_call = run.open_call(enter)
     try:
-        if is_in_event_loop() and run.executing and not (opened.is_ready or opened.code_steps):
+        if is_in_event_loop() and run.executing and not (step_call.is_ready or step_call.code_steps):
             cause = "it would block the steps that are running; await the method of `task.aio` instead"
-            run.reject(opened.steps[0].name, cause)
-        while _wait_for_turn(run, opened):
-            _execute(run, opened)
-        return run.deliver(opened)
+            run.reject(step_call.steps[0].name, cause)
+        while _wait_for_turn(run, step_call):
+            _execute(run, step_call)
+        return run.deliver(step_call)
     finally:
-        run.give_up(opened)
+        run.give_up(step_call)
 
 
 def _execute(run: RunState, opened: Call) -> None:

@@ -60,24 +60,28 @@ class History:
         if pages[0].get("reset"):
             self._steps.clear()
             self.size = 0
+
         # Another read has overtaken this one, so some of these records can be outdated.
         is_overtaken = since != self.version
         changed = []
         for name, record in records_of(pages).items():
-            known = self._steps.get(name)
+            stored = self._steps.get(name)
             order = record.get("order", math.inf)
-            if known is not None and is_overtaken and not _is_later(order, known.order):
+            if stored is not None and is_overtaken and not _is_later(order, stored.order):
                 continue
+
             self._remove(name)
             if record["status"] in FORGOTTEN or name in self.withdrawn:
                 continue
             if own_results and name in own_results and record["status"] == "success":
                 record["result"] = own_results[name]
+
             is_cancellation = record["status"] == "error" and record.get("reason") == "canceled"
             self._steps[name] = StoredStep(order, record["type"], is_cancellation, json.dumps(record))
             self.size += len(self._steps[name].encoded) + STEP_OVERHEAD_BYTES
-            if known is None or known.order != order:
+            if stored is None or stored.order != order:
                 changed.append(record)
+
         self.version = pages[-1].get("version")
         return changed
 

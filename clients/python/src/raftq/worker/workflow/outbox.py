@@ -37,11 +37,14 @@ class Outbox:
         #: Abandonments are deferred until another step is due, because a handler that fails first must not record them.
         self._abandonments: list[Step] = []
         self._uncommitted_abandonments = 0
+
         self._queued: list[Step] = []
         self._is_sending = False
         #: The started steps that have no outcome, each with the time at which its announcement is due.
+
         self._running: dict[Step, float] = {}
         self._announced: set[Step] = set()
+
         self._has_committed = False
         self._is_closed = False
         #: Whether the `suspend` call has been encoded.
@@ -148,6 +151,7 @@ class Outbox:
                 self._run.changed.wait(None if delay == math.inf else delay)
             if self._is_closed:
                 return None
+
             steps = self._queued[: _count_for_record(self._queued)]
             del self._queued[: len(steps)]
             for step in steps:
@@ -196,15 +200,18 @@ class Outbox:
             return
         if run.is_over:
             return
+
         run.task.claimed["job"]["failures"] = result.get("failures", run.task.failures)
         since = fields.get("since")
         own_results = {step.name: step.outcome["result"] for step in steps if "result" in step.outcome}
         pages = run.read_steps(since, result.get("steps"))
+
         with run.changed:
             run.apply(pages, since, own_results)
             run.receipt.on_committed(fields.get("receipt", {}))
             if not run.is_over:
                 run.history.withdrawn.clear()
+
             self._has_committed = True
             self._announced = set(running)
             self._uncommitted_abandonments -= sum("abandoned" in step.outcome for step in steps)

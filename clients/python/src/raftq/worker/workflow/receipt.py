@@ -23,11 +23,13 @@ class Receipt:
         self._unread = set(replay.get("unread", ()))
         self._backoffs = {backoff["name"]: backoff for backoff in replay.get("backoffs", ())}
         #: The first order after the outcomes that the handler was given, and after those to which it has also reacted.
+
         self._delivered = 0
         self._received = 0
         #: The number of values that the handler had emitted by then, or 0 if more might have followed.
         self._emitted_count = 0
         #: The waits whose signals the handler has received, until a call that lists them has committed.
+
         self._read: set[str] = set()
         #: The signal names of the stored waits that are open or unread, and that the handler has not called.
         self._uncalled: dict[str, str] = {}
@@ -35,6 +37,7 @@ class Receipt:
         self._returned: list[str] = []
         self._is_canceled = False
         #: The called steps that are waiting for their backoff, and the steps whose errors fail this attempt.
+
         self._in_backoff: set[str] = set()
         self._retrying: set[str] = set()
         #: The steps that could have continued when the attempt failed, and whether other code could have.

@@ -57,6 +57,7 @@ class RunRules(ABC):
         self.task = task
         self.client = client
         #: Why no further step runs.
+
         self.ending: BaseException | None = None
         #: Whether `ending` still has to replace the handler's outcome.
         self.decides_outcome = True
@@ -65,6 +66,7 @@ class RunRules(ABC):
         #: Whether the job ends with this run.
         self.is_last = False
         #: The steps whose errors the handler has received since it last called a step.
+
         self.failed_steps: list[str] = []
         self.position = ReplayPosition()
         #: The time of the latest call or outcome of a step.
@@ -72,10 +74,12 @@ class RunRules(ABC):
         #: The threads that have run the code of steps.
         self.threads: list[threading.Thread] = []
         #: Guards all state of the run.
+
         self.changed = threading.Condition()
         #: Whether the run was suspended although its handler may have had other work pending.
         self.has_dropped_work = False
         #: The updates since the replay last passed a stored step. They are new if no stored step follows, as after a deploy.
+
         self._held_updates: list[tuple[str, str]] = []
         self._names: set[str] = set()
         self._default_scope = HandlerScope(task.title)
@@ -200,9 +204,11 @@ class RunRules(ABC):
             self.position.receive(step.order)
             if step.order >= 0:
                 self._held_updates.clear()
+
         if record["status"] != "success":
             self.failed_steps.append(step.name)
             raise step.failure() from step.cause
+
         try:
             if step.type == "children":
                 return [child.result for child in step.child_results()]
@@ -365,8 +371,10 @@ class RunRules(ABC):
             self.reject(name, "workflows require feature level 12; upgrade all nodes of the cluster, and restart this worker")
         if self.task.compensate_on_cancel:
             self.require_outcomes(name, "compensate_on_cancel")
+
         if not _is_valid_name(name):
             self.reject(name, f"expected a name of 1 to {NAME_BYTES_MAX} bytes without control characters")
+
         record = self._stored_record(name)
         self._reach(name, record)
         if record is not None:
@@ -374,6 +382,7 @@ class RunRules(ABC):
         if record is None and self.must_stop:
             self.end(Interrupted())
             raise Suspended
+
         if children != 0:
             self.failed_steps = []
         self.active_at = now()

@@ -51,11 +51,13 @@ class RunState(RunRules):
         self._replay: Fields = task.claimed.get("replay") or {}
         self.receipt = Receipt(self._replay, task.held_since, self.emitted)
         self._catch_up = CatchUp(self.history, {}, None)
+
         self.outbox = Outbox(self)
         self.suspender = Suspender(self)
         self.slot = RunSlot(self)
         self.schedulers: list[CallScheduler] = []
         #: The calls for which the handler is waiting, by the names of their steps.
+
         self.calls: dict[str, tuple[Call, Step]] = {}
         #: The calls that `advance` has not finished with, and the calls that have an outcome.
         self.unstarted: set[Call] = set()
@@ -63,16 +65,19 @@ class RunState(RunRules):
         #: The calls that neither start nor fail until the replay has caught up, or until other children have ended.
         self.held: set[Call] = set()
         #: The steps whose code is running, and the waits that are open in the cluster.
+
         self.executing: set[Step] = set()
         self.open_waits: set[Step] = set()
         #: The names of the called steps that have an outcome.
         self.reached: set[str] = set()
         #: Whether the suspension asks for an immediate new run.
+
         self.resumes = False
         #: When the cluster must resume the suspended job, even if none of its waits has ended.
         self.resume_after_ms: int | None = None
         #: The cause that unfinished steps fail with, until the handler has received the first such failure.
         self._final_cause: Fields | None = task.job.get("final_run")
+
         self._is_loaded = False
         self._load_lock = threading.Lock()
 
@@ -133,6 +138,7 @@ class RunState(RunRules):
         call.starting = call.due_steps
         if not (call.starting and self._prepare_start(call)):
             return False
+
         self.emitted.flush()
         for step in call.starting:
             step.started_at = now()
@@ -206,6 +212,7 @@ class RunState(RunRules):
         with self.changed:
             if self.is_over:
                 return  # A suspension must name the version on which it was decided.
+
             changed = self.history.apply(pages, since, own_results)
             for name in (record["name"] for record in changed if record["name"] in self.calls):
                 call, step = self.calls[name]
@@ -214,12 +221,14 @@ class RunState(RunRules):
                 self.active_at = now()
                 if call.is_ready and call not in self.ready:
                     self._mark_ready(call)
+
             if changed:
                 self.slot.on_progress()
                 self.suspender.is_contended = False
             if any(record["type"] != "run" for record in changed):
                 self.task.stop.restart_limit()
                 self.task.link.on_limit_restart(self.task)
+
         self.notify()
 
     def deliver(self, call: Call) -> tuple[Step, Any]:
@@ -313,12 +322,14 @@ class RunState(RunRules):
                 self.end_replay()
             if is_success:
                 self.outbox.flush_abandonments()
+
             give_up_at = math.inf
             while self.outbox.is_busy and now() < give_up_at:
                 if self.must_stop:
                     give_up_at = min(give_up_at, now() + LAST_COMMIT_S)
                 self.changed.wait(POLL_INTERVAL_S)
             self.outbox.close()
+
         if not (is_success or self.is_last):
             self.task.link.histories.put(self.task.id, self.history)
 
@@ -343,12 +354,14 @@ class RunState(RunRules):
             known = {*self._names, *self._replay.get("unread", ())}
             uncalled = [name for name, step in self.history.outcomes() if step.type == "signal" and name not in known]
             records = (self.history.record(name) or {} for name in uncalled)
-            skipped = [one for one in records if one["status"] == "success" and one["order"] <= self.position.last_order]
+            last_order = self.position.last_order
+            skipped = [record for record in records if record["status"] == "success" and record["order"] <= last_order]
             if skipped:
                 self.receipt.return_signals_after(skipped, self.history)
                 names = list_steps([record["name"] for record in skipped])
                 hint = "deploy code that calls them, and retry the job"
                 raise ValueError(f"the handler has not reached the steps {names}, which have received signals; {hint}")
+
             children = [step for _, step in self.calls.values() if step.type == "children" and step.order == math.inf]
 
         if stopped := [step.name for step in children if step.record is None or not step.options.compensation]:
@@ -424,6 +437,7 @@ class RunState(RunRules):
         self.unstarted.discard(call)
         self.held.discard(call)
         self.ready.discard(call)
+
         # The end of a run abandons nothing, because the next run continues with these steps.
         is_alive = not (self.is_over or self.must_stop)
         for step in call.steps:
@@ -433,10 +447,12 @@ class RunState(RunRules):
                 self.receipt.end_backoff(step)
             if step is winner:
                 continue
+
             self.position.give_up(step.name)
             self._stop_code(step)
             if is_alive and step.status != "abandoned" and step.order >= 0:
                 self.outbox.abandon(step, step.with_outcome({"abandoned": True, "wall_ms": _ms(now() - call.called_at)}))
+
         self._review_held_calls()
 
     def _stop_code(self, step: Step) -> None:

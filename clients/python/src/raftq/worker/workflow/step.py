@@ -45,25 +45,30 @@ class Step:
         self.encoded = b""
         self.children = 0
         #: Converts the stored result. A `children` step has one function per child.
+
         self.rebuild: Sequence[Rebuild] = ()
         #: The record that a `run` step has once it has committed, and the exception that failed the step in this run.
         self.outcome: Fields = {}
         self.cause: BaseException | None = None
         #: Whether the step's code is running, and whether that code has called another step.
+
         self.is_running = False
         self.has_nested_step = False
         #: For a `run` step: the call of its function, the conversion of its result, and its own limits.
+
         self.code: Callable[[], Any] = lambda: None
         self.is_async = False
         self.encode_result: Callable[[Any], Any] = lambda result: result
         self.options = StepOptions()
         self.started_at = math.inf
         #: Whether the end of the step's code has been decided, so that a later result or error is discarded.
+
         self.is_settled = False
         #: Why the step's code must stop, and the function that cancels the code if that is possible.
         self.stop_cause: StopCause | None = None
         self.interrupt: Callable[[], object] = lambda: None
         #: For a sleep, its duration.
+
         self.sleep_s = 0.0
         #: For a wait for a signal, the signal's name.
         self.signal: str | None = None
@@ -113,6 +118,7 @@ class Step:
             )
         if record["status"] == "abandoned":
             return StepFailed(self.name, "an earlier run gave up on it, but this run did not", reason="abandoned")
+
         children = self.child_results()
         failed = [child for child in children if child.status != "success"]
         if self.is_canceled or not failed:

@@ -122,6 +122,7 @@ class Suspender:
                 if not self._is_following:
                     return
                 since = run.history.version
+
             try:
                 with suppress(Suspended):
                     self._read_changes(since)

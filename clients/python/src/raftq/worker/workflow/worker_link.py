@@ -45,19 +45,23 @@ class WorkerLink:
         if not history_cache_mb >= 0:
             raise ValueError(f"invalid history cache size {history_cache_mb!r}: expected a number of MiB that is not negative")
         #: The constructor's arguments, for a child process.
+
         self.settings = [list(queues), pending_work_s, history_cache_mb]
         self.queues = queues
         self.pending_work_s = pending_work_s
         self.histories = HistoryCache(history_cache_mb * (1 << 20))
+
         self.slot_lender = SlotLender()
         #: The IDs of the jobs whose latest run had to drop its pending work for other jobs.
         self.displaced_jobs: deque[int] = deque(maxlen=DISPLACED_JOBS_MAX)
+
         self.is_stopping: Callable[[], bool] = lambda: False
         #: Whether the worker has raised `Stopped` in the calling thread.
         self.has_interrupted_caller: Callable[[], bool] = lambda: False
         #: The threads that run failure hooks outside a handler's own thread.
         self.hook_threads: set[threading.Thread] = set()
         #: In a child process, reads what the parent has said.
+
         self.poll: Callable[[], object] = lambda: None
         self.has_free_slot: Callable[[], bool] = lambda: False
         #: Whether a claimed job is waiting for its turn.

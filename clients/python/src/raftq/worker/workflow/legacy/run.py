@@ -79,8 +79,10 @@ class WorkflowRun(RunRules):
             return self.deliver(step)
         if self.running and is_in_event_loop():
             self.reject(step.name, "it would block the steps that are running; await the method of `task.aio` instead")
+
         while len(self.unsent_waits) > count_for_call(self.unsent_waits):
             self.commit(self.unsent_waits)
+
         with self.changed:
             while not self.is_over:
                 if not self.running:
@@ -96,10 +98,12 @@ class WorkflowRun(RunRules):
         results: list[Any] = []
         started = now()
         is_queued = False
+
         with self.changed:
             if self.is_over:
                 raise Suspended
             self.running += 1
+
         try:
             try:
                 with self.inside(step):
@@ -108,6 +112,7 @@ class WorkflowRun(RunRules):
             except BaseException as error:  # noqa: BLE001  Each kind of exception has its own rule.
                 step.outcome = {"error": self._final_error(step, self.as_step_error(error))}
                 step.cause = error
+
             self.encode(step, lambda: {**step.outcome, "wall_ms": _ms(now() - started)})
             with self.changed:
                 self.unsent_results.append(step)
@@ -122,6 +127,7 @@ class WorkflowRun(RunRules):
             with self.changed:
                 steps = unsent[: count_for_call(unsent)] if until is None or until.record is None else []
                 del unsent[: len(steps)]
+
             try:
                 if steps and not self.task.ended:
                     self._record(steps)
@@ -202,6 +208,7 @@ class WorkflowRun(RunRules):
         if not result["ok"]:
             self.end(outcome_of_rejection(ApiError.of(result["error"])))
             return
+
         self.task.claimed["job"]["failures"] = 0
         for step in steps:
             if step.type == "run":

@@ -65,6 +65,7 @@ class StepScheduler(SettlingScheduler):
         except Suspended:
             if self._run.is_inside_step:
                 raise  # The enclosing step would otherwise wait for itself.
+
         # asyncio would log any other exception in a task that nobody awaits.
         if not self._has_canceled:
             await self._park(None)
@@ -84,6 +85,7 @@ class StepScheduler(SettlingScheduler):
             heapq.heappush(self._ready, (step.order, step.name, step))
         if step is None or step.type != "run" or not step.encoded:
             self._settle()
+
         try:
             await turn
         except asyncio.CancelledError:
@@ -100,6 +102,7 @@ class StepScheduler(SettlingScheduler):
         while self.committed:
             step = self.committed.popleft()
             heapq.heappush(self._ready, (step.order, step.name, step))
+
         if run.is_over:
             # The running steps can still commit, so that the next attempt doesn't repeat them.
             if run.task.ended or not is_running:
