@@ -138,12 +138,14 @@ func (a *attempt) isUnwanted() bool {
 func (a *attempt) run() {
 	defer a.slot.release()
 	defer close(a.reported)
+
 	outcome, err := a.execute()
 	a.makesRoom = a.slot.vacate()
 	a.session.active.remove(a)
 	signal := a.signal // A context that outlasts the attempt must not keep it in memory.
 	a.endContext(func() { signal(nil) })
 	close(a.executed)
+
 	if err == nil {
 		err = a.report(outcome)
 	}
@@ -161,7 +163,9 @@ func (a *attempt) execute() (leaseCall, error) {
 		}
 		a.started = true
 	}
+
 	hasSlot := a.slot.occupy()
+	// The job might have waited long for its slot, so the handler starts only with a third of the lease left.
 	for hasSlot && !a.isUnwanted() {
 		if time.Until(a.lease.expiry()) >= a.lease.duration/3 {
 			return a.supervise()
@@ -185,6 +189,7 @@ func (a *attempt) supervise() (leaseCall, error) {
 		ctx, cancel = context.WithCancel(a.limit)
 		defer a.endContext(cancel)
 	}
+
 	outcomes := make(chan leaseCall, 1)
 	recordLease := *a.lease
 	onReturn := a.watchHandler(ctx)
@@ -300,6 +305,7 @@ func (a *attempt) touch(ctx context.Context, updates taskUpdates) error {
 		a.logSequence++
 		call.LogSequence = a.logSequence
 	}
+
 	err := a.lease.send(ctx, a.lease.newItem(call))
 	if err != nil && !isRejection(err) {
 		a.hasFailedTouch.Store(true)
@@ -321,6 +327,7 @@ func (a *attempt) report(outcome leaseCall) error {
 			break
 		}
 	}
+
 	if outcome.Outcome == "failure" {
 		a.warn("raftq: job failed", errors.New(outcome.Error))
 	}
@@ -328,6 +335,7 @@ func (a *attempt) report(outcome leaseCall) error {
 		outcome.Cause = ""
 	}
 	outcome = a.withSupportedSummary(outcome)
+
 	if outcome.DelayLimit != nil {
 		err := a.lease.sendAlone(ctx, a.session.client, outcome)
 		if err == nil {
@@ -336,17 +344,20 @@ func (a *attempt) report(outcome leaseCall) error {
 		a.warn("raftq: cannot delay the limit group; snoozing only the job", err)
 		outcome.DelayLimit = nil
 	}
+
 	a.allowForLostLines(outcome.Receipt)
 	item := a.lease.newItem(outcome)
 	hasChildren := slices.ContainsFunc(outcome.Steps, func(step stepSpec) bool { return len(step.Jobs) > 0 })
 	item.freesSlot = a.makesRoom && len(item.body) <= maxBytesWithClaim && !hasChildren
 	err := a.lease.send(ctx, item)
+
 	if _, isResponse := err.(*Error); isResponse && item.hasSteps && ctx.Err() == nil {
 		return a.report(unrecordedStepsCall(outcome.Steps, err).replacing(outcome))
 	}
 	if !isRejection(err) {
 		return err
 	}
+
 	// Without an outcome, the lease would expire and the job would run again with the same problem.
 	err = fmt.Errorf("cannot store the job's outcome: %w", err)
 	a.warn("raftq: job failed", err)

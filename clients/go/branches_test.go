@@ -26,6 +26,7 @@ func TestSuspend_MightLeaveABranchBehind_SaysSoInTheLog(t *testing.T) {
 		e.workOnFlowsWith(time.Millisecond, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
 			return "", cases[task.Args](ctx)
 		})
+
 		for name := range cases {
 			job := e.submitFlow(name)
 			e.awaitStatus(job.ID, raftq.StatusBlocked)
@@ -78,6 +79,7 @@ func TestSuspend_UnknownBranchCallsAStepAfterTheHandlerReturned_ResumesTheJob(t 
 		}()
 		return raftq.WaitFor[string](ctx, "answer", raftq.WaitOptions{})
 	})
+
 	job := e.submitFlow("")
 	e.awaitStatus(job.ID, raftq.StatusBlocked)
 	close(suspended)
@@ -95,6 +97,7 @@ func TestSuspend_JoinedBranchCallsAStepLate_RunsItBeforeTheJobWaits(t *testing.T
 			markSuspended()
 			return "", <-branch
 		})
+
 		e.awaitStatus(e.submitFlow("").ID, raftq.StatusBlocked)
 		assertEqual(e.T, log.String(), "ask")
 	})

@@ -98,11 +98,13 @@ func (c *call) run(ctx context.Context) ([]byte, error) {
 	if len(c.body) > maxRequestBytes {
 		return nil, newError(ErrTooLarge, "cannot send %d bytes: the limit is 16 MiB; store large data elsewhere", len(c.body))
 	}
+
 	failures, redirects := 0, 0
 	for ctx.Err() == nil {
 		if c.wanted != nil && c.wanted.Err() != nil && !c.uncertain.Load() {
 			return nil, c.wanted.Err()
 		}
+
 		route := c.transport.router.pick()
 		sentAt := time.Now()
 		result := c.try(ctx, route)

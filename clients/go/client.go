@@ -45,6 +45,7 @@ func (c *Client) Do(ctx context.Context, method, path string, body, result any) 
 	if !strings.HasPrefix(path, "/") {
 		return newError(ErrInvalid, "cannot call %q: expected a path such as /v1/queues", path)
 	}
+
 	r := request{method: strings.ToUpper(method), path: path}
 	if body != nil {
 		var err error
@@ -52,6 +53,7 @@ func (c *Client) Do(ctx context.Context, method, path string, body, result any) 
 			return newError(ErrInvalid, "cannot encode the request body: %w", err)
 		}
 	}
+
 	r.longPoll = requestedWait(path, r.body)
 	ctx, cancel := context.WithTimeout(ctx, c.transport.timeout+r.longPoll)
 	defer cancel()

@@ -15,6 +15,7 @@ import (
 func inGroup(ctx context.Context, branches ...func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	var group sync.WaitGroup
 	for _, branch := range branches {
 		group.Add(1)
@@ -25,6 +26,7 @@ func inGroup(ctx context.Context, branches ...func(context.Context) error) error
 			}
 		}()
 	}
+
 	group.Wait()
 	return context.Cause(ctx)
 }
@@ -42,15 +44,18 @@ func TestWorkflow_ConcurrentBranches_AllProgressBeforeTheSuspension(t *testing.T
 				return errorOf(log.step(ctx, fmt.Sprint("b", index), nil))
 			})
 		}
+
 		e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
 			if err := inGroup(ctx, branches...); err != nil {
 				return log.step(ctx, "compensation", nil)
 			}
 			return "done", nil
 		})
+
 		job := e.submitFlow("")
 		e.awaitStatus(job.ID, raftq.StatusBlocked)
 		assertEqual(e.T, len(strings.Fields(log.String())), 40)
+
 		e.signal(job, "approval", nil)
 		assertEqual(e.T, must(job.Wait(e.ctx)), "done")
 		assertEqual(e.T, len(strings.Fields(log.String())), 40)
@@ -74,6 +79,7 @@ func TestWorkflow_HandlerOnAChannelReachesAStepAfterTheSuspension_RunsBeforeTheJ
 			<-suspended
 			return log.step(ctx, "ask", nil)
 		})
+
 		e.awaitStatus(e.submitFlow("").ID, raftq.StatusBlocked)
 		assertEqual(e.T, log.String(), "ask")
 	})
@@ -103,7 +109,8 @@ func TestRetry_FailureAmongConcurrentSteps_RunsTheFailedAndCanceledStepsAgain(t 
 			return "done", inGroup(ctx,
 				func(ctx context.Context) error {
 					return errorOf(raftq.Step(ctx, "pay", func(context.Context) (any, error) {
-						if <-started; task.Attempt == 1 {
+						<-started
+						if task.Attempt == 1 {
 							return nil, errors.New("declined")
 						}
 						return nil, nil
@@ -111,15 +118,18 @@ func TestRetry_FailureAmongConcurrentSteps_RunsTheFailedAndCanceledStepsAgain(t 
 				},
 				func(ctx context.Context) error {
 					return errorOf(raftq.Step(ctx, "reserve", func(ctx context.Context) (any, error) {
-						if close(started); task.Attempt == 1 {
+						close(started)
+						if task.Attempt == 1 {
 							<-ctx.Done()
 						}
 						return nil, ctx.Err()
 					}))
 				})
 		})
+
 		job := e.submitFlow("")
 		assertContains(e.T, e.awaitFailure(job).Message, "declined")
+
 		assertIs(e.T, e.client.Retry(e.ctx, job.ID), nil)
 		assertEqual(e.T, must(job.Wait(e.ctx)), "done")
 	})

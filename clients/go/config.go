@@ -79,6 +79,7 @@ func (c Config) endpoints() (scheme string, addresses []string, err error) {
 			addresses = append(addresses, address)
 		}
 	}
+
 	if len(addresses) == 0 {
 		return "", nil, newError(ErrInvalid, "cannot create a client: the server list is empty; set RAFTQ_SERVER to host:port")
 	}
@@ -96,6 +97,7 @@ func parseServer(server string) (scheme, address string, ok bool) {
 	if err != nil || parsed.Hostname() == "" || parsed.User != nil || parsed.RawQuery != "" || len(parsed.Path) > 1 {
 		return "", "", false
 	}
+
 	defaultPorts := map[string]string{"": "", "http": "80", "https": "443"}
 	defaultPort, knownScheme := defaultPorts[parsed.Scheme]
 	port := cmp.Or(parsed.Port(), defaultPort)

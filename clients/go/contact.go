@@ -21,6 +21,7 @@ type contactMonitor struct {
 func (m *contactMonitor) observe(result tryResult, sentAt time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if result.reachedLeader() {
 		if m.isReported {
 			m.logger.Info("raftq: contact with the cluster is restored", "outage", time.Since(m.lostAt).Round(time.Second))
@@ -28,6 +29,7 @@ func (m *contactMonitor) observe(result tryResult, sentAt time.Time) {
 		m.lostAt, m.isReported = time.Time{}, false
 		return
 	}
+
 	if m.lostAt.IsZero() {
 		m.lostAt = time.Now()
 		if result.timedOut {

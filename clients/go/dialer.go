@@ -107,12 +107,14 @@ func (d *dialer) resolve(ctx context.Context, host string) ([]string, error) {
 	if isNumeric(host) {
 		return []string{host}, nil
 	}
-	current, known := d.startLookup(host)
-	if known != nil {
+
+	current, cached := d.startLookup(host)
+	if cached != nil {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, current.startedAt.Add(cachedLookupWait))
 		defer cancel()
 	}
+
 	var err error
 	select {
 	case <-current.done:
@@ -122,8 +124,9 @@ func (d *dialer) resolve(ctx context.Context, host string) ([]string, error) {
 	case <-ctx.Done():
 		err = &net.DNSError{Err: "no response from any name server", Name: host, IsTimeout: true}
 	}
-	if known != nil {
-		return known, nil
+
+	if cached != nil {
+		return cached, nil
 	}
 	return nil, err
 }
@@ -179,6 +182,7 @@ func (d *dialer) connectToAny(ctx context.Context, network string, addresses []s
 			started++
 			nextIsDue = time.After(nextAddressDelay)
 		}
+
 		select {
 		case result := <-results:
 			if result.err == nil {

@@ -36,10 +36,12 @@ func TestDial_SilentAndRefusingAddresses_UsesTheNextAndClosesLateConnections(t *
 		}
 		return fakeConn{address: address}, nil
 	}
+
 	conn, err := d.dial(context.Background(), "tcp", "node:1")
 	if err != nil || conn.(fakeConn).address != "[::1]:1" {
 		t.Fatalf("got %v, %v", conn, err)
 	}
+
 	close(dialed)
 	<-late.closed
 }
@@ -55,38 +57,42 @@ func TestDial_EveryAddressFails_ReturnsTheCause(t *testing.T) {
 }
 
 func TestResolve_NameServerFailsStallsAndRecovers_UsesTheLatestKnownAddresses(t *testing.T) {
-	answers := make(chan []string, 1)
+	responses := make(chan []string, 1)
 	var lookups atomic.Int32
 	d := newDialer()
 	d.lookUp = func(context.Context, string) ([]string, error) {
 		lookups.Add(1)
-		return <-answers, nil
+		return <-responses, nil
 	}
-	answer := func(addresses ...string) {
+
+	respondWith := func(addresses ...string) {
 		current, _ := d.startLookup("node")
-		answers <- addresses
+		responses <- addresses
 		<-current.done
 	}
-	expect := func(want string) {
+
+	expectAddress := func(want string) {
 		t.Helper()
 		if got, err := d.resolve(context.Background(), "node"); !slices.Equal(got, []string{want}) {
 			t.Fatalf("got %v, %v, want %s", got, err, want)
 		}
 	}
 
-	answers <- nil
+	responses <- nil
 	if _, err := d.resolve(context.Background(), "node"); err == nil {
 		t.Fatal("a name without an address was resolved")
 	}
-	answer("old")
-	expect("old")
-	expect("old")
-	answer()
+
+	respondWith("old")
+	expectAddress("old")
+	expectAddress("old")
+	respondWith()
 	if count := lookups.Load(); count != 3 {
 		t.Errorf("got %d lookups, want the stalled lookup to be shared", count)
 	}
-	expect("old")
-	answer("new")
-	expect("new")
-	close(answers)
+
+	expectAddress("old")
+	respondWith("new")
+	expectAddress("new")
+	close(responses)
 }

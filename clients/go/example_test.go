@@ -147,9 +147,11 @@ func ExampleStep() {
 		if err != nil {
 			return "", err
 		}
+
 		if err := raftq.Sleep(ctx, "cool-off", 24*time.Hour); err != nil {
 			return "", err
 		}
+
 		address, err := raftq.WaitFor[string](ctx, "address", raftq.WaitOptions{})
 		return receipt + " to " + address, err
 	})

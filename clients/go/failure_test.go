@@ -40,13 +40,16 @@ func TestWork_RetryAfter_ReplacesTheBackoffAndUsesARetry(t *testing.T) {
 			delays := map[string]time.Duration{"now": 0, "never": math.MaxInt64}
 			return "", fmt.Errorf("attempt %d: %w", task.Attempt, raftq.RetryAfter(delays[task.Args], errors.New("busy")))
 		})
+
 		now := e.submit("now", raftq.Retries(1), raftq.Backoff(time.Hour, time.Hour))
 		assertEqual(e.T, e.awaitFailure(now).Message, "attempt 2: busy")
+
 		never := e.submit("never", raftq.Retries(1), raftq.Backoff(0, time.Millisecond))
 		eventually(e.T, func() bool { return must(never.Info(e.ctx)).Error != "" })
 		info := must(never.Info(e.ctx))
 		assertEqual(e.T, []any{info.Status, info.Attempts}, []any{raftq.StatusDelayed, 1})
 	})
+
 	assertEqual(t, raftq.RetryAfter(time.Second, nil), nil)
 }
 
@@ -56,6 +59,7 @@ func TestWork_AtMostOnceJob_SurvivesASnoozeButNotAnInterruption(t *testing.T) {
 		job := e.submit("a", raftq.AtMostOnce(), raftq.Retries(3))
 		ctx, stop := context.WithCancel(e.ctx)
 		defer stop()
+
 		worker := e.newWorker(raftq.WorkerConfig{GracePeriod: -1, StopTimeout: patience})
 		echo.Handle(worker, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
 			if task.Attempt == 1 {
@@ -64,6 +68,7 @@ func TestWork_AtMostOnceJob_SurvivesASnoozeButNotAnInterruption(t *testing.T) {
 			stop()
 			return awaitSignal(ctx, task)
 		})
+
 		assertIs(e.T, worker.Run(ctx), nil)
 		info := must(job.Info(e.ctx))
 		assertEqual(e.T, []any{info.Status, info.FailReason, info.Attempts}, []any{raftq.StatusBuried, "lost_contact", 2})

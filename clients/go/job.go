@@ -174,6 +174,7 @@ func (c *Client) JobLog(ctx context.Context, id int64) ([]LogLine, error) {
 		if err := c.Do(ctx, http.MethodGet, path, nil, &page); err != nil {
 			return nil, err
 		}
+
 		for _, line := range page.Log {
 			lines = append(lines, LogLine{Time: fromTimestamp(line.At), Text: line.Text})
 			after = line.Serial
@@ -255,6 +256,7 @@ func (r *jobRecord) toInfo() *JobInfo {
 	if len(r.Ops) > 0 {
 		info.Args, info.Result = r.Ops[0].Args, r.Ops[len(r.Ops)-1].Result
 	}
+
 	for _, op := range r.Ops {
 		if op.Status != StatusSuccess && len(op.History) > 0 {
 			latest := op.History[len(op.History)-1]

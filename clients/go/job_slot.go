@@ -43,6 +43,7 @@ func (j *jobSlot) reclaim(onReturn func()) bool {
 	s := j.counter
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if j.isLent {
 		j.isLent = false
 		s.lent--
@@ -50,6 +51,7 @@ func (j *jobSlot) reclaim(onReturn func()) bool {
 			s.returning = append(s.returning, j)
 		}
 	}
+
 	if !j.isOccupied {
 		j.onReturn = onReturn
 	}

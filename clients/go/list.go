@@ -40,6 +40,7 @@ func (c *Client) ListJobs(ctx context.Context, filter JobFilter) ([]*JobInfo, er
 	if err != nil {
 		return nil, err
 	}
+
 	var jobs []*JobInfo
 	for {
 		query.Set("limit", strconv.Itoa(min(limit-len(jobs), maxListPageSize)))
@@ -51,6 +52,7 @@ func (c *Client) ListJobs(ctx context.Context, filter JobFilter) ([]*JobInfo, er
 		if err != nil {
 			return nil, err
 		}
+
 		for _, record := range page.Jobs {
 			jobs = append(jobs, record.toInfo())
 		}
@@ -67,15 +69,18 @@ func (c *Client) CountJobs(ctx context.Context, filter JobFilter) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	// The node returns one job for all jobs with the same status and failure, with their number.
 	query.Set("similar", "1")
 	query.Set("fields", "id")
+
 	count := 0
 	for {
 		var page jobPage[struct{ Similar int }]
 		if err := c.Do(ctx, http.MethodGet, "/v1/jobs?"+query.Encode(), nil, &page); err != nil {
 			return 0, err
 		}
+
 		for _, example := range page.Jobs {
 			count += example.Similar
 		}

@@ -100,17 +100,20 @@ func (c *Client) readResults(ctx context.Context, path string, query url.Values,
 		if err := c.Do(ctx, http.MethodGet, path+"?"+query.Encode(), nil, &page); err != nil {
 			return err
 		}
+
 		for _, record := range page.Results {
 			if err := visit(record.toResult()); err != nil {
 				return err
 			}
 		}
 		deleted += page.Deleted
+
 		if page.Next == "" {
 			break
 		}
 		query.Set("after", page.Next)
 	}
+
 	if deleted > 0 {
 		return newError(ErrNotFound, "cannot read the results of %d deleted jobs of the group; keep finished jobs longer", deleted)
 	}

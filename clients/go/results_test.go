@@ -60,6 +60,7 @@ func TestWait_MoreJobsThanFourPollsHold_RotatesOverFourConnections(t *testing.T)
 	e, _ := intercepted(t, func(r sentRequest) *http.Response {
 		ids := strings.Split(r.URL.Query().Get("ids"), ",")
 		assertEqual(t, len(ids) <= 1000, true)
+
 		mu.Lock()
 		active++
 		peak = max(peak, active)
@@ -69,11 +70,13 @@ func TestWait_MoreJobsThanFourPollsHold_RotatesOverFourConnections(t *testing.T)
 		isComplete := len(polled) == count
 		mu.Unlock()
 		defer func() { mu.Lock(); active--; mu.Unlock() }()
+
 		if isComplete {
 			return respond(http.StatusOK, `{"jobs": [{"status": "success", "id": `+strings.Join(ids, `}, {"status": "success", "id": `)+`}]}`)
 		}
 		return respond(http.StatusOK, `{"jobs": []}`)
 	})
+
 	var results []<-chan int64
 	for id := range int64(count) {
 		results = append(results, inBackground(func() int64 { return must(e.client.Wait(e.ctx, id+1)).ID }))
@@ -81,6 +84,7 @@ func TestWait_MoreJobsThanFourPollsHold_RotatesOverFourConnections(t *testing.T)
 	for index, result := range results {
 		assertEqual(t, receive(t, result), int64(index+1))
 	}
+
 	mu.Lock()
 	defer mu.Unlock()
 	assertEqual(t, peak <= 4, true)
@@ -96,13 +100,16 @@ func TestWait_EveryConnectionIsBusy_StillServesANewJob(t *testing.T) {
 		<-r.Context().Done()
 		return nil
 	})
+
 	ctx, cancel := context.WithCancel(e.ctx)
 	var waits []<-chan error
 	for id := range int64(4) {
 		waits = append(waits, inBackground(func() error { return errorOf(e.client.Wait(ctx, id+1)) }))
 		receive(t, polls)
 	}
+
 	assertIs(t, errorOf(e.client.Wait(e.ctx, 5)), raftq.ErrNotFound)
+
 	cancel()
 	for _, wait := range waits {
 		assertIs(t, receive(t, wait), context.Canceled)
@@ -117,8 +124,10 @@ func TestSubmit_MemberFromHandler_NamesTheRunningJob(t *testing.T) {
 		}
 		return nil
 	})
+
 	parent := e.submit("parent", raftq.Group("g"))
 	assertEqual(t, receive(t, parents), "")
+
 	e.work(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
 		_, err := e.client.Submit(ctx, raftq.Spec{Kind: "other", Queue: "other", Groups: []string{"g"}})
 		return "", err

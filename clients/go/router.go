@@ -55,6 +55,7 @@ func (r *router) learn(header string) []string {
 	if header == "" || header == r.membersHeader {
 		return nil
 	}
+
 	nodes := slices.Clone(r.configured)
 	for _, member := range strings.Split(header, ",") {
 		scheme, address, ok := parseServer(strings.TrimSpace(member))
@@ -65,6 +66,7 @@ func (r *router) learn(header string) []string {
 			nodes = append(nodes, address)
 		}
 	}
+
 	r.nodes, r.membersHeader = nodes, header
 	return nodes[len(r.configured):]
 }

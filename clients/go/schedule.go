@@ -45,6 +45,7 @@ func (c *Client) SetSchedule(ctx context.Context, schedule Schedule) error {
 	if err != nil {
 		return err
 	}
+
 	fields := map[string]any{"spec": json.RawMessage(spec)}
 	setNonzero(fields, "cron", schedule.Cron)
 	setNonzero(fields, "time_zone", schedule.TimeZone)
@@ -55,6 +56,7 @@ func (c *Client) SetSchedule(ctx context.Context, schedule Schedule) error {
 	if schedule.SkipMissed {
 		fields["missed"] = "skip"
 	}
+
 	if schedule.Name == "" {
 		return newError(ErrInvalid, "cannot set the schedule: the name is empty; set Schedule.Name")
 	}
@@ -76,6 +78,7 @@ func (c *Client) Schedules(ctx context.Context) ([]ScheduleInfo, error) {
 	if err := c.Do(ctx, http.MethodGet, "/v1/schedules", nil, &response); err != nil {
 		return nil, err
 	}
+
 	schedules := make([]ScheduleInfo, len(response.Schedules))
 	for index, s := range response.Schedules {
 		schedules[index] = ScheduleInfo{

@@ -76,6 +76,7 @@ func TestWork_SnoozeLimit_DelaysTheOtherJobsOfTheGroup(t *testing.T) {
 		limit := raftq.Limit(e.queue, 1)
 		e.submit("throttled", limit)
 		blocked, last := e.submit("blocked", limit), e.submit("last")
+
 		worker := e.newWorker(raftq.WorkerConfig{Slots: 1})
 		echo.Handle(worker, func(_ context.Context, task *raftq.Task[string]) (string, error) {
 			if task.Args == "throttled" {
@@ -83,6 +84,7 @@ func TestWork_SnoozeLimit_DelaysTheOtherJobsOfTheGroup(t *testing.T) {
 			}
 			return task.Args, nil
 		})
+
 		e.run(worker)
 		must(last.Wait(e.ctx))
 		assertEqual(e.T, must(blocked.Info(e.ctx)).Attempts, 0)
@@ -113,8 +115,10 @@ func TestDrain_WithRateLimit_RunsOnePeriodAtATime(t *testing.T) {
 	}
 	worker := e.newWorker(raftq.WorkerConfig{})
 	echo.Handle(worker, returnArgs)
+
 	cluster.Drain(worker)
 	assertEqual(t, raftqtest.Jobs(cluster, echo)[2].Status, raftq.StatusQueued)
+
 	cluster.Advance(time.Minute)
 	cluster.Drain(worker)
 	assertEqual(t, raftqtest.Jobs(cluster, echo)[2].Status, raftq.StatusSuccess)

@@ -75,21 +75,14 @@ func (s *session) run(ctx context.Context) error {
 
 	var claimErr error
 	var background sync.WaitGroup
-	for _, task := range []func(){
-		func() { s.stayRegistered(reporting) },
-		func() { s.watchStops(supervising) },
-		func() {
-			defer stopClaiming()
-			claimErr = s.claimJobs()
-		},
-	} {
-		background.Add(1)
-		go func() {
-			defer background.Done()
-			task()
-		}()
-	}
+	startTask(&background, func() { s.stayRegistered(reporting) })
+	startTask(&background, func() { s.watchStops(supervising) })
+	startTask(&background, func() {
+		defer stopClaiming()
+		claimErr = s.claimJobs()
+	})
 
+	// The worker stops in stages. Reporting ends last, so that the outcomes of late handlers still reach the cluster.
 	<-claiming.Done()
 	s.slots.waitUntilIdle(s.config.GracePeriod)
 	signalHandlers(ErrWorkerStopped)
@@ -99,6 +92,15 @@ func (s *session) run(ctx context.Context) error {
 	abandonReports()
 	background.Wait()
 	return claimErr
+}
+
+// startTask runs task in a goroutine that group waits for.
+func startTask(group *sync.WaitGroup, task func()) {
+	group.Add(1)
+	go func() {
+		defer group.Done()
+		task()
+	}()
 }
 
 // awaitSignaledHandlers waits for the stop timeout, and longer for each job that has a longer grace period.

@@ -23,6 +23,7 @@ func TestRun_StoppedDuringGracePeriod_FinishesWithoutClaimingMore(t *testing.T) 
 			stop()
 			return "", ctx.Err()
 		})
+
 		assertIs(e.T, worker.Run(ctx), nil)
 		assertEqual(e.T, must(first.Info(e.ctx)).Status, raftq.StatusSuccess)
 		assertEqual(e.T, must(second.Info(e.ctx)).Status, raftq.StatusQueued)
@@ -41,6 +42,7 @@ func TestRun_GracePeriodExpires_RequeuesTheJob(t *testing.T) {
 			assertIs(e.T, context.Cause(ctx), raftq.ErrWorkerStopped)
 			return "", errors.New("an error that doesn't wrap the context's error")
 		})
+
 		assertIs(e.T, worker.Run(ctx), nil)
 		assertEqual(e.T, must(job.Info(e.ctx)).Status, raftq.StatusQueued)
 	})
@@ -57,6 +59,7 @@ func TestRun_HandlerIgnoresShutdown_ReturnsWithoutReleasing(t *testing.T) {
 			<-e.ctx.Done()
 			return "", nil
 		})
+
 		assertIs(e.T, worker.Run(ctx), nil)
 		assertEqual(e.T, must(job.Info(e.ctx)).Status, raftq.StatusRunning)
 	})
@@ -77,11 +80,13 @@ func TestRun_Backlog_ClaimsWithTheFinish(t *testing.T) {
 		}
 		return nil
 	})
+
 	for range 20 {
 		e.submit("a")
 	}
 	worker := e.newWorker(raftq.WorkerConfig{Slots: 1})
 	echo.Handle(worker, returnArgs)
+
 	cluster.Drain(worker)
 	assertEqual(t, claims.Load(), 3) // The first claim asks for the capabilities, and the last finds the queue empty.
 	assertEqual(t, raftqtest.Jobs(cluster, echo)[19].Status, raftq.StatusSuccess)
@@ -94,6 +99,7 @@ func TestWork_LeaseRevoked_SignalsHandlerAndDiscardsOutcome(t *testing.T) {
 		}
 		return nil
 	})
+
 	cause := make(chan error, 1)
 	worker := e.newWorker(raftq.WorkerConfig{})
 	echo.Handle(worker, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
@@ -102,9 +108,11 @@ func TestWork_LeaseRevoked_SignalsHandlerAndDiscardsOutcome(t *testing.T) {
 		cause <- context.Cause(ctx)
 		return "late result", nil
 	})
+
 	job := e.submit("a")
 	stop := e.run(worker)
 	assertIs(t, receive(t, cause), raftq.ErrLeaseLost)
+
 	stop()
 	assertEqual(t, must(job.Info(e.ctx)).Status, raftq.StatusRunning)
 }
@@ -119,6 +127,7 @@ func TestWork_OutageOutlastsLease_SignalsHandlerAndDeliversUpdatesAndResult(t *t
 				}
 				return nil
 			})
+
 			job := e.submit("a", raftq.Lease(300*time.Millisecond))
 			e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
 				outage.Store(true)
@@ -131,6 +140,7 @@ func TestWork_OutageOutlastsLease_SignalsHandlerAndDeliversUpdatesAndResult(t *t
 				outage.Store(false)
 				return "late", nil
 			})
+
 			assertEqual(t, must(job.Wait(e.ctx)), "late")
 			var logged []string
 			for _, line := range must(e.client.JobLog(e.ctx, job.ID)) {
@@ -153,6 +163,7 @@ func TestWork_OutageInterruptsHandler_ReleasesTheJob(t *testing.T) {
 		}
 		return nil
 	})
+
 	job := e.submit("a", raftq.Lease(300*time.Millisecond))
 	e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
 		if task.Attempt > 1 {
@@ -164,6 +175,7 @@ func TestWork_OutageInterruptsHandler_ReleasesTheJob(t *testing.T) {
 		outage.Store(false)
 		return "", ctx.Err()
 	})
+
 	assertEqual(t, must(job.Wait(e.ctx)), "rerun")
 	assertEqual(t, releases.Load(), 1)
 }
@@ -176,12 +188,14 @@ func TestRun_TokenRevokedWhileAllSlotsAreBusy_ReturnsTheError(t *testing.T) {
 		}
 		return nil
 	})
+
 	e.submit("a", raftq.Lease(300*time.Millisecond))
 	worker := e.newWorker(raftq.WorkerConfig{Slots: 1})
 	echo.Handle(worker, func(context.Context, *raftq.Task[string]) (string, error) {
 		revoked.Store(true)
 		return "", nil
 	})
+
 	assertIs(t, worker.Run(e.ctx), raftq.ErrUnauthorized)
 }
 

@@ -53,11 +53,13 @@ func (c *Client) SignalUnique(ctx context.Context, unique string, signal Signal,
 	if job == nil {
 		return c.sendUniqueSignal(ctx, body)
 	}
+
 	var result SubmitResult
 	_, err := c.runMiddleware(ctx, Batch{Jobs: []Spec{*job}}, func(ctx context.Context, batch *Batch) ([]SubmitResult, error) {
 		if len(batch.Jobs) != 1 {
 			return nil, newError(ErrInvalid, "cannot submit the job of a signal: middleware changed the number of jobs")
 		}
+
 		var err error
 		if body.Job, err = encodeSpec(batch.Jobs[0]); err != nil {
 			return nil, err

@@ -114,6 +114,7 @@ func (s Spec) MarshalJSON() ([]byte, error) {
 	setNonempty(fields, "groups", s.Groups)
 	setNonempty(fields, "limits", s.Limits)
 	setNonempty(fields, "depends", s.Dependencies)
+
 	if !s.RunAt.IsZero() {
 		fields["run_at_ms"] = s.RunAt.UnixMilli()
 	}
@@ -134,6 +135,7 @@ func (s Spec) MarshalJSON() ([]byte, error) {
 	if len(s.Meta) > 0 {
 		fields["meta"] = s.Meta
 	}
+
 	maps.Copy(fields, s.Fields)
 	return encodeJSON(fields)
 }

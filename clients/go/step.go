@@ -139,13 +139,15 @@ func Race(ctx context.Context, cases ...Case) (winner string, err error) {
 	if err != nil {
 		return "", err
 	}
+
 	steps := make([]*step, len(cases))
 	for index, c := range cases {
 		steps[index] = &c.step
 	}
-	first, stored, err := r.callSteps(ctx, steps)
+
+	winningStep, stored, err := r.callSteps(ctx, steps)
 	for index, s := range steps {
-		if s != first {
+		if s != winningStep {
 			continue
 		}
 		if err == nil {
@@ -175,6 +177,7 @@ func AllCase[R any](name string, children []Child[R], results *[]R) Case {
 	for _, child := range children {
 		c.step.children = append(c.step.children, child.Spec)
 	}
+
 	c.decode = func(stored *storedStep) error {
 		if results == nil {
 			return nil

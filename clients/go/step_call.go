@@ -64,6 +64,7 @@ func (r *workflowRun) callSteps(ctx context.Context, steps []*step) (*step, *sto
 		r.noteLateCall(c)
 		return nil, nil, r.endCause
 	}
+
 	for _, s := range steps {
 		s.isCompensation = s.isCompensation || ctx.Value(compensationKey{}) != nil
 		if err := c.check(s); err != nil {
@@ -76,6 +77,7 @@ func (r *workflowRun) callSteps(ctx context.Context, steps []*step) (*step, *sto
 	if !c.decide() && ctx.Err() != nil {
 		return nil, nil, c.giveUp()
 	}
+
 	r.failedSteps = nil
 	r.sequencer.noteCall(c.caller)
 	r.hasActiveBranch = c.caller == callerBranch
@@ -83,6 +85,7 @@ func (r *workflowRun) callSteps(ctx context.Context, steps []*step) (*step, *sto
 		r.received = r.delivered
 	}
 	r.noteActivity()
+
 	if steps[0].isEmptyList() {
 		return steps[0], &storedStep{}, nil
 	}
@@ -152,9 +155,11 @@ func (c *stepCall) decide() bool {
 			winner = stored
 		}
 	}
+
 	if winner == nil && isOpen {
 		return false
 	}
+
 	c.stored = cmp.Or(winner, abandoned)
 	c.position = r.positions[c.stored.Name]
 	c.close(abandonedByRace)
@@ -187,6 +192,7 @@ func (c *stepCall) close(reason string) {
 		if stored != nil && stored == c.stored {
 			continue
 		}
+
 		if stored.hasOutcome() {
 			r.sequencer.skip(r.positions[s.Name])
 		}
@@ -212,15 +218,18 @@ func (c *stepCall) begin() {
 			c.awaitTurn()
 		}
 	}
+
 	c.awaitCatchUp()
 	c.encodeChildren()
 	if r.hasEnded() || c.stored != nil || c.decide() || c.ctx.Err() != nil {
 		return
 	}
+
 	c.markReplayed()
 	r.undecided[c] = true
 	r.releaseAbandonments()
 	r.watchForStop()
+
 	startsFunction := slices.ContainsFunc(c.steps, func(s *step) bool {
 		return s.Type == stepRun && r.history.steps[s.Name] == nil && !s.receivesFinalFailure()
 	})
@@ -228,6 +237,7 @@ func (c *stepCall) begin() {
 		r.mustResume = true
 		return
 	}
+
 	for _, s := range c.steps {
 		s.begin()
 	}
@@ -264,6 +274,7 @@ func (c *stepCall) awaitDecision() error {
 		if r.hasEnded() {
 			return r.endCause
 		}
+
 		// An outcome that is on its way to the cluster wins against the context.
 		var canceled <-chan struct{}
 		if !slices.ContainsFunc(c.steps, func(s *step) bool { return s.phase == phaseFinished }) {
@@ -272,6 +283,7 @@ func (c *stepCall) awaitDecision() error {
 			}
 			canceled = c.ctx.Done()
 		}
+
 		if index := slices.IndexFunc(c.steps, func(s *step) bool { return s.phase == phaseReady }); index >= 0 {
 			c.steps[index].launch()
 		} else {
@@ -340,6 +352,7 @@ func (c *stepCall) withoutLock(code func()) {
 
 // encodeJobs passes the children through the client's middleware, and ends the run if that fails. It runs without the mutex.
 func (r *workflowRun) encodeJobs(ctx context.Context, s *step) []json.RawMessage {
+	// If middleware calls runtime.Goexit, only the deferred function runs, and it finds this error.
 	err := errGoexit
 	defer func() {
 		if value := recover(); value != nil {
@@ -349,6 +362,7 @@ func (r *workflowRun) encodeJobs(ctx context.Context, s *step) []json.RawMessage
 			r.fail(fmt.Errorf("cannot submit the children of step %q: %w", s.Name, err))
 		}
 	}()
+
 	var jobs []json.RawMessage
 	encode := func(_ context.Context, batch *Batch) ([]SubmitResult, error) {
 		jobs = make([]json.RawMessage, len(batch.Jobs))
@@ -360,6 +374,7 @@ func (r *workflowRun) encodeJobs(ctx context.Context, s *step) []json.RawMessage
 		}
 		return make([]SubmitResult, len(batch.Jobs)), nil
 	}
+
 	_, err = r.attempt.session.client.runMiddleware(ctx, Batch{Jobs: s.children, Atomic: true}, encode)
 	if err == nil && len(jobs) != len(s.children) {
 		err = Permanent(errors.New("middleware changed the number of jobs"))

@@ -34,6 +34,7 @@ func newCatchUpState(outcomes []*storedStep, replay *replayState, isFinal bool) 
 	if replay == nil {
 		replay = &replayState{}
 	}
+
 	for _, stored := range outcomes {
 		// A sleep or a signal that no handler has received has had no effect.
 		hasEffect := stored.Type == stepRun || stored.Type == stepChildren
@@ -45,6 +46,7 @@ func newCatchUpState(outcomes []*storedStep, replay *replayState, isFinal bool) 
 			state.causes = append(state.causes, stored.Name)
 		}
 	}
+
 	if !state.awaitsCause() && replay.CompensatesFor != "" {
 		state.causes = []string{replay.CompensatesFor}
 	}

@@ -110,11 +110,13 @@ func (s *step) judge(ctx context.Context, value any, err error) *stepResult {
 		// The handler no longer wants the step, for example because another goroutine of its group has failed.
 		return &stepResult{verdict: verdictDiscard}
 	}
+
 	result := s.endAttempt(err)
 	var dataErr error
 	if result.spec, dataErr = s.failureSpec(err); dataErr != nil {
 		return s.unstorable(fmt.Errorf("%w, after: %w", dataErr, err))
 	}
+
 	result.verdict = verdictRetry
 	if errors.As(result.err, new(*PermanentError)) {
 		result.verdict = verdictRecord
@@ -149,6 +151,7 @@ func (s *step) failureSpec(err error) (stepSpec, error) {
 	if !s.call.run.attempt.hasStepOutcomes {
 		return legacyFailure(spec, err), nil
 	}
+
 	text := summarize(err)
 	spec.Error, spec.ErrorType, spec.Reason = &text, errorType(err), "error"
 	var detailed *detailedError
@@ -213,6 +216,7 @@ func (s *step) launch() {
 	if r.attempt.hasStepOutcomes && !s.isAnnounced {
 		s.after(announcementDelay, func() { r.needsAnnouncement = true })
 	}
+
 	if len(c.steps) == 1 && s.timeLimit == 0 {
 		// Whatever the function leaves behind ends with the run, even if the handler's context outlasts it.
 		ctx, cancel := context.WithCancel(c.ctx)
@@ -220,6 +224,7 @@ func (s *step) launch() {
 		c.withoutLock(func() { s.execute(ctx) })
 		return
 	}
+
 	ctx, cancel := context.WithCancelCause(c.ctx)
 	s.cancel = cancel
 	if s.timeLimit > 0 {
@@ -251,6 +256,7 @@ func (s *step) finish(result stepResult) {
 	if s.phase != phaseExecuting || r.isDetached {
 		return
 	}
+
 	s.stopTimers()
 	s.phase, s.result = phaseFinished, result
 	switch result.verdict {
@@ -263,6 +269,7 @@ func (s *step) finish(result stepResult) {
 	case verdictDiscard:
 		s.phase = phaseIdle
 	}
+
 	r.noteActivity()
 	notify(s.call.wake)
 }

@@ -131,12 +131,14 @@ func (a *attempt) loadHistory(ctx context.Context) (*history, error) {
 	if page == nil {
 		return newHistory(), nil
 	}
+
 	var err error
 	if h == nil || page.Next == "" || !a.hasStepOutcomes {
 		h = newHistory()
 	} else if page, err = a.readPage(ctx, a.replayQuery(h.version), 0); err != nil {
 		return nil, err
 	}
+
 	changes, err := a.readChanges(ctx, h.version, page)
 	if err != nil {
 		return nil, err
@@ -161,6 +163,7 @@ func (a *attempt) readChanges(ctx context.Context, since string, page *stepPage)
 				stored.results = append(stored.results, child.toResult())
 			}
 		}
+
 		if page.Next == "" {
 			break
 		}
@@ -171,11 +174,13 @@ func (a *attempt) readChanges(ctx context.Context, since string, page *stepPage)
 			return changes, err
 		}
 	}
+
 	for _, stored := range changes.steps {
 		if stored.Status == stepSuccess && len(stored.results) != stored.Children {
 			return changes, newError(ErrUnexpectedResponse, "step %q has %d of %d children", stored.Name, len(stored.results), stored.Children)
 		}
 	}
+
 	slices.SortStableFunc(changes.steps, byOrder)
 	changes.version = page.Version
 	return changes, nil

@@ -26,6 +26,7 @@ func legacyChanges(specs []stepSpec, h *history) historyChanges {
 	for _, stored := range h.steps {
 		order = max(order, stored.Order)
 	}
+
 	var changes historyChanges
 	for _, spec := range specs {
 		stored := &storedStep{Name: spec.Name, Type: spec.Type, Status: stepWaiting, Children: len(spec.Jobs)}

@@ -34,15 +34,18 @@ func TestStep_ContextEnds_IsAbandonedAndReturnsTheSameErrorInAReplay(t *testing.
 			cancel()
 			return nil, ctx.Err()
 		})
-		// Only the first run is impatient, so a replay has to take the error from the history.
+
+		// Only the first run has a short timeout, so a replay has to take the error from the history.
 		waitContext, cancel := context.WithTimeout(ctx, time.Duration(task.Attempt-1)*time.Hour+time.Millisecond)
 		defer cancel()
 		early := errorOf(raftq.WaitFor[string](waitContext, "early", raftq.WaitOptions{Signal: "vote"}))
 		vote, err := raftq.WaitFor[string](ctx, "late", raftq.WaitOptions{Signal: "vote"})
 		return fmt.Sprint(card, "; ", early, "; ", vote), err
 	})
+
 	job := e.submitFlow("")
 	e.awaitStatus(job.ID, raftq.StatusBlocked)
+
 	e.signal(job, "vote", "yes")
 	assertEqual(t, must(job.Wait(e.ctx)), "context canceled; context deadline exceeded; yes")
 	assertEqual(t, charges.Load(), 1)
@@ -51,17 +54,19 @@ func TestStep_ContextEnds_IsAbandonedAndReturnsTheSameErrorInAReplay(t *testing.
 func TestStep_IgnoresItsTimeLimitOrLosesARace_DoesNotHoldUpTheHandler(t *testing.T) {
 	t.Parallel()
 	e := onNode(t)
-	stubborn := func(context.Context) (string, error) { <-e.ctx.Done(); return "late", nil }
+	ignoreContext := func(context.Context) (string, error) { <-e.ctx.Done(); return "late", nil }
 	e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
 		var failure *raftq.StepError
-		if _, err := raftq.StepWith(ctx, "limited", stubborn, raftq.StepTimeLimit(time.Millisecond)); !errors.As(err, &failure) {
+		if _, err := raftq.StepWith(ctx, "limited", ignoreContext, raftq.StepTimeLimit(time.Millisecond)); !errors.As(err, &failure) {
 			return "", err
 		}
-		winner, _ := raftq.Race(ctx, raftq.StepCase("loser", stubborn, nil), raftq.SleepCase("nap", 0))
+		winner, _ := raftq.Race(ctx, raftq.StepCase("loser", ignoreContext, nil), raftq.SleepCase("nap", 0))
 		return failure.Reason + " " + winner, waitFor(ctx, "approval")
 	})
+
 	job := e.submitFlow("")
 	e.awaitStatus(job.ID, raftq.StatusBlocked)
+
 	e.signal(job, "approval", nil)
 	assertEqual(t, must(job.Wait(e.ctx)), "time nap")
 	assertEqual(t, e.logOf(job), nil)
@@ -110,6 +115,7 @@ func TestRun_StoppedWithoutGracePeriodWhileLingering_KeepsAnAtMostOnceJob(t *tes
 	handler := func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
 		return "done", waitFor(ctx, "approval")
 	}
+
 	stop := e.workOnFlows(handler)
 	job := e.submitFlow("", raftq.AtMostOnce())
 	eventually(t, func() bool {
@@ -117,6 +123,7 @@ func TestRun_StoppedWithoutGracePeriodWhileLingering_KeepsAnAtMostOnceJob(t *tes
 		assertIs(t, e.client.Do(e.ctx, http.MethodGet, fmt.Sprintf("/v1/jobs/%d/steps", job.ID), nil, &page), nil)
 		return len(page.Steps) > 0
 	})
+
 	stop()
 	e.signal(job, "approval", nil)
 	e.workOnFlows(handler)

@@ -30,6 +30,7 @@ type recordState struct {
 // record sends one call and applies its result. The steps in admitted can start after the commit.
 func (r *workflowRun) record(call leaseCall, admitted []*step) {
 	changes, err := r.commit(call)
+
 	r.mu.Lock()
 	defer r.unlock()
 	r.isRecording = false
@@ -88,10 +89,12 @@ func (r *workflowRun) startRecording() {
 	if r.isRecording {
 		return
 	}
+
 	// A commit can reset the count of failures, so the other outcomes go first.
 	if len(r.finished) == 0 {
 		r.settleFailures()
 	}
+
 	var specs []stepSpec
 	switch {
 	case len(r.finished) > 0:
@@ -103,16 +106,19 @@ func (r *workflowRun) startRecording() {
 	case !r.needsAnnouncement:
 		return
 	}
+
 	for _, spec := range specs {
 		if spec.hasOutcome() {
 			r.reached[spec.Name] = true
 			r.removeRunning(r.steps[spec.Name])
 		}
 	}
+
 	var admitted []*step
 	if len(r.finished) == 0 {
 		admitted, r.needsAnnouncement = slices.Clone(r.running), false
 	}
+
 	r.isRecording = true
 	r.recordCount++
 	go r.record(r.stepsCall("record", specs), admitted)
@@ -152,6 +158,7 @@ func (r *workflowRun) applyRecord(specs []stepSpec, changes historyChanges) erro
 	} else {
 		changes, r.failures = legacyChanges(specs, r.history), 0
 	}
+
 	// The cluster doesn't send back the results of the call itself.
 	results := map[string][]byte{}
 	for _, spec := range specs {
@@ -160,11 +167,13 @@ func (r *workflowRun) applyRecord(specs []stepSpec, changes historyChanges) erro
 			r.dueAbandonments--
 		}
 	}
+
 	for _, stored := range changes.steps {
 		if stored.Type == stepRun && stored.Result == nil {
 			stored.Result = results[stored.Name]
 		}
 	}
+
 	r.apply(changes)
 	for _, spec := range specs {
 		if r.history.steps[spec.Name] == nil {

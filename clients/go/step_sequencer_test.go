@@ -10,6 +10,7 @@ func TestSequencer_CallsArriveInReverse_TakeTurnsInCommitOrder(t *testing.T) {
 	s := stepSequencer{replayed: make([]bool, 2)}
 	calls := []*stepCall{{stored: &storedStep{Status: stepSuccess}}, {stored: &storedStep{Status: stepSuccess}, position: 1}, {}}
 	var turns []int
+
 	advance := func(ticks int, want ...int) {
 		t.Helper()
 		for range ticks {
@@ -27,12 +28,14 @@ func TestSequencer_CallsArriveInReverse_TakeTurnsInCommitOrder(t *testing.T) {
 			t.Fatalf("got %v, want %v", turns, want)
 		}
 	}
+
 	for index := len(calls) - 1; index >= 0; index-- {
 		advance(concurrentQuietTicks - 1)
 		calls[index].caller, calls[index].turn = callerBranch, make(chan struct{}, 1)
 		s.noteCall(calls[index].caller)
 		s.add(calls[index])
 	}
+
 	advance(maxHandoffTicks, 0)
 	advance(maxHandoffTicks, 0, 1)
 	advance(maxHandoffTicks, 0, 1, 2)

@@ -139,6 +139,7 @@ func splitSteps(specs []stepSpec) (first, rest []stepSpec) {
 			bytes += len(job)
 		}
 		children += len(spec.Jobs)
+
 		if index > 0 && (index == maxBatchItems || bytes > maxStepBytesPerCall || children > maxChildrenPerCall) {
 			return specs[:index], specs[index:]
 		}

@@ -99,6 +99,7 @@ func (s *session) watchStops(ctx context.Context) {
 			}
 			continue
 		}
+
 		path := fmt.Sprintf("%s/stops?since=%d&wait_ms=%d", s.workerPath(), version, longPollDuration.Milliseconds())
 		poll := request{method: http.MethodGet, path: path, longPoll: longPollDuration, persistent: true, contact: s.contact}
 		var list stopList
@@ -110,6 +111,7 @@ func (s *session) watchStops(ctx context.Context) {
 			sleep(ctx, errorPause)
 			continue
 		}
+
 		version, failing = list.Version, false
 		s.active.applyStops(list)
 	}

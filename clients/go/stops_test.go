@@ -42,13 +42,20 @@ func TestWork_TimeLimitExpires_EndsContextAndUsesRetries(t *testing.T) {
 				"wrapped": raftq.Permanent(context.Cause(ctx)), "permanent": raftq.Permanent(errors.New("corrupt")),
 			}[task.Args]
 		})
+
 		options := []raftq.Option{
 			raftq.TimeLimit(100 * time.Millisecond), raftq.GracePeriod(time.Hour), raftq.Retries(1), raftq.Backoff(0, time.Millisecond),
 		}
 		for args, attempts := range map[string]int{"error": 2, "snooze": 2, "wrapped": 2, "permanent": 1} {
 			job := e.submit(args, options...)
-			assertEqual(e.T, []any{args, e.awaitFailure(job).Reason, must(job.Info(e.ctx)).Attempts}, []any{args, "time", attempts})
+			failure := e.awaitFailure(job)
+			info := must(job.Info(e.ctx))
+			e.Run(args, func(t *testing.T) {
+				assertEqual(t, failure.Reason, "time")
+				assertEqual(t, info.Attempts, attempts)
+			})
 		}
+
 		assertEqual(e.T, must(e.submit("success", options...).Wait(e.ctx)), "late")
 	})
 }
@@ -86,6 +93,7 @@ func TestWork_CanceledWithLongLeaseAndNoFreeSlot_EndsContextWithCause(t *testing
 			cause <- err
 			return "", err
 		})
+
 		e.run(worker)
 		failure := e.awaitFailure(e.submit("a", raftq.Lease(time.Hour)))
 		assertEqual(e.T, []any{failure.Status, failure.Reason}, []any{raftq.StatusCanceled, "killed"})
@@ -100,6 +108,7 @@ func TestWork_StopRequestsBeforeGrants_ApplyOnlyToTheirLeases(t *testing.T) {
 		if !isStopsPoll(r) {
 			return nil
 		}
+
 		switch polls.Add(1) {
 		case 1:
 			return reject("forbidden")
@@ -108,11 +117,13 @@ func TestWork_StopRequestsBeforeGrants_ApplyOnlyToTheirLeases(t *testing.T) {
 				{"job": 1, "lease": 1, "stop": "future", "cancel": "term"}, {"job": 1, "lease": 99, "stop": "canceled"},
 				{"job": 2, "lease": 2, "stop": "canceled"}]}`)
 		}
+
 		assertEqual(t, r.URL.Query().Get("since"), "18446744073709551615")
 		raftq.Notify(listApplied)
 		<-r.Context().Done()
 		return nil
 	})
+
 	secondRan := make(chan struct{})
 	first := e.submit("first")
 	e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
@@ -125,6 +136,7 @@ func TestWork_StopRequestsBeforeGrants_ApplyOnlyToTheirLeases(t *testing.T) {
 		close(secondRan)
 		return "", nil
 	})
+
 	receive(t, listApplied)
 	e.submit("second")
 	assertEqual(t, must(first.Wait(e.ctx)), "undisturbed")
@@ -153,6 +165,7 @@ func TestRun_JobGracePeriodExceedsStopTimeout_WaitsForTheHandler(t *testing.T) {
 		}
 		return nil
 	})
+
 	job := e.submit("a", raftq.GracePeriod(time.Hour))
 	ctx, stop := context.WithCancel(e.ctx)
 	defer stop()
@@ -164,6 +177,7 @@ func TestRun_JobGracePeriodExceedsStopTimeout_WaitsForTheHandler(t *testing.T) {
 		<-renewals
 		return "", nil
 	})
+
 	assertIs(t, worker.Run(ctx), nil)
 	assertEqual(t, must(job.Info(e.ctx)).Status, raftq.StatusSuccess)
 }

@@ -97,10 +97,12 @@ func (c *Client) sendMerged(ctx context.Context, batch *Batch) ([]SubmitResult, 
 	if len(batch.Jobs[0].Groups) > 0 && runningJob(ctx) != "" {
 		return c.sendBatch(ctx, batch)
 	}
+
 	body, err := encodeSpec(batch.Jobs[0])
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, c.transport.timeout)
 	defer cancel()
 	result, err := c.submits.do(ctx, newBatchItem(body))
@@ -137,6 +139,7 @@ func (c *Client) sendBatch(ctx context.Context, batch *Batch) ([]SubmitResult, e
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, c.transport.timeout)
 	defer cancel()
 	call := c.transport.newCall(request{
@@ -147,6 +150,7 @@ func (c *Client) sendBatch(ctx context.Context, batch *Batch) ([]SubmitResult, e
 	if err != nil {
 		return nil, err
 	}
+
 	results := make([]SubmitResult, len(response.Results))
 	for index := range response.Results {
 		results[index] = c.toSubmitResult(response.result(index))
@@ -162,6 +166,7 @@ func encodeBatch(batch *Batch) ([]byte, error) {
 	if key != strings.TrimSpace(key) || strings.ContainsFunc(key, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 		return nil, newError(ErrInvalid, "cannot use the idempotency key %q: remove control characters and outer spaces", key)
 	}
+
 	jobs := make([]json.RawMessage, len(batch.Jobs))
 	for index, spec := range batch.Jobs {
 		var err error
@@ -169,6 +174,7 @@ func encodeBatch(batch *Batch) ([]byte, error) {
 			return nil, err
 		}
 	}
+
 	fields := map[string]any{"jobs": jobs}
 	setNonzero(fields, "atomic", batch.Atomic)
 	setNonzero(fields, "once", batch.Once)

@@ -18,11 +18,13 @@ func TestSubmit_LargeIntegersAndNUL_RoundTripExactly(t *testing.T) {
 		Untyped any
 		Text    string
 	}
+
 	onEachCluster(t, func(e environment) {
 		kind := raftq.NewKind[payload, payload]("exact", raftq.Queue(e.queue))
 		worker := raftq.NewWorker(e.client, raftq.WorkerConfig{})
 		kind.Handle(worker, func(_ context.Context, task *raftq.Task[payload]) (payload, error) { return task.Args, nil })
 		e.run(worker)
+
 		sent := payload{math.MinInt64, json.Number("18446744073709551615"), "a\x00<😀>"}
 		assertEqual(e.T, must(must(kind.Submit(e.ctx, e.client, sent)).Wait(e.ctx)), sent)
 	})
@@ -155,6 +157,7 @@ func TestSchedule_Lifecycle_IsVisibleInTheList(t *testing.T) {
 			}
 			return found
 		}
+
 		schedule := raftq.Schedule{Name: name, Every: time.Hour, SkipMissed: true, SkipOverlap: true}
 		schedule.Job = echo.Spec("tick", raftq.Queue(e.queue))
 		assertIs(e.T, e.client.SetSchedule(e.ctx, schedule), nil)

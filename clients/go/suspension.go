@@ -38,10 +38,12 @@ func (r *workflowRun) follow(ctx context.Context, since string, recordCount int,
 	if wait == 0 {
 		sleep(ctx, a.session.lenderPollPause())
 	}
+
 	query := a.replayQuery(since)
 	if yields {
 		query.Set("yield_to", strings.Join(a.session.claim.Queues, ","))
 	}
+
 	var changes historyChanges
 	page, err := a.readPage(ctx, query, wait)
 	if err == nil {
@@ -51,6 +53,7 @@ func (r *workflowRun) follow(ctx context.Context, since string, recordCount int,
 		// The lease calls report a lost lease, and a suspension doesn't depend on this read.
 		sleep(ctx, errorPause)
 	}
+
 	r.mu.Lock()
 	defer r.unlock()
 	r.stopFollowing()
@@ -71,6 +74,7 @@ func (r *workflowRun) considerSuspension() {
 	if !r.isBlocked() || r.hasEnded() {
 		return
 	}
+
 	due := r.lingersUntil()
 	switch {
 	case len(r.abandonments) > 0:
@@ -174,6 +178,7 @@ func (r *workflowRun) startFollowing() {
 	if !r.hasUndecidedStep(func(_ *step, stored *storedStep) bool { return stored.isOpen() }) {
 		return
 	}
+
 	wait, yields := longPollDuration, false
 	switch {
 	case len(r.running) > 0:
@@ -185,6 +190,7 @@ func (r *workflowRun) startFollowing() {
 	case r.attempt.session.lenderPollPause() > 0:
 		wait = 0
 	}
+
 	var ctx context.Context
 	ctx, r.stopFollowing = context.WithCancel(r.attempt.session.reporting)
 	go r.follow(ctx, r.history.version, r.recordCount, wait, yields)

@@ -64,10 +64,12 @@ func (d *tlsDialer) currentRoots() (*x509.CertPool, error) {
 	if d.caFile == "" {
 		return d.roots, nil
 	}
+
 	pem, err := os.ReadFile(d.caFile)
 	if err != nil {
 		return d.roots, newError(ErrInvalid, "cannot read the CA file: %w; check Config.CAFile or RAFTQ_CA", err)
 	}
+
 	if d.roots == nil || !bytes.Equal(pem, d.pem) {
 		roots := x509.NewCertPool()
 		if !roots.AppendCertsFromPEM(pem) {

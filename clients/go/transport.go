@@ -60,6 +60,7 @@ func newTransport(config Config) (*transport, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	t := &transport{
 		http: config.Transport, scheme: scheme, timeout: config.Timeout, router: newRouter(addresses), token: token, logger: config.Logger,
 		guard: clusterGuard{configured: addresses},
@@ -108,12 +109,13 @@ func (c *call) try(ctx context.Context, to route) tryResult {
 	limit := min(c.tryLimit, c.transport.timeout)
 	ctx, cancel := context.WithTimeout(ctx, limit+c.longPoll+responseMargin)
 	defer cancel()
+
 	// A custom RoundTripper might not report its connections. Any of its errors can then hide an applied write.
-	var traced, isShakingHands atomic.Bool
+	var traced, hasStartedHandshake atomic.Bool
 	var connection atomic.Pointer[net.Conn]
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn:           func(string) { traced.Store(true) },
-		TLSHandshakeStart: func() { isShakingHands.Store(true) },
+		TLSHandshakeStart: func() { hasStartedHandshake.Store(true) },
 		GotConn: func(info httptrace.GotConnInfo) {
 			c.connections.Add(1)
 			connection.Store(&info.Conn)
@@ -126,32 +128,36 @@ func (c *call) try(ctx context.Context, to route) tryResult {
 	}
 	c.setHeaders(request.Header, to, limit)
 	expectedCluster := c.transport.guard.restrict(request.Header, to.address)
+
 	response, body, err := c.transport.exchange(request)
-	isSilent := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)
-	if err != nil && isSilent && isShakingHands.Load() && c.connections.Load() == 0 {
+	stoppedWaiting := ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded)
+	if err != nil && stoppedWaiting && hasStartedHandshake.Load() && c.connections.Load() == 0 {
 		return tryResult{failure: slowNodeError(to.address), transient: true, timedOut: true}
 	}
 	if err != nil && traced.Load() && c.connections.Load() == 0 {
 		failure := newError(ErrUnreachable, "cannot connect to %s: %w; check RAFTQ_SERVER and RAFTQ_CA", to.address, err)
 		return tryResult{failure: failure, transient: true, timedOut: ctx.Err() != nil}
 	}
+
 	var peer string
 	if used := connection.Load(); used != nil && c.transport.dialer != nil {
 		peer = hostOf((*used).RemoteAddr().String())
 	}
 	if err != nil {
 		failure := newError(ErrTimeout, "cannot get a response from %s: %w", to.address, err)
-		if isSilent {
+		if stoppedWaiting {
 			failure = slowNodeError(to.address)
 		}
 		return tryResult{failure: failure, transient: true, uncertain: true, timedOut: ctx.Err() != nil, peer: peer}
 	}
-	if objection := c.transport.guard.check(response, to.address, expectedCluster); objection != "" {
-		failure := newError(ErrUnreachable, "cannot use the node at %s: %s", to.address, objection)
+
+	if problem := c.transport.guard.check(response, to.address, expectedCluster); problem != "" {
+		failure := newError(ErrUnreachable, "cannot use the node at %s: %s", to.address, problem)
 		// Unless the node has rejected the request, its ID might have changed while it was acting.
 		uncertain := response.StatusCode/100 != 4 || c.connections.Load() > 1
 		return tryResult{failure: failure, transient: true, uncertain: uncertain, peer: peer}
 	}
+
 	result := classifyResponse(response, body, to.address)
 	result.peer = peer
 	if !result.foreign {
@@ -173,6 +179,7 @@ func (c *call) setHeaders(header http.Header, to route, limit time.Duration) {
 	if to.forward {
 		header.Set("Raftq-Forward", "1")
 	}
+
 	if c.body != nil {
 		header.Set("Content-Type", "application/json")
 	}
@@ -204,10 +211,12 @@ func classifyResponse(response *http.Response, body []byte, address string) tryR
 		}
 		return tryResult{body: body}
 	}
+
 	if location, err := response.Location(); err == nil && response.StatusCode == http.StatusTemporaryRedirect {
 		failure := newError(ErrNoLeader, "cannot reach the leader: %s redirects to %s; check `raftq status`", address, location.Host)
 		return tryResult{failure: failure, leader: location.Host}
 	}
+
 	var envelope struct {
 		Error   *Error            `json:"error"`
 		Results []json.RawMessage `json:"results"`

@@ -45,7 +45,8 @@ func TestCall_TokenFileChanges_SendsTheLatestUsableToken(t *testing.T) {
 		authorization.Store(r.Header.Get("Authorization"))
 	}))
 	e := newEnvironment(t, raftq.Config{Timeout: patience})
-	for _, step := range [][2]string{
+
+	for _, step := range []struct{ content, wantHeader string }{
 		{"one\n", "Bearer one"},
 		{"two\n", "Bearer two"},
 		{"", "Bearer two"},
@@ -53,9 +54,9 @@ func TestCall_TokenFileChanges_SendsTheLatestUsableToken(t *testing.T) {
 		{"\xff\xfel\x00e\x00\n\x00", "Bearer le"},
 		{"\xfe\xff\x00b\x00e\x00\n", "Bearer be"},
 	} {
-		writeFile(t, path, step[0])
+		writeFile(t, path, step.content)
 		assertIs(t, e.client.Do(e.ctx, "GET", "/v1/auth", nil, nil), nil)
-		assertEqual(t, authorization.Load(), any(step[1]))
+		assertEqual(t, authorization.Load(), any(step.wantHeader))
 	}
 }
 
@@ -72,6 +73,7 @@ func TestCall_SettingIsMissing_NamesTheSetting(t *testing.T) {
 			_, _ = io.WriteString(w, rejection.body)
 		})
 		e := newEnvironment(t, raftq.Config{Servers: []string{server}, Timeout: patience})
+
 		if err := e.client.Do(e.ctx, "GET", "/v1/stats", nil, nil); err == nil || !strings.Contains(err.Error(), rejection.setting) {
 			t.Errorf("got %v, want advice to set %s", err, rejection.setting)
 		}
@@ -115,6 +117,7 @@ func TestCall_Redirect_KeepsTheTokenAndRemembersTheLeader(t *testing.T) {
 		http.Redirect(w, r, leader+r.URL.Path, http.StatusTemporaryRedirect)
 	})
 	e := newEnvironment(t, raftq.Config{Servers: []string{follower}, Token: "secret", Timeout: patience})
+
 	// A try that times out on a slow machine also returns to the follower.
 	eventually(t, func() bool {
 		before := redirects.Load()
@@ -135,6 +138,7 @@ func TestCall_DeadlinesShorterThanATry_LeaveAFrozenNode(t *testing.T) {
 		return nil
 	}}
 	e := newEnvironment(t, config)
+
 	eventually(t, func() bool {
 		ctx, cancel := context.WithTimeout(e.ctx, 200*time.Millisecond)
 		defer cancel()
@@ -181,6 +185,7 @@ func TestCall_ResponseSequence_ReportsWhetherTheWriteMightBeApplied(t *testing.T
 				}
 				return nil
 			})
+
 			_, err := echo.Submit(e.ctx, e.client, "a")
 			assertIs(t, err, test.want)
 			assertEqual(t, keys[len(keys)-1], keys[0])
@@ -203,6 +208,7 @@ func TestCall_NoLeaderAndForeignAddress_ReportsNoLeader(t *testing.T) {
 		<-r.Context().Done()
 		return nil
 	}}
+
 	assertIs(t, must(raftq.NewClient(config)).Do(context.Background(), "GET", "/v1/queues", nil, nil), raftq.ErrNoLeader)
 }
 

@@ -143,12 +143,14 @@ func (w *jobWaiter) take() []*waitCall {
 func (w *jobWaiter) poll(calls []*waitCall) {
 	ctx, interrupt := context.WithCancel(context.Background())
 	defer interrupt()
+
 	poll := &jobPoll{calls: calls, sentAt: time.Now(), duration: longPollDuration, interrupt: interrupt}
 	poll.isFull = len(w.queue) > 0 || len(calls) == maxJobsPerPoll
 	w.polls = append(w.polls, poll)
 	if len(w.queue) > 0 && len(w.polls) == maxWaitConnections {
 		poll.duration = rotationPeriod
 	}
+
 	ids := make([]string, len(calls))
 	for index, call := range calls {
 		call.poll, ids[index] = poll, strconv.FormatInt(call.id, 10)
@@ -169,6 +171,7 @@ func (w *jobWaiter) poll(calls []*waitCall) {
 			call.finish(record, nil)
 		}
 	}
+
 	w.requeue(poll)
 	w.polls = slices.DeleteFunc(w.polls, func(other *jobPoll) bool { return other == poll })
 }
@@ -177,6 +180,7 @@ func (w *jobWaiter) fetchEnded(ctx context.Context, ids []string, duration time.
 	slices.Sort(ids)
 	path := fmt.Sprintf("/v1/jobs?ids=%s&status=success,error,canceled,buried&wait_ms=%d&fields=",
 		strings.Join(slices.Compact(ids), ","), duration.Milliseconds())
+
 	var page jobPage[*jobRecord]
 	sentAt := time.Now()
 	err := withJobFields(func(fields string) error {
@@ -185,10 +189,12 @@ func (w *jobWaiter) fetchEnded(ctx context.Context, ids []string, duration time.
 	if err != nil {
 		return nil, err
 	}
+
 	if len(page.Jobs) == 0 {
 		// A node that is shutting down responds without waiting.
 		sleep(ctx, rotationPeriod-time.Since(sentAt))
 	}
+
 	ended := make(map[int64]*jobRecord, len(page.Jobs))
 	for _, record := range page.Jobs {
 		ended[record.ID] = record

@@ -134,10 +134,12 @@ func (w *Worker) startSession() (*session, error) {
 	case w.config.Slots < 0:
 		return nil, newError(ErrInvalid, "cannot run a worker with %d slots; use a positive number", w.config.Slots)
 	}
+
 	config := w.config
 	if len(config.Queues) == 0 {
 		config.Queues = w.kindQueues
 	}
+
 	handlers := make(map[string]HandlerFunc, len(w.handlers))
 	for kind, handler := range w.handlers {
 		handler = recoverPanics(observeHandler(handler))
@@ -146,6 +148,7 @@ func (w *Worker) startSession() (*session, error) {
 		}
 		handlers[kind] = handler
 	}
+
 	w.running = true
 	return newSession(w.client, config, handlers), nil
 }

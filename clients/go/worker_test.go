@@ -30,11 +30,13 @@ func TestWork_HandlerPanics_FailsOnlyThatJob(t *testing.T) {
 			}
 			return task.Args, nil
 		})
+
 		for args, text := range map[string]string{"panic": "worker_test.go", "exit": "Goexit", "nil error": "nil pointer"} {
 			failure := e.awaitFailure(e.submit(args))
 			assertEqual(e.T, failure.Reason, "panic")
 			assertContains(e.T, failure.Message, text)
 		}
+
 		assertEqual(e.T, must(e.submit("fine").Wait(e.ctx)), "fine")
 	})
 }
@@ -48,10 +50,11 @@ func TestWork_HandlerFails_UsesRetriesUnlessPermanent(t *testing.T) {
 			}
 			return "", err
 		})
+
 		for args, want := range map[string]string{"temporary": "attempt 3", "permanent": "wrapped attempt 1"} {
 			job := e.submit(args, raftq.Retries(2), raftq.Backoff(0, time.Millisecond))
 			expected := raftq.JobError{JobID: job.ID, Status: raftq.StatusBuried, Reason: "error", Message: want}
-			// The cluster in memory has no summaries.
+			// The in-memory cluster has no summaries.
 			if strings.HasSuffix(e.Name(), "/node") {
 				expected.Summary = want
 			}
@@ -100,6 +103,7 @@ func TestWork_Snooze_KeepsUpdatesAndUsesNoRetry(t *testing.T) {
 			}
 			return "", errors.Join(task.SaveCheckpoint("saved"), raftq.Snooze(time.Hour))
 		})
+
 		job := e.submit("a")
 		eventually(e.T, func() bool { return must(job.Info(e.ctx)).Status == raftq.StatusDelayed })
 		assertIs(e.T, e.client.Retry(e.ctx, job.ID), nil)
@@ -123,6 +127,7 @@ func TestWork_ProgressAndLogs_ArriveWhileRunningAndInOrder(t *testing.T) {
 			}
 			return "", nil
 		})
+
 		job := e.submit("a", raftq.Lease(time.Hour))
 		eventually(e.T, func() bool { return string(must(job.Info(e.ctx)).Progress) == "50" })
 		close(proceed)
@@ -165,6 +170,7 @@ func TestWork_Backlog_NeverExceedsSlotsOrLimits(t *testing.T) {
 			_, err := e.client.JobInfo(e.ctx, task.JobID)
 			return "", err
 		})
+
 		var batch raftq.Batch
 		for range 10 {
 			batch.Jobs = append(batch.Jobs,
@@ -172,6 +178,7 @@ func TestWork_Backlog_NeverExceedsSlotsOrLimits(t *testing.T) {
 		}
 		results := must(e.client.SubmitBatch(e.ctx, batch))
 		e.run(worker)
+
 		for _, result := range results {
 			assertEqual(e.T, must(e.client.Wait(e.ctx, result.ID)).Attempts, 1)
 		}
@@ -192,9 +199,11 @@ func TestWork_Middleware_RunsInOrderAndSeesPanicsAsErrors(t *testing.T) {
 			}
 		}
 	}
+
 	worker := raftq.NewWorker(client, raftq.WorkerConfig{})
 	echo.Handle(worker, func(context.Context, *raftq.Task[string]) (string, error) { panic("boom") })
 	worker.Use(trace("outer"), trace("inner"))
+
 	must(echo.Submit(context.Background(), client, "a"))
 	cluster.Drain(worker)
 	assertEqual(t, events, []string{"inner true", "outer true"})

@@ -147,16 +147,19 @@ func (w *workflow) run() (r *workflowRun, extraPatience time.Duration) {
 		w.attempt.task.endReplay()
 		w.attempt.task.Logf("%s", warning)
 	}
+
 	r.end(errHandlerReturned, outcome)
 	if r.outcome.Outcome == "success" || r.outcome.Cause == releaseSnoozed || r.endCause == ErrSuspended {
 		r.releaseAbandonments()
 		r.startRecording()
 	}
+
 	for r.isRecording || !r.isDetached && r.isExecuting() {
 		r.mu.Unlock()
 		<-r.changed
 		r.mu.Lock()
 	}
+
 	r.detach()
 	return r, r.extraPatience
 }
@@ -186,6 +189,7 @@ func (w *workflow) newRun() *workflowRun {
 			r.earlierWaits = append(r.earlierWaits, name)
 		}
 	}
+
 	if replay := w.attempt.replay; replay != nil {
 		for _, backoff := range replay.Backoffs {
 			if backoff.WaitMs > 0 {
@@ -193,6 +197,7 @@ func (w *workflow) newRun() *workflowRun {
 			}
 		}
 	}
+
 	w.attempt.task.isReplaying.Store(len(r.unreplayed) > 0)
 	w.attempt.task.isSuspending.Store(false)
 	return r
@@ -257,12 +262,14 @@ func (r *workflowRun) unlock() {
 			r.considerSuspension()
 		}
 	}
+
 	r.startRecording()
 	if r.endCause == nil {
 		r.startFollowing()
 	} else if !r.isDetached && !r.isExecuting() && r.cleanupTimer == nil {
 		r.cleanupTimer = time.AfterFunc(cleanupPeriod, func() { r.update(r.interruptHandler) })
 	}
+
 	notify(r.changed)
 }
 
@@ -323,6 +330,7 @@ func (r *workflowRun) apply(changes historyChanges) {
 		}
 		r.noteActivity()
 	}
+
 	r.history.apply(changes)
 	for _, stored := range changes.steps {
 		if !r.history.steps[stored.Name].hasOutcome() {
@@ -332,6 +340,8 @@ func (r *workflowRun) apply(changes historyChanges) {
 			r.nextPosition++
 		}
 	}
+
+	// A call takes its position from its outcome, so all positions are assigned before any call is decided.
 	for _, stored := range changes.steps {
 		if s := r.steps[stored.Name]; s != nil && r.undecided[s.call] && r.endCause == nil {
 			s.call.decide()

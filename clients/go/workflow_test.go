@@ -93,6 +93,7 @@ func TestWorkflow_EveryTypeOfStep_RunsOnceInOneSlot(t *testing.T) {
 			decoded, _ := raftq.Step(ctx, "decoded", func(context.Context) (any, error) { return 1, nil })
 			return fmt.Sprintf("%v %T", []any{first, none, both, one, early, late}, decoded), nil
 		})
+
 		job := e.submitFlow("", raftq.AtMostOnce())
 		for range 2 {
 			assertIs(e.T, job.SendSignal(e.ctx, raftq.Signal{Name: "vote", Value: 1, Key: "once"}), nil)
@@ -102,6 +103,7 @@ func TestWorkflow_EveryTypeOfStep_RunsOnceInOneSlot(t *testing.T) {
 			e.advance(time.Millisecond)
 			return must(job.Info(e.ctx)).Status == raftq.StatusSuccess
 		})
+
 		assertEqual(e.T, must(job.Wait(e.ctx)), "[first [] [a b] c 1 2] json.Number")
 		assertEqual(e.T, log.String(), "first deferred")
 		assertIs(e.T, job.SendSignal(e.ctx, raftq.Signal{Name: "vote"}), raftq.ErrFinished)
@@ -118,11 +120,13 @@ func TestStep_Errors_UseRetriesThatEachRecordResets(t *testing.T) {
 			_, timeout := raftq.WaitFor[int](ctx, "wait", raftq.WaitOptions{Timeout: -1})
 			return fmt.Sprint(flaky, "; ", timeout), nil
 		})
+
 		job := e.submitFlow("", raftq.Retries(1))
 		eventually(e.T, func() bool {
 			e.advance(time.Second)
 			return must(job.Info(e.ctx)).Status == raftq.StatusSuccess
 		})
+
 		assertEqual(e.T, must(job.Wait(e.ctx)), `raftq: step "a" failed: down; raftq: step "wait" timed out`)
 		assertEqual(e.T, log.String(), "a a b b c")
 	})
@@ -139,6 +143,7 @@ func TestRetry_FailedStep_ContinuesUnlessAnotherStepFollowed(t *testing.T) {
 			}
 			return "", fmt.Errorf("order: %w", err)
 		})
+
 		for _, args := range []string{"plain", "refund"} {
 			job := e.submitFlow(args, raftq.Retries(5))
 			assertContains(e.T, e.awaitFailure(job).Message, "declined")
@@ -146,6 +151,7 @@ func TestRetry_FailedStep_ContinuesUnlessAnotherStepFollowed(t *testing.T) {
 			e.awaitFailure(job)
 			assertEqual(e.T, must(job.Info(e.ctx)).Attempts, 2)
 		}
+
 		assertEqual(e.T, log.String(), "reserve pay pay reserve pay refund")
 	})
 }
@@ -161,6 +167,7 @@ func TestAll_FailedChild_ExposesEveryOutcomeAndIsRetriedWithItsParent(t *testing
 			}
 			return "", err
 		})
+
 		job := e.submitFlow("")
 		assertContains(e.T, e.awaitFailure(job).Message, "1 of 2 children did not succeed")
 		children := receive(e.T, failures).Children
@@ -208,15 +215,18 @@ func TestWorkflow_Misuse_FailsPermanentlyEvenIfIgnored(t *testing.T) {
 			},
 			`record step "orphan"`: func(ctx context.Context, _ int) { _, _ = echo.Call(ctx, "orphan", "a", raftq.After(1<<40)) },
 		}
+
 		e.workOnFlows(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
 			cases[task.Args](ctx, task.Attempt)
 			_, _ = log.step(ctx, "afterward", nil)
 			return "ignored", nil
 		})
+
 		for message := range cases {
 			job := e.submitFlow(message, raftq.Retries(1), raftq.Backoff(time.Hour, time.Hour), raftq.Unique(message))
 			assertContains(e.T, e.awaitFailure(job).Message, message)
 		}
+
 		assertEqual(e.T, log.String(), "")
 		assertIs(e.T, waitFor(e.ctx, "outside"), raftq.ErrInvalid)
 	})
@@ -233,6 +243,7 @@ func TestStep_UnstorableResult_FailsOnlyTheStepAndUsesNoRetry(t *testing.T) {
 			}
 			return "", err
 		})
+
 		for message := range results {
 			job := e.submitFlow(message, raftq.Retries(1), raftq.Backoff(time.Hour, time.Hour))
 			assertContains(e.T, e.awaitFailure(job).Message, message)
@@ -253,11 +264,13 @@ func TestStep_Fails_OnlyMiddlewareSeesTheOriginalError(t *testing.T) {
 			return result, err
 		}
 	})
+
 	flow.Handle(worker, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
 		_, err := new(stepLog).step(ctx, "pay", declined)
 		matches = append(matches, errors.Is(err, declined))
 		return "", err
 	})
+
 	must(flow.Submit(context.Background(), cluster.Client(), ""))
 	cluster.Drain(worker)
 	assertEqual(t, matches, []bool{false, true})
@@ -283,6 +296,7 @@ func TestStep_SnoozeShutdownOrTimeLimit_EndsTheAttempt(t *testing.T) {
 			}
 			return result, nil
 		}
+
 		stop := e.workOnFlows(handler)
 		limited := e.submitFlow("", raftq.TimeLimit(time.Second), raftq.GracePeriod(time.Hour))
 		assertEqual(e.T, e.awaitFailure(limited).Reason, "time")
@@ -290,9 +304,11 @@ func TestStep_SnoozeShutdownOrTimeLimit_EndsTheAttempt(t *testing.T) {
 		case <-started:
 		default: // On a slow machine, the limit expires before the step starts.
 		}
+
 		interrupted := e.submitFlow("")
 		receive(e.T, started)
 		stop()
+
 		isRepaired.Store(true)
 		e.workOnFlows(handler)
 		assertEqual(e.T, must(interrupted.Wait(e.ctx)), "done")
@@ -336,6 +352,7 @@ func TestSuspend_Rejected_EndsTheAttemptAccordingToTheCode(t *testing.T) {
 				return respond(http.StatusOK, fmt.Sprintf(`{"results": [{"error": {"code": %q, "message": "injected"}}]}`, code))
 			})
 			e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) { return echo.Call(ctx, "child", "a") })
+
 			job := e.submitFlow("", raftq.Retries(1), raftq.Backoff(time.Hour, time.Hour))
 			e.awaitStatus(job.ID, want)
 			assertContains(t, must(job.Info(e.ctx)).Error, "injected")
@@ -351,11 +368,13 @@ func TestStep_ClusterWithoutWorkflows_FailsWithAHint(t *testing.T) {
 			return nil
 		}
 		assertEqual(t, strings.Contains(r.body, `"steps"`), false)
+
 		var fields map[string]json.RawMessage
 		assertIs(t, json.NewDecoder(must(cluster.Config().Transport.RoundTrip(r.Request)).Body).Decode(&fields), nil)
 		fields["capabilities"] = json.RawMessage(`{"offers": true}`)
 		return respond(http.StatusOK, string(must(json.Marshal(fields))))
 	})
+
 	e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) { return "", waitFor(ctx, "a") })
 	assertContains(t, e.awaitFailure(e.submitFlow("")).Message, "feature level 12")
 }
@@ -370,8 +389,10 @@ func TestAll_SubmitMiddleware_ChangesTheChildren(t *testing.T) {
 	})
 	worker := raftq.NewWorker(client, raftq.WorkerConfig{})
 	flow.Handle(worker, func(ctx context.Context, _ *raftq.Task[string]) (string, error) { return echo.Call(ctx, "child", "a") })
+
 	must(flow.Submit(context.Background(), client, "", raftq.Tenant("acme")))
 	cluster.Drain(worker)
+
 	child := raftqtest.Jobs(cluster, echo)[0]
 	assertEqual(t, []any{child.Meta["trace"], child.Tenant}, []any{"t", "acme"})
 }

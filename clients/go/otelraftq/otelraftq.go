@@ -35,6 +35,7 @@ func SubmitMiddleware(provider trace.TracerProvider) raftq.SubmitMiddleware {
 			if len(batch.Jobs) == 1 {
 				name = "submit " + batch.Jobs[0].Kind
 			}
+
 			ctx, span := tracer.Start(ctx, name, trace.WithSpanKind(trace.SpanKindProducer),
 				trace.WithAttributes(systemAttribute, attribute.Int("messaging.batch.message_count", len(batch.Jobs))))
 			defer span.End()

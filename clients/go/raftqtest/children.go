@@ -28,6 +28,7 @@ func (c *Cluster) submitChildren(parent *job, steps []*step) *apiError {
 	if !slices.ContainsFunc(steps, func(s *step) bool { return len(s.Jobs) > 0 }) {
 		return nil
 	}
+
 	rollBack := c.savepoint()
 	var earlier []*job
 	for _, s := range steps {
@@ -56,6 +57,7 @@ func (c *Cluster) submitChild(parent *job, slot *child, s spec, earlier []*job) 
 		}
 		return nil
 	}
+
 	s.Tenant, s.Priority = cmp.Or(s.Tenant, parent.Tenant), cmp.Or(s.Priority, parent.Priority)
 	s.OnFailure = cmp.Or(s.OnFailure, raftq.FailureError)
 	j, outcome, failure := c.submit(s, raftq.ConflictKeep, earlier)
@@ -65,6 +67,7 @@ func (c *Cluster) submitChild(parent *job, slot *child, s spec, earlier []*job) 
 	if j.waitsFor(parent, map[*job]bool{}) {
 		return fail(raftq.ErrInvalid, "cannot submit a child that would wait for its parent, job %d", parent.id)
 	}
+
 	*slot = child{job: j, isOwned: outcome == raftq.OutcomeCreated}
 	return nil
 }
@@ -73,6 +76,7 @@ func (j *job) waitsFor(target *job, visited map[*job]bool) bool {
 	if j == target || visited[j] || j.isFinished() {
 		return j == target
 	}
+
 	visited[j] = true
 	var awaited []*job
 	for _, p := range j.prerequisites {
@@ -86,6 +90,7 @@ func (j *job) waitsFor(target *job, visited map[*job]bool) bool {
 			awaited = append(awaited, child.job)
 		}
 	}
+
 	return slices.ContainsFunc(awaited, func(other *job) bool { return other.waitsFor(target, visited) })
 }
 
@@ -101,12 +106,14 @@ func collectChildren(s *step) string {
 				child.outcome["status"] = raftq.StatusError
 			}
 		}
+
 		if child.outcome == nil {
 			pending++
 		} else if child.outcome["status"] != raftq.StatusSuccess {
 			status = stepError
 		}
 	}
+
 	if pending > 0 || len(s.children) == 0 {
 		return ""
 	}

@@ -37,12 +37,13 @@ type offer struct {
 }
 
 func (c *Cluster) poll(r *http.Request, request claim) any {
-	receivedAt, waiting := time.Now(), &offer{worker: request.Worker.ID}
+	receivedAt, openOffer := time.Now(), &offer{worker: request.Worker.ID}
 	stopDrain, draining := r.Context().Value(idleCallbackKey{}).(context.CancelFunc)
-	c.offers = append(c.offers, waiting)
+	c.offers = append(c.offers, openOffer)
+
 	var grants []object
 	c.await(r.Context(), func() bool {
-		if waiting.withdrawn {
+		if openOffer.withdrawn {
 			return true
 		}
 		grants = c.claim(request)
@@ -53,7 +54,8 @@ func (c *Cluster) poll(r *http.Request, request claim) any {
 		}
 		return len(grants) > 0 || request.WaitMs == 0
 	})
-	c.offers = slices.DeleteFunc(c.offers, func(other *offer) bool { return other == waiting })
+
+	c.offers = slices.DeleteFunc(c.offers, func(other *offer) bool { return other == openOffer })
 	return object{"jobs": grants, "waited_ms": time.Since(receivedAt).Milliseconds(), "capabilities": capabilities}
 }
 
@@ -74,6 +76,7 @@ func (c *Cluster) claim(request claim) []object {
 			!slices.Contains(request.Kinds, j.Kind) || len(j.steps) > 0 && !request.Steps
 	})
 	slices.SortStableFunc(candidates, func(a, b *job) int { return cmp.Compare(a.Priority, b.Priority) })
+
 	var grants []object
 	for _, j := range candidates {
 		if len(grants) >= request.Max {
@@ -83,6 +86,7 @@ func (c *Cluster) claim(request claim) []object {
 		if len(j.Resources) > 0 || slices.ContainsFunc(j.limitGroups, c.isFull) {
 			continue
 		}
+
 		c.recordClaim(j)
 		j.beginRun()
 		c.leases++

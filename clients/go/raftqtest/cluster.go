@@ -128,6 +128,7 @@ func Jobs[A, R any](c *Cluster, kind raftq.Kind[A, R]) []Job[A] {
 	c.t.Helper()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	var jobs []Job[A]
 	for _, j := range c.jobs {
 		if j.Kind != kind.Name() {

@@ -43,16 +43,19 @@ func (c *Cluster) applyLeaseCalls(_ *http.Request, request leaseRequest) any {
 			results[index] = object{"ok": false, "error": fail("stale_lease", "cannot use lease %d: the lease has ended", call.Lease)}
 			continue
 		}
+
 		results[index] = object{"ok": true, "cancel": "none", "lease_ms": j.LeaseMs}
 		if stop := c.stopOf(j); stop != "" {
 			results[index]["stop"], results[index]["cancel"] = stop, "term"
 		}
+
 		if call.Do != "record" && call.Do != "suspend" {
 			c.applyLeaseCall(j, call)
 		} else if failure := c.recordSteps(j, call); failure != nil {
 			results[index] = object{"ok": false, "error": failure}
 		}
 	}
+
 	c.settle()
 	return object{"results": results, "jobs": c.claim(request.Claim), "capabilities": capabilities}
 }

@@ -26,6 +26,7 @@ func (c *Cluster) joinLimitGroups(j *job) {
 		if colon := strings.LastIndex(limit, ":"); colon >= 0 {
 			name, value = limit[:colon], limit[colon+1:]
 		}
+
 		group := requested[name]
 		countText, period, isRate := strings.Cut(value, "/")
 		if count, err := strconv.Atoi(countText); err == nil && isRate {
@@ -35,6 +36,7 @@ func (c *Cluster) joinLimitGroups(j *job) {
 		}
 		requested[name] = group
 	}
+
 	j.limitGroups = nil
 	for name, group := range requested {
 		j.limitGroups = append(j.limitGroups, name)

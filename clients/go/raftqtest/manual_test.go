@@ -62,6 +62,7 @@ func TestManual_GoExamples_AreTheseTests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	blocks := strings.Split(string(page), "```go\n")[1:]
 	if len(blocks) != 2 {
 		t.Fatalf("got %d examples", len(blocks))

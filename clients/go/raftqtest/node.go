@@ -97,6 +97,7 @@ func (n *Node) WaitUntilIdle() {
 		if err := client.Do(context.Background(), http.MethodGet, "/v1/test/idle", nil, &activity); err != nil {
 			n.t.Fatalf("raftqtest: cannot wait for the node: %v", err)
 		}
+
 		if activity.Idle {
 			return
 		}
@@ -114,11 +115,13 @@ func (n *Node) start() error {
 		return err
 	}
 	n.t.Cleanup(func() { os.RemoveAll(directory) })
+
 	log, err := os.Create(filepath.Join(directory, "node.log"))
 	if err != nil {
 		return err
 	}
 	defer log.Close()
+
 	api, peer, err := freeAddresses()
 	if err != nil {
 		return err
@@ -131,6 +134,7 @@ func (n *Node) start() error {
 	// An older binary ignores the variable, but would reject the flag.
 	command.Env = append(command.Env, "RAFTQ_TEST_CLOCK=1")
 	command.Stdout, command.Stderr = log, log
+
 	running, err := n.run(command)
 	if err != nil {
 		return fmt.Errorf("%w; install raftq or set RAFTQ_BIN", err)
@@ -157,6 +161,7 @@ func (n *Node) run(command *exec.Cmd) (context.Context, error) {
 			_ = command.Wait() // The log explains an early exit.
 		}
 	}()
+
 	if err := <-started; err != nil {
 		return nil, err
 	}

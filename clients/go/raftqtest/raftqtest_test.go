@@ -33,15 +33,18 @@ func TestStartNode_EnvironmentOfAnotherCluster_IsIgnoredAndTheDataIsDeleted(t *t
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(directory)
+
 	t.Setenv("TMPDIR", directory)
 	for _, name := range []string{"RAFTQ_CA", "RAFTQ_CONFIG", "RAFTQ_TOKEN_FILE"} {
 		t.Setenv(name, directory+"/missing")
 	}
+
 	t.Run("node", func(t *testing.T) {
 		if job, err := echo.Submit(context.Background(), raftqtest.StartNode(t).Client(), "a"); err != nil || job.ID != 1 {
 			t.Fatalf("got %+v, %v", job, err)
 		}
 	})
+
 	if files, err := os.ReadDir(directory); len(files) > 0 || err != nil {
 		t.Errorf("got %v, %v", files, err)
 	}

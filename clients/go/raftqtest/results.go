@@ -38,6 +38,7 @@ func (c *Cluster) listInputs(r *http.Request, j *job) any {
 	if !j.isClaimed() || r.URL.Query().Get("lease") != strconv.FormatInt(j.lease, 10) {
 		return fail("stale_lease", "cannot read the inputs of job %d: the lease has ended", j.id)
 	}
+
 	var results []object
 	remaining := j.prerequisites
 	for _, d := range j.Depends {
@@ -57,8 +58,10 @@ func (c *Cluster) awaitJobs(r *http.Request, _ []byte) any {
 	if !query.Has("ids") {
 		return lacksRoute(r, nil)
 	}
+
 	statuses := strings.Split(query.Get("status"), ",")
 	waitMs, _ := strconv.ParseInt(query.Get("wait_ms"), 10, 64) // The default is 0.
+
 	var jobs []object
 	c.awaitFor(r.Context(), min(millis(waitMs), pollDuration), func() bool {
 		for _, text := range strings.Split(query.Get("ids"), ",") {

@@ -97,6 +97,7 @@ func (c *Cluster) applyOnce(r *http.Request, body []byte, handle route) any {
 		}
 		return stored.response
 	}
+
 	response := handle(r, body)
 	if r.Method != http.MethodGet {
 		c.publishChange()

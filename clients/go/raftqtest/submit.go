@@ -95,6 +95,7 @@ func (c *Cluster) submitBatch(_ *http.Request, b batch) any {
 	if b.Once {
 		policy = raftq.ConflictSkipSucceeded
 	}
+
 	results := make([]object, len(b.Jobs))
 	// earlier has an entry for each spec so far, which is nil if the spec was rejected.
 	var earlier []*job
@@ -107,6 +108,7 @@ func (c *Cluster) submitBatch(_ *http.Request, b batch) any {
 			results[index] = object{"ok": true, "id": j.id, "existed": outcome != raftq.OutcomeCreated, "outcome": outcome}
 		}
 	}
+
 	if b.Atomic && slices.Contains(earlier, nil) {
 		rollBack()
 		for index, j := range earlier {
@@ -142,10 +144,12 @@ func (c *Cluster) submit(s spec, defaultPolicy raftq.ConflictPolicy, earlier []*
 	for _, name := range s.ignoredFields {
 		c.warn("the in-memory cluster ignores the job field " + name + "; use StartNode to test it")
 	}
+
 	s.OnConflict = cmp.Or(s.OnConflict, defaultPolicy)
 	if index := slices.IndexFunc(c.jobs, func(j *job) bool { return j.holdsKeyOf(s) }); index >= 0 {
 		return c.jobs[index], c.resolveConflict(c.jobs[index], s), nil
 	}
+
 	j := &job{id: int64(len(c.jobs) + 1), status: raftq.StatusQueued}
 	for _, d := range s.Depends {
 		if group, isGroup := strings.CutPrefix(d.name, "group:"); isGroup {
@@ -161,6 +165,7 @@ func (c *Cluster) submit(s spec, defaultPolicy raftq.ConflictPolicy, earlier []*
 		}
 		j.prerequisites = append(j.prerequisites, prerequisite{job: target, statuses: d.statuses})
 	}
+
 	c.setSpec(j, s)
 	c.jobs = append(c.jobs, j)
 	return j, raftq.OutcomeCreated, nil

@@ -133,15 +133,18 @@ func (c *Cluster) recordSteps(j *job, call leaseCall) *apiError {
 		}
 		planned = append(planned, c.newStep(s, old))
 	}
+
 	if len(j.steps)+added > maxSteps {
 		return fail(raftq.ErrTooLarge, "cannot record more than %d steps", maxSteps)
 	}
 	if failure := c.submitChildren(j, planned); failure != nil {
 		return failure
 	}
+
 	for _, s := range planned {
 		j.storeStep(s)
 	}
+
 	if call.Do == "suspend" && isEnding {
 		j.status = raftq.StatusCanceled
 	} else if call.Do == "suspend" {
@@ -187,18 +190,22 @@ func (c *Cluster) settleWaits(j *job) (changed bool) {
 		}
 		return len(waits) > 0
 	}
+
 	for _, s := range waits {
 		if status := cmp.Or(j.consumeSignal(s), collectChildren(s)); status != "" {
 			j.endStep(s, status)
 			changed = true
 		}
 	}
+
+	// One call of Advance can pass several deadlines, and the steps must end in the order that real time would give them.
 	slices.SortStableFunc(waits, func(a, b *step) int { return a.deadline.Compare(b.deadline) })
 	for _, s := range waits {
 		if s.status != stepWaiting || s.deadline.IsZero() || s.deadline.After(c.now) {
 			continue
 		}
-		if changed = true; s.Type == "sleep" {
+		changed = true
+		if s.Type == "sleep" {
 			j.endStep(s, stepSuccess)
 		} else {
 			j.endStep(s, stepTimeout)

@@ -94,6 +94,7 @@ func (d *driver) execute(ctx context.Context, r request) (object, error) {
 			return nil, err
 		}
 	}
+
 	switch r.Op {
 	case "ping", "work", "stop":
 		return object{}, nil

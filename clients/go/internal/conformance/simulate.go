@@ -27,6 +27,7 @@ func simulate(ctx context.Context, job jobSpec) (object, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var runs atomic.Int64
 	worker := raftq.NewWorker(client, raftq.WorkerConfig{Queues: []string{job.Queue}})
 	worker.Use(func(next raftq.HandlerFunc) raftq.HandlerFunc {
@@ -45,6 +46,7 @@ func simulate(ctx context.Context, job jobSpec) (object, error) {
 		}
 		cluster.Advance(max(state.Delay, simulationStep))
 	}
+
 	info, err := client.JobInfo(ctx, submitted.ID)
 	if err != nil {
 		return nil, err

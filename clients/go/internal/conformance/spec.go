@@ -51,6 +51,7 @@ func (j jobSpec) toSpec(options ...raftq.Option) raftq.Spec {
 	for key, value := range j.Meta {
 		options = append(options, raftq.Meta(key, value))
 	}
+
 	spec := raftq.NewKind[json.RawMessage, any](j.Kind).Spec(j.Args, options...)
 	for _, d := range j.Depends {
 		spec.Dependencies = append(spec.Dependencies, raftq.Dependency(d))

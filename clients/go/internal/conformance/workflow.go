@@ -63,6 +63,7 @@ func (i instruction) handleErrors(ctx context.Context, t *workflowTask) (any, er
 	if errors.As(err, &failure) && (i.Catch || i.Compensate != "") {
 		emitCaught(t, failure)
 	}
+
 	switch {
 	case failure != nil && i.Catch:
 		children := []raftq.Status{}
@@ -164,6 +165,7 @@ func race(ctx context.Context, t *workflowTask, instructions []instruction) (any
 			cases = append(cases, raftq.WaitCase(i.Wait, i.waitOptions(), &value))
 		}
 	}
+
 	winner, err := raftq.Race(ctx, cases...)
 	if childResults != nil {
 		value = childResults
@@ -175,6 +177,7 @@ func race(ctx context.Context, t *workflowTask, instructions []instruction) (any
 func followInParallel(ctx context.Context, t *workflowTask, branches [][]instruction) (any, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	results := make([][]any, len(branches))
 	var group sync.WaitGroup
 	for index, branch := range branches {
@@ -187,6 +190,7 @@ func followInParallel(ctx context.Context, t *workflowTask, branches [][]instruc
 			}
 		}()
 	}
+
 	group.Wait()
 	return results, context.Cause(ctx)
 }
@@ -223,6 +227,7 @@ func (i instruction) code(t *workflowTask) func(context.Context) (any, error) {
 				return nil, err
 			}
 		}
+
 		if i.Fail != "" && !exists(i.Unless) {
 			return i.fail()
 		}

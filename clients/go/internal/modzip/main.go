@@ -61,6 +61,7 @@ func zipModule(prefix string) ([]byte, error) {
 		case !entry.Type().IsRegular():
 			return nil
 		}
+
 		content, err := os.ReadFile(path)
 		if err != nil {
 			return err
