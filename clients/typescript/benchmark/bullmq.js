@@ -15,10 +15,12 @@ export async function startBullmq() {
   const [port] = await freePorts(1);
   const settings = { bind: HOST, port, dir: directory, appendonly: "yes", appendfsync: "always", save: "" };
   const flags = Object.entries(settings).flatMap(([name, value]) => [`--${name}`, String(value)]);
+
   const redis = spawn("redis-server", flags, { stdio: ["ignore", "pipe", "inherit"] });
   const exit = once(redis, "close");
   const kill = () => redis.kill("SIGKILL");
   process.once("exit", kill);
+
   let log = "";
   redis.stdout.on("data", (chunk) => (log += chunk));
   await until(() => log.includes("Ready to accept connections"));

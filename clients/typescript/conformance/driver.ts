@@ -209,6 +209,7 @@ async function simulate(fields: JobFields): Promise<object> {
     runs += 1;
     return next();
   });
+
   const [job] = await simulator.submitAll([toRequest(fields, [])]);
   for (;;) {
     await simulator.drain(simulated);
@@ -362,6 +363,7 @@ async function follow(instruction: Instruction, job: ActiveJob): Promise<unknown
     return job.progress(instruction.log);
   }
   if (!("race" in instruction)) return callStep(instruction, job);
+
   const steps = Object.fromEntries(instruction.race.map((step) => [nameOf(step), callStep(step, job)]));
   const { winner, value } = await job.race(steps);
   return { winner, value: value ?? null };
@@ -400,6 +402,7 @@ async function runStep(instruction: RunInstruction, job: ActiveJob): Promise<unk
     emit({ event: "step_interrupted", job: job.id, name });
     throw error;
   }
+
   if (!fail || existsSync(unless)) return result;
   if (fail === "oversized") return "x".repeat(OVERSIZED_BYTES);
   if (fail === "unencodable") return new Map();

@@ -31,6 +31,7 @@ export async function sendRequest(api: Api, method: Method, path: string, option
     throw invalid("path", "expected a path such as /v1/queues; encode names with encodeURIComponent");
   }
   if (method === "GET" && options.body !== undefined) throw invalid("body", "a GET request has no body; use query");
+
   const { query = {}, body = method === "GET" || method === "DELETE" ? undefined : {}, idempotencyKey } = options;
   const target = withQuery(path, query);
   const call = new Call(method, target, {
@@ -38,6 +39,7 @@ export async function sendRequest(api: Api, method: Method, path: string, option
     key: idempotencyKey,
     waitMs: longPollMs(target, body),
   });
+
   const response = await api.send<{ results?: unknown; error?: WireError }>(call, options.signal);
   // The rejection of a single job has `results` like a batch, but is the error of the whole request.
   if (response.results && response.error) throw errorFromWire(response.error);

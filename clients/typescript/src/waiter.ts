@@ -52,12 +52,14 @@ export class JobWaiter {
   async wait(id: number, signal: AbortSignal | undefined): Promise<SettledJob> {
     this.api.checkOpen();
     signal?.throwIfAborted();
+
     let caller!: Caller;
     const polled = [...this.#polls].find(({ awaited }) => awaited.has(id))?.awaited.get(id);
     const isLate = polled !== undefined;
     const settled = new Promise<SettledJob>((resolve, reject) => (caller = { isLate, resolve, reject }));
     if (polled) polled.add(caller);
     else this.#enqueue(id, caller);
+
     if (!signal) return settled;
     const unsubscribe = onAbort(signal, () => {
       caller.reject(signal.reason);
@@ -115,6 +117,7 @@ export class JobWaiter {
     const isMergeable = waitMs > 0 && waitMs < LONG_POLL_MS && this.#queue.size === 0;
     const poll = { awaited, isMergeable, controller: new AbortController() };
     this.#polls.add(poll);
+
     try {
       const ids = [...awaited.keys()].join(",");
       const call = new Call("GET", `/v1/jobs?ids=${ids}&${SELECTION}&wait_ms=${waitMs}`, { waitMs });
@@ -124,6 +127,7 @@ export class JobWaiter {
     } catch (error) {
       for (const callers of awaited.values()) for (const caller of callers) caller.reject(error);
     }
+
     this.#polls.delete(poll);
     if (this.#queue.size > 0) this.#scheduleDispatch();
   }

@@ -131,8 +131,10 @@ for (const [name, createClient] of Object.entries(clients)) {
         Object.assign(new Error("down"), { token: "secret" }),
       ];
       work((_, { attempt }) => Promise.reject(errors[attempt - 1]), { onFailed: undefined });
+
       const job = await raftq.submit(task);
       await assert.rejects(job.result(), JobFailedError);
+
       const lines = log.mock.calls.map((call) => call.arguments.join(" "));
       assert.equal(lines.length, 2);
       assert.match(lines[0], new RegExp(`^raftq: job ${job.id} \\(task\\) failed on attempt 2: .*busy`));
@@ -161,6 +163,7 @@ for (const [name, createClient] of Object.entries(clients)) {
       const failed = await raftq.submit(task, "bad", { name: "a&b", groups: [queue], unique: queue });
       work(() => Promise.reject(new Error("no such user")));
       await assert.rejects(failed.result(), JobFailedError);
+
       const list = async (options) => {
         const jobs = [];
         for await (const job of raftq.listJobs({ queue, ...options })) jobs.push(job);
@@ -173,11 +176,13 @@ for (const [name, createClient] of Object.entries(clients)) {
       for (const selection of [{ status: "failed" }, { name: "a&b" }, { group: queue }, { unique: queue }]) {
         assert.deepEqual(await list(selection), [await failed.info()]);
       }
+
       const counts = [{}, { status: ["buried", "delayed"] }, { status: "failed" }, { status: "success" }];
       assert.deepEqual(await Promise.all(counts.map((more) => raftq.countJobs({ queue, ...more }))), [451, 451, 1, 0]);
       const states = ["scheduled", "failed", ["retrying", "on_hold"], ["failed", "scheduled"]];
       assert.deepEqual(await Promise.all(states.map((state) => raftq.countJobs({ queue, state }))), [450, 1, 0, 451]);
       assert.equal((await failed.info()).state, "failed");
+
       await assert.rejects(raftq.countJobs({ stage: "failed" }), { code: "invalid" });
       await assert.rejects(list({ order: "random" }), { code: "invalid" });
       await assert.rejects(list({ status: [] }), { code: "invalid" });
@@ -210,16 +215,18 @@ for (const [name, createClient] of Object.entries(clients)) {
 
     test("report_progress_and_logs_reaches_the_submitter_in_order", async (t) => {
       const { raftq, task, work } = setUp(t);
-      const seen = new AbortController();
+      const progressObserved = new AbortController();
       work(async (_, job) => {
         assert.throws(() => job.progress("x".repeat(5_000)), { code: "too_large" });
         job.progress({ percent: 50 });
-        await aborted(seen.signal);
+        await aborted(progressObserved.signal);
         for (let n = 0; n < 1_100; n += 1) job.log("line %d", n);
       });
+
       const job = await raftq.submit(task);
       let last;
-      for await (last of job.watch()) if (last.progress?.percent === 50) seen.abort();
+      for await (last of job.watch()) if (last.progress?.percent === 50) progressObserved.abort();
+
       assert.equal(last.status, "success");
       assert.deepEqual(
         (await job.logs()).map(({ text }) => text),
@@ -234,9 +241,11 @@ for (const [name, createClient] of Object.entries(clients)) {
         await aborted((signal = job.signal));
         signal.throwIfAborted();
       });
+
       const job = await raftq.submit(task);
       await until(() => signal);
       await assert.rejects(job.cancel({ kill: false }), { code: "not_cancelable" });
+
       await job.cancel();
       await assert.rejects(job.result(), { status: "canceled" });
       assert.equal(signal.reason.cause, "canceled");
@@ -251,12 +260,14 @@ for (const [name, createClient] of Object.entries(clients)) {
         return signal.reason.cause;
       };
       work(handler, { onFailed: (error, _, facts) => failures.push([error.name, facts]) });
+
       assert.equal(await (await raftq.submit(task, null, { gracePeriodMs: HOUR_MS })).result(), "timeout");
       const facts = { reason: "time", isFinal: false };
       assert.deepEqual(failures, [
         ["AbortError", facts],
         ["Snooze", facts],
       ]);
+
       await assert.rejects((await raftq.submit(task, null, { retries: 0 })).result(), { reason: "time" });
       await assert.rejects(raftq.submit(task, null, { timeLimitMs: "1s" }), isInvalid({ field: "timeLimitMs" }));
     });
@@ -280,8 +291,10 @@ for (const [name, createClient] of Object.entries(clients)) {
         return sleep(20, signal.reason.cause);
       };
       const worker = work(handler, { graceMs: 0, abortTimeoutMs: 0 });
+
       const job = await raftq.submit(task);
       await until(() => started);
+
       await worker.stop();
       assert.equal((await job.info()).result, "shutdown");
     });
@@ -296,8 +309,10 @@ for (const [name, createClient] of Object.entries(clients)) {
         throw signal.reason;
       };
       const worker = work(handler, { concurrency: 2, graceMs: 0 });
+
       await assert.rejects(interrupted.result(), { status: "buried", reason: "lost_contact" });
       await worker.stop();
+
       const { status, attempts } = await unstarted.info();
       assert.deepEqual([status, attempts], ["queued", 0]);
       assert.equal((await raftq.submit(task, 1, { unique, onConflict: "retry_failed" })).outcome, "existing");
@@ -318,8 +333,10 @@ for (const [name, createClient] of Object.entries(clients)) {
         abortTimeoutMs: 0,
         onError: (error) => errors.push(error.message),
       });
+
       const jobs = await raftq.submitAll([task.with("cooperative"), task.with("stuck")]);
       await until(() => started === 2);
+
       await worker.stop();
       assert.deepEqual(await Promise.all(jobs.map(async (job) => (await job.info()).status)), ["queued", "running"]);
       assert.match(errors.join(), new RegExp(`cannot release job ${jobs[1].id}`));
@@ -365,13 +382,17 @@ for (const [name, createClient] of Object.entries(clients)) {
       const { schedules } = raftq;
       const schedule = `reports/${randomUUID()}`;
       work((payload) => payload);
+
       await schedules.set(schedule, task.with("report"), { cron: "30 2 29 2 *", timeZone: "Europe/Berlin" });
       assert.equal(await (await schedules.trigger(schedule)).result(), "report");
+
       await schedules.pause(schedule);
       assert.equal((await schedules.get(schedule)).paused, true);
+
       await schedules.resume(schedule);
       const listed = (await schedules.list()).find((entry) => entry.name === schedule);
       assert.deepEqual([listed.paused, listed.timeZone], [false, "Europe/Berlin"]);
+
       await schedules.delete(schedule);
       await assert.rejects(schedules.get(schedule), { code: "not_found" });
     });

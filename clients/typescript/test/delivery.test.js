@@ -64,6 +64,7 @@ describe("delivery", { concurrency: 4 }, () => {
       if (job.attempt === 1) throw new Snooze(0);
       return [winner, next];
     });
+
     const job = await raftq.submit(flow);
     for (const name of ["add", "checkout"]) await job.sendSignal(name, name);
     areSignalsSent = true;
@@ -137,8 +138,10 @@ describe("delivery", { concurrency: 4 }, () => {
         throw error;
       });
     const { raftq, flow, worker } = startWorkflow(t, cluster, handler, { compensateOnCancel: true, graceMs: 0 });
+
     const job = await raftq.submit(flow);
     await untilStatus(job, "blocked");
+
     await job.cancel();
     await assert.rejects(job.result(), { status: "canceled" });
   });

@@ -161,6 +161,7 @@ test("connect_with_only_an_intermediate_ca_trusts_only_its_certificates", async 
     );
     return { cert, key: privateKey };
   };
+
   issue("root", undefined, "keyUsage=keyCertSign");
   const [intermediate, sibling] = ["intermediate", "sibling"].map((name) =>
     issue(name, "root", "keyUsage=keyCertSign"),

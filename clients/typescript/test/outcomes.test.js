@@ -50,8 +50,10 @@ describe("steps", { concurrency: 4 }, () => {
         .catch((error) => job.step("refund", () => events.push(error.reason)));
     };
     const { raftq, flow } = start(t, handler, { gracePeriodMs: 0 }, { compensateOnCancel: true });
+
     const job = await raftq.submit(flow);
     await until(() => events.includes("ship"));
+
     await job.cancel();
     await assert.rejects(job.result(), { status: "canceled" });
     assert.deepEqual(events, ["charge", "ship", "canceled"]);
@@ -133,8 +135,10 @@ describe("steps", { concurrency: 4 }, () => {
       runs.push(caught);
       replayOnce(job);
     });
+
     const job = await raftq.submit(flow);
     await job.result();
+
     const expected = [
       ["CardDeclined", "error", { code: "E_FUNDS" }, undefined],
       ["PermanentError", "fraud", [1], undefined],
@@ -165,8 +169,10 @@ describe("steps", { concurrency: 4 }, () => {
           throw error;
         });
     });
+
     const job = await raftq.submit(flow);
     await assert.rejects(job.result(), { reason: "step_failed" });
+
     await job.retry({ fromStep: "ship" });
     await job.result();
     assert.deepEqual(ran, ["charge", "ship", "alert", "ship"]);
@@ -203,8 +209,10 @@ describe("steps", { concurrency: 4 }, () => {
       assert.throws(() => job.emit(JSON.parse("[".repeat(101) + "]".repeat(101))), { code: "invalid" });
     };
     const { raftq, flow } = start(t, handler, { retries: 1 });
+
     const job = await raftq.submit(flow);
     const events = await collect(job.stream());
+
     assert.deepEqual(
       events.map(({ type, value, step }) => (type === "value" ? [value, step] : type)),
       [[null, undefined], [2n ** 60n, "greet"], [1, "answer"], "retry", [2, "answer"]],
@@ -218,19 +226,24 @@ describe("steps", { concurrency: 4 }, () => {
     const timing = { cron: "@yearly" };
     const deploy = async (declarations, options) =>
       (await raftq.deploy("shop", declarations, options)).map(({ name, action }) => `${action} ${name}`);
+
     const first = { schedules: { report: { job: flow.with(null), ...timing } }, limits: { smtp: "50/s" } };
     assert.deepEqual(await deploy(first), ["create report", "create smtp"]);
+
     const second = { limits: { smtp: "1/s" } };
     assert.deepEqual(await deploy(second, { prune: true, dryRun: true }), ["remove report", "update smtp"]);
     assert.deepEqual(await deploy(second), ["obsolete report", "update smtp"]);
     assert.deepEqual(await deploy(second, { prune: true }), ["remove report", "unchanged smtp"]);
+
     const warn = t.mock.method(process, "emitWarning", () => undefined);
     await raftq.schedules.set("report", flow.with(null), { ...timing, unlessDeployed: true });
     assert.deepEqual(await raftq.schedules.list(), []);
+
     assert.deepEqual(await deploy({}, { prune: true }), ["obsolete smtp"]);
     assert.deepEqual(await deploy({}, { prune: true, force: true }), ["remove smtp"]);
     const codes = warn.mock.calls.map((call) => call.arguments[1]?.code);
-    assert.ok(codes.includes("schedule_removed") && codes.includes("empty_deploy"));
+    assert.ok(codes.includes("schedule_removed"));
+    assert.ok(codes.includes("empty_deploy"));
   });
 });
 

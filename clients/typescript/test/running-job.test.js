@@ -13,10 +13,12 @@ test("a callback waits for a member that a handler submits", async (t) => {
   const worker = raftq.worker().handle(crawl, async () => {
     await raftq.submit(page, null, { groups: ["site"] });
   });
+
   const running = worker.run();
   await parent.result();
   await worker.stop();
   await running;
+
   assert.equal((await callback.info()).status, "blocked");
   await raftq.close();
 });

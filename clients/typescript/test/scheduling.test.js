@@ -27,6 +27,7 @@ async function setUp(t, createClient) {
   const name = randomUUID();
   // The client retries `busy` until a new node has raised its feature level.
   await assert.rejects(raftq.group(name).info(), { code: "not_found" });
+
   const task = defineJob("task", { queue: name });
   const work = (handler) =>
     void raftq
@@ -77,11 +78,13 @@ for (const [mode, createClient] of Object.entries(clients)) {
         ]);
       const [buried, blocked] = await submitFamily("bury");
       const [failed, parent] = await submitFamily("error");
+
       work(failOnNull);
       await assert.rejects(buried.result(), { status: "buried" });
       await assert.rejects(failed.result(), { status: "error" });
       assert.equal(await parent.result(), "parent");
       assert.equal((await blocked.info()).status, "blocked");
+
       assert.equal((await raftq.submit(task, 1, { unique: `${name}bury` })).existed, true);
       assert.equal((await raftq.submit(task, 1, { unique: `${name}error` })).existed, false);
     });

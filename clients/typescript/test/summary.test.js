@@ -38,6 +38,7 @@ test("lose_response_and_then_the_leader_does_not_claim_that_nothing_changed", as
   });
   const connection = new Connection({ nodes: [node], tls: false });
   t.after(() => connection.close());
+
   const error = await connection.send(new Call("POST", "/v1/jobs", { body: "{}" }), Infinity).catch((error) => error);
   assert.ok(error instanceof OutcomeUnknownError);
   assert.doesNotMatch(error.message, /nothing was changed/);

@@ -17,6 +17,7 @@ function setUp() {
       signal.addEventListener("abort", () => reject(signal.reason));
     }).finally(() => polls.delete(poll));
   };
+
   const api = new Api({ hasConnected: true, send }, 10_000);
   return { polls, result: (id, options) => new Job(api, id).result(options) };
 }
@@ -26,15 +27,18 @@ const succeeded = (id) => ({ id, status: "success", ops: [{ result: id, history:
 test("wait_for_many_jobs_rotates_over_four_requests", async () => {
   const { polls, result } = setUp();
   const ids = Array.from({ length: 5_500 }, (_, index) => index + 1);
+
   const results = Promise.all([...ids, 1].map((id) => result(id)));
   await nextTurn();
   assert.deepEqual(
     [...polls].map(({ ids }) => ids.length),
     [1_000, 1_000, 1_000, 1_000],
   );
+
   [...polls][0].respond();
   await nextTurn();
   assert.deepEqual([polls.size, [...polls][3].ids[0]], [4, 4_001]);
+
   while (polls.size > 0) {
     for (const poll of polls) poll.respond(poll.ids.map(succeeded));
     await nextTurn();
@@ -66,12 +70,15 @@ test("wait_after_a_retry_ignores_the_failure_in_an_earlier_poll", async () => {
   const { polls, result } = setUp();
   const beforeRetry = assert.rejects(result(1), { name: "JobFailedError" });
   await nextTurn();
+
   const afterRetry = result(1);
   await nextTurn();
   assert.equal(polls.size, 1);
+
   [...polls][0].respond([{ id: 1, status: "buried", ops: [{ history: [] }] }]);
   await beforeRetry;
   await nextTurn();
+
   [...polls][0].respond([succeeded(1)]);
   assert.equal(await afterRetry, 1);
 });
@@ -81,12 +88,14 @@ test("abort_wait_closes_the_request_only_after_its_last_caller", async () => {
   const controllers = [new AbortController(), new AbortController()];
   const waits = controllers.map(({ signal }) => assert.rejects(result(1, { signal }), { name: "AbortError" }));
   const sizes = [];
+
   for (const controller of controllers) {
     await nextTurn();
     controller.abort();
     await nextTurn();
     sizes.push(polls.size);
   }
+
   await Promise.all(waits);
   assert.deepEqual(sizes, [1, 0]);
 });

@@ -48,9 +48,11 @@ test("block_event_loop_still_reports_progress_and_detects_cancellation", async (
       cause = error.cause;
     }
   });
+
   const job = await raftq.submit(task);
   void worker.run();
   await until(() => cause);
+
   assert.equal(cause, "canceled");
   await assert.rejects(job.result(), { status: "canceled" });
 });
@@ -62,6 +64,7 @@ test("block_event_loop_returns_unstarted_jobs_and_runs_them_once_after_recovery"
   const jobs = await raftq.submitAll(["block", "second", "third"].map((label) => checked.with(label)));
   const isQueued = ({ id }) => JSON.parse(runCli("--json", "show", String(id))).status === "queued";
   const runs = [];
+
   const worker = raftq.worker({ concurrency: 4 }).handle(checked, (label, job) => {
     runs.push(`${label} ${job.attempt}`);
     const deadline = performance.now() + 60_000;
@@ -71,6 +74,7 @@ test("block_event_loop_returns_unstarted_jobs_and_runs_them_once_after_recovery"
       job.throwIfAborted();
     }
   });
+
   void worker.run();
   await Promise.all(jobs.map((job) => job.result()));
   assert.deepEqual(runs, ["block 1", "second 1", "third 1"]);
@@ -90,6 +94,7 @@ test("block_thread_pool_still_reconnects_to_a_hostname", async (t) => {
   const directory = mkdtempSync(join(tmpdir(), "raftq-fifo-"));
   const fifo = join(directory, "fifo");
   execFileSync("mkfifo", [fifo]);
+
   const sockets = [];
   const proxy = createServer((socket) => {
     sockets.push(socket);
@@ -115,6 +120,7 @@ test("block_thread_pool_still_reconnects_to_a_hostname", async (t) => {
       closeSync(writer);
     }
   });
+
   void worker.run();
   assert.equal(await job.result(), "reconnected");
   assert.equal((await job.info()).attempts, 1);

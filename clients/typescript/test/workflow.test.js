@@ -47,6 +47,7 @@ for (const [mode, createClient] of Object.entries(clients)) {
       t.after(() => raftq.close());
       const queue = randomUUID();
       const [flow, part] = [defineJob("flow", { queue, ...defaults }), defineJob("part", { queue })];
+
       const work = (handler, partHandler = (n) => n * 2, options = {}) => {
         const worker = raftq.worker({ onFailed: () => undefined, onError: () => undefined, ...options });
         void worker
@@ -55,11 +56,13 @@ for (const [mode, createClient] of Object.entries(clients)) {
           .run();
         return worker;
       };
+
       /** Waits for the job's result while the simulated clock moves. */
       const finish = async (job) => {
         const timer = setInterval(() => raftq.advance?.(10), 1);
         return job.result().finally(() => clearInterval(timer));
       };
+
       return { raftq, queue, flow, part, work, finish };
     }
 
@@ -75,8 +78,10 @@ for (const [mode, createClient] of Object.entries(clients)) {
         await job.sleep("cool-off", 1);
         return [doubled, single, await job.all("none", []), await job.waitFor("approval", { timeoutMs: DAY_MS })];
       });
+
       const job = await raftq.submit(flow);
       await job.sendSignal("approval", 2n ** 60n);
+
       assert.deepEqual(await finish(job), [[2, 4, 6], 10, [], 2n ** 60n]);
       assert.deepEqual([listed[0], new Set(listed.slice(1))], [1, new Set(["1970-01-01T00:00:00.000Z"])]);
       await assert.rejects(job.sendSignal("approval"), { code: "finished" });
@@ -90,8 +95,10 @@ for (const [mode, createClient] of Object.entries(clients)) {
         const error = await job.waitFor("vote", { timeoutMs: 1 }).catch((error) => error);
         return [votes, error instanceof StepFailedError, error.step, error.timedOut];
       });
+
       const job = await raftq.submit(flow);
       await untilSuspended(job, 1);
+
       for (const value of ["first", "repeated"]) await job.sendSignal("vote", value, { key: "a" });
       await job.sendSignal("vote");
       assert.deepEqual(await finish(job), [["first", null], true, "vote", true]);
@@ -108,6 +115,7 @@ for (const [mode, createClient] of Object.entries(clients)) {
         const permanent = await job.step("d", declined).catch((error) => error);
         return [always.message, permanent.message, job.failures];
       });
+
       const [always, permanent, failures] = await finish(await raftq.submit(flow));
       assert.deepEqual([calls.join(""), failures], ["aabbccd", 0]);
       assert.match(always, /^step "c" failed: .*call 6$/);
@@ -125,16 +133,19 @@ for (const [mode, createClient] of Object.entries(clients)) {
           throw error;
         }),
       );
+
       const jobs = await raftq.submitAll([flow.with("plain"), flow.with("refund")]);
       for (const job of jobs)
         await assert.rejects(job.result(), {
           reason: "step_failed",
           error: /^StepFailedError: step "a" failed[^\n]*$/,
         });
+
       isBroken = false;
       for (const job of jobs) await job.retry();
       assert.deepEqual(await jobs[0].result(), [1, 2]);
       await assert.rejects(jobs[1].result(), { status: "buried", error: /step "a" failed/ });
+
       await jobs[1].retry();
       await assert.rejects(jobs[1].result(), { status: "buried" });
       assert.equal(payments, 2);
@@ -148,11 +159,13 @@ for (const [mode, createClient] of Object.entries(clients)) {
         (n) => (runs.push(n) === 2 ? assert.fail("not an image") : n),
         { onFailed: (error) => errors.push(error) },
       );
+
       const job = await raftq.submit(flow);
       await assert.rejects(job.result(), { error: /1 of 2 children did not succeed.*not an image/ });
       const [succeeded, failed] = errors.at(-1).children;
       assert.deepEqual([succeeded.result(), failed.status], [1, "error"]);
       assert.throws(() => failed.result(), { code: "job_failed", jobId: failed.id });
+
       await job.retry();
       assert.deepEqual(await job.result(), [1, 2]);
       assert.deepEqual(runs, [1, 2, 2]);
@@ -169,6 +182,7 @@ for (const [mode, createClient] of Object.entries(clients)) {
         await job.waitFor("end");
         return slow;
       });
+
       await untilSuspended(job, 1);
       for (const name of ["late", "end"]) await job.sendSignal(name, name);
       assert.equal(await job.result(), "slow");
@@ -206,10 +220,12 @@ for (const [mode, createClient] of Object.entries(clients)) {
           };
           return Promise.all([loadAndMail(), job.waitFor("answer")]);
         });
+
         // After a job without steps, a worker no longer watches the handler from its start.
         if (name === "timer") await (await raftq.submit(flow, "plain")).result();
         const job = await raftq.submit(flow);
         await until(() => mails.length > 0);
+
         await job.sendSignal("answer", "yes");
         assert.deepEqual(await job.result(), [1, "yes"]);
       });
@@ -226,6 +242,7 @@ for (const [mode, createClient] of Object.entries(clients)) {
       };
       const handler = (job) => Promise.all([job.waitFor("answer"), others[job.payload](job)]);
       work(handler, undefined, { pendingWorkTimeoutMs: 50, concurrency: 2 });
+
       const [possible, none] = await raftq.submitAll(Object.keys(others).map((name) => flow.with(name)));
       for (const job of [possible, none]) await untilSuspended(job, 1);
       assert.match((await possible.logs())[0].text, /might have pending work/);
@@ -243,12 +260,14 @@ for (const [mode, createClient] of Object.entries(clients)) {
           await job.waitFor(`message-${turn}`);
         }
       });
+
       const job = await raftq.submit(flow);
       for (const turn of [0, 1]) {
         await untilSuspended(job, turn + 1);
         await job.sendSignal(`message-${turn}`);
       }
       await job.result();
+
       assert.deepEqual(
         (await job.logs()).map(({ text }) => text),
         ["turn 0", "turn 1"],
@@ -271,11 +290,13 @@ for (const [mode, createClient] of Object.entries(clients)) {
         const both = Promise.all([job.step("work", () => events.push("work")), job.child("child", part.with(4))]);
         return [await first, await second, await both];
       });
+
       const job = await raftq.submit(flow);
       await untilSuspended(job, 2);
       await job.sendSignal("b", 2);
       await untilSuspended(job, 3);
       await job.sendSignal("a", 1);
+
       assert.deepEqual(await job.result(), [1, 2, [1, 8]]);
       assert.deepEqual(events, ["work", "a 1", "b 1", "a 2", "b 2", "b 3", "a 3", "b 4", "a 4"]);
     });
@@ -294,10 +315,12 @@ for (const [mode, createClient] of Object.entries(clients)) {
           }
         }
       });
+
       const job = await raftq.submit(flow);
       await untilSuspended(job, 1);
       await job.sendSignal("go");
       await job.result();
+
       assert.deepEqual([[...caught], ran], [[RunEndedError], [2]]);
     });
 
@@ -335,9 +358,11 @@ for (const [mode, createClient] of Object.entries(clients)) {
           await aborted(job.signal);
           throw new Error("wrapped by a library");
         });
+
       const worker = work(handler, undefined, { graceMs: 0 });
       const job = await raftq.submit(flow);
       await until(() => isHolding);
+
       await worker.stop();
       work(handler);
       assert.equal(await job.result(), "done");
@@ -349,10 +374,13 @@ for (const [mode, createClient] of Object.entries(clients)) {
       const job = await raftq.submit(flow);
       await untilSuspended(job, 1);
       const [{ id }] = await collect(raftq.listJobs({ queue: `${queue}-other` }));
+
       await job.cancel();
       await untilStatus(raftq.job(id), "canceled");
+
       await job.retry();
       await untilStatus(raftq.job(id), "queued");
+
       await raftq.job(id).delete();
       await assert.rejects(job.result(), { error: /1 of 1 children.*deleted/ });
     });
@@ -404,9 +432,11 @@ test("fail_with_a_long_stack_shows_the_summary_as_the_error_line", async (t) => 
   const cause = Object.assign(new Error("no row"), { stack: `Error: no row${"\n    at query".repeat(1_000)}` });
   const worker = raftq.worker({ onFailed: () => undefined });
   void worker.handle(task, () => Promise.reject(new TypeError("no such user", { cause }))).run();
+
   const job = await raftq.submit(task);
   const summary = "TypeError: no such user (caused by Error: no row)";
   await assert.rejects(job.result(), { error: /^TypeError: no such user\n +at /, summary });
+
   const stored = await raftq.request("GET", `/v1/jobs/${job.id}`, { query: { fields: "error_line" } });
   assert.equal(stored.error_line, summary);
 });
@@ -459,6 +489,7 @@ test("block_in_step_of_another_job_does_not_count_toward_a_steps_time_limit", as
     return isFirst ? job.step("quick", () => "quick", { timeLimitMs: LIMIT_MS }) : job.step("slow", block);
   };
   void raftq.worker({ concurrency: 2 }).handle(flow, handler).run();
+
   const jobs = await Promise.all([raftq.submit(flow, null, { retries: 1 }), raftq.submit(flow, null, { retries: 1 })]);
   const results = await Promise.all(jobs.map((job) => job.result()));
   assert.deepEqual([results.includes("quick"), arrivals.length], [true, 2]);

@@ -73,6 +73,7 @@ export class Submitter {
           item.outcome = { status: "rejected", reason };
         }
       }
+
       const jobs = items.flatMap(({ draft, outcome }) => (draft && !outcome ? [draft] : []));
       const { idempotencyKey } = settings;
       return this.#intercept({ operation: "batch", jobs, idempotencyKey }, () => this.#sendBatch(items, settings));
@@ -144,6 +145,7 @@ export class Submitter {
       const position = positions.get(request);
       return position === undefined ? undefined : position - sent.length;
     };
+
     for (const item of items) {
       if (!item.draft || item.outcome) continue;
       try {

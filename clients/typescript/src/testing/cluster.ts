@@ -67,6 +67,7 @@ export class MemoryCluster implements Transport {
     const body = decodeJson(call.settings.body ?? "null");
     const verb = action ?? call.method;
     const query = new URLSearchParams(queryText);
+
     if (resource === "claim") return this.#claim(body as Claim, signal);
     if (resource === "leases") return this.#applyLeases(body as { items: LeaseItem[]; claim?: Claim });
     if (resource === "workers") return this.#routeWorker(decodeURIComponent(name ?? ""), verb, { query, signal });
@@ -80,6 +81,7 @@ export class MemoryCluster implements Transport {
         ? { schedules: [...this.#schedules.values()] }
         : this.#routeSchedule(decodeURIComponent(name), verb, body);
     }
+
     if (resource !== "jobs" || (name !== undefined && !JOB_VERBS.includes(verb))) {
       throw unsupportedError(`send ${call.method} ${path}`);
     }
@@ -104,6 +106,7 @@ export class MemoryCluster implements Transport {
       return this.#until(() => (this.store.get(job.id).version > since ? { job: toWireJob(job) } : undefined), signal);
     }
     if (verb === "inputs") return listInputs(this.store, job);
+
     if (verb === "signals") this.store.signal(job, body as Signal);
     if (verb === "cancel") this.store.cancel(job, body as { kill: boolean });
     if (verb === "kick") this.store.retry(job);
@@ -151,11 +154,13 @@ export class MemoryCluster implements Transport {
       const { paused = false, last_job = null } = this.#schedules.get(name) ?? {};
       this.#schedules.set(name, { ...timing, spec, name, paused, next_at: null, last_job });
     }
+
     const schedule = this.#schedules.get(name);
     if (!schedule) throw new RaftqError("not_found", `cannot find the schedule "${name}"`, { details: { name } });
     if (verb === "DELETE") this.#schedules.delete(name);
     if (verb === "pause" || verb === "resume") schedule.paused = verb === "pause";
     if (verb !== "run") return schedule;
+
     const submitted = this.store.submit(schedule.spec, [], "add_if_failed");
     schedule.last_job = submitted.id;
     return submitted;
@@ -169,6 +174,7 @@ export class MemoryCluster implements Transport {
   /** A waiting claim has no time limit. It ends with a job or a withdrawal. */
   async #claim(claim: Claim, signal: AbortSignal | undefined): Promise<ClaimResponse> {
     if (!claim.wait_ms) return { jobs: this.store.claim(claim), capabilities: CAPABILITIES };
+
     const { id } = claim.worker;
     this.#offeringWorkers.add(id);
     try {
@@ -198,6 +204,7 @@ export class MemoryCluster implements Transport {
         }
         this.#waiters.delete(check);
       };
+
       this.#waiters.add(check);
       unsubscribe = onAbort(signal, check);
       if (this.#waiters.has(check)) check();

@@ -167,6 +167,7 @@ class NodeProcess {
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("RAFTQ_")));
     // An older binary ignores the variable, but would reject the flag.
     env.RAFTQ_TEST_CLOCK = "1";
+
     const log = openSync(join(directory, "node.log"), "a");
     try {
       const child = spawn(binary, args, { env, stdio: ["ignore", log, log] });

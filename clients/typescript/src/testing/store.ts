@@ -120,6 +120,7 @@ export class JobStore {
     // A conflict policy can change an existing job, which a rejected batch has to undo.
     const originals = atomic ? [...this.jobs.values()].map((job) => ({ ...job })) : [];
     const firstId = this.#nextId;
+
     const earlier: (StoredJob | undefined)[] = [];
     const results = jobs.map((spec) => {
       const result = toItemResult(() => {
@@ -130,6 +131,7 @@ export class JobStore {
       earlier.push(result.ok ? this.get(result.id) : undefined);
       return result;
     });
+
     if (!atomic || results.every((result) => result.ok)) return results;
     for (let id = firstId; id < this.#nextId; id += 1) this.jobs.delete(id);
     for (const original of originals) Object.assign(this.get(original.id), original);
@@ -148,40 +150,47 @@ export class JobStore {
     const ready = this.#where(
       (job) => job.status === "queued" && queues.includes(job.queue) && kinds.includes(job.spec.kind),
     );
+
     const grants: Grant[] = [];
     for (const job of ready.sort((a, b) => priorityOf(a) - priorityOf(b))) {
       if (grants.length === max) break;
       if (job.workflow?.hasSteps && !steps) continue;
       if (needsResources(job.spec) || !this.#limits.allows(job, this.#where(isActive), this.#clock)) continue;
+
       this.#limits.recordClaim(job, this.#clock);
       job.lease = this.#nextLease++;
       job.worker = worker.id;
       job.hasFailedAttempt = false;
       if (start || (start_rerunnable && job.spec.rerun_on_loss !== false)) this.#start(job);
       else this.#setStatus(job, "reserved");
-      const { name = null, meta = null, kind, args, tenant, retries = 0, timeout_s, grace_s } = job.spec;
-      const { id, queue, checkpoint, failures, scheduledAt } = job;
-      grants.push({
-        job: {
-          id,
-          queue,
-          name,
-          meta,
-          checkpoint,
-          failures,
-          retries,
-          scheduled_at: scheduledAt,
-          ...(job.workflow && { steps: job.workflow.beginRun() }),
-          ...(tenant && { tenant }),
-          ...(grace_s !== undefined && { grace_ms: grace_s * 1_000 }),
-        },
-        op: { kind, args, attempts: job.attempts, ...(timeout_s && { timeout_ms: timeout_s * 1_000 }) },
-        started: job.status === "running",
-        lease: job.lease,
-        lease_ms: LEASE_MS,
-      });
+
+      grants.push(this.#issueGrant(job, job.lease));
     }
     return grants;
+  }
+
+  #issueGrant(job: StoredJob, lease: number): Grant {
+    const { name = null, meta = null, kind, args, tenant, retries = 0, timeout_s, grace_s } = job.spec;
+    const { id, queue, checkpoint, failures, scheduledAt } = job;
+    return {
+      job: {
+        id,
+        queue,
+        name,
+        meta,
+        checkpoint,
+        failures,
+        retries,
+        scheduled_at: scheduledAt,
+        ...(job.workflow && { steps: job.workflow.beginRun() }),
+        ...(tenant && { tenant }),
+        ...(grace_s !== undefined && { grace_ms: grace_s * 1_000 }),
+      },
+      op: { kind, args, attempts: job.attempts, ...(timeout_s && { timeout_ms: timeout_s * 1_000 }) },
+      started: job.status === "running",
+      lease,
+      lease_ms: LEASE_MS,
+    };
   }
 
   applyLeaseItem(item: LeaseItem): { cancel: string; stop?: StopCause } {
@@ -357,6 +366,7 @@ export class JobStore {
     if (job.workflow) job.workflow.failedSteps = item.failed_steps ?? [];
     const stop = this.#stopCauseOf(job);
     if (item.cause === "unstarted" && job.status === "running") job.attempts -= 1;
+
     if (stop === "canceled" || (job.isOrphan && item.do === "release")) {
       this.#setStatus(job, "canceled");
     } else if (stop === "timeout" && (item.outcome === "failure" || item.cause === "interrupted")) {
@@ -374,6 +384,7 @@ export class JobStore {
       else this.#fail(job, item);
       if (item.remove) this.delete(job);
     }
+
     this.advance(0);
   }
 

@@ -58,7 +58,7 @@ export class Connection implements Transport {
     let tryMs = call.settings.firstTryMs ?? FIRST_TRY_MS;
     let backoffMs = MIN_BACKOFF_MS;
     let redirects = 0;
-    let reported: RaftqError | undefined;
+    let bestError: RaftqError | undefined;
     const foreignResponses = new Map<string, number>();
 
     for (;;) {
@@ -68,6 +68,7 @@ export class Connection implements Transport {
       const limitMs = Math.ceil(Math.max(MIN_TRY_MS, Math.min(tryMs, deadline - startedAt)));
       const outcome = await this.#try(call, route, limitMs, signal);
       const verdict = classify(call, route.node, outcome);
+
       this.hasConnected ||= verdict.type !== "unreachable";
       if (!signal?.aborted) this.#trackContact(verdict, startedAt + (call.settings.waitMs ?? 0));
       if ("members" in outcome) this.#readMembers(outcome.members);
@@ -76,22 +77,25 @@ export class Connection implements Transport {
         this.#recycleKey(call);
         return verdict.body;
       }
+
       // One impatient caller does not put the node at fault. But if all callers are impatient, no try ever times out.
       const expectedAt = startedAt + (call.settings.waitMs ?? 0);
       if (signal?.aborted && this.#router.reportAbort(route, expectedAt))
         this.#reroute(route, verdict, outcome.address);
       signal?.throwIfAborted();
+
       if (call.isWrite && "maybeApplied" in verdict && verdict.maybeApplied) {
         call.uncertain = true;
         call.doubt ??= verdict.error;
       }
       if (verdict.type === "final") throw this.#finalError(call, this.#withAdvice(verdict.error));
+
       this.#reroute(route, verdict, outcome.address);
       if (verdict.type === "foreign") {
         foreignResponses.set(route.node, (foreignResponses.get(route.node) ?? 0) + 1);
         if (this.#coversEveryAddress(foreignResponses)) throw this.#finalError(call, verdict.error);
       }
-      if (!reported || rank(verdict.error) >= rank(reported)) reported = verdict.error;
+      if (!bestError || rank(verdict.error) >= rank(bestError)) bestError = verdict.error;
 
       // Time spent in a long poll does not count toward the deadline.
       const elapsedMs = monotonicNow() - startedAt;
@@ -104,10 +108,11 @@ export class Connection implements Transport {
         await pause(Math.max(0, Math.min(backoffMs * (0.5 + Math.random() / 2), deadline - monotonicNow())), signal);
         backoffMs = Math.min(backoffMs * 2, MAX_BACKOFF_MS);
       }
+
       signal?.throwIfAborted();
       if (deadline - monotonicNow() < MIN_TRY_MS || call.isAbandoned) {
         call.expired = true;
-        throw call.uncertain ? new OutcomeUnknownError(call.key ?? "", reported, call.doubt) : reported;
+        throw call.uncertain ? new OutcomeUnknownError(call.key ?? "", bestError, call.doubt) : bestError;
       }
     }
   }

@@ -111,18 +111,14 @@ export class HttpClient {
           markConnected();
         }
       });
+
       request.on("response", (response) => {
         const chunks: Buffer[] = [];
         response.on("data", (chunk: Buffer) => chunks.push(chunk));
         response.on("error", fail);
-        response.on("end", () => {
-          const text = Buffer.concat(chunks).toString();
-          const members = response.headers["raftq-members"]?.toString();
-          const cluster = response.headers["raftq-index"]?.toString().split(".")[0];
-          const { location } = response.headers;
-          settle({ status: response.statusCode ?? 0, location, members, cluster, text, address });
-        });
+        response.on("end", () => settle(toHttpResponse(response, chunks, address)));
       });
+
       const unsubscribe = onAbort(signal, () => request.destroy(new Error("the call was aborted")));
       request.end(settings.body);
     });
@@ -147,4 +143,12 @@ export class HttpClient {
     // The agent keeps separate connections for each value of `ca`.
     return this.#tls ? https.request({ ca: this.#ca.current(), ...options }) : http.request(options);
   }
+}
+
+function toHttpResponse(response: http.IncomingMessage, chunks: Buffer[], address: string | undefined): HttpResponse {
+  const text = Buffer.concat(chunks).toString();
+  const members = response.headers["raftq-members"]?.toString();
+  const cluster = response.headers["raftq-index"]?.toString().split(".")[0];
+  const { location } = response.headers;
+  return { status: response.statusCode ?? 0, location, members, cluster, text, address };
 }

@@ -60,7 +60,8 @@ export class Resolver {
   #resolve(host: string): Promise<LookupAddress[]> {
     const pending = this.#pendingByHost.get(host);
     if (pending) return pending;
-    const known = this.#knownByHost.get(host);
+
+    const cached = this.#knownByHost.get(host);
     const finished = new AbortController();
     const lookup = lookUp(host)
       .then((addresses) => {
@@ -71,8 +72,9 @@ export class Resolver {
         this.#pendingByHost.delete(host);
         finished.abort();
       });
-    const fallback = known && pause(SLOW_LOOKUP_MS, finished.signal).then(() => this.#knownByHost.get(host) ?? known);
-    const result = fallback ? Promise.race([lookup.catch(() => known), fallback]) : lookup;
+
+    const fallback = cached && pause(SLOW_LOOKUP_MS, finished.signal).then(() => this.#knownByHost.get(host) ?? cached);
+    const result = fallback ? Promise.race([lookup.catch(() => cached), fallback]) : lookup;
     this.#pendingByHost.set(host, result);
     return result;
   }

@@ -125,6 +125,7 @@ export class Attempt implements ActiveJob {
     this.tenant = job.tenant ?? null;
     this.lease = lease;
     this.checkpoint = job.checkpoint ?? null;
+
     this.#slot = slot;
     this.#grant = grant;
     this.#capabilities = capabilities;
@@ -229,14 +230,17 @@ export class Attempt implements ActiveJob {
       if (this.#abortReason || !registration) return UNSTARTED;
       if (steps || final_run || this.#grant.replay?.backoffs?.length) this.#run = this.#workflow;
       this.#work.isWatchedFromStart = registration.isWorkflow !== false;
+
       const handlerOutcome = await new Promise<Outcome>((resolve) => {
         this.#abandonHandler = resolve;
         void this.#runHandler(registration, middleware).then(resolve);
       });
+
       this.#emitted?.flush();
       const wasInterrupted = this.#isInterruptedByShutdown;
       if (!this.#run && handlerOutcome.type === "success") registration.isWorkflow ??= false;
       const outcome = this.#run ? await this.#concludeRun(this.#run, handlerOutcome) : this.#markRaised(handlerOutcome);
+
       const hasSucceeded = outcome.type === "success" || outcome.type === "continuation";
       if (hasSucceeded && wasInterrupted) this.#send({ type: "log", slot: this.#slot, text: LATE_SUCCESS_LINE });
       const mightRunAgain = outcome.type === "failure" ? !this.isFinalFailure(outcome) : !hasSucceeded;
@@ -272,9 +276,18 @@ export class Attempt implements ActiveJob {
 
   get #workflow(): WorkflowRun {
     if (this.#run) return this.#run;
+
+    const host = this.#createHost();
+    if (this.#registration) this.#registration.isWorkflow = true;
+    this.#run = new WorkflowRun(host, (this.#history ??= new StepHistory()));
+    if (this.#finished) this.#run.end();
+    return this.#run;
+  }
+
+  #createHost(): WorkflowHost {
     const session = this.#session;
     const slot = this.#slot;
-    const host: WorkflowHost = {
+    return {
       grant: this.#grant,
       grantedAt: this.#grantedAt,
       supportsSteps: this.#capabilities.steps === true,
@@ -307,10 +320,6 @@ export class Attempt implements ActiveJob {
       warn: (message) => session.warn(new RaftqError("children_canceled", message)),
       abandonHandler: () => this.#abandonHandler?.({ type: "release", cause: "interrupted" }),
     };
-    if (this.#registration) this.#registration.isWorkflow = true;
-    this.#run = new WorkflowRun(host, (this.#history ??= new StepHistory()));
-    if (this.#finished) this.#run.end();
-    return this.#run;
   }
 
   #resumePatiently(): void {
@@ -364,6 +373,7 @@ export class Attempt implements ActiveJob {
       run.end();
       return this.#toFailure(run.finalRun.failure());
     }
+
     const warning = isFinish && run.finalRun.warning();
     if (warning) this.#send({ type: "log", slot: this.#slot, text: warning });
 
@@ -378,6 +388,7 @@ export class Attempt implements ActiveJob {
       await run.commitAbandonments();
       return handlerOutcome;
     }
+
     if (interruption) this.failureCause = interruption.cause;
     const outcome = interruption
       ? (interruption.outcome ?? this.#toFailure(interruption.cause))

@@ -187,12 +187,14 @@ export class Lease {
       this.inFlight = "record";
       return this.#takeRecord(this.stepCall);
     }
+
     // After a rejected update, a plain touch goes first, so that further rejections cannot cost the lease.
     if (!this.#touchNeeded || this.outcome) this.#unconfirmedUpdate ??= this.#takeUpdate(now);
     if (this.outcome && this.#unconfirmedUpdate === undefined) {
       this.inFlight = "outcome";
       return `{${target},${encodeOutcome(this.#limitReceipt(this.outcome), this.settings, capabilities)}}`;
     }
+
     // On a cluster without offers, `start` does not renew the lease of a job that has started.
     const needsStart = !this.running && !this.outcome && (!this.started || capabilities.offers);
     this.inFlight = this.#previousVerb = needsStart ? "start" : "touch";
@@ -259,6 +261,7 @@ export class Lease {
       return { type: "grace_ended" };
     }
     if (LOST_CODES.includes(error.code)) return { type: "lost" };
+
     const failure = outcomeOfRejectedSteps(error);
     if (failure && verb === "record") return { type: "recorded", result: { error } };
     const sent = verb === "outcome" ? this.outcome : undefined;
@@ -267,6 +270,7 @@ export class Lease {
       this.outcome = failure.type === "failure" ? { ...failure, receipt } : failure;
       return { type: "rejected", error };
     }
+
     const isRejected = REJECTED_CODES.includes(error.code);
     if (isRejected && verb === "touch" && this.#unconfirmedUpdate !== undefined) {
       // The rejected touch renewed nothing.

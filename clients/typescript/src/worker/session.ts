@@ -89,6 +89,7 @@ export class Session implements AttemptSession {
       this.#drained.abort();
       this.#port.close();
     }
+
     await this.#awaitFailureHooks();
     if (this.#fatalError) throw this.#fatalError;
   }
@@ -120,12 +121,14 @@ export class Session implements AttemptSession {
     const { signal } = this.#drained;
     this.send({ type: "stop" });
     await pause(this.settings.graceMs, signal);
+
     this.#abortAll("shutdown");
     await Promise.all(
       [...this.#running.values()].map(({ gracePeriodMs, finished }) =>
         Promise.race([finished, pause(Math.max(this.settings.abortTimeoutMs, gracePeriodMs), signal)]),
       ),
     );
+
     this.#drained.abort();
     this.send({ type: "close", abandoned: [...this.#running.keys()] });
     for (const { attempt } of this.#running.values()) {

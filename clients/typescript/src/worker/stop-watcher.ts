@@ -52,6 +52,7 @@ export class StopWatcher {
       this.#failing = true;
       await pause(RETRY_MS, this.exiting);
     }
+
     this.#polling = false;
     this.listener.onPolled();
   }

@@ -75,6 +75,7 @@ export class WorkerApi {
     this.#hasClaimed = !isProbe;
     const call = new Call("POST", "/v1/claim", { body, waitMs, retryCodes: RETRY_CODES });
     const sentAt = monotonicNow();
+
     // Few claims are withdrawn, and aborting a controller for every claim would delay the start of its jobs.
     let returned: AbortController | undefined;
     const unsubscribe = onAbort(withdrawn, () => {
@@ -83,6 +84,7 @@ export class WorkerApi {
       returned = new AbortController();
       void withLinkedController([this.exiting, returned.signal], ({ signal }) => this.#withdrawUntil(signal));
     });
+
     try {
       const response = (await this.#sendPersistently(call, this.settings.timeoutMs, onOutage)) as ClaimResponse;
       return { grants: this.#readGrants(response, waitMs === 0), grantedAt: sentAt + (response.waited_ms ?? 0) };
@@ -129,6 +131,7 @@ export class WorkerApi {
       const declarations = this.capabilities.declarations ? { queues, kinds } : {};
       const metadata = this.#stuckHandlers && { stuck_handlers: this.#stuckHandlers };
       const body = JSON.stringify({ ...entry, ...declarations, metadata, ttl_ms: REGISTRATION_TTL_MS });
+
       // Aborting the request could let the registration arrive after its removal.
       const response = await this.#sendOptional(new Call("PUT", this.#workerPath, { body }));
       const intervalMs = response === undefined ? REGISTRATION_RETRY_MS : REGISTRATION_TTL_MS / 3;
@@ -136,6 +139,7 @@ export class WorkerApi {
         pause(intervalMs, signal),
       );
     }
+
     await this.#sendOptional(new Call("DELETE", this.#workerPath));
   }
 

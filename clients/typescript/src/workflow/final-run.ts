@@ -49,9 +49,11 @@ export class FinalRun {
   constructor({ job, replay }: Grant, history: StepHistory) {
     this.cause = job.final_run;
     this.#interrupted = replay?.interrupted;
+
     const steps = [...history.steps.values()];
     this.#causes = steps.filter((step) => step.isCancellation).map((step) => step.name);
     if (!this.#awaitsCause && replay?.compensates_for) this.#causes = [replay.compensates_for];
+
     // A sleep or a signal that no handler has received has had no effect.
     const outcomes = (this.cause || this.#awaitsCause ? steps : [])
       .filter((step) => !step.isOpen && !step.isCancellation)

@@ -63,6 +63,7 @@ export class WaitFollower {
       // The lease keeper reports outages and lost leases, and a suspension requeues the job if it has missed a change.
       await pause(RETRY_MS, signal);
     }
+
     if (this.#poll !== poll) return;
     this.#poll = undefined;
     this.onPolled(since === this.history.version ? pages : undefined);

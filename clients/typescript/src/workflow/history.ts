@@ -43,6 +43,7 @@ export class StoredStep {
     this.order = step.order ?? Infinity;
     this.durationMs = (step.ended_at ?? 0) - (step.started_at ?? step.ended_at ?? 0);
     this.until = step.until ?? undefined;
+
     if (step.status !== "success") this.#json = encodeJson({ step, children }, "step");
     else if (step.type === "children") this.#json = encodeJson(children.map(resultOf), "step");
     else this.#json = own?.resultJson ?? encodeJson(step.result, "step");
@@ -120,12 +121,14 @@ export class StepHistory {
       this.bytes = 0;
     }
     this.version = pages.at(-1)?.version ?? undefined;
+
     const childrenByStep = new Map<string, WireChild[]>();
     for (const child of pages.flatMap((page) => page.children)) {
       const siblings = childrenByStep.get(child.step) ?? [];
       siblings[child.index] = child;
       childrenByStep.set(child.step, siblings);
     }
+
     const changed: StoredStep[] = [];
     for (const step of pages.flatMap((page) => page.steps)) {
       this.bytes -= this.steps.get(step.name)?.bytes ?? 0;

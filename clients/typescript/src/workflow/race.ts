@@ -33,6 +33,7 @@ export function runRace(entrants: Entrant[], abandon: (step: PendingStep) => voi
     (resolve) => (settle = resolve),
     () => entrants.forEach(({ promise }) => promise.markAwaited()),
   );
+
   let isDecided = false;
   const decide = (): void => {
     const winner = isDecided ? undefined : findWinner(entrants);
@@ -41,6 +42,7 @@ export function runRace(entrants: Entrant[], abandon: (step: PendingStep) => voi
     for (const { step } of entrants) if (step !== winner.step) abandon(step);
     settle(winner.promise.map((value) => ({ winner: winner.key, value })));
   };
+
   for (const { step } of entrants) (step.listeners ??= []).push(decide);
   decide();
   return race;

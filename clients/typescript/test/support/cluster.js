@@ -69,6 +69,7 @@ export async function startCluster(size = 1) {
       stdio: ["ignore", log, log],
     });
   });
+
   const exits = nodes.map((node) => once(node, "close"));
   const kill = () => nodes.forEach((node) => node.kill("SIGKILL"));
   process.once("exit", kill);
