@@ -31,6 +31,7 @@ def hold(path: str, *, ignore_signal: bool) -> None:
 def main() -> None:
     kind, args = sys.argv[1], json.loads(sys.argv[2])
     emit("started", attempt=int(os.environ["RAFTQ_ATTEMPT"]), lease=int(os.environ["RAFTQ_LEASE"]), pid=os.getpid())
+
     match kind:
         case "echo":
             with open(os.environ["RAFTQ_RESULT_FILE"], "w") as result:
@@ -48,6 +49,7 @@ def main() -> None:
             signal.pause()
         case _:
             sys.exit(f"cannot run the job: a command has no handler for {kind}")
+
     emit("ended")
 
 

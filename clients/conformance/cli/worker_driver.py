@@ -50,6 +50,7 @@ def main() -> None:
         elif request["op"] != "ping":
             sys.exit(f"cannot run the op {request['op']}: the driver supports only ping, work and stop")
         emit({"id": request["id"], "ok": {}})
+
     if worker:
         worker.kill()
 

@@ -128,11 +128,13 @@ class Workflow:
     def _run_code(self, instruction: Json) -> object:
         name = instruction["run"]
         self._emit({"event": "step", "job": self._task.id, "name": name, "lease": self._task.lease})
+
         while "hold" in instruction and not os.path.exists(instruction["hold"]):
             if self._task.stop_cause:
                 self._emit({"event": "step_interrupted", "job": self._task.id, "name": name})
                 raise InterruptedError
             time.sleep(POLL_INTERVAL_S)
+
         if instruction.get("fail") == "exit":
             os._exit(EXIT_STATUS)
         if "fail" in instruction and not os.path.exists(instruction.get("unless", "")):

@@ -76,6 +76,7 @@ class Proxy:
         #: If set, responses list the members, each with the address that this maps the node's own address to.
         self.member_addresses: dict[str, str] | None = None
         self._tls = tls
+
         self._lock = threading.Lock()
         self._requests: list[Request] = []
         self._rules: list[Rule] = []
@@ -83,6 +84,7 @@ class Proxy:
         self._listeners: list[socket.socket] = []
         self._connections: list[socket.socket] = []
         self._closed = False
+
         for node in nodes:
             listener = socket.create_server((host, port), backlog=1024)
             self._listeners.append(listener)
@@ -175,6 +177,7 @@ class Proxy:
                 while request := _read_request(stream, self.addresses[node]):
                     with self._lock:
                         self._requests.append(request)
+
                     request.response = self._apply_rules(0, request, partial(self._call_node, node, request, connection))
                     request.is_open = False
                     if request.response is None:
@@ -186,12 +189,13 @@ class Proxy:
             if self._closed:
                 return None
             candidates = enumerate(self._rules[first:], first)
-            found = next(((index, rule) for index, rule in candidates if rule.remaining and rule.match(request)), None)
-            if found:
-                index, rule = found
+            match = next(((index, rule) for index, rule in candidates if rule.remaining and rule.match(request)), None)
+            if match:
+                index, rule = match
                 rule.remaining -= 1
                 rule.hits += 1
-        if not found:
+
+        if not match:
             return call_node()
         return rule.action(request, partial(self._apply_rules, index + 1, request, call_node))
 
@@ -202,11 +206,13 @@ class Proxy:
         headers = {name: value for name, value in request.headers.items() if name not in HOP_HEADERS}
         with suppress(OSError, http.client.HTTPException), self._connect(node) as upstream:
             upstream.request(request.method, request.target, request.body or None, headers)
+
             # A disconnect must reach the node, because that is how a client cancels a long poll.
             readable, _, _ = select.select([upstream.sock, client], [], [])
             # A TLS socket can't peek, so this looks at the underlying socket.
             if client in readable and not socket.socket.recv(client, 1, socket.MSG_PEEK):
                 raise ConnectionAbortedError
+
             response = upstream.getresponse()
             end_to_end = [(name.lower(), value) for name, value in response.getheaders() if name.lower() not in HOP_HEADERS]
             headers = {name: self._rewrite(value.encode()).decode() for name, value in end_to_end if name != MEMBERS_HEADER}

@@ -204,6 +204,7 @@ def timing_sensitive(test: Callable[..., None]) -> Callable[..., None]:
                     raise
                 cause = str(failure).partition("\n")[0]
                 scenario.retries.append(f"after a stall of {stalls.longest_s:.2f} s: {cause}")
+
             scenario.reset(time_scale)
         return test(scenario, **arguments)
 

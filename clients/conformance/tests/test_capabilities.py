@@ -29,12 +29,15 @@ def test_worker_without_capabilities_uses_no_optional_field_or_route(scenario: S
     scenario.proxy.intercept(bool, strip_capabilities)
     worker = scenario.worker(slots=2, grace_ms=100)
     until("a long poll", lambda: scenario.proxy.requests(lambda request: request.is_long_poll))
+
     jobs = scenario.enqueue_all([scenario.spec("fail", {"message": "no", "permanent": True}), *[scenario.spec()] * 4])
     assert [scenario.finished_job(job)["status"] for job in jobs] == ["buried", *["success"] * 4]
+
     interrupted = scenario.enqueue_held()
     worker.wait_for_event("started", job=interrupted)
     worker.send("stop")
     worker.assert_stops_cleanly()
+
     assert interrupted in [call["job"] for call in scenario.proxy.lease_calls("release", "finish")]
     assert scenario.proxy.requests(needs_capability) == []
 

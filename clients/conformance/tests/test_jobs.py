@@ -43,8 +43,10 @@ def add_unknown_fields(value: Any) -> Any:
 def test_submit_stores_fields_without_envelope(scenario: Scenario) -> None:
     spec = scenario.spec("mail", PAYLOADS[0], retries=3, delay_ms=3_600_000, unique=scenario.queue, meta=META)
     driver = scenario.driver()
+
     first, second = driver.ok("submit", job=spec), driver.ok("submit", job=spec)
     job = scenario.job(first["job"])
+
     assert first["existed"] is False
     assert second == {"job": first["job"], "existed": True}
     assert job["kind"] == "mail"

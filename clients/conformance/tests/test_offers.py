@@ -55,11 +55,13 @@ def test_rerunnable_job_on_waiting_worker_runs_without_start_call(scenario: Scen
 def test_at_most_once_job_on_waiting_worker_runs_only_after_start_call(scenario: Scenario) -> None:
     gate = scenario.proxy.hold(is_start)
     worker = scenario.idle_worker()
+
     job_id = scenario.enqueue(rerun_on_loss=False)
     gate.wait_for_request()
     worker.ok("ping")
     assert scenario.job(job_id)["attempts"] == 0
     assert worker.events("started") == []
+
     gate.open()
     job = scenario.finished_job(job_id)
     assert job["status"] == "success"
@@ -73,12 +75,14 @@ def test_grant_with_less_than_half_of_lease_left_is_renewed_by_start_call(scenar
     start_gate = scenario.proxy.hold(is_start)
     worker = scenario.idle_worker()
     job_id = scenario.enqueue(lease_ms=scenario.short_ms)
+
     gate.wait_for_request()
     let_time_pass(0.55 * scenario.short_ms)
     gate.open()
     start_gate.wait_for_request()
     worker.ok("ping")
     assert worker.events("started") == []
+
     start_gate.open()
     job = scenario.finished_job(job_id)
     assert job["status"] == "success"
@@ -134,10 +138,12 @@ def test_stop_with_grant_in_flight_releases_job_as_unstarted(scenario: Scenario,
     worker = scenario.idle_worker()
     job_id = scenario.enqueue(rerun_on_loss=rerun_on_loss)
     gate.wait_for_request()
+
     worker.send("stop")
     until("a withdrawal", lambda: scenario.proxy.requests(is_withdrawal))
     gate.open()
     worker.assert_stops_cleanly()
+
     job = scenario.job(job_id)
     assert job["status"] == "queued"
     assert job["attempts"] == 0

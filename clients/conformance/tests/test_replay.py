@@ -282,11 +282,12 @@ def test_worker_without_step_outcomes_resumes_workflow_and_rejects_new_option(sc
 @pytest.mark.only("python", "python-process", "typescript")
 @pytest.mark.parametrize("ending", ["suspension", "crash"])
 def test_replay_sends_value_of_late_branch_although_deploy_leaves_count_equal(scenario: Scenario, ending: str) -> None:
-    before: list[Json] = [{"emit": "old"}, {"emit": "old"}, {"run": "removed"}]
-    deploy = {"if": str(scenario.release_file), "then": [{"emit": "new"}], "else": before}
+    old_code: list[Json] = [{"emit": "old"}, {"emit": "old"}, {"run": "removed"}]
+    deploy = {"if": str(scenario.release_file), "then": [{"emit": "new"}], "else": old_code}
     late: list[Json] = [{"pause": str(scenario.release_file)}, {"emit": "late"}]
     rest: list[Json] = [{"parallel": [late, [{"wait": "review"}]]}] if ending == "suspension" else late
     job_id = enqueue(scenario, deploy, *rest, {"run": "kept"}, {"emit": "end"}, lease_ms=1000)
+
     first = scenario.worker(pending_work_ms=100)
     last_step = "review" if ending == "suspension" else "removed"
     scenario.wait_for_job(job_id, "to store its last step", lambda _: last_step in step_statuses(scenario, job_id))

@@ -30,14 +30,17 @@ def test_summary_of_multiline_chained_and_grouped_errors_has_their_messages(scen
         {"message": "é" * 2000},
     ]
     jobs = scenario.enqueue_all([scenario.spec("fail", error | {"permanent": False}) for error in errors])
+
     scenario.worker()
     summaries = [scenario.finished_job(job_id)["ops"][0]["history"][-1]["summary"] for job_id in jobs]
     multiline, chained, grouped, long = summaries
+
     assert "no such table: users see the manual" in multiline
     assert "cannot send the mail" in chained
     assert chained.count("connection refused") == 1
     assert "first is down; " in grouped
     assert "second is full" in grouped
     assert "é" * 400 in long
+
     reported = [call["summary"] for call in scenario.proxy.lease_calls("finish")]
     assert all("\n" not in summary and len(summary.encode()) <= SUMMARY_BYTES_MAX for summary in reported)

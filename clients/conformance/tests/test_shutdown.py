@@ -84,10 +84,12 @@ def test_stop_gives_interrupted_job_its_own_grace_period(scenario: Scenario) -> 
     job_id = scenario.enqueue("block", scenario.held_args() | {"async": True}, grace_s=LONG_GRACE_S)
     worker = scenario.worker(grace_ms=100)
     worker.wait_for_event("started", job=job_id)
+
     worker.send("stop")
     let_time_pass(DEFAULT_GRACE_MS + 600)
     assert scenario.job(job_id)["status"] == "running"
     assert worker.events("stopped") == []
+
     scenario.release()
     worker.wait_for_event("ended", job=job_id)
     worker.assert_stops_cleanly()
@@ -102,11 +104,13 @@ def test_stop_during_starting_claim_returns_at_most_once_job_unused(scenario: Sc
     job_id = scenario.enqueue(rerun_on_loss=False)
     worker = scenario.worker()
     gate.wait_for_request()
+
     worker.ok("stop")
     # Nothing on the wire shows when the worker has noticed the stop.
     let_time_pass(scenario.short_ms / 10)
     gate.open()
     worker.assert_stops_cleanly()
+
     job = scenario.job(job_id)
     assert job["status"] == "queued"
     assert job["attempts"] == 0
@@ -124,6 +128,7 @@ def test_repeated_stops_under_load_fail_no_at_most_once_job_and_use_no_attempt(s
         worker.send("stop")
         worker.assert_stops_cleanly()
         runs += [event["job"] for event in worker.events("started")]
+
     jobs = scenario.jobs()
     assert {(job["status"], job["ops"][0]["attempts"]) for job in jobs} <= {("success", 1), ("queued", 0)}
     assert sorted(runs) == sorted(job["id"] for job in jobs if job["status"] == "success")

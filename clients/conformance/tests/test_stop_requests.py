@@ -106,10 +106,12 @@ def test_success_after_time_limit_is_reported(scenario: Scenario) -> None:
 def test_handler_that_ignores_signal_ends_as_stopped_and_not_lost(scenario: Scenario, stop: str) -> None:
     limit = {"timeout_s": scenario.short_ms / 4000} if stop == "timeout" else {}
     job_id = scenario.enqueue_held("block", lease_ms=scenario.short_ms, grace_s=0.1, lost_limit=0, **limit)
+
     worker = scenario.worker()
     if stop == "canceled":
         worker.wait_for_event("started", job=job_id)
         scenario.cancel(job_id)
+
     job = scenario.finished_job(job_id)
     status, reason = {"timeout": ("buried", "time"), "canceled": ("canceled", "killed")}[stop]
     assert job["status"] == status

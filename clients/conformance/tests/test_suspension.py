@@ -151,11 +151,13 @@ def test_stop_commits_running_step_and_starts_no_other(scenario: Scenario) -> No
     at_last_step = enqueue(scenario, held_step(scenario, "only", result=1), **options)
     stopping = scenario.worker(slots=2)
     stopping.wait_for_events("step", 2)
+
     stopping.ok("stop")
     # Nothing on the wire shows when the worker has noticed the stop.
     let_time_pass(scenario.short_ms / 4)
     scenario.release()
     stopping.assert_stops_cleanly()
+
     job = scenario.job(unfinished)
     assert (job["status"], job["retries_left"], job["lost"]) == ("queued", 1, 0)
     assert scenario.job(at_last_step)["status"] == "success"

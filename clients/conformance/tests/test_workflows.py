@@ -76,10 +76,12 @@ def test_retry_after_compensation_keeps_failure_unless_it_names_the_step(scenari
     job_id = enqueue(scenario, {"run": "charge", "result": 5}, ship | {"result": "shipped"})
     worker = scenario.worker()
     assert scenario.finished_job(job_id)["status"] == "buried"
+
     scenario.release()
     scenario.cluster.request("POST", f"/v1/jobs/{job_id}/retry")
     assert scenario.finished_job(job_id)["status"] == "buried"
     assert step_names(worker, job_id) == ["charge", "ship", "refund"]
+
     # The same worker continues, so it has to forget the reopened steps.
     worker.ok("retry", job=job_id, from_step="ship")
     assert result_of(scenario, job_id) == [5, "shipped"]
@@ -90,12 +92,15 @@ def test_signal_by_unique_key_submits_job_only_if_none_is_live(scenario: Scenari
     driver = scenario.driver()
     target = {"unique": scenario.queue, "name": "item"}
     assert driver.error("signal_unique", **target, value="lost")["code"] == "not_found"
+
     cart = scenario.spec("workflow", [{"wait": f"item-{number}", "signal": "item"} for number in range(3)])
     first = driver.ok("signal_unique", **target, value="tea", job=cart)
     assert first["created"]
+
     scenario.proxy.drop_response(lambda request: request.path == "/v1/signals")
     assert driver.ok("signal_unique", **target, value="milk", job=cart) == {"job": first["job"], "created": False}
     assert driver.ok("signal_unique", **target, value="jam") == {"job": first["job"], "created": False}
+
     scenario.worker(driver=driver)
     assert result_of(scenario, first["job"]) == ["tea", "milk", "jam"]
     assert len(scenario.jobs()) == 1
