@@ -54,6 +54,7 @@ def test_workflow_with_killed_leader_runs_each_job_once(workflow: Workflow) -> N
     assert workflow.wait() == 0
     assert (workflow.directory / "combined").read_text() == "it's $here 1 private\nit's $here 2 private\n"
     assert [(workflow.directory / name).read_text() for name in ("runs1", "runs2")] == ["run\n"] * 2
+
     jobs = workflow.jobs()
     assert [(job["name"], job["queue"]) for job in jobs] == [("part", "large"), ("part", "large"), ("combine", "default")]
     assert {"cores": 2, "ram_mb": 300, "time_s": 300}.items() <= jobs[0]["needs"].items()
@@ -228,10 +229,12 @@ def test_workflow_with_tls_and_submit_tokens_cancels_only_its_own_users_jobs(tmp
         workflow = resources.enter_context(closing(Workflow(cluster, tmp_path)))
         options = ["--raftq-server", cluster.addresses[1], "--raftq-ca", str(cluster.ca), "--raftq-token-file", "token"]
         options += ["--raftq-queue", "unserved", "--nolock", "--rerun-incomplete"]
+
         workflow.start(TRIVIAL_WORKFLOW, *options)
         abandoned = workflow.wait_for_log(r"as raftq job (\d+)")[1]
         workflow.process.kill()
         workflow.wait()
+
         for roles, error in [("submit", "cannot see whether an earlier run"), ("read,submit", "cannot cancel raftq job")]:
             (tmp_path / "colleague").write_text(cluster.create_token("colleague", roles))
             workflow.start(TRIVIAL_WORKFLOW, *options, "--raftq-token-file", "colleague")

@@ -38,6 +38,7 @@ class Executor(RemoteExecutor):
     def __post_init__(self) -> None:
         if self.workflow.remote_execution_settings.immediate_submit:
             raise WorkflowError("cannot use --immediate-submit with raftq: jobs would start before their inputs exist")
+
         self._settings: ExecutorSettings = self.executor_settings
         try:
             self._client = raftq.Client(
@@ -45,11 +46,13 @@ class Executor(RemoteExecutor):
             )
         except ValueError as error:
             raise WorkflowError(f"cannot configure the raftq client: {error}") from None
+
         self._run = Run(self._client, self.logger, self.workflow.persistence.aux_path)
         try:
             self._run.start()
         except (raftq.Error, OSError) as error:
             raise WorkflowError(f"cannot check for the raftq jobs of earlier runs: {error}") from None
+
         self._group = self._run.group
         #: The jobs that may still be active, including those whose submission has an unknown outcome.
         self._unfinished: set[int] = set()
@@ -104,11 +107,13 @@ class Executor(RemoteExecutor):
                 self._reject(job, error)
         if not specs:
             return
+
         self._unfinished.update(job.jobid for job in specs)
         try:
             results = self._client.submit_each(specs.values())
         except raftq.Error as error:
             raise WorkflowError(f"cannot submit jobs to raftq: {error}") from None
+
         for job, result in zip(specs, results, strict=True):
             if isinstance(result, raftq.ApiError):
                 self._reject(job, result)

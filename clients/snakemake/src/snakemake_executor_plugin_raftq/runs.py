@@ -38,14 +38,16 @@ class Run:
         """Returns once no dead run has an unfinished job. Raises `WorkflowError`, `raftq.Error` or `OSError`."""
         identity = self._client.request("GET", "/v1/auth")["you"]
         self._directory.mkdir(parents=True, exist_ok=True)
-        dead = [file for file in self._directory.iterdir() if RUN_GROUP.fullmatch(file.name) and not _is_locked(file)]
+        dead_run_files = [file for file in self._directory.iterdir() if RUN_GROUP.fullmatch(file.name) and not _is_locked(file)]
         if identity and ROLES_THAT_SEE_ALL_JOBS.isdisjoint(identity["roles"]):
-            for file in dead:
+            for file in dead_run_files:
                 _require_owner(file, identity["user"])
+
         self._stop_abandoned_jobs()
-        for file in dead:
+        for file in dead_run_files:
             with suppress(OSError):  # Another run was faster, or the file belongs to another user.
                 file.unlink()
+
         self._lock(identity["user"] if identity else "")
 
     def finish(self) -> None:
@@ -77,6 +79,7 @@ class Run:
             # A token may be allowed to see jobs that it can't cancel. The loop below reports those jobs.
             with suppress(raftq.Forbidden):
                 self.cancel(group, f"replaced by the Snakemake run {self.group}")
+
         canceled = set(abandoned)
         while abandoned:
             abandoned = {group: jobs for group, jobs in self._abandoned_jobs().items() if group in canceled}
