@@ -45,11 +45,13 @@ def outcomes(node: Node) -> None:
         group = f"batch-{action}"
         failed, _ = node.submit(member(group, unique=group), member(group))
         submit_callbacks(node, group)
+
         if action == "leave":
             node.edit(failed, groups=["elsewhere"])
         elif action == "cancel":
             node.act(failed, "cancel")
         node.fail(node.claim(ids=[failed]))
+
         if action in ("delete", "archive", "retry"):
             node.bulk(action, {"ids": [failed]})
         elif action == "rerun":
@@ -57,6 +59,7 @@ def outcomes(node: Node) -> None:
             node.bulk("retry", {"group": group})
         elif action == "resubmit":
             node.submit(member(group, unique=group))
+
         node.finish_all("member", "callback")
         expose_outcome(node, group)
 
@@ -86,10 +89,12 @@ def batch_boundaries(node: Node) -> None:
             node.bulk(ending, {"group": group})
         node.submit(member(group))
         expose_outcome(node, group)
+
     node.succeed(node.claim(ids=node.submit(member("stale-success"))))
     node.fail(node.claim(ids=node.submit(member("stale-error"))))
     for group in ("stale-success", "stale-error"):
         node.bulk("delete", {"group": group, "queue": "member"})
+
     node.restart(node.level, DAY_MS)
     node.wait_for_tick()
     expose_outcome(node, "stale-success")
@@ -101,12 +106,15 @@ def sweeps(node: Node) -> None:
     jobs = node.submit(*(member("grid", index=index, params={"rate": index / 10}, max_fails=2) for index in range(8)))
     submit_callbacks(node, "grid")
     node.edit(jobs[7], index=70, params={"seed": 1})
+
     leases = node.claim(queues=["member"], max=3)
     node.fail(leases[:2])
     node.report(leases[2:], "release")
+
     node.submit(member("grid", index=8, max_fails=2))
     node.bulk("unhold", {"group": "grid", "index": "3-4"})
     node.finish_all("member", "callback")
+
     node.bulk("edit", {"group": "grid", "index": [5, 6]}, set={"priority": 4})
     node.act(jobs[0], "rerun", set={"params": {"rate": 1}})
     node.bulk("retry", {"group": "grid"})
@@ -120,29 +128,36 @@ def batches_of_users(node: Node) -> None:
     roles = ["--role", "submit", "--role", "work", "--role", "read"]
     north, south = (node.create_token(name, *roles, "--tenant", name) for name in ("north", "south"))
     backup = node.create_token("backup", "--role", "backup")
+
     node.token = admin
     node.put("/v1/auth", mode="require", same_user=True)
     node.put("/v1/queues/member", fair=True)
+
     node.token = north
     failed, edited, *_ = node.submit(*[member("common", max_fails=1)] * 2, member("common", unique="common"), member("other"))
     node.submit(member("common", tenant="south"))
     node.edit(edited, tenant="south")
     node.fail(node.claim("north", ids=[failed]))
     submit_callbacks(node, "common")
+
     node.token = south
     node.submit(*[member("common", max_fails=1)] * 2, member("common", unique="common"))
     node.signal(edited, "foreign")
     node.call("POST", "/v1/groups/common/reset", {})
     submit_callbacks(node, "common")
+
     node.token = backup
     node.call("POST", "/v1/cluster/backup/confirm", {})
     node.submit(member("common"))
+
     node.token = admin
     node.call("PATCH", f"/v1/tokens/{south.split('_')[1]}", {"tenant": None})
     expose_outcome(node, "common")
     node.bulk("unhold", {"group": "common"})
+
     node.token = south
     node.submit(member("common", tenant="west"))
+
     node.token = admin
     node.finish_all("member", "callback")
     node.put("/v1/auth", mode="off")

@@ -71,6 +71,7 @@ def retained_changes(body: bytes) -> Iterator[bytes]:
             end += 4 + struct.unpack_from("<I", body, end)[0]
         elif kind == EXTERNAL_RANGE:
             end += 3 * 8
+
         if kind == RECORD or (kind == METADATA and number != PURGED_KEY):
             yield body[start:end]
         start = end

@@ -10,10 +10,12 @@ def start_time_edits(node: Node) -> None:
     delayed = task("edited", delay_ms=DAY_MS)
     jobs = node.submit(delayed, delayed, task("edited"), task("edited", depends=after(dependency)), delayed)
     node.act(jobs[4], "bury")
+
     node.edit(jobs[0], delay_ms=None)
     node.edit(jobs[1], delay_ms=None, run_at_ms=node.now_ms() - 1000)
     node.bulk("edit", {"ids": jobs[2:4]}, set={"delay_ms": DAY_MS})
     node.edit(jobs[4], delay_ms=10)
+
     node.act(jobs[4], "kick")
     node.wait_for_tick()
     node.finish_all("elsewhere", "edited")
@@ -35,11 +37,13 @@ def retention(node: Node) -> None:
     node.finish_all("expired")
     node.bulk("archive", {"ids": jobs[:50]})
     node.submit(task("elsewhere", depends=after(jobs[60]), delay_ms=DAY_MS))
+
     node.pass_time(1100)
     node.put("/v1/policy", archive_after_ms=1000, delete_after_ms=1000)
     for _ in range(8):
         node.submit(*(task("elsewhere", depends=after(job)) for job in jobs[::100]))
         node.wait_for_tick()
+
     node.put("/v1/policy", archive_after_ms=30 * DAY_MS, delete_after_ms=60 * DAY_MS)
     node.finish_all("elsewhere")
 

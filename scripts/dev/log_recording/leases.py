@@ -34,18 +34,22 @@ def time_limits(node: Node) -> None:
     canceled = task("limited", grace_s=0.3)
     jobs = node.submit(*[overdue] * 4, {**overdue, "rerun_on_loss": False}, *[canceled] * 3)
     leases = node.claim(ids=jobs, lease_ms=1500)
+
     node.bulk("cancel", {"ids": jobs[5:]}, kill=True)
     # A repeated cancellation has no grace period.
     node.act(jobs[7], "cancel", kill=True)
+
     node.pass_time(100)
     node.report(leases, "touch")
     node.succeed(leases[:1])
     node.report([leases[1], leases[5]], "release")
     node.fail(leases[2:3], "time")
+
     node.pass_time(400)
     node.report(leases[3:], "touch")
     node.pass_time(1500)
     node.finish_all("limited")
+
     node.bulk("kick", {"ids": jobs})
     node.finish_all("limited")
 
@@ -54,13 +58,16 @@ def recalls(node: Node) -> None:
     node.register("small", ["recall"])
     jobs = node.submit(*[task("recall")] * 8, task("recall", lost_limit=1), task("recall", rerun_on_loss=False))
     leases = node.claim("small", queues=["recall"], max=10, prefetch=10, lease_ms=1000)
+
     node.bulk("hold", {"ids": jobs[0:3]}, reason="not yet")
     node.bulk("cancel", {"ids": jobs[3:6]})
     node.act(jobs[0], "bury")
+
     node.report(leases, "touch")
     node.report([leases[0], leases[3]], "release", cause="unstarted")
     node.report([leases[1], leases[4]], "start")
     node.succeed([leases[1], leases[4]])
+
     node.pass_time(1100)
     node.finish_all("recall")
     node.bulk("unhold", {"ids": jobs})
@@ -75,10 +82,12 @@ def dead_processes(node: Node) -> None:
         node.claim("crashing", instance=instance, queues=["crash"])
         node.call("POST", "/v1/workers/crashing/evict", {"instance": instance})
         node.wait_for_tick()
+
     for worker in ("crashing", "spare", "crashing"):
         leases += node.claim(worker, queues=["crash"])
     node.succeed(leases)
     node.succeed(node.claim("spare", queues=["crash"]))
+
     node.register("medium", ["crash"])
     node.call("POST", "/v1/workers/medium/pause", {})
     node.call("POST", "/v1/workers/medium/evict", {"force": True})

@@ -40,14 +40,17 @@ class Node:
         self.process: subprocess.Popen[bytes] | None = None
         self.wall_offset_ms = START_MS - round(time.time() * 1000)
         self.level = 1
+
         self.tls: ssl.SSLContext | None = None
         self.token: str | None = None
         self.user: str | None = None
         #: The running job in whose name requests are sent.
         self.parent_job: int | None = None
+
         self.requests = 0
         self.last_job = 0
         self.outcomes: collections.Counter[str] = collections.Counter()
+
         config = f'id = 1\ndata_dir = "{directory}/data"\n[[member]]\nid = 1\napi = "{self.api}"\npeer = "{free_address()}"\n'
         (directory / "node.toml").write_text(config + '[pool]\nsize = 2\n[raft]\nprofile = "test"\n')
 
@@ -98,6 +101,7 @@ class Node:
         if self.parent_job:
             headers["raftq-parent-job"] = str(self.parent_job)
         headers |= {name.replace("_", "-"): value for name, value in extra_headers.items()}
+
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(self.url(path), data, headers, method=method)
         try:
@@ -105,6 +109,7 @@ class Node:
                 result = json.load(response)
         except urllib.error.HTTPError as error:
             result = json.load(error)
+
         if method != "GET":
             self.outcomes.update(item["error"]["code"] if "error" in item else "ok" for item in result.get("results", [result]))
         return result

@@ -27,6 +27,7 @@ def devices(node: Node) -> None:
         node.fail(claim([1, 1, 1], gpu_jobs_only=True))
         node.wait_for_tick()
     node.succeed(claim([1, 1, 1]))
+
     node.call("POST", "/v1/workers/gpus/pause", {"gpus": ["GPU-a"]})
     node.call("POST", "/v1/workers/gpus/pause", {"gpus": ["GPU-unknown"]})
     node.submit(gpu_job(0.5), gpu_job(0.25), gpu_job(1), gpu_job(2), gpu_job(3))
@@ -34,9 +35,11 @@ def devices(node: Node) -> None:
         node.succeed(claim([1, 1, 1]))
     node.call("POST", "/v1/workers/gpus/resume", {"gpus": ["GPU-a"]})
     node.succeed(claim([1, 1, 1]))
+
     node.submit(gpu_job(1, needs={"cores": 3}), gpu_job(3, needs={"cores": 1}), task("gpu", needs={"cores": 4}))
     for _ in range(3):
         node.succeed(claim([1, 1, 1], free=WORKERS["medium"], largest_first=True, max=1))
+
     node.call("DELETE", "/v1/workers/gpus")
 
 
@@ -62,6 +65,7 @@ def backfilling(node: Node) -> None:
             node.succeed(running)
             for _ in range(3):
                 node.succeed(claim(4))
+
     node.put("/v1/limits/left", max=1)
     node.put("/v1/limits/right", max=1)
     node.submit(narrow(600, limits=["left"]))
@@ -71,6 +75,7 @@ def backfilling(node: Node) -> None:
     node.succeed(claim(3))
     node.succeed(running)
     node.finish_all("backfill")
+
     # A job is protected from later jobs of its own priority only after it has waited for a minute.
     node.submit(narrow(600), task("backfill", needs={"cores": 4}))
     running = claim(4)
@@ -80,6 +85,7 @@ def backfilling(node: Node) -> None:
         node.succeed(claim(3))
     node.succeed(running)
     node.finish_all("backfill")
+
     node.call("DELETE", "/v1/workers/backfill")
 
 
@@ -108,11 +114,13 @@ def departed_workers(node: Node) -> None:
     (job,) = node.submit(task("twins", shell="work", needs={"cores": 1}, backoff=SHORT_BACKOFF))
     node.fail(node.claim("twin-1", queues=["twins"], free=WORKERS["medium"]), "cwd_missing", process_started=False)
     node.call("DELETE", "/v1/workers/twin-2")
+
     for _ in range(2):
         node.wait_for_tick()
         node.succeed(node.claim("twin-1", queues=["twins"], free=WORKERS["medium"]))
         node.bulk("kick", {"ids": [job]})
         node.restart(node.level, 0)
+
     node.call("DELETE", "/v1/workers/twin-1")
     node.finish_all("twins")
 

@@ -57,6 +57,7 @@ class RandomWorkflows(RandomWorkload):
         if self.random.random() < 0.25:
             endings: list[Json] = [{"abandoned": True}, {"error": "failed", "reason": pick(["exception", "canceled", "time"])}]
             return step(name, step_type, **pick(endings), **({"children": 2} if step_type == "children" else {}))
+
         if step_type == "children":
             return children(name, self.workflow_spec(), self.workflow_spec())
         if step_type == "signal":
@@ -81,6 +82,7 @@ class RandomWorkflows(RandomWorkload):
     def end_run(self) -> None:
         if not self.leases:
             return
+
         pick = self.random.choice
         leases = [self.leases.pop(self.random.randrange(len(self.leases)))]
         ending = pick(["suspend", "suspend", "success", "success", "failure", "failure", "release"])
@@ -118,6 +120,7 @@ class RandomWorkflows(RandomWorkload):
         pick = self.random.choice
         group = pick(GROUPS)
         action = pick(["members", "members", "callback", "callback", "batches", "reset", "replace", "retry", "cancel"])
+
         if action == "members":
             rows = self.random.sample(range(6), 3)
             members = [task("entities", groups=[group], unique=f"row {row}", index=row, retries=0, max_fails=3) for row in rows]

@@ -75,12 +75,14 @@ class RandomWorkload:
     def report(self) -> None:
         if not self.leases:
             return
+
         leases = [self.leases.pop(self.random.randrange(len(self.leases)))]
         action = self.random.choice(["success", "success", "failure", "failure", "failure", "touch", "release", "bury"])
         usage = {"wall_ms": self.random.choice([50, 90_000]), "peak_ram_mb": self.random.choice([30, 2500])}
         if action in ("release", "bury"):
             self.node.report(leases, action, **self.sample({"priority": 2, "reason": "not here"}, 0.3))
             return
+
         self.node.report(leases, "start")
         if action == "success":
             self.node.succeed(leases, **usage, **self.sample({"jobs": [self.spec()], "remove": True, "result": [1]}, 0.15))

@@ -22,6 +22,7 @@ def failures(node: Node) -> None:
     """Reports each failure reason on one worker after another, until the retries are exhausted."""
     for worker in WORKERS:
         node.register(worker, ["failures", *QUEUES])
+
     needs = {"cores": 1, "ram_mb": 800, "time_s": 60}
     for number, reason in enumerate(FAIL_REASONS):
         common = task("failures", shell="work", retries=2, backoff=SHORT_BACKOFF, needs=needs)
@@ -32,6 +33,7 @@ def failures(node: Node) -> None:
             node.fail(leases[:1], reason, exit_code=127 + number % 3, wall_ms=500, peak_ram_mb=850)
             node.fail(leases[1:], reason, error="there is no space left in /scratch")
             node.bulk("kick", {"ids": jobs, "status": "delayed"})
+
         node.act(jobs[0], "bury", reason="held after a failure")
         node.edit(jobs[0], needs=needs)
         node.edit(jobs[2], comment="edited", needs={"ram_mb": 900})
@@ -61,15 +63,18 @@ def dependencies(node: Node) -> None:
         task("graph", ops=[{"kind": "task"}, {"kind": "task", "depends": after(-3, "success"), "priority": 5}]),
     )
     node.submit(task("graph", depends=after("group:stage")))
+
     cycle = [task("graph", depends=after(f"@{other}"), **{"as": name}) for name, other in ("ab", "ba")]
     node.submit(*cycle, task("graph"))
     node.submit(*cycle, task("graph"), atomic=True)
+
     node.fail(node.claim(ids=[first]))
     node.act(first, "archive")
     node.act(second, "kick")
     node.bulk("kick", {"queue": "graph", "archived": True})
     node.act(first, "rerun")
     node.call("DELETE", f"/v1/jobs/{first}")
+
     for _ in range(4):
         node.succeed(node.claim(queues=["graph"]))
 
@@ -88,12 +93,15 @@ def resubmitted_lists(node: Node) -> None:
     original = submit_list(0, once=node.level >= 4)
     node.succeed(node.claim(ids=original[:1]))
     node.fail(node.claim(ids=[*original[1:3], original[4]]))
+
     for revision in range(1, 4):
         submit_list(revision, once=True)
         node.act(original[3], "kick")
         node.fail(node.claim(queues=["list"], max=2), retryable=False)
+
     submit_list(4, once=True, earlier=node.last_job)
     submit_list(5)
+
     node.claim(ids=node.submit(task("list", unique="until-start", unique_until="start")))
     node.submit(task("list", unique="until-start", unique_until="start"))
 
@@ -104,18 +112,22 @@ def deferred_children(node: Node) -> None:
     (dependency,) = node.submit(task("parent"))
     children = [task("child", limits=["children:1"], unique="child"), task("child", depends=after(dependency, "success"))]
     cycle = [task("child", depends=after(f"@{other}"), **{"as": name}) for name, other in ("ab", "ba")]
+
     node.put("/v1/drain", drained=True, reason="maintenance")
     node.submit(task("parent"))
     node.succeed(parents[:1], jobs=children)
     node.succeed(parents[1:2], jobs=[*cycle, {"nonsense": 1}])
     node.act(dependency, "cancel")
     node.call("DELETE", f"/v1/jobs/{dependency}")
+
     node.put("/v1/drain", drained=False)
     node.wait_for_tick()
+
     node.put("/v1/policy", live_jobs_max=1)
     node.succeed(parents[2:3], jobs=[task("child")] * 5)
     node.succeed(parents[3:4], jobs=children, atomic_children=True)
     node.submit(task("parent"))
+
     node.put("/v1/policy", live_jobs_max=100_000)
     node.succeed(parents[4:], jobs=children, remove=node.level >= 4)
     node.wait_for_tick()
@@ -127,9 +139,11 @@ def resources(node: Node) -> None:
     node.register("medium", ["sized"])
     node.register("small", ["sized"], kinds=["task"])
     node.submit(task("sized", needs={"ram_mb": 5000}), task("sized", needs={"cores": 64}), task("sized", shell="work"))
+
     for peak in (2900, 40, 50):
         learned = task("sized", resource_group="learned", needs={"ram_mb": 100, "time_s": 60})
         node.succeed(node.claim(ids=node.submit(learned)), wall_ms=peak * 100, cpu_ms=peak * 150, peak_ram_mb=peak)
+
     # Small jobs keep arriving while a wide job of a higher priority waits for the whole worker.
     for time_s in (60, 7200, 100_000):
         narrow = task("sized", needs={"cores": 1, "time_s": time_s})
@@ -138,6 +152,7 @@ def resources(node: Node) -> None:
         running += node.claim("medium", queues=["sized"], free={"cores": 3, "ram_mb": 2000})
         node.succeed(running)
         node.succeed(node.claim("medium", queues=["sized"], free=WORKERS["medium"]))
+
     node.call("DELETE", "/v1/workers/medium")
     node.wait_for_tick()
     node.register("large", ["sized", *QUEUES])
@@ -153,14 +168,17 @@ def schedules(node: Node) -> None:
     node.put("/v1/schedules/nightly", cron="30 2 * * *", time_zone="Europe/Berlin", missed="once", spec=spec)
     node.put("/v1/schedules/minutely", cron="* * * * *", missed="skip", spec=spec)
     node.put("/v1/schedules/often", every_ms=5000, if_absent=True, spec=spec)
+
     for action in ("pause", "run", "resume", "run"):
         node.call("POST", f"/v1/schedules/nightly/{action}", {})
+
     for clock_change_ms in (2 * DAY_MS, -DAY_MS):
         node.fail(node.claim(queues=["scheduled"], wait_ms=3000))
         node.submit(task("scheduled", run_at_ms=node.now_ms() + DAY_MS), {"sleep": 2})
         node.restart(node.level, clock_change_ms)
         node.wait_for_tick()
     node.succeed(node.claim(queues=["scheduled"], wait_ms=3000))
+
     for name in ("often", "unique"):
         node.call("DELETE", f"/v1/schedules/{name}")
 
@@ -182,6 +200,7 @@ def tokens(node: Node, workload: RandomWorkload) -> None:
     scoped = node.create_token("scoped", *roles, "--queue", "red")
     users = [scoped, node.create_token("wide", *roles), node.create_token("prefix", *roles[:4], "--queue", "g*")]
     users.append(node.create_token("gateway", "--role", "submit", "--role", "work", "--role", "read", "--speaks-for-others"))
+
     for mode in ({"mode": "observe"}, {"mode": "require", "same_user": True}):
         node.token = admin
         node.put("/v1/auth", **mode)
@@ -190,16 +209,19 @@ def tokens(node: Node, workload: RandomWorkload) -> None:
             node.user = workload.random.choice(["guest", "wide"]) if node.token == users[-1] else None
             workload.step()
         node.user = None
+
     node.token = admin
     path = f"/v1/tokens/{scoped.split('_')[1]}"
     node.call("PATCH", path, {"name": "edited", "queues": ["blue"]})
     node.token = scoped
     workload.run(20)
+
     node.token = admin
     node.call("POST", f"{path}/revoke", {"release": True})
     node.call("DELETE", path, {})
     node.call("POST", f"/v1/tokens/{users[1].split('_')[1]}/revoke", {"at": node.now_ms() + 50})
     node.wait_for_tick()
+
     node.put("/v1/auth", mode="off")
     node.token = None
 
@@ -213,14 +235,17 @@ def shared_resources(node: Node) -> None:
     leases = node.claim(queues=["shared"], free=WORKERS["large"], named_resources={"gpu": [1, 1]}, largest_first=True)
     node.fail(leases[:2], signal=9, process_started=True, delay_limit={"name": "mail", "delay_ms": 1})
     node.succeed(leases[2:])
+
     for policy in ("keep", "replace", "retry_failed", "add_if_failed", "skip_succeeded"):
         for body in ("old", "new", "newest"):
             node.submit(task("conflicts", unique=policy, on_conflict=policy, body=body, retries=0))
             if body == "new":
                 node.fail(node.claim(queues=["conflicts"]))
+
     members = node.submit(*[task("sweep", groups=["sweep"], max_fails=2, retries=0)] * 5)
     node.fail(node.claim(queues=["sweep"], max=2), process_started=False)
     node.act(members[0], "rerun")
+
     node.submit(*[task("prefetched")] * 6)
     node.register("small", ["prefetched"])
     node.report(node.claim("small", queues=["prefetched"], max=4, prefetch=3)[:2], "release")

@@ -91,6 +91,7 @@ def shared_children(node: Node) -> None:
         job, lease = start(node)
         suspend(node, lease, shared)
         parents.append(job)
+
     node.act(parents.pop(0), "cancel")
     child = node.claim(queues=["part"])
     node.fail(child, "exception", summary="out of stock")

@@ -45,6 +45,7 @@ def indexed_sections() -> list[Section]:
         elif line.startswith(("### ", "| ")):
             current = Section(parse_table_row(line)[0] if line.startswith("|") else line.removeprefix("### "))
             sections[-1].groups.append(current)
+
         # An indented line continues a list item.
         if line.startswith(("- ", "  ", "| ")):
             pages = [(DOCS / target).resolve() for target in PAGE_LINK.findall(line)]

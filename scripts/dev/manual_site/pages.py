@@ -43,9 +43,11 @@ def write_pages(directory: Path) -> None:
     while pending:
         source = pending.pop()
         written.add(source)
+
         linked: set[Path] = set()
         text = markdown_page(source, linked) if source.suffix == ".md" else listing_page(source)
         pending |= linked - written
+
         destination = directory / site_path(source)
         destination.parent.mkdir(parents=True, exist_ok=True)
         destination.write_text(text, encoding="utf-8")

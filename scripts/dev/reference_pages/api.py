@@ -83,6 +83,7 @@ def operation_blocks(operation: Json, specification: Json, writer: SchemaWriter)
         facts.append(f"[Headers](#request-headers): {', '.join(headers)}.")
     if body := operation.get("requestBody"):
         facts.append(f"{'Body' if body.get('required') else 'Optional body'}: {content_type(body, writer)}.")
+
     for status, response in operation["responses"].items():
         if status == "default":
             continue

@@ -50,6 +50,7 @@ def command_blocks(binary: Path, command: list[str]) -> Iterator[str]:
             text = text.replace("\n" + section[0], "")
         elif section["heading"] == "Commands":
             subcommands = commands(section["body"])
+
     yield f"{'#' * (len(command) + 2)} `raftq {' '.join(command)}`"
     yield code_block(text)
     for name in subcommands:

@@ -91,6 +91,7 @@ def constraints(schema: Json) -> Iterator[str]:
             yield f"{label}: at most {high:,}." if low is None else f"{label}: {low:,} to {high:,}."
         elif low:
             yield f"{label}: at least {low:,}."
+
     if "pattern" in schema:
         yield f"Pattern: `{schema['pattern']}`."
     if examples := [example for part in [schema, *alternatives(schema)] for example in part.get("examples", [])]:
