@@ -89,12 +89,14 @@ def slow_follower(directory: Path, seed: int, megabytes: float) -> str:
         bytes_before, started = sum(link.delivered_bytes for link in inbound), time.monotonic()
         router.set_conditions(address, slow)
         cluster.spawn(follower)
+
         transfer_seconds = sum(sizes) * 8 / (slow.megabits_per_second * 1e6)
         for _ in poll_for(30 + 3 * transfer_seconds):
             status = cluster.request("GET", "/v1/cluster", node=cluster.leader())
             applied = next(member["applied"] or 0 for member in status["members"] if member["id"] == follower)
             if applied >= committed:
                 break
+
         received_bytes = sum(link.delivered_bytes for link in inbound) - bytes_before
         summary = (
             f"node {follower} reached entry {applied} of {committed} in {time.monotonic() - started:.0f} s, and received "
@@ -103,6 +105,7 @@ def slow_follower(directory: Path, seed: int, megabytes: float) -> str:
         )
         if applied < committed:
             raise Violation(f"the follower did not catch up: {summary}")
+
         # So far, this is only the leader's view. Wait until the follower itself serves a linearizable read.
         cluster.start()
     return summary
@@ -154,9 +157,11 @@ def start_worker(cluster: Cluster, host: Host, queue: str) -> Iterator[None]:
     command = [*host.command_prefix, str(cluster.program), "--server", cluster.servers, "--ca", str(cluster.ca)]
     command += ["worker", "--name", name, "--queue", queue, "--slots", str(QUEUE_SLOTS[queue])]
     command += ["--scratch-dir", str(cluster.directory)]
+
     environment = {**clean_environment(), "RAFTQ_TOKEN": cluster.create_token(name, "work")}
     with (cluster.directory / f"{name}.log").open("wb") as log:
         worker = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
     try:
         yield
         # Otherwise, the pool could finish the workload by itself and hide the failure.
@@ -174,9 +179,11 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--long", action="store_true")
     parser.add_argument("--seconds", type=float)
     parser.add_argument("--seed", type=int)
+
     arguments = parser.parse_intermixed_args()
     if unknown := [name for name in arguments.scenarios if name not in SCENARIOS]:
         parser.error(f"unknown scenario '{unknown[0]}': expected {' or '.join(SCENARIOS)}")
+
     if arguments.seconds is None:
         arguments.seconds = 300 if arguments.long else 8
     if arguments.seed is None:

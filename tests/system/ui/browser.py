@@ -38,12 +38,14 @@ class Browser:
         self._reservation = reserve_port("127.0.0.1")
         port = self._reservation.getsockname()[1]
         self._driver = subprocess.Popen(["chromedriver", f"--port={port}"], stdout=subprocess.DEVNULL)
+
         flags = ["--headless=new", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking"]
         flags += ["--disable-component-update", "--disable-sync", f"--user-data-dir={profile}", *extra_flags]
         if os.geteuid() == 0:
             flags.append("--no-sandbox")
         capabilities = {"goog:chromeOptions": {"args": flags}, "goog:loggingPrefs": {"browser": "ALL"}}
         capabilities["timeouts"] = {"script": 90_000}
+
         base = f"http://127.0.0.1:{port}"
         try:
             until("chromedriver responds", lambda: send_json("GET", f"{base}/status"))

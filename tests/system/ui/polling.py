@@ -22,6 +22,7 @@ def until(description: str, probe: Callable[[], Result | None], timeout_s: float
                 return result
         except (OSError, LookupError, AssertionError) as error:
             cause = error
+
         if time.monotonic() > deadline:
             raise AssertionError(f"timed out after {timeout_s} s: {description}") from cause
         # Slow probes indicate a busy machine, where frequent polling would only add to the load.

@@ -12,18 +12,20 @@ import termios
 
 
 def terminal(command: list[str], width: int, height: int) -> str:
-    """What a command prints on a terminal of this size, with its colours."""
-    ours, theirs = pty.openpty()
-    fcntl.ioctl(theirs, termios.TIOCSWINSZ, struct.pack("HHHH", height, width, 0, 0))
-    done = subprocess.Popen(command, stdout=theirs, stderr=theirs, stdin=theirs, env={**os.environ, "TERM": "xterm-256color"})
-    os.close(theirs)
+    """Returns what a command prints on a terminal of this size, including the color codes."""
+    controller, device = pty.openpty()
+    fcntl.ioctl(device, termios.TIOCSWINSZ, struct.pack("HHHH", height, width, 0, 0))
+    process = subprocess.Popen(command, stdout=device, stderr=device, stdin=device, env={**os.environ, "TERM": "xterm-256color"})
+    os.close(device)
+
     text = b""
     try:
-        while part := os.read(ours, 65536):
+        while part := os.read(controller, 65536):
             text += part
     except OSError:
-        pass  # This is how the end of a terminal reads.
-    done.wait()
+        pass  # Linux reports EIO instead of EOF once the command has closed the terminal.
+
+    process.wait()
     return text.decode().replace("\r\n", "\n")
 
 
@@ -32,9 +34,9 @@ PARTS = re.compile(r"\x1b\[([0-9;?]*)([A-Za-z])|([\r\n])|([^\x1b\r\n]+)")
 
 
 def screen(text: str) -> list[str]:
-    """The lines that are left on the terminal, without colours."""
+    """Returns the lines that remain on the terminal, without colors."""
     lines, row, column = [""], 0, 0
-    for code, act, line_end, written in PARTS.findall(text):
+    for code, command, line_end, written in PARTS.findall(text):
         if written:
             lines[row] = lines[row][:column].ljust(column) + written + lines[row][column + len(written) :]
             column += len(written)
@@ -43,10 +45,10 @@ def screen(text: str) -> list[str]:
             lines += [""] * (row + 1 - len(lines))
         elif line_end == "\r":
             column = 0
-        elif act == "A":
+        elif command == "A":
             row = max(0, row - int(code or 1))
-        elif act == "K":
+        elif command == "K":
             lines[row] = "" if code == "2" else lines[row][:column]
-        elif act == "J":
+        elif command == "J":
             lines[row:] = [lines[row][:column]]
     return [line.rstrip() for line in lines if line.strip()]

@@ -28,9 +28,11 @@ def test_list_large_payload_shows_title_and_run_time_without_downloading_it(page
     raise_error(node)
     submit_call(node, "eve", "x" * 300_000)
     claim(node, "mail")
+
     page.open()
     page.see(".running-jobs", 'send_mail("eve"')
     page.see(".failure", "no such mailbox")
+
     page.open("jobs")
     assert page.see(row(failed), 'send_mail("ann"').count("send_mail") == 1
     page.see_all(f"{row(failed)} .details", ["ValueError: no such mailbox"])
@@ -52,6 +54,7 @@ def test_edit_and_retry_replaces_arguments_exactly_and_shows_result(page: Page, 
     page.fill_dialog("Arguments", '{"args": [007]}')
     page.confirm("Save and retry")
     page.see("dialog [role=alert]", "not valid JSON")
+
     edited = {"function": "tasks:send_mail", "args": [BIG + 2], "kwargs": {"bcc": None}}
     page.fill_dialog("Arguments", json.dumps(edited))
     page.confirm("Save and retry")
@@ -104,16 +107,21 @@ def test_declarations_appear_with_the_worker_the_queue_and_the_deployed_items(pa
     node.request("PUT", "queues/mail", {"delete_after_ms": "never", "failed_jobs_max": 100})
     schedules = {"digest": {"every_ms": 3_600_000, "spec": {"kind": "python:tasks:digest", "queue": "mail"}}}
     node.request("PUT", "applications/shop", {"schedules": schedules, "limits": {"smtp": "5/s"}})
+
     page.open()
     page.see(".failure", summary)
     page.see(".queue-summary", "1 failed, 1 waiting")
+
     page.open("jobs")
     page.see(".job-table", "no worker accepts jobs of kind python:tasks:send_mail in queue mail")
+
     page.open("queues/mail")
     page.see(".page-header", "mailer", "never deletes jobs", "keeps at most 100 failed jobs for a retry")
+
     page.open("workers")
     page.click("[data-key=mailer] summary", "Runs 1 function")
     page.see("[data-key=mailer] .functions", "tasks:digest")
     page.see(".limits", "deployed by shop")
+
     page.open("schedules/digest")
     page.see(".schedule-facts", "Deployed by", "shop")

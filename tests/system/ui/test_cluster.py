@@ -29,56 +29,62 @@ def test_change_settings_shows_new_values(page: Page, node: Node) -> None:
 
 @pytest.mark.parametrize("cluster_size", [3])
 def test_watch_failover_from_follower_shows_roles_terms_and_lag(page: Page, cluster: Cluster) -> None:
-    old = cluster.leader()
-    own, other = (node_id for node_id in cluster.nodes if node_id != old)
-    node = cluster.nodes[own]
+    old_leader = cluster.leader()
+    page_node, other_follower = (node_id for node_id in cluster.nodes if node_id != old_leader)
+    node = cluster.nodes[page_node]
     page.url = node.url
     page.requests_refreshes = False
+
     page.open("cluster")
-    page.see(member(old, "leader"))
-    page.see(member(other, "follower"), "in sync")
+    page.see(member(old_leader, "leader"))
+    page.see(member(other_follower, "follower"), "in sync")
     page.see(".cluster-summary", "3 of 3", "tolerates 1 failure")
     assert page.browser.run(ANIMATIONS) > 0
     page.browser.devtools("Emulation.setEmulatedMedia", features=[{"name": "prefers-reduced-motion", "value": "reduce"}])
 
-    cluster.kill(old)
+    cluster.kill(old_leader)
     job = node.submit_delayed()
-    new, term = cluster.leader(), node.get("cluster")["term"]
-    page.see(member(new, "leader"), f"Term {term}")
+    new_leader, term = cluster.leader(), node.get("cluster")["term"]
+    page.see(member(new_leader, "leader"), f"Term {term}")
     assert page.browser.run(ANIMATIONS) == 0
-    assert "Make leader" not in page.see(member(old, "unreachable"), "Lag ~", "entr")
-    page.see(".events li", f"Node {new} became the leader", f"Term {term}", f"took over from node {old}")
-    page.see(f".lane[aria-label^='Node {old}: leader'][aria-label$='then unreachable']")
+    assert "Make leader" not in page.see(member(old_leader, "unreachable"), "Lag ~", "entr")
+    page.see(".events li", f"Node {new_leader} became the leader", f"Term {term}", f"took over from node {old_leader}")
+    page.see(f".lane[aria-label^='Node {old_leader}: leader'][aria-label$='then unreachable']")
     # Jobs still run, so the banner is amber and not red.
-    page.see(".banner.warning", f"Node {old}")
+    page.see(".banner.warning", f"Node {old_leader}")
     page.audit()
+
     page.open("jobs")
     page.see(row(job))
     page.open("workers")
-    page.see(".worker", f"Node {old} is unreachable")
+    page.see(".worker", f"Node {old_leader} is unreachable")
 
     # A new page has not seen the failover, so it cannot date it.
     page.open("cluster")
     page.reload()
-    page.see(".events li", f"Node {new} is the leader", "earlier")
-    page.see(".events li", f"Node {old} is unreachable", "earlier")
+    page.see(".events li", f"Node {new_leader} is the leader", "earlier")
+    page.see(".events li", f"Node {old_leader} is unreachable", "earlier")
     page.see_none(".events time")
-    cluster.start()
-    page.see(".events li:has(time)", f"Node {old} is back", "Down for at least")
-    page.see(member(old, "follower"), "in sync")
-    page.click(f"{member(old, 'follower')} button", "Make leader")
-    page.confirm("Make leader")
-    page.see(member(old, "leader"))
 
-    cluster.kill(other)
-    cluster.kill(old)
+    cluster.start()
+    page.see(".events li:has(time)", f"Node {old_leader} is back", "Down for at least")
+    page.see(member(old_leader, "follower"), "in sync")
+
+    page.click(f"{member(old_leader, 'follower')} button", "Make leader")
+    page.confirm("Make leader")
+    page.see(member(old_leader, "leader"))
+
+    cluster.kill(other_follower)
+    cluster.kill(old_leader)
     page.see(".vacancy", "No leader", "An election needs 2 of 3 votes.")
     page.see(".banner.critical", "The cluster has no leader")
-    cluster.kill(own)
-    page.see(member(own, "unreachable"), "Reconnecting")
-    page.see(".banner.critical", f"Cannot reach node {own}")
-    page.see(f".banner a[href='{cluster.nodes[other].url}/#/cluster']", f"Open node {other}")
+
+    cluster.kill(page_node)
+    page.see(member(page_node, "unreachable"), "Reconnecting")
+    page.see(".banner.critical", f"Cannot reach node {page_node}")
+    page.see(f".banner a[href='{cluster.nodes[other_follower].url}/#/cluster']", f"Open node {other_follower}")
     page.see_none(".stale")
+
     page.browser.emulate(360, 800, "dark")
     page.audit()
 

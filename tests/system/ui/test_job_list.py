@@ -19,14 +19,17 @@ def test_tabs_mixed_jobs_show_server_counts_without_scanning(page: Page, node: N
     retrying = node.submit(shell="echo 503 >&2; exit 7", retries=1, backoff={"base_ms": HOUR_MS, "cap_ms": HOUR_MS})
     node.wait_for("delayed", retrying)
     waiting = node.submit(sleep=0, queue="idle")
+
     page.open("jobs")
     page.see_all(".tabs .count", ["10", "1", "1", "1", "1", "2", "2", "1", "1"])
     page.expect(lambda: len(set(page.browser.texts("td.status"))), 8)
     assert not [path for path in page.browser.run("return test.requests") if "similar" in path]
+
     tabs = {"waiting": [waiting], "scheduled": [scheduled], "retrying": [retrying], "on-hold": [held], "failed": failed[::-1]}
     for tab, jobs in tabs.items():
         page.click(f".tabs .{tab}")
         page.see_jobs(*jobs)
+
     page.search("apple")
     page.see_jobs(failed[0])
     page.see_none(".tabs .count")
@@ -41,20 +44,25 @@ def test_search_words_filters_and_ids_find_jobs(page: Page, node: Node) -> None:
     needle = node.submit(shell="echo needle in a haystack", queue="barn")
     setting = node.submit(shell="DAY=2026-11-20 true", queue="barn")
     failed = node.submit_failure("Connection %s", 7)
+
     page.open("jobs")
     page.search("HAYSTACK needle")
     page.see_jobs(needle)
     page.reload()
     page.see_jobs(needle)
+
     for text, job in (("DAY=2026-11-20", setting), ("status = failed and exit_code = 7", failed), ("queue:barn day", setting)):
         page.search(text)
         page.see_jobs(job)
+
     page.open("jobs")
     page.search("state:failed")
     page.see_jobs(failed)
     page.see(row(failed), "exit code 7 · Connection")
+
     page.search("status = soon")
     page.see(".empty", "Invalid search", "soon")
+
     for text, job in ((f"#{needle}", needle), (f"job {failed}", failed)):
         page.search(text)
         page.see(".panel h2", f"Job {job}")
@@ -99,11 +107,13 @@ def test_search_filter_fields_match_server(page: Page, node: Node) -> None:
 def test_search_typing_suggests_known_values(page: Page, node: Node) -> None:
     mail = node.submit_delayed(queue="mail")
     grouped = node.submit_delayed(groups=["spring catalog"])
+
     page.open("queues")
     page.fill("#words", "queue:ma")
     page.see_all("[role=option]", ["queue:mail"])
     page.browser.press(DOWN + ENTER)
     page.see_jobs(mail)
+
     page.open("jobs")
     page.fill("#words", "spri")
     page.click("[role=option]", 'group:"spring catalog"')
@@ -115,15 +125,18 @@ def test_search_archived_jobs_offers_them_and_finds_them_by_time(page: Page, nod
     node.wait_for("success", *jobs)
     for job in jobs:
         node.act("archive", job)
+
     page.open("jobs")
     page.search("scene-")
     page.see(".empty", "3 archived jobs match")
     page.click("a", "Show archived jobs")
     page.see_jobs(*reversed(jobs))
+
     page.choose("Time range", "Yesterday")
     page.see(".empty", "No matching jobs")
     page.open("jobs?ended=today")
     page.see_jobs(*reversed(jobs))
+
     page.open("jobs?archived=true")
     page.search(f"status = success and ended_at > yesterday and id > {jobs[0]}")
     page.see_jobs(jobs[2], jobs[1])
@@ -141,9 +154,11 @@ def test_select_all_matching_cancels_jobs_of_all_pages(page: Page, node: Node) -
     shift_click = "document.querySelector(arguments[0]).dispatchEvent(new MouseEvent('click', { shiftKey: true }))"
     page.browser.run(shift_click, f"{row(jobs[-5])} input")
     assert "Archive" not in page.see(".selection-bar", "5 selected")
+
     page.click("thead input")
     page.click("button", "Select all matching")
     page.see(".selection-bar", "60 selected")
+
     page.click(".selection-bar button", "Cancel")
     page.confirm("Cancel 60 jobs")
     page.see("#notice", "60 jobs canceled")
@@ -191,6 +206,7 @@ def test_list_waiting_jobs_shows_reason_or_position(page: Page, node: Node) -> N
         "the job is left to the other worker",
         lambda: node.field("wait_reasons", missing_program)[0][0]["code"] == "excluded_worker",
     )
+
     node.request("PUT", "limits/license", {"max": 0})
     running = node.submit_all([{"sleep": 3600}] * 2)
     node.wait_for("running", *running)
@@ -204,10 +220,12 @@ def test_list_waiting_jobs_shows_reason_or_position(page: Page, node: Node) -> N
         node.submit(sleep=0, limits=["license"]): "limit group license is full (limit: 0)",
         running[0]: "on pool-1",
     }
+
     page.open(f"jobs/{third}")
     for job, text in expected.items():
         page.see(row(job), text)
     page.see(".panel .callout", "Why the job is waiting", "3 jobs")
+
     page.stub("state=succeeded&order=newest", {"jobs": [{"run_ms": 720_000}] * 5, "next": None})
     page.see(row(third), "3 jobs ahead, starts in about 24 min")
 
@@ -250,12 +268,14 @@ def test_open_job_keeps_rows_in_place(page: Page, node: Node) -> None:
     page.open("jobs")
     page.see_jobs(first)
     before = page.browser.run(top)
+
     page.click("td.id a")
     page.see(".panel h3", "Command")
     second = node.submit_delayed()
     page.see(".new-jobs", "Show 1 new job")
     page.see_jobs(first)
     assert page.browser.run(top) == before
+
     page.click(".new-jobs")
     page.see_jobs(second, first)
 
@@ -264,15 +284,19 @@ def test_press_shortcuts_move_select_open_and_close(page: Page, node: Node) -> N
     older, newer = node.submit_delayed(), node.submit_delayed()
     page.open("jobs")
     page.see_jobs(newer, older)
+
     page.browser.press("jjx")
     page.see(f"{row(older)} input:checked")
+
     page.browser.press("k")
     page.browser.press(ENTER)
     page.see(".panel h2", f"Job {newer}")
     page.see(".panel:focus")
+
     page.browser.press(ESCAPE)
     page.see_none(".panel")
     page.see(f"{row(newer)} a:focus")
+
     page.browser.press("/")
     page.see("#words:focus")
 

@@ -15,9 +15,11 @@ def test_follow_job_with_markup_shows_text_until_success(page: Page, node: Node,
     shell = f"echo '{MARKUP}'; {wait_command(gate)}; echo done"
     page.open("jobs")
     job = node.submit(name=MARKUP, shell=shell, meta={"big": 12345678901234567890123})
+
     page.click(f"{row(job)} b")
     page.see(".panel > header", "running", MARKUP)
     page.see(OUTPUT, MARKUP)
+
     gate.unlink()
     page.see(".panel > header", "succeeded")
     page.see_all(OUTPUT, [f"{MARKUP}\ndone"])
@@ -34,13 +36,16 @@ def test_follow_job_with_markup_shows_text_until_success(page: Page, node: Node,
 def test_change_priority_invalid_value_keeps_error_and_undo_restores(page: Page, node: Node) -> None:
     job = node.submit_delayed()
     page.open(f"jobs/{job}")
+
     page.click(".panel button", "Priority")
     page.fill_dialog("Priority", "urgent-ish\n")
     error = page.see("dialog [role=alert]", "priority")
     page.wait_for_refresh("/v1/queues")
     assert page.see("dialog [role=alert]") == error
+
     page.fill_dialog("Priority", "-7\n")
     page.expect(lambda: node.field("priority", job), [-7])
+
     page.click("#notice button", "Undo")
     page.expect(lambda: node.field("priority", job), [0])
 
@@ -49,12 +54,14 @@ def test_reschedule_changes_start_time_and_start_requires_confirmation(page: Pag
     job = node.submit_delayed()
     [original] = node.field("ready_at", job)
     page.open(f"jobs/{job}")
+
     page.click(".panel button", "Reschedule")
     page.see("dialog")
     chosen = page.browser.run("return Date.parse(document.querySelector('dialog input').value = '2099-01-02T03:04')")
     page.confirm("Save")
     page.see(".panel .callout", "Starts 2 Jan 2099 03:04")
     assert node.field("ready_at", job) == [chosen]
+
     page.click("#notice button", "Undo")
     # A delay uses the cluster clock, so its wall-clock time differs slightly between reads.
     page.expect(lambda: node.field("ready_at", job), [pytest.approx(original, abs=1_000)])
@@ -102,15 +109,18 @@ def test_retry_rejected_by_server_shows_error_until_dismissed(page: Page, node: 
 def test_show_running_job_has_progress_time_and_memory(page: Page, node: Node, gate: pathlib.Path) -> None:
     shell = f"test $RAFTQ_ATTEMPT = 2 || exit 1; echo '::raftq progress 0.4 half the orders'; {wait_command(gate)}"
     job = node.submit(shell=shell, retries=1, backoff={"base_ms": 1}, max_ram_mb=2048, timeout_s=3600)
+
     for route, place in (("jobs", row(job)), ("", ".running-jobs"), (f"jobs/{job}", ".panel")):
         page.open(route)
         page.see(place, "40 % · half the orders", " of 1 h", "MB of 2 GB")
         assert page.browser.run("return document.querySelector(`${arguments[0]} progress`).value", place) == 0.4
+
     is_bar_whole = """
       const bar = document.querySelector("td progress");
       return bar?.offsetWidth > 40 && bar.getBoundingClientRect().right <= bar.closest("td").getBoundingClientRect().right;
     """
     page.expect(lambda: page.browser.run(is_bar_whole))
+
     page.see(".attempts", "Run 1: exit code 1")
     times = node.get(f"jobs/{job}?fields=started_at,run_started_at,run_ms")
     assert times["run_started_at"] > times["started_at"] and times["run_ms"] is None
@@ -123,9 +133,11 @@ def test_submit_from_dialog_keeps_input_on_error_and_opens_job(page: Page, node:
     page.fill_dialog("Working directory", "relative")
     page.browser.press(ENTER)
     page.see("dialog [role=alert]")
+
     page.fill_dialog("Working directory", "/")
     page.confirm("Submit")
     page.see_all(OUTPUT, ["/"])
+
     page.click(".panel button", "Rerun")
     page.see("#notice", "Job 1 resubmitted as job 2")
     node.wait_for("success", 2)
@@ -175,10 +187,12 @@ def test_show_job_with_named_resources_lists_and_edits_them(page: Page, node: No
     page.see("[data-key=parameters]", "lr 0.01 net <b>")
     page.see(row(job), "#0", "0.5 GPU", "license × 2")
     page.see(".panel dl", "Index 0", "0.5 GPU, license × 2", "Tenant acme")
+
     page.click(".panel button", "Edit resources")
     page.fill_dialog("Resource license", "0")
     page.fill_dialog("GPUs", "1.5\n")
     page.see("dialog [role=alert]", "gpu")
+
     page.fill_dialog("GPUs", "2\n")
     page.expect(lambda: node.field("resources", job), [{"gpu": 2}])
 
@@ -207,11 +221,13 @@ def test_edit_and_retry_command_keeps_output_and_gpu_of_earlier_attempt(page: Pa
     job = node.submit(shell="echo 'test_total FAILED'; exit 1", queue="train", resources={"gpu": 1})
     page.open(f"jobs/{job}")
     page.see(".panel .callout", "exit code 1", "test_total FAILED")
+
     page.click(".panel button", "Edit and retry")
     page.fill_dialog("Command", "echo passed")
     page.confirm("Save and retry")
     page.see_all(OUTPUT, ["passed"])
     page.see(".panel > header", "succeeded")
+
     page.click(".attempts button", "Show output")
     page.see(".attempts li.failed", "Run 1: exit code 1", "GPU ", "test_total FAILED")
     download = "return fetch(document.querySelector('.attempts a[download]').href).then((response) => response.text())"

@@ -41,12 +41,15 @@ def jobs_in_every_status(node: Node) -> None:
     node.submit_after(failed, name="load", groups=["nightly"])
     node.act("bury", node.submit_delayed())
     node.act("cancel", node.submit_delayed())
+
     node.request("PUT", "schedules/report", {"cron": "0 0 29 2 *", "spec": {"sleep": 0}})
     node.wait_for("success", node.request("POST", "schedules/report/run", {})["id"])
     node.wait_for("running", node.submit(sleep=3600))
+
     node.request("PUT", "queues/mail", {"paused": True})
     node.submit(sleep=0, queue="mail", tenant="acme", resources={"gpu": 1}, limits=["smtp:5/s"])
     node.request("PUT", "limits/smtp", {"delay_ms": HOUR_MS})
+
     resources = {"named_resources": {"gpu": [1, 1], "avx512": True}, "gpu_ids": ["0", "1"]}
     node.request("PUT", "workers/lab", {"slots": 1, "ttl_ms": HOUR_MS, **resources})
     node.request("POST", "workers/lab/pause", {"gpus": ["1"]})
@@ -59,6 +62,7 @@ def test_audit_every_view_finds_no_violation(page: Page, width: int, theme: str)
     sample = {name: [3] for name in ("submitted", "succeeded", "failed", "waiting", "oldest_ms", "last_job")}
     page.stub("history?range=hour", {"since": None, "step_ms": 10_000, "at": [time.time() * 1000], **sample})
     page.see(".banner")
+
     for route, loaded in VIEWS.items():
         page.open(route)
         page.see(loaded)

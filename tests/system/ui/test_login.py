@@ -64,14 +64,18 @@ def test_log_in_with_keyboard_continues_and_log_out_clears_page(page: Page, clus
     token = require_token(cluster, "read")
     page.open(f"jobs/{job}")
     page.see(f"{TOKEN_FIELD}:focus")
+
     page.fill(TOKEN_FIELD, f"{token[:-9]}\n")
     page.see("dialog [role=alert]", "token")
     page.audit()
+
     page.fill(TOKEN_FIELD, f"{token}\n")
     page.see(".panel h2", "nightly")
     assert page.browser.run("return document.cookie") == ""
+
     page.reload()
     page.see(".panel h2", "nightly")
+
     page.click("#user button", "Log out")
     page.expect(lambda: page.browser.run("return document.body.textContent.includes('nightly')"), False)
     page.see(TOKEN_FIELD)
@@ -83,11 +87,14 @@ def test_log_in_as_submitter_leads_to_own_jobs(page: Page, cluster: Cluster) -> 
     page.see(f"{TOKEN_FIELD}:focus")
     page.browser.press(ESCAPE)
     page.see(".login h1", "Log in to raftq")
+
     page.fill(TOKEN_FIELD, f"{token}\n")
     page.see("#user", "submit")
+
     page.click("#views a", "Overview")
     page.click(".stale a", "See your jobs")
     page.see_none(".banner, .health-pill")
+
     page.click(".page-header button", "New job")
     page.fill_dialog("Command", "echo mine\n")
     page.see("pre[aria-label=Output]", "mine")
@@ -115,6 +122,7 @@ def test_visit_other_site_while_logged_in_cannot_use_session(
     page.open("jobs")
     page.fill(TOKEN_FIELD, f"{token}\n")
     page.see("#user", "submit")
+
     before = cluster.administer("list", "-o", "id,name")
     job = json.dumps({"name": "forged", "shell": "a=b"})
     # Cookies ignore ports, so the browser sends the session cookie along from the first of these sites.
@@ -123,9 +131,11 @@ def test_visit_other_site_while_logged_in_cannot_use_session(
         assert page.browser.run(CROSS_SITE_REQUESTS, node.url, job) == ["rejected"] * 3 + ["fulfilled"]
         page.browser.run(CROSS_SITE_FORM, node.url, job)
         page.see("body", '"error"')
+
     # DNS rebinding makes the other site's name resolve to the node.
     page.browser.go(f"http://other-site.test:{node.address.rpartition(':')[2]}/v1/jobs")
     page.see("body", '"error"')
     assert cluster.administer("list", "-o", "id,name") == before
+
     # The browser logs the blocked requests as errors.
     page.browser.take_log()

@@ -44,11 +44,13 @@ def test_render_control_sequences_in_any_chunks_matches_terminal(page: Page) -> 
 def test_follow_colored_output_draws_colors_and_overwrites_progress(page: Page, node: Node, gate: pathlib.Path) -> None:
     start = r"printf '\033[1;32mCompiling\033[0m <b>app</b>\n::raftq log started\n10%%'"
     job = node.submit(shell=rf"{start}; {wait_command(gate)}; printf '\r100%%\n'")
+
     page.open(f"jobs/{job}")
     page.see_all(OUTPUT, ["Compiling <b>app</b>\n10%"])
     page.see_all(f"{OUTPUT} .bold.foreground", ["Compiling"])
     colors = "return ['.terminal', '.terminal .foreground'].map((s) => getComputedStyle(document.querySelector(s)).color)"
     assert len(set(page.browser.run(colors))) == 2
+
     gate.unlink()
     page.see_all(OUTPUT, ["Compiling <b>app</b>\n100%"])
     page.see("pre[aria-label=Log]", "started")
@@ -72,11 +74,13 @@ def test_download_long_output_returns_all_and_finds_line(page: Page, node: Node)
         node.wait_for("success", job)
         page.open(f"jobs/{job}")
         page.see(f'a[target=_blank][href*="/jobs/{job}/output/stdout"]', "Open")
+
         url = page.browser.run("return document.querySelector('a[download]').href")
         assert "lease=" in url, "another attempt can get the same number"
         with urllib.request.urlopen(url, timeout=90) as response:
             assert response.headers.get_content_type() == "text/plain" and not response.headers["content-disposition"]
             assert response.read().startswith(b"".join(b"%d\n" % number for number in range(1, last + 1)))
+
     for text, line in (("199999", "199999: 199999"), ("the end", "200001: the end")):
         page.fill("input[aria-label='Find in all of stdout']", f"{text}\n")
         page.see_all("pre[aria-label='Lines found']", [line])

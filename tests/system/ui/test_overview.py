@@ -40,12 +40,14 @@ def test_show_outage_groups_retrying_jobs_and_retries_only_them(page: Page, node
     scheduled = node.submit_delayed()
     page.open()
     page.see(".attention", "All clear")
+
     spec = {"shell": "test $RAFTQ_ATTEMPT = 2 || { echo 503 Service Unavailable >&2; exit 7; }", "retries": 10}
     jobs = node.submit_all([spec | {"backoff": {"base_ms": HOUR_MS, "cap_ms": HOUR_MS}}] * 3)
     node.wait_for("delayed", *jobs)
     page.see(".failure", "3 503 Service Unavailable retrying")
     page.see(".tile.retrying", "3")
     assert "All clear" not in page.see(".attention")
+
     page.click(".failure .headline")
     page.see_jobs(*reversed(jobs))
     page.see(row(jobs[0]), "retrying", "retries ", "503 Service Unavailable")
@@ -136,9 +138,11 @@ def test_list_failures_puts_blocking_failure_first(page: Page, node: Node) -> No
     node.submit_failure("disk full", groups=["night"])
     node.submit(sleep=0, depends=[["group:night", []]])
     node.wait_for("buried", *node.submit_all([{"shell": f"exit {code}"} for code in range(10, 15)] * 2))
+
     page.open()
     page.see(".failure:nth-child(1)", "no such column", "blocks 3 jobs", "extract")
     page.see(".failure:nth-child(2)", "disk full", "blocks 1 job")
+
     page.click("button", "Show 3 more causes")
     page.see_all(".failure .amount", ["1", "1", "2", "2", "2", "2", "2"])
 
@@ -187,12 +191,15 @@ def test_chart_real_history_counts_jobs_and_links_to_them(page: Page, node: Node
     page.requests_refreshes = False
     page.expect(submit_until_counted)
     page.requests_refreshes = True
+
     page.open("?chart=queue")
     page.see(".chart-summary .legend", "default")
     page.see(".bar .series-0")
+
     page.click(".segmented a", "By outcome")
     page.see(".bar .succeeded")
     page.see(".bar .failed")
+
     page.click(".chart-summary a.failed")
     page.see(".tabs [aria-current]", "Failed")
     page.see(".job-table tbody tr", "boom")

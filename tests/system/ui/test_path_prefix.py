@@ -34,6 +34,7 @@ def proxy(example: str, nodes: list[Node], directory: pathlib.Path) -> Iterator[
     config = (ROOT / "docs/proxies" / example).read_text()
     for number, node in enumerate(nodes, start=1):
         config = config.replace(f"10.0.0.{number}:7401", node.address)
+
     with reserve_port(HOST) as reservation:
         port = reservation.getsockname()[1]
         config = config.replace("listen 80", f"listen {HOST}:{port}").replace("bind :80", f"bind {HOST}:{port}")
@@ -47,6 +48,7 @@ def proxy(example: str, nodes: list[Node], directory: pathlib.Path) -> Iterator[
             config = f"daemon off; master_process off; pid nginx.pid; events {{}} http {{ access_log off; {paths}\n{config}}}"
             command = [programs / "sbin/nginx", "-p", directory, "-e", "stderr", "-c", path]
         path.write_text(config)
+
         libraries = os.pathsep.join(map(str, (programs / "lib").glob("*-linux-gnu")))
         with subprocess.Popen(command, env={"LD_LIBRARY_PATH": libraries}) as process:
             try:
@@ -64,12 +66,14 @@ def test_use_followers_under_prefix_stays_under_prefix(page: Page, cluster: Clus
     first.request("PUT", "schedules/team%2Freport", {"cron": "0 0 29 2 *", "spec": {"shell": "seq 2000; echo proxied"}})
     cluster.require_tokens()
     token = cluster.create_token("ann", "admin")
+
     with proxy("nginx-prefix.conf", [first, second, first], tmp_path) as url:
         page.browser.go(f"{url}#/schedules")
         page.log_in(token)
         page.click("button", "Run now")
         page.click("#notice a", "Show")
         page.see("pre[aria-label=Output]", "proxied")
+
         page.see("a[download]")
         assert page.browser.run(OUTSIDE_PREFIX, f"{url}/") == []
         download = "return fetch(document.querySelector('a[download]').href).then((response) => response.text())"

@@ -40,9 +40,11 @@ def test_browse_with_read_token_disables_every_action(page: Page, cluster: Clust
     node.request("PUT", "schedules/report", {"cron": "0 0 29 2 *", "spec": {"sleep": 0}})
     node.request("PUT", "queues/mail", {"paused": True})
     node.request("PUT", "workers/lab", {"slots": 1, "ttl_ms": HOUR_MS, "named_resources": {"gpu": [1]}, "gpu_ids": ["0"]})
+
     cluster.require_tokens()
     page.open()
     page.log_in(cluster.create_token("ann", "read"))
+
     for route, label in VIEWS.items():
         page.open(route)
         page.see("main button[aria-disabled=true]", label)

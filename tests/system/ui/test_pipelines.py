@@ -88,9 +88,11 @@ def test_retry_canceled_job_includes_dependents_canceled_with_it(page: Page, nod
     node.act("cancel", unwanted)
     node.act("cancel", first)
     node.wait_for("canceled", last)
+
     page.open(f"jobs/{last}")
     page.see(".callout", "This job depends on transform, which depends on extract, which was canceled.")
     page.see(".callout", "A dependency did not have the required outcome.")
+
     page.click(".panel button", "Retry extract")
     page.confirm("Retry 3 jobs")
     node.wait_for("success", first, second, last)
@@ -116,10 +118,12 @@ def test_draw_pipeline_has_exactly_declared_edges_also_when_finished(page: Page,
     sales, load = node.submit_after(join), node.submit_after(join)
     finance = node.submit_after(load, done)
     edges = sorted([[done, join], [blocker, join], [join, sales], [join, load], [load, finance], [done, finance]])
+
     page.open("cluster")
     page.block("/graph")
     page.open(f"jobs/{join}")
     page.see(".panel .command")
+
     page.unblock("/graph")
     page.expect(lambda: page.browser.run(EDGES), edges)
     assert not [path for path in page.browser.run("return test.requests") if "filter=" in path]
@@ -148,11 +152,13 @@ def test_cancel_last_group_member_lists_callback_and_undo_restores_it(page: Page
     member = node.submit_delayed(groups=["night"])
     callback = node.submit(sleep=0, name="publish", depends=[["group:night", ["success"]]])
     last = node.submit_after(callback, name="announce")
+
     page.open(f"jobs/{member}")
     page.click(".panel button", "Cancel")
     page.see_all(".affected .truncate", ["publish", "announce"])
     page.confirm("Cancel 3 jobs")
     node.wait_for("canceled", member, callback, last)
+
     page.click("#notice button", "Undo")
     page.see("#notice", "Restored 3 jobs.")
     assert node.field("status", member, callback, last) == ["delayed", "blocked", "blocked"]

@@ -40,6 +40,7 @@ def test_open_queue_with_real_attempts_shows_states_names_and_actions(page: Page
     node.wait_for("delayed", retrying)
     node.submit_delayed()
     node.submit_delayed(queue="other")
+
     page.open("queues")
     page.click(".queues h2 a", "default")
     page.see_all(".tile b", ["0", "1", "1", "0", "3", "1", "0", "0"])

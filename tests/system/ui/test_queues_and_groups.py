@@ -11,10 +11,12 @@ def test_show_queue_has_status_bar_whose_counts_match_list(page: Page, node: Nod
     failed = [node.submit_failure("boom"), node.submit_failure("boom", on_failure="error")]
     node.act("cancel", canceled)
     node.submit_delayed()
+
     page.open("queues")
     page.see(".queues .status-bar[aria-label='2 failed, 1 scheduled']")
     page.see(".queues .legend", "1 succeeded 2 failed 1 canceled 1 scheduled")
     page.see(".queues li", "Built-in pool", "10-min average")
+
     page.click(".legend a", "2 failed")
     page.see_jobs(*reversed(failed))
 
@@ -24,10 +26,13 @@ def test_pause_resume_and_cancel_waiting_change_queue(page: Page, node: Node) ->
     other = node.submit_delayed()
     page.open("queues?name=attic")
     page.see_all(".queues h2", ["attic"])
+
     page.click(".queues button", "Pause")
     page.see(".queues .badge", "paused")
+
     page.click(".queues button", "Resume")
     page.see_none(".queues .badge")
+
     page.click(".queues button", "Cancel waiting")
     page.confirm("Cancel 2 jobs")
     page.expect(lambda: node.field("status", *jobs, other), ["canceled", "canceled", "delayed"])
@@ -40,8 +45,10 @@ def test_show_group_has_progress_including_archived_jobs(page: Page, node: Node)
     failed = node.submit_failure("boom", groups=["render"])
     waiting = [node.submit_delayed(groups=["render"]) for _ in range(4)]
     outsider = node.submit_delayed()
+
     page.open("groups")
     page.see(".group", "6 of 10 jobs done", "60%")
+
     page.click(".group h2 a", "render")
     page.see(".jobs .group .status-bar[aria-label='5 succeeded, 1 failed, 4 waiting']")
     page.click(".group .legend a", "4 waiting")
@@ -100,13 +107,16 @@ def test_reach_max_fails_explains_holds_and_retry_keeps_them(page: Page, node: N
     held = [node.submit_delayed(groups=["sweep"], max_fails=1) for _ in range(2)]
     failed = node.submit(shell="test $RAFTQ_ATTEMPT = 2", groups=["sweep"], max_fails=1)
     node.wait_for("buried", failed, *held)
+
     page.open(f"jobs/{held[0]}?group=sweep")
     page.see(row(held[1]), "on hold because its group reached the limit of 1 failure")
     page.see(".panel .callout", "reached the limit of 1 failure")
+
     page.click("button", "Retry failed")
     page.confirm(f"Retry job {failed}")
     node.wait_for("success", failed)
     assert node.field("suspended", *held) == ["on_hold"] * 2
+
     page.click("button", "Unhold all")
     page.confirm("Unhold 2 jobs")
     page.expect(lambda: node.field("status", *held), ["delayed"] * 2)

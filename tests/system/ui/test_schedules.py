@@ -24,16 +24,20 @@ def test_create_schedule_keeps_dialog_on_error_and_runs(page: Page, node: Node) 
 def test_show_failing_schedule_names_error_and_pauses(page: Page, node: Node) -> None:
     node.request("PUT", "schedules/report", {"cron": "0 0 29 2 *", "spec": {"shell": "echo 'no such table' >&2; exit 3"}})
     node.wait_for("buried", node.request("POST", "schedules/report/run", {})["id"])
+
     page.open("schedules")
     page.see(".schedules li", "0 0 29 2 * UTC", "1 failed", "exit code 3 · no such table")
+
     page.click(".schedules button", "Pause")
     page.see(".schedules .badge", "paused")
     page.click(".schedules h2 a", "report")
     page.see(".run-list li", "failed", "no such table")
+
     page.click(".page-header button", "Edit")
     page.fill_dialog("When", "every Tuesday at 8:30\n")
     page.see("[aria-label='Next runs']", "Every Tuesday at 08:30 UTC", "paused")
     assert node.get("schedules/report")["cron"] == "30 8 * * 2"
+
     page.click(".page-header button", "Delete")
     page.confirm("Delete")
     page.see(".empty", "No schedules yet")
@@ -64,6 +68,7 @@ def test_edit_schedule_preserves_other_fields(page: Page, node: Node) -> None:
         page.click(".page-header button", "Edit")
         page.see("dialog")
         assert page.browser.run("return document.querySelector('dialog input').value") == "every 930 s"
+
         page.fill_dialog(label, "changed")
         page.confirm("Save")
         page.see_none("dialog")

@@ -35,9 +35,11 @@ def test_configure_pool_and_limit_saves_them(page: Page, node: Node) -> None:
     page.fill_dialog("Slots", "5")
     page.fill_dialog("Queues", "default, mail\n")
     page.see(".worker", "0 of 5 busy", "mail")
+
     page.click("button", "Disable")
     page.confirm("Disable")
     page.see(".worker .badge", "disabled")
+
     page.click("button", "New limit")
     page.fill_dialog("Name", "database")
     page.fill_dialog("Maximum", "4\n")
@@ -100,15 +102,19 @@ def test_show_unhealthy_worker_names_job_and_error(page: Page, node: Node) -> No
 def test_edit_limit_sets_rate_and_delay(page: Page, node: Node) -> None:
     node.request("PUT", "limits/smtp", {"max": 3})
     page.open("workers")
+
     page.click(".limits button", "Edit")
     page.fill_dialog("Rate", "often\n")
     page.see("dialog [role=alert]", "often")
+
     page.fill_dialog("Rate", "100/m")
     page.fill_dialog("Delay", "2 h\n")
     page.see(".limits", "0 of 3 running", "rate 100/m", "the next job can start")
+
     job = node.submit(sleep=0, limits=["smtp"])
     page.open("jobs")
     page.see(row(job), "limit group smtp", "the next job can start")
+
     page.open("workers")
     page.click(".limits button", "Edit")
     page.fill_dialog("Delay", "0\n")

@@ -48,10 +48,12 @@ def test_recover_workflow_shows_running_step_final_run_and_stored_failure(page: 
     ]
     call(node, lease, "record", steps=steps, running=[{"name": "ship"}])
     call(node, lease, "touch", progress={"text": "turn 3"})
+
     page.open(f"jobs/{job}")
     page.see(".step", "abandoned", "card")
     page.see(".step", "running", "ship")
     page.see(".panel", "Unread signals: paid (1)")
+
     page.click(".panel button", "Show all results")
     page.click("dialog summary", "charge: succeeded")
     page.see("dialog details", "x end")
