@@ -54,11 +54,13 @@ def play(url: str) -> None:
     for text in ("Hello", "What is 19 plus 23?", "bye"):
         with browser.open(url, json.dumps({"chat": "demo", "text": text}).encode()) as response:
             job_id = json.load(response)["job"]
+
     replies: dict[str, str] = {}
     with browser.open(f"{url}stream/{job_id}") as stream:
         for event in (json.loads(line[6:]) for line in stream if line.startswith(b"data: ")):
             if event["type"] == "value":
                 replies[event["step"]] = replies.get(event["step"], "") + event["value"]["token"]
+
     for step, reply in replies.items():
         print(f"{step}: {reply}")
 
