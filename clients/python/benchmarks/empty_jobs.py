@@ -75,11 +75,11 @@ class Process(NamedTuple):
 def process(*command: str, **variables: str) -> Iterator[Process]:
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path), **variables}
     with (
-        tempfile.TemporaryFile() as said,
-        subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, stderr=said) as started,
+        tempfile.TemporaryFile() as output,
+        subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, stderr=output) as started,
     ):
         try:
-            yield Process(started, said)
+            yield Process(started, output)
         finally:
             started.terminate()
             try:
@@ -92,25 +92,25 @@ def rate(left: Callable[[], int], jobs: int, worker: Process) -> float:
     """Returns the jobs per second, excluding the worker's startup."""
 
     def until(count: int) -> int:
-        before, heard = jobs, time.monotonic()
+        before, progressed_at = jobs, time.monotonic()
         while (now := left()) > count:
             if now < before:
-                before, heard = now, time.monotonic()
-            worker.check(is_late=time.monotonic() - heard > PATIENCE_S)
+                before, progressed_at = now, time.monotonic()
+            worker.check(is_late=time.monotonic() - progressed_at > PATIENCE_S)
             time.sleep(0.02)
         return now
 
     first = until(int(jobs * 0.95))
-    began = time.monotonic()
+    started_at = time.monotonic()
     until(0)
-    return first / (time.monotonic() - began)
+    return first / (time.monotonic() - started_at)
 
 
 def measure_raftq(servers: str, jobs: int, *options: str) -> float:
     cluster = raftq.Client(servers)
-    for at in range(0, jobs, 10_000):
+    for offset in range(0, jobs, 10_000):
         call = {"function": "empty_jobs:empty", "args": [], "kwargs": {}}
-        cluster.submit_all([{"queue": "bench", "kind": "python", "args": call}] * min(10_000, jobs - at))
+        cluster.submit_all([{"queue": "bench", "kind": "python", "args": call}] * min(10_000, jobs - offset))
 
     def left() -> int:
         return sum(sum(queue["counts"].values()) for queue in cluster.queues() if queue["name"] == "bench")
@@ -143,8 +143,8 @@ def measure_rq(connection: Any, url: str, jobs: int, worker: str) -> float:
     import rq  # noqa: PLC0415
 
     queue = rq.Queue("bench", connection=connection)
-    for at in range(0, jobs, 1000):
-        queue.enqueue_many([rq.Queue.prepare_data("empty_jobs.empty_rq") for _ in range(min(1000, jobs - at))])
+    for offset in range(0, jobs, 1000):
+        queue.enqueue_many([rq.Queue.prepare_data("empty_jobs.empty_rq") for _ in range(min(1000, jobs - offset))])
     command = [sys.executable, "-m", "rq.cli", "worker", "--url", url, "--quiet", "--worker-class", worker, "bench"]
     with process(*command) as started:
         return rate(lambda: len(queue), jobs, started)

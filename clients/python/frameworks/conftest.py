@@ -25,9 +25,9 @@ PATIENCE_S = 120
 
 def eventually(probe: Callable[[], Any]) -> Any:
     """Returns the first true value of `probe`."""
-    end = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + PATIENCE_S
     while not (value := probe()):
-        assert time.monotonic() < end
+        assert time.monotonic() < deadline
         time.sleep(0.05)
     return value
 

@@ -172,7 +172,7 @@ def test_backend_with_retries_counts_attempts_and_finishes_once(tasks: Any) -> N
         assert finished(failed).status == TaskResultStatus.FAILED
         assert failed.attempts == 2
         assert len(failed.errors) == 2
-    assert [tasks.Event.objects.get(task_id=one.id).status for one in (recovered, failed)] == ["SUCCESSFUL", "FAILED"]
+    assert [tasks.Event.objects.get(task_id=result.id).status for result in (recovered, failed)] == ["SUCCESSFUL", "FAILED"]
 
 
 def test_enqueue_in_transaction_submits_only_after_every_commit(tasks: Any) -> None:

@@ -86,15 +86,15 @@ def run(cluster: Cluster, tmp_path: pathlib.Path) -> Iterator[Run]:
 
 def until(job: raftq.Job, seconds: float = 60, **expected: object) -> None:
     """Waits until the job's fields have the expected values."""
-    end = time.monotonic() + seconds
+    deadline = time.monotonic() + seconds
     while any(job.refresh().fields[name] != value for name, value in expected.items()):
-        assert time.monotonic() < end, {name: job.fields[name] for name in expected}
+        assert time.monotonic() < deadline, {name: job.fields[name] for name in expected}
         time.sleep(0.02)
 
 
 def eventually(holds: Callable[[], object], seconds: float = 30) -> None:
     """Waits for a condition. The default timeout is shorter than the default lease, so an expiry can't satisfy the condition."""
-    end = time.monotonic() + seconds
+    deadline = time.monotonic() + seconds
     while not holds():
-        assert time.monotonic() < end
+        assert time.monotonic() < deadline
         time.sleep(0.02)

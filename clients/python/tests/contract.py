@@ -24,7 +24,7 @@ class Operation(NamedTuple):
     described: dict[str, Any]
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     """A node's response. A JSON body is decoded."""
 
     status: int
@@ -46,10 +46,10 @@ class Contract:
             for method, described in methods.items()
         }
         self.faults: list[str] = []
-        self.answered: dict[str, set[int]] = {name: set() for name in self.operations}
-        self._answers = closed(self.document["components"])
+        self.statuses: dict[str, set[int]] = {name: set() for name in self.operations}
+        self._response_components = closed(self.document["components"])
 
-    def ask(
+    def invoke(
         self,
         name: str,
         /,
@@ -64,11 +64,11 @@ class Contract:
         headers = headers or {}
         if expect != 400:
             self._check_request(name, body, headers, query)
-        answer = self.send(name, path, body, headers, query, node)
-        assert answer.status == expect, (name, answer)
-        self.answered[name].add(expect)
-        self._check_answer(name, answer)
-        return answer.body
+        response = self.send(name, path, body, headers, query, node)
+        assert response.status == expect, (name, response)
+        self.statuses[name].add(expect)
+        self._check_response(name, response)
+        return response.body
 
     def send(
         self,
@@ -78,7 +78,7 @@ class Contract:
         headers: dict[str, str] | None = None,
         query: dict[str, Any] | None = None,
         node: str | None = None,
-    ) -> Answer:
+    ) -> Response:
         """Calls an operation without validating the response."""
         operation = self.operations[name]
         target = fill(operation.path, path) + (f"?{urlencode(query)}" if query else "")
@@ -104,27 +104,29 @@ class Contract:
             schema = operation["requestBody"]["content"][JSON]["schema"]
             self._check(f"{name}, request", schema, body, self.document["components"])
 
-    def _check_answer(self, name: str, answer: Answer) -> None:
+    def _check_response(self, name: str, response: Response) -> None:
         responses = self.operations[name].described["responses"]
-        described = self.resolved(responses.get(str(answer.status), responses.get("default", {})))
-        media = answer.headers.get("content-type", "").split(";")[0]
-        if media not in described.get("content", {}) and (answer.body or media):
-            self.faults.append(f"{name}, {answer.status}: {media} is not described")
+        described = self.resolved(responses.get(str(response.status), responses.get("default", {})))
+        media = response.headers.get("content-type", "").split(";")[0]
+        if media not in described.get("content", {}) and (response.body or media):
+            self.faults.append(f"{name}, {response.status}: {media} is not described")
             return
 
         for header, definition in described.get("headers", {}).items():
-            if self.resolved(definition).get("required") and header not in answer.headers:
-                self.faults.append(f"{name}, {answer.status}: has no header {header}")
-        for header in answer.headers:
+            if self.resolved(definition).get("required") and header not in response.headers:
+                self.faults.append(f"{name}, {response.status}: has no header {header}")
+        for header in response.headers:
             if header.startswith("raftq-") and header not in described.get("headers", {}):
-                self.faults.append(f"{name}, {answer.status}: the header {header} is not described")
+                self.faults.append(f"{name}, {response.status}: the header {header} is not described")
 
         if media == JSON:
-            self._check(f"{name}, {answer.status}", described["content"][JSON]["schema"], answer.body, self._answers)
+            self._check(
+                f"{name}, {response.status}", described["content"][JSON]["schema"], response.body, self._response_components
+            )
 
     def check(self, schema: str, value: Any) -> None:
         """Validates a value that is not a response body against a named schema."""
-        self._check(schema, {"$ref": f"#/components/schemas/{schema}"}, value, self._answers)
+        self._check(schema, {"$ref": f"#/components/schemas/{schema}"}, value, self._response_components)
 
     def _check(self, place: str, schema: dict[str, Any], value: Any, components: dict[str, Any]) -> None:
         validator = Draft202012Validator({"allOf": [schema], "components": components})
@@ -137,13 +139,13 @@ class Contract:
         """Resolves a `$ref`, or returns any other value unchanged."""
         if "$ref" not in value:
             return value
-        found: Any = self.document
+        target: Any = self.document
         for part in value["$ref"].removeprefix("#/").split("/"):
-            found = found[part]
-        return self.resolved(found)
+            target = target[part]
+        return self.resolved(target)
 
 
-def exchange(node: str, method: str, target: str, body: bytes | None = None, headers: dict[str, str] | None = None) -> Answer:
+def exchange(node: str, method: str, target: str, body: bytes | None = None, headers: dict[str, str] | None = None) -> Response:
     """Sends a request. An event stream never terminates, so it is read only up to a known late event."""
     connection = http.client.HTTPConnection(node, timeout=30)
     if node in CA_FILES:
@@ -154,7 +156,7 @@ def exchange(node: str, method: str, target: str, body: bytes | None = None, hea
         response_headers = {header.lower(): value for header, value in response.getheaders()}
         media = response_headers.get("content-type", "")
         content = b"".join(events(response)) if media == "text/event-stream" else response.read()
-        return Answer(response.status, response_headers, json.loads(content) if media == JSON else content)
+        return Response(response.status, response_headers, json.loads(content) if media == JSON else content)
     finally:
         connection.close()
 
@@ -183,9 +185,9 @@ def read(value: object, schema: dict[str, Any]) -> object:
     return json.loads(str(value)) if schema.get("type") in {"integer", "boolean"} else value
 
 
-def events(answer: http.client.HTTPResponse) -> list[bytes]:
+def events(response: http.client.HTTPResponse) -> list[bytes]:
     """Reads an event stream up to the first scheduled run."""
-    lines = [answer.readline()]
+    lines = [response.readline()]
     while b"schedule_slot" not in lines[-1]:
-        lines.append(answer.readline())
-    return [*lines, answer.readline()]
+        lines.append(response.readline())
+    return [*lines, response.readline()]

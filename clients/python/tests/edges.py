@@ -25,7 +25,7 @@ class Part(NamedTuple):
 SHELL: Fields = {"shell": "true"}
 FAILURE = {"do": "finish", "outcome": "failure", "fail_reason": "r"}
 # Replaces `Part.usual` for fields that need different companions.
-BESIDE: dict[tuple[str, str], Fields] = {
+COMPANION_FIELDS: dict[tuple[str, str], Fields] = {
     **{(schema, name): {} for schema in ("Spec", "Op") for name in ("argv", "shell", "sleep", "seconds", "kind", "ops")},
     **{
         (schema, name): SHELL
@@ -80,7 +80,7 @@ def faults(contract: Contract) -> Iterator[str]:
         fields = contract.document["components"]["schemas"][part.schema]["properties"]
         for name, schema in fields.items():
             if (part.schema, name) not in OTHERS:
-                other_fields = BESIDE.get((part.schema, name), part.usual)
+                other_fields = COMPANION_FIELDS.get((part.schema, name), part.usual)
                 for value, fits in edges(contract, schema):
                     yield from fault(contract, part, {**other_fields, name: value}, fits=fits)
         yield from fault(contract, part, {**part.usual, "colour": 1}, fits=False)
@@ -98,19 +98,19 @@ def faults_of_parameters(contract: Contract, name: str) -> Iterator[str]:
     if name == "readStream":
         # A finished job makes the long poll return immediately.
         path = (submitted(contract, {"queue": "edges", "body": ""}),)
-        contract.ask("cancelJob", *path, body={})
+        contract.invoke("cancelJob", *path, body={})
 
     for parameter in parameters:
         is_range = parameter["in"] != "path" and (name, parameter["name"]) not in OTHERS
         for value, fits in edges(contract, parameter["schema"]) if is_range else ():
-            given = {parameter["name"]: str(value)}
-            headers, query = (given, {}) if parameter["in"] == "header" else ({}, given)
+            argument = {parameter["name"]: str(value)}
+            headers, query = (argument, {}) if parameter["in"] == "header" else ({}, argument)
             outdated = {"since": "1"} if name == "watchStops" else {}  # Makes the long poll return immediately.
             group = {"group": "edges"} if parameter["name"] == "members" else {}
 
-            answer = contract.send(name, path, headers=headers, query={**outdated, **group, **query})
-            if (answer.status == 400) == fits:
-                yield f"{name}: {given} is answered {answer.status} {answer.body!r}"
+            response = contract.send(name, path, headers=headers, query={**outdated, **group, **query})
+            if (response.status == 400) == fits:
+                yield f"{name}: {argument} is answered {response.status} {response.body!r}"
 
 
 def parts(contract: Contract) -> list[Part]:
@@ -125,7 +125,7 @@ def parts(contract: Contract) -> list[Part]:
 
     def item(fields: Fields) -> Fields:
         submitted(contract, {"queue": "held", "body": ""})
-        grant = contract.ask("claim", body={"worker": worker, "queues": ["held"]})["jobs"][0]
+        grant = contract.invoke("claim", body={"worker": worker, "queues": ["held"]})["jobs"][0]
         return {"items": [{"job": grant["job"]["id"], "lease": grant["lease"], **fields}]}
 
     return [
@@ -156,7 +156,7 @@ def parts(contract: Contract) -> list[Part]:
 
 
 def submitted(contract: Contract, job: Fields) -> int:
-    number: int = contract.ask("submitJobs", body=job)["results"][0]["id"]
+    number: int = contract.invoke("submitJobs", body=job)["results"][0]["id"]
     return number
 
 
@@ -166,12 +166,12 @@ def verb_with(fields: Fields) -> str:
 
 
 def fault(contract: Contract, part: Part, fields: Fields, *, fits: bool) -> Iterator[str]:
-    answer = contract.send(part.operation, part.path, part.request(fields))
-    error = answer.body.get("error") or (answer.body.get("results") or [{}])[0].get("error") or {}
+    response = contract.send(part.operation, part.path, part.request(fields))
+    error = response.body.get("error") or (response.body.get("results") or [{}])[0].get("error") or {}
     is_refused = error.get("code") in {"invalid", "too_large"}
     if is_refused == fits:
-        what = "refuses" if is_refused else "takes"
-        yield f"{part.schema}: the node {what} {json.dumps(fields)[:200]}: {error}"
+        verb = "refuses" if is_refused else "takes"
+        yield f"{part.schema}: the node {verb} {json.dumps(fields)[:200]}: {error}"
 
 
 def edges(contract: Contract, schema: Fields) -> Iterator[tuple[Any, bool]]:

@@ -26,40 +26,40 @@ def call_all(contract: Contract, directory: Path) -> None:
 
 
 def _call_all(contract: Contract, directory: Path, api: str, peer: str) -> None:
-    def ask(name: str, token: str, body: object = None, expect: int = 200) -> Any:
+    def invoke(name: str, token: str, body: object = None, expect: int = 200) -> Any:
         previous = contract.token
         contract.token = token
-        response = contract.ask(name, body=body, node=api, headers={"raftq-timeout-ms": "20000"}, expect=expect)
+        response = contract.invoke(name, body=body, node=api, headers={"raftq-timeout-ms": "20000"}, expect=expect)
         contract.token = None
-        contract.ask(name, body=body, node=api, expect=401)
+        contract.invoke(name, body=body, node=api, expect=401)
         contract.token = previous
         return response
 
     admin = (directory / "admin/token").read_text().strip()
     for_nodes, for_workers, worker, renewed = (run_raftq("token", "draw").strip() for _ in range(4))
-    ask("createJoinToken", admin, {"token": _digest(for_nodes), "kind": "node", "lifetime_ms": 600_000})
-    ask("createJoinToken", admin, {"token": _digest(for_workers), "kind": "worker", "lifetime_ms": 600_000})
+    invoke("createJoinToken", admin, {"token": _digest(for_nodes), "kind": "node", "lifetime_ms": 600_000})
+    invoke("createJoinToken", admin, {"token": _digest(for_workers), "kind": "worker", "lifetime_ms": 600_000})
 
-    ask("enrollNode", for_nodes)
-    ask("joinNode", for_nodes, {"id": 1, "peer": peer})
-    ask("joinWorker", for_workers, {"token": _digest(worker), "host": "w1"})
+    invoke("enrollNode", for_nodes)
+    invoke("joinNode", for_nodes, {"id": 1, "peer": peer})
+    invoke("joinWorker", for_workers, {"token": _digest(worker), "host": "w1"})
 
     renewal = {"token": _digest(renewed), "ca_version": 1}
-    ask("renewWorkerToken", worker, renewal, expect=409)
-    ask("listTokens", admin)
+    invoke("renewWorkerToken", worker, renewal, expect=409)
+    invoke("listTokens", admin)
 
     signer = json.loads((directory / "data/pki/keyring.json").read_text())["signer"]
     files = {f"{port}_{part}": signer[port][part] for port in ("peer", "api") for part in ("certificate", "key")}
-    ask("adoptCa", admin, {**files, "lifetime_s": 3600})
+    invoke("adoptCa", admin, {**files, "lifetime_s": 3600})
 
     def prepare_rotation() -> bool:
         """A prepared rotation makes the worker's token due."""
-        ask("rotateCa", admin, {"until": "prepared"})
-        return bool(ask("showCa", worker)["renew_token"])
+        invoke("rotateCa", admin, {"until": "prepared"})
+        return bool(invoke("showCa", worker)["renew_token"])
 
     eventually(prepare_rotation)
-    ask("renewWorkerToken", worker, renewal)
-    ask("showCa", renewed)
+    invoke("renewWorkerToken", worker, renewal)
+    invoke("showCa", renewed)
 
 
 def _digest(token: str) -> dict[str, str]:

@@ -29,8 +29,8 @@ def test_sequential_writes_use_distinct_keys_on_one_connection(mock: Mock) -> No
 
 
 def test_unreachable_leader_is_remembered_for_forwarding(mock: Mock) -> None:
-    with Mock() as gone:
-        leader = gone.address
+    with Mock() as stopped_node:
+        leader = stopped_node.address
     mock.otherwise = lambda request: SUBMITTED if request.headers.get("raftq-forward") == "1" else redirect(leader)
     client = raftq.Client(mock.address, token="secret")
     assert [client.submit(body="x").id for _ in range(2)] == [7, 7]
@@ -48,8 +48,8 @@ def test_redirect_loop_backs_off(mock: Mock) -> None:
 
 
 def test_submit_to_closed_port_raises_unreachable() -> None:
-    with Mock() as gone:
-        address = gone.address
+    with Mock() as stopped_node:
+        address = stopped_node.address
     with pytest.raises(raftq.Unreachable):
         raftq.Client(address, timeout=60).submit(body="x")
 
@@ -129,10 +129,10 @@ def test_expired_token_is_raised_only_if_all_nodes_agree(mock: Mock) -> None:
 
 
 def test_aborted_atomic_batch_raises_its_cause(mock: Mock) -> None:
-    refused = [
+    rejections = [
         {"ok": False, "error": {"code": code, "message": code, "details": {}}} for code in ("aborted", "invalid", "aborted")
     ]
-    mock.otherwise = lambda _: (200, {"results": refused})
+    mock.otherwise = lambda _: (200, {"results": rejections})
     with pytest.raises(raftq.Invalid):
         raftq.Client(mock.address).submit_all([{"body": "x"}] * 3)
 

@@ -78,10 +78,12 @@ def test_deploy_with_only_limits_prunes(client: raftq.Client) -> None:
 
 
 def test_deploy_declares_queue_settings(client: raftq.Client, queue: str) -> None:
-    with raftq.Client(client.servers, queue_settings={queue: {"fair": True, "delete_after_ms": timedelta(days=1)}}) as own:
-        changes = [change for dry_run in (True, False, False) for change in own.deploy("queues", dry_run=dry_run)]
+    with raftq.Client(
+        client.servers, queue_settings={queue: {"fair": True, "delete_after_ms": timedelta(days=1)}}
+    ) as declaring_client:
+        changes = [change for dry_run in (True, False, False) for change in declaring_client.deploy("queues", dry_run=dry_run)]
     assert changes == [("queue", queue, action) for action in ("update", "update", "unchanged")]
-    (listed,) = [one for one in client.queues() if one["name"] == queue]
+    (listed,) = [entry for entry in client.queues() if entry["name"] == queue]
     assert (listed["fair"], listed["retention"]["delete_after_ms"]) == (True, 86_400_000)
 
 

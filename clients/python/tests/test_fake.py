@@ -72,16 +72,16 @@ def test_calls_without_run_are_only_recorded(client: raftq.Client) -> None:
 
 
 def test_middleware_wraps_each_function(client: raftq.Client) -> None:
-    seen: list[Any] = []
+    events: list[Any] = []
 
     @client.around
     def watch(task: raftq.Task) -> Iterator[None]:
-        seen.append(task.title)
+        events.append(task.title)
         try:
             yield
-            seen.append(task.result)
+            events.append(task.result)
         except ConnectionError as error:
-            seen.append(error.args)  # The exception is deliberately not re-raised.
+            events.append(error.args)  # The exception is deliberately not re-raised.
         except KeyError as error:
             raise raftq.Fail("key", error, retryable=False) from error
 
@@ -98,7 +98,7 @@ def test_middleware_wraps_each_function(client: raftq.Client) -> None:
         assert raised.value.reason == "key"
         with pytest.raises(raftq.JobFailed, match="ConnectionError"):
             function.delay("connection").get()
-    assert seen == ["f", "well", "f", "f", ("connection",), "f", ("connection",)]
+    assert events == ["f", "well", "f", "f", ("connection",), "f", ("connection",)]
     assert [job.fields["ops"][0]["attempts"] for job in jobs] == [1, 1, 2]
 
 
@@ -124,7 +124,7 @@ def test_waiting_for_a_result_blocks_no_event_loop(client: raftq.Client) -> None
 
     async def main() -> list[int]:
         pending = [await function.adelay() for _ in range(3)]
-        return await asyncio.gather(*(one.aget() for one in pending))
+        return await asyncio.gather(*(handle.aget() for handle in pending))
 
     with client.testing():
         assert asyncio.run(main()) == [1, 1, 1]

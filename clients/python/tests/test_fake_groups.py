@@ -26,7 +26,7 @@ def test_map_returns_results_in_order(client: raftq.Client) -> None:
         assert group.wait().outcome == "success"
         assert group.results() == [0, 1, 4]
         assert asyncio.run(square.amap([3])).results() == [9]
-        assert [found.name for found in client.groups("squ")] == ["squares"]
+        assert [listed.name for listed in client.groups("squ")] == ["squares"]
 
 
 def test_array_of_custom_kind_has_task_index(client: raftq.Client) -> None:
@@ -91,17 +91,17 @@ def test_debounce_replaces_arguments_of_waiting_call(client: raftq.Client) -> No
 
 def test_task_reports_failures_retries_and_scheduled_time(client: raftq.Client) -> None:
     start = datetime(2030, 1, 1, tzinfo=timezone.utc)
-    seen = []
+    observations = []
 
     @client.task(retries=1, run_at_ms=start, tenant="acme", limits=["smtp:5/s"])
     def send() -> None:
         task = raftq.current_task()
-        seen.append((task.failures, task.retries, task.scheduled_at, task.tenant))
+        observations.append((task.failures, task.retries, task.scheduled_at, task.tenant))
         raise raftq.Fail("throttled", delay=30, delay_limit="smtp")
 
     with client.testing():
         assert send.delay().job.refresh().suspended == "failed"
-    assert seen == [(0, 1, start, "acme"), (1, 1, start, "acme")]
+    assert observations == [(0, 1, start, "acme"), (1, 1, start, "acme")]
 
 
 def test_fail_with_delay_limit_but_no_delay_raises() -> None:

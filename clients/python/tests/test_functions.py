@@ -192,11 +192,11 @@ def running(name: str) -> bool:
 )
 def test_any_exception_fails_only_its_job(module: Module, how: str, reason: str) -> None:
     module.worker()
-    beside = module.hang.delay("beside", 0)
+    neighbor = module.hang.delay("beside", 0)
     with pytest.raises(raftq.JobFailed) as raised:
         module.die.delay(how).get(60)
     assert raised.value.reason == reason
-    assert beside.get(60) is None
+    assert neighbor.get(60) is None
     assert module.add.delay(1).get(60) == 2
 
 
@@ -211,8 +211,8 @@ def test_signal_without_a_name_fails_the_job_and_frees_the_slot(module: Module) 
 @pytest.mark.parametrize("threads", [(), ("--threads",)])
 def test_malformed_fail_is_an_ordinary_failure(module: Module, threads: tuple[str, ...]) -> None:
     module.worker(*threads)
-    for how, reason, attempts in [("bare", "Bare", 2), ("never", "Fail", 1)]:
-        pending = module.die.using(retries=1, backoff={"base_ms": 1, "cap_ms": 1}).delay(how)
+    for behavior, reason, attempts in [("bare", "Bare", 2), ("never", "Fail", 1)]:
+        pending = module.die.using(retries=1, backoff={"base_ms": 1, "cap_ms": 1}).delay(behavior)
         with pytest.raises(raftq.JobFailed) as raised:
             pending.get(60)
         assert raised.value.reason == reason
@@ -255,8 +255,8 @@ if __name__ == "__main__":
 def test_program_submits_its_own_functions(run: Run, tmp_path: pathlib.Path, queue: str) -> None:
     (tmp_path / "program.py").write_text(PROGRAM.format(queue=queue))
     run("-m", "raftq", "worker", "program.py", "--slots", "1")
-    for how in (["program.py"], ["-m", "program"]):
-        output, errors = run(*how).communicate(timeout=60)
+    for arguments in (["program.py"], ["-m", "program"]):
+        output, errors = run(*arguments).communicate(timeout=60)
         assert output == "2 4\n", errors
 
 

@@ -28,8 +28,8 @@ def generated(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> pat
     (tmp_path / "config.yml").write_text("post_hooks: []\n")
     command = [sys.executable, "-m", "openapi_python_client", "generate", "--meta", "none", "--fail-on-warning"]
     arguments = ["--path", "openapi.json", "--config", "config.yml", "--output-path", PACKAGE]
-    made = subprocess.run([*command, *arguments], cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert made.returncode == 0, made.stdout + made.stderr
+    process = subprocess.run([*command, *arguments], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert process.returncode == 0, process.stdout + process.stderr
     assert compileall.compile_dir(tmp_path / PACKAGE, quiet=1)
     return tmp_path
 

@@ -30,7 +30,7 @@ def test_array_of_commands_sets_index_and_succeeds(client: raftq.Client) -> None
     assert group.counts["succeeded"] == 3
     assert group.fields["progress"] == 1
     assert [job.output()["stdout"] for job in group.jobs] == ["1!\n", "2!\n", "3!\n"]
-    assert [found.name for found in client.groups(group.name)] == [group.name]
+    assert [listed.name for listed in client.groups(group.name)] == [group.name]
     assert list(client.groups(group.name, active=True)) == []
 
 

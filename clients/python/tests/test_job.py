@@ -139,7 +139,7 @@ def test_resubmitted_list_skips_succeeded_jobs(client: raftq.Client, queue: str)
 def test_paused_queue_is_reported(client: raftq.Client, queue: str) -> None:
     client.submit(queue=queue, body="x")
     client.pause(queue)
-    assert next(one for one in client.queues() if one["name"] == queue)["paused"]
+    assert next(entry for entry in client.queues() if entry["name"] == queue)["paused"]
     client.resume(queue)
     assert client.request("GET", "/v1/jobs", queue=queue, fields=["id"])["jobs"]
 

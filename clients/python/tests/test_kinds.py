@@ -27,9 +27,9 @@ POOL = {"kind": "pool"}
     ("workers", "others_may_know"), [([NEW, LOOP, POOL], False), ([NEW, OLD], True), ([LOOP, POOL], False), ([], False)]
 )
 def test_worker_without_declared_kinds_may_serve_any_function(workers: list[dict[str, Any]], others_may_know: bool) -> None:
-    known = WorkerDirectory(lambda: workers)
-    assert known.may_serve("tasks:other") == others_may_know
-    assert known.may_serve("tasks:send") == (NEW in workers)
+    directory = WorkerDirectory(lambda: workers)
+    assert directory.may_serve("tasks:other") == others_may_know
+    assert directory.may_serve("tasks:send") == (NEW in workers)
 
 
 def test_long_function_name_gives_valid_kind() -> None:

@@ -172,12 +172,12 @@ def test_threads_cancel_only_the_coroutine_of_a_stopped_job(app: App, tmp_path: 
     tasks = app.load(BACKGROUND)
     app.start("--threads", "--slots", "3")
     tasks.start_echo.delay().get(60)
-    canceled, polite, neighbor = tasks.slow_async.delay(), tasks.polite.delay(), tasks.slow_async.delay()
+    canceled, cooperative, neighbor = tasks.slow_async.delay(), tasks.polite.delay(), tasks.slow_async.delay()
 
-    for pending in (canceled, polite):
+    for pending in (canceled, cooperative):
         until(pending.job, progress="began")
         pending.job.cancel(kill=True)
-    for pending in (canceled, polite):
+    for pending in (canceled, cooperative):
         until(pending.job, status="canceled")
     assert (tmp_path / "cleaned").exists()
     assert (tmp_path / "returned").exists(), "a function that checks for cancellation can return by itself"
@@ -200,13 +200,13 @@ def test_threads_cancel_coroutine_after_lost_lease(app: App, tmp_path: pathlib.P
 
 
 def test_test_mode_runs_hooks_on_request() -> None:
-    client, seen = raftq.Client("127.0.0.1:1"), []
+    client, events = raftq.Client("127.0.0.1:1"), []
 
     @client.lifespan
     async def first() -> AsyncIterator[None]:
-        seen.append("up")
+        events.append("up")
         yield
-        seen.append("down")
+        events.append("down")
 
     @client.lifespan
     def second() -> Iterator[None]:
@@ -214,10 +214,10 @@ def test_test_mode_runs_hooks_on_request() -> None:
         raise OSError("this must not keep the first hook from shutting down")
 
     with client.testing():
-        assert seen == []
+        assert events == []
     with client.testing(lifespan=True):
-        assert seen == ["up"]
-    assert seen == ["up", "down"]
+        assert events == ["up"]
+    assert events == ["up", "down"]
 
 
 def test_hook_without_yield_is_rejected() -> None:

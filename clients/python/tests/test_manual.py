@@ -103,8 +103,8 @@ def test_programs_of_the_manual_run(
     cluster: JoinedCluster, client: raftq.Client, manual: pathlib.Path, environment: dict[str, str], start: Start
 ) -> None:
     for program, roles in {"submit.py": WEB, "aio.py": WEB, "sweep.py": "submit,read"}.items():
-        own = {**environment, "RAFTQ_TOKEN_FILE": str(token_file(cluster, roles))}
-        assert run(sys.executable, program, cwd=manual, env=own) == documented_output(manual, program)
+        program_environment = {**environment, "RAFTQ_TOKEN_FILE": str(token_file(cluster, roles))}
+        assert run(sys.executable, program, cwd=manual, env=program_environment) == documented_output(manual, program)
     with start("loop.py") as process:
         assert client.submit(queue="mail", body="to ann").wait(60).result == {"sent": True}
         assert end(process) == "sending to ann\n"

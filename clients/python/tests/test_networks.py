@@ -214,11 +214,11 @@ def test_name_with_many_silent_addresses_reaches_the_last(call: Caller, name_for
 def test_name_with_broken_addresses_reaches_the_node(
     call: Caller, name_for: Serve, serve: Serve, frozen: str, mock: Mock
 ) -> None:
-    with Mock() as gone:
-        refused = gone.address
+    with Mock() as stopped_node:
+        closed_address = stopped_node.address
     mock.otherwise = lambda _: NO_QUEUES
-    assert call(name_for(frozen, refused, serve(page(404)), serve(page(502)), mock.address), queues) == []
-    assert call.first_event(name_for(refused, serve(page(404)), serve(STREAM))).id == "10.0"
+    assert call(name_for(frozen, closed_address, serve(page(404)), serve(page(502)), mock.address), queues) == []
+    assert call.first_event(name_for(closed_address, serve(page(404)), serve(STREAM))).id == "10.0"
 
 
 class NameServer:

@@ -33,13 +33,13 @@ def test_node_ignores_environment_and_leaves_nothing_behind(monkeypatch: pytest.
 
 
 def test_worker_runs_functions_of_redirected_client(mock: Mock) -> None:
-    client, seen = raftq.Client(mock.address, token="secret"), []
+    client, events = raftq.Client(mock.address, token="secret"), []
 
     @client.lifespan
     async def resources() -> AsyncIterator[None]:
-        seen.append("up")
+        events.append("up")
         yield
-        seen.append("down")
+        events.append("down")
 
     @client.task("double", queue="numbers")
     def double(number: int) -> int:
@@ -52,9 +52,9 @@ def test_worker_runs_functions_of_redirected_client(mock: Mock) -> None:
     with Node(binary()) as node, node.worker(client, slots=1):
         assert asyncio.run(quadruple.delay(3).aget(60)) == 12
         assert double.using(delay_ms=3_600_000).delay(1).status == "delayed"
-        assert seen == ["up"]
+        assert events == ["up"]
         assert client.token is None
-    assert seen == ["up", "down"]
+    assert events == ["up", "down"]
     assert mock.requests == []
     assert client.servers == mock.address
     assert client.token == "secret"

@@ -52,9 +52,9 @@ class Queue:
 
     def claim(self, claim: Any) -> list[dict[str, Any]]:
         count = claim["max"] if claim else 0
-        taken, self.left = self.left[:count], self.left[count:]
+        granted, self.left = self.left[:count], self.left[count:]
         op = {"index": 0, "kind": "body", "body": "x", "attempts": 1}
-        return [{"job": {"id": job}, "op": op, "lease": job, "lease_ms": self.lease_ms} for job in taken]
+        return [{"job": {"id": job}, "op": op, "lease": job, "lease_ms": self.lease_ms} for job in granted]
 
     def result(self, item: dict[str, Any], refused: dict[int, str]) -> dict[str, Any]:
         if item["job"] in refused:

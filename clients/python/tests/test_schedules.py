@@ -89,7 +89,7 @@ def test_periodic_function_with_required_arguments_is_rejected() -> None:
 def test_periodic_function_runs(run: Run, tmp_path: pathlib.Path, queue: str) -> None:
     (tmp_path / "periodic.py").write_text(MODULE.format(queue=queue))
     run("-m", "raftq", "worker", "periodic", "--slots", "1")
-    end = time.monotonic() + 30
+    deadline = time.monotonic() + 30
     while not (tmp_path / "ticks").exists() or (tmp_path / "ticks").read_text() < "tick tick ":
-        assert time.monotonic() < end
+        assert time.monotonic() < deadline
         time.sleep(0.05)

@@ -160,12 +160,12 @@ def test_fair_queue_alternates_tenants(client: raftq.Client, queue: str) -> None
 def test_task_reports_failures_retries_and_scheduled_time(client: raftq.Client, queue: str) -> None:
     start = datetime.now(timezone.utc).replace(microsecond=0) - timedelta(minutes=1)
     client.submit(queue=queue, body="x", retries=1, run_at_ms=start)
-    seen = []
+    observations = []
     with client.worker(queue) as worker:
         for task in (next(worker) for _ in range(2)):
-            seen.append((task.failures, task.retries, task.scheduled_at))
+            observations.append((task.failures, task.retries, task.scheduled_at))
             task.fail("broken", delay=0)
-    assert seen == [(0, 1, start), (1, 1, start)]
+    assert observations == [(0, 1, start), (1, 1, start)]
 
 
 def test_paused_worker_claims_only_after_resume(client: raftq.Client, queue: str) -> None:

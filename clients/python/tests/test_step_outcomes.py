@@ -364,10 +364,10 @@ def test_forced_cancellation_skips_compensation(flows: Flows) -> None:
 
     function = flows.define(order, compensate_on_cancel=True)
     flows.start(int)
-    forced, gentle = (suspended_at(function.delay().job, "approval") for _ in range(2))
-    for job in (forced.cancel(force=True), gentle.cancel()):
+    forced, graceful = (suspended_at(function.delay().job, "approval") for _ in range(2))
+    for job in (forced.cancel(force=True), graceful.cancel()):
         until(job, status="canceled")
-    assert flows.effects == [[gentle.id, "canceled"]]
+    assert flows.effects == [[graceful.id, "canceled"]]
 
 
 @MODES

@@ -80,9 +80,9 @@ def test_async_client_connects(secure: Cluster) -> None:
             async for event in client.events("0.0"):
                 if event.data.get("job") == jobs[0].id:
                     break
-        async with raftq.aio.Client(https(secure)) as stranger:
+        async with raftq.aio.Client(https(secure)) as client_without_ca:
             with pytest.raises(raftq.Unreachable, match=UNTRUSTED):
-                await stranger.queues()
+                await client_without_ca.queues()
 
     asyncio.run(main())
 

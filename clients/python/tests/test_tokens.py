@@ -23,7 +23,7 @@ from raftq._transport.credentials import Credentials
 TOKEN = "raftq_k3f9x2ab_secret"
 
 
-class Guarded(NamedTuple):
+class TokenCluster(NamedTuple):
     """A cluster that requires tokens, and two token files."""
 
     cluster: Cluster
@@ -36,13 +36,13 @@ class Guarded(NamedTuple):
 
 
 @pytest.fixture(scope="module")
-def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
-    with Cluster(tmp_path_factory.mktemp("guarded"), 1, tls=True) as cluster:
+def token_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TokenCluster]:
+    with Cluster(tmp_path_factory.mktemp("tokens"), 1, tls=True) as cluster:
         submitter, worker = cluster.directory / "submitter", cluster.directory / "worker"
         submitter.write_text(cluster.create_token("submitter", "submit,read", "--expires", "13d") + "\n")
         worker.write_text(cluster.create_token("worker", "work", "--expires", "15d") + "\n")
         cluster.administer("auth", "require", "--same-user")
-        yield Guarded(cluster, submitter, worker)
+        yield TokenCluster(cluster, submitter, worker)
 
 
 @pytest.fixture(autouse=True)
@@ -51,11 +51,11 @@ def no_token_in_environment(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(name, raising=False)
 
 
-def test_submitter_and_worker_send_their_own_tokens(guarded: Guarded, queue: str) -> None:
-    ca = guarded.cluster.ca
+def test_submitter_and_worker_send_their_own_tokens(token_cluster: TokenCluster, queue: str) -> None:
+    ca = token_cluster.cluster.ca
     with (
-        raftq.Client(guarded.servers, ca=ca, token_file=guarded.submitter) as submitter,
-        raftq.Client(guarded.servers, ca=ca, token=guarded.worker.read_text()) as worker_client,
+        raftq.Client(token_cluster.servers, ca=ca, token_file=token_cluster.submitter) as submitter,
+        raftq.Client(token_cluster.servers, ca=ca, token=token_cluster.worker.read_text()) as worker_client,
     ):
         events = submitter.events()
         job = submitter.submit(queue=queue, body="x")
@@ -74,28 +74,33 @@ def test_submitter_and_worker_send_their_own_tokens(guarded: Guarded, queue: str
         events.close()
 
 
-def test_async_client_connects(guarded: Guarded) -> None:
+def test_async_client_connects(token_cluster: TokenCluster) -> None:
     async def main() -> None:
-        ca = guarded.cluster.ca
-        async with raftq.aio.Client(guarded.servers, ca=ca, token_file=guarded.submitter) as client:
+        ca = token_cluster.cluster.ca
+        async with raftq.aio.Client(token_cluster.servers, ca=ca, token_file=token_cluster.submitter) as client:
             job = await client.submit(sleep=0.01)
             await job.wait(20)
             async for event in client.events("0.0"):
                 if event.data.get("job") == job.id:
                     break
 
-        async with raftq.aio.Client(guarded.servers, ca=ca) as anonymous:
+        async with raftq.aio.Client(token_cluster.servers, ca=ca) as anonymous:
             with pytest.raises(raftq.Unauthorized):
                 await anonymous.submit(sleep=0.01)
 
     asyncio.run(main())
 
 
-def test_job_board_connects(guarded: Guarded, queue: str) -> None:
+def test_job_board_connects(token_cluster: TokenCluster, queue: str) -> None:
     pytest.importorskip("taskflow")
     from raftq.taskflow import RaftqJobBoard  # noqa: PLC0415
 
-    conf = {"host": guarded.servers, "ca": str(guarded.cluster.ca), "token_file": str(guarded.submitter), "queue": queue}
+    conf = {
+        "host": token_cluster.servers,
+        "ca": str(token_cluster.cluster.ca),
+        "token_file": str(token_cluster.submitter),
+        "queue": queue,
+    }
     board = RaftqJobBoard("board", conf)
     board.connect()
     board.post("a flow")
@@ -103,22 +108,22 @@ def test_job_board_connects(guarded: Guarded, queue: str) -> None:
     board.close()
 
 
-def test_functions_run_with_the_token_of_the_environment(guarded: Guarded, tmp_path: pathlib.Path) -> None:
+def test_functions_run_with_the_token_of_the_environment(token_cluster: TokenCluster, tmp_path: pathlib.Path) -> None:
     program = f"""
 import raftq
-client = raftq.Client("{guarded.servers}", ca="{guarded.cluster.ca}")
+client = raftq.Client("{token_cluster.servers}", ca="{token_cluster.cluster.ca}")
 
 @client.task(queue="functions")
 def greet(name):
     return "hello " + name
 """
     (tmp_path / "greeting.py").write_text(program)
-    environment = {**os.environ, "PYTHONPATH": str(PACKAGE / "src"), "RAFTQ_TOKEN_FILE": str(guarded.worker)}
+    environment = {**os.environ, "PYTHONPATH": str(PACKAGE / "src"), "RAFTQ_TOKEN_FILE": str(token_cluster.worker)}
     command = [sys.executable, "-m", "raftq", "worker", "greeting"]
 
     with subprocess.Popen(command, cwd=tmp_path, env=environment, stderr=subprocess.PIPE, text=True) as worker:
         call = "import greeting; print(greeting.greet.delay('ann').get(timeout=20))"
-        environment = {**environment, "RAFTQ_TOKEN_FILE": "", "RAFTQ_TOKEN": guarded.submitter.read_text()}
+        environment = {**environment, "RAFTQ_TOKEN_FILE": "", "RAFTQ_TOKEN": token_cluster.submitter.read_text()}
         submitter = subprocess.run(
             [sys.executable, "-c", call], cwd=tmp_path, env=environment, check=True, capture_output=True, text=True
         )
@@ -128,9 +133,9 @@ def greet(name):
     assert worker.returncode == 0
 
 
-def test_expiring_token_warns_once(guarded: Guarded, caplog: pytest.LogCaptureFixture) -> None:
-    for token in (guarded.worker, guarded.submitter):
-        client = raftq.Client(guarded.servers, ca=guarded.cluster.ca, token_file=token)
+def test_expiring_token_warns_once(token_cluster: TokenCluster, caplog: pytest.LogCaptureFixture) -> None:
+    for token in (token_cluster.worker, token_cluster.submitter):
+        client = raftq.Client(token_cluster.servers, ca=token_cluster.cluster.ca, token_file=token)
         for _ in range(2):
             client.request("GET", "/v1/cluster")
     assert [record.message.split(" on ")[0] for record in caplog.records] == ["this token expires"]
@@ -199,15 +204,15 @@ def test_world_readable_token_file_warns_once(
     assert caplog.text.count(f"other users can read the token in {file}; run chmod go-rwx {file}") == warnings
 
 
-def test_request_without_ca_names_the_library_settings(guarded: Guarded) -> None:
-    with raftq.Client(guarded.servers) as client:
+def test_request_without_ca_names_the_library_settings(token_cluster: TokenCluster) -> None:
+    with raftq.Client(token_cluster.servers) as client:
         for request in (client.queues, client.events):
             with pytest.raises(raftq.TlsRequired, match=r"RAFTQ_CA.*`ca`"):
                 request()
 
 
-def test_request_without_token_names_the_library_settings(guarded: Guarded) -> None:
-    with raftq.Client(guarded.servers, ca=guarded.cluster.ca) as client:
+def test_request_without_token_names_the_library_settings(token_cluster: TokenCluster) -> None:
+    with raftq.Client(token_cluster.servers, ca=token_cluster.cluster.ca) as client:
         for request in (client.queues, client.events):
             with pytest.raises(raftq.Unauthorized, match=r"RAFTQ_TOKEN_FILE.*`token_file`") as raised:
                 request()
@@ -215,7 +220,10 @@ def test_request_without_token_names_the_library_settings(guarded: Guarded) -> N
             assert raised.value.details == {"reason": "no_token"}
 
 
-def test_request_with_invalid_token_keeps_the_diagnosis(guarded: Guarded) -> None:
-    with raftq.Client(guarded.servers, ca=guarded.cluster.ca, token=TOKEN) as client, pytest.raises(raftq.Unauthorized) as raised:
+def test_request_with_invalid_token_keeps_the_diagnosis(token_cluster: TokenCluster) -> None:
+    with (
+        raftq.Client(token_cluster.servers, ca=token_cluster.cluster.ca, token=TOKEN) as client,
+        pytest.raises(raftq.Unauthorized) as raised,
+    ):
         client.queues()
     assert "`token_file`" not in str(raised.value)

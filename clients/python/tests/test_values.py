@@ -154,11 +154,11 @@ def echo_of(client: raftq.Client, annotation: Any, seen: list[Any], **options: A
     ids=lambda value: type(value).__name__,
 )
 def test_value_makes_round_trip(client: raftq.Client, annotation: Any, value: Any, options: dict[str, str]) -> None:
-    seen: list[Any] = []
-    echo = echo_of(client, annotation, seen, **options)
+    received: list[Any] = []
+    echo = echo_of(client, annotation, received, **options)
     result = echo.delay(value).get()
-    assert [repr(one) for one in (*seen, result)] == [repr(value)] * 2 or isinstance(value, frozenset)
-    assert seen == [value]
+    assert [repr(item) for item in (*received, result)] == [repr(value)] * 2 or isinstance(value, frozenset)
+    assert received == [value]
     assert result == value
     assert type(result) is type(value)
 
@@ -204,9 +204,9 @@ def test_valid_json_is_not_rebuilt(client: raftq.Client, annotation: Any, value:
 
 def test_client_with_encode_is_not_rebuilt() -> None:
     client = raftq.Client("127.0.0.1:1", encode=str)
-    seen: list[Any] = []
+    received: list[Any] = []
     with client.testing():
-        assert [echo_of(client, UUID, seen).delay(ID).get()] == seen == [str(ID)]
+        assert [echo_of(client, UUID, received).delay(ID).get()] == received == [str(ID)]
 
 
 def test_each_argument_uses_its_own_annotation(client: raftq.Client) -> None:

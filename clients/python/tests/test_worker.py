@@ -197,20 +197,20 @@ def test_threads_share_a_worker(client: raftq.Client, queue: str) -> None:
 
 def test_run_with_middleware_wraps_handler_and_snoozes(client: raftq.Client, queue: str) -> None:
     job = client.submit(queue=queue, body="x")
-    seen: list[int] = []
+    observations: list[int] = []
     with client.worker(queue) as worker:
 
         @worker.around
         def snooze_once(task: raftq.Task) -> Iterator[None]:
-            seen.append(task.id)
-            if len(seen) == 1:
+            observations.append(task.id)
+            if len(observations) == 1:
                 raise raftq.Snooze(0.01)
             yield
             worker.stop()
 
         worker.run(lambda task: task.body)
     assert job.wait(60).result == "x"
-    assert seen == [job.id] * 2
+    assert observations == [job.id] * 2
 
 
 def test_worker_is_in_the_registry(client: raftq.Client, queue: str) -> None:
@@ -218,9 +218,9 @@ def test_worker_is_in_the_registry(client: raftq.Client, queue: str) -> None:
         return [entry["id"] for entry in client.request("GET", "/v1/workers")["workers"]]
 
     with client.worker(queue, name=queue):
-        end = time.monotonic() + 10
+        deadline = time.monotonic() + 10
         while queue not in names():
-            assert time.monotonic() < end
+            assert time.monotonic() < deadline
             time.sleep(0.02)
     assert queue not in names()
 

@@ -123,8 +123,10 @@ def _warn_once(warning: str) -> None:
 
 @functools.lru_cache(WARNINGS_REMEMBERED)
 def _warn_of_limit(name: str, requested: str, actual: str | None) -> None:
-    kept = "has no such limit" if actual is None else f"keeps its limit of {actual}"
-    logger.warning("cannot apply the limit %s: the group '%s' exists and %s; change it with `raftq limit`", requested, name, kept)
+    description = "has no such limit" if actual is None else f"keeps its limit of {actual}"
+    logger.warning(
+        "cannot apply the limit %s: the group '%s' exists and %s; change it with `raftq limit`", requested, name, description
+    )
 
 
 def _submitted_or_error(result: Fields) -> Submitted | ApiError:
@@ -133,9 +135,9 @@ def _submitted_or_error(result: Fields) -> Submitted | ApiError:
 
 def raise_first_error(results: list[Submitted | ApiError]) -> list[Submitted]:
     """Returns the results of an atomic batch, or raises the error of the job that caused the batch to abort."""
-    refused = [result for result in results if isinstance(result, ApiError)]
-    if refused:
-        raise next((error for error in refused if not isinstance(error, Aborted)), refused[0])
+    rejections = [result for result in results if isinstance(result, ApiError)]
+    if rejections:
+        raise next((error for error in rejections if not isinstance(error, Aborted)), rejections[0])
     return [result for result in results if not isinstance(result, ApiError)]
 
 
@@ -252,7 +254,7 @@ def kick_all(ids: Iterable[int]) -> list[Request[list[ApiError]]]:
 
 
 def _errors(response: Fields) -> list[ApiError]:
-    return [ApiError.of(refusal) for refusal in response["refusals"]]
+    return [ApiError.of(rejection) for rejection in response["refusals"]]
 
 
 def edit(job_id: int, patch: Mapping[str, Any]) -> Request[Fields]:
@@ -339,8 +341,8 @@ def queues() -> Request[list[Fields]]:
 
 
 def pause(queue: str, paused: bool, seconds: float | None = None) -> Request[Any]:
-    lasting = {} if seconds is None else {"for_ms": int(seconds * 1000)}
-    return write("PUT", f"/v1/queues/{segment(queue)}", {"paused": paused, **lasting}, identity)
+    duration = {} if seconds is None else {"for_ms": int(seconds * 1000)}
+    return write("PUT", f"/v1/queues/{segment(queue)}", {"paused": paused, **duration}, identity)
 
 
 def schedules() -> Request[list[Fields]]:

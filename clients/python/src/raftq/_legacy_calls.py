@@ -99,7 +99,7 @@ def _requests(request: Request[Any]) -> Generator[Request[Any], Any, Any]:
         return (yield fallback.with_key(request.key) if is_key_unused else fallback)
 
     results = response.get("results", ())
-    rejected = [position for position, one in enumerate(results) if "error" in one]
+    rejected = [position for position, item in enumerate(results) if "error" in item]
     if not any(_rejects_option(ApiError.of(results[position]["error"])) for position in rejected):
         return result
 
@@ -112,8 +112,8 @@ def _requests(request: Request[Any]) -> Generator[Request[Any], Any, Any]:
             raise
         raise OutcomeUnknown(f"only some of the jobs are known to be submitted: {error}") from error
 
-    for position, one in zip(rejected, second["results"]):
-        results[position] = one
+    for position, item in zip(rejected, second["results"]):
+        results[position] = item
     return request.read(response)
 
 

@@ -39,12 +39,12 @@ def chunk_request(job_id: int, name: str, start: int, of: tuple[int, int] | None
 
 def _parse_chunk(response: Response) -> Chunk:
     op, _, attempt = response.headers.get("raftq-attempt", "").partition(".")
-    of = (int(op), int(attempt)) if attempt else None
+    attempt_key = (int(op), int(attempt)) if attempt else None
     place, _, total = response.headers.get("content-range", "").partition("/")
     if not total:
-        return Chunk(0, response.body, len(response.body), of)
-    begins = int(place.split()[1].split("-")[0])
-    return Chunk(begins, response.body, int(total) if total.isdecimal() else None, of)
+        return Chunk(0, response.body, len(response.body), attempt_key)
+    first_byte = int(place.split()[1].split("-")[0])
+    return Chunk(first_byte, response.body, int(total) if total.isdecimal() else None, attempt_key)
 
 
 def empty_chunk(error: ApiError, start: int) -> Chunk:
@@ -179,4 +179,4 @@ def _attempts(op: dict[str, Any]) -> Iterator[tuple[int, int]]:
     """Yields the number and lease of each attempt of `op`, starting with the running attempt."""
     if op["status"] in ("running", "canceling"):
         yield op["attempts"], op["lease"]
-    yield from ((one["attempt"], one["lease"]) for one in op["history"])
+    yield from ((entry["attempt"], entry["lease"]) for entry in op["history"])

@@ -41,9 +41,9 @@ class SubmitHooks:
             return spec
         hooked = dict(self.apply(spec))
         if isinstance(hooked.get("meta"), Mapping):
-            given = spec.get("meta") or {}
+            original_meta = spec.get("meta") or {}
             meta = {name: value for name, value in hooked.pop("meta").items() if name not in TRACE_FIELDS}
-            meta.update({name: given[name] for name in TRACE_FIELDS if name in given})
+            meta.update({name: original_meta[name] for name in TRACE_FIELDS if name in original_meta})
             if meta:
                 hooked["meta"] = meta
         return hooked

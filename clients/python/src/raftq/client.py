@@ -244,14 +244,14 @@ class Client(BaseClient, PicklableClient):
         With `once`, a spec whose `unique` key has already succeeded returns the existing job instead of running again.
         """
         return [
-            self._submitted(one)
-            for one in endpoints.raise_first_error(self.call(endpoints.submit_all(self._hooks.apply_all(specs), once)))
+            self._submitted(result)
+            for result in endpoints.raise_first_error(self.call(endpoints.submit_all(self._hooks.apply_all(specs), once)))
         ]
 
     def submit_each(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job | ApiError]:
         """Submits up to 10,000 jobs in one request, and returns a job or an error for each spec."""
         results = self.call(endpoints.submit_each(self._hooks.apply_all(specs), once))
-        return [one if isinstance(one, ApiError) else self._submitted(one) for one in results]
+        return [result if isinstance(result, ApiError) else self._submitted(result) for result in results]
 
     def submit_array(self, indexes: Iterable[int], /, *, group: str | None = None, **spec: Unpack[SubmitOptions]) -> Group:
         """Submits one job per index, for example `submit_array(range(100), shell="./run $RAFTQ_INDEX")`, and returns the group.
@@ -312,9 +312,9 @@ class Client(BaseClient, PicklableClient):
         If any job is rejected, the first error is raised after the remaining jobs have been requeued.
         """
         ids = [job if isinstance(job, int) else job.id for job in jobs]
-        refused = [error for call in endpoints.kick_all(ids) for error in self.call(call)]
-        if refused:
-            raise refused[0]
+        rejections = [error for call in endpoints.kick_all(ids) for error in self.call(call)]
+        if rejections:
+            raise rejections[0]
 
     def rerun_all(self, jobs: Iterable[Job | int]) -> list[Job]:
         """Submits copies of up to 10,000 jobs in one step, with the dependencies among them, and returns the copies.

@@ -263,8 +263,8 @@ class JobFailed(Error):
             text += f": {self.reason}"
         if self.exit_code:
             text += f", exit code {self.exit_code}"
-        end = (self.error or self.stderr).strip()
-        return f"{text}\n{end}" if end else text
+        detail = (self.error or self.stderr).strip()
+        return f"{text}\n{detail}" if detail else text
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self.job_id, self.fields)

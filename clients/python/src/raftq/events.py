@@ -78,8 +78,8 @@ class EventParser:
         had_head = self._parser.head is not None
         response = self._parser.feed(data)
         head = self._parser.head
-        if head is not None and not had_head and (objection := self._guard.check(head, self._node, self._expected_cluster)):
-            raise ConnectionError(objection)
+        if head is not None and not had_head and (problem := self._guard.check(head, self._node, self._expected_cluster)):
+            raise ConnectionError(problem)
 
         self.has_ended = response is not None
         if not self.is_streaming:
@@ -111,9 +111,9 @@ class StreamFailover:
     def __init__(self, nodes: NodeSelector) -> None:
         self._nodes = nodes
         self._silent_since = now()
-        self._gone = 0
-        self._untrusted = 0
-        self._foreign: Counter[str] = Counter()
+        self._gone_errors = 0
+        self._certificate_errors = 0
+        self._foreign_responses: Counter[str] = Counter()
         self._tried: set[str] = set()
         self.node = nodes.current
         #: The IP address and port of the current connection.
@@ -122,23 +122,23 @@ class StreamFailover:
     def on_data(self, members: str | None = None) -> None:
         self._nodes.learn(members)
         self._tried.clear()
-        self._silent_since, self._gone, self._untrusted = now(), 0, 0
-        self._foreign.clear()
+        self._silent_since, self._gone_errors, self._certificate_errors = now(), 0, 0
+        self._foreign_responses.clear()
 
     def lost(self, error: Exception) -> None:
         """Switches to the next node after `error` broke the stream, or raises an error if reconnecting can't help."""
         self._nodes.addresses.demote(self.node, self.peer)
         self._tried.add(self.node)
         if isinstance(error, BadAnswer):
-            self._foreign[self.node] += 1
-            if self._nodes.is_exhausted(self._foreign, self._tried):
+            self._foreign_responses[self.node] += 1
+            if self._nodes.is_exhausted(self._foreign_responses, self._tried):
                 raise error
 
         self.node, self.peer = self._nodes.after(self.node), None
         if isinstance(error, Gone):
             # A restarted node retains few events, but other nodes may retain more.
-            self._gone += 1
-            if self._gone >= len(self._nodes):
+            self._gone_errors += 1
+            if self._gone_errors >= len(self._nodes):
                 raise error
         elif isinstance(error, ApiError):
             raise with_advice(error, self._nodes) from None
@@ -146,11 +146,11 @@ class StreamFailover:
             raise self._final_error(error) from None
         elif isinstance(error, UntrustedCertificate):
             # Retrying this node won't help, but another node may have a valid certificate.
-            self._untrusted += 1
-            if self._untrusted >= self._nodes.address_count:
+            self._certificate_errors += 1
+            if self._certificate_errors >= self._nodes.address_count:
                 raise self._final_error(error) from None
         else:
-            self._untrusted = 0
+            self._certificate_errors = 0
 
     def _final_error(self, error: Exception) -> Unreachable:
         return Unreachable(f"cannot stream events from any node ({self._nodes.named}): {error}")

@@ -196,10 +196,10 @@ def expand_shorthands(fields: dict[str, Any]) -> dict[str, Any]:
 def unknown_field(fields: Mapping[str, Any], *types: type) -> tuple[str, str] | None:
     """Returns the first field that none of these types has, with an explanation."""
     # `seconds` is an alias of `sleep`.
-    known = {"seconds", *(name for one in types for name in one.__annotations__)}
+    valid_names = {"seconds", *(name for spec_type in types for name in spec_type.__annotations__)}
     for name in fields:
-        if name not in known:
-            similar = difflib.get_close_matches(name, known, n=1)
+        if name not in valid_names:
+            similar = difflib.get_close_matches(name, valid_names, n=1)
             return name, f"unknown name; did you mean {similar[0]}?" if similar else "unknown name; see docs/reference/jobs.md"
     return None
 

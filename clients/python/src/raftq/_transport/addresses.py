@@ -38,9 +38,9 @@ class AddressBook:
 
     def demote(self, node: str, peer: tuple[Any, ...] | None) -> None:
         """Moves a failed address of `node` to the end of the order."""
-        known = self._failed_at.get(node, {})
-        if peer is not None and peer[:2] in known:
-            known[peer[:2]] = now()
+        failure_times = self._failed_at.get(node, {})
+        if peer is not None and peer[:2] in failure_times:
+            failure_times[peer[:2]] = now()
 
     def connect(self, node: str, seconds: float, timeout: float) -> tuple[socket.socket, tuple[Any, ...]]:
         """Returns a non-blocking socket and its peer. `seconds` is the request's time, and each address gets `timeout`."""
@@ -55,7 +55,7 @@ class AddressBook:
     def order(self, node: str, candidates: list[Candidate]) -> list[Candidate]:
         """Records the current addresses of `node`, and returns them with the most recent failure last."""
         before = self._failed_at.get(node, {})
-        failed_at = self._failed_at[node] = {one.peer[:2]: before.get(one.peer[:2], 0.0) for one in candidates}
+        failed_at = self._failed_at[node] = {entry.peer[:2]: before.get(entry.peer[:2], 0.0) for entry in candidates}
         return sorted(candidates, key=lambda one: failed_at[one.peer[:2]])
 
     def demote_losers(self, node: str, candidates: list[Candidate], winner: Candidate) -> None:

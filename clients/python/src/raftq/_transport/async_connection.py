@@ -44,9 +44,9 @@ async def connect(nodes: NodeSelector, node: str, seconds: float) -> Streams:
 
 
 async def _resolve(lookup: Lookup, seconds: float) -> list[Candidate]:
-    end, pause = now() + lookup.patience_s(seconds), LOOKUP_POLL_S
-    while lookup.is_running and now() < end:
-        await asyncio.sleep(min(pause, end - now()))
+    deadline, pause = now() + lookup.patience_s(seconds), LOOKUP_POLL_S
+    while lookup.is_running and now() < deadline:
+        await asyncio.sleep(min(pause, deadline - now()))
         pause *= 1.5
     return lookup.candidates()
 

@@ -38,7 +38,7 @@ class Credentials:
         file = (token_file or os.environ.get("RAFTQ_TOKEN_FILE")) if token is None else None
         # The process may change its working directory later.
         self._file = os.path.abspath(file) if file else None
-        self._seen = file_version(self._file)
+        self._file_version = file_version(self._file)
 
         if file:
             self._token = _checked(_read(file), str(file))
@@ -51,12 +51,12 @@ class Credentials:
     @property
     def token(self) -> str | None:
         """The current token, or `None` if the client sends no token."""
-        seen = file_version(self._file)
-        if self._file and seen != self._seen:
+        version = file_version(self._file)
+        if self._file and version != self._file_version:
             # The file may be partially written. In that case its version will change again.
             with contextlib.suppress(ValueError):
                 self._token = _checked(_read(self._file), self._file) or self._token
-            self._seen = seen
+            self._file_version = version
         return self._token or None
 
     @property
@@ -67,11 +67,11 @@ class Credentials:
 
     def warn_of_expiry(self, headers: Mapping[str, str]) -> None:
         """Warns at most once a day if a response reports that the token expires soon."""
-        ends = headers.get("raftq-token-expires", "")
-        if ends.isdecimal() and (self._reminded_at is None or now() - self._reminded_at > REMIND_S):
+        expires_ms = headers.get("raftq-token-expires", "")
+        if expires_ms.isdecimal() and (self._reminded_at is None or now() - self._reminded_at > REMIND_S):
             self._reminded_at = now()
-            at = time.strftime("%Y-%m-%d %H:%M", time.localtime(int(ends) / 1000))
-            log.warning("this token expires on %s; ask an administrator to run `raftq token renew`", at)
+            expiry_text = time.strftime("%Y-%m-%d %H:%M", time.localtime(int(expires_ms) / 1000))
+            log.warning("this token expires on %s; ask an administrator to run `raftq token renew`", expiry_text)
 
 
 def _checked(text: str, source: str) -> str:

@@ -28,9 +28,9 @@ def apply_directory(
     named = [server.removeprefix(HTTP) for server in stored] if servers is None else split_servers(servers)
 
     # The token goes neither to another cluster nor over a connection that should have TLS.
-    known = {authority(server) for server in stored + _read_addresses(directory / "login")}
+    cluster_nodes = {authority(server) for server in stored + _read_addresses(directory / "login")}
     is_downgrade = scheme != HTTP and any(server.strip().startswith(HTTP) for server in named)
-    if is_downgrade or not known.issuperset(map(authority, named)):
+    if is_downgrade or not cluster_nodes.issuperset(map(authority, named)):
         return named, ca, token_file
 
     if scheme == HTTPS:

@@ -127,13 +127,13 @@ class NodeSelector:
 
     def is_unreachable(self, leader: str) -> bool:
         """Returns whether a recent connection to `leader` failed."""
-        known = self.unreachable_leader
-        return known is not None and known[0] == leader and now() - known[1] < UNREACHABLE_S
+        last_failure = self.unreachable_leader
+        return last_failure is not None and last_failure[0] == leader and now() - last_failure[1] < UNREACHABLE_S
 
     def after(self, node: str) -> str:
         """Returns the node that follows `node` in the list."""
-        known = self._known
-        return known[(known.index(node) + 1) % len(known)] if node in known else known[0]
+        nodes = self._known
+        return nodes[(nodes.index(node) + 1) % len(nodes)] if node in nodes else nodes[0]
 
     def prefer(self, leader: str) -> None:
         """Directs subsequent requests to `leader`."""

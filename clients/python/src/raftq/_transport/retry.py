@@ -140,7 +140,7 @@ class RetryState(Generic[T]):
 
         # How many nodes have returned an error that another node might not return.
         self._node_errors = 0
-        self._foreign: Counter[str] = Counter()
+        self._foreign_responses: Counter[str] = Counter()
         self._tried: set[str] = set()
         #: Whether every connection attempt was refused. Otherwise the call uses its whole timeout.
         self._is_refused = True
@@ -189,7 +189,7 @@ class RetryState(Generic[T]):
             raise self._proxy_error(response.status, bad) from None
 
         self._on_node_response(response)
-        self._foreign.pop(self.node, None)
+        self._foreign_responses.pop(self.node, None)
 
         leader = _parse_leader(response, error)
         if leader and leader != self.node:
@@ -246,9 +246,9 @@ class RetryState(Generic[T]):
         return self._result
 
     def _check_cluster(self, response: Response) -> None:
-        if objection := self._nodes.guard.check(response, self.node, self._expected_cluster):
+        if problem := self._nodes.guard.check(response, self.node, self._expected_cluster):
             # Unless the node has rejected the request, its ID might have changed while it was acting.
-            raise TransportFailure(f"{self.node}: {objection}", sent=not 400 <= response.status < 500)
+            raise TransportFailure(f"{self.node}: {problem}", sent=not 400 <= response.status < 500)
 
     def _on_node_response(self, response: Response) -> None:
         self._nodes.reached = True
@@ -283,15 +283,15 @@ class RetryState(Generic[T]):
         return ForeignResponse(f"{self.node}: {cause}", status)
 
     def _on_foreign_response(self, failure: ForeignResponse) -> float:
-        self._foreign[self.node] += 1
+        self._foreign_responses[self.node] += 1
         self._on_no_contact(failure)
-        if self._nodes.is_exhausted(self._foreign, self._tried):
+        if self._nodes.is_exhausted(self._foreign_responses, self._tried):
             error = errors.BadAnswer(str(failure))
             raise (self._unknown(error) if self._maybe_applied else error) from failure.__cause__
         self._last = failure
         self._forwards = False
         self._nodes.avoid(self.node)
-        return self._pause() if self._foreign[self.node] > 1 else self._within_deadline(0)
+        return self._pause() if self._foreign_responses[self.node] > 1 else self._within_deadline(0)
 
     def _is_transient(self, error: errors.ApiError) -> bool:
         if self._call.has_fallback and requires_upgrade(error):
@@ -310,8 +310,8 @@ class RetryState(Generic[T]):
 
     def _is_stored_error(self, error: errors.ApiError) -> bool:
         # A `not_found` without details means an unknown route. Membership requests don't store idempotency keys in the log.
-        known = isinstance(error, STORED_ERRORS) or (isinstance(error, errors.NotFound) and bool(error.details))
-        return known and not self._call.path.startswith("/v1/cluster")
+        is_stored_class = isinstance(error, STORED_ERRORS) or (isinstance(error, errors.NotFound) and bool(error.details))
+        return is_stored_class and not self._call.path.startswith("/v1/cluster")
 
     def _unknown(self, cause: Exception) -> errors.OutcomeUnknown:
         return errors.OutcomeUnknown(f"the request might or might not have been applied: {cause}", {"key": self._key})
@@ -323,14 +323,14 @@ class RetryState(Generic[T]):
         self._redirects = 0
         self._forwards = False
         self._nodes.avoid(self.node)
-        hopeless = (
+        should_give_up = (
             not self._nodes.reached
             and not self._maybe_applied
             and self._is_refused
             and self._failures >= self._nodes.address_count
             and now() - self._started >= CONNECT_WINDOW_S
         )
-        if hopeless:
+        if should_give_up:
             raise self._final_error()
         return self._pause()
 

@@ -51,18 +51,18 @@ class TlsConfig:
         file = ca or os.environ.get("RAFTQ_CA")
         #: The CA file. The path is absolute, so that processes in other directories can use it.
         self.ca = os.path.abspath(file) if file and not plain else None
-        self._seen = file_version(self.ca)
+        self._ca_version = file_version(self.ca)
         self._context = _context(self.ca) if secure or self.ca else None
 
     @property
     def context(self) -> ssl.SSLContext | None:
         """The settings for a new connection, or `None` for plaintext."""
-        seen = file_version(self.ca)
-        if seen != self._seen:
+        version = file_version(self.ca)
+        if version != self._ca_version:
             # The file may be missing or partially written. In that case its version will change again.
             with contextlib.suppress(ValueError):
                 self._context = _context(self.ca)
-            self._seen = seen
+            self._ca_version = version
         return self._context
 
     @property
@@ -80,10 +80,10 @@ class TlsConfig:
 def file_version(file: str | None) -> tuple[int, int, int] | None:
     """Returns the file's inode, modification time and size."""
     try:
-        found = os.stat(file) if file else None
+        status = os.stat(file) if file else None
     except OSError:
         return None
-    return (found.st_ino, found.st_mtime_ns, found.st_size) if found else None
+    return (status.st_ino, status.st_mtime_ns, status.st_size) if status else None
 
 
 def _context(ca: str | None) -> ssl.SSLContext:

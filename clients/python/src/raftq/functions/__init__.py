@@ -240,9 +240,9 @@ class Function(Generic[P, T]):
         return None
 
     def _check_name(self) -> None:
-        why = unimportable_reason(self.name)
-        if why is not None:
-            raise ValueError(why)
+        reason = unimportable_reason(self.name)
+        if reason is not None:
+            raise ValueError(reason)
         if self.client.functions.is_shadowed(self.body):
             raise ValueError(f"cannot submit {self.name}: a later function has the same name and would run instead; rename one")
 
@@ -513,7 +513,7 @@ class FunctionRegistry:
     def schedules(self) -> dict[str, dict[str, Any]]:
         """The schedule of each periodic function."""
         schedules = {name: function.schedule for name, function in self._known.items()}
-        return {name: one for name, one in schedules.items() if one is not None}
+        return {name: schedule for name, schedule in schedules.items() if schedule is not None}
 
     @property
     def limit_groups(self) -> list[str]:
@@ -566,8 +566,8 @@ class FunctionRegistry:
             return task.release(ELSEWHERE_S)
         if task.attempt < LATE_MAX and task.job.get("name") == job_name(name):
             return task.release(LATE_S)
-        known = ", ".join(sorted(self._known))
-        raise Fail("not_found", f"this worker has no function {name}; it has {known}", retryable=False)
+        registered_names = ", ".join(sorted(self._known))
+        raise Fail("not_found", f"this worker has no function {name}; it has {registered_names}", retryable=False)
 
 
 def _invoke(function: Function[..., Any], call: function_options.Invocation, task: Task) -> Any:

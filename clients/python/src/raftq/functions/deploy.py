@@ -48,7 +48,7 @@ def deploy(client: Client, application: str, options: DeployOptions) -> list[Cha
 
     functions = client.functions
     functions.application.discover()
-    doubt = _reason_not_to_prune(client, options)
+    reason = _reason_not_to_prune(client, options)
 
     schedules = {name: with_own_kind(name, schedule) for name, schedule in functions.schedules.items()}
     schedules.update((name, dict(schedule)) for name, schedule in options.get("schedules", {}).items())
@@ -56,15 +56,15 @@ def deploy(client: Client, application: str, options: DeployOptions) -> list[Cha
     body: dict[str, Any] = {
         "schedules": {name: _encoded(name, schedule) for name, schedule in schedules.items()},
         "limits": {**_limits_of(functions.limit_groups, limits), **limits},
-        "prune": options.get("prune", False) and doubt is None,
+        "prune": options.get("prune", False) and reason is None,
         "dry_run": options.get("dry_run", False),
     }
     if functions.application.queue_settings:  # An older cluster would reject even an empty field.
         body["queues"] = functions.application.queue_settings
     changes = _send(client, application, body)
 
-    if doubt is not None and any(change.action == "obsolete" for change in changes):
-        log.warning("the deploy of %s prunes nothing, because %s; to prune anyway, force it", application, doubt)
+    if reason is not None and any(change.action == "obsolete" for change in changes):
+        log.warning("the deploy of %s prunes nothing, because %s; to prune anyway, force it", application, reason)
     return changes
 
 

@@ -70,27 +70,27 @@ def _set_up_django() -> Project:
 def _load_modules(names: list[str], project: Project | None) -> Client:
     modules = [_import_required(name) for name in names]
     # A function inside a class or behind another decorator is not a module attribute, but is still registered.
-    found = {client for module in modules for client in _clients(module)} or clients_with_functions()
-    if not found:
+    candidates = {client for module in modules for client in _clients(module)} or clients_with_functions()
+    if not candidates:
         _import_submodules(modules)
-        found = clients_with_functions()
+        candidates = clients_with_functions()
 
-    known = clients_with_functions()
+    registered_clients = clients_with_functions()
     packages = [module for module in modules if not _clients(module)]
     failed = [name for package in packages for name in _with_functions(package) if not _import_optional(name)]
     if project is not None:
         project.register_imported()
 
-    found = found or clients_with_functions()
-    if clients_with_functions() - known - found:
+    candidates = candidates or clients_with_functions()
+    if clients_with_functions() - registered_clients - candidates:
         log.warning("skipping functions in %s that use another client: start one worker per client", ", ".join(names))
-    if not found:
+    if not candidates:
         attributes = [value for module in modules for value in vars(module).values()]
         raise NoFunctions(f"{', '.join(names)} decorate no function with @client.task", attributes)
-    if len(found) > 1:
+    if len(candidates) > 1:
         raise LoadError(f"{', '.join(names)} use several clients; start a worker for each")
 
-    client = found.pop()
+    client = candidates.pop()
     client.functions.application.failed_imports = failed
     # The named modules are the whole application, even in a project that has more.
     client.functions.application.discover = lambda: None
@@ -116,9 +116,9 @@ def _clients(module: ModuleType) -> set[Client]:
 def _import_submodules(modules: Iterable[ModuleType]) -> None:
     """Imports the direct submodules of packages that define no functions themselves."""
     for module in modules:
-        for found in pkgutil.iter_modules(getattr(module, "__path__", ())):
-            if found.name != "__main__":
-                importlib.import_module(f"{module.__name__}.{found.name}")
+        for submodule in pkgutil.iter_modules(getattr(module, "__path__", ())):
+            if submodule.name != "__main__":
+                importlib.import_module(f"{module.__name__}.{submodule.name}")
 
 
 def _with_functions(package: ModuleType) -> Iterator[str]:

@@ -34,12 +34,12 @@ def origin_of(body: Callable[..., Any]) -> list[str]:
 
     A decorator without `functools.wraps` gives all its wrappers the same name, so the value includes the wrapped functions.
     """
-    found = [qualified_name(body)]
+    parts = [qualified_name(body)]
     for cell in getattr(body, "__closure__", None) or ():
         with suppress(ValueError):  # The cell of a recursive function is still empty.
             if inspect.isfunction(cell.cell_contents):
-                found.append(cell.cell_contents.__qualname__)
-    return found
+                parts.append(cell.cell_contents.__qualname__)
+    return parts
 
 
 def unimportable_reason(name: str) -> str | None:
@@ -48,12 +48,12 @@ def unimportable_reason(name: str) -> str | None:
     if module != MAIN_MODULES[0]:
         return None
     file = getattr(sys.modules.get(module), "__file__", None)
-    why = f"no worker can import {function}, because it is not in a module"
+    reason = f"no worker can import {function}, because it is not in a module"
     if file is None:
-        return f"{why}: write it into a file such as tasks.py, and import that here and in the worker"
+        return f"{reason}: write it into a file such as tasks.py, and import that here and in the worker"
     program = os.path.basename(file)
     named = f'@client.task("{function}")'
-    return f"{why}: start {program} in its own directory, or name the task, {named}, and let a worker import it"
+    return f"{reason}: start {program} in its own directory, or name the task, {named}, and let a worker import it"
 
 
 def module_name(given: str) -> str:

@@ -69,7 +69,7 @@ class FunctionValues:
         if not typed:
             return args, kwargs
 
-        args = [self.decode_argument(at, data) if at in typed else data for at, data in enumerate(args)]
+        args = [self.decode_argument(position, data) if position in typed else data for position, data in enumerate(args)]
         kwargs = {name: self.decode_argument(name, data) if name in typed else data for name, data in kwargs.items()}
         if "unset" in call:
             unset_fields.restore(dict([*enumerate(args), *kwargs.items()]), call["unset"])
@@ -116,26 +116,30 @@ class FunctionValues:
         try:
             return convert(self._converters[name])
         except Mismatch as error:
-            what = "the result" if name == RESULT else f"the argument {name}"
+            subject = "the result" if name == RESULT else f"the argument {name}"
             direction = "as" if verb == "encode" else "from"
-            raise TypeError(f"cannot {verb} {what} {direction} JSON: {error}") from None
+            raise TypeError(f"cannot {verb} {subject} {direction} JSON: {error}") from None
 
     def _parameter(self, slot: int | str) -> str:
         """Returns the name of the parameter that receives an argument."""
         parameters = list(self._signature.parameters.values())
         if isinstance(slot, int):
-            named = [one for one in parameters if one.kind < Parameter.VAR_POSITIONAL][slot : slot + 1]
+            named = [parameter for parameter in parameters if parameter.kind < Parameter.VAR_POSITIONAL][slot : slot + 1]
         else:
-            named = [one for one in parameters if one.name == slot and one.kind not in (*VARIADIC, Parameter.POSITIONAL_ONLY)]
-        rest = [one for one in parameters if one.kind == VARIADIC[isinstance(slot, str)]]
-        return next((one.name for one in named + rest), repr(slot))
+            named = [
+                parameter
+                for parameter in parameters
+                if parameter.name == slot and parameter.kind not in (*VARIADIC, Parameter.POSITIONAL_ONLY)
+            ]
+        rest = [parameter for parameter in parameters if parameter.kind == VARIADIC[isinstance(slot, str)]]
+        return next((parameter.name for parameter in named + rest), repr(slot))
 
     @functools.cached_property
     def _signature(self) -> inspect.Signature:
         try:
-            own = signature(self._body, follow_wrapped=False)
+            outer = signature(self._body, follow_wrapped=False)
             # A wrapper that only forwards its arguments has the signature of the wrapped function.
-            return signature(self._body) if all(one.kind in VARIADIC for one in own.parameters.values()) else own
+            return signature(self._body) if all(parameter.kind in VARIADIC for parameter in outer.parameters.values()) else outer
         except ValueError:  # Some C functions have no signature.
             return inspect.Signature()
 

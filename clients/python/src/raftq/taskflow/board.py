@@ -130,20 +130,20 @@ class RaftqJobBoard(base.NotifyingJobBoard):
 
     def wait(self, timeout: float | None = None, **_: Any) -> JobIterator:
         """Waits until the board has a job. Raises `NotFound` on timeout."""
-        end = math.inf if timeout is None else now() + timeout
+        deadline = math.inf if timeout is None else now() + timeout
         while True:
-            left = max(min(end - now(), POLL_S), 0)
+            left = max(min(deadline - now(), POLL_S), 0)
             query = {"queue": self.queue, "status": [*UNCLAIMED, *CLAIMED], "fields": "id", "limit": 1}
             rows, _next = self._call(endpoints.page({**query, "wait_ms": int(left * 1000)}))
             if rows:
                 return self.iterjobs()
-            if now() >= end:
+            if now() >= deadline:
                 raise exceptions.NotFound(f"there is no job on the board {self.name} after {timeout} s")
 
     @property
     def job_count(self) -> int:
-        counts = [one["counts"] for one in self._call(endpoints.queues()) if one["name"] == self.queue]
-        return sum(one[status] for one in counts for status in (*UNCLAIMED, *CLAIMED))
+        counts = [entry["counts"] for entry in self._call(endpoints.queues()) if entry["name"] == self.queue]
+        return sum(entry[status] for entry in counts for status in (*UNCLAIMED, *CLAIMED))
 
     def find_owner(self, job: RaftqJob) -> str | None:
         try:

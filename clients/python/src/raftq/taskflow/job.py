@@ -77,10 +77,10 @@ class RaftqJob(base.Job):
 
     def wait(self, timeout: float | None = None, **_: Any) -> bool:
         """Waits until the job leaves the board. TaskFlow's polling options are ignored, because this method uses long polls."""
-        end = None if timeout is None else now() + timeout
+        deadline = None if timeout is None else now() + timeout
         since = 0
         while True:
-            left = None if end is None else max(end - now(), 0)
+            left = None if deadline is None else max(deadline - now(), 0)
             row = self.board.look_for_change(self, since, left)
             if row is None or state_of(row["status"]) == states.COMPLETE:
                 return True

@@ -84,16 +84,16 @@ class BoardWatcher:
     def _fetch(self, ids: list[int] | None) -> list[RaftqJob]:
         """Fetches jobs, retrying until the cluster responds, because an event is delivered only once."""
         # A listing accepts at most 1,000 IDs.
-        parts = [None] if ids is None else [ids[at : at + 1000] for at in range(0, len(ids), 1000)]
-        found: list[RaftqJob] = []
+        parts = [None] if ids is None else [ids[offset : offset + 1000] for offset in range(0, len(ids), 1000)]
+        jobs: list[RaftqJob] = []
         while parts and not self._closed.is_set():
             try:
-                found += self._listed(parts[0])
+                jobs += self._listed(parts[0])
                 del parts[0]
             except exceptions.JobFailure as error:
                 log.warning("cannot list the jobs of a job board, retrying: %s", error)
                 self._closed.wait(PAUSE_S)
-        return found
+        return jobs
 
     def _restart(self) -> None:
         """Resynchronizes from a listing, after a disconnection so long that no node retains the missed events."""

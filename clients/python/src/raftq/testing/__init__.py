@@ -379,19 +379,19 @@ def _replace_spec(job: Fields, old_spec: Fields, new: Fields) -> None:
     """Gives a waiting or failed job the fields of a new submission, and keeps the job's history."""
     for op, old in zip(new["ops"], job["ops"]):
         op.update({name: old[name] for name in ("result", "attempts", "history", "status") if name in old})
-    kept = {name: job[name] for name in ("log", "checkpoint")}
+    preserved_fields = {name: job[name] for name in ("log", "checkpoint")}
     for name in old_spec:
         del job[name]
-    job.update({**new, **kept})
+    job.update({**new, **preserved_fields})
 
 
 def _matches(job: Fields, select: Fields) -> bool:
-    for name, wanted in select.items():
+    for name, expected in select.items():
         if name not in ("ids", "group", "queue", "state", "status", "name", "tenant"):
             raise NotImplementedError(f"cannot use the filter {name} in test mode: this filter {NEEDS_NODE}")
         special = {"group": job.get("groups") or (), "ids": [job["id"]], "state": [_legacy.state(job)]}
         values = special.get(name, [job.get(name)])
-        if set(values).isdisjoint(wanted if isinstance(wanted, list) else [wanted]):
+        if set(values).isdisjoint(expected if isinstance(expected, list) else [expected]):
             return False
     return True
 

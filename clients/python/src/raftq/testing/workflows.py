@@ -178,7 +178,9 @@ class FakeWorkflows:
         for step in (step for step in workflow.waits if step["type"] == "children"):
             if all(map(_outcome, step["jobs"])):
                 step["outcomes"] = [result_record(child) | {"status": _outcome(child)} for child in step["jobs"]]
-                workflow.end_wait(step, "success" if all(one["status"] == "success" for one in step["outcomes"]) else "error")
+                workflow.end_wait(
+                    step, "success" if all(outcome["status"] == "success" for outcome in step["outcomes"]) else "error"
+                )
 
     def _deliver_signals(self, workflow: FakeWorkflow) -> None:
         for step in workflow.waits if any(workflow.signals.values()) else ():

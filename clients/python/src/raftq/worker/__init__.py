@@ -414,14 +414,14 @@ class Worker:
         self._wait_for_tasks(lambda task: task.stop.is_in_grace)
         self._stop_watcher.close()
 
-        running, unheard = self._lease_keeper.close(0, self._client.timeout)
+        running, unreported = self._lease_keeper.close(0, self._client.timeout)
         if running:
             log.warning("jobs that are still running will be released when this process exits: %s", [task.id for task in running])
             from .release_on_exit import release_after_exit  # noqa: PLC0415  That module also runs as a program.
 
             release_after_exit(self._client, running)
-        if unheard:
-            log.warning("cannot report the outcomes of these jobs, so they count as lost: %s", [task.id for task in unheard])
+        if unreported:
+            log.warning("cannot report the outcomes of these jobs, so they count as lost: %s", [task.id for task in unreported])
 
         # The rejection of an outcome can start a hook, so this comes last.
         hooks_end_at = max(self.ends_at, now() + DEFAULT_GRACE_S)
@@ -527,10 +527,10 @@ class Worker:
         slots = self._free.get()
         while slots is not None and not self.stopping:
             try:
-                more = self._free.get_nowait()
+                count = self._free.get_nowait()
             except Empty:
                 return slots
-            slots = None if more is None else slots + more
+            slots = None if count is None else slots + count
         return 0
 
     def _next_claim(self, slots: int) -> bytes | None:

@@ -25,8 +25,8 @@ def format_traceback(error: BaseException) -> str:
     """Formats a traceback without this package's frames, or a short description if the exception can't be printed."""
     try:
         whole = traceback.TracebackException.from_exception(error)
-        theirs = [frame for frame in whole.stack if not frame.filename.startswith(PACKAGE)]
-        whole.stack = traceback.StackSummary.from_list(theirs)
+        user_frames = [frame for frame in whole.stack if not frame.filename.startswith(PACKAGE)]
+        whole.stack = traceback.StackSummary.from_list(user_frames)
         parts = list(whole.format())
         if sum(len(part.encode("utf-8", "replace")) for part in parts) > ERROR_BYTES_MAX:
             parts = [shorten(part, MESSAGE_BYTES_MAX) for part in parts]
@@ -76,13 +76,13 @@ def _message(error: BaseException) -> str:
 
 def _root_cause(error: BaseException) -> BaseException | None:
     """Follows the chain that a traceback prints, as far as it consists of errors instead of cancellations."""
-    seen = {id(error)}
+    visited = {id(error)}
     root = None
     while True:
         cause = error.__cause__ if error.__suppress_context__ else error.__context__
-        if not isinstance(cause, Exception) or id(cause) in seen:
+        if not isinstance(cause, Exception) or id(cause) in visited:
             return root
-        seen.add(id(cause))
+        visited.add(id(cause))
         error = root = cause
 
 

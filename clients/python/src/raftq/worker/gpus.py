@@ -110,7 +110,7 @@ class _DeviceTable:
         if self._list in os.environ:
             return self._inherited()
         # CUDA's indexes differ from those of `nvidia-smi` if a card is missing or has MIG instances.
-        has_usable_indexes = all(card.index == at and not card.instances for at, card in enumerate(self._cards))
+        has_usable_indexes = all(card.index == position and not card.instances for position, card in enumerate(self._cards))
         ids = [str(card.index) if has_usable_indexes or card.uuid is None else card.uuid for card in self._cards]
         return [device for id_, card in zip(ids, self._cards) for device in _devices_of(id_, card)]
 

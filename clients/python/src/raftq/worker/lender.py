@@ -174,15 +174,15 @@ class Lender:
 
     def _claimable(self, awaited: Sequence[int]) -> Iterator[int]:
         """Yields the queued jobs in this worker's queues that the awaited jobs are, or depend on."""
-        pending, seen, lookups = list(awaited), set(awaited), 0
+        pending, visited, lookups = list(awaited), set(awaited), 0
         while pending:
             rows = self._list(ids=pending[: endpoints.PAGE])
             # A claim by ID ignores the worker's queues, so check the queue here.
             yield from (row["id"] for row in rows if row.get("status") == "queued" and row["queue"] in self._queues)
             blocked = [row["id"] for row in rows if row.get("status") == "blocked"][: LOOKUPS_MAX - lookups]
             lookups += len(blocked)
-            pending = sorted({dependency for job_id in blocked for dependency in self._dependencies(job_id)} - seen)
-            seen.update(pending)
+            pending = sorted({dependency for job_id in blocked for dependency in self._dependencies(job_id)} - visited)
+            visited.update(pending)
 
     def _dependencies(self, job_id: int) -> list[int]:
         try:

@@ -48,11 +48,11 @@ def install_fallback_handler() -> None:
 
 def set_default_levels() -> None:
     """Enables INFO records wherever the application has configured nothing. Call this function after importing user code."""
-    root, own = logging.getLogger(), logging.getLogger("raftq")
+    root, package_logger = logging.getLogger(), logging.getLogger("raftq")
     if root.handlers or root.level != logging.WARNING:
         return
     loggers = [logger for logger in root.manager.loggerDict.copy().values() if isinstance(logger, logging.Logger)]
     if all(isinstance(handler, logging.NullHandler) for logger in loggers for handler in logger.handlers):
         root.setLevel(logging.INFO)
-    elif own.level == logging.NOTSET and not own.handlers:
-        own.setLevel(logging.INFO)
+    elif package_logger.level == logging.NOTSET and not package_logger.handlers:
+        package_logger.setLevel(logging.INFO)

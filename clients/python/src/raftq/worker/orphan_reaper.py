@@ -54,22 +54,22 @@ _processes: list[subprocess.Popen[bytes]] = []
 
 def kill_marked(value: str) -> None:
     """Kills the processes that have this marker."""
-    end = time.monotonic() + KILL_S
-    while value and time.monotonic() < end and (left := list(_marked(value))):
-        for one in left:
+    deadline = time.monotonic() + KILL_S
+    while value and time.monotonic() < deadline and (left := list(_marked(value))):
+        for pid in left:
             with suppress(ProcessLookupError, PermissionError):
-                os.kill(one, signal.SIGKILL)
+                os.kill(pid, signal.SIGKILL)
         time.sleep(PAUSE_S)
 
 
 def _marked(value: str) -> Iterator[int]:
     """Yields the processes that have this marker. Yields nothing on systems without /proc."""
-    wanted = f"{VARIABLE}={value}".encode()
+    marker = f"{VARIABLE}={value}".encode()
     for name in os.listdir("/proc") if os.path.exists("/proc/self/environ") else ():
         with suppress(OSError):
             if name.isdecimal():
                 with open(f"/proc/{name}/environ", "rb") as file:
-                    if wanted in file.read().split(b"\0"):
+                    if marker in file.read().split(b"\0"):
                         yield int(name)
 
 

@@ -69,22 +69,22 @@ def _wait_for_exit(first: int) -> bool:
     # The worker's forked children may hold the pipe open, so also watch the parent PID.
     while os.getppid() == first and not select.select([sys.stdin], [], [], orphan_reaper.POLL_INTERVAL_S)[0]:
         pass
-    end = time.monotonic() + END_S
-    while os.getppid() == first and time.monotonic() < end:
+    deadline = time.monotonic() + END_S
+    while os.getppid() == first and time.monotonic() < deadline:
         time.sleep(0.005)
     return os.getppid() != first
 
 
 def main() -> None:
     """The helper's entry point."""
-    given = json.loads(sys.stdin.readline())
-    if _wait_for_exit(given["process"]):
-        orphan_reaper.kill_marked(given["mark"])
+    request = json.loads(sys.stdin.readline())
+    if _wait_for_exit(request["process"]):
+        orphan_reaper.kill_marked(request["mark"])
 
-    servers, ca, token_file = apply_directory(sys.argv[1], None, given["token"], None)
-    session = Session(NodeSelector(servers, ca, Credentials(given["token"], token_file)), user=None)
+    servers, ca, token_file = apply_directory(sys.argv[1], None, request["token"], None)
+    session = Session(NodeSelector(servers, ca, Credentials(request["token"], token_file)), user=None)
     try:
-        session.call(endpoints.leases([item.encode() for item in given["items"]]), _TIMEOUT_S)
+        session.call(endpoints.leases([item.encode() for item in request["items"]]), _TIMEOUT_S)
     except Error:
         sys.exit(1)
 

@@ -541,8 +541,8 @@ def invoke_handler(handle: Callable[[Task], object], task: Task) -> object:
     except Stopped:
         raise
     except SystemExit as error:
-        why = f"the job called sys.exit({error.code!r})"
-        raise Fail("SystemExit", why, retryable=isinstance(error, task.retry_on)) from error
+        message = f"the job called sys.exit({error.code!r})"
+        raise Fail("SystemExit", message, retryable=isinstance(error, task.retry_on)) from error
     except GeneratorExit as error:
         raise as_fail(task, error) from error
 

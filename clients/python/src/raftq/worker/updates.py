@@ -178,13 +178,13 @@ class TaskUpdates(WorkflowMethods):
     def _keep(self, name: str, value: Any, tell: Callable[[str, str], None]) -> None:
         """Validates an update locally, because one oversized value would make the server reject all updates in the renewal."""
         text = to_json(value)
-        why = excess_of(value, len(text), UPDATE_BYTES_MAX[name])
-        if why is None:
+        violation = excess_of(value, len(text), UPDATE_BYTES_MAX[name])
+        if violation is None:
             tell(name, text.decode())
         elif name not in self._dropped:
             self._dropped += (name,)
-            log.warning("cannot store the %s of job %s: %s", name, self._task.id, why)
-            tell("log", _log_line(f"cannot store the {name}: {why}"))
+            log.warning("cannot store the %s of job %s: %s", name, self._task.id, violation)
+            tell("log", _log_line(f"cannot store the {name}: {violation}"))
 
 
 def _log_line(text: object) -> str:
@@ -201,18 +201,20 @@ def excess_of(value: Any, size: int, size_max: int) -> str | None:
 def _is_too_deep(value: Any) -> bool:
     level = [value]
     for _ in range(LEVELS_MAX + 1):
-        nests = [one.values() if isinstance(one, dict) else one for one in level if isinstance(one, (dict, list, tuple))]
-        if not nests:
+        containers = [
+            item.values() if isinstance(item, dict) else item for item in level if isinstance(item, (dict, list, tuple))
+        ]
+        if not containers:
             return False
-        level = [one for nest in nests for one in nest]
+        level = [item for container in containers for item in container]
     return True
 
 
 def _newest(lines: list[str]) -> list[str]:
     """Returns the most recent lines that fit in a job's log."""
     size = 0
-    for at in range(len(lines), 0, -1):
-        size += len(lines[at - 1])
+    for index in range(len(lines), 0, -1):
+        size += len(lines[index - 1])
         if size > LOG_BYTES_MAX:
-            return lines[at:]
+            return lines[index:]
     return lines

@@ -35,7 +35,7 @@ class Channel:
         self._poll.register(end, select.POLLIN)
         self._data = bytearray()
         #: The length of the buffer prefix that is known to contain no newline.
-        self._seen = 0
+        self._scanned_bytes = 0
 
     def send(self, message: Message) -> None:
         """Sends a message. Raises `OSError` if the peer has exited."""
@@ -67,13 +67,13 @@ class Channel:
         self._socket.shutdown(socket.SHUT_RD)
 
     def _next(self) -> list[Any] | None:
-        end = self._data.find(b"\n", self._seen)
+        end = self._data.find(b"\n", self._scanned_bytes)
         if end < 0:
-            self._seen = len(self._data)
+            self._scanned_bytes = len(self._data)
             return None
         line = self._data[:end].decode()
         del self._data[: end + 1]
-        self._seen = 0
+        self._scanned_bytes = 0
 
         array, length = _parse_json(line)
         if length != len(line):

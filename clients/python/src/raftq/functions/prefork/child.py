@@ -253,8 +253,8 @@ class ChildRunner(SlotLender):
                 while isinstance(reply := self._results.receive(), messages.Reply):
                     self._note_worker_state(reply.fields)
                     if "loan" in reply.fields:
-                        answer: LoanAnswer = reply.fields["loan"]
-                        return answer
+                        loan_reply: LoanAnswer = reply.fields["loan"]
+                        return loan_reply
         finally:
             self._record_lock.release()
         return "later"
@@ -413,9 +413,9 @@ def serve(channel: Channel, results: Channel | None, client: Client) -> None:
 
 
 def inherited_socket(descriptor: str | int) -> socket.socket:
-    end = socket.socket(fileno=int(descriptor))
-    end.set_inheritable(False)
-    return end
+    sock = socket.socket(fileno=int(descriptor))
+    sock.set_inheritable(False)
+    return sock
 
 
 def load_application(channel: Channel, modules: list[str]) -> Client | None:

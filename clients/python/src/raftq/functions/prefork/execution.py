@@ -178,7 +178,7 @@ class Execution:
             task.fail("exited", "the function's process terminated with an unknown exit code")
         elif code < 0:
             # Most real-time signals have no name.
-            name = next((known.name for known in signal.Signals if known == -code), f"signal {-code}")
+            name = next((member.name for member in signal.Signals if member == -code), f"signal {-code}")
             hint = ", perhaps because memory ran out" if name == "SIGKILL" else ""
             task.fail("signal", f"the process that ran the function was ended by {name}{hint}", signal=-code)
         else:
@@ -201,11 +201,11 @@ class Execution:
 
     def _answer_loan_request(self, request: messages.LendSlot | messages.ReclaimSlot) -> None:
         runs = self._worker.waiting_runs
-        answer = "later"
+        reply = "later"
         if request.lease == self.task.lease:
             self._has_sent = True
-            answer = runs.lend(self.task) if isinstance(request, messages.LendSlot) else runs.reclaim(self.task)
-        self._send_result(NO_LEASE, {"loan": answer})
+            reply = runs.lend(self.task) if isinstance(request, messages.LendSlot) else runs.reclaim(self.task)
+        self._send_result(NO_LEASE, {"loan": reply})
 
     def _send_result(self, lease: int, result: dict[str, Any]) -> None:
         link = self._worker.link

@@ -122,8 +122,8 @@ class ChildProcess:
         """Makes an idle child log a failure and call the hooks. Raises `LoadError` if the child doesn't survive that."""
         with suppress(EOFError, OSError, ValueError):
             self.send(messages.AnnounceFailure(failure.task.claimed, failure.reason, failure.details, failure.is_final))
-            end = time.monotonic() + ANNOUNCE_S
-            while (message := self.receive(end - time.monotonic())) is not None:
+            deadline = time.monotonic() + ANNOUNCE_S
+            while (message := self.receive(deadline - time.monotonic())) is not None:
                 if isinstance(message, messages.FailureAnnounced):
                     return
         raise LoadError(f"the failure hooks of job {failure.task.id} did not return")
@@ -142,9 +142,9 @@ class ChildProcess:
 
     def wait(self, seconds: float) -> None:
         """Waits up to `seconds` for the child to exit. The child is not reaped, so its PID can't be reused yet."""
-        end = time.monotonic() + seconds
+        deadline = time.monotonic() + seconds
         while not self._process.has_exited():
-            if time.monotonic() >= end:
+            if time.monotonic() >= deadline:
                 return
             time.sleep(0.005)
 
@@ -284,10 +284,10 @@ class ProcessPool:
         else:
             child = ChildProcess(partial(SpawnedProcess, "child", self._modules, gpus), gpus)
         with self._ending_on_error(child):
-            found = child.ready(worker, deadline)
+            configuration = child.ready(worker, deadline)
             for failure in _drain(self.unannounced):
                 child.announce(failure)
-        return child, found
+        return child, configuration
 
     def _running_preloader(self, worker: Worker | None, deadline: float) -> Preloader:
         with self._preloader_lock:
@@ -405,9 +405,9 @@ class ProcessPool:
         """Stops idle children gracefully."""
         for child in children:
             child.retire()
-        end = time.monotonic() + RETIRE_S
+        deadline = time.monotonic() + RETIRE_S
         for child in children:
-            child.wait(end - time.monotonic())
+            child.wait(deadline - time.monotonic())
             self._end(child)
 
     def _end(self, child: ChildProcess) -> int | None:

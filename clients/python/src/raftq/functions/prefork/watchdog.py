@@ -56,10 +56,10 @@ def descendants(root: int) -> set[int]:
 def subtrees(roots: set[int]) -> set[int]:
     """Returns `roots` and all their live descendants."""
     parents = {process: parent for process, parent, _, is_dead in _processes() if not is_dead} if roots else {}
-    found = set(roots)
-    while new := {process for process, parent in parents.items() if parent in found} - found:
-        found |= new
-    return found
+    pids = set(roots)
+    while new := {process for process, parent in parents.items() if parent in pids} - pids:
+        pids |= new
+    return pids
 
 
 def has_children() -> bool:
@@ -135,8 +135,8 @@ def kill_tree(root: int) -> None:
     `root` is suspended first, so it can't start new processes but still adopts orphans, which therefore can't escape.
     """
     _signal(root, signal.SIGSTOP)
-    end = now() + KILL_S
-    while now() < end and (left := descendants(root)):
+    deadline = now() + KILL_S
+    while now() < deadline and (left := descendants(root)):
         for process in left:
             _signal(process, signal.SIGKILL)
         time.sleep(PAUSE_S)

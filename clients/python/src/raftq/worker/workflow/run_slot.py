@@ -42,14 +42,14 @@ class RunSlot:
         if self._must_keep or quiet_s < QUIET_S or (self._is_lent and self._reclaim_until is None):
             return
 
-        answer = self._link.slot_lender.lend(run.task)
-        if answer == "granted":
+        reply = self._link.slot_lender.lend(run.task)
+        if reply == "granted":
             self._is_lent = True
             self._reclaim_until = None
         elif is_contended and self._can_postpone_work:
-            if answer == "full":
+            if reply == "full":
                 run.postpone()
-            elif answer == "unsupported" and quiet_s >= UNLENDABLE_S:
+            elif reply == "unsupported" and quiet_s >= UNLENDABLE_S:
                 self._link.displaced_jobs.append(run.task.id)
                 run.postpone()
 
