@@ -89,8 +89,8 @@ def test_wait_with_gateway_errors_beyond_call_deadline_continues(scenario: Scena
     statuses = itertools.cycle((502, 503, 504))
     outage = scenario.proxy.intercept(bool, lambda _request, _forward: Response.foreign(next(statuses)))
     scenario.proxy.break_connections()
-    end = time.monotonic() + 1.5 * scenario.short_ms / 1000
-    until("the outage to outlast a call", lambda: time.monotonic() > end)
+    deadline = time.monotonic() + 1.5 * scenario.short_ms / 1000
+    until("the outage to outlast a call", lambda: time.monotonic() > deadline)
     outage.remove()
 
     claim = {"worker": {"id": scenario.queue}, "queues": [scenario.queue], "kinds": ["echo"], "start": True}

@@ -137,11 +137,11 @@ def test_repeated_stops_under_load_fail_no_at_most_once_job_and_use_no_attempt(s
 @pytest.mark.only("typescript", "go", "rust")
 def test_return_after_interruption_succeeds_with_warning_in_log(scenario: Scenario) -> None:
     job_id = scenario.enqueue("block", scenario.held_args() | {"async": True}, grace_s=LONG_GRACE_S)
-    witness = scenario.enqueue_held()
+    held_job = scenario.enqueue_held()
     worker = scenario.worker(slots=2, grace_ms=100)
     worker.wait_for_events("started", 2)
     worker.send("stop")
-    scenario.wait_for_job(witness, "to be interrupted", lambda job: job["status"] == "queued")
+    scenario.wait_for_job(held_job, "to be interrupted", lambda job: job["status"] == "queued")
 
     scenario.release()
     worker.assert_stops_cleanly()

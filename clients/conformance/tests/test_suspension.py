@@ -134,13 +134,13 @@ def test_job_for_a_slot_that_its_lender_took_back_waits_and_uses_no_attempt(scen
     scenario.release()
     worker.wait_for_event("step", name="ask")
 
-    latecomer = scenario.enqueue()
+    later_job = scenario.enqueue()
     let_time_pass(BEYOND_LINGERING_MS)
-    assert worker.events("started", job=latecomer) == []
+    assert worker.events("started", job=later_job) == []
     assert len(scenario.proxy.lease_calls("release")) <= 1
 
     step_file.touch()
-    assert scenario.finished_job(latecomer)["attempts"] == 1
+    assert scenario.finished_job(later_job)["attempts"] == 1
 
 
 @function_workers
