@@ -74,8 +74,8 @@ def schemas_page(specification: Json) -> str:
 def operation_blocks(operation: Json, specification: Json, writer: SchemaWriter) -> Iterator[str]:
     yield sentences(operation["summary"], operation.get("description", ""))
     parameters = operation.get("parameters", [])
-    if own := [parameter for parameter in parameters if "$ref" not in parameter]:
-        yield parameter_table(own, writer)
+    if inline_parameters := [parameter for parameter in parameters if "$ref" not in parameter]:
+        yield parameter_table(inline_parameters, writer)
 
     facts = []
     shared = specification["components"]["parameters"]
@@ -130,13 +130,13 @@ def job_sections(specification: Json) -> dict[str, list[str]]:
 
 
 def reachable_schemas(start: str, schemas: Json) -> set[str]:
-    found: set[str] = set()
+    names: set[str] = set()
     pending = [start]
     while pending:
-        if (name := pending.pop()) not in found:
-            found.add(name)
+        if (name := pending.pop()) not in names:
+            names.add(name)
             pending += references(schemas[name])
-    return found
+    return names
 
 
 def references(value: object) -> Iterator[str]:
