@@ -91,16 +91,16 @@ class Page:
 
     def see(self, selector: str, *parts: str) -> str:
         """Waits for a visible element that contains all parts, and returns its text with normalized whitespace."""
-        found = []
+        matches = []
 
         def look() -> bool:
             texts = [" ".join(text.split()) for text in self.browser.texts(selector)]
-            found.extend(text for text in texts if all(part in text for part in parts))
-            assert found, f"no {selector} contains {parts}: {texts}"
+            matches.extend(text for text in texts if all(part in text for part in parts))
+            assert matches, f"no {selector} contains {parts}: {texts}"
             return True
 
         self.expect(look)
-        return found[0]
+        return matches[0]
 
     def see_all(self, selector: str, expected: list[str]) -> None:
         self.expect(lambda: self.browser.texts(selector), expected)

@@ -91,21 +91,21 @@ def test_watch_failover_from_follower_shows_roles_terms_and_lag(page: Page, clus
 
 @pytest.mark.parametrize("cluster_size", [3])
 def test_restart_node_keeps_chart_history_without_gap(page: Page, cluster: Cluster) -> None:
-    own, *others = cluster.nodes.values()
-    own.submit(sleep=0, queue="idle")
+    page_node, *others = cluster.nodes.values()
+    page_node.submit(sleep=0, queue="idle")
 
     def steps(node: Node, history: str = "hour") -> set[int]:
-        return {at // STEP_MS for at in node.get(f"stats/history?range={history}")["at"]}
+        return {timestamp // STEP_MS for timestamp in node.get(f"stats/history?range={history}")["at"]}
 
-    before = until("the node has a sample", lambda: steps(own))
-    since = own.get("stats/history")["since"]
+    before = until("the node has a sample", lambda: steps(page_node))
+    since = page_node.get("stats/history")["since"]
     cluster.kill(1)
     missed = until("a step is missed", lambda: {step for step in steps(others[0]) & steps(others[1]) if step > max(before)})
     cluster.start()
     # A request for the hourly history fills gaps only up to the node's newest sample, so this polls another history.
-    until("the node has a new sample", lambda: max(steps(own, "day")) > max(missed))
-    until("the gap is filled", lambda: steps(own) >= before | missed)
-    assert own.get("stats/history")["since"] <= since
+    until("the node has a new sample", lambda: max(steps(page_node, "day")) > max(missed))
+    until("the gap is filled", lambda: steps(page_node) >= before | missed)
+    assert page_node.get("stats/history")["since"] <= since
     page.open("?chart=backlog")
     page.see(".bar .waiting")
 

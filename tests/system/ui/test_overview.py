@@ -12,9 +12,9 @@ MINUTE_MS = 60_000
 def history(step_ms: int, ages: list[int], **series: list[int]) -> dict[str, object]:
     """Returns a history with one point for each age, which counts steps before now."""
     newest = int(time.time() * 1000) // step_ms * step_ms
-    at = [newest - age * step_ms for age in ages]
-    zeros = {name: [0] * len(at) for name in ("submitted", "succeeded", "failed", "waiting", "oldest_ms", "last_job")}
-    return {"since": at[0] - step_ms, "step_ms": step_ms, "at": at, **zeros, **series}
+    timestamps = [newest - age * step_ms for age in ages]
+    zeros = {name: [0] * len(timestamps) for name in ("submitted", "succeeded", "failed", "waiting", "oldest_ms", "last_job")}
+    return {"since": timestamps[0] - step_ms, "step_ms": step_ms, "at": timestamps, **zeros, **series}
 
 
 def test_open_empty_cluster_explains_first_job(page: Page) -> None:

@@ -64,8 +64,8 @@ def test_browse_with_restricted_token_follows_owner_and_queues(page: Page, clust
     page.log_in(cluster.create_token("ann", "read,submit"))
     expect_reason(page, "Cancel", "Requires the operate role, because this belongs to runner.", ".panel button")
     submit = "return import('./ui/api.js').then(({ ask }) => ask('/v1/jobs', 'POST', arguments[0]))"
-    own = page.browser.run(submit, {"sleep": 0, "delay_ms": HOUR_MS})["results"][0]["id"]
-    page.open(f"jobs/{own}")
+    own_job = page.browser.run(submit, {"sleep": 0, "delay_ms": HOUR_MS})["results"][0]["id"]
+    page.open(f"jobs/{own_job}")
     expect_reason(page, "Cancel", "enabled", ".panel button")
 
     page.open("workers")

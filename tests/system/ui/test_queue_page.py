@@ -67,16 +67,16 @@ def test_open_queue_with_real_attempts_shows_states_names_and_actions(page: Page
 def test_find_slow_or_failing_function_takes_two_clicks(page: Page, node: Node) -> None:
     node.submit_delayed(queue="a/b")
     start = int(time.time()) // 60 * MINUTE_MS - (STEPS - 1) * MINUTE_MS
-    at = [start + step * MINUTE_MS for step in range(STEPS)]
+    timestamps = [start + step * MINUTE_MS for step in range(STEPS)]
     names = [
         series("steady", attempts=500),
         series("render", run_ms=lambda step: 400 if step >= 30 else 100),
         series("send", failed=lambda step: 12 if step >= 45 else 0),
     ]
     page.open()
-    page.stub("/v1/stats/activity", {"step_ms": MINUTE_MS, "at": at, "total": series(), "names": names})
+    page.stub("/v1/stats/activity", {"step_ms": MINUTE_MS, "at": timestamps, "total": series(), "names": names})
     clock = "return import('/ui/dom.js').then(({ date }) => date(arguments[0]))"
-    slow_since, failing_since = (page.browser.run(clock, at[step]) for step in (30, 45))
+    slow_since, failing_since = (page.browser.run(clock, timestamps[step]) for step in (30, 45))
 
     page.click(".queue-summary a", "a/b")
     page.see(".regressions li:nth-child(1)", f"send failing since {failing_since}", "60% of attempts failed, otherwise 0%")
