@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-# Python 3.14 postpones the evaluation by itself, but with a different mechanism.
+# Python 3.14 postpones the evaluation by default, but with a different mechanism.
 HEADER = "" if sys.version_info >= (3, 14) else "from __future__ import annotations"
 MODULE = """
 from dataclasses import dataclass

@@ -147,7 +147,7 @@ def test_replay_that_waits_for_a_timeout_does_not_time_out_a_finished_step(flows
                 await asyncio.wait_for(task.aio.step("card", asyncio.sleep, DAY_S), 0.3)
             await task.aio.step("invoice", is_invoiced.set)
 
-        # In a replay, this timeout is certain to expire while the outcome waits for that of the card.
+        # In a replay, this timeout is certain to expire while the outcome waits for the card's outcome.
         limit_s = 0.1 if task.is_replaying else DAY_S
         mail = asyncio.wait_for(task.aio.step("mail", is_invoiced.wait), limit_s)
         results = await asyncio.gather(pay(), mail)

@@ -220,7 +220,7 @@ def test_tls_applies_to_all_servers_or_none(other_ca: pathlib.Path, tmp_path: pa
 
 
 def test_submit_without_tls_is_refused_every_time(secure: Cluster) -> None:
-    """The refusal closes the connection. A write that reused the connection would have an unknown outcome."""
+    """The rejection closes the connection. A write that reused the connection would have an unknown outcome."""
     with raftq.Client(secure.servers) as client:
         for _ in range(3):
             with pytest.raises(raftq.TlsRequired):

@@ -151,7 +151,7 @@ def _scheduled_call(spec: Fields) -> Fields:
 
 
 def _rejected_jobs(jobs: list[Fields], results: list[Fields], rejected: list[int]) -> list[Fields]:
-    """Returns the rejected jobs as a batch of their own, in which their dependencies still mean the same jobs."""
+    """Returns the rejected jobs as a separate batch, in which their dependencies still refer to the same jobs."""
     accepted_ids = {job["as"]: result["id"] for job, result in zip(jobs, results) if "as" in job and "error" not in result}
     new_positions = {old: new for new, old in enumerate(rejected)}
 

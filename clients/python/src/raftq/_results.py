@@ -60,7 +60,7 @@ def typed(data: Any) -> dict[str, Any]:
 
 
 def discarded(cause: str) -> dict[str, Any]:
-    """Stands for a result that could not be encoded."""
+    """A placeholder for a result that could not be encoded."""
     return {MARK: "discarded", "value": cause}
 
 

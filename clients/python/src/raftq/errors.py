@@ -271,7 +271,7 @@ class JobFailed(Error):
 
 
 class StepFailed(Error):
-    """A step of a workflow has failed for good. If the handler doesn't catch this error, the job fails without a retry."""
+    """A step of a workflow has failed permanently. If the handler doesn't catch this error, the job fails without a retry."""
 
     def __init__(
         self,

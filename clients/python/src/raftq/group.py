@@ -231,7 +231,7 @@ class MemberListing:
             self.call = None
 
     def recover(self, error: NotFound) -> None:
-        """Handles an error of `call`. An older node doesn't know the route for results, and says so without details."""
+        """Handles an error of `call`. An older node doesn't know the route for results, and returns an error without details."""
         if error.details or self.call is None or self.call.path != endpoints.group_results(self._name, None).path:
             raise error
         self._steps = self._list_without_route()

@@ -207,7 +207,7 @@ def _stable_dump(model: Any, *, by_alias: bool) -> Any:
 
 
 def _sort_sets(value: Any, data: Any) -> Any:
-    """Sorts the arrays in `data`, the JSON form of `value`, that stand for sets."""
+    """Sorts the arrays in `data`, the JSON form of `value`, that represent sets."""
     if isinstance(value, (set, frozenset)) and isinstance(data, list):
         return sorted(data, key=json.dumps)
     if isinstance(value, dict) and isinstance(data, dict) and len(value) == len(data):

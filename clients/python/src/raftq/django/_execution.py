@@ -129,7 +129,7 @@ def _report_failure(client: Client, alias: str, failure: Failure) -> None:
 
 def _running_result(client: Client, backend: Any, job: Task) -> Any:
     result = backend._restore_result(_call_of(job), job.job)  # noqa: SLF001  The method is private to this package.
-    # A claim lacks the earlier attempts. The task can run without them, and a token with only the role `work` can't read them.
+    # A claim omits the earlier attempts. The task can run without them, and a token with only the role `work` can't read them.
     if job.attempt > 1:
         with suppress(Error):
             update_from_job(result, client.job(job.id))

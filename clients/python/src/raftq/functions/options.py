@@ -118,7 +118,7 @@ def reject_expired(call: Invocation, scheduled_at: float | None = None) -> None:
 def continuation_spec(
     call: Spec, options: Mapping[str, Any], task: Task, is_default: Callable[[str], bool] | None
 ) -> dict[str, Any]:
-    """Leaves out the function's defaults, which must not replace what the task's submitter has chosen.
+    """Omits the function's defaults, which must not replace what the task's submitter has chosen.
 
     `is_default` is `None` if the cluster is too old to fill in the task's options.
     """

@@ -52,7 +52,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("raftq")
 
-# The longest that a stopping worker waits for the responses to its claims. Even a claim that nobody withdraws returns sooner.
+# The longest that a stopping worker waits for the responses to its claims. Even a claim that isn't withdrawn returns sooner.
 LAST_CLAIM_S = WAIT_MS / 1000 + 2
 # A loop that waits this long for a task may have failed to complete its earlier tasks.
 STALL_WARNING_S = 10.0

@@ -1,4 +1,4 @@
-"""Asks the NVIDIA or AMD driver which GPUs this process can access."""
+"""Queries the NVIDIA or AMD driver for the GPUs that this process can access."""
 
 from __future__ import annotations
 

@@ -188,7 +188,7 @@ def _refers_to(id_: str, card: Card) -> bool:
 
 
 def _devices_of(id_: str, card: Card) -> list[Device]:
-    """A card with MIG instances stands for those instances."""
+    """A card with MIG instances expands to those instances."""
     return [Device(uuid, uuid) for uuid in card.instances] or [Device(id_, card.uuid)]
 
 

@@ -1,7 +1,7 @@
 """Tracks a worker's named resources: GPUs, amounts and labels.
 
 Each claim offers the resources that are free. The cluster grants only jobs that fit, and chooses their devices. Below feature
-level 12, this module assigns the devices by the cluster's rule and in the cluster's order, so that every granted job finds room.
+level 12, this module assigns the devices by the cluster's rule and in the cluster's order, so that every granted job fits.
 Amounts are integers in thousandths.
 """
 
@@ -70,7 +70,7 @@ class Offer:
             self._devices[device] -= min(requests[GPU], UNIT)
 
     def _select_devices(self, amount: int) -> list[str]:
-        """Puts a fraction on the fullest device with enough room, which leaves whole devices for the jobs that need them."""
+        """Puts a fraction on the fullest device with enough capacity, which leaves whole devices for the jobs that need them."""
         fitting = [device for device, free in self._devices.items() if free >= min(amount, UNIT)]
         return sorted(fitting, key=self._devices.__getitem__)[: math.ceil(amount / UNIT)]
 

@@ -192,7 +192,7 @@ def _log_line(text: object) -> str:
 
 
 def excess_of(value: Any, size: int, size_max: int) -> str | None:
-    """Says which limit a value exceeds."""
+    """Describes the limit that a value exceeds, or returns `None` if the value is valid."""
     if size > size_max:
         return f"it has {size} bytes, and may have {size_max}"
     return f"it is more than {LEVELS_MAX} levels deep" if _is_too_deep(value) else None

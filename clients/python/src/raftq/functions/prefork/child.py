@@ -243,7 +243,7 @@ class ChildRunner(SlotLender):
         return self._request_loan(messages.ReclaimSlot(task.lease))
 
     def _request_loan(self, request: messages.LendSlot | messages.ReclaimSlot) -> LoanAnswer:
-        # The worker responds at once, but a `record` call can occupy the channel for a whole outage.
+        # The worker responds immediately, but a `record` call can occupy the channel for a whole outage.
         if self._results is None or os.getpid() != self._process or not self._record_lock.acquire(blocking=False):
             return "later"
 

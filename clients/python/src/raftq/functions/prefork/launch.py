@@ -25,7 +25,7 @@ _PROGRAM_PACKAGE = "raftq.worker.prefork"
 
 
 class Process(Protocol):
-    """A process that leads its own session. Its PID can't be reused until `reap`."""
+    """A process that is a session leader. Its PID can't be reused until `reap`."""
 
     pid: int
 

@@ -173,7 +173,7 @@ class ShutdownFinished(NamedTuple):
 
 
 class Fork(NamedTuple):
-    """Asks for a new child and its PID. The descriptors of its channels travel on the second socket."""
+    """Requests a new child and its PID. The descriptors of its channels travel on the second socket."""
 
 
 class CheckExit(NamedTuple):
@@ -183,7 +183,7 @@ class CheckExit(NamedTuple):
 
 
 class Reap(NamedTuple):
-    """Asks for a child's exit code."""
+    """Requests a child's exit code."""
 
     pid: int
 

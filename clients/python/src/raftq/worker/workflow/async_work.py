@@ -1,7 +1,7 @@
 """Records the asyncio tasks, futures and timers that a handler creates outside its steps.
 
 The records come from wrappers around four public methods of the event loop. Counting the open steps alone would not do: it cannot
-tell `gather` of two waits, which should suspend at once, from a wait next to I/O or inside a timeout, which must not.
+tell `gather` of two waits, which should suspend immediately, from a wait next to I/O or inside a timeout, which must not.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class StepTurn(asyncio.Future[Any]):
 
 
 class ObservedCoroutine(Coroutine[Any, Any, Any], Generator[Any, Any, Any]):
-    """Stands in for a coroutine, and remembers the future that the coroutine last passed to its task."""
+    """Wraps a coroutine, and remembers the future that the coroutine last passed to its task."""
 
     def __init__(self, coroutine: Any) -> None:
         self._coroutine = coroutine

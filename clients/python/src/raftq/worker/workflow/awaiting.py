@@ -74,7 +74,7 @@ class CallScheduler(SettlingScheduler):
             if run.is_inside_step:
                 raise  # The enclosing step would otherwise wait for itself.
 
-        # asyncio would log any other exception in a task that nobody awaits.
+        # asyncio would log any other exception in a task that is never awaited.
         if not self._has_canceled:
             await self._park(None)
         raise asyncio.CancelledError

@@ -155,7 +155,7 @@ class ReplayPosition:
         return was_waiting
 
     def receive(self, order: float) -> None:
-        """Moves past an outcome, and past any earlier outcome for which the handler has not asked."""
+        """Moves past an outcome, and past any earlier outcome that the handler has not requested."""
         self.is_ahead |= order >= self._received
         while self._outcomes and (self._outcomes[0][0] <= order or self._outcomes[0][1] in self._given_up):
             self._outcomes.popleft()

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("raftq")
 
-# A step that has run for this long is announced in a call of its own.
+# A step that has run for this long is announced in a separate call.
 ANNOUNCE_AFTER_S = 0.5
 RUNNING_MAX = 100
 

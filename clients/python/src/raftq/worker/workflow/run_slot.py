@@ -36,7 +36,7 @@ class RunSlot:
             self._must_keep = True
 
     def offer(self, *, is_contended: bool) -> None:
-        """Makes room for other jobs, because all calls are waiting."""
+        """Offers the slot to other jobs, because all calls are waiting."""
         run = self._run
         quiet_s = now() - run.active_at
         if self._must_keep or quiet_s < QUIET_S or (self._is_lent and self._reclaim_until is None):

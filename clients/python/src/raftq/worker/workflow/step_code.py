@@ -42,7 +42,7 @@ def executing(run: RunState, step: Step) -> Iterator[list[Any]]:
 
 @contextmanager
 def executing_detached(run: RunState, step: Step) -> Iterator[list[Any]]:
-    """Like `executing`, for code that runs apart from its caller, and therefore has nobody to raise an exception to."""
+    """Like `executing`, for code that runs in the background, where no caller could catch an exception."""
     try:
         with executing(run, step) as results:
             yield results
@@ -59,7 +59,7 @@ def expire(run: RunState, step: Step) -> None:
 
 
 def start_thread(run: RunState, work: Callable[[], None]) -> None:
-    """Runs the code of a step in a thread of its own, which has the caller's context variables."""
+    """Runs the code of a step in a dedicated thread, which has the caller's context variables."""
     thread = threading.Thread(target=contextvars.copy_context().run, args=(work,), name="raftq step", daemon=True)
     with run.changed:
         run.threads = [*(other for other in run.threads if other.is_alive()), thread]

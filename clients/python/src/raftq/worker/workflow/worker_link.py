@@ -27,7 +27,7 @@ class SlotLender:
         return "unsupported"
 
     def reclaim(self, task: Task) -> LoanAnswer:
-        """Asks for a slot after `lend`, without waiting for one."""
+        """Requests a slot after `lend`, without waiting for one."""
         return "granted"
 
     def forget(self, task: Task) -> None:
@@ -35,7 +35,7 @@ class SlotLender:
 
 
 class WorkerLink:
-    """The settings and the state of a worker. In a child process, the callbacks report what the parent has said."""
+    """The settings and the state of a worker. In a child process, the callbacks report the parent's latest messages."""
 
     def __init__(
         self, queues: Sequence[str] = (), pending_work_s: float = PENDING_WORK_S, history_cache_mb: float = HISTORY_CACHE_MB

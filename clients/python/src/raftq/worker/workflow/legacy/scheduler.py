@@ -66,7 +66,7 @@ class StepScheduler(SettlingScheduler):
             if self._run.is_inside_step:
                 raise  # The enclosing step would otherwise wait for itself.
 
-        # asyncio would log any other exception in a task that nobody awaits.
+        # asyncio would log any other exception in a task that is never awaited.
         if not self._has_canceled:
             await self._park(None)
         raise asyncio.CancelledError
