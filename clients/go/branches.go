@@ -11,7 +11,7 @@ const patienceLifetime = 24 * time.Hour
 
 // branchState is what a run knows about the handler's other goroutines.
 //
-// Go doesn't tell whether such a branch exists, or will call a step. That step could be the one that leads to the awaited
+// Go doesn't expose whether such a branch exists, or will call a step. That step could be the one that leads to the awaited
 // signal, so a run guards against it twice. If its calls suggest a branch, it is in doubt, and waits for a bounded time
 // before it suspends. If a branch calls a step after the suspension anyway, the handler runs again with more patience.
 type branchState struct {

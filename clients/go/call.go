@@ -213,7 +213,7 @@ func (c *call) finalError(failure *Error) error {
 	return c.transport.withAdvice(failure)
 }
 
-// withAdvice names the setting that this client lacks. A node does not know which client it is advising.
+// withAdvice adds the name of the missing setting. The node cannot, because the name differs between clients.
 func (t *transport) withAdvice(failure *Error) *Error {
 	advised := *failure
 	switch {

@@ -7,7 +7,7 @@ import (
 )
 
 // A contactMonitor reports an outage once, when a worker's requests have failed for the timeout. It acts only on finished
-// tries, so a long poll that is still waiting never counts as silence.
+// tries, so a long poll that is still waiting is never mistaken for an outage.
 type contactMonitor struct {
 	logger  *slog.Logger
 	timeout time.Duration

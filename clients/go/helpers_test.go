@@ -39,7 +39,7 @@ type environment struct {
 	ctx    context.Context
 	client *raftq.Client
 	queue  string
-	// advance moves the clock of a cluster in memory. A node's clock moves by itself.
+	// advance moves the clock of an in-memory cluster. A real node uses real time.
 	advance func(time.Duration)
 }
 

@@ -58,7 +58,7 @@ func (j *jobSlot) reclaim(onReturn func()) bool {
 	return j.isOccupied
 }
 
-// vacate follows the end of the handler, and reports whether that has made room for a new job.
+// vacate is called after the handler returns, and reports whether the worker can now claim another job.
 func (j *jobSlot) vacate() bool {
 	s := j.counter
 	s.mu.Lock()

@@ -31,7 +31,7 @@ func (s *session) lenderPollPause() time.Duration {
 
 // lendSlotWhenDue returns when to look at the blocked run again.
 func (r *workflowRun) lendSlotWhenDue(suspensionDue time.Time) time.Time {
-	// Without step outcomes, a run that gets no slot back could not requeue its job.
+	// Without step outcomes, a run that fails to reclaim a slot could not requeue its job.
 	if !r.attempt.hasStepOutcomes || !r.isInDoubt() {
 		return suspensionDue
 	}
@@ -46,7 +46,7 @@ func (r *workflowRun) lendSlotWhenDue(suspensionDue time.Time) time.Time {
 	return suspensionDue
 }
 
-// reclaimSlot reports whether the run has a slot, and asks for one otherwise.
+// reclaimSlot reports whether the run has a slot, and requests one otherwise.
 func (r *workflowRun) reclaimSlot() bool {
 	if !r.needsSlot {
 		return true

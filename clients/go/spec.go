@@ -65,7 +65,7 @@ const (
 	ConflictRetryFailed ConflictPolicy = "retry_failed"
 	// ConflictSkipSucceeded is like ConflictRetryFailed, but also returns a job that has succeeded.
 	ConflictSkipSucceeded ConflictPolicy = "skip_succeeded"
-	// ConflictAddIfFailed creates a new job beside a failed job.
+	// ConflictAddIfFailed creates a new job and keeps the failed job.
 	ConflictAddIfFailed ConflictPolicy = "add_if_failed"
 	// ConflictReplace gives the new spec and start time to a job that has not started. With a [Delay], this is a debounce.
 	ConflictReplace ConflictPolicy = "replace"

@@ -64,7 +64,7 @@ func (r *workflowRun) callHandler(ctx context.Context, handler HandlerFunc, task
 
 	result, err := handler(ctx, task)
 
-	// Only middleware gets the original error. The handler must not depend on something that a replay lacks.
+	// Only middleware gets the original error. The handler must not depend on something that is unavailable in a replay.
 	var failure *StepError
 	if errors.As(err, &failure) {
 		r.mu.Lock()

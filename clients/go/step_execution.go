@@ -124,7 +124,7 @@ func (s *step) judge(ctx context.Context, value any, err error) *stepResult {
 	return result
 }
 
-// unstorable fails the step for good. A retry would repeat its effect, and failing the job would skip the compensation.
+// unstorable fails the step permanently. A retry would repeat its effect, and failing the job would skip the compensation.
 func (s *step) unstorable(err error) *stepResult {
 	spec := legacyFailure(s.outcomeSpec(), err)
 	if s.call.run.attempt.hasStepOutcomes {
@@ -165,7 +165,7 @@ func (s *step) failureSpec(err error) (stepSpec, error) {
 
 // The remaining methods require the run's mutex.
 
-// endsReplay reports whether the step is new. One in backoff counts as an open wait.
+// endsReplay reports whether the step is new. A step in backoff is treated as an open wait.
 func (s *step) endsReplay() bool {
 	r := s.call.run
 	return r.history.steps[s.Name] == nil && r.attempt.backoffOf(s.Name).WaitMs == 0

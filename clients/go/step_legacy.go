@@ -5,7 +5,7 @@ import "fmt"
 // A cluster without the capability step_outcomes stores no abandonments and no details of an error, reports nothing
 // during a run, and has no final runs. A run there suspends at every wait.
 
-// requireStepOutcomes rejects a feature that such a cluster lacks.
+// requireStepOutcomes rejects a feature that a cluster without step outcomes doesn't support.
 func (a *attempt) requireStepOutcomes(feature string) error {
 	if a.hasStepOutcomes {
 		return nil

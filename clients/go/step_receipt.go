@@ -41,7 +41,7 @@ type receiptState struct {
 	earlierWaits []string
 }
 
-// replacing returns the call with what a rejected call has said about the handler.
+// replacing returns the call with the handler's state copied from a rejected call.
 func (c leaseCall) replacing(rejected leaseCall) leaseCall {
 	if sent := rejected.Receipt; sent != nil && c.Action == "finish" {
 		c.Receipt = &receipt{Received: sent.Received, Read: sent.Read, Canceled: sent.Canceled}
@@ -79,7 +79,7 @@ func (r *workflowRun) noteOutcome(stored *storedStep) {
 	}
 }
 
-// newReceipt returns the receipt for a call with these steps, or nil if the cluster takes none.
+// newReceipt returns the receipt for a call with these steps, or nil if the cluster doesn't support receipts.
 func (r *workflowRun) newReceipt(specs []stepSpec) *receipt {
 	if r.attempt.replay == nil {
 		return nil

@@ -13,7 +13,7 @@ const (
 	maxStepDataBytes   = 64 << 10
 	maxChildrenPerCall = 10000
 	maxRunningSteps    = 100
-	// maxStepBytesPerCall leaves room in a request for the calls of other jobs. A larger step is sent by itself.
+	// maxStepBytesPerCall leaves room in a request for the calls of other jobs. A larger step is sent alone.
 	maxStepBytesPerCall = 4 << 20
 )
 

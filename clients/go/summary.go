@@ -12,7 +12,7 @@ const (
 	maxSummaryBytes = 1000
 	// maxErrorDepth guards against an error that unwraps to itself.
 	maxErrorDepth = 100
-	// plainErrorType stands for the types of errors.New, errors.Join and fmt.Errorf, whose names would tell nothing.
+	// plainErrorType replaces the types of errors.New, errors.Join and fmt.Errorf, whose names are uninformative.
 	plainErrorType = "error"
 )
 

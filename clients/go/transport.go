@@ -30,7 +30,7 @@ type transport struct {
 	token  *tokenSource
 	logger *slog.Logger
 	keys   keyPool
-	// latestFailure explains the timeout of a call that never got a try of its own.
+	// latestFailure explains the timeout of a call that was never sent.
 	latestFailure atomic.Pointer[Error]
 }
 

@@ -19,7 +19,7 @@ func resultOf(j *job, status raftq.Status) object {
 	return fields
 }
 
-// groupResults leaves out the group's callbacks.
+// groupResults omits the group's callbacks.
 func (c *Cluster) groupResults(group string, isListed func(*job) bool) []object {
 	var results []object
 	for _, j := range c.members(group) {

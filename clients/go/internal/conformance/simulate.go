@@ -13,7 +13,7 @@ import (
 // simulationStep is longer than any backoff.
 const simulationStep = 24 * time.Hour
 
-// fatalReporter stands in for a test.
+// fatalReporter replaces testing.T outside a test.
 type fatalReporter struct{}
 
 func (fatalReporter) Helper()                           {}
