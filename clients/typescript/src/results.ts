@@ -12,7 +12,7 @@ export class JobOutcome<Result = unknown> {
   readonly index: number | null;
   /** The job's row of a table. */
   readonly params: Record<string, unknown> | null;
-  /** `deleted` also stands for a job that the submitter cannot access. */
+  /** `deleted` also covers a job that the submitter cannot access. */
   readonly status: JobStatus | "deleted";
   readonly failReason: string | null;
   readonly error: string | null;

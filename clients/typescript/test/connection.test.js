@@ -14,7 +14,7 @@ test("abort_every_call_before_its_try_times_out_leaves_a_frozen_node", async (t)
   assert.deepEqual(await until(() => send().catch(() => undefined)), { node: "healthy" });
 });
 
-/** Returns a function that sends a write to a node that refuses every request and closes the connection. */
+/** Returns a function that sends a write to a node that rejects every request and closes the connection. */
 async function refusedWrite(t, status, error, config = {}) {
   const node = await serve(t, (_, response) => {
     response.writeHead(status, { connection: "upgrade, close" }).end(JSON.stringify({ error }));

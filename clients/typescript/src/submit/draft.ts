@@ -21,7 +21,7 @@ export interface JobDraft extends JobOptions {
 }
 
 export interface Submission {
-  /** `batch` stands for `submitAll`, `submitEach` and the children of a step. */
+  /** `batch` covers `submitAll`, `submitEach` and the children of a step. */
   readonly operation: "submit" | "batch" | "schedule";
   readonly jobs: readonly JobDraft[];
   /** The caller's own key. A repeated call must be identical, so add nothing to its jobs that varies between calls. */

@@ -193,7 +193,7 @@ export class Connection implements Transport {
     return this.#nodes.every((node) => (failuresByNode.get(node) ?? 0) >= this.#resolver.countAddresses(node));
   }
 
-  /** Names the setting that this client lacks. A node does not know which client it is advising. */
+  /** Adds the name of the missing setting. The node cannot, because the name differs between clients. */
   #withAdvice(error: RaftqError): RaftqError {
     const { code, details } = error;
     if (code === "tls_required" && !this.#usesTls) {

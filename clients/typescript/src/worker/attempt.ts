@@ -464,7 +464,7 @@ export class Attempt implements ActiveJob {
     const failure = { type: "failure", reason, ...describeFailure(error), retryable: true } as const;
     if (error instanceof PermanentError || error instanceof StepFailedError) return { ...failure, retryable: false };
     if (error instanceof RetryError) return { ...failure, delayMs: error.delayMs };
-    // Libraries wrap an abort in errors of their own, so any other error after an abort is attributed to the abort.
+    // Libraries wrap an abort in their own errors, so any other error after an abort is attributed to the abort.
     return this.#abortReason && !timedOut ? { type: "release", cause: "interrupted" } : failure;
   }
 

@@ -384,7 +384,7 @@ function encodeStepCall({ stepsJson, fieldsJson, receipt }: StepCall): string {
   return `"steps":${stepsJson}${fieldsJson ? `,${fieldsJson}` : ""}${encodeReceipt(receipt)}`;
 }
 
-/** Omits the flags and lists that say nothing, because every step sends a receipt. */
+/** Omits false flags and empty lists, because every step sends a receipt. */
 function encodeReceipt(receipt: WireReceipt | undefined): string {
   if (!receipt) return "";
   const isSet = (value: unknown): boolean => (Array.isArray(value) ? value.length > 0 : value !== false);

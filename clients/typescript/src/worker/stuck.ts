@@ -34,7 +34,7 @@ export class StuckMonitor {
       added.push(lease);
     }
 
-    // A block that began later belongs to another handler, which nobody has told to stop.
+    // A block that began later belongs to another handler, which has not been told to stop.
     const stuck = [...this.#stuck];
     const blocker = stuck.find(({ stuckAt }) => blockedSince <= stuckAt);
     const occupants = stuck.filter(({ isLent }) => !isLent);

@@ -158,7 +158,7 @@ export class StepActions {
   /** An action that ends the attempt stays in `#started`, so that the cluster applies its retries. */
   #onEnded(action: StepAction, end: ActionEnd): void {
     if ("error" in end) {
-      // Libraries wrap an abort in errors of their own, so any error after an abort is attributed to the abort.
+      // Libraries wrap an abort in their own errors, so any error after an abort is attributed to the abort.
       const abortReason = this.host.abortReason();
       if (abortReason || end.error instanceof Snooze || end.error instanceof RunEndedError) {
         return this.listener.onInterrupted(abortReason ?? end.error);

@@ -20,7 +20,7 @@ export function findObstacle(outer: StepAction | undefined, receipts: ReceiptTra
   return `the handler has not reached the steps ${steps}, which have received signals; deploy code that calls them, and retry the job`;
 }
 
-/** Leaves out the definition's defaults, which must not replace what the job's submitter has chosen. */
+/** Omits the definition's defaults, which must not replace what the job's submitter has chosen. */
 export function withoutDefaults(request: JobRequest, { job, op, replay }: Grant): JobRequest {
   const definition: unknown = request?.definition;
   if (!replay?.inherits || !(definition instanceof JobDefinition)) return request;

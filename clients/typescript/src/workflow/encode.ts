@@ -51,7 +51,7 @@ export function checkName(field: string, name: string): void {
   }
 }
 
-/** Returns whether the step has a limit of its own. */
+/** Returns whether the step has its own limit. */
 export function checkStepOptions(options: StepOptions): boolean {
   checkOptionNames(options, ["timeLimitMs", "retries", "compensation"]);
   const { timeLimitMs, retries } = options;

@@ -20,7 +20,7 @@ interface StepFailure {
   children?: readonly JobOutcome[];
 }
 
-/** A step has failed for good. Every replay throws the same error. If it isn't caught, the job fails without a retry. */
+/** A step has failed permanently. Every replay throws the same error. If uncaught, the job fails without a retry. */
 export class StepFailedError extends RaftqError {
   static {
     brand(this, "StepFailedError");

@@ -23,7 +23,7 @@ export interface WorkflowHost {
   /** The attempt's number in `slots`. */
   readonly slot: number;
   readonly readReplay: ReplayReader;
-  /** Undefined if the cluster takes no receipts. */
+  /** Undefined if the cluster does not support receipts. */
   readonly emitted: EmittedValues | undefined;
   /** The retries that the job has used. */
   failures(): number;

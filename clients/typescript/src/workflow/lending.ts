@@ -29,7 +29,7 @@ export class SlotLoan {
 
   lendWhenDue(): void {
     const { grant, slots, slot } = this.host;
-    // Without step outcomes, a run that gets no slot back could not requeue its job.
+    // Without step outcomes, a run that fails to reclaim a slot could not requeue its job.
     if (!grant.job.step_outcomes) return;
 
     const dueAt = this.scheduler.activeAt + LENDING_DELAY_MS;

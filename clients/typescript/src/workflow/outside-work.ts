@@ -9,7 +9,7 @@
 
 import { afterCurrentTurn } from "../timers.js";
 
-/** Omits the resources that nobody awaits, such as the pipe that the first `console.log` opens. */
+/** Omits the resources that are never awaited, such as the pipe that the first `console.log` opens. */
 const WORK_TYPE = /^(Timeout|Process|FSReq|GetAddrInfo|Connect|TCPSocket)/;
 const RESOLVED = Promise.resolve();
 
@@ -78,7 +78,7 @@ export class OutsideWork {
 
 function countResources(): ResourceCounts {
   const counts: ResourceCounts = new Map();
-  // Other runtimes can lack this function.
+  // Other runtimes might not have this function.
   for (const type of process.getActiveResourcesInfo?.() ?? []) counts.set(type, (counts.get(type) ?? 0) + 1);
   for (const type of counts.keys()) if (!WORK_TYPE.test(type)) counts.delete(type);
   return counts;

@@ -65,7 +65,7 @@ export class WorkflowRun {
   readonly #follower: WaitFollower;
   readonly #actions: StepActions;
   readonly #loan: SlotLoan;
-  /** Undefined if the cluster takes no receipts. */
+  /** Undefined if the cluster does not support receipts. */
   readonly #receipts: ReceiptTracker | undefined;
   readonly #hasStepOutcomes: boolean;
   readonly #names = new Set<string>();
@@ -177,7 +177,7 @@ export class WorkflowRun {
     });
   }
 
-  /** Ends the run at once, so that neither a missing `return` nor a `catch` can prevent the continuation. */
+  /** Ends the run immediately, so that neither a missing `return` nor a `catch` can prevent the continuation. */
   continueAs(request: JobRequest): Promise<unknown> {
     const obstacle = findObstacle(this.currentAction, this.#receipts);
     return outsideHandler(() => {

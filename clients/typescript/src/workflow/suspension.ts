@@ -37,7 +37,7 @@ export type BlockedAction =
   { type: "work" | "linger"; until: number } | { type: "suspend"; resume: boolean; warning?: string };
 
 export class SuspensionRule {
-  /** How long the run has already waited in vain for a stored step, which a deploy may have removed. */
+  /** How long the run has already waited for a stored step, which a deploy may have removed. */
   #longestVainWaitMs = 0;
   /** Set once the handler has reacted to a suspension that assumed it had no other work. */
   #expectsSilence = false;
