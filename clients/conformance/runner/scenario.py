@@ -187,7 +187,7 @@ def timing_sensitive(test: Callable[..., None]) -> Callable[..., None]:
     """Marks a scenario in which a stalled process can make a correct client time out or lose a lease.
 
     After a measured stall, a failure is inconclusive, so the scenario is repeated with a longer `short_ms`, and the summary
-    says so. Any other failure counts, because repeating it would hide a race.
+    reports the retry. Any other failure counts, because repeating it would hide a race.
     """
 
     @functools.wraps(test)

@@ -82,7 +82,7 @@ def test_wait_with_gateway_errors_beyond_call_deadline_continues(scenario: Scena
     job = scenario.enqueue()
     driver = scenario.driver([scenario.address(scenario.cluster.leader())], timeout_ms=scenario.short_ms)
     waiting = driver.send("wait", job=job, timeout_ms=int(PATIENCE_S * 1000))
-    # A wait begins with a request that returns at once, and a client may give up on an address that has never responded.
+    # A wait begins with a request that returns immediately, and a client may give up on an address that has never responded.
     version = scenario.cluster.request("GET", f"/v1/jobs/{job}")["version"]
     until("a long poll", lambda: scenario.proxy.requests(lambda r: r.query.get("since") == str(version) or "wait_ms" in r.query))
 
@@ -240,7 +240,7 @@ def test_ca_file_is_reloaded_unless_it_is_empty(scenario: Scenario) -> None:
 def test_read_with_slow_node_among_refusing_addresses_names_slow_node(scenario: Scenario) -> None:
     scenario.proxy.hold(is_read)
     slow = scenario.address(1)
-    # The deadline outlasts the first try, so that later tries meet the refusing addresses.
+    # The deadline outlasts the first try, so that later tries reach the addresses that refuse connections.
     driver = scenario.driver([slow, scenario.closed_address(), scenario.closed_address()], timeout_ms=3 * scenario.short_ms)
     error = driver.error("get", job=1)
     assert error["code"] == "timeout"

@@ -23,7 +23,7 @@ def option_combinations(scenario: Scenario) -> list[Json]:
 @timing_sensitive
 def test_test_mode_agrees_with_cluster(scenario: Scenario) -> None:
     specs = option_combinations(scenario)
-    # A separate driver keeps the events of the simulations apart from those of the worker.
+    # A separate driver keeps the simulations' events separate from the worker's.
     simulator = scenario.driver([scenario.closed_address()])
     job_ids = scenario.enqueue_all(specs)
     worker = scenario.worker(slots=len(specs))
