@@ -44,7 +44,7 @@ def devices(node: Node) -> None:
 
 
 def backfilling(node: Node) -> None:
-    """A wide job waits for a worker, and an urgent job for a limit group, while jobs of different lengths arrive."""
+    """A wide job waits for a worker, and a high-priority job for a limit group, while jobs of different lengths arrive."""
 
     def narrow(time_s: int, **fields: object) -> Json:
         return task("backfill", needs={"cores": 1, **({"time_s": time_s} if time_s else {})}, **fields)

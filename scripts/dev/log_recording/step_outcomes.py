@@ -17,7 +17,7 @@ def resume(node: Node, job: int) -> list[Json]:
 
 
 def suspend(node: Node, leases: list[Json], *steps: Json, **details: object) -> None:
-    """Suspends each run with its current history, because an older version would requeue the job at once."""
+    """Suspends each run with its current history, because an older version would requeue the job immediately."""
     for lease in leases:
         version = node.get(f"/v1/jobs/{lease['job']}/replay?lease={lease['lease']}").get("version")
         node.report([lease], "suspend", steps=steps, **({"since": version} if version else {}), **details)
