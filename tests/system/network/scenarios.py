@@ -128,7 +128,7 @@ def expect_term(cluster: Cluster, expected: int) -> None:
 
 
 def poll_for(seconds: float) -> Iterator[None]:
-    """Yields at once, and then periodically until the time is up."""
+    """Yields immediately, and then periodically until the time is up."""
     deadline = time.monotonic() + seconds
     yield
     while time.monotonic() < deadline:

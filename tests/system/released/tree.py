@@ -49,7 +49,7 @@ def build_tree(commit: str, tree: Path) -> None:
 
 def current_paths(root: Path) -> list[Path]:
     paths = (path for pattern in CURRENT_PATHS for path in root.glob(pattern))
-    # Go keeps tests beside the implementation, and `export_test.go` depends on the latter.
+    # Go keeps tests next to the implementation, and `export_test.go` depends on the latter.
     return [path for path in paths if not path.name.endswith("_test.go") or path.name == "export_test.go"]
 
 

@@ -29,7 +29,7 @@ def terminal(command: list[str], width: int, height: int) -> str:
     return text.decode().replace("\r\n", "\n")
 
 
-# Text, or what a program says to the terminal: to move, to clear a line, or to use a colour.
+# Matches text, or a control sequence that moves the cursor, clears a line or sets a color.
 PARTS = re.compile(r"\x1b\[([0-9;?]*)([A-Za-z])|([\r\n])|([^\x1b\r\n]+)")
 
 

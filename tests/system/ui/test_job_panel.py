@@ -208,7 +208,7 @@ def test_show_replaced_job_links_to_successor_and_offers_no_retry(page: Page, no
     job = node.submit_delayed()
     node.act("cancel", job)
     page.open("cluster")
-    # The stub for the job also matches the path of its graph, which therefore needs a stub of its own.
+    # The stub for the job also matches the path of its graph, which therefore needs its own stub.
     page.stub("/graph", node.get(f"jobs/{job}/graph"))
     page.stub(f"/v1/jobs/{job}", node.get(f"jobs/{job}") | {"replaced_by": 77})
     page.open(f"jobs/{job}")

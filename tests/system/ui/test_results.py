@@ -22,7 +22,7 @@ def test_open_workflow_draws_only_stored_times(page: Page, node: Node) -> None:
     page.open(f"jobs/{job}")
     page.see(".step:has(.step-track[aria-label^=Since])", "running", "render")
 
-    # Nobody knows when an interrupted step stopped.
+    # The end time of an interrupted step is unknown.
     call(node, lease, "finish", outcome="failure", fail_reason="time")
     page.see(".step:not(:has(.step-track))", "interrupted", "render")
     page.see(".step-axis", "+1 min 20 s")
