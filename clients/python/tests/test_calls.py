@@ -114,7 +114,8 @@ def test_read_that_fails_on_one_node_is_retried_on_the_next(mock: Mock) -> None:
             raftq.Client([corrupt.address, mock.address]).job(1)
         with pytest.raises(raftq.Internal):
             raftq.Client(corrupt.address).job(1)
-        assert (len(corrupt.requests), len(mock.requests)) == (2, 1)
+        assert len(corrupt.requests) == 2
+        assert len(mock.requests) == 1
 
 
 def test_expired_token_is_raised_only_if_all_nodes_agree(mock: Mock) -> None:

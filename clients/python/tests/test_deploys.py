@@ -84,7 +84,8 @@ def test_deploy_declares_queue_settings(client: raftq.Client, queue: str) -> Non
         changes = [change for dry_run in (True, False, False) for change in declaring_client.deploy("queues", dry_run=dry_run)]
     assert changes == [("queue", queue, action) for action in ("update", "update", "unchanged")]
     (listed,) = [entry for entry in client.queues() if entry["name"] == queue]
-    assert (listed["fair"], listed["retention"]["delete_after_ms"]) == (True, 86_400_000)
+    assert listed["fair"] is True
+    assert listed["retention"]["delete_after_ms"] == 86_400_000
 
 
 def test_fixture_applies_queue_settings() -> None:

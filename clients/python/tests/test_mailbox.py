@@ -132,7 +132,8 @@ def test_step_that_lost_its_race_emits_nothing(flows: Flows) -> None:
         return has_emitted.wait(60)
 
     job = flows.start(chat).job.wait(60)
-    assert (job.result, values_of(job)) == (True, [])
+    assert job.result is True
+    assert values_of(job) == []
 
 
 def test_backoff_of_one_branch_does_not_delay_another(flows: Flows) -> None:

@@ -264,7 +264,8 @@ def test_tasks_that_wait_for_each_other_or_belong_to_a_step_are_not_pending_work
 
     flows.worker_options["pending_work_timeout"] = 0.01
     job = suspended_at(flows.start(order).job, "answer")
-    assert (job.send_signal("answer", 42).wait(60).result, log_of(job)) == (42, [])
+    assert job.send_signal("answer", 42).wait(60).result == 42
+    assert log_of(job) == []
     (keeper,) = flows.effects
     keeper.get_loop().call_soon_threadsafe(keeper.cancel)
 

@@ -252,7 +252,8 @@ def test_misuse_fails_job_without_retry(flows: Flows, message: str) -> None:
 
     error = failure(flows.start(parent, retries=3))
     reasons = [attempt["fail_reason"] for attempt in error.fields["ops"][0]["history"] if attempt["fail_reason"] != "released"]
-    assert (error.reason, reasons) == ("invalid_step", ["invalid_step"])
+    assert error.reason == "invalid_step"
+    assert reasons == ["invalid_step"]
     assert message in error.error
 
 
