@@ -47,7 +47,8 @@ func TestWork_RetryAfter_ReplacesTheBackoffAndUsesARetry(t *testing.T) {
 		never := e.submit("never", raftq.Retries(1), raftq.Backoff(0, time.Millisecond))
 		eventually(e.T, func() bool { return must(never.Info(e.ctx)).Error != "" })
 		info := must(never.Info(e.ctx))
-		assertEqual(e.T, []any{info.Status, info.Attempts}, []any{raftq.StatusDelayed, 1})
+		assertEqual(e.T, info.Status, raftq.StatusDelayed)
+		assertEqual(e.T, info.Attempts, 1)
 	})
 
 	assertEqual(t, raftq.RetryAfter(time.Second, nil), nil)
@@ -71,7 +72,9 @@ func TestWork_AtMostOnceJob_SurvivesASnoozeButNotAnInterruption(t *testing.T) {
 
 		assertIs(e.T, worker.Run(ctx), nil)
 		info := must(job.Info(e.ctx))
-		assertEqual(e.T, []any{info.Status, info.FailReason, info.Attempts}, []any{raftq.StatusBuried, "lost_contact", 2})
+		assertEqual(e.T, info.Status, raftq.StatusBuried)
+		assertEqual(e.T, info.FailReason, "lost_contact")
+		assertEqual(e.T, info.Attempts, 2)
 	})
 }
 

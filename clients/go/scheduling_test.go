@@ -62,7 +62,9 @@ func TestWork_ClaimedJob_HasTenantRetriesAndScheduledTime(t *testing.T) {
 		gpu := e.submit("gpu", raftq.Resource("gpu", 0.5))
 		job := e.submit("a", raftq.Tenant("acme"), raftq.Retries(2), raftq.RunAt(start))
 		e.work(func(_ context.Context, task *raftq.Task[string]) (string, error) {
-			assertEqual(e.T, []any{task.Failures, task.Retries, task.ScheduledAt.Equal(start)}, []any{0, 2, true})
+			assertEqual(e.T, task.Failures, 0)
+			assertEqual(e.T, task.Retries, 2)
+			assertEqual(e.T, task.ScheduledAt.Equal(start), true)
 			return task.Tenant, nil
 		})
 		assertEqual(e.T, must(job.Wait(e.ctx)), "acme")

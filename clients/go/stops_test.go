@@ -69,7 +69,8 @@ func TestAdvance_PastTheTimeLimit_StopsTheRunningJob(t *testing.T) {
 		return awaitSignal(ctx, task)
 	})
 	failure := e.awaitFailure(job)
-	assertEqual(t, []string{failure.Reason, failure.Message}, []string{"time", raftq.ErrJobTimedOut.Error()})
+	assertEqual(t, failure.Reason, "time")
+	assertEqual(t, failure.Message, raftq.ErrJobTimedOut.Error())
 }
 
 func TestAdvance_PastTheTimeLimit_ChangesTheReasonOfAnyFailure(t *testing.T) {
@@ -96,7 +97,8 @@ func TestWork_CanceledWithLongLeaseAndNoFreeSlot_EndsContextWithCause(t *testing
 
 		e.run(worker)
 		failure := e.awaitFailure(e.submit("a", raftq.Lease(time.Hour)))
-		assertEqual(e.T, []any{failure.Status, failure.Reason}, []any{raftq.StatusCanceled, "killed"})
+		assertEqual(e.T, failure.Status, raftq.StatusCanceled)
+		assertEqual(e.T, failure.Reason, "killed")
 		assertIs(e.T, receive(e.T, cause), raftq.ErrJobCanceled)
 	})
 }
@@ -132,7 +134,8 @@ func TestWork_StopRequestsBeforeGrants_ApplyOnlyToTheirLeases(t *testing.T) {
 			return "undisturbed", ctx.Err()
 		}
 		// The in-memory cluster knows of no cancellation, so it grants the released job again.
-		assertEqual(t, []any{task.Lease, task.Attempt}, []any{int64(3), 1})
+		assertEqual(t, task.Lease, int64(3))
+		assertEqual(t, task.Attempt, 1)
 		close(secondRan)
 		return "", nil
 	})

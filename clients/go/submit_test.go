@@ -49,7 +49,9 @@ func TestSubmit_AllOptions_ReachTheServer(t *testing.T) {
 func TestSubmit_DuplicateUniqueKey_ReturnsExistingJob(t *testing.T) {
 	onEachCluster(t, func(e environment) {
 		first, second := e.submit("a", raftq.Unique(e.queue)), e.submit("b", raftq.Unique(e.queue))
-		assertEqual(e.T, []any{first.Existed, second.Existed, second.ID}, []any{false, true, first.ID})
+		assertEqual(e.T, first.Existed, false)
+		assertEqual(e.T, second.Existed, true)
+		assertEqual(e.T, second.ID, first.ID)
 	})
 }
 

@@ -69,7 +69,8 @@ func TestWork_LongInvalidErrorText_IsTruncatedToValidUTF8(t *testing.T) {
 			return "", errors.New("\xff" + strings.Repeat("😀", 2000))
 		})
 		message := e.awaitFailure(e.submit("a")).Message
-		assertEqual(e.T, []any{len(message), utf8.ValidString(message)}, []any{4095, true})
+		assertEqual(e.T, len(message), 4095)
+		assertEqual(e.T, utf8.ValidString(message), true)
 	})
 }
 
@@ -110,7 +111,8 @@ func TestWork_Snooze_KeepsUpdatesAndUsesNoRetry(t *testing.T) {
 
 		assertEqual(e.T, must(job.Wait(e.ctx)), "attempt 2")
 		lines := must(e.client.JobLog(e.ctx, job.ID))
-		assertEqual(e.T, []string{lines[0].Text, lines[1].Text}, []string{"checkpoint none", "checkpoint saved"})
+		assertEqual(e.T, lines[0].Text, "checkpoint none")
+		assertEqual(e.T, lines[1].Text, "checkpoint saved")
 	})
 }
 

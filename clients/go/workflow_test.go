@@ -172,7 +172,8 @@ func TestAll_FailedChild_ExposesEveryOutcomeAndIsRetriedWithItsParent(t *testing
 		assertContains(e.T, e.awaitFailure(job).Message, "1 of 2 children did not succeed")
 		children := receive(e.T, failures).Children
 		assertEqual(e.T, must(raftq.DecodeResults[string](children[:1])), []string{"a"})
-		assertEqual(e.T, []any{children[1].Status, children[1].Message}, []any{raftq.StatusError, "empty"})
+		assertEqual(e.T, children[1].Status, raftq.StatusError)
+		assertEqual(e.T, children[1].Message, "empty")
 
 		assertIs(e.T, e.client.Retry(e.ctx, job.ID), nil)
 		assertEqual(e.T, receive(e.T, failures).Children, children)
@@ -394,5 +395,6 @@ func TestAll_SubmitMiddleware_ChangesTheChildren(t *testing.T) {
 	cluster.Drain(worker)
 
 	child := raftqtest.Jobs(cluster, echo)[0]
-	assertEqual(t, []any{child.Meta["trace"], child.Tenant}, []any{"t", "acme"})
+	assertEqual(t, child.Meta["trace"], "t")
+	assertEqual(t, child.Tenant, "acme")
 }
