@@ -58,7 +58,9 @@ for (const [name, createClient] of Object.entries(clients)) {
       const { raftq, task } = setUp(t);
       const key = randomUUID();
       const [first, second] = await Promise.all([1, 2].map((n) => raftq.submit(task, n, { unique: key })));
-      assert.deepEqual([second.id, first.existed, second.existed], [first.id, false, true]);
+      assert.equal(second.id, first.id);
+      assert.equal(first.existed, false);
+      assert.equal(second.existed, true);
 
       const { id } = await raftq.submit(task, 1, { idempotencyKey: key });
       assert.equal((await raftq.submit(task, 1, { idempotencyKey: key })).id, id);
@@ -314,7 +316,8 @@ for (const [name, createClient] of Object.entries(clients)) {
       await worker.stop();
 
       const { status, attempts } = await unstarted.info();
-      assert.deepEqual([status, attempts], ["queued", 0]);
+      assert.equal(status, "queued");
+      assert.equal(attempts, 0);
       assert.equal((await raftq.submit(task, 1, { unique, onConflict: "retry_failed" })).outcome, "existing");
     });
 
@@ -391,7 +394,8 @@ for (const [name, createClient] of Object.entries(clients)) {
 
       await schedules.resume(schedule);
       const listed = (await schedules.list()).find((entry) => entry.name === schedule);
-      assert.deepEqual([listed.paused, listed.timeZone], [false, "Europe/Berlin"]);
+      assert.equal(listed.paused, false);
+      assert.equal(listed.timeZone, "Europe/Berlin");
 
       await schedules.delete(schedule);
       await assert.rejects(schedules.get(schedule), { code: "not_found" });

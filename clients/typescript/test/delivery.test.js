@@ -35,7 +35,9 @@ describe("delivery", { concurrency: 4 }, () => {
     await until(async () => (await valuesOf(first.stream({ follow: false }))).length === 2);
 
     const recipient = await first.deliverSignal("add", 3);
-    assert.deepEqual([await first.result(), refunds, errors], [6, [], []]);
+    assert.equal(await first.result(), 6);
+    assert.deepEqual(refunds, []);
+    assert.deepEqual(errors, []);
     assert.deepEqual(await valuesOf(first.stream()), [1, 3, 6]);
     assert.deepEqual(await valuesOf(recipient.stream({ after: recipient.streamAfter })), [6]);
     assert.ok(recipient.id >= (await first.info()).continuedAs);

@@ -18,6 +18,7 @@ for (const [name, { id, failedHolders, warnings }] of Object.entries(CASES)) {
     const request = { definition: defineJob("mail"), payload: null, options: { unique: "ann" } };
 
     for (let count = 0; count < 2; count++) assert.equal((await submitter.submit(request, {})).id, id);
-    assert.deepEqual([send.mock.callCount(), warn.mock.callCount()], [2, warnings]);
+    assert.equal(send.mock.callCount(), 2);
+    assert.equal(warn.mock.callCount(), warnings);
   });
 }

@@ -47,5 +47,6 @@ test("revoke_while_another_thread_accepts_decides_each_ticket_once", async () =>
     if (n % 7 === 0) for (let ticket = keeper.revokeUndecided(); ticket <= n; ticket += 1) revoked.push(ticket);
   }
   const [accepted] = await once(session, "message");
-  assert.deepEqual([accepted.length + revoked.length, new Set([...accepted, ...revoked]).size], [TICKETS, TICKETS]);
+  assert.equal(accepted.length + revoked.length, TICKETS);
+  assert.equal(new Set([...accepted, ...revoked]).size, TICKETS);
 });

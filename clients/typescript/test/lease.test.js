@@ -29,7 +29,8 @@ test("run_after_a_slow_claim_renews_the_lease_first", () => {
     assert.equal(takeCall(lease, capabilities).do, verb);
     lease.applyResult({ ok: true }, 2_500);
     assert.equal(lease.tryRun(2_600), true);
-    assert.deepEqual([lease.dueAt, lease.expiresAt], [3_500, 5_500]);
+    assert.equal(lease.dueAt, 3_500);
+    assert.equal(lease.expiresAt, 5_500);
   }
 });
 
@@ -50,9 +51,11 @@ test("finish_after_the_grace_period_sends_the_outcome_without_the_update", () =>
   takeCall(lease);
   assert.equal(lease.applyResult(rejection("stale_lease"), 0).type, "grace_ended");
   lease.log.appendText("late");
-  assert.deepEqual([lease.dueAt, lease.lostAt], [Infinity, Infinity]);
+  assert.equal(lease.dueAt, Infinity);
+  assert.equal(lease.lostAt, Infinity);
   Object.assign(lease, { running: false, outcome: { type: "success", resultJson: "1" } });
-  assert.deepEqual([lease.callDeadline(0), takeCall(lease).do], [Infinity, "finish"]);
+  assert.equal(lease.callDeadline(0), Infinity);
+  assert.equal(takeCall(lease).do, "finish");
 });
 
 test("retry_outcome_after_the_lease_ends_only_if_the_cluster_rejects_it", (t) => {
@@ -82,16 +85,20 @@ test("reject_update_renews_immediately_without_the_update", () => {
   lease.setProgress("1");
   takeCall(lease);
   lease.applyResult(rejection("too_large"), 100);
-  assert.deepEqual([lease.dueAt, lease.expiresAt], [0, 3_000]);
+  assert.equal(lease.dueAt, 0);
+  assert.equal(lease.expiresAt, 3_000);
   assert.deepEqual(takeCall(lease), { job: 7, lease: 9, do: "touch" });
 });
 
 test("retry_failed_limit_delay_sends_a_plain_snooze", () => {
   const lease = startedLease();
   lease.outcome = { type: "release", delayMs: 5, limit: true };
-  assert.deepEqual([lease.alone, lease.callDeadline(0), takeCall(lease).delay_limit], [true, 1_500, { delay_ms: 5 }]);
+  assert.equal(lease.alone, true);
+  assert.equal(lease.callDeadline(0), 1_500);
+  assert.deepEqual(takeCall(lease).delay_limit, { delay_ms: 5 });
   lease.retryLater("timeout");
-  assert.deepEqual([lease.alone, takeCall(lease)], [false, { job: 7, lease: 9, do: "release", delay_ms: 5 }]);
+  assert.equal(lease.alone, false);
+  assert.deepEqual(takeCall(lease), { job: 7, lease: 9, do: "release", delay_ms: 5 });
 });
 
 test("record_steps_takes_turns_with_a_due_renewal", () => {
@@ -134,7 +141,9 @@ test("emit_value_is_due_immediately_and_outlasts_a_flood_of_lines", () => {
 
 test("record_steps_after_the_local_deadline_is_still_sent", () => {
   const lease = Object.assign(runningLease(), { stepCall: { stepsJson: "[]" }, end: "expired" });
-  assert.deepEqual([lease.dueAt, lease.callDeadline(0), takeCall(lease).do], [0, Infinity, "record"]);
+  assert.equal(lease.dueAt, 0);
+  assert.equal(lease.callDeadline(0), Infinity);
+  assert.equal(takeCall(lease).do, "record");
 });
 
 test("record_steps_after_an_unconfirmed_value_never_silences_that_value", () => {

@@ -107,7 +107,8 @@ test("attach_twice_runs_the_same_application_from_an_empty_node", async (t) => {
   for (let round = 0; round < 2; round++) {
     const { raftq, server, stop } = await startNode();
     t.after(stop);
-    assert.deepEqual([server, await raftq.countJobs()], [shared.server, 0]);
+    assert.equal(server, shared.server);
+    assert.equal(await raftq.countJobs(), 0);
     const changes = await raftq.deploy("shop", declarations);
     assert.equal(changes.map(({ action }) => action).join(), "create,create,update");
 

@@ -192,7 +192,9 @@ describe("steps", { concurrency: 4 }, () => {
     await assert.rejects(raftq.sendSignal(key, "first"), { code: "not_found" });
     const created = await raftq.sendSignal(key, "first", 1, { submit: flow.with(null) });
     const found = await raftq.sendSignal(key, "second", 2, { submit: flow.with(null) });
-    assert.deepEqual([created.existed, found.existed, found.id], [false, true, created.id]);
+    assert.equal(created.existed, false);
+    assert.equal(found.existed, true);
+    assert.equal(found.id, created.id);
     assert.deepEqual(await found.result(), [1, 2]);
   });
 

@@ -18,7 +18,8 @@ test("request_with_each_method_reaches_the_route", async () => {
   const { jobs } = await raftq.request("GET", "/v1/jobs?fields=id,ops", {
     query: { name: "a+b & c", after: undefined },
   });
-  assert.deepEqual([jobs[0].id, jobs[0].ops[0].args], [id, 2n ** 63n]);
+  assert.equal(jobs[0].id, id);
+  assert.equal(jobs[0].ops[0].args, 2n ** 63n);
   assert.equal((await raftq.request("POST", `/v1/jobs/${id}/cancel`)).job.status, "canceled");
   await raftq.request("DELETE", `/v1/jobs/${id}`);
   await assert.rejects(raftq.request("GET", `/v1/jobs/${id}`), { code: "not_found", details: { id } });
@@ -50,7 +51,9 @@ test("request_long_poll_beyond_the_timeout_gets_its_response", async (t) => {
   ];
   // A stalled machine can make a correct client time out, but an incorrect client always does.
   const [listed, waited, claimed] = await Promise.all(polls.map((poll) => until(() => poll().catch(() => undefined))));
-  assert.deepEqual([listed.jobs, waited.unchanged, claimed.jobs], [[], true, []]);
+  assert.deepEqual(listed.jobs, []);
+  assert.equal(waited.unchanged, true);
+  assert.deepEqual(claimed.jobs, []);
 });
 
 test("request_with_a_lost_response_fails_over_with_the_same_key_and_token", async (t) => {

@@ -65,7 +65,9 @@ for (const [mode, createClient] of Object.entries(clients)) {
       const callback = await raftq.submit(task, "alert", { dependsOn: [{ group, statuses: ["error"] }] });
       work(failOnNull);
       const { counts, outcome } = await raftq.group(group).wait();
-      assert.deepEqual([counts.failed, counts.onHold, outcome], [1, 1, "error"]);
+      assert.equal(counts.failed, 1);
+      assert.equal(counts.onHold, 1);
+      assert.equal(outcome, "error");
       assert.equal(await callback.result(), "alert");
     });
 

@@ -29,7 +29,8 @@ describe("suspension", { concurrency: true }, () => {
 
     database.emit("row");
     await until(() => database.emit("row"));
-    assert.deepEqual([await job.result(), (await job.info()).attempts], ["sent", 2]);
+    assert.equal(await job.result(), "sent");
+    assert.equal((await job.info()).attempts, 2);
   });
 
   test("return_after_the_suspension_began_resumes_the_job", async (t) => {
@@ -68,7 +69,8 @@ describe("suspension", { concurrency: true }, () => {
     const job = await raftq.submit(flow, null, { timeLimitMs: 6_000 });
     await untilStatus(job, "blocked");
     await job.sendSignal("paid", true);
-    assert.deepEqual([await job.result(), errors], [true, []]);
+    assert.equal(await job.result(), true);
+    assert.deepEqual(errors, []);
     assert.match((await job.logs())[0].text, /might have pending work/);
   });
 

@@ -37,7 +37,8 @@ test("wait_for_many_jobs_rotates_over_four_requests", async () => {
 
   [...polls][0].respond();
   await nextTurn();
-  assert.deepEqual([polls.size, [...polls][3].ids[0]], [4, 4_001]);
+  assert.equal(polls.size, 4);
+  assert.equal([...polls][3].ids[0], 4_001);
 
   while (polls.size > 0) {
     for (const poll of polls) poll.respond(poll.ids.map(succeeded));
@@ -108,7 +109,8 @@ test("wait_for_last_job_of_a_poll_aborts_nothing", async (t) => {
   [...polls][0].respond([succeeded(1)]);
   assert.equal(await finished, 1);
   await nextTurn();
-  assert.deepEqual([abort.mock.callCount(), polls.size], [0, 0]);
+  assert.equal(abort.mock.callCount(), 0);
+  assert.equal(polls.size, 0);
 });
 
 test("wait_with_malformed_response_fails_and_stops_polling", async () => {

@@ -141,7 +141,8 @@ test("run_without_a_cluster_reports_the_outage_and_keeps_running", async (t) => 
   const controller = new AbortController();
   const run = worker.run({ signal: controller.signal });
   await until(() => errors.length > 0);
-  assert.deepEqual([errors[0].code, worker.running], ["unreachable", true]);
+  assert.equal(errors[0].code, "unreachable");
+  assert.equal(worker.running, true);
   controller.abort();
   await run;
 });

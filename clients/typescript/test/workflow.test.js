@@ -83,7 +83,8 @@ for (const [mode, createClient] of Object.entries(clients)) {
       await job.sendSignal("approval", 2n ** 60n);
 
       assert.deepEqual(await finish(job), [[2, 4, 6], 10, [], 2n ** 60n]);
-      assert.deepEqual([listed[0], new Set(listed.slice(1))], [1, new Set(["1970-01-01T00:00:00.000Z"])]);
+      assert.equal(listed[0], 1);
+      assert.deepEqual(new Set(listed.slice(1)), new Set(["1970-01-01T00:00:00.000Z"]));
       await assert.rejects(job.sendSignal("approval"), { code: "finished" });
     });
 
@@ -117,7 +118,8 @@ for (const [mode, createClient] of Object.entries(clients)) {
       });
 
       const [always, permanent, failures] = await finish(await raftq.submit(flow));
-      assert.deepEqual([calls.join(""), failures], ["aabbccd", 0]);
+      assert.equal(calls.join(""), "aabbccd");
+      assert.equal(failures, 0);
       assert.match(always, /^step "c" failed: .*call 6$/);
       assert.equal(permanent, 'step "d" failed: PermanentError: call 7');
     });
@@ -163,7 +165,8 @@ for (const [mode, createClient] of Object.entries(clients)) {
       const job = await raftq.submit(flow);
       await assert.rejects(job.result(), { error: /1 of 2 children did not succeed.*not an image/ });
       const [succeeded, failed] = errors.at(-1).children;
-      assert.deepEqual([succeeded.result(), failed.status], [1, "error"]);
+      assert.equal(succeeded.result(), 1);
+      assert.equal(failed.status, "error");
       assert.throws(() => failed.result(), { code: "job_failed", jobId: failed.id });
 
       await job.retry();
@@ -186,7 +189,8 @@ for (const [mode, createClient] of Object.entries(clients)) {
       await untilSuspended(job, 1);
       for (const name of ["late", "end"]) await job.sendSignal(name, name);
       assert.equal(await job.result(), "slow");
-      assert.deepEqual([winners.length > 1, new Set(winners)], [true, new Set(["fast"])]);
+      assert.equal(winners.length > 1, true);
+      assert.deepEqual(new Set(winners), new Set(["fast"]));
     });
 
     test("await_other_work_after_a_race_does_not_suspend_for_the_loser", async (t) => {
@@ -321,7 +325,8 @@ for (const [mode, createClient] of Object.entries(clients)) {
       await job.sendSignal("go");
       await job.result();
 
-      assert.deepEqual([[...caught], ran], [[RunEndedError], [2]]);
+      assert.deepEqual([...caught], [RunEndedError]);
+      assert.deepEqual(ran, [2]);
     });
 
     test("misuse_steps_fails_permanently_even_if_caught", async (t) => {
@@ -394,7 +399,8 @@ for (const [mode, createClient] of Object.entries(clients)) {
         if (job.attempt === 1) throw new Snooze(0);
         return results;
       });
-      assert.deepEqual([await (await raftq.submit(flow)).result(), runs], [numbers, numbers.length]);
+      assert.deepEqual(await (await raftq.submit(flow)).result(), numbers);
+      assert.equal(runs, numbers.length);
     });
 
     test("read_inputs_and_group_results_never_hides_a_missing_result", async (t) => {
@@ -492,5 +498,6 @@ test("block_in_step_of_another_job_does_not_count_toward_a_steps_time_limit", as
 
   const jobs = await Promise.all([raftq.submit(flow, null, { retries: 1 }), raftq.submit(flow, null, { retries: 1 })]);
   const results = await Promise.all(jobs.map((job) => job.result()));
-  assert.deepEqual([results.includes("quick"), arrivals.length], [true, 2]);
+  assert.equal(results.includes("quick"), true);
+  assert.equal(arrivals.length, 2);
 });

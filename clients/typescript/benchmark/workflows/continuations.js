@@ -41,7 +41,8 @@ mark();
 const [lastJob] = await Promise.all([entity.result(), sendAll()]);
 
 const { signals: unread = [] } = await raftq.request("GET", `/v1/jobs/${lastJob}/steps/summary`);
-assert.deepEqual([received, unread], [SIGNALS, []]);
+assert.equal(received, SIGNALS);
+assert.deepEqual(unread, []);
 console.log(JSON.stringify({ signals: received, wall: costsOf("wallMs"), client_cpu: costsOf("cpuMs") }));
 await raftq.close();
 await cluster.stop();
