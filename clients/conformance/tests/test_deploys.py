@@ -229,7 +229,8 @@ def test_parent_compensates_after_its_child_with_any_type_of_step(scenario: Scen
 
     scenario.cancel(parent)
     worker.wait_for_event("step", name="undo")
-    assert (scenario.job(parent)["status"], worker.events("caught", job=parent)) == ("blocked", [])
+    assert scenario.job(parent)["status"] == "blocked"
+    assert worker.events("caught", job=parent) == []
 
     scenario.release()
     wait_until_suspended_at(scenario, parent, "confirmation")

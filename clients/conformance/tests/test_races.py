@@ -51,7 +51,8 @@ def test_races_keep_their_winners_in_replay_and_losers_never_run_again(scenario:
         {"winner": "pack", "value": ["box"]},
         None,
     ]
-    assert (step_names(first, job_id).count("card"), step_names(second, job_id)) == (1, [])
+    assert step_names(first, job_id).count("card") == 1
+    assert step_names(second, job_id) == []
     abandoned = {name for name, status in step_statuses(scenario, job_id).items() if status == "abandoned"}
     assert abandoned == {"card", "quote", "day", "never", "week", "pickup"}
 

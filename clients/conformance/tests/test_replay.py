@@ -74,7 +74,8 @@ def test_replay_on_same_worker_fetches_only_new_steps(scenario: Scenario) -> Non
     send_signal(scenario, job_id, "second", 2)
     successor = scenario.worker()
     assert result_of(scenario, job_id) == [LARGE_RESULT, 1, 2]
-    assert (step_names(successor, job_id), bool(scenario.proxy.requests(has_large_result))) == ([], True)
+    assert step_names(successor, job_id) == []
+    assert scenario.proxy.requests(has_large_result)
 
 
 @function_workers
@@ -93,7 +94,8 @@ def test_replay_repeats_no_log_line_or_progress_and_sees_same_error(scenario: Sc
     assert {call["progress"] for call in scenario.proxy.lease_calls()[earlier_calls:] if "progress" in call} <= {"end"}
     original, replayed = worker.events("caught")
     assert original == replayed
-    assert (original["reason"], original["data"]) == ("declined", {"code": [51]})
+    assert original["reason"] == "declined"
+    assert original["data"] == {"code": [51]}
     assert "the step failed" in original["error"]
     assert original["error_type"]
 
@@ -274,7 +276,9 @@ def test_worker_without_step_outcomes_resumes_workflow_and_rejects_new_option(sc
     assert step_names(older, job_id) == ["ship"]
     limited = enqueue(scenario, {"run": "card", "retries": 1}, retries=3)
     job = scenario.finished_job(limited)
-    assert (job["status"], job["attempts"], step_names(older, limited)) == ("buried", 1, [])
+    assert job["status"] == "buried"
+    assert job["attempts"] == 1
+    assert step_names(older, limited) == []
     assert "13" in job["ops"][0]["history"][-1]["error"]
     assert scenario.proxy.requests(lambda request: (request.claim or {}).get("step_outcomes")) == []
 

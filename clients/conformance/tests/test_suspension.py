@@ -43,7 +43,8 @@ def test_waits_that_end_within_a_second_do_not_suspend(scenario: Scenario) -> No
     send_signal(scenario, job_id, "early", "stored")
     worker = scenario.worker(slots=2)
     assert result_of(scenario, job_id) == [None, "stored", None, [1], {"failed": "objection", "timed_out": True, "children": []}]
-    assert (len(worker.events("started", job=job_id)), scenario.proxy.lease_calls("suspend")) == (1, [])
+    assert len(worker.events("started", job=job_id)) == 1
+    assert scenario.proxy.lease_calls("suspend") == []
 
 
 def test_pending_work_that_finishes_keeps_run_from_suspending(scenario: Scenario) -> None:
@@ -159,10 +160,13 @@ def test_stop_commits_running_step_and_starts_no_other(scenario: Scenario) -> No
     stopping.assert_stops_cleanly()
 
     job = scenario.job(unfinished)
-    assert (job["status"], job["retries_left"], job["lost"]) == ("queued", 1, 0)
+    assert job["status"] == "queued"
+    assert job["retries_left"] == 1
+    assert job["lost"] == 0
     assert scenario.job(at_last_step)["status"] == "success"
 
     successor = scenario.worker()
     assert result_of(scenario, unfinished) == [1, 2]
     successor.wait_for_event("step", job=unfinished)
-    assert (step_names(stopping, unfinished), step_names(successor, unfinished)) == (["first"], ["second"])
+    assert step_names(stopping, unfinished) == ["first"]
+    assert step_names(successor, unfinished) == ["second"]

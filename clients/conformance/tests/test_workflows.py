@@ -30,7 +30,8 @@ def test_every_type_of_step_on_one_slot_runs_once(scenario: Scenario) -> None:
     )
     worker = scenario.worker()
     job = wait_until_suspended(scenario, job_id, "signal")
-    assert (job["status"], job["suspended"]) == ("blocked", None)
+    assert job["status"] == "blocked"
+    assert job["suspended"] is None
     worker.ok("signal", job=job_id, name="approval", value=None)
     timeout = {"failed": "objection", "timed_out": True, "children": []}
     assert result_of(scenario, job_id) == [{"photos": 2}, [1, None], [], None, None, timeout]
@@ -120,7 +121,8 @@ def test_swallowed_suspension_runs_no_later_step(scenario: Scenario) -> None:
     wait_until_suspended(scenario, job_id, "sleep")
     # The only slot is free once the handler has returned.
     result_of(scenario, scenario.enqueue())
-    assert (scenario.job(job_id)["status"], worker.events("step")) == ("blocked", [])
+    assert scenario.job(job_id)["status"] == "blocked"
+    assert worker.events("step") == []
 
 
 @function_workers
@@ -128,7 +130,9 @@ def test_repeated_step_name_fails_without_retry(scenario: Scenario) -> None:
     job_id = enqueue(scenario, {"run": "charge"}, {"run": "charge", "swallow": True}, retries=3)
     worker = scenario.worker()
     job = scenario.finished_job(job_id)
-    assert (job["status"], job["attempts"], len(worker.events("step"))) == ("buried", 1, 1)
+    assert job["status"] == "buried"
+    assert job["attempts"] == 1
+    assert len(worker.events("step")) == 1
     assert "charge" in job["ops"][0]["history"][-1]["error"]
 
 
@@ -139,8 +143,10 @@ def test_record_with_lost_response_does_not_repeat_step(scenario: Scenario) -> N
     job_id = enqueue(scenario, {"run": "charge", "result": 1}, {"all": "parts", "jobs": [scenario.spec(args=2)]})
     worker = scenario.worker()
     assert result_of(scenario, job_id) == [1, [2]]
-    assert (len(worker.events("step")), len(scenario.jobs())) == (1, 2)
-    assert (lost_record.is_set(), lost_suspension.is_set()) == (True, True)
+    assert len(worker.events("step")) == 1
+    assert len(scenario.jobs()) == 2
+    assert lost_record.is_set()
+    assert lost_suspension.is_set()
 
 
 def test_parent_in_one_language_runs_children_in_another(scenario: Scenario, peer: Client) -> None:
@@ -169,7 +175,8 @@ def test_test_mode_agrees_with_cluster_on_steps(scenario: Scenario) -> None:
     scenario.worker()
     for spec, job in zip(specs, map(scenario.finished_job, job_ids), strict=True):
         prediction = simulator.ok("simulate", job=spec)
-        assert (prediction["status"], prediction["reason"]) == (job["status"], job["fail_reason"]), spec
+        assert prediction["status"] == job["status"], spec
+        assert prediction["reason"] == job["fail_reason"], spec
 
 
 @function_workers
