@@ -112,4 +112,5 @@ def test_restart_node_keeps_chart_history_without_gap(page: Page, cluster: Clust
 
 def test_run_command_on_terminal_erases_progress_line(cluster: Cluster, node: Node) -> None:
     lines = screen(terminal([str(cluster.program), "--server", node.address, "--timeout", "90s", "cancel", "999999"], 200, 30))
-    assert lines[0].startswith("raftq: ") and "999999" in lines[0], lines
+    assert lines[0].startswith("raftq: "), lines
+    assert "999999" in lines[0], lines

@@ -123,7 +123,8 @@ def test_show_running_job_has_progress_time_and_memory(page: Page, node: Node, g
 
     page.see(".attempts", "Run 1: exit code 1")
     times = node.get(f"jobs/{job}?fields=started_at,run_started_at,run_ms")
-    assert times["run_started_at"] > times["started_at"] and times["run_ms"] is None
+    assert times["run_started_at"] > times["started_at"]
+    assert times["run_ms"] is None
 
 
 def test_submit_from_dialog_keeps_input_on_error_and_opens_job(page: Page, node: Node) -> None:

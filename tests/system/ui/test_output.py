@@ -78,7 +78,8 @@ def test_download_long_output_returns_all_and_finds_line(page: Page, node: Node)
         url = page.browser.run("return document.querySelector('a[download]').href")
         assert "lease=" in url, "another attempt can get the same number"
         with urllib.request.urlopen(url, timeout=90) as response:
-            assert response.headers.get_content_type() == "text/plain" and not response.headers["content-disposition"]
+            assert response.headers.get_content_type() == "text/plain"
+            assert not response.headers["content-disposition"]
             assert response.read().startswith(b"".join(b"%d\n" % number for number in range(1, last + 1)))
 
     for text, line in (("199999", "199999: 199999"), ("the end", "200001: the end")):
