@@ -92,10 +92,12 @@ def rate(left: Callable[[], int], jobs: int, worker: Process) -> float:
     """Returns the jobs per second, excluding the worker's startup."""
 
     def until(count: int) -> int:
-        before, progressed_at = jobs, time.monotonic()
+        before = jobs
+        progressed_at = time.monotonic()
         while (now := left()) > count:
             if now < before:
-                before, progressed_at = now, time.monotonic()
+                before = now
+                progressed_at = time.monotonic()
             worker.check(is_late=time.monotonic() - progressed_at > PATIENCE_S)
             time.sleep(0.02)
         return now

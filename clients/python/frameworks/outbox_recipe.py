@@ -56,8 +56,11 @@ def sign_up_with_rollbacks(recipe: ModuleType) -> None:
 def test_relays_that_lose_connections_run_each_commit_once(
     recipe: ModuleType, node: Node, postgres: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    submit_all, submissions, dropped = recipe.client.submit_all, itertools.count(), []
-    relay, is_done = threading.local(), threading.Event()
+    submit_all = recipe.client.submit_all
+    submissions = itertools.count()
+    dropped = []
+    relay = threading.local()
+    is_done = threading.Event()
 
     def submit_and_drop_connection(*arguments: Any, **options: Any) -> None:
         jobs = submit_all(*arguments, **options)

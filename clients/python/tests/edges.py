@@ -116,7 +116,9 @@ def faults_of_parameters(contract: Contract, name: str) -> Iterator[str]:
 def parts(contract: Contract) -> list[Part]:
     queue = {"queue": "edges"}
     job = {**queue, "body": ""}
-    aside, worker, claimed = submitted(contract, job), {"id": "w"}, {"queues": ["edges"]}
+    aside = submitted(contract, job)
+    worker = {"id": "w"}
+    claimed = {"queues": ["edges"]}
     chosen = {"select": {"ids": [aside]}}
 
     def claim(fields: Fields) -> Fields:

@@ -464,7 +464,8 @@ def check_commands(contract: Contract) -> None:
         {"argv": ["/nowhere"], "on_failure": "error"},
     ]
     for result in invoke("submitJobs", body={"jobs": specs})["results"]:
-        job, version = result["id"], 0
+        job = result["id"]
+        version = 0
         while (update := invoke("waitJob", job, since=version, log_serial=0, timeout_ms=5_000))["job"]["status"] in {
             "queued",
             "reserved",

@@ -170,7 +170,8 @@ def test_hook_that_kills_its_process_does_not_stop_the_worker(app: App) -> None:
 def test_failure_in_custom_worker_reaches_hook(client: raftq.Client, queue: str) -> None:
     failures: list[raftq.Failure] = []
     client.functions.on_failed(failures.append)
-    job, error = client.submit(queue=queue, body=""), OSError("disk")
+    job = client.submit(queue=queue, body="")
+    error = OSError("disk")
     with client.worker(queue) as worker, next(worker):
         raise error
     (failure,) = failures
@@ -199,7 +200,8 @@ def test_replaced_process_runs_its_exit_handlers_once(app: App, tmp_path: pathli
 
 
 def test_current_task_in_the_context_of_a_finished_job_raises() -> None:
-    client, contexts = raftq.Client("127.0.0.1:1"), []
+    client = raftq.Client("127.0.0.1:1")
+    contexts = []
     keep_context = client.task("keep_context")(lambda: contexts.append(contextvars.copy_context()))
     with client.testing():
         keep_context.delay()

@@ -231,7 +231,8 @@ def test_chain_with_unencodable_result_fails() -> None:
 
 def test_chain_waits_for_workers_that_know_chains(client: raftq.Client) -> None:
     with client.testing(run=False) as jobs:
-        one, two = client.task("one")(lambda: 1), client.task("two")(lambda number: number)
+        one = client.task("one")(lambda: 1)
+        two = client.task("two")(lambda number: number)
         client.chain(one, two)
     assert [op["kind"] for op in jobs[0].fields["ops"]] == ["python:one", "python:two"]
 

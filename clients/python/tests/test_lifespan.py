@@ -146,7 +146,8 @@ def test_failed_startup_unwinds_earlier_hooks_and_exits(app: App, tmp_path: path
 def test_aborted_hook_replaces_process(app: App) -> None:
     tasks = app.load(ABORTING)
     app.start()
-    first, second = tasks.abort.delay(), tasks.nap.delay(0)
+    first = tasks.abort.delay()
+    second = tasks.nap.delay(0)
     assert first.get(60) != second.get(60)
     assert second.job.fields["attempts"] == 1
 
@@ -172,7 +173,9 @@ def test_threads_cancel_only_the_coroutine_of_a_stopped_job(app: App, tmp_path: 
     tasks = app.load(BACKGROUND)
     app.start("--threads", "--slots", "3")
     tasks.start_echo.delay().get(60)
-    canceled, cooperative, neighbor = tasks.slow_async.delay(), tasks.polite.delay(), tasks.slow_async.delay()
+    canceled = tasks.slow_async.delay()
+    cooperative = tasks.polite.delay()
+    neighbor = tasks.slow_async.delay()
 
     for pending in (canceled, cooperative):
         until(pending.job, progress="began")
@@ -200,7 +203,8 @@ def test_threads_cancel_coroutine_after_lost_lease(app: App, tmp_path: pathlib.P
 
 
 def test_test_mode_runs_hooks_on_request() -> None:
-    client, events = raftq.Client("127.0.0.1:1"), []
+    client = raftq.Client("127.0.0.1:1")
+    events = []
 
     @client.lifespan
     async def first() -> AsyncIterator[None]:

@@ -33,7 +33,8 @@ def test_node_ignores_environment_and_leaves_nothing_behind(monkeypatch: pytest.
 
 
 def test_worker_runs_functions_of_redirected_client(mock: Mock) -> None:
-    client, events = raftq.Client(mock.address, token="secret"), []
+    client = raftq.Client(mock.address, token="secret")
+    events = []
 
     @client.lifespan
     async def resources() -> AsyncIterator[None]:

@@ -19,7 +19,9 @@ from raftq import _waiting
 
 def test_many_waits_share_four_connections_and_rotate(mock: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raftq._transport.retry.ATTEMPT_S", 60)  # A slow response would cause a new connection.
-    count, polled_ids, all_polled = 6000, set[int](), threading.Event()
+    count = 6000
+    polled_ids = set[int]()
+    all_polled = threading.Event()
 
     def respond(request: Request) -> tuple[int, Any]:
         url = urlsplit(request.path)

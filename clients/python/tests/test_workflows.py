@@ -159,7 +159,8 @@ def test_broad_catch_cannot_undo_suspension_or_retry(flows: Flows) -> None:
 
 def test_each_step_gets_all_retries_and_final_error_replays(flows: Flows) -> None:
     def parent() -> Any:
-        task, errors = current_task(), []
+        task = current_task()
+        errors = []
         task.step("a", flows.failing, "a", 1)
 
         try:
@@ -283,7 +284,8 @@ def test_failure_hooks_receive_each_original_exception_of_a_step_once(flows: Flo
 
 def test_race_keeps_its_winner_in_replays(flows: Flows) -> None:
     async def parent() -> Any:
-        steps, has_winner = current_task().aio, asyncio.Event()
+        steps = current_task().aio
+        has_winner = asyncio.Event()
         slow = asyncio.ensure_future(steps.step("slow", has_winner.wait))
         fast = asyncio.ensure_future(asyncio.wait_for(steps.step("fast", int), 600))
         never = asyncio.ensure_future(steps.wait_for("never"))

@@ -340,7 +340,8 @@ def _positive_seconds(text: str) -> float:
 
 def _megabytes(text: str) -> int:
     """Parses a size such as `500M` or `2G`."""
-    number, unit = text[:-1], text[-1:].upper()
+    number = text[:-1]
+    unit = text[-1:].upper()
     if not number.isdecimal() or unit not in ("M", "G"):
         raise argparse.ArgumentTypeError(f"invalid size {text!r}: expected a value such as 500M or 2G")
     return int(number) << (10 if unit == "G" else 0)

@@ -93,7 +93,9 @@ class _Session:
                 raise connect_failure(node, error) from None
             self._node, self._peer = node, self._streams[1].get_extra_info("peername")
 
-        parser, response, cause = ResponseParser(data), None, "the node closed the connection"
+        parser = ResponseParser(data)
+        response = None
+        cause = "the node closed the connection"
         try:
             response = await asyncio.wait_for(self._round_trip(parser, data), max(deadline - now(), 0.001))
         except asyncio.TimeoutError:
@@ -255,7 +257,8 @@ class Client(PicklableClient):
 
     async def _wait_for_jobs(self, jobs: Sequence[Job], timeout: float | None) -> None:
         """Waits for all jobs to succeed, and raises the error of the first job that doesn't."""
-        started, is_polled = now(), timeout is None or timeout > 0
+        started = now()
+        is_polled = timeout is None or timeout > 0
         with self._waiter.watch(job.id for job in jobs if is_polled) as watched:
             for job, settled in zip_longest(jobs, watched):
                 waiter = JobWaiter(job, timeout, started)

@@ -180,7 +180,8 @@ class AsyncGroup(GroupFields):
         """Waits for all members to succeed; see `raftq.Group.wait`."""
         import asyncio  # noqa: PLC0415  A top-level import would slow the startup of every worker process.
 
-        waiter, call = GroupWaiter(self, timeout), self._client.call
+        waiter = GroupWaiter(self, timeout)
+        call = self._client.call
         with self._allowing_empty():
             if not waiter.ended(await call(waiter.call(), waiter.left)):
                 with current_loan.get()():

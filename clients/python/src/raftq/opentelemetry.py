@@ -64,7 +64,8 @@ class _Tracing:
             context.detach(token)
 
     def record_failure(self, failure: Failure) -> None:
-        task, attempt = failure.task, _attempt.get()
+        task = failure.task
+        attempt = _attempt.get()
         if attempt is not None and attempt[0] is task:
             _mark_failed(attempt[1], failure)
             return

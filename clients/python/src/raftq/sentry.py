@@ -116,7 +116,8 @@ def _job_scope(task: Task) -> Iterator[Any]:
 
 
 def _capture_failure(failure: Failure) -> None:
-    task, attempt = failure.task, _attempt.get()
+    task = failure.task
+    attempt = _attempt.get()
     with ExitStack() as stack:
         if attempt is None or attempt[0] is not task:
             stack.enter_context(_job_scope(task))

@@ -58,7 +58,8 @@ def _select(annotation: Any, namespace: dict[str, Any], variables: Variables) ->
     def select(inner: Any) -> Converter:
         return _select(inner, namespace, variables)
 
-    origin, arguments = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
+    origin = typing.get_origin(annotation) or annotation
+    arguments = typing.get_args(annotation)
     if origin is None:
         return SCALARS[type(None)]
     if isinstance(origin, (str, typing.ForwardRef)):  # A recursive alias refers to itself.

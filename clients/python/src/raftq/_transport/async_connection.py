@@ -44,7 +44,8 @@ async def connect(nodes: NodeSelector, node: str, seconds: float) -> Streams:
 
 
 async def _resolve(lookup: Lookup, seconds: float) -> list[Candidate]:
-    deadline, pause = now() + lookup.patience_s(seconds), LOOKUP_POLL_S
+    deadline = now() + lookup.patience_s(seconds)
+    pause = LOOKUP_POLL_S
     while lookup.is_running and now() < deadline:
         await asyncio.sleep(min(pause, deadline - now()))
         pause *= 1.5

@@ -95,7 +95,9 @@ class Session:
         return opened
 
     def _round_trip(self, connection: Connection, data: bytes, deadline: float, *, idle: bool) -> Response:
-        parser, is_reusable, cause = ResponseParser(data), False, "the node closed the connection"
+        parser = ResponseParser(data)
+        is_reusable = False
+        cause = "the node closed the connection"
         try:
             # A proxy can reject a large request and close the connection before it has read the body.
             with suppress(ConnectionError, ssl.SSLEOFError):

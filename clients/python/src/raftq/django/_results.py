@@ -45,7 +45,8 @@ def update(result: Any, **fields: object) -> None:
 
 def update_from_job(result: Any, job: Job) -> None:
     """Copies the state of a job that was fetched with all its fields."""
-    fields, op = job.fields, job.fields["ops"][0]
+    fields = job.fields
+    op = job.fields["ops"][0]
     status = _status(job)
 
     failed = [attempt for attempt in op["history"] if attempt.get("fail_reason") not in NOT_FAILURES]

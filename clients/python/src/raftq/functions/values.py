@@ -62,7 +62,9 @@ class FunctionValues:
 
     def decode_call(self, call: Invocation, task: Task) -> tuple[list[Any], dict[str, Any]]:
         """Returns the positional and keyword arguments of an invocation."""
-        args, kwargs, typed = arguments(call, task), {**call.get("kwargs", {})}, call.get("typed", ())
+        args = arguments(call, task)
+        kwargs = {**call.get("kwargs", {})}
+        typed = call.get("typed", ())
         if call.get("takes_result"):
             args[0], is_typed = _results.unwrap(task.id, args[0])
             typed = [0] if is_typed else []

@@ -336,7 +336,8 @@ class FakeCluster:
         return len(groups.members((self.jobs[number - 1].fields for number in self.removed), name))
 
     def _inputs(self, fields: Fields) -> Fields:
-        results, deleted = [], 0
+        results = []
+        deleted = 0
         for target in dict.fromkeys(entry[0] for entry in fields.get("depends") or ()):
             if isinstance(target, str) and target.startswith("group:"):
                 name = target.removeprefix("group:")

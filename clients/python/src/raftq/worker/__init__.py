@@ -293,7 +293,8 @@ class Worker:
         with self._exclusive_claim():
             if self.stopping:
                 return None
-            offer, sent = self._resources.offer(identifies_gpus=self._supports("devices")), now()
+            offer = self._resources.offer(identifies_gpus=self._supports("devices"))
+            sent = now()
             grants = session.call(endpoints.claim({**request, "ids": [job_id], "start": True, **offer.fields}), math.inf)
             offer.assign(grants)
             tasks = self._accept(grants, sent, has_started=True)
@@ -492,7 +493,8 @@ class Worker:
 
         try:
             with self._exclusive_claim():
-                offer, sent = self._resources.offer(identifies_gpus=self._supports("devices")), now()
+                offer = self._resources.offer(identifies_gpus=self._supports("devices"))
+                sent = now()
                 grants = self._offers.send(request, offer)
                 self._lease_keeper.capabilities = grants.capabilities
                 self._has_claimed = not is_probe or bool(grants)

@@ -174,7 +174,9 @@ class Lender:
 
     def _claimable(self, awaited: Sequence[int]) -> Iterator[int]:
         """Yields the queued jobs in this worker's queues that the awaited jobs are, or depend on."""
-        pending, visited, lookups = list(awaited), set(awaited), 0
+        pending = list(awaited)
+        visited = set(awaited)
+        lookups = 0
         while pending:
             rows = self._list(ids=pending[: endpoints.PAGE])
             # A claim by ID ignores the worker's queues, so check the queue here.

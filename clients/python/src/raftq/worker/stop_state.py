@@ -32,7 +32,8 @@ class StopState:
 
     def __init__(self, claimed: Mapping[str, Any]) -> None:
         self._cause: StopCause | None = None
-        grace_ms, timeout_ms = claimed["job"].get("grace_ms"), claimed["op"].get("timeout_ms")
+        grace_ms = claimed["job"].get("grace_ms")
+        timeout_ms = claimed["op"].get("timeout_ms")
         #: The job's own grace period, if any.
         self.grace_s: float | None = None if grace_ms is None else grace_ms / 1000
         self.grace_ends = self.limit_s = self.limit_at = math.inf

@@ -63,7 +63,8 @@ class StopWatcher:
                 self._renew(task)
 
     def _run(self) -> None:
-        version, pause = 0, PAUSE_S
+        version = 0
+        pause = PAUSE_S
         while self._wait_for_tasks():
             sent_at = now()
             try:

@@ -64,7 +64,8 @@ class EmittedValues:
 
     def add(self, value: str) -> None:
         with self._lock:
-            place, number = self._place, self._counts[self._place]
+            place = self._place
+            number = self._counts[self._place]
             if place <= self._last_place:
                 self._held.append((place, number, value))
                 self._unsettled.update(() if self._is_settled else (place,))
