@@ -29,7 +29,8 @@ def hold(path: str, *, ignore_signal: bool) -> None:
 
 
 def main() -> None:
-    kind, args = sys.argv[1], json.loads(sys.argv[2])
+    kind = sys.argv[1]
+    args = json.loads(sys.argv[2])
     emit("started", attempt=int(os.environ["RAFTQ_ATTEMPT"]), lease=int(os.environ["RAFTQ_LEASE"]), pid=os.getpid())
 
     match kind:

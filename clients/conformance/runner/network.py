@@ -22,7 +22,8 @@ def other_host(number: int) -> str:
 
 def build_resolver(directory: Path) -> Path:
     """Compiles the library that `Names` preloads."""
-    library, source = directory / "names.so", Path(__file__).with_name("names.c")
+    library = directory / "names.so"
+    source = Path(__file__).with_name("names.c")
     subprocess.run(["cc", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
     return library
 

@@ -25,7 +25,8 @@ def test_idle_worker_adds_no_log_entries(scenario: Scenario) -> None:
         return len(scenario.proxy.requests(lambda request: is_offer(request) and request.succeeded))
 
     def claims_without_entry() -> bool:
-        index, offers = log_index(), completed_offers()
+        index = log_index()
+        offers = completed_offers()
         until("three more offers", lambda: completed_offers() >= offers + 3)
         return log_index() == index
 

@@ -13,7 +13,8 @@ DEFAULT_GRACE_MS = 5000
 
 @function_workers
 def test_stop_within_grace_period_finishes_running_job_and_claims_no_more(scenario: Scenario) -> None:
-    running, waiting = scenario.enqueue_held(), scenario.enqueue()
+    running = scenario.enqueue_held()
+    waiting = scenario.enqueue()
     worker = scenario.worker()
     worker.wait_for_event("started", job=running)
     worker.ok("stop")
