@@ -75,7 +75,8 @@ class RandomResubmissions(RandomWorkflows):
         self.node.succeed(leases[failures:], result=1, **self.sample({"jobs": [self.line()], "remove": True}, 0.1))
 
     def change_list_job(self) -> None:
-        job, group = self.recent_list_job(), self.random.choice(GROUPS)
+        job = self.recent_list_job()
+        group = self.random.choice(GROUPS)
         action = self.random.choice(["rerun", "rerun", "retry", "cancel", "archive", "delete", "delete", "replace", "reset"])
         if action == "delete":
             self.node.call("DELETE", f"/v1/jobs/{job}")

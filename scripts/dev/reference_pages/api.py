@@ -37,7 +37,8 @@ def routes_page(specification: Json) -> str:
     tags: dict[str, list[tuple[str, Json]]] = {tag["name"]: [] for tag in specification["tags"]}
     for path, methods in specification["paths"].items():
         for method, operation in methods.items():
-            route, tag = f"{method.upper()} {path}", operation.get("tags", [None])[0]
+            route = f"{method.upper()} {path}"
+            tag = operation.get("tags", [None])[0]
             if tag not in tags:
                 raise SourceError(f"{route} has no known tag in {SOURCE}")
             tags[tag].append((route, operation))
