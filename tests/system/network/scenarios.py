@@ -86,7 +86,8 @@ def slow_follower(directory: Path, seed: int, megabytes: float) -> str:
 
         address = hosts[follower - 1].address
         inbound = [link for (_, destination), link in router.links.items() if destination == address]
-        bytes_before, started = sum(link.delivered_bytes for link in inbound), time.monotonic()
+        bytes_before = sum(link.delivered_bytes for link in inbound)
+        started = time.monotonic()
         router.set_conditions(address, slow)
         cluster.spawn(follower)
 

@@ -35,7 +35,9 @@ PARTS = re.compile(r"\x1b\[([0-9;?]*)([A-Za-z])|([\r\n])|([^\x1b\r\n]+)")
 
 def screen(text: str) -> list[str]:
     """Returns the lines that remain on the terminal, without colors."""
-    lines, row, column = [""], 0, 0
+    lines = [""]
+    row = 0
+    column = 0
     for code, command, line_end, written in PARTS.findall(text):
         if written:
             lines[row] = lines[row][:column].ljust(column) + written + lines[row][column + len(written) :]

@@ -44,7 +44,8 @@ def test_watch_failover_from_follower_shows_roles_terms_and_lag(page: Page, clus
 
     cluster.kill(old_leader)
     job = node.submit_delayed()
-    new_leader, term = cluster.leader(), node.get("cluster")["term"]
+    new_leader = cluster.leader()
+    term = node.get("cluster")["term"]
     page.see(member(new_leader, "leader"), f"Term {term}")
     assert page.browser.run(ANIMATIONS) == 0
     assert "Make leader" not in page.see(member(old_leader, "unreachable"), "Lag ~", "entr")

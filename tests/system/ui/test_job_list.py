@@ -167,7 +167,9 @@ def test_select_all_matching_cancels_jobs_of_all_pages(page: Page, node: Node) -
 
 
 def test_retry_mixed_selection_leaves_delayed_and_held_jobs(page: Page, node: Node) -> None:
-    failed, delayed, held = node.submit_failure("boom"), node.submit_delayed(), node.submit_delayed()
+    failed = node.submit_failure("boom")
+    delayed = node.submit_delayed()
+    held = node.submit_delayed()
     node.act("bury", held)
     page.open("jobs")
     page.click("thead input")

@@ -75,7 +75,8 @@ def test_reschedule_changes_start_time_and_start_requires_confirmation(page: Pag
 
 
 def test_hold_and_unhold_change_status(page: Page, node: Node) -> None:
-    failed, waiting = node.submit_failure("boom"), node.submit(sleep=0, queue="idle")
+    failed = node.submit_failure("boom")
+    waiting = node.submit(sleep=0, queue="idle")
     for job, status in ((failed, "failed"), (waiting, "waiting")):
         page.open(f"jobs/{job}")
         page.see(".panel > header", f"Job {job}", status)

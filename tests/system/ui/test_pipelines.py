@@ -113,7 +113,8 @@ def test_explain_blocked_job_names_root_cause_and_retries_it(page: Page, node: N
 
 
 def test_draw_pipeline_has_exactly_declared_edges_also_when_finished(page: Page, node: Node) -> None:
-    done, blocker = node.submit(sleep=0), node.submit_delayed()
+    done = node.submit(sleep=0)
+    blocker = node.submit_delayed()
     join = node.submit_after(done, blocker)
     sales, load = node.submit_after(join), node.submit_after(join)
     finance = node.submit_after(load, done)
