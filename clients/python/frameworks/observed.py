@@ -64,6 +64,7 @@ def act(how: str) -> Any:
     sentry_sdk.add_breadcrumb(message=how)
     with provider.get_tracer("shop").start_as_current_span("query"):
         pass
+
     if how == "snooze" and raftq.current_task().attempt == 1:
         raise raftq.Snooze(0)
     if how == "hang":

@@ -77,7 +77,7 @@ def test_failed_attempt_gives_one_error_span_and_one_sentry_event(observed: Obse
     assert [crumb["message"] for crumb in event["breadcrumbs"]["values"]] == ([] if how == "kill" else [how])
 
 
-def test_snooze_is_no_error(observed: Observed) -> None:
+def test_snooze_is_not_reported_as_an_error(observed: Observed) -> None:
     assert [span["status"]["status_code"] for span in attempts(observed, "snooze")] == ["UNSET", "UNSET"]
     assert len(observed.telemetry["events"]) == 3
     statuses = [span["status"] for span in observed.telemetry["sentry spans"] if span["name"] == "act"]

@@ -267,7 +267,7 @@ def test_nested_waits_do_not_deadlock(module: Module, threads: tuple[str, ...]) 
 
 
 @pytest.mark.parametrize(("name", "threads"), [("gathered", ()), ("gathered", ("--threads",)), ("pooled", ())])
-def test_function_waits_for_several_at_once(module: Module, name: str, threads: tuple[str, ...]) -> None:
+def test_function_waits_for_several_jobs_concurrently(module: Module, name: str, threads: tuple[str, ...]) -> None:
     module.worker("--slots", "1", *threads)
     assert getattr(module, name).delay().get(60) == 6
 

@@ -219,7 +219,7 @@ def test_tls_applies_to_all_servers_or_none(other_ca: pathlib.Path, tmp_path: pa
         NodeSelector("a:1", tmp_path / "empty.pem")
 
 
-def test_submit_without_tls_is_refused_every_time(secure: Cluster) -> None:
+def test_submit_without_tls_is_rejected_every_time(secure: Cluster) -> None:
     """The rejection closes the connection. A write that reused the connection would have an unknown outcome."""
     with raftq.Client(secure.servers) as client:
         for _ in range(3):

@@ -96,6 +96,7 @@ class BaseClient:
         idle_before = self._idle
         self._nodes = nodes
         self._idle = deque()
+
         try:
             with self._using_fake(None):
                 yield

@@ -338,6 +338,7 @@ class _CompatibleModule(ModuleType):
         current = _current_name(self, name)
         if current != name:
             return getattr(self, current)
+
         path = f"{self.__name__}.{name}"
         if path in RELOCATED:
             module, _, current = RELOCATED[path].rpartition(".")

@@ -39,6 +39,7 @@ class SubmitHooks:
         """Like `apply`, but omits the trace context that hooks add, because every try of a key must have the same bytes."""
         if not self._hooks:
             return spec
+
         hooked = dict(self.apply(spec))
         if isinstance(hooked.get("meta"), Mapping):
             original_meta = spec.get("meta") or {}

@@ -110,6 +110,7 @@ class SharedWaiter:
         """Yields a future for each job."""
         if self._process != os.getpid():
             self._reset()
+
         waits = [_Wait(job_id) for job_id in job_ids]
         try:
             with self._lock:
@@ -142,6 +143,7 @@ class SharedWaiter:
                 return
             poller = _Poller(self._idle.pop() if self._idle else self._new_session())
             self._pollers.append(poller)
+
         try:
             threading.Thread(target=self._run, args=(poller,), name="raftq waits", daemon=True).start()
         except RuntimeError:  # The interpreter is shutting down, or has too many threads.

@@ -116,6 +116,7 @@ class _Session:
     async def _round_trip(self, reader: ResponseParser, data: bytes) -> Response | None:
         if self._streams is None:
             return None
+
         source, target = self._streams
         target.write(data)
         while part := await source.read(CHUNK_SIZE):

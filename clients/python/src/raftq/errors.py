@@ -263,6 +263,7 @@ class JobFailed(Error):
             text += f": {self.reason}"
         if self.exit_code:
             text += f", exit code {self.exit_code}"
+
         detail = (self.error or self.stderr).strip()
         return f"{text}\n{detail}" if detail else text
 

@@ -85,6 +85,7 @@ class GroupFields:
         except NotFound:
             if not self._is_empty:
                 raise
+
             counts = dict.fromkeys(("waiting", "running", "succeeded", "failed", "on_hold", "canceled"), 0)
             times = dict.fromkeys(("eta_ms", "started_at", "last_finished_at"))
             self.fields = {"name": self.name, "total": 0, "counts": counts, "progress": 1.0, **times}
@@ -242,10 +243,12 @@ class MemberListing:
         pages = [(yield endpoints.group_results(self._name, None))]
         while pages[-1]["next"] is not None:
             pages.append((yield endpoints.group_results(self._name, pages[-1]["next"])))
+
         records = [record for page in pages for record in page["results"]]
         self._check_deleted(sum(page["deleted"] for page in pages), len(records))
         if not records:
             yield endpoints.group(self._name)  # An unknown group must not read as an empty list.
+
         self.rows = [{"id": record["id"], "status": record["status"]} for record in records]
         succeeded = [record for record in records if record["status"] == "success"]
         self.results = {record["id"]: JobResult(record) for record in succeeded if not self._needs_op(record.get("result"))}
@@ -287,6 +290,7 @@ class GroupWaiter:
         """Returns whether the group has succeeded. Raises `GroupFailed` or `TimeoutError` if the wait is over otherwise."""
         group = self._group
         group.fields, self._has_checked = fields, True
+
         if group.outcome == "success":
             return True
         if group.outcome is not None or (fields["settled"] and group.counts["on_hold"]):
@@ -326,6 +330,7 @@ def with_index(spec: Mapping[str, Any], index: int) -> dict[str, Any]:
     """Returns the spec for one index of an array."""
     if isinstance(index, bool) or not hasattr(index, "__index__"):
         raise TypeError(f"invalid array index {index!r}: expected an integer")
+
     indexed = _with_variable(spec, int(index))
     if spec.get("ops"):
         indexed["ops"] = [_with_variable(op, int(index)) for op in spec["ops"]]

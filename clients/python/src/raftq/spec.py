@@ -166,15 +166,16 @@ class SubmitOptions(Spec, Shorthands, total=False):
 
 def serialize_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
     """Converts a spec to its wire format, with bytes as base64 and times as milliseconds."""
-    sent = expand_shorthands(times_to_ms(spec))
-    body = sent.get("body")
+    fields = expand_shorthands(times_to_ms(spec))
+    body = fields.get("body")
     if isinstance(body, (bytes, bytearray)):
-        sent["body"] = {"base64": b64encode(body).decode()}
+        fields["body"] = {"base64": b64encode(body).decode()}
     elif isinstance(body, (dict, list)) and "base64" not in body:
         raise TypeError("invalid `body`: expected text or bytes; pass JSON as `args`, with a `kind`")
-    if sent.get("ops"):
-        sent["ops"] = [serialize_spec(op) for op in sent["ops"]]
-    return sent
+
+    if fields.get("ops"):
+        fields["ops"] = [serialize_spec(op) for op in fields["ops"]]
+    return fields
 
 
 def expand_shorthands(fields: dict[str, Any]) -> dict[str, Any]:
@@ -184,6 +185,7 @@ def expand_shorthands(fields: dict[str, Any]) -> dict[str, Any]:
         others = {name: amount for name, amount in (fields.pop("resources", None) or {}).items() if name != "gpu"}
         if gpus or others:
             fields["resources"] = {**others, "gpu": gpus} if gpus else others
+
     if debounce_ms is not None:
         if fields.get("on_conflict", "replace") != "replace":
             raise ValueError(

@@ -102,6 +102,7 @@ def _warn_once(file: str) -> None:
 def _read(file: Path) -> str:
     if _is_world_readable(file):
         _warn_once(os.path.abspath(file))
+
     try:
         content = pathlib.Path(file).read_bytes()
         # Windows programs add a byte order mark, and PowerShell writes UTF-16.

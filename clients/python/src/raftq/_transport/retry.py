@@ -160,13 +160,15 @@ class RetryState(Generic[T]):
     def request(self) -> tuple[bytes, float]:
         """Returns the bytes to send to `node` for the next attempt, and the response timeout."""
         self.node = self._nodes.current
-        left = max(self._deadline - now(), 0.001)
-        seconds = min(ATTEMPT_S * 2 ** min(self._failures, 6), left, TIMEOUT_MS_MAX / 1000)
+        remaining_s = max(self._deadline - now(), 0.001)
+        seconds = min(ATTEMPT_S * 2 ** min(self._failures, 6), remaining_s, TIMEOUT_MS_MAX / 1000)
+
         self._expected_cluster = self._nodes.guard.expected_at(self.node)
         common = self._headers + restriction(self._expected_cluster)
         if self._forwards:
             common = common.replace("raftq-forward: 0\r\n", "") + "raftq-forward: 1\r\n"
         headers = f"{common}raftq-timeout-ms: {max(int(seconds * 1000), 1)}\r\n"
+
         data = encode(self._call.method, self._call.path, self.node, headers, self._call.body)
         return data, seconds + self._call.wait + GRACE_S
 
@@ -237,6 +239,7 @@ class RetryState(Generic[T]):
             self._slow_node = failure
         if self.node == self._redirected_to and (not failure.sent or isinstance(failure, ForeignResponse)):
             self._nodes.unreachable_leader = (self.node, now())
+
         if isinstance(failure, ForeignResponse):
             return self._on_foreign_response(failure)
         return self._within_deadline(0) if failure.idle else self._failed(failure)
@@ -288,6 +291,7 @@ class RetryState(Generic[T]):
         if self._nodes.is_exhausted(self._foreign_responses, self._tried):
             error = errors.BadAnswer(str(failure))
             raise (self._unknown(error) if self._maybe_applied else error) from failure.__cause__
+
         self._last = failure
         self._forwards = False
         self._nodes.avoid(self.node)
@@ -316,13 +320,14 @@ class RetryState(Generic[T]):
     def _unknown(self, cause: Exception) -> errors.OutcomeUnknown:
         return errors.OutcomeUnknown(f"the request might or might not have been applied: {cause}", {"key": self._key})
 
-    def _failed(self, why: Exception) -> float:
-        self._on_no_contact(why)
-        self._last = why
+    def _failed(self, cause: Exception) -> float:
+        self._on_no_contact(cause)
+        self._last = cause
         self._failures += 1
         self._redirects = 0
         self._forwards = False
         self._nodes.avoid(self.node)
+
         should_give_up = (
             not self._nodes.reached
             and not self._maybe_applied

@@ -86,13 +86,17 @@ class Session:
         self._drop()
         self._connection = self._peer = None
         try:
-            opened = Connection(node, self._nodes.security, seconds, self._nodes.addresses)
+            connection = Connection(node, self._nodes.security, seconds, self._nodes.addresses)
         except OSError as error:
             raise connect_failure(node, error) from None
-        self._connection, self._node, self._peer = opened, node, opened.peer
+
+        self._connection = connection
+        self._node = node
+        self._peer = connection.peer
+        # Another thread can close the session while this one is connecting.
         if self._closed.is_set():
-            opened.close()
-        return opened
+            connection.close()
+        return connection
 
     def _round_trip(self, connection: Connection, data: bytes, deadline: float, *, idle: bool) -> Response:
         parser = ResponseParser(data)

@@ -217,6 +217,7 @@ def _parse_headers(lines: list[str]) -> dict[str, str]:
         if name and line.startswith((" ", "\t")):
             headers[name] = f"{headers[name]} {line.strip()}".strip()
             continue
+
         name, _, value = line.partition(":")
         name = name.strip().lower()
         headers[name] = f"{headers[name]}, {value.strip()}" if name in headers else value.strip()

@@ -135,6 +135,7 @@ def _running_result(client: Client, backend: Any, job: Task) -> Any:
             update_from_job(result, client.job(job.id))
         if result.status == TaskResultStatus.FAILED:
             result.errors.pop()  # The cluster has already recorded this attempt's failure.
+
     now = timezone.now()
     workers = (result.worker_ids + [""] * job.attempt)[: job.attempt - 1]
     update(

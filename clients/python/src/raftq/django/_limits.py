@@ -27,10 +27,11 @@ def check_spec(spec: Mapping[str, Any]) -> None:
     """Raises `TypeError` or `ValueError` if the spec can't be encoded, and otherwise the error that the cluster would return."""
     fields = serialize_spec(spec)
     size = len(to_json(fields.pop("args", None)))
-    to_json(fields)
+    to_json(fields)  # Raises if another field can't be encoded.
     if size > JOB_BYTES_MAX:
         hint = "store the data elsewhere, and pass its ID"
         raise TooLarge(f"cannot submit the job: its arguments have {size} bytes, and may have {JOB_BYTES_MAX}; {hint}")
+
     queue = fields.get("queue")
     if queue is not None and not is_valid_queue(queue):
         raise Invalid(f"invalid queue name {queue!r}: {QUEUE_RULE}", {"field": "queue"})

@@ -33,6 +33,7 @@ def testing(*, run: bool = True, propagate: bool = False) -> Iterator[list[Job]]
             jobs[alias] = stack.enter_context(client.testing(run=run))
             if propagate:
                 stack.enter_context(_propagating_errors(client))
+
         _open_blocks.append(None)
         stack.callback(_open_blocks.pop)
         yield jobs["default"]

@@ -47,6 +47,7 @@ def unimportable_reason(name: str) -> str | None:
     module, _, function = name.partition(":")
     if module != MAIN_MODULES[0]:
         return None
+
     file = getattr(sys.modules.get(module), "__file__", None)
     reason = f"no worker can import {function}, because it is not in a module"
     if file is None:

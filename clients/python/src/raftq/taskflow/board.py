@@ -96,6 +96,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
         with self._lock:
             if not self._connected:
                 return
+
             if self._watcher is not None:
                 self._watcher.close()
                 self._watcher = None
@@ -112,6 +113,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
             args = json.loads(jsonutils.dumps(posting))
         except (TypeError, ValueError) as error:
             raise exceptions.JobFailure(f"cannot serialize the details of job {name} as JSON: {error}") from error
+
         spec = {
             "queue": self.queue,
             "kind": KIND,
@@ -120,6 +122,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
             "unique": posting["uuid"],
             "lost_limit": LOST_LIMIT,
         }
+
         job_id, _ = self._call(endpoints.submit(spec))
         row = self._call(endpoints.job(job_id))
         return RaftqJob(self, row, self._persistence, book)
@@ -132,9 +135,9 @@ class RaftqJobBoard(base.NotifyingJobBoard):
         """Waits until the board has a job. Raises `NotFound` on timeout."""
         deadline = math.inf if timeout is None else now() + timeout
         while True:
-            left = max(min(deadline - now(), POLL_S), 0)
+            wait_s = max(min(deadline - now(), POLL_S), 0)
             query = {"queue": self.queue, "status": [*UNCLAIMED, *CLAIMED], "fields": "id", "limit": 1}
-            rows, _next = self._call(endpoints.page({**query, "wait_ms": int(left * 1000)}))
+            rows, _next = self._call(endpoints.page({**query, "wait_ms": int(wait_s * 1000)}))
             if rows:
                 return self.iterjobs()
             if now() >= deadline:
@@ -232,6 +235,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
         if task is None or owner != who:
             self._raise_not_owner(job, who)
             return
+
         # Retry for as long as the lease is valid, so that completed work doesn't run again.
         results, _ = self._call(endpoints.leases([task.item(fields)]), max(task.ends - now(), self._client.timeout))
         self._lease_keeper.drop(task)

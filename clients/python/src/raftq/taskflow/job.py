@@ -80,11 +80,11 @@ class RaftqJob(base.Job):
         deadline = None if timeout is None else now() + timeout
         since = 0
         while True:
-            left = None if deadline is None else max(deadline - now(), 0)
-            row = self.board.look_for_change(self, since, left)
+            remaining_s = None if deadline is None else max(deadline - now(), 0)
+            row = self.board.look_for_change(self, since, remaining_s)
             if row is None or state_of(row["status"]) == states.COMPLETE:
                 return True
-            if left == 0:
+            if remaining_s == 0:
                 return False
             since = row["version"]
 

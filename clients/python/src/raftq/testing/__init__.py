@@ -247,6 +247,7 @@ class FakeCluster:
                 for fields in filter(self._is_snoozed, snoozed):
                     resumes[fields["id"]] += 1
                     self._start(fields)
+
             if not self.workflows.skip_to_deadline(self._awaited(jobs)):
                 return
             self._run_unblocked()

@@ -52,6 +52,7 @@ def status_by_outcomes(job: Fields, jobs: list[Fields]) -> str:
         outcome = describe(target, earlier)["outcome"]
         if outcome in accepted:
             continue
+
         # A retry of a failed member can still change the outcome.
         if outcome is not None and all(member["status"] in COUNTED_AS for member in earlier):
             return "canceled"

@@ -59,10 +59,12 @@ class FakeWorkflows:
         """Returns the steps that a new run must replay."""
         if not self.has_steps(job):
             return None
+
         workflow = self._of(job)
         for step in workflow.news:
             step["order"] = next(self._orders)
         workflow.news, workflow.failed_steps = [], []
+
         steps = [step for step in workflow.steps.values() if step["status"] != "reopened"]
         listed = [{name: value for name, value in step.items() if name not in ("jobs", "owned", "outcomes")} for step in steps]
         children = [
@@ -78,6 +80,7 @@ class FakeWorkflows:
         for step in steps:
             if len(step.get("jobs", ())) > CHILDREN_MAX or len(to_json(step.get("result"))) > VALUE_BYTES_MAX:
                 raise TooLarge(f"step {step['name']} exceeds {CHILDREN_MAX} children or {VALUE_BYTES_MAX} bytes")
+
         for step in steps:
             job["failures"] = 0
             workflow.steps[step["name"]] = self._new_step(workflow, step)
@@ -120,6 +123,7 @@ class FakeWorkflows:
             raise Finished(f"job {job['id']} has already finished")
         if len(to_json(signal.get("value"))) > VALUE_BYTES_MAX:
             raise TooLarge(f"a signal's value can have at most {VALUE_BYTES_MAX} bytes")
+
         workflow.keys.update(filter(None, [signal.get("key")]))
         workflow.signals[signal["name"]].append(signal.get("value"))
         self._deliver_signals(workflow)
@@ -157,6 +161,7 @@ class FakeWorkflows:
     def _new_step(self, workflow: FakeWorkflow, sent: Fields) -> Fields:
         if sent["type"] == "run":
             return {**sent, "status": "error" if "error" in sent else "success", "order": next(self._orders)}
+
         step = {"name": sent["name"], "type": sent["type"], "status": "waiting"}
         if sent["type"] == "children":
             return {**step, "children": len(sent["jobs"]), **self._start_children(workflow, sent)}

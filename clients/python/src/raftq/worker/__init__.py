@@ -224,6 +224,7 @@ class Worker:
             if self._rejection is not None:
                 raise self._rejection
             raise StopIteration
+
         task.is_taken = True
         return task
 
@@ -516,9 +517,11 @@ class Worker:
         if not self._resources.is_limited:
             yield
             return
+
         self._offers.withdraw()
         while not self._resources.lock.acquire(timeout=WITHDRAW_INTERVAL_S):
             self._offers.withdraw()
+
         try:
             yield
         finally:

@@ -24,10 +24,11 @@ ELLIPSIS = "\n[... truncated ...]\n"
 def format_traceback(error: BaseException) -> str:
     """Formats a traceback without this package's frames, or a short description if the exception can't be printed."""
     try:
-        whole = traceback.TracebackException.from_exception(error)
-        user_frames = [frame for frame in whole.stack if not frame.filename.startswith(PACKAGE)]
-        whole.stack = traceback.StackSummary.from_list(user_frames)
-        parts = list(whole.format())
+        trace = traceback.TracebackException.from_exception(error)
+        user_frames = [frame for frame in trace.stack if not frame.filename.startswith(PACKAGE)]
+        trace.stack = traceback.StackSummary.from_list(user_frames)
+
+        parts = list(trace.format())
         if sum(len(part.encode("utf-8", "replace")) for part in parts) > ERROR_BYTES_MAX:
             parts = [shorten(part, MESSAGE_BYTES_MAX) for part in parts]
         return "".join(parts)

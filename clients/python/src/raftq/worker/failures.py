@@ -196,6 +196,7 @@ class FailureReporting:
             error = self.step_errors.pop(name, None)
             if error is None or self._hooks is None:
                 continue
+
             reason = getattr(error, "reason", "failed") if isinstance(error, Fail) else self.reason_for(error)
             failure = Failure(task, reason, format_traceback(error), error, is_final=False)
             failure.step = name

@@ -78,6 +78,7 @@ def _query_amd() -> Hardware:
             values = {name: int(value) for name, value in re.findall(r"^(\w+) (\d+)\s*$", text, re.MULTILINE)}
             if values.get("simd_count") and (ROOT / f"dev/dri/renderD{values.get('drm_render_minor')}").exists():
                 uuids.append(f"GPU-{values['unique_id']:016x}" if values.get("unique_id") else None)
+
     # The partitions of one card can report the same ID, which then identifies none of them.
     cards = (Card(index, uuid if uuids.count(uuid) == 1 else None) for index, uuid in enumerate(uuids))
     return Hardware(tuple(cards), is_complete=topology.exists())

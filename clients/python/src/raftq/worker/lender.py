@@ -181,6 +181,7 @@ class Lender:
             rows = self._list(ids=pending[: endpoints.PAGE])
             # A claim by ID ignores the worker's queues, so check the queue here.
             yield from (row["id"] for row in rows if row.get("status") == "queued" and row["queue"] in self._queues)
+
             blocked = [row["id"] for row in rows if row.get("status") == "blocked"][: LOOKUPS_MAX - lookups]
             lookups += len(blocked)
             pending = sorted({dependency for job_id in blocked for dependency in self._dependencies(job_id)} - visited)

@@ -124,6 +124,7 @@ def _call_handler(handle: Callable[[Task], object], task: Task, watch: Coroutine
     except BaseException as error:
         if task.ending is None or isinstance(error, (SystemExit, KeyboardInterrupt)):
             raise
+
     task.raise_ending()
 
 

@@ -88,6 +88,7 @@ class StopState:
         cause: Any = entry.get("stop") or ("canceled" if cancel in ("term", "kill") else None)
         if cause not in ("canceled", "timeout"):
             return False
+
         if cancel == "kill":
             self.grace_s = 0
         self.request(cause)

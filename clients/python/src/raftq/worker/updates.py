@@ -136,6 +136,7 @@ class TaskUpdates(WorkflowMethods):
                 log.warning("job %s has finished, so its %s was discarded", task.id, name)
             self.has_warned = True
             return
+
         self._news.append((name, text))
         if name == "value":
             self.has_values = True

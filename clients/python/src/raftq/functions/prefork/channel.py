@@ -87,6 +87,7 @@ class Channel:
             raise UnreadMessage from None
         except ConnectionError:
             part = b""
+
         if not part:
             raise EOFError
         self._data += part

@@ -314,6 +314,7 @@ class ChildRunner(SlotLender):
         """Uses the channel, and defers signal handling until the operation completes."""
         if threading.current_thread() is not threading.main_thread():
             return act(*args)
+
         self._is_busy = True
         try:
             return act(*args)

@@ -41,12 +41,14 @@ class Orphans:
         """Terminates the abandoned processes. Returns whether any survived, so that this process must be replaced."""
         if not has_children():
             return False
+
         if self._unexpected() - subtrees(self._retained):
             self._retained = _referenced_children()
             if self._remain_after(EXIT_WAIT_S):
                 self._terminate()
                 if self._remain_after(SUCCESS_WAIT_S):
                     return True
+
         reap(self._shared | self._retained)
         return False
 
@@ -58,6 +60,7 @@ class Orphans:
         if not self._remain_after(EXIT_WAIT_S):
             reap(self._shared)
             return False
+
         self._terminate()
         # The worker kills any survivors.
         self._remain_after(TERM_WAIT_S)

@@ -72,6 +72,7 @@ class EmittedValues:
             else:
                 self.flush()
                 self._send_at(value, {"after": place, "number": number, "uncertain": self.count < self._settled_count})
+
             self._counts[place] += 1
             self.count += 1
 

@@ -125,6 +125,7 @@ class CallScheduler(SettlingScheduler):
         task = context.run(self.loop.create_task, self._execute_detached(step))
         self._detached.add(task)
         task.add_done_callback(self._detached.discard)
+
         step.interrupt = partial(self.loop.call_soon_threadsafe, task.cancel)
         if step.options.timeout_s is not None:
             timer = contextvars.Context().run(self.loop.call_later, step.deadline - now(), expire, self._run, step)

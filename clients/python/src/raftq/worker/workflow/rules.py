@@ -128,6 +128,7 @@ class RunRules(ABC):
         step = self._enter(name, "run")
         if options.timeout_s is not None or options.retries is not None:
             self.require_outcomes(name, "a step's own time limit or retries")
+
         values = self.client.functions.result_codec(function)
         step.rebuild = [lambda data, is_typed: values.decode_result(data) if is_typed else data]
         step.encode_result = values.encode_result
@@ -141,6 +142,7 @@ class RunRules(ABC):
         step = self._enter(name, "children", len(children))
         if not all(isinstance(child, (ChildJob, Mapping)) for child in children):
             self.reject(name, "expected calls such as `resize.with_args(path)`, or job specs")
+
         step.children = len(children)
         step.rebuild = [self._rebuild_for(child) for child in children]
         if not children:

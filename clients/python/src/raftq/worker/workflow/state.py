@@ -236,6 +236,7 @@ class RunState(RunRules):
         with self.changed:
             if self.is_over:
                 raise Suspended
+
             winner = call.winner
             if call.is_final and self._final_cause is not None and (winner.record or {}).get("error") is not None:
                 self._final_cause = None

@@ -134,13 +134,14 @@ class Suspender:
         run = self._run
         link = run.task.link
         yield_to = None if self.is_contended or link.has_free_slot() else link.queues
-        first = run.client.call(
+        first_page = run.client.call(
             endpoints.replay(run.task.id, run.task.lease, None, since=since, wait_ms=FOLLOW_MS, yield_to=yield_to)
         )
-        pages = run.read_steps(since, first)
+        pages = run.read_steps(since, first_page)
+
         with run.changed:
             if since == run.history.version:
-                self.is_contended |= bool(first.get("contended"))
+                self.is_contended |= bool(first_page.get("contended"))
                 run.apply(pages, since)
 
 

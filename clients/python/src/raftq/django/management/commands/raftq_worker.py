@@ -31,6 +31,7 @@ class Command(BaseCommand):
         self._called_from_command_line = True
         options, worker_options = self.create_parser(argv[0], argv[1]).parse_known_args(argv[2:])
         handle_default_options(options)
+
         try:
             self.execute(*worker_options, **vars(options))
         except CommandError as error:
@@ -45,11 +46,13 @@ class Command(BaseCommand):
                 "cannot start the worker with call_command: it would replace this process; "
                 "run `manage.py raftq_worker`, or use raftq.django.testing() in tests"
             )
+
         project = Project(options["backend"], options["modules"], [os.path.abspath(entry) for entry in sys.path])
         try:
             project.load()
         except (LoadError, ImproperlyConfigured) as error:
             raise CommandError(str(error), returncode=2) from None
+
         command = [sys.executable, "-m", "raftq", "worker", *worker_options]
         sys.stdout.flush()
         os.execve(sys.executable, command, project.environment())  # noqa: S606  No shell is needed.
