@@ -86,6 +86,7 @@ func (s *session) newAttempt(g grant, grantedAt time.Time) *attempt {
 	if !g.Started {
 		a.task.Attempt++
 	}
+
 	a.ctx, a.signal = context.WithCancelCause(s.handling)
 	a.recalled, a.recall = context.WithCancel(context.Background())
 	s.active.add(a)

@@ -62,6 +62,7 @@ func lookUpHost(ctx context.Context, host string) ([]string, error) {
 func (d *dialer) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
+
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err

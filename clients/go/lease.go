@@ -61,6 +61,7 @@ func (l *lease) await(ctx context.Context, item *batchItem, sentAt time.Time) er
 			// The cluster is up, so the lease has expired there too, and a new token would come too late.
 			return err
 		}
+
 		sleep(ctx, backoff(failures))
 		// An identical lease call is idempotent, even under a new key.
 		result, err = l.batcher.do(ctx, newBatchItem(item.body))
@@ -83,6 +84,7 @@ func (l *lease) record(sentAt time.Time, result itemResult, err error) error {
 	if result.Error != nil {
 		return result.Error
 	}
+
 	l.renewedAt, l.latest = sentAt, result
 	if result.LeaseMs > 0 {
 		l.duration = fromMillis(result.LeaseMs)

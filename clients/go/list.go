@@ -95,6 +95,7 @@ func (f JobFilter) encode() (query url.Values, limit int, err error) {
 	if f.Limit < 0 {
 		return nil, 0, newError(ErrInvalid, "cannot use the filter: Limit is negative; use 0 for no limit")
 	}
+
 	query = url.Values{}
 	conditions := map[string]string{
 		"queue": f.Queue, "group": f.Group, "state": joinList(f.States), "status": joinList(f.Statuses), "filter": f.Expression,

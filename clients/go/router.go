@@ -123,6 +123,7 @@ func (r *router) unreachable(used route) {
 		r.advance()
 		return
 	}
+
 	r.forwardPeriod = min(max(2*r.forwardPeriod, minForwardPeriod), maxForwardPeriod)
 	r.forwardUntil = time.Now().Add(r.forwardPeriod)
 	r.current, r.referrer = r.referrer, ""

@@ -71,7 +71,10 @@ func (s *session) run(ctx context.Context) error {
 	handling, signalHandlers := context.WithCancelCause(detached)
 	supervising, abandonHandlers := context.WithCancel(detached)
 	reporting, abandonReports := context.WithCancel(detached)
-	s.claiming, s.handling, s.supervising, s.reporting = claiming, handling, supervising, reporting
+	s.claiming = claiming
+	s.handling = handling
+	s.supervising = supervising
+	s.reporting = reporting
 
 	var claimErr error
 	var background sync.WaitGroup

@@ -158,7 +158,9 @@ func (s Spec) isMergeable() bool {
 
 // clone lets middleware change a spec without changing the caller's maps and slices.
 func (s Spec) clone() Spec {
-	s.Groups, s.Limits, s.Dependencies = slices.Clone(s.Groups), slices.Clone(s.Limits), slices.Clone(s.Dependencies)
+	s.Groups = slices.Clone(s.Groups)
+	s.Limits = slices.Clone(s.Limits)
+	s.Dependencies = slices.Clone(s.Dependencies)
 	s.Fields, s.Resources = maps.Clone(s.Fields), maps.Clone(s.Resources)
 	meta := make(map[string]any, len(s.Meta))
 	maps.Copy(meta, s.Meta)

@@ -42,6 +42,7 @@ func (s *step) awaitBackoff() {
 		if r.hasEnded() || r.isStopping() {
 			return
 		}
+
 		r.attempt.task.endReplay()
 		r.noteActivity()
 		s.begin()

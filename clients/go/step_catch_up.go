@@ -167,6 +167,7 @@ func (r *workflowRun) releaseHeldCalls(isSelected func(*stepCall) bool) bool {
 		if !isSelected(c) {
 			return false
 		}
+
 		delete(r.undecided, c)
 		c.isReleased = true
 		notify(c.wake)

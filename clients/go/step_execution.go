@@ -153,7 +153,9 @@ func (s *step) failureSpec(err error) (stepSpec, error) {
 	}
 
 	text := summarize(err)
-	spec.Error, spec.ErrorType, spec.Reason = &text, errorType(err), "error"
+	spec.Error = &text
+	spec.ErrorType = errorType(err)
+	spec.Reason = "error"
 	var detailed *detailedError
 	if errors.As(err, new(*PanicError)) {
 		spec.Reason = "panic"

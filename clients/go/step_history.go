@@ -104,11 +104,13 @@ func (c *historyCache) put(jobID int64, h *history) {
 	if h.version == "" || h.bytes > c.maxBytes {
 		return
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.remove(jobID)
 	c.byJob[jobID] = c.recent.PushFront(cachedHistory{jobID, h})
 	c.bytes += bytesPerEntry + h.bytes
+
 	for c.bytes > c.maxBytes && c.recent.Len() > 0 {
 		c.remove(c.recent.Back().Value.(cachedHistory).jobID)
 	}

@@ -32,7 +32,9 @@ func legacyChanges(specs []stepSpec, h *history) historyChanges {
 		stored := &storedStep{Name: spec.Name, Type: spec.Type, Status: stepWaiting, Children: len(spec.Jobs)}
 		if spec.Type == stepRun {
 			order++
-			stored.Status, stored.Result, stored.Order = stepSuccess, spec.Result, order
+			stored.Status = stepSuccess
+			stored.Result = spec.Result
+			stored.Order = order
 		}
 		if spec.Error != nil {
 			stored.Status, stored.Error = stepFailure, *spec.Error

@@ -104,7 +104,9 @@ func (r *workflowRun) finishReceipt() *receipt {
 	}
 	final := r.newReceipt(nil)
 	if final != nil && r.outcome.Outcome == "failure" {
-		final.Retrying, final.Resume, final.Backoff = r.retrying, r.canContinue, r.stepsInBackoff()
+		final.Retrying = r.retrying
+		final.Resume = r.canContinue
+		final.Backoff = r.stepsInBackoff()
 		final.Compensating = r.outcome.isStepError
 	}
 	return final

@@ -74,6 +74,7 @@ func (r *workflowRun) send(call leaseCall) error {
 		r.sentLogLines = count
 		r.attempt.flushUpdates()
 	}
+
 	r.attempt.allowForLostLines(call.Receipt)
 	err := r.lease.send(r.attempt.session.reporting, r.lease.newItem(call))
 	if err == ErrLeaseLost {
@@ -129,6 +130,7 @@ func (r *workflowRun) stepsCall(action string, specs []stepSpec) leaseCall {
 	if !r.attempt.hasStepOutcomes {
 		return call
 	}
+
 	reached := len(r.reached)
 	call.workflowFields = workflowFields{Since: r.history.version, Reached: &reached, CompensateOnCancel: r.compensates}
 	call.Receipt = r.newReceipt(specs)

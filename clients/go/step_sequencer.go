@@ -56,7 +56,9 @@ func (s *stepSequencer) noteDelivery(receiver callerKind) {
 	if receiver == callerBranch {
 		s.handoffs++
 	}
-	s.isDelivering, s.lastReceiver, s.quietTicks = false, receiver, 0
+	s.isDelivering = false
+	s.lastReceiver = receiver
+	s.quietTicks = 0
 	s.handoffTicks = s.handoffPause()
 }
 
@@ -101,10 +103,12 @@ func (s *stepSequencer) dispatch() {
 		c := s.queue[0]
 		s.queue = s.queue[1:]
 		position := s.position(c)
-		if s.isLive = position >= len(s.replayed); !s.isLive {
+		s.isLive = position >= len(s.replayed)
+		if !s.isLive {
 			s.replayed[position] = true
 			s.next = position + 1
 		}
+
 		s.isDelivering = c.stored != nil
 		notify(c.turn)
 	}

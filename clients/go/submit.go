@@ -63,6 +63,7 @@ func (c *Client) Submit(ctx context.Context, spec Spec) (SubmitResult, error) {
 	batch := Batch{IdempotencyKey: spec.IdempotencyKey}
 	spec.IdempotencyKey = ""
 	batch.Jobs = []Spec{spec}
+
 	results, err := c.runMiddleware(ctx, batch, c.sendMerged)
 	if err != nil {
 		return SubmitResult{}, err
@@ -206,12 +207,14 @@ func (c *Client) toSubmitResult(r itemResult) SubmitResult {
 	if r.Error != nil {
 		return SubmitResult{Err: r.Error}
 	}
+
 	for _, difference := range r.LimitDifferences {
 		c.limitWarnings.log(c.transport.logger, difference)
 	}
 	if r.hasFailed {
 		c.holderWarnings.log(c.transport.logger, r.ID)
 	}
+
 	// Older nodes report no outcome.
 	fallback := OutcomeCreated
 	if r.Existed {

@@ -165,7 +165,9 @@ func TestSchedule_Lifecycle_IsVisibleInTheList(t *testing.T) {
 		assertIs(e.T, e.client.SetSchedule(e.ctx, schedule), nil)
 		assertEqual(e.T, find().Every, time.Hour)
 
-		schedule.Every, schedule.Cron, schedule.TimeZone = 0, "30 2 29 2 *", "Europe/Berlin"
+		schedule.Every = 0
+		schedule.Cron = "30 2 29 2 *"
+		schedule.TimeZone = "Europe/Berlin"
 		assertIs(e.T, e.client.SetSchedule(e.ctx, schedule), nil)
 		id := must(e.client.RunSchedule(e.ctx, name))
 		assertEqual(e.T, string(must(e.client.JobInfo(e.ctx, id)).Args), `"tick"`)

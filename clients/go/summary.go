@@ -37,6 +37,7 @@ func errorType(err error) string {
 		case *PermanentError, *RetryError, *detailedError, *PanicError:
 			continue
 		}
+
 		linkType := reflect.TypeOf(link)
 		if linkType.Kind() == reflect.Pointer {
 			linkType = linkType.Elem()

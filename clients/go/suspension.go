@@ -119,6 +119,7 @@ func (r *workflowRun) isWorthLingering() bool {
 	if !r.attempt.hasStepOutcomes || r.isStopping() {
 		return false
 	}
+
 	return r.hasUndecidedStep(func(s *step, stored *storedStep) bool {
 		switch {
 		case stored.hasOutcome():

@@ -59,6 +59,7 @@ func decodeText(content []byte) string {
 		if len(content) < 2 || order.Uint16(content) != byteOrderMark {
 			continue
 		}
+
 		var units []uint16
 		for rest := content[2:]; len(rest) >= 2; rest = rest[2:] {
 			units = append(units, order.Uint16(rest))

@@ -109,6 +109,7 @@ func (w *jobWaiter) regroup() {
 	if len(w.queue) == 0 || len(w.polls) < maxWaitConnections || isRotating {
 		return
 	}
+
 	partial := slices.DeleteFunc(slices.Clone(w.polls), func(poll *jobPoll) bool { return poll.isFull })
 	if len(partial) == 0 {
 		partial = w.polls[:1]
@@ -213,7 +214,9 @@ func (w *jobWaiter) requeue(poll *jobPoll) {
 
 func (c *waitCall) finish(record *jobRecord, err error) {
 	if !c.isOver {
-		c.isOver, c.record, c.err = true, record, err
+		c.isOver = true
+		c.record = record
+		c.err = err
 		close(c.done)
 	}
 }

@@ -105,6 +105,7 @@ func (w *Worker) Run(ctx context.Context) error {
 		defer w.mu.Unlock()
 		w.running = false
 	}()
+
 	return session.run(ctx)
 }
 
@@ -117,6 +118,7 @@ func (w *Worker) register(kind, queue string, handler HandlerFunc) {
 	if w.handlers[kind] != nil {
 		panic(fmt.Sprintf("raftq: cannot add a second handler for kind %q; give each kind its own name", kind))
 	}
+
 	w.handlers[kind] = handler
 	if !slices.Contains(w.kindQueues, queue) {
 		w.kindQueues = append(w.kindQueues, queue)

@@ -307,6 +307,7 @@ func (r *workflowRun) dispatch() {
 	if len(s.queue) > 0 && !r.reclaimSlot() {
 		return
 	}
+
 	s.dispatch()
 	if !r.isTicking && (len(s.queue) > 0 || s.handoffTicks > 0) {
 		r.isTicking = true

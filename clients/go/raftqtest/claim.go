@@ -91,7 +91,9 @@ func (c *Cluster) claim(request claim) []object {
 		j.beginRun()
 		c.leases++
 		j.hasFailedAttempt = false
-		j.status, j.lease, j.worker = raftq.StatusReserved, c.leases, request.Worker.ID
+		j.status = raftq.StatusReserved
+		j.lease = c.leases
+		j.worker = request.Worker.ID
 		if request.Start || request.StartRerunnable && j.isRerunnable() {
 			c.start(j)
 		}
@@ -111,6 +113,7 @@ func (j *job) grant() object {
 	if len(j.steps) > 0 {
 		fields["steps"] = j.replay()
 	}
+
 	op := object{"kind": j.Kind, "args": j.Args, "attempts": j.attempts}
 	if j.TimeoutS > 0 {
 		op["timeout_ms"] = secondsToMs(j.TimeoutS)

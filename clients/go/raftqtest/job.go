@@ -111,6 +111,7 @@ func (c *Cluster) settle() {
 				cancel(nil, j)
 			}
 		}
+
 		c.failUnsatisfiable()
 		for _, j := range c.jobs {
 			changed = c.settleWaits(j) || changed
@@ -166,7 +167,10 @@ func cancel(_ *http.Request, j *job) any {
 
 func (c *Cluster) retry(_ *http.Request, j *job) any {
 	if j.status != raftq.StatusSuccess && !j.isClaimed() {
-		j.status, j.dueAt, j.failures, j.onHold = raftq.StatusQueued, c.now, 0, false
+		j.status = raftq.StatusQueued
+		j.dueAt = c.now
+		j.failures = 0
+		j.onHold = false
 		j.reopenFailedSteps()
 	}
 	return object{}

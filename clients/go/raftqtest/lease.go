@@ -74,7 +74,9 @@ func (c *Cluster) applyLeaseCall(j *job, call leaseCall) {
 	case call.Do == "release":
 		c.release(j, call)
 	case call.Outcome == "success":
-		j.status, j.result, j.failReason = raftq.StatusSuccess, call.Result, ""
+		j.status = raftq.StatusSuccess
+		j.result = call.Result
+		j.failReason = ""
 	default:
 		c.failAttempt(j, call)
 	}
@@ -95,16 +97,20 @@ func (c *Cluster) release(j *job, call leaseCall) {
 		}
 		j.status, j.dueAt = raftq.StatusQueued, c.now.Add(call.delayOr(0))
 	}
+
 	c.delayLimitGroups(j, call.DelayLimit.Name, millis(call.DelayLimit.DelayMs))
 }
 
 func (c *Cluster) failAttempt(j *job, call leaseCall) {
 	j.failures++
 	j.hasFailedAttempt = true
-	j.failReason, j.error, j.failedSteps = call.FailReason, call.Error, call.FailedSteps
+	j.failReason = call.FailReason
+	j.error = call.Error
+	j.failedSteps = call.FailedSteps
 	if c.stopOf(j) == stopTimeout {
 		j.failReason = "time"
 	}
+
 	if j.failures <= j.Retries && (call.Retryable == nil || *call.Retryable) {
 		j.status, j.dueAt = raftq.StatusQueued, c.now.Add(call.delayOr(j.backoff()))
 	} else {

@@ -51,6 +51,7 @@ func (c *Cluster) joinLimitGroups(j *job) {
 func parsePeriod(text string) time.Duration {
 	const day = 24 * time.Hour
 	units := map[string]time.Duration{"s": time.Second, "m": time.Minute, "h": time.Hour, "d": day, "w": 7 * day}
+
 	name := strings.TrimLeft(text, "0123456789")
 	count, _ := strconv.Atoi(strings.TrimSuffix(text, name)) // The default is 1.
 	name = strings.ToLower(name)

@@ -42,6 +42,7 @@ func StartNode(t testing.TB) *Node {
 	t.Helper()
 	node := &Node{t: t, transport: &http.Transport{MaxIdleConnsPerHost: 64}}
 	t.Cleanup(node.transport.CloseIdleConnections)
+
 	err := node.start()
 	for starts := 1; errors.Is(err, errNodeExited) && starts < maxNodeStarts; starts++ {
 		err = node.start()

@@ -77,6 +77,7 @@ func (c *Cluster) serve(w http.ResponseWriter, r *http.Request, handle route) {
 	if err != nil {
 		return // The client has disconnected.
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	response := c.applyOnce(r, body, handle)

@@ -72,7 +72,9 @@ func (w *workflow) openWaits() []*step {
 
 func (w *workflow) beginRun() {
 	w.runs++
-	w.outcomes, w.hasNews, w.failedSteps = 0, false, nil
+	w.outcomes = 0
+	w.hasNews = false
+	w.failedSteps = nil
 }
 
 // endStep orders a wait after all steps that the current run records, because that run never sees the wait's outcome.
@@ -101,6 +103,7 @@ func (w *workflow) replay() object {
 		if s.isVoid() {
 			continue
 		}
+
 		steps = append(steps, object{
 			"name": s.Name, "type": s.Type, "status": s.status, "order": s.order, "result": s.Result, "error": s.Error,
 			"children": len(s.children),
@@ -173,6 +176,7 @@ func (j *job) storeStep(s *step) {
 	} else if s.Type == "run" {
 		j.endStep(s, stepSuccess)
 	}
+
 	if old := j.step(s.Name); old != nil {
 		*old = *s
 	} else {

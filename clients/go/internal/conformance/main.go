@@ -148,6 +148,7 @@ func (d *driver) submit(ctx context.Context, r request, job jobSpec) (object, er
 		}
 		defer client.Close()
 	}
+
 	result, err := client.Submit(ctx, job.toSpec(raftq.IdempotencyKey(r.Key)))
 	return describeResult(result), err
 }
