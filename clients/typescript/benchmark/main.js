@@ -85,6 +85,7 @@ function printTable() {
   console.log(`Node.js ${process.version}, ${cpus().length} x ${cpus()[0]?.model}, ${jobs} jobs per run.`);
   console.log(`Jobs per second, as the median (and range) of ${rounds} rounds:\n`);
   console.log("| Operation | Concurrency | raftq, three nodes | BullMQ, one Redis | Ratio |\n|---|---|---|---|---|");
+
   for (const operation of ["submit", "process"]) {
     for (const concurrency of CONCURRENCIES) {
       const [raftq, bullmq] = Object.keys(SYSTEMS).map((system) =>

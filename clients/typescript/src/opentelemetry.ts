@@ -14,6 +14,7 @@ export function traceSubmissions(): SubmitMiddleware {
   return ({ operation, jobs, idempotencyKey }, next) => {
     // A schedule outlives the trace that created it, so each scheduled job starts a new trace.
     if (operation === "schedule") return next();
+
     const single = operation === "submit" ? jobs[0] : undefined;
     const attributes = {
       "messaging.system": "raftq",

@@ -59,6 +59,7 @@ export async function* readOutcomes<Result>(
     deleted += page.deleted;
     after = page.next ?? undefined;
   } while (after !== undefined);
+
   if (deleted > 0) throw deletedError(`the results of ${deleted} of the group's jobs`, { deleted });
 }
 

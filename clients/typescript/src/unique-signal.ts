@@ -24,6 +24,7 @@ export async function sendUniqueSignal<Result>(
   checkOptionNames(options, ["key", "submit", "signal"]);
   const { key = randomUUID(), submit, signal } = options;
   const fields = `${encodeJson({ unique, name, key }, "name").slice(0, -1)},"value":${encodeJson(value, "value")}`;
+
   const send = async (spec?: string): Promise<SignalRecipient<Result>> => {
     const call = new Call("POST", "/v1/signals", { body: `${fields}${spec ? `,"job":${spec}` : ""}}` });
     const response = await onNewRoute("signal a job by its unique key", api.dispatch(call, signal));

@@ -39,9 +39,11 @@ export function createDraft({ definition, payload, options }: JobRequest): JobDr
     throw invalid("job", "expected a definition from defineJob(), or definition.with(payload) in a batch or schedule");
   }
   checkOptionNames(options, JOB_OPTION_NAMES);
+
   const { defaults, kind } = definition;
   // V8 gives each object that adds properties to a leading spread its own hidden class, which makes every read slow.
   const draft: JobDraft = Object.assign({}, defaults, { kind, payload, meta: {} });
+
   // A submission's start time replaces the default start time in either form.
   if (options.runAt !== undefined || options.delayMs !== undefined) draft.runAt = draft.delayMs = undefined;
   for (const [name, value] of Object.entries(options)) {

@@ -97,6 +97,7 @@ export class Submitter {
       const schema = requests[index]?.definition.schema;
       if (schema) await this.#checkPayload(draft, schema);
     }
+
     const positions = new Map(requests.map((request, position) => [request, position]));
     const encode = (draft: JobDraft, index: number): string =>
       encodeDraft(draft, (request) => {

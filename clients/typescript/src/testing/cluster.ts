@@ -38,6 +38,7 @@ export class MemoryCluster implements Transport {
     if (stored && stored.request !== request) {
       throw new RaftqError("conflict", "cannot reuse the idempotency key: the request is different; use a new key");
     }
+
     const pending = stored ? stored.response : this.#route(call, signal);
     if (call.key !== undefined) this.#responsesByKey.set(call.key, { request, response: pending });
     this.notify();

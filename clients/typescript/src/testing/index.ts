@@ -59,6 +59,7 @@ export class TestRaftq extends Raftq {
     const { signal } = controller;
     const runs = workers.filter((worker) => !worker.running).map((worker) => worker.run({ signal }));
     const workerIds = workers.map((worker) => worker.id);
+
     try {
       await Promise.race([this.#cluster.untilIdle(workerIds, signal), ...runs]);
     } finally {

@@ -197,11 +197,13 @@ export class JobStore {
     const job = this.get(item.job);
     if (job.lease !== item.lease || !isActive(job))
       throw new RaftqError("stale_lease", `cannot update job ${job.id}: its lease has ended`);
+
     if (item.do === "touch") this.#touch(job, item);
     else if (item.do === "record") this.#record(job, item.steps ?? []);
     else if (item.do === "suspend") this.#suspend(job, item.steps ?? []);
     else if (item.do !== "start") this.#endLease(job, item);
     else if (job.status === "reserved") this.#start(job);
+
     const stop = this.#stopCauseOf(job);
     return stop ? { cancel: "term", stop } : { cancel: "none" };
   }
@@ -422,6 +424,7 @@ export class JobStore {
     const unmet = job.dependencies.filter((dependency) => !isMet(dependency));
     const failed = unmet.find((dependency) => isFinal(dependency.job));
     const unmetGroups = job.awaitedGroups.filter((group) => !isGroupDependencyMet(group));
+
     if (failed) {
       job.failReason = "dependency";
       this.#setStatus(job, failed.job.status === "canceled" ? "canceled" : "error");

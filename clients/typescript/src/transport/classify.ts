@@ -70,6 +70,7 @@ function classifyForeign(node: string, status: number): Verdict {
     const message = `cannot send the request to ${node}: a proxy rejected it as too large; raise the proxy's body limit`;
     return { type: "final", error: new RaftqError("too_large", message, { details }), maybeApplied: false };
   }
+
   const message = `cannot read the response of ${node}: HTTP ${status} without a raftq body; check the address and any proxy`;
   // A gateway error is a broken connection behind the proxy.
   if (status >= 502 && status <= 504) {

@@ -460,6 +460,7 @@ export class Attempt implements ActiveJob {
       if (timedOut) return { type: "failure", reason: "time", error: LATE_SNOOZE_ERROR, retryable: true };
       return { type: "release", cause: "snoozed", delayMs: error.delayMs, limit: error.limit };
     }
+
     const reason = timedOut ? "time" : this.#reasonOf(error);
     const failure = { type: "failure", reason, ...describeFailure(error), retryable: true } as const;
     if (error instanceof PermanentError || error instanceof StepFailedError) return { ...failure, retryable: false };

@@ -17,6 +17,7 @@ export class ContactMonitor {
       this.#reportedSince = undefined;
       return { code: "contact_restored", message };
     }
+
     if (!outage || now < outage.since + this.timeoutMs) return undefined;
     this.#reportedSince = outage.since;
     const message = `the worker has had no contact with the cluster for ${secondsSince(outage.since, now)} s, and keeps trying: ${outage.cause.message}`;

@@ -337,6 +337,7 @@ export class Lease {
 
   #takeUpdate(now: number): string | undefined {
     if (!this.#hasUpdate()) return undefined;
+
     let fields = "";
     if (this.#progress !== undefined) fields += `,"progress":${this.#progress}`;
     if (this.#checkpoint !== undefined) fields += `,"checkpoint":${this.#checkpoint}`;
@@ -344,6 +345,7 @@ export class Lease {
       this.#logSequence += 1;
       fields += `,"log":${this.log.take()},"log_seq":${this.#logSequence}`;
     }
+
     this.#progress = this.#checkpoint = undefined;
     this.#updatedAt = now;
     return fields;

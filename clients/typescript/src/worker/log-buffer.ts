@@ -45,15 +45,16 @@ export class LogBuffer {
 
   /** Removes the lines for one call, and returns them as a JSON array. */
   take(): string {
-    const taken: string[] = [];
+    const batch: string[] = [];
     let bytes = 0;
     for (const { json, isValue } of this.#lines) {
       bytes += Buffer.byteLength(json);
-      if (taken.length === MAX_LINES_PER_CALL || (taken.length > 0 && bytes > MAX_BYTES_PER_CALL)) break;
-      taken.push(json);
+      if (batch.length === MAX_LINES_PER_CALL || (batch.length > 0 && bytes > MAX_BYTES_PER_CALL)) break;
+      batch.push(json);
       if (isValue) this.#valueCount -= 1;
     }
-    this.#lines.splice(0, taken.length);
-    return `[${taken.join(",")}]`;
+
+    this.#lines.splice(0, batch.length);
+    return `[${batch.join(",")}]`;
   }
 }

@@ -208,16 +208,22 @@ export class Session implements AttemptSession {
   }
 
   async #execute(slot: number, attempt: Attempt): Promise<void> {
-    const own = await attempt.execute(this.settings.registrations.get(attempt.kind), this.settings.middleware);
+    const handlerOutcome = await attempt.execute(
+      this.settings.registrations.get(attempt.kind),
+      this.settings.middleware,
+    );
     const overdue = this.#running.get(slot)?.overdue;
-    const outcome = attempt.withReceipt(overdue ?? own);
+    const outcome = attempt.withReceipt(overdue ?? handlerOutcome);
+
     this.#running.delete(slot);
     this.slots.vacate(slot);
+
     // Outcomes from the same batch of callbacks share a message, and therefore a request.
     const isFirst = this.#outbox.push({ type: "outcome", slot, outcome }) === 1;
     if (isFirst) afterBatch(() => this.#flush());
     this.#checkDrained();
-    if (!overdue && own.type === "failure") void this.#announceFailure(attempt, attempt.failureCause, own);
+    if (!overdue && handlerOutcome.type === "failure")
+      void this.#announceFailure(attempt, attempt.failureCause, handlerOutcome);
   }
 
   /** The handler might never return, so the application hears of the failure now. */

@@ -60,12 +60,14 @@ export function typeOf(error: Error): string {
 function summarize(thrown: unknown, seen: Set<unknown>): string {
   seen.add(thrown);
   const heading = summarizeWithMembers(thrown, seen);
+
   let root = thrown;
   while (isError(root) && isError(root.cause) && !seen.has(root.cause) && seen.size < MAX_ERRORS) {
     root = root.cause;
     seen.add(root);
   }
   if (root === thrown || !isError(root)) return heading;
+
   const addsNothing = root.message !== "" && heading.includes(toOneLine(root.message)) && membersOf(root).length === 0;
   return addsNothing ? heading : `${heading} (caused by ${summarizeWithMembers(root, seen)})`;
 }

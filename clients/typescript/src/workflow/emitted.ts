@@ -69,6 +69,7 @@ export class EmittedValues {
       this.flush();
       this.#sendAt(json, { after, number, uncertain: this.count < this.#settledCount });
     }
+
     this.#counts.set(after, number + 1);
     this.count++;
   }

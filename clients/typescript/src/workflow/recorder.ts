@@ -34,6 +34,7 @@ export class StepRecorder {
     this.receipt = receipt;
     for (const { name, hasOutcome } of steps) if (hasOutcome) this.reached.add(name);
     for (const action of actions) action.isAnnounced = true;
+
     const running = actions
       .map(({ name, options }) => ({ name, retries: options.retries }))
       .sort((a, b) => Number(a.retries === undefined) - Number(b.retries === undefined))

@@ -435,6 +435,7 @@ export class WorkflowRun {
       // An invalid payload can come from data, so the handler gets the chance to compensate.
       else if (step.position === undefined) this.#newWaits.push(encodeFailure(step, failureOf(cause, this.host.grant)));
     }
+
     this.#childrenInPreparation -= 1;
     this.#scheduler.scheduleTurn();
   }

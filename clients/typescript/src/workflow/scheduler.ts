@@ -90,6 +90,7 @@ export class StepScheduler {
         if (step.position === undefined) this.scheduleTurn();
       },
     );
+
     const { resolve, reject } = settlers;
     const step: PendingStep = { name, type, childCount, promise, resolve, reject, isAwaited: false };
     promise.step = step;
@@ -180,6 +181,7 @@ export class StepScheduler {
     OutsideWork.endTurn();
     this.#turnScheduled = false;
     this.#cancelTimer();
+
     const [next] = this.#deliveries;
     if (next) {
       const { notBefore = 0, order } = next;
