@@ -30,6 +30,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     for name in selected:
         if name not in clients:
             raise pytest.UsageError(f"cannot find the client {name}: expected one of {', '.join(clients)}")
+
     if "client" in metafunc.fixturenames:
         metafunc.parametrize("client", [clients[name] for name in selected], ids=selected, indirect=True)
     if "peer" in metafunc.fixturenames:

@@ -46,6 +46,7 @@ def respond(request: Json) -> None:
         response = {"error": error | {"code": "unexpected_response"} if error["code"] == "protocol" else error}
     except (ValueError, LookupError) as failure:
         response = {"error": {"code": "driver_error", "message": repr(failure)}}
+
     with output_lock:
         print(json.dumps({"id": request["id"], **response}), flush=True)
 

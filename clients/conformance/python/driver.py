@@ -202,6 +202,7 @@ def work(request: Json) -> None:
         exit_when_stuck=request["exit_when_stuck_ms"] / 1000 if "exit_when_stuck_ms" in request else None,
     )
     worker.around(report_events)
+
     try:
         with suppress(SystemExit), worker:
             workers.put(worker)

@@ -30,11 +30,13 @@ class ObservedWorker(raftq.Worker):
 def work(request: Json) -> None:
     signal.signal(signal.SIGUSR1, lambda _number, _frame: os._exit(EXIT_STATUS))
     os.chdir(Path(__file__).parent)
+
     options = [f"--queue={request['queue']}", f"--slots={request['slots']}", f"--grace={request['grace_ms'] / 1000}"]
     options.append(f"--pending-work-timeout={request.get('pending_work_ms', DEFAULT_TIMEOUT_MS) / 1000}")
     options.append(f"--contact-timeout={request.get('contact_ms', DEFAULT_TIMEOUT_MS) / 1000}")
     if "lease_ms" in request:
         options.append(f"--lease={request['lease_ms'] / 1000}")
+
     with patch("raftq.__main__.Worker", ObservedWorker):
         raftq.__main__.main(["worker", "process_handlers", *options])
     emit({"event": "stopped", "error": describe_error(failures[0])} if failures else {"event": "stopped"})

@@ -66,6 +66,7 @@ def build_driver(client: Client) -> tuple[str, ...]:
     """Builds the client's driver, and returns the driver's command line."""
     if client.name in CLI_DRIVERS:
         return (sys.executable, str(client.directory / CLI_DRIVERS[client.name]), str(binary()))
+
     script: list[Path | str] = [client.directory / SCRIPT]
     if client.name in PYTHON_DRIVERS:
         script = [PYTHON_SCRIPT, client.directory, PYTHON_DRIVERS[client.name]]

@@ -106,6 +106,7 @@ class Driver:
             for line in lines:
                 if not line.endswith(b"\n"):
                     return  # The driver was killed in the middle of a message.
+
                 message = json.loads(line)
                 if "event" in message:
                     self._on_event(message)
