@@ -66,6 +66,7 @@ class Run:
         descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o666)
         os.write(descriptor, user.encode())
         os.fsync(descriptor)
+
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX)
         except OSError as error:
