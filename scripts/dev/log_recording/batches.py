@@ -70,6 +70,7 @@ def descendants(node: Node) -> None:
     node.call("POST", "/v1/jobs", {"jobs": [member("tree")]}, raftq_parent_job=str(leases[0]["job"]))
     node.succeed(leases, jobs=[task("member", retries=0, on_failure="error")])
     node.submit(member("tree", delay_ms=DAY_MS), member("tree", depends=after("group:tree", "success")))
+
     node.finish_all("callback")
     node.fail(node.claim(queues=["member"], max=2))
     node.finish_all("member", "callback")

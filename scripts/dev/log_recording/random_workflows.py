@@ -69,11 +69,13 @@ class RandomWorkflows(RandomWorkload):
     def record_steps(self) -> None:
         if not self.leases:
             return
+
         leases = [self.random.choice(self.leases[-4:])]
         steps = [self.step_spec() for _ in range(self.random.randint(1, 3))]
         running = [{"name": self.step_name("run"), **self.sample({"retries": self.random.randrange(2)}, 0.5)}]
         details = self.sample({"running": running, "reached": self.random.randrange(6), "compensate_on_cancel": True}, 0.4)
         self.node.report(leases, "record", steps=list({spec["name"]: spec for spec in steps}.values()), **details)
+
         if self.random.random() < 0.2:
             self.node.report(
                 leases, "touch", log=[{"value": 1}, {"value": 2, "step": "run 0"}], log_seq=self.random.randint(1, 3)
@@ -102,6 +104,7 @@ class RandomWorkflows(RandomWorkload):
         if self.random.random() < 0.6:
             self.node.signal(self.recent_job(), **signal)
             return
+
         spec = {**self.workflow_spec(), "unique": pick(ENTITIES)}
         response = self.node.call("POST", "/v1/signals", {**signal, "unique": spec["unique"], **self.sample({"job": spec}, 0.8)})
         if "id" in response:

@@ -51,6 +51,7 @@ class RandomWorkload:
         target = pick(targets)
         statuses = [] if target == "group:x" else pick([[], ["success"], ["error"], ["success", "canceled"]])
         dependency = {"depends": after(target, *statuses)}
+
         variants: list[Json] = [{}, dependency, {"shell": pick("pqr")}, {"ops": [{"kind": "task"}, {"kind": "task"}]}]
         work = pick(variants)
         start = pick([{"delay_ms": 30}, {"delay_ms": DAY_MS}, {"run_at_ms": self.node.now_ms() + pick([-5000, 100])}])

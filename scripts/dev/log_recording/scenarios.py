@@ -9,11 +9,13 @@ from .random_workload import RandomWorkload
 def pool_commands(node: Node) -> None:
     node.put("/v1/policy", on_failure_run="true")
     node.put("/v1/pool", size=3, queues=["default"])
+
     commands = ["true", "exit 3", "exit 128", "kill -9 $$", "echo '{\"sleep\": 0}' > $RAFTQ_JOBS_FILE"]
     specs = [task("default", shell=command, retries=1, backoff=SHORT_BACKOFF, on_failure="error") for command in commands]
     node.submit(*specs, task("default", argv=["/no/such/program"]), task("default", shell="true", cwd="/no/such/directory"))
     node.submit(task("default", shell="true", run_as="nobody"), task("default", shell="exit 1", on_failure_run="exit 1"))
     node.submit(*({"sleep": 0} for _ in range(30)), environment={"REGION": "north"})
+
     node.wait_for_tick()
     node.put("/v1/policy", on_failure_run=None)
 
@@ -45,10 +47,12 @@ def lost_leases(node: Node) -> None:
     specs = [task("lost", lost_limit=1), task("lost", rerun_on_loss=False, unique="fragile"), task("lost")]
     specs.append(task("lost", rerun_on_loss=False, on_failure="error", unique="finished"))
     jobs = node.submit(*specs)
+
     expired = node.claim(ids=jobs, lease_ms=1000)
     node.claim(ids=node.submit(task("lost")), lease_ms=1000, start=False)
     node.register("small", ["lost"], ttl_ms=1000)
     wait_until("the leases expire", lambda: node.get(f"/v1/jobs/{jobs[2]}")["status"] != "running")
+
     node.succeed(expired)
     node.submit(*specs, once=True)
     node.fail(node.claim(queues=["lost"]), "lost_contact", wall_ms=2 * DAY_MS)
@@ -258,10 +262,12 @@ def drain_backlog(node: Node) -> None:
     node.put("/v1/policy", archive_after_ms=1000, delete_after_ms=3000)
     for queue in QUEUES:
         node.put(f"/v1/queues/{queue}", paused=False)
+
     queues = [queue["name"] for queue in node.get("/v1/queues")["queues"]]
     for round_number in range(6):
         if round_number == 3:
             node.bulk("kick", {"status": ["buried", "delayed"]})
         node.succeed(node.claim(queues=queues, max=500))
+
     node.call("POST", "/v1/archive", {"age_s": 5})
     node.bulk("cancel", {"status": ["queued", "blocked", "buried", "running", "reserved"]}, kill=True)

@@ -124,9 +124,11 @@ def rejected_children(node: Node) -> None:
     job, lease = start(node, unique="parent", groups=["family"])
     for fields in ({"depends": after(job)}, {"unique": "parent"}, {"depends": after("group:family", "success")}):
         node.report(lease, "record", steps=[children("cycle", task("part", **fields))])
+
     node.put("/v1/policy", live_jobs_max=1)
     node.report(lease, "suspend", steps=[children("full", task("part"))])
     node.put("/v1/policy", live_jobs_max=100_000)
+
     node.act(job, "cancel", kill=True)
     node.report(lease, "record", steps=[children("late", task("part"))])
     node.report(lease, "release", cause="interrupted")

@@ -72,6 +72,7 @@ def redirect_link(page: Path, linked: set[Path], link: re.Match[str]) -> str:
     url = urlsplit(link[0])
     if url.scheme or not url.path:
         return link[0]
+
     target = (page.parent / url.path).resolve()
     if not target.is_file() or not target.is_relative_to(ROOT):
         raise SourceError(f"cannot follow the link to {link[0]} in {page.relative_to(ROOT)}: link to a file of the repository")

@@ -36,6 +36,7 @@ def settings(structs: dict[str, re.Match[str]], name: str, prefix: str) -> Itera
     """Yields the dotted key and the declaration of each setting in a struct and its sections."""
     if name not in structs:
         raise SourceError(f"cannot find `pub struct {name}` in {SOURCES}; update {Path(__file__).name}")
+
     for field in FIELD.finditer(structs[name]["fields"]):
         if array := ARRAY_OF_TABLES.fullmatch(field["type"]):
             yield from settings(structs, array["struct"], f"{prefix}{field['name']}.")

@@ -53,6 +53,7 @@ def metrics() -> list[Row]:
     for path in sorted((ROOT / METRICS_SOURCES).rglob("*.rs")):
         if "tests" in path.relative_to(ROOT).with_suffix("").parts:
             continue
+
         code = re.split(r"#\[cfg\(test\)\]\nmod \w+ \{", read(path))[0]
         for metric in METRIC.finditer(code):
             assignments = re.findall(rf'let {metric["variable"]} =\s+"([^"]*)"', code[: metric.start()])
@@ -71,6 +72,7 @@ def find_page(header: list[str]) -> Path:
 def update_table(page: str, header: list[str], rows: list[Row]) -> str:
     if not rows:
         raise SourceError(f"cannot find the rows of `{table_row(header)}` in the code; update {Path(__file__).name}")
+
     lines = page.split("\n")
     pending = {row.generated[0]: row for row in rows}
     updated = []
