@@ -106,6 +106,7 @@ def start_network(host_count: int, conditions: Conditions, seed: int) -> Iterato
     with ExitStack() as stack:
         hosts = [Host(f"10.77.0.{number}", stack.enter_context(create_namespace())) for number in range(1, host_count + 1)]
         devices = {host.address: stack.enter_context(create_device(host)) for host in [*hosts, Host(CLIENT_ADDRESS)]}
+
         router = Router(devices, conditions, seed)
         stop = threading.Event()
         thread = threading.Thread(target=router.run, args=[stop])

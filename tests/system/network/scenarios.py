@@ -144,6 +144,7 @@ def start_cluster(directory: Path, hosts: Sequence[Host], profile: str) -> Itera
     with closing(cluster):
         for node in cluster.addresses:
             cluster.spawn(node)
+
         # A cluster with TLS that other hosts can reach requires tokens from the start, so `start` already needs one.
         cluster.request("GET", "/readyz", node=1)
         cluster.require_tokens()

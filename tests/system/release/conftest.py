@@ -83,12 +83,15 @@ def servers(clone):
         -addext subjectAltName=IP:{HOST} -keyout ~/key.pem -out ~/cert.pem""")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(clone.home / "cert.pem", clone.home / "key.pem")
+
     # A Go module path cannot contain a port. The namespace has no other users of the standard ports.
     with ThreadingHTTPServer((HOST, 80), Handler) as plain, ThreadingHTTPServer((HOST, 443), Handler) as secure:
         secure.socket = context.wrap_socket(secure.socket, server_side=True)
         for server in (plain, secure):
             threading.Thread(target=server.serve_forever, daemon=True).start()
+
         yield
+
         for server in (plain, secure):
             server.shutdown()
 
