@@ -29,6 +29,7 @@ def stub_model(messages: list[Message]) -> Iterator[str]:
         reply = f"add {' '.join(numbers)}"
     else:
         reply = "Give me some numbers, and I will sum them."
+
     for token in re.findall(r"\S+ ?", reply):
         time.sleep(0.05)
         yield token
@@ -74,6 +75,7 @@ def conversation() -> int:
         )
         if event == "idle" or text == "bye":
             return turn
+
         messages.append({"role": "user", "text": text})
         answer(task, turn, messages)
         turn += 1
