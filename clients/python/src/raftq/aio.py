@@ -76,7 +76,6 @@ class _Session:
                 if not failure.idle:
                     self._nodes.addresses.demote(self._node, self._peer)
                 pause = retry.on_failure(failure)
-
             if pause is None:
                 return retry.result()
             await asyncio.sleep(pause)
@@ -108,7 +107,6 @@ class _Session:
             # An aborted request leaves an unread response on the connection, so the connection can't be reused.
             if response is None or response.closes:
                 self.close()
-
         if response is None:
             raise TransportFailure(f"{node}: {cause}", sent=True, idle=idle and not parser.began)
         return response
@@ -116,7 +114,6 @@ class _Session:
     async def _round_trip(self, reader: ResponseParser, data: bytes) -> Response | None:
         if self._streams is None:
             return None
-
         source, target = self._streams
         target.write(data)
         while part := await source.read(CHUNK_SIZE):
@@ -269,7 +266,6 @@ class Client(PicklableClient):
                 if settled and settled.done():
                     waiter.ended(settled.result())
                     continue
-
                 waiter.job_id = settled.job_id if settled else job.id
                 async with self._loop_state().final_checks:
                     fields = await self.call(waiter.call(), waiter.left)
@@ -451,7 +447,6 @@ class Client(PicklableClient):
             finally:
                 if writer is not None:
                     writer.transport.abort()
-
             await asyncio.sleep(PAUSE_S)
 
     async def close(self) -> None:

@@ -94,13 +94,11 @@ export class WorkflowRun {
     this.#hasStepOutcomes = host.grant.job.step_outcomes === true;
     this.finalRun = new FinalRun(host.grant, history);
     host.emitted?.onLoaded(history);
-
     this.#recorder = new StepRecorder(host, history);
     this.#follower = new WaitFollower(history, host.readReplay, (pages) => this.#onPolled(pages));
     this.replay = new ReplayProgress(history, replay);
     this.#receipts = replay && new ReceiptTracker(history, replay);
     this.suspension = new SuspensionRule(host);
-
     this.#actions = new StepActions(host, this.#recorder, {
       onOutcome: (step) => this.#outcomes.push(step),
       onInterrupted: (cause) => this.#onStepInterrupted(cause),
@@ -329,7 +327,6 @@ export class WorkflowRun {
     checkName("name", name);
     if (this.#names.has(name)) throw new Error("another step has this name; in a loop, put the index in the name");
     const stored = this.history.findMatching(name, type, childCount);
-
     this.#names.add(name);
     // A step that follows a failure might compensate for concurrent failures too, so a retry must reopen none of them.
     if (this.failedSteps.size > 0) this.#undeliveredFailures.clear();
@@ -377,12 +374,10 @@ export class WorkflowRun {
     this.#newWaits = this.#newWaits.filter((other) => other.name !== name);
     this.failedSteps.delete(name);
     this.replay.markReplayed(name);
-
     const isEmpty = step.type === "children" && step.childCount === 0;
     if (this.history.steps.get(name)?.status !== "abandoned" && !isEmpty) {
       this.#abandonments.push(encodeAbandonment(step, action?.elapsedMs));
     }
-
     action?.discard();
     this.#scheduler.reject(step, abandonedError(name));
   }
@@ -435,7 +430,6 @@ export class WorkflowRun {
       // An invalid payload can come from data, so the handler gets the chance to compensate.
       else if (step.position === undefined) this.#newWaits.push(encodeFailure(step, failureOf(cause, this.host.grant)));
     }
-
     this.#childrenInPreparation -= 1;
     this.#scheduler.scheduleTurn();
   }
@@ -453,7 +447,6 @@ export class WorkflowRun {
     } catch (cause) {
       this.#interrupt({ cause: this.host.abortReason() ?? cause });
     }
-
     this.#recorder.inFlight = undefined;
     this.#scheduler.scheduleTurn();
   }
@@ -481,20 +474,17 @@ export class WorkflowRun {
     this.host.emitted?.onPaused(() => this.suspension.mightHaveWork);
     const isCatchingUp = !this.#hasEnded && this.finalRun.heldCount > 0 && this.#advanceHeldSteps();
     if (!this.#hasEnded) this.#scheduler.wakeUpAt(this.#actions.endBackoffs());
-
     const hadUnstarted = this.#actions.hasUnstarted;
     if (hadUnstarted && this.#canBeginSteps) this.host.emitted?.flush();
     const lacksSlot = (hadUnstarted || this.#scheduler.hasDeliveries) && !this.#loan.reclaim();
     if (hadUnstarted || lacksSlot) this.#interruptIfAborted();
     const unannounced = !lacksSlot && this.#canBeginSteps && !this.#isStopping ? this.#actions.start() : [];
     if (this.#recorder.inFlight) return;
-
     // The cluster can reject a wait, which must not discard a finished step. So each type of change has its own call.
     if (this.#abandonments.length > 0 && (this.#scheduler.pending.size > 0 || this.#onDrained)) {
       return this.#record(takeCall(this.#abandonments), []);
     }
     if (this.#outcomes.length > 0 || unannounced.length > 0) return this.#record(takeCall(this.#outcomes), unannounced);
-
     const isBusy = this.#actions.hasRunning || this.#childrenInPreparation > 0;
     if (!this.#hasEnded) this.#advanceWaits(isBusy || isCatchingUp);
     else if (!isBusy) this.#onDrained?.();
@@ -573,20 +563,17 @@ export class WorkflowRun {
     const isHolding = this.#scheduler.hasDeliveries || (this.#newWaits.length > 0 && this.host.isRecalled());
     const hasStepForNextRun = this.#actions.hasUnstarted || isHolding || this.#newWaits.some((wait) => wait.hasOutcome);
     if ((this.#isStopping || this.#loan.isOverdue) && !isBusy && hasStepForNextRun) return this.#suspend([], true);
-
     const waits = isHolding ? [] : takeCall(this.#newWaits);
     const isAwaited = this.#scheduler.hasAwaitedStep;
     const isBlocked = isAwaited && !isBusy && !hasStepForNextRun && this.#newWaits.length === 0;
     if (isBlocked && this.#hasStepOutcomes) this.#interruptIfAborted();
     if (this.#hasEnded) return;
-
     const action = isBlocked ? this.#decideWhileBlocked(waits) : undefined;
     if (action?.type === "suspend") {
       if (action.warning) this.host.log(action.warning);
       return this.#suspend(waits, action.resume);
     }
     if (waits.length > 0) return this.#record(waits, []);
-
     if (action) this.#scheduler.wakeUpAt(action.until);
     if (action?.type === "work") this.#loan.lendWhenDue();
     if (this.#hasStepOutcomes && (isAwaited || isBusy) && this.history.hasOpen(this.#scheduler.pending.keys())) {

@@ -114,7 +114,6 @@ class Function(Generic[P, T]):
             plain_kind.validate(self.options, self._signature)
         if self.options.keys() & set(FIELDS):
             self._check((), {})  # A schedule passes no arguments.
-
         self._origin = origin
         functools.update_wrapper(self, body)
 
@@ -365,7 +364,6 @@ class FunctionRegistry:
         self.unique_calls = UniqueCallSubmitter(client)
         self._encode = encoder(encode)
         self._aio: aio.Client | None = None
-
         self._known: dict[str, Function[..., Any]] = {}
         #: The names of the functions that serve plain kinds, by kind.
         self._plain_kinds: dict[str, str] = {}
@@ -375,7 +373,6 @@ class FunctionRegistry:
         self.pipeline = Pipeline()
         self.failure_hooks = FailureHooks(self.pipeline)
         self.lifespan = Lifespan(self.pipeline)
-
         self.workers = WorkerDirectory(lambda: client.request("GET", "/v1/workers")["workers"])
         self.older_workers = OlderWorkerCheck(client.workers)
 
@@ -386,7 +383,6 @@ class FunctionRegistry:
         def decorate(body: Callable[..., Any]) -> Any:
             if is_generator_function(body):
                 raise TypeError(f"{name or qualified_name(body)} {NEVER_RUNS}")
-
             function_class = AsyncFunction if inspect.iscoroutinefunction(body) else Function
             function: Function[..., Any] = function_class(self.client, name or qualified_name(body), body, options)
             served_by = self._plain_kinds.get(options.get("kind", ""), function.name)
@@ -542,7 +538,6 @@ class FunctionRegistry:
         job = task.job
         if job.get("steps") is None and job.get("final_run") is None:
             function_options.reject_expired(call, job.get("scheduled_at"))
-
         task.retry_on = function.options.get("retry_on", BaseException)
         task.is_removed = bool(call.get("remove", function.options.get("remove")))
         task.compensate_on_cancel = function.options.get("compensate_on_cancel", False)
@@ -582,7 +577,6 @@ def _invoke(function: Function[..., Any], call: function_options.Invocation, tas
 def _stored_result(function: Function[..., Any], call: function_options.Invocation, task: Task) -> Any:
     if task.ended:  # The function has reported its own outcome.
         return None
-
     values = function._values  # noqa: SLF001
     try:
         if task.kind == function.options.get("kind"):

@@ -139,7 +139,6 @@ class Worker:
         self._offers = OfferSender(client, self.name)
         self._lease_keeper = LeaseKeeper(client.session(), self._next_claim, self._on_slots_freed)
         self._claims = threading.Thread(target=self._claim_all, name="raftq claims", daemon=True)
-
         self._rejection: ApiError | None = None
         self._stopped_at = math.inf
         #: Gives up on the last claims of a stopping worker if the cluster doesn't respond.
@@ -159,7 +158,6 @@ class Worker:
         #: Whether the registration declares the queues and kinds, or `None` until the cluster has listed its capabilities.
         self._is_declared: bool | None = None
         self._has_capabilities = threading.Event()
-
         self._nodes = client._nodes  # noqa: SLF001  A worker is a part of its client.
         self._contact = ContactMonitor(contact_timeout)
 
@@ -204,7 +202,6 @@ class Worker:
         if not self._in_processes:
             self._free.put(self.slots)
             self._stuck.start()
-
         self._lease_keeper.start()
         self._claims.start()
         self._stop_watcher.start()
@@ -360,7 +357,6 @@ class Worker:
     def _stop_claiming(self) -> None:
         if not self._first_stop.acquire(blocking=False):
             return
-
         self.stopping = True
         self._offers.stop()
         self.lender.stop()
@@ -521,7 +517,6 @@ class Worker:
         self._offers.withdraw()
         while not self._resources.lock.acquire(timeout=WITHDRAW_INTERVAL_S):
             self._offers.withdraw()
-
         try:
             yield
         finally:
