@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::harness::{
     BINARY, Cluster, RELEASE_0_14, SETTLE, SmallDisk, eventually, raftq, raftq_ok, released_program,
-    response_table_bytes, table_bytes, within,
+    response_table_bytes, skip_outside_scripts, table_bytes, within,
 };
 
 const MB: u64 = 1 << 20;
@@ -177,7 +177,7 @@ fn runbook_on_small_disk_frees_space() {
 
 #[test]
 fn runbook_on_smallest_supported_disks_frees_space() {
-    if !SmallDisk::is_supported() {
+    if skip_outside_scripts() || !SmallDisk::is_supported() {
         return;
     }
     let site = follow_runbook_three_times(Layout { nodes: 3, ..SMALLEST });
@@ -188,7 +188,7 @@ fn runbook_on_smallest_supported_disks_frees_space() {
 
 #[test]
 fn runbook_on_standard_disk_frees_space() {
-    if !SmallDisk::is_supported() {
+    if skip_outside_scripts() || !SmallDisk::is_supported() {
         return;
     }
     let mut site = follow_runbook_three_times(STANDARD);
@@ -205,6 +205,9 @@ fn runbook_on_standard_disk_frees_space() {
 
 #[test]
 fn upgrade_on_full_disk_frees_space_or_says_how_much_it_needs() {
+    if skip_outside_scripts() {
+        return;
+    }
     let Some(release) = released_program(RELEASE_0_14).filter(|_| SmallDisk::is_supported()) else { return };
     let mut site = Site::start(STANDARD, &release);
     site.fill();

@@ -9,6 +9,7 @@ use tempfile::TempDir;
 use super::{
     client::{Call, Client},
     node::Node,
+    slots::reserve_slot,
     wait::eventually,
     wires::Wires,
 };
@@ -90,6 +91,8 @@ impl Builder {
 
     /// Writes the configurations without starting the nodes.
     pub fn configure(&self) -> Cluster {
+        reserve_slot();
+
         let directory = tempfile::Builder::new().prefix("raftq-").tempdir().expect("a directory can be made");
         let node = |id| match self.host {
             Some(host) => {

@@ -29,6 +29,7 @@ mod process;
 mod releases;
 mod session;
 mod skip;
+mod slots;
 mod small_disk;
 mod socket_owner;
 mod wait;
@@ -69,7 +70,7 @@ pub use releases::{
     released_program,
 };
 pub use session::{Session, scenario, scenarios};
-pub use skip::{Tier, skip, skip_unless_root};
+pub use skip::{Tier, skip, skip_outside_scripts, skip_unless_root};
 pub use small_disk::{SmallDisk, response_table_bytes, table_bytes};
 pub use wait::{eventually, stays, within};
 pub use worker::Held;

@@ -51,3 +51,13 @@ pub fn skip_unless_root() -> bool {
     }
     !is_root
 }
+
+/// Returns true, and reports the current test as skipped, unless `scripts/test` runs it. `cargo test` cannot run a test
+/// alone.
+pub fn skip_outside_scripts() -> bool {
+    let is_outside = Tier::current().is_none();
+    if is_outside {
+        skip(Tier::Release, "it needs the machine to itself: pass its name to scripts/test");
+    }
+    is_outside
+}

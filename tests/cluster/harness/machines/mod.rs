@@ -47,6 +47,8 @@ pub struct Machines {
 
 impl Machines {
     pub fn start(count: usize) -> Self {
+        super::slots::reserve_slot();
+
         let mut machines = Self { namespaces: Vec::new() };
         machines.add_namespace(BRIDGE);
         for machine in 1..=count {
