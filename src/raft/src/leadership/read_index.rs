@@ -95,29 +95,18 @@ impl ReadIndexClient {
 
 impl ReadIndexTask {
     /// Runs until every [`ReadIndexClient`] is dropped.
-    pub async fn run(mut self) {
-        let mut batch = Vec::with_capacity(BATCH_READS_MAX);
-        while self.waiting_reads.recv_many(&mut batch, BATCH_READS_MAX).await > 0 {
-            batch.retain(|responder| !responder.is_closed());
-            if batch.is_empty() {
-                continue;
-            }
-
-            // The batch is closed before the request is sent. A read that joined later could miss a write that was
-            // acknowledged in between.
-            let response = self.fetch_read_index().await;
-            for responder in batch.drain(..) {
-                drop(responder.send(response.clone()));
-            }
-        }
+    pub async fn run(self) {
+        answer_in_batches(self.waiting_reads, || self.core.fetch_read_index()).await;
     }
+}
 
+impl NodeCore {
     async fn fetch_read_index(&self) -> Result<u64, ReadError> {
-        let leader = self.core.leader().ok_or(ReadError::NoLeader)?;
-        let response = if leader.id == self.core.options.id {
-            self.core.local_read_index().await.map_err(|error| error.to_string())
+        let leader = self.leader().ok_or(ReadError::NoLeader)?;
+        let response = if leader.id == self.options.id {
+            self.local_read_index().await.map_err(|error| error.to_string())
         } else {
-            self.fetch_from_leader(&leader).await
+            self.fetch_read_index_from(&leader).await
         };
 
         response.map_err(|error| {
@@ -126,14 +115,12 @@ impl ReadIndexTask {
         })
     }
 
-    async fn fetch_from_leader(&self, leader: &KnownLeader) -> Result<u64, String> {
+    async fn fetch_read_index_from(&self, leader: &KnownLeader) -> Result<u64, String> {
         let call =
-            self.core.call_member((leader.id, &leader.member), RpcKind::ReadIndex, &ReadIndexRequest, REQUEST_TIMEOUT);
+            self.call_member((leader.id, &leader.member), RpcKind::ReadIndex, &ReadIndexRequest, REQUEST_TIMEOUT);
         call.await.map_err(|error| error.to_string())
     }
-}
 
-impl NodeCore {
     /// Confirms that this node is the leader, and returns the index that a linearizable read must wait for.
     pub(crate) async fn local_read_index(&self) -> Result<u64, PeerRejection> {
         match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
@@ -155,5 +142,64 @@ impl NodeCore {
             Ok(Err(_)) => Err(ReadError::Stopped),
             Err(_) => Err(ReadError::Behind { wanted: index, applied: *self.replica.watch_index().borrow() }),
         }
+    }
+}
+
+async fn answer_in_batches<Fetch>(mut waiting_reads: mpsc::Receiver<ReadIndexResponder>, fetch: impl Fn() -> Fetch)
+where
+    Fetch: Future<Output = Result<u64, ReadError>>,
+{
+    let mut batch = Vec::with_capacity(BATCH_READS_MAX);
+    while waiting_reads.recv_many(&mut batch, BATCH_READS_MAX).await > 0 {
+        batch.retain(|responder| !responder.is_closed());
+        if batch.is_empty() {
+            continue;
+        }
+
+        // The batch is closed before the request is sent. A read that joined later could miss a write that was
+        // acknowledged in between.
+        let response = fetch().await;
+        for responder in batch.drain(..) {
+            drop(responder.send(response.clone()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{cell::Cell, pin::pin};
+
+    use futures::poll;
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn get_during_a_delayed_response_sees_the_write_in_between() {
+        let commit_index = Cell::new(1);
+        let responses = Semaphore::new(0);
+        let (sender, waiting_reads) = mpsc::channel(WAITING_MAX);
+        let client = ReadIndexClient(sender);
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let mut task = pin!(answer_in_batches(waiting_reads, || async {
+            let index = commit_index.get();
+            responses.acquire().await.expect("stays open").forget();
+            Ok(index)
+        }));
+
+        // The leader has answered the first read, but its response is still on the way when a write commits.
+        let mut first = pin!(client.get(deadline));
+        assert!(poll!(&mut first).is_pending());
+        assert!(poll!(&mut task).is_pending());
+        commit_index.set(2);
+
+        let mut second = pin!(client.get(deadline));
+        assert!(poll!(&mut second).is_pending());
+        assert!(poll!(&mut task).is_pending());
+        responses.add_permits(2);
+        assert!(poll!(&mut task).is_pending());
+
+        assert_eq!(first.await, Ok(1));
+        assert_eq!(second.await, Ok(2));
     }
 }

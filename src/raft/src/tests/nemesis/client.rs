@@ -31,6 +31,7 @@ use super::{
 /// How long a client waits for a response before it tries another node.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(700);
 const PAUSE_MS: u64 = 25;
+const CONCURRENT_READS: u64 = 4;
 /// Requests target the newest jobs, so that they conflict with each other.
 const TARGET_JOB_COUNT: usize = 6;
 const HALF_AN_HOUR_MS: u64 = 1_800_000;
@@ -101,7 +102,8 @@ impl RandomClient {
                 45..65 => self.call_with_lease().await,
                 65..80 => self.change().await,
                 80..85 => self.edit().await,
-                85..96 => self.read().await,
+                85..93 => self.read().await,
+                93..96 => self.read_concurrently().await,
                 96 => self.send_unauthorized().await,
                 _ => self.drain().await,
             }
@@ -344,6 +346,32 @@ impl RandomClient {
     async fn read(&mut self) {
         let Some((job, _)) = self.random_job() else { return };
         let Some(node) = self.shared.random_node(&mut self.rng) else { return };
+        self.read_job(&node, job).await;
+    }
+
+    /// Starts reads on one follower while its earlier reads still wait for the leader. Each asks for the newest job,
+    /// which a read would miss if it shared an earlier read's answer.
+    async fn read_concurrently(&mut self) {
+        let followers = self.shared.nodes().into_iter().filter(|node| !node.has_taken_over());
+        let Some(follower) = followers.choose(&mut self.rng) else { return };
+
+        let reads = (0..CONCURRENT_READS).map(|delay_ms| self.read_newest_job(&follower, delay_ms));
+        futures::future::join_all(reads).await;
+    }
+
+    async fn read_newest_job(&self, node: &Node, delay_ms: u64) {
+        tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+
+        let newest = {
+            let observations = self.shared.history.observations();
+            observations.jobs.keys().copied().rfind(|id| observations.is_mutable(*id))
+        };
+        if let Some(job) = newest {
+            self.read_job(node, job).await;
+        }
+    }
+
+    async fn read_job(&self, node: &Node, job: JobId) {
         let begun = self.shared.history.now();
         let view = self.shared.timed(node.view(Consistency::Linearizable, 0, Instant::now() + RESPONSE_TIMEOUT)).await;
         let Some(Ok(view)) = view else { return };
