@@ -7,6 +7,8 @@ from enum import Enum
 class Promise(Enum):
     """Each value is the name of a property in docs/about/guarantees.md."""
 
+    EXCLUSIVE_LEASES = "Exclusive leases"
+    REPLICA_CONSISTENCY = "Replica consistency"
     FINAL_CANCELLATION = "Final cancellation"
     NO_LOST_JOBS = "No lost jobs"
     DURABLE_STEPS = "Durable steps"

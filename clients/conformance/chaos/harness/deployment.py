@@ -17,6 +17,7 @@ from runner.polling import PATIENCE_S
 from runner.proxy import Forward
 from runner.workflows import DAY_MS
 
+from ..situations import Coverage
 from .api import Api
 from .history import History
 from .network import ClientNetwork, PeerNetwork
@@ -64,6 +65,8 @@ class Deployment:
     def __init__(self, directory: Path, clients: list[Client], seed: int, resources: ExitStack) -> None:
         self.directory = directory
         self.history = History()
+        self.coverage = Coverage()
+        self.node_restarts = 0
         self._clients = {client.name: client for client in clients}
         self._resources = resources
 
@@ -71,7 +74,7 @@ class Deployment:
         self.cluster.set_up()
         self.peer_network = resources.enter_context(closing(PeerNetwork(self.cluster)))
         self.cluster.start()
-        self.client_network = resources.enter_context(closing(ClientNetwork(self.cluster, seed)))
+        self.client_network = resources.enter_context(closing(ClientNetwork(self.cluster, seed, self.coverage)))
         self.client_network.intercept(lambda request: request.path in ("/v1/claim", "/v1/leases"), _shorten_lease)
 
         self.cluster.start_pool(2)

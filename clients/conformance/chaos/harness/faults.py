@@ -81,6 +81,7 @@ class Faults:
 
         self._deployment.peer_network.isolated = None
         cluster.start()
+        self._deployment.node_restarts += fault in ("kill", "stop")
         self._deployment.client_network.forget_old_requests()
 
     def _disturb_worker(self, fault: str, queue: str, choices: random.Random) -> None:

@@ -17,6 +17,8 @@ from local_cluster import HOST
 from runner.messages import Request, Response
 from runner.proxy import Forward, Proxy
 
+from ..situations import Coverage, Situation
+
 #: Longer than a client's first try, so that some requests arrive after their retries.
 DELAY_MAX_S = 2.0
 REQUESTS_KEPT = 50_000
@@ -25,7 +27,7 @@ REQUESTS_KEPT = 50_000
 class ClientNetwork(Proxy):
     """The fault proxy with TLS on both sides. It delays or drops the share `loss` of all messages."""
 
-    def __init__(self, cluster: JoinedCluster, seed: int) -> None:
+    def __init__(self, cluster: JoinedCluster, seed: int, coverage: Coverage) -> None:
         certificates = cluster.directory / "node1/data/pki"
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.load_cert_chain(certificates / "api.pem", certificates / "api.key")
@@ -38,11 +40,16 @@ class ClientNetwork(Proxy):
         self.member_addresses = self.addresses
         self.faults = self.intercept(lambda _request: self._random.random() < self.loss, self._disturb)
 
+        self._coverage = coverage
+        #: The idempotency keys of applied writes whose retries will meet a redirect, as they do after a failover.
+        self._keys_to_redirect: set[str | None] = set()
+        self.intercept(lambda request: request.key in self._keys_to_redirect, self._redirect)
+
     def forget_old_requests(self) -> None:
         with self._lock:
             del self._requests[:-REQUESTS_KEPT]
 
-    def _disturb(self, _request: Request, forward: Forward) -> Response | None:
+    def _disturb(self, request: Request, forward: Forward) -> Response | None:
         fault = self._random.choice(["drop request", "delay request", "drop response", "delay response"])
         if fault == "drop request":
             return None
@@ -52,7 +59,22 @@ class ClientNetwork(Proxy):
         response = forward()
         if fault == "delay response":
             time.sleep(self._random.uniform(0, DELAY_MAX_S))
-        return None if fault == "drop response" else response
+        if fault != "drop response":
+            return response
+
+        is_applied_write = request.key and response and response.status == http.HTTPStatus.OK
+        if is_applied_write and self._random.choice([True, False]):
+            self._keys_to_redirect.add(request.key)
+        return None
+
+    def _redirect(self, request: Request, _forward: Forward) -> Response:
+        self._keys_to_redirect.discard(request.key)
+        self._coverage.reach(Situation.REDIRECTED_RETRY)
+
+        address = self._random.choice([address for address in self.addresses.values() if address != request.address])
+        response = Response.redirect(address, request.target)
+        response.headers["location"] = f"https://{address}{request.target}"
+        return response
 
     def _serve(self, client: socket.socket, node: str) -> None:
         # Each client connection keeps one connection to its node, because handshakes would dominate the CPU time.

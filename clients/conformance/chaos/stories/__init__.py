@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from ..harness.story import STREAM_LANGUAGES, Story
 from ..promises import Promise
-from . import commands, deploys, programs, sagas, signals
+from . import commands, deploys, leases, programs, sagas, signals
 
 LANGUAGES = ("python", "typescript", "go", "rust")
 
@@ -35,10 +35,13 @@ PLOTS = [
     Plot(programs.deadline, Promise.INDEPENDENT_BACKOFF),
     Plot(programs.failed_child, Promise.OWNED_FAILURES),
     Plot(commands.batch, Promise.COMPLETE_CALLBACKS),
+    Plot(commands.archived_member, Promise.COMPLETE_CALLBACKS, lists_jobs=True),
     Plot(commands.canceled_command, Promise.FINAL_CANCELLATION),
     Plot(commands.late_job, Promise.START_DEADLINES),
     Plot(commands.schedule, Promise.SCHEDULED_ONCE, lists_jobs=True),
+    Plot(leases.late_result, Promise.EXCLUSIVE_LEASES, 2, ("python",)),
+    Plot(leases.fair_queue, Promise.REPLICA_CONSISTENCY, 2, ("python",)),
     Plot(deploys.declared_queue, Promise.ATOMIC_DEPLOYS, languages=("python",)),
 ]
 #: These would starve the other stories, so only a soak plays them, one at a time after the faults.
-HEAVY_PLOTS = [Plot(sagas.saga_with_full_history, Promise.COMPENSATION)]
+HEAVY_PLOTS = [Plot(sagas.saga_with_full_history, Promise.COMPENSATION), Plot(programs.long_history, Promise.DURABLE_STEPS)]

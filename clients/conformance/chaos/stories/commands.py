@@ -7,6 +7,7 @@ from runner.messages import Json
 from ..harness.deployment import COMMAND_QUEUE, EPHEMERAL_QUEUE, POOL_QUEUE
 from ..harness.story import JOB_DEFAULTS, STREAM_LANGUAGES, Story
 from ..promises import Promise
+from ..situations import Situation
 
 
 def batch(story: Story) -> None:
@@ -29,6 +30,21 @@ def batch(story: Story) -> None:
     is_complete = sorted(inputs, key=str) == expected
     story.expect(Promise.COMPLETE_CALLBACKS, is_complete, f"the callback received {inputs} of {expected}")
     story.expect(Promise.NO_LOST_JOBS, set(map(int, _effects(story))) == set(numbers), "a command succeeded without running")
+
+
+def archived_member(story: Story) -> None:
+    """A member is archived before the rest of its batch is submitted."""
+    member = _command(story, "echo 1 >$RAFTQ_RESULT_FILE") | {"groups": [story.key], "queue": COMMAND_QUEUE}
+    first = story.submit(member)
+    story.result(first)
+    story.request("POST", "/v1/jobs/bulk", {"do": "archive", "select": {"ids": [first]}}, story.deployment.admin_api)
+    story.deployment.coverage.reach(Situation.ARCHIVED_MEMBER)
+
+    story.submit(member)
+    callback = story.submit(story.spec([{"inputs": True}], depends=[[f"group:{story.key}", ["success"]]], retries=100))
+
+    (inputs,) = story.result(callback)
+    story.expect(Promise.COMPLETE_CALLBACKS, inputs == [1, 1], f"the callback received {inputs} of two results")
 
 
 def canceled_command(story: Story) -> None:

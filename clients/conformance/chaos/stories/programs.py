@@ -11,9 +11,12 @@ from runner.scenario import FINAL_STATUSES
 from ..harness.deployment import EPHEMERAL_QUEUE, PENDING_WORK_MS
 from ..harness.story import STREAM_LANGUAGES, Story
 from ..promises import Promise
+from ..situations import Situation
 from .signals import NAMES, any_signal
 
 HOUR_MS = 3_600_000
+#: More steps than one page of a history holds.
+LONG_HISTORY_STEPS = 1010
 
 
 class Program:
@@ -136,6 +139,28 @@ def crowded_worker(story: Story) -> None:
             story.signal(job, "answer", None)
             story.result(job)
             _check_steps(story, job, program)
+
+
+def long_history(story: Story) -> None:
+    """A worker that has never seen a workflow must read several pages to replay it."""
+    steps: list[Json] = [{"run": f"step-{index}"} for index in range(LONG_HISTORY_STEPS)]
+    job = story.submit(story.spec([*steps, {"wait": "resume"}, {"run": "last"}], queue=story.key))
+    with closing(story.deployment.patient_worker(story.language, story.key)):
+        story.suspends(job)
+
+    with closing(story.deployment.patient_worker(story.language, story.key)):
+        story.signal(job, "resume", None)
+        story.result(job)
+        story.until("the handler's last event", lambda: story.events(job, "step", name="last"))
+
+    # A step's result is the lease under which it ran.
+    recorded = story.steps(job)
+    repeated = [event["name"] for event in story.events(job, "step") if event["lease"] > recorded[event["name"]]["result"]]
+    story.expect(Promise.DURABLE_STEPS, not repeated, f"{repeated} ran again after they had committed")
+
+    replay = f"/v1/jobs/{job}/replay"
+    if story.deployment.client_network.requests(lambda request: request.path == replay and "after" in request.query):
+        story.deployment.coverage.reach(Situation.PAGED_HISTORY)
 
 
 def deadline(story: Story) -> None:

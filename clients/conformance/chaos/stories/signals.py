@@ -6,8 +6,10 @@ from runner.messages import Json
 
 from ..harness.story import JOB_DEFAULTS, Story
 from ..promises import Promise
+from ..situations import Situation
 
 NAMES = ("add", "remove", "checkout")
+LONG_CHAIN_JOBS = 3
 LIVE_STATUSES = "queued,delayed,blocked,reserved,running,canceling"
 
 
@@ -133,6 +135,8 @@ def entity(story: Story) -> None:
     while (result := story.result(chain[-1])) is None:
         chain.append(story.job(chain[-1])["continued_as"])
         story.jobs.add(chain[-1])
+    if len(chain) >= LONG_CHAIN_JOBS:
+        story.deployment.coverage.reach(Situation.LONG_CHAIN)
 
     def values_of(turn: str) -> set[int]:
         return {event["value"]["value"] for job in chain for event in story.events(job, "noted", label=turn)}

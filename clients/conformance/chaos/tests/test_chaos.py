@@ -123,6 +123,11 @@ def test_stories_under_faults_keep_promises(request, deployment, verdict, note, 
             note(trend)
         assert not monitor.leaks()
 
+    note(f"the stories reached {deployment.coverage}")
+    is_filtered = request.config.getoption("--story") or request.config.getoption("--client")
+    if soak_s and not is_filtered:
+        assert deployment.coverage.missing() == []
+
 
 def monitor_spared_processes(deployment):
     """A restart would hide a leak, so this adds workers that the faults never restart."""
