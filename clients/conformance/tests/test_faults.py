@@ -68,10 +68,17 @@ def test_success_after_local_lease_deadline_is_delivered(scenario: Scenario) -> 
 @every_worker
 @timing_sensitive
 def test_job_that_crashes_worker_fails_alone(scenario: Scenario) -> None:
+    # Starting a process for each slot can keep a small machine busy for longer than a short lease, so long leases come first.
+    warm_up = scenario.enqueue_all([scenario.spec("hold", scenario.held_args())] * (NEIGHBORS + 1))
+    worker = scenario.worker(slots=NEIGHBORS + 1)
+    worker.wait_for_events("started", len(warm_up))
+    scenario.release()
+    until("the first jobs to succeed", lambda: all(job["status"] == "success" for job in scenario.jobs()))
+    scenario.release_file.unlink()
+
     options = {"lease_ms": scenario.short_ms, "lost_limit": 1}
     neighbors = scenario.enqueue_all([scenario.spec("hold", scenario.held_args(), **options)] * NEIGHBORS)
-    worker = scenario.worker(slots=NEIGHBORS + 1)
-    worker.wait_for_events("started", NEIGHBORS)
+    worker.wait_for_events("started", len(warm_up) + NEIGHBORS)
     culprit = scenario.enqueue("exit", **options)
     # Once all leases have expired, nothing but the rule keeps the next worker from claiming all jobs together.
     scenario.wait_for_job(culprit, "to be lost or fail", lambda job: job["lost"] or job["status"] in FINAL_STATUSES)
@@ -86,7 +93,8 @@ def test_job_that_crashes_worker_fails_alone(scenario: Scenario) -> None:
         return all(job["status"] in FINAL_STATUSES for job in scenario.jobs())
 
     until("all jobs to finish", has_finished_all)
-    assert {job["id"]: job["status"] for job in scenario.jobs()} == dict.fromkeys(neighbors, "success") | {culprit: "buried"}
+    statuses = {job["id"]: job["status"] for job in scenario.jobs()}
+    assert statuses == dict.fromkeys(warm_up + neighbors, "success") | {culprit: "buried"}
 
 
 @pytest.mark.only("typescript")
