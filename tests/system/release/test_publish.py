@@ -24,7 +24,7 @@ def publish_with_interruption(clone, registries, command, *, after):
 
 
 def test_set_repository_again_leaves_only_the_new_address(clone):
-    clone.run("git grep -iE 'former/place|raftq[.]invalid/|REPOSITORY_URL#' -- ':!tests/system/release'", fails=True)
+    clone.run("git grep -iE 'former/place|raftq[.]invalid/|REPOSITORY_URL[# ]' -- ':!tests/system/release'", fails=True)
     for address in ("", "git@localhost:a/b", f"https://{HOST}/a", f"https://{HOST}/a/b|c"):
         assert "cannot use the address" in clone.run(f"scripts/dev/set-repository '{address}'", fails=True)
     assert clone.run(f"scripts/dev/set-repository {clone.url}/ && git diff && gofmt -l clients/go") == ""
@@ -34,10 +34,11 @@ def test_check_with_several_mistakes_names_them_all(clone):
     script = """
         trap 'git checkout --quiet .' EXIT
         sed -i 's/^version = .*/version = "0.0.1"/' clients/snakemake/pyproject.toml
+        sed -i 's/^__version__ = .*/__version__ = "0.0.1"/' clients/python/src/raftq/__init__.py
         GITHUB_REPOSITORY=other/fork scripts/publish check v0.0.2
     """
     error = clone.run(script, fails=True)
-    assert all(mistake in error for mistake in ("snakemake", "other/fork", "v0.0.2")), error
+    assert all(mistake in error for mistake in ("snakemake", "__init__.py", "other/fork", "v0.0.2")), error
 
 
 def test_check_with_prerelease_version_fails(clone):
