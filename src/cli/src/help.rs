@@ -1,4 +1,4 @@
-//! Groups the commands of `raftq --help` under headings, and abridges the `-h` of commands that describe a job.
+//! Groups the commands of `raftq --help` under headings, and abridges the `-h` of commands with many flags.
 //!
 //! clap supports only one heading for subcommands, so this module lets clap render each group separately and places
 //! the results in the help template. The template is built only when help is requested, to keep startup fast.
@@ -26,14 +26,14 @@ pub const GROUPS: [(&str, &[&str]); 6] = [
     ("Tools", &["beanstalkd", "bench", "drill", "completions", "man"]),
 ];
 
-/// The flags that `-h` shows for a command that takes the flags of a job, with descriptions that fit on one line.
+/// The flags that an abridged help shows, with descriptions that fit on one line.
 /// `raftq submit -h` must fit on a screen of 80 by 24 characters.
-const COMMON_FLAGS: [(&str, &str); 13] = [
+const COMMON_FLAGS: [(&str, &str); 16] = [
     ("shell", "Run this command line in a shell"),
     ("queue", "Queue to submit the job to"),
     ("group", "Group for selecting or awaiting jobs together"),
     ("priority", "Lower numbers run first"),
-    ("depends", "Wait for another job to finish"),
+    ("depends", "Wait for another job, as in 17:succeeded"),
     ("retries", "Number of automatic retries after a failure"),
     ("time-limit", "Stop each attempt after this time"),
     ("cores", "CPU cores to reserve"),
@@ -42,6 +42,9 @@ const COMMON_FLAGS: [(&str, &str); 13] = [
     ("table", "Submit one job per row of a table"),
     ("follow", "Print the job's output until the job finishes"),
     ("set", "Set any field of the job"),
+    ("output", "Fields to show, such as `id,state,exit_code`"),
+    ("format", "Export a table"),
+    ("sort", "Sort jobs by a field"),
 ];
 /// The headings that `-h` shows with all of their flags. The common flags form one list.
 const COMMON_HEADINGS: [&str; 2] = ["Schedule", "Job selection"];
@@ -89,9 +92,9 @@ pub fn with_groups(error: clap::Error) -> clap::Error {
     tree.try_get_matches().err().unwrap_or(error)
 }
 
-/// Reduces the help of each command that takes the flags of a job to the common flags and a few examples.
+/// Reduces the help of `list`, and of each command that takes the flags of a job, to the common flags and a few examples.
 pub fn abridge(command: Command) -> Command {
-    if !command.get_arguments().any(|flag| flag.get_long() == Some("shell")) {
+    if !command.get_arguments().any(|flag| matches!(flag.get_long(), Some("shell" | "by-priority"))) {
         return command.mut_subcommands(abridge);
     }
     let notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();

@@ -38,11 +38,11 @@ pub enum Command {
                       Examples:\n  \
                       raftq submit -- ./extract --day 2026-11-20\n  \
                       raftq submit --wait --shell 'sort names | uniq'\n  \
-                      raftq submit -q etl --retries 3 --depends 17:success -- ./load\n  \
+                      raftq submit -q etl --retries 3 --depends 17:succeeded -- ./load\n  \
                       raftq submit --group nightly --once --commands jobs.txt\n  \
                       raftq submit --array 1-1000 --gpus 0.5 --max-fails 3 --group sweep -- ./train\n  \
                       raftq submit --table params.csv --group sweep -- python train.py --lr {lr}\n  \
-                      raftq submit --depends group:sweep:success -- ./report\n  \
+                      raftq submit --depends group:sweep:succeeded -- ./report\n  \
                       raftq submit --tenant acme --limit smtp:5/s -- ./send-mail\n  \
                       raftq submit --unique reindex --debounce 5m -- ./reindex"
     )]

@@ -138,7 +138,7 @@ fn submit_with_ineffective_limit_or_dependency_prints_warning() {
         "the limit group `dbb` does not exist",
     );
     assert_eq!(submit(&["--limit", "db", "--limit", "new:3", "--wait"]).stderr.lines().count(), 1);
-    assert_says(&submit(&["-d", "1"]), "use -d 1:success");
+    assert_says(&submit(&["-d", "1"]), "use -d 1:succeeded");
     assert_says(
         &submit(&["-d", "2"]),
         "the new job waits for job 2, which has failed or is on hold: `raftq retry 2` runs it",

@@ -93,7 +93,7 @@ pub fn parse_depends(text: &str) -> Result<Depends, String> {
         }
         None => {
             let (id, statuses) = text.split_once(':').unwrap_or((text, ""));
-            let invalid = |_| format!("invalid dependency '{text}': expected 17, 17:success or group:NAME");
+            let invalid = |_| format!("invalid dependency '{text}': expected 17, 17:succeeded or group:NAME");
             (json!(id.parse::<u64>().map_err(invalid)?), statuses)
         }
     };

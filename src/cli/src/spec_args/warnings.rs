@@ -187,7 +187,7 @@ fn dependency_warning(job: &JobJson, accept: FinalStatuses) -> Option<String> {
             Some(format!("the new job waits for job {id}, which has failed or is on hold: `raftq retry {id}` runs it"))
         }
         JobStatus::Error if accept.is_empty() => Some(format!(
-            "job {id} has failed, but the new job runs anyway; use -d {id}:success to run only after a success"
+            "job {id} has failed, but the new job runs anyway; use -d {id}:succeeded to run only after a success"
         )),
         _ => None,
     }
@@ -276,7 +276,7 @@ mod tests {
         };
         let (ended, errors) = (FinalStatuses::default(), FinalStatuses { error: true, ..FinalStatuses::default() });
         assert!(awaited("buried", ended).ends_with("`raftq retry 17` runs it"));
-        assert!(awaited("error", ended).contains("use -d 17:success"));
+        assert!(awaited("error", ended).contains("use -d 17:succeeded"));
         assert_eq!([awaited("running", ended), awaited("buried", errors), awaited("error", errors)], ["", "", ""]);
         let mut named = References::default();
         named.add_limits(["db", "dbb", "new:3"]);

@@ -104,6 +104,20 @@ fn render_short_help_of_submit_fits_on_one_screen() {
 }
 
 #[test]
+fn render_short_help_omits_what_the_command_rarely_needs_or_rejects() {
+    for (command, shown, omitted) in [("list", "--state", "lease_phase"), ("edit", "--retries", "--depends")] {
+        let mut tree = Cli::command();
+        tree.build();
+
+        let parsed = help::abridge(tree).try_get_matches_from(["raftq", command, "-h"]);
+
+        let text = parsed.expect_err("help is an error").to_string();
+        assert!(text.contains(shown), "{text}");
+        assert!(!text.contains(omitted), "{text}");
+    }
+}
+
+#[test]
 fn resolve_noun_verb_as_flag_value_keeps_default_action() {
     assert!(resolved("worker --queue list").starts_with("Worker("));
     assert!(resolved("node --data-dir list").starts_with("Node("));

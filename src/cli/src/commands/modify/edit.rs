@@ -218,7 +218,8 @@ fn adapt_flag(flag: Arg) -> Arg {
         "tenant" => flag.help_heading("Scheduling").help("Tenant on whose behalf the job runs"),
         "args" => flag.requires(Resettable::Reset).help("Arguments to merge into the job's own, as JSON or @FILE"),
         "limit" => flag.help("Replace the job's limit groups, in the syntax of `raftq submit --limit`. Repeatable"),
-        "depends" => flag.help("Replace the job's dependencies, in the syntax of `raftq submit --depends`. Repeatable"),
+        // The cluster accepts only the dependencies that the job already has.
+        "depends" => flag.hide(true),
         "command" => flag.help("New program and arguments"),
         _ => {
             let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
