@@ -62,7 +62,8 @@ impl RowReader for Map {
 
 impl Engine {
     fn with_live(live: usize) -> Self {
-        let (background, measured) = (Arc::new(spec("background")), Arc::new(spec(MEASURED)));
+        let background = Arc::new(spec("background"));
+        let measured = Arc::new(spec(MEASURED));
         let mut engine = Self { state: State::default(), rows: Map::default(), index: 0, background, measured };
         engine.state.set_level(FeatureLevel::NEWEST);
         // The default limit would leave no capacity for the measured jobs.
@@ -146,7 +147,8 @@ impl Engine {
 
     /// Archives all finished jobs, or deletes them if `delete_after_ms` is set, and returns the duration of the tick.
     fn apply_retention(&mut self, delete_after_ms: Option<u64>) -> Duration {
-        let (archive_after_ms, delete_after_ms) = (Some(Some(0)), Some(delete_after_ms));
+        let archive_after_ms = Some(Some(0));
+        let delete_after_ms = Some(delete_after_ms);
         self.apply(Command::Policy(PolicyChange { archive_after_ms, delete_after_ms, ..PolicyChange::default() }));
         let (_, took) = self.apply(Command::Tick { hold_wall: false });
         assert_eq!(self.state.next_deadline().wall, None, "one tick handles a batch");

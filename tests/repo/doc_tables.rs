@@ -75,7 +75,8 @@ fn alerts_link_to_existing_sections() {
 /// Every alert needs a rule test in which it fires. Other tests in that file verify that healthy clusters raise no alert.
 #[test]
 fn each_alert_has_a_rule_test() {
-    let (alerts, played) = (read("docs/monitoring/alerts.yml"), read("docs/monitoring/alerts-test.yml"));
+    let alerts = read("docs/monitoring/alerts.yml");
+    let played = read("docs/monitoring/alerts-test.yml");
     let names = alerts.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
     let unplayed: Vec<_> = names.filter(|name| !played.contains(&format!("alertname=\"{name}\""))).collect();
     assert!(unplayed.is_empty(), "{unplayed:?}");

@@ -141,7 +141,9 @@ fn resolve(mut base: Vec<String>, code: &str, paths: &mut Vec<Vec<String>>) {
 
 /// Splits a brace group at its top-level commas. `group` starts after the opening brace.
 fn group_items(group: &str) -> Vec<&str> {
-    let (mut items, mut depth, mut start) = (Vec::new(), 0, 0);
+    let mut items = Vec::new();
+    let mut depth = 0;
+    let mut start = 0;
     for (at, character) in group.char_indices() {
         match character {
             '{' => depth += 1,

@@ -89,7 +89,8 @@ fn sources_contain_no_unfinished_work_markers() {
 /// nextest ignores a pattern that matches nothing, so a rename could silently move a test to another tier.
 #[test]
 fn nextest_filters_name_existing_tests_and_modules() {
-    let (config, files) = (read(".config/nextest.toml"), all_sources());
+    let config = read(".config/nextest.toml");
+    let files = all_sources();
     let patterns = config.split("test(/").skip(1).filter_map(|rest| Some(rest.split_once("/)")?.0));
     let names: Vec<&str> = patterns
         .flat_map(|pattern| pattern.split(|character| !is_word(character)))

@@ -144,7 +144,8 @@ impl Comparison {
     }
 
     fn lists(&mut self, place: &str, released: &[Value], today: &[Value]) {
-        let (was, is) = (as_set(released), as_set(today));
+        let was = as_set(released);
+        let is = as_set(today);
         let holds = match place.rsplit('/').next().unwrap_or_default() {
             "parameters" => return self.parameters(place, released, today),
             "enum" | "x-extensible-enum" => was.is_subset(&is),

@@ -30,7 +30,8 @@ const PLACEHOLDERS: [&str; 2] = ["-", "?"];
 
 #[test]
 fn every_security_claim_is_mapped_to_tests() {
-    let (claims, table) = (claims(&PAGES.map(read).join("\n")), read(TABLE));
+    let claims = claims(&PAGES.map(read).join("\n"));
+    let table = read(TABLE);
     let unmarked: Vec<&String> = claims.iter().filter(|claim| claim_id(claim).is_none()).collect();
     assert!(unmarked.is_empty(), "each security claim must end with one `{MARKER_START}ID{MARKER_END}`: {unmarked:#?}");
 
@@ -69,7 +70,8 @@ fn columns(row: &str) -> (&str, &str) {
 /// Returns the paragraphs, list items and table rows of a page, skipping headings, table headers and code blocks.
 fn claims(page: &str) -> Vec<String> {
     let mut claims: Vec<String> = Vec::new();
-    let (mut in_code, mut in_paragraph) = (false, false);
+    let mut in_code = false;
+    let mut in_paragraph = false;
     for line in page.lines().map(str::trim) {
         let is_fence = line.starts_with("```");
         in_code ^= is_fence;

@@ -18,7 +18,8 @@ fn settings(unit: &str) -> BTreeMap<String, String> {
 
 #[test]
 fn systemd_units_sandbox_the_node_but_not_the_worker() {
-    let (worker, node) = (settings("raftq-worker.service"), settings("raftq.service"));
+    let worker = settings("raftq-worker.service");
+    let node = settings("raftq.service");
     assert_eq!([&worker["User"], &node["User"]], ["raftq-worker", "raftq"]);
 
     // The file that `raftq join` writes comes last, so that it overrides the packaged server address.

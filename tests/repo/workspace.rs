@@ -74,7 +74,8 @@ fn each_dependency_has_a_reason() {
 
 /// Returns the lines of a manifest's table, or no lines if the table does not exist.
 fn section(manifest: &str, name: &str) -> Vec<String> {
-    let (text, header) = (read(manifest), format!("[{name}]"));
+    let text = read(manifest);
+    let header = format!("[{name}]");
     let lines = text.lines().skip_while(|line| *line != header).skip(1);
     lines.take_while(|line| !line.starts_with('[')).map(str::to_owned).collect()
 }

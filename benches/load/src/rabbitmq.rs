@@ -36,7 +36,8 @@ struct Publisher {
 
 impl Publisher {
     async fn publish(&self) -> Result<()> {
-        let (options, payload) = (BasicPublishOptions::default(), [b'x'; PAYLOAD_BYTES]);
+        let options = BasicPublishOptions::default();
+        let payload = [b'x'; PAYLOAD_BYTES];
         let properties = BasicProperties::default().with_delivery_mode(DELIVERY_MODE_PERSISTENT);
         let confirmation = self.channel.basic_publish("".into(), QUEUE.into(), options, &payload, properties).await?;
         ensure!(confirmation.await?.is_ack(), "RabbitMQ rejected the message");

@@ -70,7 +70,8 @@ async fn measure_with_worker(config: &LoadConfig, mut submitter: Submitter) -> R
     let work = async { worker.run_until(stopped).await.context("cannot run the worker") };
     let (summary, ()) = tokio::try_join!(load, work)?;
 
-    let (successes, jobs) = (count_successes(&client).await? - successes_before, summary.measured_jobs);
+    let successes = count_successes(&client).await? - successes_before;
+    let jobs = summary.measured_jobs;
     ensure!(successes >= jobs, "invalid measurement: the worker handled {jobs} jobs, but only {successes} succeeded");
     Ok(summary)
 }

@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn read_old_attempt_infers_signal_and_process() {
-        let (fail_reason, error) = (Some("killed".into()), Some("ended by signal 15".into()));
+        let fail_reason = Some("killed".into());
+        let error = Some("ended by signal 15".into());
         let attempt = Attempt { fail_reason, error, ..Attempt::default() };
         assert_eq!(attempt_signal(&attempt), Some(15));
         assert_eq!(attempt_process_started(&attempt), Some(true));

@@ -223,8 +223,8 @@ mod tests {
         ] {
             for begin in ["2026-03-07T00:00Z", "2026-03-28T00:00Z", "2026-10-03T00:00Z", "2026-10-24T00:00Z"] {
                 let calendar = cron_in(zone, expression);
-                let (mut slot, end) =
-                    (calendar.next_after(at(begin)).expect("a slot"), WallMs(at(begin).0 + 3 * 86_400_000));
+                let mut slot = calendar.next_after(at(begin)).expect("a slot");
+                let end = WallMs(at(begin).0 + 3 * 86_400_000);
                 let first = slot;
                 while slot < end {
                     let next = calendar.next_after(slot).expect("a slot");

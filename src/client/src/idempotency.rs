@@ -55,7 +55,8 @@ mod tests {
     #[test]
     fn acquire_reuses_name_only_after_release() {
         let pool = KeyPool::default();
-        let (first, second) = (pool.acquire(), pool.acquire());
+        let first = pool.acquire();
+        let second = pool.acquire();
         assert_ne!(first.sequence.name, second.sequence.name);
         let expected = second.text().replace("/0", "/1");
         drop(second);

@@ -391,8 +391,8 @@ async fn token_expiry_is_reported_only_if_all_nodes_agree() {
         let error = json!({ "code": "unauthorized", "message": "it ended", "details": { "reason": "expired" } });
         ScriptedReply::Respond(401, json!({ "error": error }))
     };
-    let (wrong, right) =
-        (MockNode::start([ended(), ended()]).await, MockNode::start([ScriptedReply::Respond(200, json!({}))]).await);
+    let wrong = MockNode::start([ended(), ended()]).await;
+    let right = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
     client(&[&wrong, &right]).call(write(LATER)).await.expect("the other node's clock is right");
     let other = MockNode::start([ended()]).await;
     let error = client(&[&wrong, &other]).call(write(LATER)).await.expect_err("all say it");
@@ -403,11 +403,12 @@ async fn token_expiry_is_reported_only_if_all_nodes_agree() {
 async fn path_unknown_to_old_node_is_retried_on_others() {
     let unknown = || ScriptedReply::Respond(404, refusal("not_found"));
     let put = || Call::put_bytes("/v1/jobs/17/output/stdout", "text".into(), Instant::now() + LATER).of_new_versions();
-    let (old, new) =
-        (MockNode::start([unknown()]).await, MockNode::start([ScriptedReply::Respond(200, json!({}))]).await);
+    let old = MockNode::start([unknown()]).await;
+    let new = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
     client(&[&old, &new]).call(put()).await.expect("one knows it");
     assert_eq!(old.heard()[0].body, new.heard()[0].body);
-    let (old, older) = (MockNode::start([unknown()]).await, MockNode::start([unknown()]).await);
+    let old = MockNode::start([unknown()]).await;
+    let older = MockNode::start([unknown()]).await;
     let error = client(&[&old, &older]).call(put()).await.expect_err("none knows it");
     assert_eq!(error.code(), Some("not_found"));
     assert_eq!(old.heard().len(), 1);
@@ -417,7 +418,8 @@ async fn path_unknown_to_old_node_is_retried_on_others() {
 #[tokio::test]
 async fn detached_client_failover_does_not_affect_original() {
     let answer = || ScriptedReply::Respond(200, json!({}));
-    let (first, second) = (MockNode::start([ScriptedReply::Hang, answer()]).await, MockNode::start([answer()]).await);
+    let first = MockNode::start([ScriptedReply::Hang, answer()]).await;
+    let second = MockNode::start([answer()]).await;
     let client = client(&[&first, &second]);
     let apart = client.detached(Duration::from_millis(80)).expect("the same nodes");
     apart.prefer(&first.address);

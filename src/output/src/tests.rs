@@ -28,7 +28,8 @@ fn numbered(number: u64) -> AttemptId {
 
 /// Everything that is stored, with the size of each gap in brackets.
 fn text(outputs: &OutputStore, run: AttemptId, stream: Stream) -> String {
-    let (mut text, mut at) = (String::new(), 0);
+    let mut text = String::new();
+    let mut at = 0;
     while let Some(chunk) = outputs.read(run, stream, at, 7).expect("readable") {
         if chunk.begins > at {
             text += &format!("[{}]", chunk.begins - at);
@@ -376,7 +377,8 @@ fn capacity_for_copy_counts_only_older_output() {
 #[test]
 fn hung_writes_leave_threads_for_reads_and_other_work() {
     let (_directory, outputs) = outputs(OutputLimits::default());
-    let (outputs, disk) = (Arc::new(outputs), Arc::new(RwLock::new(())));
+    let outputs = Arc::new(outputs);
+    let disk = Arc::new(RwLock::new(()));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().max_blocking_threads(4).build();
     let runtime = runtime.expect("a runtime");
     let frozen = disk.write().expect("not poisoned");

@@ -145,11 +145,14 @@ mod tests {
     async fn upload_completes_despite_lost_messages() {
         let directory = TempDir::new().expect("a directory");
         let outputs = |name: &str| Arc::new(OutputStore::new(directory.path().join(name), OutputLimits::default()));
-        let (sender, first, second) = (outputs("sender"), outputs("first"), outputs("second"));
+        let sender = outputs("sender");
+        let first = outputs("first");
+        let second = outputs("second");
         let run = AttemptId { job: JobId(1), lease: LeaseId(2) };
         let text: Vec<u8> = (0..5_000_000u32).flat_map(u32::to_le_bytes).collect();
         sender.put(run, Stream::Stdout, 0, &text[..9_000_000]).expect("kept");
-        let (mut next, count) = ([0; 2], Cell::new(0));
+        let mut next = [0; 2];
+        let count = Cell::new(0);
         let to = |receiver: &Arc<OutputStore>, parcel: UploadChunk| {
             count.set(count.get() + 1);
             // Every third response is lost, so the sender keeps its previous offset.

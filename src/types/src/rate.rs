@@ -140,7 +140,9 @@ mod tests {
 
     #[test]
     fn claim_greedily_never_exceeds_and_nearly_reaches_the_rate() {
-        let (rate, mut window, mut claims) = (Rate { count: 100, per_ms: 1_000 }, RateWindow::default(), Vec::new());
+        let rate = Rate { count: 100, per_ms: 1_000 };
+        let mut window = RateWindow::default();
+        let mut claims = Vec::new();
         for now in (0..20_000).step_by(3).map(ClusterMs) {
             window.expire(rate, now);
             if window.remaining(rate) > 0 {

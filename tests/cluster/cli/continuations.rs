@@ -31,14 +31,16 @@ fn wait_and_watch_continued_job_report_the_last_continuation() {
 
     for (ids, rows) in [("1", "3\tburied\t1\n"), ("1 4", "4\tsuccess\t-\n3\tburied\t1\n")] {
         let waited = bash(&cluster, &format!("raftq wait {ids}"));
-        assert_eq!((waited.code, waited.stdout.as_str()), (1, rows));
+        assert_eq!(waited.code, 1);
+        assert_eq!(waited.stdout.as_str(), rows);
         assert!(waited.stderr.contains("job 1 continues as job 3"), "{}", waited.stderr);
     }
     assert_eq!(bash(&cluster, "raftq wait 1-3").code, 1);
 
     let watched = bash(&cluster, "raftq watch 1");
     let values: Vec<&str> = watched.stdout.lines().filter_map(|line| line.rsplit(' ').next()).collect();
-    assert_eq!((watched.code, values), (1, vec!["\"first\"", "\"second\""]));
+    assert_eq!(watched.code, 1);
+    assert_eq!(values, vec!["\"first\"", "\"second\""]);
 }
 
 #[test]

@@ -13,7 +13,8 @@ const WAIT_MS: u64 = 60_000;
 fn offer(session: &Session, more: Value, meanwhile: impl FnOnce()) -> Value {
     let mut body = session.claim_body(more);
     body["wait_ms"] = WAIT_MS.into();
-    let (cluster, servers) = (session.cluster, session.cluster.servers());
+    let cluster = session.cluster;
+    let servers = session.cluster.servers();
     thread::scope(|scope| {
         let call = Call::post("/v1/claim", &body).within(Duration::from_millis(2 * WAIT_MS));
         let claim = scope.spawn(move || Client::new(servers).call(call).ok());

@@ -69,7 +69,8 @@ fn rerun_archived_job_creates_new_job() {
                 new=$(raftq rerun 1) && raftq wait $new > /dev/null && echo $new && cat runs";
     assert_eq!(bash(&cluster, line).stdout, "2\nran\nran\n");
     let some = bash(&cluster, "raftq rerun 4711 1");
-    assert_eq!((some.code, some.stdout.as_str()), (1, "3\n"), "one that does not exist keeps no other back");
+    assert_eq!(some.code, 1, "one that does not exist keeps no other back");
+    assert_eq!(some.stdout.as_str(), "3\n", "one that does not exist keeps no other back");
 }
 
 #[test]
@@ -315,7 +316,8 @@ fn resubmit_unchanged_or_invalid_list_cancels_nothing() {
             r#"printf '%s\n' '{{"groups": ["p"], {first}}}' '{merge}' '{post}' | raftq submit --once {flags} --file - >&2"#
         )
     };
-    let (same, unknown) = (r#""shell": "true", "queue": "far""#, r#""shell": "echo", "depends": [[99, []]]"#);
+    let same = r#""shell": "true", "queue": "far""#;
+    let unknown = r#""shell": "echo", "depends": [[99, []]]"#;
     for given in [list(same, ""), list(same, ""), list(same, "--batch 1"), list(unknown, ""), list(unknown, "--atomic")]
     {
         let line = format!("{given}; raftq list -o id,status");
@@ -480,7 +482,8 @@ fn give_again(behind: [&[&str]; 2], flags: &str, between: &str) -> (Cluster, Str
 fn resubmit_with_removed_dependency_does_not_wait_for_failed_job() {
     let success = r#""shell": "echo b", "depends": [[-1, ["success"]]]"#;
     let group = r#""shell": "echo b", "depends": [["group:g", []]]"#;
-    let (free, error) = (r#""shell": "echo b""#, r#""shell": "echo b", "depends": [[-1, ["error"]]]"#);
+    let free = r#""shell": "echo b""#;
+    let error = r#""shell": "echo b", "depends": [[-1, ["error"]]]"#;
     for (before, now) in [(success, free), (success, error), (group, free)] {
         let (cluster, printed) = give_again([&[before], &[now]], "", "true");
         let summary = "raftq: jobs: 0 kept, 0 new, 1 replaced (line 2), 1 retried (line 1)";

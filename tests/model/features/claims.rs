@@ -224,7 +224,8 @@ impl Run {
     /// Returns the jobs that the claim must get, and records their grants in the limit groups.
     fn scan(&mut self, claim: &Claim) -> Vec<JobId> {
         let ClaimTarget::Queues(queues) = &claim.wanted else { panic!("the test claims from queues") };
-        let (replica, now) = (&self.replica, self.replica.now());
+        let replica = &self.replica;
+        let now = self.replica.now();
         let is_wanted = |job: &&Job| {
             job.status() == Status::Queued
                 && queues.contains(&job.shape.queue)

@@ -50,7 +50,8 @@ fn continue_child_gives_the_parent_the_last_result() {
 
     replica.end(last, succeed("7"));
     let (id, outcome) = replica.children(parent).remove(0);
-    assert_eq!((id, outcome.and_then(|outcome| outcome.result)), (last, Some(json("7"))));
+    assert_eq!(id, last);
+    assert_eq!(outcome.and_then(|outcome| outcome.result), Some(json("7")));
 }
 
 #[test]

@@ -137,7 +137,8 @@ fn lose_or_interrupt_step_with_own_limit_uses_its_retries() {
     replica.advance(LEASE_MS_DEFAULT);
     replica.resume_with_outcomes(id);
     replica.call(id, interrupt());
-    assert_eq!((final_run(&replica, id), replica.job(id).current_op().runs().retries_used), (None, 2));
+    assert_eq!(final_run(&replica, id), None);
+    assert_eq!(replica.job(id).current_op().runs().retries_used, 2);
     replica.resume_with_outcomes(id);
     replica.advance(LEASE_MS_DEFAULT);
     assert_eq!(final_run(&replica, id), Some(fail_reason::LOST_CONTACT));
@@ -154,7 +155,8 @@ fn lose_workflow_that_must_not_run_twice_grants_final_run() {
     let id = replica.begin_with_outcomes(once);
     replica.call(id, announce("charge", None));
     replica.advance(LEASE_MS_DEFAULT);
-    assert_eq!((replica.status(id), final_run(&replica, id)), (Status::Queued, Some(fail_reason::LOST_CONTACT)));
+    assert_eq!(replica.status(id), Status::Queued);
+    assert_eq!(final_run(&replica, id), Some(fail_reason::LOST_CONTACT));
 }
 
 #[test]
@@ -167,7 +169,8 @@ fn cancel_suspended_workflow_cancels_children_and_ends_as_its_compensation_does(
         replica.call(id, Suspend(all("ship", vec![child()])));
         replica.accept(Command::Bury { ids: vec![id], reason: None });
         replica.accept(cancel(id.0, CancelHow::Waiting));
-        assert_eq!((replica.status(id), final_run(&replica, id)), (Status::Queued, Some(fail_reason::CANCELED)));
+        assert_eq!(replica.status(id), Status::Queued);
+        assert_eq!(final_run(&replica, id), Some(fail_reason::CANCELED));
         assert_eq!(replica.status(replica.child_ids(id)[0]), Status::Canceled);
 
         replica.resume_with_outcomes(id);

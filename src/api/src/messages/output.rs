@@ -152,7 +152,8 @@ mod tests {
 
     #[test]
     fn stored_output_reports_total_length() {
-        let (head, tail) = ("a".repeat(4096), "z".repeat(4096));
+        let head = "a".repeat(4096);
+        let tail = "z".repeat(4096);
         let both = format!("{head}\n... omitting 10 bytes ...\n{tail}");
         let written = Written::kept(&both);
         assert_eq!(written.total(), 8202);

@@ -117,7 +117,9 @@ async fn print(context: &CliContext, source: Source, shown: ResultFields) -> Cli
     }
 
     let render_context = context.output.render_context();
-    let (mut totals, mut rows, mut after) = (Totals::default(), Vec::new(), None);
+    let mut totals = Totals::default();
+    let mut rows = Vec::new();
+    let mut after = None;
     loop {
         let page = source.read_page(context, shown, after).await;
         let page = page
@@ -247,7 +249,8 @@ async fn read_selected(
 ) -> Result<Page, CliError> {
     let fields = [Field::Id, Field::Name, Field::Status, Field::State, Field::FailReason, Field::ErrorLine, Field::Ops];
     let fields = [&fields[..], if shown.params { &[Field::Index, Field::Params][..] } else { &[] }].concat();
-    let (fields, limit) = (Some(Field::join(&fields)), Some(JOBS_PER_REQUEST));
+    let fields = Some(Field::join(&fields));
+    let limit = Some(JOBS_PER_REQUEST);
     let page = context.read_job_page::<JobJson>(&JobListQuery { fields, limit, after, ..selection.clone() }).await?;
     let convert = |job: &JobJson| {
         let mut record = json!({ "id": job.id(), "name": job.name, "status": job.status, "state": job.raw["state"] });

@@ -50,7 +50,8 @@ mod tests {
     fn downtime_is_attributed_to_round_in_which_it_ends() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let (downtime, window) = (DowntimeMeter::default(), MeasurementWindow { from: start, to: at(9000) });
+        let downtime = DowntimeMeter::default();
+        let window = MeasurementWindow { from: start, to: at(9000) };
         downtime.record_response(at(0), window);
         downtime.record_response(at(20), window);
         downtime.begin_round();

@@ -318,7 +318,8 @@ mod tests {
 
     #[test]
     fn render_too_wide_table_omits_optional_columns_and_continues_below() {
-        let (content, optional) = (ColumnWidth::Content, ColumnWidth::Optional);
+        let content = ColumnWidth::Content;
+        let optional = ColumnWidth::Optional;
         let headings = [("ID", content), ("API", content), ("LAG", optional), ("PEER", content)];
         let rows = [["1", "127.0.0.1:7401", "0", "127.0.0.1:7501"].map(Cell::from).to_vec()];
         let render = |width| render_columns(&headings, &rows, RenderContext { width, color: false, now: 0 });

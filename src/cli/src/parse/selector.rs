@@ -308,7 +308,8 @@ mod tests {
 
     #[test]
     fn arguments_repeat_the_selection() {
-        let (state, search) = (vec![JobState::Failed, JobState::OnHold], Some("-x".to_owned()));
+        let state = vec![JobState::Failed, JobState::OnHold];
+        let search = Some("-x".to_owned());
         let selection = SelectorArgs { ids: vec![IdRange::single(7)], state, search, ..SelectorArgs::default() };
         assert_eq!(selection.arguments(), ["7", "--state", "failed,on_hold", "--search=-x"]);
     }

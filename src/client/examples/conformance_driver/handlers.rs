@@ -120,7 +120,8 @@ impl Fail {
 }
 
 async fn emit_events(task: Task, next: Next) -> Result<Box<RawValue>, Failure> {
-    let (job, meta) = (task.id(), Some(task.meta()).filter(|meta| !meta.is_empty()));
+    let job = task.id();
+    let meta = Some(task.meta()).filter(|meta| !meta.is_empty());
     emit(json!({ "event": "started", "job": job, "attempt": task.attempt(), "lease": task.lease(), "meta": meta }));
     next.run(task).await.inspect(|_| emit(json!({ "event": "ended", "job": job })))
 }

@@ -39,8 +39,10 @@ async fn run() -> Result<(), Box<dyn Error>> {
     if let Ok(timeout_ms) = env::var("CONFORMANCE_TIMEOUT_MS") {
         builder = builder.timeout(Duration::from_millis(timeout_ms.parse()?));
     }
-    let (stop, stopped) = (CancellationToken::new(), CancellationToken::new());
-    let (mut termination, terminated) = (signal(SignalKind::terminate())?, stop.clone());
+    let stop = CancellationToken::new();
+    let stopped = CancellationToken::new();
+    let mut termination = signal(SignalKind::terminate())?;
+    let terminated = stop.clone();
     tokio::spawn(async move {
         termination.recv().await;
         terminated.cancel();

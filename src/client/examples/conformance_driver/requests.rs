@@ -190,7 +190,8 @@ impl From<Job> for NewJob {
 }
 
 async fn simulate(job: Job) -> Result<Value, ClientError> {
-    let (cluster, runs) = (TestCluster::new(), Arc::new(AtomicU32::new(0)));
+    let cluster = TestCluster::new();
+    let runs = Arc::new(AtomicU32::new(0));
     let counter = Arc::clone(&runs);
     let worker = handlers::worker(cluster.client()).queue(&job.queue).middleware(move |task, next: Next| {
         counter.fetch_add(1, Ordering::Relaxed);

@@ -247,7 +247,8 @@ mod tests {
 
     #[tokio::test]
     async fn wait_for_more_jobs_than_fit_rotates_through_all() {
-        let (client, count) = (TestCluster::new().client(), POLLERS_MAX * JOBS_PER_POLL_MAX + 1);
+        let client = TestCluster::new().client();
+        let count = POLLERS_MAX * JOBS_PER_POLL_MAX + 1;
         submit(&client, count).await;
         client.job::<()>(JobId(count as u64)).cancel().await.unwrap();
         let mut waits: FuturesUnordered<_> = (1..=count as u64).map(|id| wait_for_end(&client, JobId(id))).collect();

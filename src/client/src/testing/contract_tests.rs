@@ -59,7 +59,8 @@ async fn time_limit_with_handler_that_ignores_it_drops_future_after_grace_and_us
 async fn blocking_handler_that_outlasts_grace_period_still_delivers_result() {
     let cluster = TestCluster::new();
     let (finish, finished) = mpsc::channel();
-    let (finished, started) = (Mutex::new(finished), Arc::new(Notify::new()));
+    let finished = Mutex::new(finished);
+    let started = Arc::new(Notify::new());
     let notify = Arc::clone(&started);
     let worker = Worker::new(cluster.client()).handle_blocking(move |_: Double, task| {
         notify.notify_one();
@@ -147,7 +148,8 @@ async fn offer_starts_only_rerunnable_job_and_unstarted_release_uses_no_attempt(
     let response: Value = client.request(Method::POST, "/v1/claim", &claim).await.unwrap();
     assert_eq!(statuses(&cluster), [JobStatus::Running, JobStatus::Reserved]);
     let calls = response["jobs"].as_array().unwrap().iter().flat_map(|grant| {
-        let (job, lease) = (&grant["job"]["id"], &grant["lease"]);
+        let job = &grant["job"]["id"];
+        let lease = &grant["lease"];
         let release = json!({ "job": job, "lease": lease, "do": "release", "cause": "unstarted" });
         [json!({ "job": job, "lease": lease, "do": "start" }), release]
     });

@@ -62,7 +62,8 @@ impl TestCluster {
     /// Creates a client of this cluster. The client ignores the environment and opens no connection.
     pub fn client(&self) -> Client {
         let options = Options::new(vec!["test-cluster.invalid:1".to_owned()]);
-        let (files, transport) = (CredentialFiles::new(None, None), Transport::Memory(Arc::clone(&self.node)));
+        let files = CredentialFiles::new(None, None);
+        let transport = Transport::Memory(Arc::clone(&self.node));
         Client::with_transport(options, SecurityConfig::default(), Arc::new(files), transport).expect("a valid address")
     }
 

@@ -219,7 +219,8 @@ impl MemoryNode {
         if claim.wait_ms == 0 {
             return ClaimAnswer { jobs: self.change(|queue| grant(queue, claim)), ..empty };
         }
-        let (offer, arrived_at) = (rand::random(), Instant::now());
+        let offer = rand::random();
+        let arrived_at = Instant::now();
         self.change(|queue| queue.offers.insert(offer, claim.worker.id.clone()));
         self.wait_until(|queue| !queue.offers.contains_key(&offer) || !queue.claimable(claim).is_empty()).await;
         let waited_ms = Some(arrived_at.elapsed().as_millis() as u64);
@@ -237,7 +238,8 @@ impl MemoryNode {
 
     async fn watch_stops(&self, head: &Parts, worker: &str) -> StopListResponse {
         let number = |name| query_parameter(head, name).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
-        let (since, wait_ms) = (number("since"), number("wait_ms"));
+        let since = number("since");
+        let wait_ms = number("wait_ms");
         self.wait_until(|queue| wait_ms == 0 || stop_list(queue, worker).version != since).await;
         self.inspect(|queue| stop_list(queue, worker))
     }
@@ -310,8 +312,10 @@ fn grant(queue: &mut Queue, claim: &ClaimRequest) -> Vec<ClaimedJob> {
 }
 
 fn claimed_job(job: Job) -> ClaimedJob {
-    let (kind, queue) = (job.kind().into(), job.queue().into());
-    let (timeout_ms, grace_ms) = (job.timeout_ms(), job.grace_ms());
+    let kind = job.kind().into();
+    let queue = job.queue().into();
+    let timeout_ms = job.timeout_ms();
+    let grace_ms = job.grace_ms();
     let summary = ClaimedSummary {
         id: job.id,
         queue: Some(queue),

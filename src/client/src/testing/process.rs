@@ -199,6 +199,7 @@ impl Drop for Directory {
 }
 
 fn free_addresses() -> io::Result<[String; 2]> {
-    let (first, second) = (TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.1:0")?);
+    let first = TcpListener::bind("127.0.0.1:0")?;
+    let second = TcpListener::bind("127.0.0.1:0")?;
     Ok([first.local_addr()?.to_string(), second.local_addr()?.to_string()])
 }

@@ -145,7 +145,8 @@ impl Queue {
                 ErrorBody::new("invalid", "expected a limit group of this job").with("field", "delay_limit.name")
             );
         }
-        let (stop, cancel) = (job.stop_cause(now_ms), Some(job.signal(now_ms).into()));
+        let stop = job.stop_cause(now_ms);
+        let cancel = Some(job.signal(now_ms).into());
         if matches!(&*call.verb, "record" | "suspend") {
             call.clone().into_call()?;
             let is_ending = &*call.verb == "suspend" && job.is_ending();

@@ -122,7 +122,8 @@ async fn handler_with_each_failure_sets_matching_status() {
         jobs.push(client.submit(Double(number)).retries(retries).await.unwrap());
     }
     cluster.drain(&worker).await.unwrap();
-    let (delayed, buried) = (JobStatus::Delayed, JobStatus::Buried);
+    let delayed = JobStatus::Delayed;
+    let buried = JobStatus::Buried;
     assert_eq!(statuses(&cluster), [delayed, buried, delayed, buried, JobStatus::Success]);
     assert_eq!(failure_of(&jobs[1]).await.to_string(), "job 2 did not succeed (buried): hopeless");
     assert_eq!(failure_of(&jobs[3]).await.reason.as_deref(), Some("panic"));

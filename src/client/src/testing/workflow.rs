@@ -192,7 +192,8 @@ impl Queue {
     }
 
     fn record_step(&mut self, id: JobId, spec: StepSpec) -> Result<(), ErrorBody> {
-        let (now_ms, count) = (self.now_ms, (spec.step_type == StepType::Children).then_some(spec.jobs.len() as u32));
+        let now_ms = self.now_ms;
+        let count = (spec.step_type == StepType::Children).then_some(spec.jobs.len() as u32);
         let steps = &self.job(id)?.workflow.steps;
         let position = steps.iter().position(|step| step.record.name == spec.name).unwrap_or(steps.len());
         let old = steps.get(position).cloned();
@@ -264,7 +265,8 @@ impl Queue {
     }
 
     fn waits_for(&self, id: JobId, target: JobId) -> bool {
-        let (mut visited, mut unvisited) = (BTreeSet::new(), vec![id]);
+        let mut visited = BTreeSet::new();
+        let mut unvisited = vec![id];
         while let Some(id) = unvisited.pop() {
             let job = &self.jobs[id.0 as usize - 1];
             if !job.is_finished() && visited.insert(id) {

@@ -62,7 +62,8 @@ impl Fixture {
         F: Fn(Task, Effects) -> R + Send + Sync + 'static,
         R: Future<Output = Result<Value, Failure>> + Send + 'static,
     {
-        let (cluster, effects) = (TestCluster::new(), Effects::default());
+        let cluster = TestCluster::new();
+        let effects = Effects::default();
         let shared = effects.clone();
         let worker = doubler(&cluster).slots(1).handle(move |Flow, task| handler(task, shared.clone()));
         let job = cluster.client().submit(Flow).retries(retries).backoff(Duration::ZERO, Duration::ZERO).await.unwrap();
@@ -116,7 +117,8 @@ async fn workflow_with_every_step_type_runs_code_once_on_one_slot() {
     assert_eq!([fixture.drain().await, fixture.advance().await], [JobStatus::Blocked; 2]);
     assert_eq!(fixture.advance().await, JobStatus::Success);
     assert_eq!(fixture.result().await, json!([[6, 2, 4], [], 8, 10, "yes", true]));
-    assert_eq!((fixture.effects.list().len(), statuses(&fixture.cluster).len()), (1, 5));
+    assert_eq!(fixture.effects.list().len(), 1);
+    assert_eq!(statuses(&fixture.cluster).len(), 5);
     assert_eq!(fixture.job.send_signal("vote", ()).await.unwrap_err().code(), Some("finished"));
 }
 
@@ -167,7 +169,8 @@ async fn select_with_dropped_losers_suspends_and_does_not_restart_them() {
 async fn loser_that_is_kept_but_not_polled_neither_blocks_nor_causes_suspension() {
     let fixture = Fixture::start(0, async |task, effects| {
         let mut signal = task.wait_for::<u8>("go");
-        let (hang, quick) = (pin!(task.step("hang", pending::<Result<(), _>>)), pin!(effects.step(&task, "quick")));
+        let hang = pin!(task.step("hang", pending::<Result<(), _>>));
+        let quick = pin!(effects.step(&task, "quick"));
         let _losers = future::select(future::select(hang, &mut signal), quick).await;
         for _ in 0..20 {
             tokio::task::yield_now().await;
@@ -186,7 +189,8 @@ async fn loser_that_is_kept_but_not_polled_neither_blocks_nor_causes_suspension(
 #[tokio::test]
 async fn join_of_many_branches_records_all_code_before_suspending() {
     let fixture = Fixture::start(0, async |task, effects| {
-        let (task, effects) = (&task, &effects);
+        let task = &task;
+        let effects = &effects;
         let branches = (0..200).map(|index| async move {
             tokio::task::consume_budget().await;
             effects.step(task, &format!("before-{index}")).await?;
@@ -198,7 +202,8 @@ async fn join_of_many_branches_records_all_code_before_suspending() {
     .await;
     assert_eq!(fixture.effects.list().len(), 200);
     fixture.advance().await;
-    assert_eq!((fixture.result().await, fixture.job.info().await.unwrap().attempts), (json!(200), 2));
+    assert_eq!(fixture.result().await, json!(200));
+    assert_eq!(fixture.job.info().await.unwrap().attempts, 2);
 }
 
 #[tokio::test]
@@ -265,7 +270,8 @@ async fn interrupt_in_step_is_not_recorded_and_starts_no_further_step() {
             Ok(json!(effects.step(&task, "cleanup").await?))
         })
         .await;
-        assert_eq!((fixture.drain().await, fixture.effects.list().len()), (JobStatus::Canceled, 0));
+        assert_eq!(fixture.drain().await, JobStatus::Canceled);
+        assert_eq!(fixture.effects.list().len(), 0);
         let has_steps = fixture.cluster.node.inspect(|queue| queue.jobs[0].workflow.has_steps());
         assert_eq!(has_steps, swallows_interrupt);
     }
@@ -276,7 +282,8 @@ async fn misuse_fails_job_permanently_even_if_handler_ignores_errors() {
     let hints = ["used twice", "inside another", "outside the handler", "cannot decode", "1 to 200"];
     for (case, hint) in hints.into_iter().enumerate() {
         let fixture = Fixture::start(3, move |task, effects| async move {
-            let (spawned, shared) = (task.clone(), effects.clone());
+            let spawned = task.clone();
+            let shared = effects.clone();
             match case {
                 0 => drop(tokio::join!(effects.step(&task, "a"), task.sleep("a", HOUR))),
                 1 => drop(task.step("a", async || Ok(effects.step(&task, "b").await.is_ok())).await),
@@ -403,8 +410,10 @@ async fn cancel_of_suspended_parent_cancels_its_children() {
 
 #[tokio::test]
 async fn blocking_handler_and_middleware_that_swallow_suspension_cannot_undo_it() {
-    let (cluster, effects) = (TestCluster::new(), Effects::default());
-    let (in_handler, in_middleware) = (effects.clone(), effects.clone());
+    let cluster = TestCluster::new();
+    let effects = Effects::default();
+    let in_handler = effects.clone();
+    let in_middleware = effects.clone();
     let worker = Worker::new(cluster.client()).handle_blocking(move |Flow, task| {
         task.block_on(in_handler.step(&task, "before"))??;
         let _ignored = task.block_on(task.sleep("pause", HOUR));

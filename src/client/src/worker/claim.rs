@@ -165,7 +165,8 @@ async fn acquire_free_slots(session: &Session) -> Vec<Slot> {
 
 /// Retries until the cluster responds, or until a call fails during the shutdown.
 async fn send_claim(session: &Session, claim: &ClaimRequest) -> Result<ClaimResponse, ClientError> {
-    let (client, wait) = (&session.client, Duration::from_millis(claim.wait_ms));
+    let client = &session.client;
+    let wait = Duration::from_millis(claim.wait_ms);
     // The key outlives each call's deadline, because only a retry under this key recovers the jobs of a lost response.
     let key = client.shared.keys.acquire();
     loop {

@@ -96,7 +96,9 @@ where
 {
     let function = Arc::new(function);
     with_json(move |args: K, task: Task| {
-        let (function, span, trace) = (Arc::clone(&function), Span::current(), TraceContext::current());
+        let function = Arc::clone(&function);
+        let span = Span::current();
+        let trace = TraceContext::current();
         let threads = task.threads().clone();
         let run = move || RUNNING_JOB.sync_scope(task.id().0, || function(args, task));
         let thread = threads.spawn_blocking(move || span.in_scope(|| trace.sync_scope(run)));

@@ -136,7 +136,8 @@ impl Lease {
     /// Sends a call that a cluster at an older feature level rejects together with the rest of its request. The call
     /// uses at most half of the remaining lease, which leaves time for an alternative.
     pub async fn send_alone(&self, call: LeaseItem) -> Result<(), ClientError> {
-        let (client, now) = (&self.session.client, Instant::now());
+        let client = &self.session.client;
+        let now = Instant::now();
         let deadline = client.deadline().min(now + self.expiry().saturating_duration_since(now) / 2);
         let request = LeasesRequest { items: vec![self.address(call)], claim: None };
         let SingleResponse { results: [result] } =

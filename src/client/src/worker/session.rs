@@ -73,7 +73,8 @@ pub(super) struct Session {
 impl Session {
     /// Must be called on the runtime that runs the handlers.
     pub fn new(worker: Worker, stopping: CancellationToken) -> Result<Arc<Self>, ClientError> {
-        let (host, pid) = (hostname(), std::process::id());
+        let host = hostname();
+        let pid = std::process::id();
         let id = worker.id.clone().unwrap_or_else(|| format!("{host}-{pid}-{:04x}", rand::random::<u16>()));
         let claim = ClaimRequest {
             worker: WorkerRef { id: id.into(), host: host.into(), pid, instance: None },

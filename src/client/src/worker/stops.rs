@@ -42,7 +42,8 @@ impl StopRequest {
 
 /// Keeps [`Session::stops`] current while the worker holds jobs.
 pub(super) async fn watch(session: &Session) -> Infallible {
-    let (mut version, mut pause) = (0, ERROR_PAUSE_FIRST);
+    let mut version = 0;
+    let mut pause = ERROR_PAUSE_FIRST;
     loop {
         while session.attempts.is_empty() || !session.capabilities().stop_requests {
             session.responded.notified().await;

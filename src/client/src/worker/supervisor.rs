@@ -38,7 +38,8 @@ pub(super) struct Supervisor {
 
 impl Supervisor {
     pub fn new(session: Arc<Session>, task: Task) -> Self {
-        let (grace_revoked, overdue) = (CancellationToken::new(), CancellationToken::new());
+        let grace_revoked = CancellationToken::new();
+        let overdue = CancellationToken::new();
         Self { session, task, renewal_requested: Notify::new(), grace_revoked, overdue }
     }
 
@@ -136,7 +137,9 @@ impl Supervisor {
     }
 
     async fn relay_stop_requests(&self) -> Infallible {
-        let (mut stops, key, mut known) = (self.session.stops.subscribe(), (self.task.id(), self.task.lease()), None);
+        let mut stops = self.session.stops.subscribe();
+        let key = (self.task.id(), self.task.lease());
+        let mut known = None;
         loop {
             let listed = stops.borrow_and_update().get(&key).copied();
             if let Some(request) = listed.filter(|_| listed != known) {

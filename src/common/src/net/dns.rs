@@ -168,7 +168,8 @@ mod tests {
     /// A resolver that returns scripted results. Each lookup blocks until the test sends its result.
     fn scripted() -> (Arc<Resolver>, mpsc::Sender<io::Result<Vec<SocketAddr>>>, Arc<AtomicUsize>) {
         let (say, answers) = mpsc::channel::<io::Result<Vec<SocketAddr>>>();
-        let (answers, lookup_count) = (Mutex::new(answers), Arc::new(AtomicUsize::new(0)));
+        let answers = Mutex::new(answers);
+        let lookup_count = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&lookup_count);
         let names = Resolver::new(move |_| {
             count.fetch_add(1, Ordering::SeqCst);

@@ -115,7 +115,8 @@ mod tests {
     #[test]
     fn lines_for_stalled_reader_are_dropped_and_reported_once() {
         let (mut reader, mut writer) = io::pipe().expect("a pipe");
-        let (mut lines, line) = (LineWriter::default(), [vec![b'x'; 999], b"\n".to_vec()].concat());
+        let mut lines = LineWriter::default();
+        let line = [vec![b'x'; 999], b"\n".to_vec()].concat();
         let mut put = |writer: &mut PipeWriter| (lines.write_or_drop(writer, &line), lines.untold);
         while put(&mut writer).1 < 3 {}
         let mut read = vec![0; 64 << 10];

@@ -23,7 +23,8 @@ fn load(directory: &Path, port: &str) -> Result<Credentials, TlsError> {
 fn each_port_has_certificate_from_separate_ca() {
     let place = Certificates::new(&[1, 2], now());
     let node = place.path("node1");
-    let (peer, api) = (load(&node, "peer").expect("valid"), load(&node, "api").expect("valid"));
+    let peer = load(&node, "peer").expect("valid");
+    let api = load(&node, "api").expect("valid");
     assert_eq!(peer.certificate.names, ["n1.peer.prod.raftq.internal"]);
     assert_eq!(api.certificate.names, ["n.example", "localhost", "127.0.0.1", "::1"]);
     assert_eq!((peer.certificate.ends - now()).div_ceil(DAY_S), 365);
@@ -38,7 +39,8 @@ fn each_port_has_certificate_from_separate_ca() {
 #[test]
 fn mismatched_files_are_rejected_by_name() {
     let place = Certificates::new(&[1, 2], now());
-    let (node, other) = (place.path("node1"), place.path("node2"));
+    let node = place.path("node1");
+    let other = place.path("node2");
     let broken = |name: &str, bytes: &[u8]| {
         let path = node.join(name);
         let whole = fs::read(&path).expect("there");
@@ -62,7 +64,8 @@ fn mismatched_files_are_rejected_by_name() {
 fn expiring_certificates_are_rejected_and_renewed() {
     let begun = now() - 300 * DAY_S;
     let place = Certificates::new(&[1], begun);
-    let (ca, node) = (place.path("ca"), place.path("node1"));
+    let ca = place.path("ca");
+    let node = place.path("node1");
     let files = PortFiles::in_directory(&node, "peer");
     let ended = Credentials::load(&files, begun + 366 * DAY_S).expect_err("a year is over");
     assert!(ended.to_string().contains("raftq certs renew"), "{ended}");
@@ -98,7 +101,8 @@ fn moved_node_warns_until_certificate_covers_new_host() {
     let (ports, mut reloader) = CertReloader::open(moved, 1, now()).expect("valid");
     assert_eq!(ports.host_without_certificate().as_deref(), Some("10.0.0.33"));
     let authorities = cert_dir::read_authorities(&place.path("ca")).expect("as written");
-    let (node, hosts) = (place.path("node1"), ["10.0.0.33".to_owned()]);
+    let node = place.path("node1");
+    let hosts = ["10.0.0.33".to_owned()];
     let renewed = cert_dir::renew_node(&node, &authorities, WithHosts(&hosts), now()).expect("renewed");
     assert_eq!(renewed, [node.join("api.pem")]);
     reloader.reload_if_changed(now());
@@ -176,9 +180,11 @@ async fn between(dials: &TlsPort, accepts: &Arc<TlsPort>) -> (io::Result<PeerStr
 #[tokio::test]
 async fn peers_authenticate_by_certificate() {
     let place = Certificates::new(&[1, 2], now());
-    let (one, two) = (place.ports(1, PortTlsMode::Require), place.ports(2, PortTlsMode::Require));
+    let one = place.ports(1, PortTlsMode::Require);
+    let two = place.ports(2, PortTlsMode::Require);
     let (dialed, accepted) = between(&one.peer, &two.peer).await;
-    let (mut dialed, mut accepted) = (dialed.expect("trusted"), accepted.expect("trusted"));
+    let mut dialed = dialed.expect("trusted");
+    let mut accepted = accepted.expect("trusted");
     assert_eq!(dialed.facts.node, Some(2));
     assert_eq!(accepted.facts.node, Some(1));
     assert_eq!(accepted.stream.read_u8().await.expect("sent"), 0);
@@ -193,10 +199,12 @@ async fn peers_authenticate_by_certificate() {
 
 #[tokio::test]
 async fn foreign_ca_is_rejected_with_cause_on_both_sides() {
-    let (ours, theirs) = (Certificates::new(&[1], now()), Certificates::new(&[2], now()));
+    let ours = Certificates::new(&[1], now());
+    let theirs = Certificates::new(&[2], now());
     let (dialed, accepted) =
         between(&ours.ports(1, PortTlsMode::Require).peer, &theirs.ports(2, PortTlsMode::Require).peer).await;
-    let (dialed, accepted) = (dialed.expect_err("unknown").to_string(), accepted.expect_err("unknown").to_string());
+    let dialed = dialed.expect_err("unknown").to_string();
+    let accepted = accepted.expect_err("unknown").to_string();
     assert!(dialed.contains("not signed by any CA that is trusted here"), "{dialed}");
     assert!(accepted.contains("signed by a CA that it does not trust"), "{accepted}");
 }
@@ -210,7 +218,8 @@ async fn api_certificate_is_rejected_on_peer_port() {
         let pairs = authorities.sign_node(2, &[host.to_owned()], now()).expect("signed");
         let client = place.path(host);
         cert_dir::write_node(&client, &pairs, &authorities).expect("written");
-        let (node, names) = (load(&client, "peer").expect("valid"), PeerNamePattern::for_cluster("prod"));
+        let node = load(&client, "peer").expect("valid");
+        let names = PeerNamePattern::for_cluster("prod");
         let shown = Credentials { roots: node.roots, ..load(&client, "api").expect("valid") };
         let client = Some(peer::client_config(&shown, &names).expect("usable"));
         let port = TlsPort::new(port::PortConfig {
@@ -236,7 +245,8 @@ async fn tls_modes_interoperate_for_rolling_migration() {
         (PortTlsMode::Require, PortTlsMode::Optional, Some(true)),
         (PortTlsMode::Off, PortTlsMode::Require, None),
     ] {
-        let (one, two) = (place.ports(1, dials), place.ports(2, accepts));
+        let one = place.ports(1, dials);
+        let two = place.ports(2, accepts);
         let (dialed, accepted) = between(&one.peer, &two.peer).await;
         let accepted = accepted.expect("it is answered, if only by a refusal");
         let is_secure = accepted.stream.is_tls();
@@ -258,10 +268,12 @@ async fn empty_connection_is_not_counted_as_plaintext_peer() {
 
 #[test]
 fn reload_uses_new_files_once_they_match() {
-    let (place, other) = (Certificates::new(&[1], now() - DAY_S), Certificates::new(&[1], now()));
+    let place = Certificates::new(&[1], now() - DAY_S);
+    let other = Certificates::new(&[1], now());
     let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
     let in_use = || ports.certificates();
-    let (before, key) = (in_use(), place.path("node1/peer.key"));
+    let before = in_use();
+    let key = place.path("node1/peer.key");
     let own_key = fs::read(&key).expect("there");
 
     // A partial copy that later completes.
@@ -328,7 +340,8 @@ fn reloaded_settings_update_ports() {
 
 #[test]
 fn rejected_settings_keep_reload_failed() {
-    let (place, other) = (Certificates::new(&[1], now()), Certificates::new(&[2], now()));
+    let place = Certificates::new(&[1], now());
+    let other = Certificates::new(&[2], now());
     let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
     reloader.apply_settings(other.settings(2, PortTlsMode::Require), now());
     assert!(ports.has_reload_failed(), "they are of another node");
@@ -338,10 +351,12 @@ fn rejected_settings_keep_reload_failed() {
 
 #[tokio::test]
 async fn removing_ca_notifies_its_connections() {
-    let (place, other) = (Certificates::new(&[1], now()), Certificates::new(&[1], now()));
+    let place = Certificates::new(&[1], now());
+    let other = Certificates::new(&[1], now());
     let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
     let (dialed, accepted) = between(&place.ports(1, PortTlsMode::Require).peer, &ports.peer).await;
-    let (_open, accepted) = (dialed.expect("trusted"), accepted.expect("trusted"));
+    let _open = dialed.expect("trusted");
+    let accepted = accepted.expect("trusted");
     let mut changes = ports.peer.watch_config();
     reloader.apply_settings(other.settings(1, PortTlsMode::Require), now());
     // No notification follows the last change, so the change must be visible when it is announced.

@@ -136,7 +136,8 @@ fn oversized_log_drops_and_counts_oldest_lines() {
     let more = bench.state.job(JobId(1)).expect("the job is live").extras();
     assert_eq!(more.log_serial, 600);
     assert!(more.log_dropped > 80 && more.log_dropped < 110, "{} were dropped", more.log_dropped);
-    let (first, last) = (more.log_dropped + 1, more.log_serial);
+    let first = more.log_dropped + 1;
+    let last = more.log_serial;
     assert!(bench.rows.get(&RowKey::Log(JobId(1), first - 1)).is_none());
     assert!(matches!(bench.rows.get(&RowKey::Log(JobId(1), first)), Some(Row::Log(_))));
     assert!(matches!(bench.rows.get(&RowKey::Log(JobId(1), last)), Some(Row::Log(_))));

@@ -212,7 +212,8 @@ fn full_table_of_limit_groups_evicts_least_recently_used() {
 fn implicit_limit_groups_beyond_the_cap_are_accepted_and_evicted_when_unused_at_level_14() {
     let mut filled = BulkReplica::default();
     filled.state.set_level(FeatureLevel(14));
-    let (max, customer) = (limits::LIMIT_GROUPS_MAX, |number: usize| spec(&format!("limits=c{number}:1")));
+    let max = limits::LIMIT_GROUPS_MAX;
+    let customer = |number: usize| spec(&format!("limits=c{number}:1"));
     assert_eq!(filled.submit(0..max, customer), []);
     assert_eq!(filled.submit(max..max + 5, customer), []);
     assert_eq!(filled.run(Command::Limit { name: "set".into(), max: Some(3) }), CommandResponse::Done);
@@ -229,7 +230,8 @@ fn filling_a_shared_group_leaves_no_class_for_a_search_to_visit() {
     filled.state.set_level(FeatureLevel::NEWEST);
     assert_eq!(filled.submit(0..1_000, |number| spec(&format!("limits=c{number}:1,shared:1"))), []);
     let lots = |filled: &BulkReplica| {
-        let (lots, shared) = (&filled.state.ready.lots, Label::Limit("shared".into()));
+        let lots = &filled.state.ready.lots;
+        let shared = Label::Limit("shared".into());
         let root = lots.find(Label::Queue("default".into(), None), None).expect("the queue has ready jobs");
         (lots.starting_at(shared.clone()).take_while(|lot| lot.label == shared).count(), root.listing().is_some())
     };
@@ -307,7 +309,9 @@ fn new_worker_at_limit_is_rejected() {
 fn new_schedule_at_limit_is_rejected() {
     let mut filled = BulkReplica::default();
     let put = |name: String| {
-        let (missed, overlap, timing) = (Missed::Once, Overlap::Allow, Timing::Every { ms: 1_000 });
+        let missed = Missed::Once;
+        let overlap = Overlap::Allow;
+        let timing = Timing::Every { ms: 1_000 };
         let definition =
             Definition { timing, missed, overlap, whole_run: false, paused: None, spec: Arc::new(spec("")) };
         let definition = Box::new(definition);

@@ -188,8 +188,10 @@ fn lease_call_beyond_a_limit_is_rejected_by_name() {
         progress: Some(Json(text(progress))),
         checkpoint: Some(Json(text(checkpoint))),
     };
-    let (kind, line) = (limits::NAME_BYTES_MAX, limits::LOG_LINE_BYTES_MAX);
-    let (progress, checkpoint) = (limits::TEXT_BYTES_MAX, limits::CHECKPOINT_BYTES_MAX);
+    let kind = limits::NAME_BYTES_MAX;
+    let line = limits::LOG_LINE_BYTES_MAX;
+    let progress = limits::TEXT_BYTES_MAX;
+    let checkpoint = limits::CHECKPOINT_BYTES_MAX;
     assert_eq!(touch(kind, line, progress, checkpoint).check(), Ok(()));
     names(touch(kind + 1, line, 0, 0).check(), "log.type");
     names(touch(kind, line + 1, 0, 0).check(), "log.text");
@@ -317,7 +319,8 @@ fn reasons_beyond_hundred_evict_oldest() {
 /// The reasons that a child of the first job inherits.
 fn inherited_reasons(bench: &mut TestReplica) -> Vec<u32> {
     bench.apply("t", None, Command::Claim(claim("start=true")));
-    let (jobs, report) = (vec![Ok(Arc::new(spec("")))], Box::default());
+    let jobs = vec![Ok(Arc::new(spec("")))];
+    let report = Box::default();
     let action = LeaseAction::Success { result: None, jobs, atomic_children: true, report };
     let items = vec![LeaseItem { job: JobId(1), lease: bench.state.counters().last_lease, action }];
     bench.apply("t", None, Command::Leases { items, claim: None });

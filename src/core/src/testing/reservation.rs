@@ -72,7 +72,8 @@ fn starts_after(others: &[&str], spec: &str) -> u64 {
         day.work(|_| RUN_S)
     };
     more(&mut day);
-    let (job, since) = (day.submit(spec), day.now_s);
+    let job = day.submit(spec);
+    let since = day.now_s;
     while !more(&mut day).contains(&job) {
         assert!(day.now_s < 3600, "it never starts");
     }
@@ -106,7 +107,8 @@ fn large_job_starts_although_others_run_over_an_hour() {
     while day.held.len() < 4 {
         more(&mut day);
     }
-    let (large, since) = (day.submit("ram=24000"), day.now_s);
+    let large = day.submit("ram=24000");
+    let since = day.now_s;
     while !more(&mut day).contains(&large) {
         assert!(day.now_s - since < 5 * LONG_S, "it never starts");
     }

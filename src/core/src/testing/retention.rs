@@ -130,7 +130,8 @@ fn delete_job_that_an_edit_named_removes_its_name() {
 
 #[test]
 fn jobs_that_finish_every_millisecond_share_their_ticks() {
-    let (mut replica, mut ticks) = (MeteredReplica::new(FeatureLevel::NEWEST, 0, Some(0)), 0);
+    let mut replica = MeteredReplica::new(FeatureLevel::NEWEST, 0, Some(0));
+    let mut ticks = 0;
     for _ in 0..1_000 {
         replica.run_jobs(&spec(), 1);
         replica.replica.advance(1);
@@ -173,7 +174,8 @@ impl MeteredReplica {
     fn new(level: FeatureLevel, archive_after_ms: u64, delete_after_ms: Option<u64>) -> Self {
         let mut metered = Self { replica: TestReplica::default(), cost: Cost::default() };
         metered.replica.state.set_level(level);
-        let (archive_after_ms, delete_after_ms) = (Some(Some(archive_after_ms)), Some(delete_after_ms));
+        let archive_after_ms = Some(Some(archive_after_ms));
+        let delete_after_ms = Some(delete_after_ms);
         metered.apply(Command::Policy(PolicyChange { archive_after_ms, delete_after_ms, ..PolicyChange::default() }));
         metered
     }
@@ -202,7 +204,8 @@ impl MeteredReplica {
         self.apply(Command::Submit { jobs: vec![Ok(Arc::new(spec.clone())); count], atomic: false });
         let wanted = ClaimTarget::Queues(vec![spec.queue.clone()]);
         let claim = Claim { start: true, max: JOBS_PER_CLAIM as u32, ..Claim::of("worker", wanted) };
-        let (result, report) = (Some(Json("1".into())), Box::default());
+        let result = Some(Json("1".into()));
+        let report = Box::default();
         let success = LeaseAction::Success { result, jobs: Vec::new(), atomic_children: false, report };
         let mut items = Vec::new();
         while items.len() < count {

@@ -123,7 +123,9 @@ impl Script {
                 String::new()
             }
             "leader" => {
-                let (term, node, incarnation) = (number(args)?, number(args)?, number(args)?);
+                let term = number(args)?;
+                let node = number(args)?;
+                let incarnation = number(args)?;
                 self.bench.leader_term = LeaderTerm { term, node, incarnation };
                 String::new()
             }
@@ -134,7 +136,9 @@ impl Script {
             "group" => {
                 let counts =
                     self.bench.state.group(&self.bench.rows, &text(args)?, |_| true).unwrap_or_default().counts;
-                let (live, failed, outcome) = (counts.live(), counts.failures(), counts.outcome());
+                let live = counts.live();
+                let failed = counts.failures();
+                let outcome = counts.outcome();
                 format!(
                     "total {} live {live} failed {failed} on hold {} outcome {outcome:?}\n",
                     counts.total(),
@@ -216,7 +220,8 @@ impl Script {
 
     fn demand(&self, args: &mut ScriptArgs) -> ParseResult<String> {
         let names = |arg: Option<&Argument>| arg.map(|arg| arg.value.split(',').map(Arc::from).collect::<Vec<_>>());
-        let (queues, kinds) = (names(args.lookup("queues")), names(args.lookup("kinds")));
+        let queues = names(args.lookup("queues"));
+        let kinds = names(args.lookup("kinds"));
         let holders: Vec<_> = self.bench.state.busy_workers(&text(args).unwrap_or_default()).collect();
         let demand = self.bench.state.demand(queues.as_deref(), kinds.as_deref(), DemandPrecision::Rounded);
         let lines = demand.iter().map(|Demand { queue, limits, needs, jobs, work_s, .. }| {
@@ -292,7 +297,8 @@ impl Script {
             }
             "cancel" => Command::Cancel { ids: ids(args)?, how: how(args)?, reason },
             "kick-piece" => {
-                let (ids, next) = (ids(args)?, args.lookup_parse("next")?.map(JobId));
+                let ids = ids(args)?;
+                let next = args.lookup_parse("next")?.map(JobId);
                 let versions = args.lookup("versions").map(|versions| script_args::ids(&versions.value)).transpose()?;
                 let versions = versions.unwrap_or_default().into_iter().map(|id| Index(id.0)).collect();
                 Command::Chunk { command: Box::new(Command::Kick { ids: ids.clone() }), ids, versions, next }
@@ -323,7 +329,8 @@ impl Script {
             }
             "drain" => Command::Drain { drained: text(args)? == "on", reason },
             "pause" | "resume" => {
-                let (queue, paused) = (args.next_pos().map(|name| name.value.as_str().into()), name == "pause");
+                let queue = args.next_pos().map(|name| name.value.as_str().into());
+                let paused = name == "pause";
                 match args.lookup_parse("for")? {
                     Some(for_ms) => Command::PauseFor { queue, for_ms },
                     None => Command::Pause { queue, paused },
@@ -382,7 +389,8 @@ impl Script {
                 pid: args.lookup_parse("pid")?,
             },
             "touch" => {
-                let (progress, checkpoint) = (json(args.lookup("progress")), json(args.lookup("checkpoint")));
+                let progress = json(args.lookup("progress"));
+                let checkpoint = json(args.lookup("checkpoint"));
                 LeaseAction::Touch { log, log_seq, progress, checkpoint }
             }
             "success" => LeaseAction::Success {
@@ -486,7 +494,8 @@ fn settings(args: &mut ScriptArgs) -> ParseResult<PolicyChange> {
 
 fn worker(args: &mut ScriptArgs) -> ParseResult<WorkerChange> {
     let id: Arc<str> = text(args)?.as_str().into();
-    let (ttl_ms, is_pool) = (args.lookup_parse("ttl")?, args.lookup_parse("pool")?.unwrap_or(false));
+    let ttl_ms = args.lookup_parse("ttl")?;
+    let is_pool = args.lookup_parse("pool")?.unwrap_or(false);
     let queues = args.lookup("queues").map(|names| names.value.split(',').map(Arc::from).collect());
     let instance = args.lookup_parse("instance")?;
     let resources: Vec<&Argument> = args.rest_key();
@@ -494,7 +503,8 @@ fn worker(args: &mut ScriptArgs) -> ParseResult<WorkerChange> {
     for one in &resources {
         script_args::set_resource(&mut free, one.name(), &one.value)?;
     }
-    let (info, resources) = (Json("{}".into()), (!resources.is_empty()).then_some(free));
+    let info = Json("{}".into());
+    let resources = (!resources.is_empty()).then_some(free);
     Ok(match ttl_ms {
         Some(_) if instance.is_some() => {
             let capabilities = WorkerCapabilities { instance: instance.unwrap_or_default(), ..Default::default() };

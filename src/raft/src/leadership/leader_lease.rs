@@ -58,7 +58,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn lease_end_after_suspend_uses_earlier_sample() {
-        let (lease, clock) = (LeaderLeaseClock::default(), Clock::manual(0));
+        let lease = LeaderLeaseClock::default();
+        let clock = Clock::manual(0);
         lease.sample(&clock);
         let sent_at = Instant::now();
         tokio::time::advance(std::time::Duration::from_millis(1)).await;
@@ -72,7 +73,8 @@ mod tests {
     /// Commands can run for up to an hour after the last acknowledgment.
     #[test]
     fn old_instant_can_still_be_converted_after_many_samples() {
-        let (lease, clock) = (LeaderLeaseClock::default(), Clock::manual(0));
+        let lease = LeaderLeaseClock::default();
+        let clock = Clock::manual(0);
         lease.sample(&clock);
         let sent_at = Instant::now();
         (0..SAMPLES_MAX * 10).for_each(|_| lease.sample(&clock));
@@ -81,7 +83,8 @@ mod tests {
 
     #[test]
     fn lease_end_without_earlier_sample_is_unknown() {
-        let (lease, sent_at) = (LeaderLeaseClock::default(), Instant::now());
+        let lease = LeaderLeaseClock::default();
+        let sent_at = Instant::now();
         lease.sample(&Clock::manual(0));
         assert_eq!(lease.to_boot_ms(sent_at), None);
     }

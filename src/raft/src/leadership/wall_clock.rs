@@ -189,7 +189,8 @@ mod tests {
     fn timestamps_decrease_only_after_clock_is_set_or_settled() {
         let known = compared(&ClockConsensus::default(), &[Some(0)], 0);
         let set = compared(&known, &[Some(-HOUR)], 0);
-        let (last, settled) = (900_000, SETTLING_TIME);
+        let last = 900_000;
+        let settled = SETTLING_TIME;
         for (now, uptime, expect) in [
             (900_007, Duration::ZERO, 900_007),
             (880_000, settled, 900_000),

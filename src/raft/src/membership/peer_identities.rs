@@ -53,7 +53,9 @@ mod tests {
     use crate::storage::DiskId;
 
     fn member(node: u64, timers: Timers) -> (u64, ProcessIdentity) {
-        let (disk, api, peer) = (DiskId(node.into()), String::new(), String::new());
+        let disk = DiskId(node.into());
+        let api = String::new();
+        let peer = String::new();
         (node, ProcessIdentity { node, disk, cluster: None, process: node, api, peer, timers, files_left: None })
     }
 

@@ -244,7 +244,8 @@ mod tests {
 
     #[test]
     fn vote_keeps_the_released_bytes() {
-        let (vote, last_log_id) = (Vote::new(8, 3), Some(log_id(6)));
+        let vote = Vote::new(8, 3);
+        let last_log_id = Some(log_id(6));
         let request = VoteRequest { vote, last_log_id, is_transfer: true };
         let convert = |request: VoteRequest| request.for_voter(Vote::new_committed(7, 2)).into();
         assert_released_through(request, "010803000107020601", convert);

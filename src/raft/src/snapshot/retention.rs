@@ -63,9 +63,11 @@ mod tests {
 
     #[test]
     fn lowest_includes_active_and_recent_transfers() {
-        let (all, now) = (LogRetention::default(), Instant::now());
+        let all = LogRetention::default();
+        let now = Instant::now();
         assert_eq!(all.lowest(now), None);
-        let (one, other) = (all.add(7), all.add(9));
+        let one = all.add(7);
+        let other = all.add(9);
         assert_eq!(all.lowest(now), Some(7));
         drop(one);
         assert_eq!(all.lowest(now), Some(7));

@@ -178,7 +178,8 @@ mod tests {
 
     #[tokio::test]
     async fn unread_chunks_do_not_block_shutdown() {
-        let (tasks, stopping) = (TaskTracker::new(), CancellationToken::new());
+        let tasks = TaskTracker::new();
+        let stopping = CancellationToken::new();
         let mut sent = Box::pin(chunks(tasks.clone(), stopping.clone(), STALL_TIMEOUT, |out| {
             (0..2 * BUFFERED_CHUNKS * CHUNK_BYTES / 1000).try_for_each(|_| out.write_all(&[0; 1000]))
         }));

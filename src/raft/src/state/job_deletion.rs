@@ -83,7 +83,8 @@ mod tests {
         let one = [RowKey::Live, RowKey::Ended, RowKey::Archived, RowKey::Spec];
         let rare = [RowKey::Checkpoint, RowKey::Progress, RowKey::Dependencies, RowKey::Counts];
         let many = (0..3).flat_map(|n| {
-            let (result, attempt) = (RowKey::Result(job, n), RowKey::Attempt(job, n, n));
+            let result = RowKey::Result(job, n);
+            let attempt = RowKey::Attempt(job, n, n);
             [result, attempt, RowKey::Log(job, n.into()), RowKey::Reason(job, n), RowKey::WasHeldBy(job, n.into())]
         });
         one.into_iter().chain(rare).map(|kind| kind(job)).chain(many).collect()
@@ -98,7 +99,8 @@ mod tests {
         for gone in [alone, few, many, ranges, (67..=1_020).collect(), (1..=1_100).collect()] {
             let directory = tempfile::tempdir().expect("a directory");
             let store = Store::open(directory.path(), FAMILIES).expect("opens");
-            let (mut batch, mut retained) = (Batch::new(), std::collections::BTreeSet::new());
+            let mut batch = Batch::new();
+            let mut retained = std::collections::BTreeSet::new();
             for job in (1..=7).chain(66..=71).chain(130..=140).chain(998..=1_005) {
                 // Some jobs have only the row that every job has.
                 let keys = of_one_job(JobId(job));

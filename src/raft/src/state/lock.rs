@@ -101,7 +101,8 @@ mod tests {
         let mut writer = lock.write();
         let (started, starts) = mpsc::channel();
         let reader = |_| {
-            let (lock, started) = (Arc::clone(&lock), started.clone());
+            let lock = Arc::clone(&lock);
+            let started = started.clone();
             runtime.spawn(async move {
                 started.send(()).expect("the test waits");
                 lock.admit().await;

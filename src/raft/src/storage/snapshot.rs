@@ -229,7 +229,8 @@ mod tests {
         store.flush().expect("flushes");
         drop(store);
 
-        let (store, mut rows) = (open(), 0);
+        let store = open();
+        let mut rows = 0;
         let before = store.usage().cache_bytes;
         let mut count = |_: &[u8], _: &[u8]| {
             rows += 1;

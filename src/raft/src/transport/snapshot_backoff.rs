@@ -39,7 +39,8 @@ mod tests {
 
     #[test]
     fn delay_after_repeated_failures_doubles_up_to_the_limit() {
-        let (mut backoff, now) = (SnapshotBackoff::default(), Instant::now());
+        let mut backoff = SnapshotBackoff::default();
+        let now = Instant::now();
         assert!(backoff.check(now).is_ok());
         let delays = [1_000, 1, 1_000, 1_000, 1_000].map(|mib| backoff.record_failure(mib << 20, now).as_secs());
         assert_eq!(delays, [20, 40, 80, 120, 120]);

@@ -68,7 +68,8 @@ mod tests {
     #[test]
     fn gap_is_backfilled_from_other_members() {
         let data = tempfile::tempdir().expect("a directory");
-        let (own, other) = (History::open(data.path(), 0), History::open(data.path(), 0));
+        let own = History::open(data.path(), 0);
+        let other = History::open(data.path(), 0);
         let add = |history: &History, steps: &[u64], submitted: u64| {
             let point = |step: &u64| HistoryPoint { at: step * STEP_MS + 5, submitted, ..HistoryPoint::default() };
             steps.iter().map(point).for_each(|point| history.add(point));

@@ -306,7 +306,8 @@ texts!(ClusterLimit {
 fn placeholder_values<'a>(template: &str, text: &'a str) -> Option<Vec<&'a str>> {
     let mut fixed = template.split(['{', '}']).step_by(2);
     let mut rest = text.strip_prefix(fixed.next()?)?;
-    let (mut fixed, mut values) = (fixed.peekable(), Vec::new());
+    let mut fixed = fixed.peekable();
+    let mut values = Vec::new();
     while let Some(separator) = fixed.next() {
         let is_last = fixed.peek().is_none();
         let (value, after) = if is_last { (rest.strip_suffix(separator)?, "") } else { rest.split_once(separator)? };

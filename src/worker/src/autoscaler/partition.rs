@@ -145,7 +145,8 @@ mod tests {
 
     fn partition(name: &str, cores: u64, ram_gb: u64, hours: Option<u64>) -> Partition {
         let is_default = name == "short";
-        let (ram_mb, time_s) = (Some(ram_gb * 1024), hours.map(|hours| hours * 3600));
+        let ram_mb = Some(ram_gb * 1024);
+        let time_s = hours.map(|hours| hours * 3600);
         Partition {
             name: name.into(),
             is_default,

@@ -178,7 +178,8 @@ mod tests {
 
     #[test]
     fn workers_that_exit_immediately_trigger_backoff() {
-        let (mut state, size) = (ControllerState::default(), WorkerSize::default());
+        let mut state = ControllerState::default();
+        let size = WorkerSize::default();
         (0..9).for_each(|_| state.record_submission(size, 0, Ok(0)));
         (1..FAILED_SUBMISSIONS_MAX).for_each(|_| state.record_submission(size, 0, Ok(1)));
         assert!(!state.is_backing_off(size));
@@ -199,7 +200,8 @@ mod tests {
 
     #[test]
     fn pending_workers_do_not_trigger_backoff() {
-        let (mut state, size) = (ControllerState::default(), WorkerSize::default());
+        let mut state = ControllerState::default();
+        let size = WorkerSize::default();
         for before in 0..9 {
             state.record_submission(size, before, Ok(1));
             state.record_existing(&existing(size, before + 1, 0));
@@ -216,7 +218,8 @@ mod tests {
     #[test]
     fn partition_that_rejects_user_falls_back_to_next() {
         let one = |name: &str, is_default| Partition { name: name.into(), is_default, ..Partition::default() };
-        let (mut state, size) = (ControllerState::default(), WorkerSize::default());
+        let mut state = ControllerState::default();
+        let size = WorkerSize::default();
         state.set_partitions(vec![one("open", false), one("closed", true), one("closed", true)]);
         let place = |state: &ControllerState| state.allocation_for(size, &request()).map(|chosen| chosen.partition);
         assert_eq!(place(&state).as_deref(), Some("closed"));
@@ -247,7 +250,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn refused_time_limit_is_halved_while_the_jobs_fit() {
         for (size, expected) in [("c1m1024t0", &[720, 360, 180, 90, 45, 23, 12, 10][..]), ("c1m1024t30", &[63, 33])] {
-            let (mut state, size) = (ControllerState::default(), size.parse().expect("a size"));
+            let mut state = ControllerState::default();
+            let size = size.parse().expect("a size");
             let partitions = vec![Partition { name: "lab".into(), ..Partition::default() }];
             state.set_partitions(partitions.clone());
             let mut minutes = Vec::new();

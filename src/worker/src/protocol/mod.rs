@@ -259,7 +259,8 @@ mod tests {
         let mut written = Vec::new();
         (1..=3).for_each(|lease| encode(&extend(lease), &mut written));
         for chunk in 1..written.len() {
-            let (mut inbox, mut leases) = (Vec::new(), Vec::new());
+            let mut inbox = Vec::new();
+            let mut leases = Vec::new();
             for bytes in written.chunks(chunk) {
                 inbox.extend_from_slice(bytes);
                 let messages: Vec<ToSupervisor> = decode(&mut inbox).unwrap();

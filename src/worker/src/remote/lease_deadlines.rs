@@ -86,7 +86,8 @@ mod tests {
 
     #[test]
     fn lease_renews_each_third_and_command_deadline_is_earlier() {
-        let (lease, at) = (LeaseId(1), Boottime::from_ms);
+        let lease = LeaseId(1);
+        let at = Boottime::from_ms;
         let mut renewals = LeaseRenewals::default();
         assert_eq!(renewals.insert(lease, 60_000, at(0)), at(58_500));
         assert_eq!(renewals.take_due(at(19_999)), []);

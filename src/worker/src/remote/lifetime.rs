@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn long_grace_period_begins_early_but_leaves_half_of_the_time() {
-        let (now, seconds) = (Instant::now(), Duration::from_secs);
+        let now = Instant::now();
+        let seconds = Duration::from_secs;
         let mut lifetime = Lifetime::new(Some(now + seconds(100)));
         for (lease, grace) in [(1, 5), (2, 30), (3, 500)] {
             lifetime.record_start(LeaseId(lease), seconds(grace), now);

@@ -217,7 +217,8 @@ mod tests {
         let living = ScratchRoot::create_in(all.path()).expect("makes one");
         let gone = left_behind(all.path());
         fs::create_dir(gone.join("slot-0")).expect("new");
-        let (unlocked, others) = (make("raftq-worker-17"), make("somebody-else"));
+        let unlocked = make("raftq-worker-17");
+        let others = make("somebody-else");
         fs::write(others.join(LOCK), "").expect("writes");
         let link = all.path().join("raftq-worker-18");
         std::os::unix::fs::symlink(elsewhere.path(), &link).expect("new");
@@ -249,7 +250,8 @@ mod tests {
     #[test]
     fn files_of_older_version_are_removed_after_it_exits() {
         let all = tempfile::tempdir().expect("a directory");
-        let (slot, other) = (all.path().join("slot-0"), all.path().join("other"));
+        let slot = all.path().join("slot-0");
+        let other = all.path().join("other");
         fs::create_dir_all(&slot).expect("new");
         fs::write(&other, "").expect("writes");
         let running = File::open(all.path()).expect("there");

@@ -409,7 +409,8 @@ mod tests {
         assert!(event_loop.outputs.has_unsent() && !event_loop.polls_output_writes);
         assert!(event_loop.poll_timeout().is_some(), "it is tried again");
 
-        let (mut left, mut chunk) = (HEADER_BYTES + bytes.len(), vec![0; 1 << 20]);
+        let mut left = HEADER_BYTES + bytes.len();
+        let mut chunk = vec![0; 1 << 20];
         while left > 0 {
             left -= files.read(&mut chunk).expect("the rest comes");
             event_loop.flush().expect("commands go on");

@@ -271,7 +271,9 @@ mod tests {
     /// A process that cannot be attributed to a single job is killed as a stray.
     #[test]
     fn unidentified_orphan_belongs_to_only_job_of_its_user() {
-        let (etl, web, nobody) = (1001, 1002, 1003);
+        let etl = 1001;
+        let web = 1002;
+        let nobody = 1003;
         let jobs = [(etl, 7), (web, 8), (web, 9)];
         let lease_of = |user| only_lease_of(user, jobs.into_iter());
         assert_eq!([lease_of(etl), lease_of(web), lease_of(nobody)], [Some(7), None, None]);

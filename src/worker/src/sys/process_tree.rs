@@ -249,7 +249,8 @@ mod tests {
     #[test]
     fn proportional_bytes_do_not_exceed_resident_bytes() {
         let own = [process_of(std::process::id() as i32)];
-        let (exact, quick) = (proportional_bytes(&own), approximate_memory(&own).bytes);
+        let exact = proportional_bytes(&own);
+        let quick = approximate_memory(&own).bytes;
         // Other threads of these tests change the memory in between.
         assert!(exact > 0 && exact <= quick + (64 << 20), "{exact} of {quick}");
     }

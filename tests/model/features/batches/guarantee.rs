@@ -62,7 +62,9 @@ fn success_callback_after_random_commands_runs_only_if_awaited_jobs_succeeded() 
     for_each_seed(16, |seed| {
         let (mut replica, ann, bob) = two_users(Role::Submit, "default");
         replica.accept(delete_after(1_000));
-        let (random, jobs, callbacks) = (StdRng::seed_from_u64(seed), BTreeMap::new(), BTreeMap::new());
+        let random = StdRng::seed_from_u64(seed);
+        let jobs = BTreeMap::new();
+        let callbacks = BTreeMap::new();
         let batches = [(0, false); 2];
         let mut run = Run { replica, users: [ann, bob], random, jobs, callbacks, batches, succeeded_callbacks: 0 };
         (0..2).for_each(|user| run.submit_member(user));
@@ -140,7 +142,8 @@ impl Run {
     }
 
     fn submit_for(&mut self, other: JobId, origin: Origin) {
-        let (tracked, groups) = (self.jobs[&other], self.replica.spec(other).expect("the job exists").groups.clone());
+        let tracked = self.jobs[&other];
+        let groups = self.replica.spec(other).expect("the job exists").groups.clone();
         let groups = if origin == Origin::Rerun(other) { groups } else { member().groups };
         let id =
             submit(&mut self.replica, &self.users[tracked.user], Spec { origin: Some(origin), groups, ..member() });

@@ -34,7 +34,8 @@ fn rerun_member_of_any_status_repeatedly_leaves_one_current_job() {
         replica.run_to_success(second);
         assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Queued; 2]);
         assert_eq!(replica.results(Some(callbacks[0])), [other, second]);
-        assert_eq!((replica.counts().total(), replica.counts().succeeded), (2, 2));
+        assert_eq!(replica.counts().total(), 2);
+        assert_eq!(replica.counts().succeeded, 2);
     }
 }
 
@@ -46,7 +47,8 @@ fn retry_replaced_job_leaves_its_successor_current() {
     let copy = replica.rerun(original, member());
     replica.accept(Command::Kick { ids: vec![original] });
     replica.run_to_success(original);
-    assert_eq!((replica.results(None), replica.counts().outcome()), (vec![copy], None));
+    assert_eq!(replica.results(None), vec![copy]);
+    assert_eq!(replica.counts().outcome(), None);
 }
 
 #[test]
@@ -60,7 +62,8 @@ fn resubmit_key_after_rerun_finds_the_rerun_unless_it_failed() {
     replica.run_to_failure(copy);
     let repair = replica.submit(once());
     replica.run_to_success(repair);
-    assert_eq!((replica.submit(once()), replica.results(None)), (repair, vec![repair]));
+    assert_eq!(replica.submit(once()), repair);
+    assert_eq!(replica.results(None), vec![repair]);
 }
 
 #[test]
@@ -131,8 +134,6 @@ fn replace_failed_row_makes_callback_wait_for_all_new_rows() {
     replica.run_to_success(corrected);
     assert_eq!(replica.status(on_success), Status::Blocked);
     replica.run_to_success(added);
-    assert_eq!(
-        (replica.status(on_success), replica.results(Some(on_success))),
-        (Status::Queued, vec![corrected, added])
-    );
+    assert_eq!(replica.status(on_success), Status::Queued);
+    assert_eq!(replica.results(Some(on_success)), vec![corrected, added]);
 }

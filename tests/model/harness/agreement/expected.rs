@@ -55,7 +55,8 @@ pub fn expected(model: &Model) -> Expected<'_> {
 }
 
 fn expect_job<'a>(rows: &mut Expected<'a>, job: &'a Job) {
-    let (id, is_final) = (job.id, job.status().is_final());
+    let id = job.id;
+    let is_final = job.status().is_final();
     let place = match (is_final, job.archived) {
         (false, _) => RowKey::Live(id),
         (true, false) => RowKey::Ended(id),
@@ -138,7 +139,8 @@ fn expect_ends(rows: &mut Expected<'_>, model: &Model) {
     let (mut minutes, mut ended): (BTreeMap<u64, u64>, BTreeMap<RowKey, u64>) = Default::default();
     for job in model.jobs.values() {
         let Some(end) = job.ended_at else { continue };
-        let (span, bit) = (job.id.0 / SPAN, 1 << (job.id.0 % SPAN));
+        let span = job.id.0 / SPAN;
+        let bit = 1 << (job.id.0 % SPAN);
         let by_end = if job.archived { RowKey::ArchivedAt(end, span) } else { RowKey::EndedAt(end, span) };
         if !model.inputs.spared.contains(&job.id) {
             *ended.entry(by_end).or_default() |= bit;

@@ -70,7 +70,8 @@ impl Pair {
         }
         let before = self.model.clone();
         let (requests, mine) = self.requests(seed);
-        let (clocks, leader_term) = (self.model.now, self.model.leader_term);
+        let clocks = self.model.now;
+        let leader_term = self.model.leader_term;
         let entry = QueueEntry { clocks, leader_term, requests };
         self.compare(&entry, before, mine)?;
         Ok(LogStep { level: FeatureLevel::NEWEST, restore_point, entry })
@@ -93,7 +94,8 @@ impl Pair {
         let (clocks, leader_term) = self.builder.begin(seed);
         self.index = Index(self.index.0 + 1);
         self.model.begin(self.index, clocks, leader_term);
-        let (mut requests, mut answers) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
+        let mut answers = Vec::new();
         for (key, step) in &seed.requests {
             let request = self.builder.request(&self.model, *key, step);
             let answer = self.model.request(&request);
@@ -177,7 +179,9 @@ impl Pair {
     /// Turns a panic of the core into an error, so that the trace is printed.
     fn apply_to_core(&mut self, entry: &QueueEntry) -> Result<ApplyResult, String> {
         let QueueEntry { clocks, leader_term, requests } = entry;
-        let (cluster, wall, node) = (clocks.cluster, clocks.wall, leader_term.node);
+        let cluster = clocks.cluster;
+        let wall = clocks.wall;
+        let node = leader_term.node;
         self.trace.push(format!(
             "entry {}: cluster {cluster}, wall {wall}, node {node}, term {}",
             self.index, leader_term.term
@@ -218,7 +222,8 @@ impl Pair {
             return Err(format!("{} answers to {} requests", applied.answers.len(), mine.len()));
         }
         for (number, (mine, theirs)) in mine.iter().zip(&applied.answers).enumerate() {
-            let (mine, theirs) = (plain(mine), plain(theirs));
+            let mine = plain(mine);
+            let theirs = plain(theirs);
             if mine != theirs {
                 return Err(format!("answer {number}: the model says {mine:?}, the core {theirs:?}"));
             }

@@ -54,7 +54,8 @@ pub fn same_views(model: &Model, core: &State) -> Result<(), String> {
         )?;
         same(&format!("what holds job {}", job.id), &model.held_by(job), &reasons)?;
     }
-    let (ended, pool) = (model.jobs.len() - live.len(), model.live().filter(|job| in_pool(job)).count());
+    let ended = model.jobs.len() - live.len();
+    let pool = model.live().filter(|job| in_pool(job)).count();
     same("ended jobs", &(ended as u64), &core.counters().ended)?;
     let archived = model.jobs.values().filter(|job| job.archived).count();
     same("archived jobs", &(archived as u64), &core.counters().archived)?;
@@ -185,7 +186,8 @@ pub fn same_memory(core: &State, store: &MemoryRows) -> Result<(), String> {
     if loaded.is_same(core) {
         return Ok(());
     }
-    let (memory, loaded) = (text(core), text(&loaded));
+    let memory = text(core);
+    let loaded = text(&loaded);
     let differs = memory.lines().zip(loaded.lines()).position(|(memory, loaded)| memory != loaded);
     let around =
         |text: &str| text.lines().skip(differs.unwrap_or(0).saturating_sub(12)).take(16).collect::<Vec<_>>().join("\n");

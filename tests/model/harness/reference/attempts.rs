@@ -139,7 +139,8 @@ impl Model {
     pub(super) fn record_without_lease(&mut self, id: JobId, op: usize, reason: &str, error: Option<&str>) {
         let ended_at = Some(self.now.wall);
         let job = self.job_mut(id);
-        let (fail_reason, error) = (Some(reason.into()), error.map(Into::into));
+        let fail_reason = Some(reason.into());
+        let error = error.map(Into::into);
         job.push_attempt(op, Attempt { ended_at, fail_reason, error, ..Attempt::default() });
     }
 

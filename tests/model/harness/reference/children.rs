@@ -90,7 +90,8 @@ impl Model {
         else {
             return;
         };
-        let (jobs, max) = (jobs.clone(), self.settings.live_jobs_max);
+        let jobs = jobs.clone();
+        let max = self.settings.live_jobs_max;
         // To avoid submitting jobs one at a time, wait until a tenth of the capacity or 256 places are free.
         if live + (jobs.len() as u64).min(256).min((max / 10).max(1)) <= max {
             self.submit_part(parent, op, &jobs, max.saturating_sub(live) as usize);

@@ -99,7 +99,8 @@ impl Model {
     }
 
     fn fill_slots(&mut self, claimant: &mut Claimant, slots: usize) -> Vec<ClaimGrant> {
-        let (idle, mut rivals) = (self.idle_capacity(&claimant.claim), self.rivals(&claimant.claim));
+        let idle = self.idle_capacity(&claimant.claim);
+        let mut rivals = self.rivals(&claimant.claim);
         let mut grants = Vec::new();
         while grants.len() < slots
             && !claimant.is_full()
@@ -115,11 +116,13 @@ impl Model {
     /// With `largest_first`, a job that uses more than half of the free GPUs comes first, then a job that uses more than
     /// a quarter, and so on. Cores and memory follow in the same way.
     pub(super) fn next_job(&self, claimant: &Claimant, promised: &[JobId]) -> Option<&Job> {
-        let (capacity, drain) = (&claimant.capacity, self.drain(claimant, promised));
+        let capacity = &claimant.capacity;
+        let drain = self.drain(claimant, promised);
         let mut jobs = self.eligible(&claimant.claim, capacity, promised);
         jobs.retain(|job| drain.as_ref().is_none_or(|drain| self.drain_admits(drain, capacity, job)));
         let exceeds = |job: &Job, (is_gpus, share): (bool, u64)| {
-            let (needs, free) = (self.needs(job), capacity.free);
+            let needs = self.needs(job);
+            let free = capacity.free;
             if is_gpus {
                 return job.spec.resources.get(GPU).is_some_and(|it| *it > capacity.named.largest_request(GPU) / share);
             }
@@ -180,7 +183,8 @@ impl Model {
     }
 
     pub(super) fn fits(&self, capacity: &Capacity, job: &Job) -> bool {
-        let (needs, free) = (self.needs(job), capacity.free);
+        let needs = self.needs(job);
+        let free = capacity.free;
         let within = |need: u64, free: Option<u64>| free.is_none_or(|free| need <= free);
         within(needs.cores_milli.into(), free.cores_milli)
             && within(needs.ram_mb, free.ram_mb)
@@ -214,7 +218,8 @@ impl Model {
     fn grant(&mut self, claimant: &mut Claimant, id: JobId) -> ClaimGrant {
         self.last_lease = LeaseId(self.last_lease.0 + 1);
         self.end_turn(id, claimant);
-        let (job, claim) = (&self.jobs[&id], &claimant.claim);
+        let job = &self.jobs[&id];
+        let claim = &claimant.claim;
         claimant.capacity.take(&self.needs(job), &job.spec.resources);
         claimant.granted_bytes += job.spec.bytes() + job.output_bytes();
         let length_ms = claim.lease_ms.unwrap_or(job.spec.policy.lease_ms);

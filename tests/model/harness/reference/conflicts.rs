@@ -126,7 +126,8 @@ impl Model {
 
     /// Gives a waiting job a spec whose start time is measured from now.
     fn respecify(&mut self, id: JobId, spec: Spec) -> Result<(), Refusal> {
-        let (start, now) = (self.start_time(spec.when), self.now.cluster);
+        let start = self.start_time(spec.when);
+        let now = self.now.cluster;
         if spec != *self.jobs[&id].spec {
             self.edit(id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false)?;
             self.check_changed_jobs();

@@ -45,7 +45,8 @@ impl Dependency {
 
     /// Returns the message for a failed dependency, with the job, its status and the required statuses.
     fn mismatch(&self) -> Option<String> {
-        let (accepted, outcome) = (self.accepted(), self.outcome?);
+        let accepted = self.accepted();
+        let outcome = self.outcome?;
         let all = [(accepted.success, "success"), (accepted.error, "error"), (accepted.canceled, "canceled")];
         let required: Vec<&str> = all.into_iter().filter(|(accepts, _)| *accepts).map(|(_, name)| name).collect();
         Some(format!("job {} ended as {}, required was {}", self.on, outcome.name(), required.join(" or ")))

@@ -61,7 +61,8 @@ impl Model {
     fn is_safe_to_move(&self, job: &Job, failure: &Failure<'_>) -> bool {
         let never_ran = matches!(failure.reason, "cwd_missing" | "env_invalid" | "start_failed")
             || failure.report.facts.process_started == Some(false);
-        let (policy, ran_ms) = (&job.spec.policy, self.ran_ms(job, failure.report));
+        let policy = &job.spec.policy;
+        let ran_ms = self.ran_ms(job, failure.report);
         let is_quick = ran_ms <= STARTUP_MS && policy.no_retry_after_ms.is_none_or(|max_ms| ran_ms <= max_ms);
         never_ran || (policy.rerun_on_loss && is_quick)
     }

@@ -229,12 +229,14 @@ impl Model {
     /// Records that this entry changed the job. Updates the version and time, and sets `ended_at` if and only if the
     /// job has finished.
     pub(super) fn changed(&mut self, id: JobId) {
-        let (index, wall) = (self.index, self.now.wall);
+        let index = self.index;
+        let wall = self.now.wall;
         let job = self.jobs.get_mut(&id).expect("only jobs that exist change");
         job.end_if_superseded();
         job.version = index;
         job.changed_at = wall;
-        let (status, spec) = (job.status(), job.spec.clone());
+        let status = job.status();
+        let spec = job.spec.clone();
         let has_successor = job.replaced_by.or(job.superseded_by).is_some();
         if !status.is_final() {
             job.ended_at = None;

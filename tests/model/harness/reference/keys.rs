@@ -70,7 +70,8 @@ impl Model {
         if let Err(refusal) = allow(wrong_key(key)) {
             return CommandResponse::Refused(refusal);
         }
-        let (id, now) = ((self.principal.clone(), key.name.clone()), self.now.cluster);
+        let id = (self.principal.clone(), key.name.clone());
+        let now = self.now.cluster;
         if let Some(name) = self.keys.get_mut(&id) {
             if key.number < name.oldest() {
                 return CommandResponse::Refused(Refusal::KeyExpired { oldest: name.oldest() });

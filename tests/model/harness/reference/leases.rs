@@ -53,7 +53,8 @@ impl Model {
         if removes && self.removed.get(&item.lease) == Some(&item.job) {
             return Ok(LeaseState::default());
         }
-        let (id, job) = (item.job, self.job(item.job)?);
+        let id = item.job;
+        let job = self.job(item.job)?;
         match job.held() {
             Some((op, lease)) if lease.id == item.lease => {
                 let lease = lease.clone();

@@ -84,7 +84,8 @@ impl Model {
     /// A job can define a group, but never changes a defined group.
     pub(super) fn create_limits(&mut self, spec: &Spec) {
         for (name, max) in &spec.limits {
-            let (group, rate) = (self.limits.entry(name.clone()).or_default(), spec.rates.get(name).copied());
+            let group = self.limits.entry(name.clone()).or_default();
+            let rate = spec.rates.get(name).copied();
             match (group.is_defined(), max.is_some() || rate.is_some()) {
                 (false, true) => (group.max, group.rate, group.is_implicit) = (*max, rate, true),
                 (true, false) => group.is_implicit = false,

@@ -38,7 +38,8 @@ impl Model {
 
     /// Called for each change of a job.
     pub(super) fn note_job(&mut self, id: JobId) {
-        let (status, rule) = (self.jobs[&id].status(), self.jobs[&id].spec.policy.on_failure.clone());
+        let status = self.jobs[&id].status();
+        let rule = self.jobs[&id].spec.policy.on_failure.clone();
         let was = self.failures.statuses.insert(id, status);
         if was != Some(status) && matches!(status, Status::Buried | Status::Error) {
             // A job that an operator put on hold has not failed.

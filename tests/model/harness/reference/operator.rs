@@ -26,7 +26,8 @@ use super::{
 impl Model {
     /// Jobs that are kicked together run in dependency order, so each job is kicked after its dependencies.
     pub(super) fn kick_all(&mut self, ids: &[JobId]) -> CommandResponse {
-        let (together, mut order) = (ids.iter().copied().collect::<BTreeSet<_>>(), Vec::new());
+        let together = ids.iter().copied().collect::<BTreeSet<_>>();
+        let mut order = Vec::new();
         together.iter().for_each(|id| self.put_behind_awaited(*id, &together, &mut order));
         let CommandResponse::Jobs(results) = self.each(&order, Model::kick) else { panic!("it answers for each job") };
         let results: BTreeMap<JobId, _> = order.into_iter().zip(results).collect();
@@ -74,7 +75,9 @@ impl Model {
         if self.would_end_again(id) {
             return Err(conflict());
         }
-        let (depends, start, spec) = (self.refreshed_dependencies(id), self.start_after_kick(job), job.spec.clone());
+        let depends = self.refreshed_dependencies(id);
+        let start = self.start_after_kick(job);
+        let spec = job.spec.clone();
         if was_final || job.has_failed() {
             self.job_mut(id).deadlines_from = self.now.wall;
         }
@@ -242,7 +245,8 @@ impl Model {
         if edit.read_at.is_some_and(|version| version != job.version) {
             return Err(Refusal::Changed { id });
         }
-        let (spec, status) = (edit.spec.clone()?, job.status());
+        let spec = edit.spec.clone()?;
+        let status = job.status();
         if status.is_final() {
             return Err(Refusal::Finished { status });
         }
@@ -277,7 +281,8 @@ impl Model {
             let at = job.current();
             job.ops[at].start_failures = 0;
         }
-        let (submitted_by, parent) = (job.spec.submitted_by.clone(), job.spec.parent);
+        let submitted_by = job.spec.submitted_by.clone();
+        let parent = job.spec.parent;
         let tenant = spec.tenant.clone().or(job.spec.tenant.clone());
         let schedule = job.spec.schedule.clone();
         job.spec = Arc::new(Spec { submitted_by, parent, tenant, schedule, ..without_conflict_options(spec) });

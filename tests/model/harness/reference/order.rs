@@ -24,7 +24,8 @@ impl Job {
 
     /// Returns the properties by which a claim can distinguish jobs.
     pub(super) fn class(&self) -> impl Ord {
-        let (spec, policy) = (&self.spec, &self.spec.policy);
+        let spec = &self.spec;
+        let policy = &self.spec.policy;
         let needs = (spec.needs.unwrap_or_default(), self.raised, policy.needs_override, &policy.resource_group);
         let excluded = &self.wait.placement.excluded;
         let losses = (self.was_lost(), self.is_on_last_chance());
@@ -62,7 +63,9 @@ impl Model {
         if !self.fair_queues.contains(&job.spec.queue) {
             return;
         }
-        let (tenant, priority, granted) = (job.tenant(), job.priority(), self.profile(job));
+        let tenant = job.tenant();
+        let priority = job.priority();
+        let granted = self.profile(job);
         let turn = Turn { job: JobId(self.last_job.0 + 1), lease: self.last_lease };
         let peers = self.live().filter(|other| (other.tenant(), other.priority()) == (tenant.clone(), priority));
         let heads = peers.filter(|other| self.is_head(other));
@@ -92,7 +95,8 @@ impl Model {
         let fair = || self.live().filter(|job| self.fair_queues.contains(&job.spec.queue));
         let tenants: BTreeSet<Tenant> = fair().map(Job::tenant).collect();
         let uses = fair().flat_map(|job| job.limit_groups().into_iter().map(|name| (job.tenant(), name.clone())));
-        let (mut used, mut shared) = (BTreeSet::new(), BTreeSet::new());
+        let mut used = BTreeSet::new();
+        let mut shared = BTreeSet::new();
         for ((queue, _), name) in uses.collect::<BTreeSet<_>>() {
             let limit = (queue, name);
             if !used.insert(limit.clone()) || self.shared_limits.contains(&limit) {

@@ -60,7 +60,8 @@ impl Model {
             lists_queues: worker.is_pool() || !worker.queues.is_empty(),
         };
         // Until the leader's pool registers, it counts as a pool that does not report its resources.
-        let (leader, unknown_pool) = (pool_name(self.leader_term.node), Worker::unregistered_pool());
+        let leader = pool_name(self.leader_term.node);
+        let unknown_pool = Worker::unregistered_pool();
         let unregistered = (!self.workers.contains_key(&leader)).then_some((&leader, &unknown_pool));
         let known = self.workers.iter().chain(unregistered).filter(|(_, worker)| is_for(worker));
         let known = known.map(|(name, worker)| {

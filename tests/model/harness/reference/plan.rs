@@ -167,7 +167,8 @@ fn members(targets: &Targets) -> Vec<usize> {
 
 /// Whether a path of at least one step exists.
 fn reaches(edges: &[Vec<usize>], from: usize, to: usize) -> bool {
-    let (mut seen, mut next) = (BTreeSet::new(), edges[from].clone());
+    let mut seen = BTreeSet::new();
+    let mut next = edges[from].clone();
     while let Some(at) = next.pop() {
         if at == to {
             return true;

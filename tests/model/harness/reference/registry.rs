@@ -130,7 +130,8 @@ impl Model {
         }
         let same_process = before.as_ref().filter(|before| before.capabilities.instance == capabilities.instance);
         let failure_streak = same_process.and_then(|before| before.failure_streak.clone());
-        let (expires, seen_at) = (ttl_ms.map(|ms| self.now.cluster.after(ms)), self.now.wall);
+        let expires = ttl_ms.map(|ms| self.now.cluster.after(ms));
+        let seen_at = self.now.wall;
         let worker = Worker { expires, resources, capabilities, info, seen_at, queues, failure_streak };
         if let Some(before) = before.filter(|before| !before.offers_same_as(&worker)) {
             self.record_departure(before);

@@ -25,7 +25,8 @@ impl Model {
     pub(super) fn release(&mut self, id: JobId, cause: Option<ReleaseCause>, delay_ms: u64, reason: Option<&str>) {
         let job = &self.jobs[&id];
         let (op, lease) = job.held().expect("the job has a lease");
-        let (lease, is_canceling) = (&lease.clone(), job.ops[op].cancel_signal().is_some());
+        let lease = &lease.clone();
+        let is_canceling = job.ops[op].cancel_signal().is_some();
         let is_interruption = matches!(cause, None | Some(ReleaseCause::Interrupted));
         if is_interruption && job.has_timed_out() {
             return self.time_out(id, op, lease, LeaseEnd::Released);

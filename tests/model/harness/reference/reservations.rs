@@ -130,7 +130,9 @@ impl Model {
         held.sort_by_key(|held| (self.end(held).is_none(), self.end(held), held.held().map(|(_, lease)| lease.id)));
         let mut drain = Drain { job: job.id, blockers: 0, ready_at: None, spare: claimant.capacity.clone() };
         for held in held {
-            let (needs, used, spare) = (self.needs(job), self.needs(held), &drain.spare);
+            let needs = self.needs(job);
+            let used = self.needs(held);
+            let spare = &drain.spare;
             let lacks = |free: Option<u64>, need| free.is_some_and(|free| free < need);
             let mut shared = job.spec.resources.iter().filter(|(name, _)| held.spec.resources.contains_key(*name));
             if (used.cores_milli > 0 && lacks(spare.free.cores_milli, needs.cores_milli.into()))
@@ -153,7 +155,8 @@ impl Model {
         let is_due = |job: &&Job| self.precedes(job, next) && current.is_none_or(|current| job.priority() < current);
         let reserve = |job: &Job| {
             let Drain { blockers, ready_at, .. } = self.plan_drain(claimant, job).filter(|it| it.blockers > 0)?;
-            let (worker, until) = (Some(claimant.claim.worker.clone()), self.now.cluster.after(RESERVATION_MS));
+            let worker = Some(claimant.claim.worker.clone());
+            let until = self.now.cluster.after(RESERVATION_MS);
             Some((job.id, CapacityReservation { worker, until, ready_at, blockers }))
         };
         let on_worker = |job| self.active_reservation(job).filter(|it| it.worker.is_some());
@@ -284,7 +287,8 @@ impl Model {
     }
 
     fn end(&self, held: &Job) -> Option<WallMs> {
-        let (since, time_s) = (held.ops[held.current()].reserved_at?, self.needs(held).time_s);
+        let since = held.ops[held.current()].reserved_at?;
+        let time_s = self.needs(held).time_s;
         (time_s > 0).then(|| WallMs(since.0 + time_s * 1_000))
     }
 

@@ -69,7 +69,8 @@ impl Model {
         if old.is_some() && if_absent {
             return Err(conflict());
         }
-        let (now, by) = (self.now.wall, (&*self.principal).into());
+        let now = self.now.wall;
+        let by = (&*self.principal).into();
         let same_timing = old.filter(|old| old.definition.timing == definition.timing);
         let same_slots = same_timing.filter(|old| definition.paused.is_none_or(|paused| paused == old.paused));
         let schedule = Schedule {

@@ -53,7 +53,8 @@ impl Model {
     }
 
     pub(super) fn end_pauses(&mut self) {
-        let (before, now) = (self.paused.len(), self.now.cluster);
+        let before = self.paused.len();
+        let now = self.now.cluster;
         self.paused.retain(|_, end| end.is_none_or(|end| end > now));
         self.effects.settings |= self.paused.len() < before;
     }

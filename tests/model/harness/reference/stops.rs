@@ -34,7 +34,8 @@ impl Job {
 impl Model {
     /// The time limit counts from the moment that the op begins. A pool enforces its own limits.
     pub(super) fn start_time_limit(&mut self, id: JobId) {
-        let (now, job) = (self.now.cluster, self.job_mut(id));
+        let now = self.now.cluster;
+        let job = self.job_mut(id);
         let limit_ms = job.spec.policy.time_limits_ms.get(&(job.current() as u32)).copied();
         if let Some(lease) = job.lease_mut().filter(|lease| lease.leader_term.is_none() && !lease.prefetched) {
             lease.time_limit = limit_ms.map(|ms| TimeLimit::At(now.after(ms)));
@@ -44,7 +45,8 @@ impl Model {
     /// The first renewal that tells the holder to stop starts the grace period, and a kill ends that period. Later
     /// renewals are rejected.
     pub(super) fn admit_renewal(&mut self, id: JobId) -> Result<(), Refusal> {
-        let (now, job) = (self.now.cluster, self.job_mut(id));
+        let now = self.now.cluster;
+        let job = self.job_mut(id);
         let signal = job.ops[job.current()].cancel_signal();
         let grace_ms = job.spec.policy.grace_ms.unwrap_or(GRACE_MS);
         let Some(lease) = job.lease_mut().filter(|lease| lease.leader_term.is_none()) else { return Ok(()) };
@@ -66,7 +68,8 @@ impl Model {
     /// request is new.
     pub(super) fn recall(&mut self, id: JobId, flag: fn(&mut Lease) -> &mut bool, reason: Option<&str>) -> bool {
         let lease = self.job_mut(id).lease_mut().expect("a prefetched job has a lease");
-        let (is_new, lease) = (!std::mem::replace(flag(lease), true), lease.id);
+        let is_new = !std::mem::replace(flag(lease), true);
+        let lease = lease.id;
         if is_new {
             self.effects.recalls.push((id, lease));
             self.add_reason(id, reason);

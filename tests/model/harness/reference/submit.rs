@@ -79,7 +79,8 @@ impl Model {
     pub(super) fn submit_each(&mut self, plans: Vec<Result<Plan, Refusal>>, default: OnConflict) -> Vec<Verdict> {
         let ids = self.future_ids(&plans);
         let submit = |(plan, id): (Result<Plan, Refusal>, &Option<JobId>)| {
-            let (plan, id) = (plan?, id.expect("an accepted job has an ID"));
+            let plan = plan?;
+            let id = id.expect("an accepted job has an ID");
             Ok(Submitted { id, outcome: self.carry_out(plan, id, &ids, default)? })
         };
         plans.into_iter().zip(&ids).map(submit).collect()

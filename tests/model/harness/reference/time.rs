@@ -91,9 +91,11 @@ impl Model {
     /// Deletes the archived jobs that exceed the delete age, then deletes the other jobs that exceed both ages, and
     /// then archives the jobs that exceed the archive age. One tick does a limited amount, oldest first.
     fn apply_retention(&mut self) {
-        let (now, archive_after, delete_after) =
-            (self.now.wall.0, self.settings.archive_after_ms, self.settings.delete_after_ms);
-        let (mut due, mut recent) = (Vec::new(), 0);
+        let now = self.now.wall.0;
+        let archive_after = self.settings.archive_after_ms;
+        let delete_after = self.settings.delete_after_ms;
+        let mut due = Vec::new();
+        let mut recent = 0;
         for (job, end) in self.jobs.values().filter_map(|job| Some((job, job.ended_at?))) {
             let exceeds = |age: Option<u64>| age.is_some_and(|age| end.0.saturating_add(age) < now);
             let is_recent = (now / MINUTE_MS).checked_sub(end.0 / MINUTE_MS).is_some_and(|minutes| minutes <= 1);

@@ -57,7 +57,8 @@ fn wrong_priority(priority: Option<Priority>) -> Field {
 
 /// Returns the first policy, timing or placement field of a job that exceeds its limit.
 pub fn wrong_policy(spec: &Spec) -> Field {
-    let (policy, needs) = (&spec.policy, spec.needs.unwrap_or_default());
+    let policy = &spec.policy;
+    let needs = spec.needs.unwrap_or_default();
     let when = match spec.when {
         StartTime::Now => None,
         StartTime::Delay(ms) => more("delay_ms", ms, TEN_YEARS_MS),

@@ -53,7 +53,10 @@ pub fn for_selection(selection: &SelectorArgs) -> FailuresQuery {
         None => query.filter,
         Some(_) => SelectorArgs { filter: query.filter, ..SelectorArgs::default() }.and_filter(conditions).filter,
     };
-    let (queue, group, name, tenant) = (query.queue, query.group, query.name, query.tenant);
+    let queue = query.queue;
+    let group = query.group;
+    let name = query.name;
+    let tenant = query.tenant;
     FailuresQuery {
         queue,
         group,

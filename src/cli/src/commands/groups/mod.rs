@@ -91,7 +91,9 @@ async fn show(context: &CliContext, name: &str) -> Result<(), CliError> {
 
 async fn list(context: &CliContext, args: &GroupsArgs) -> Result<(), CliError> {
     let output = &context.output;
-    let (mut groups, mut raw_groups, mut after) = (Vec::new(), Vec::<Value>::new(), None);
+    let mut groups = Vec::new();
+    let mut raw_groups = Vec::<Value>::new();
+    let mut after = None;
     loop {
         let mut page = fetch_page(context, args, after).await?;
         after = page.typed.next.take();
@@ -123,7 +125,8 @@ async fn fetch_page(
     args: &GroupsArgs,
     after: Option<String>,
 ) -> Result<Decoded<GroupListResponse>, CliError> {
-    let (prefix, after) = (args.prefix.clone().unwrap_or_default(), after.unwrap_or_default());
+    let prefix = args.prefix.clone().unwrap_or_default();
+    let after = after.unwrap_or_default();
     let query = GroupListQuery { prefix, after, limit: Some(PAGE_MAX), active: args.active };
     context.request(ListGroups).query(&query).send_decoded().await
 }

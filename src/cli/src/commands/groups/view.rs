@@ -96,7 +96,8 @@ mod tests {
     #[test]
     fn render_list_on_narrow_terminal_shows_progress_and_failures() {
         let counts = GroupCountsView { waiting: 4, succeeded: 5, failed: 1, ..GroupCountsView::default() };
-        let (name, eta_ms) = ("render".to_owned(), Some(64_200));
+        let name = "render".to_owned();
+        let eta_ms = Some(64_200);
         let group = GroupView { name, total: 10, counts, progress: 0.6, eta_ms, ..GroupView::default() };
         assert_eq!(
             render_list(&[group], RenderContext { width: 80, color: false, now: 0 }),

@@ -177,7 +177,8 @@ mod tests {
 
     #[test]
     fn render_failure_uses_explanation_and_escapes_user_text() {
-        let (why, explanation) = (vec!["released text".to_owned()], vec!["error: \x1b[2J".to_owned()]);
+        let why = vec!["released text".to_owned()];
+        let explanation = vec!["error: \x1b[2J".to_owned()];
         let response = WhyResponse::from(raftq_api::WhyResponse { id: 17, why, explanation, ..Default::default() });
         assert_eq!(
             render("Job", &response, Some(JobState::Failed), RENDER_CONTEXT),

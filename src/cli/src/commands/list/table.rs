@@ -188,7 +188,8 @@ fn standard_columns(jobs: &[JobJson], render_context: RenderContext) -> Vec<Colu
         Column::new("DETAILS", ColumnWidth::Fill, jobs, |job| text(details(job, render_context.now))).if_nonempty();
     // The details matter more than the measurements, which are omitted first on a narrow terminal.
     let width = render_context.width.saturating_sub(if details.is_some() { DETAILS_WIDTH } else { 0 });
-    let (is_wide, has_time) = (width >= WIDE_LAYOUT_WIDTH, width >= TIME_LAYOUT_WIDTH);
+    let is_wide = width >= WIDE_LAYOUT_WIDTH;
+    let has_time = width >= TIME_LAYOUT_WIDTH;
     let when = |job: &JobJson| status_time(job).map(|at| relative_time(at, render_context.now)).unwrap_or_default();
     let params = Column::new("PARAMS", ColumnWidth::Fill, jobs, |job| text(job_text::params(job))).if_nonempty();
     // The jobs of a sweep differ in their parameters, which therefore replace the command if only one of them fits.
@@ -241,7 +242,8 @@ fn name(job: &JobRecord, width: usize) -> Option<String> {
 fn details(job: &JobJson, now: u64) -> Option<String> {
     match job.state() {
         Some(JobState::Failed | JobState::Retrying) => {
-            let (exit_code, signal) = (job.typed.exit_code.map(i64::from), job.typed.signal.map(i64::from));
+            let exit_code = job.typed.exit_code.map(i64::from);
+            let signal = job.typed.signal.map(i64::from);
             let cause = describe_failure(Some(job.typed.fail_reason.as_deref()?), exit_code, signal);
             let line = job.error_line.as_deref().filter(|line| signal.is_none() || !sentences::is_signal_report(line));
             Some(with_error_line(cause, line))

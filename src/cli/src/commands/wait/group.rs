@@ -150,6 +150,7 @@ async fn read_group(context: &CliContext, name: &str) -> Result<Option<GroupView
 fn describe_totals(group: &GroupView) -> String {
     let counts = Counts::of_members(&group.counts);
     let others = counts.describe(&[JobState::Failed, JobState::OnHold, JobState::Canceled, JobState::Waiting]);
-    let (jobs, separator) = (pluralize(group.total, "job"), if others.is_empty() { "" } else { ", " });
+    let jobs = pluralize(group.total, "job");
+    let separator = if others.is_empty() { "" } else { ", " };
     format!("group {} has {jobs}: {} succeeded{separator}{others}", group.name, counts.get(JobState::Succeeded))
 }

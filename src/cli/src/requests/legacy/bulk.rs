@@ -89,7 +89,8 @@ mod tests {
             let results = results_from_rejections(&[1, 2, 3], &counts);
             results.into_iter().map(|result| result.error.map(|error| error.code.to_string())).collect::<Vec<_>>()
         };
-        let (refused, unknown) = (Some("finished".to_owned()), Some("outcome_unknown".to_owned()));
+        let refused = Some("finished".to_owned());
+        let unknown = Some("outcome_unknown".to_owned());
         assert_eq!(codes(1), [None, refused.clone(), None]);
         assert_eq!(codes(2), [unknown.clone(), refused, unknown]);
     }

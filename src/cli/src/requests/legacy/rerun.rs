@@ -72,7 +72,8 @@ impl RerunBatch {
         if !self.taken.insert(id) {
             self.done.remove(&id);
         }
-        let (mut path, mut seen) = (vec![id], BTreeSet::new());
+        let mut path = vec![id];
+        let mut seen = BTreeSet::new();
         while let Some(next) = path.pop() {
             if self.done.contains_key(&next) {
                 continue;
@@ -128,8 +129,8 @@ impl RerunBatch {
         // A group also includes old buried jobs, so use the group only if there are too many jobs to list by ID.
         let names_all = self.dependencies(id).count() <= DEPENDS_MAX;
         let remap = |original: &Depends| {
-            let (named, is_group) =
-                (self.dependency_targets(id, &original.on), matches!(original.on, JobRef::Group(_)));
+            let named = self.dependency_targets(id, &original.on);
+            let is_group = matches!(original.on, JobRef::Group(_));
             if is_group && !names_all {
                 return Vec::from_iter((!named.is_empty()).then(|| original.clone()));
             }

@@ -74,6 +74,7 @@ mod tests {
             cache.insert(JobId(job), history(steps));
         }
         assert_eq!([1, 2, 3, 4].map(|job| cache.remove(JobId(job)).is_some()), [true, false, true, false]);
-        assert_eq!((cache.bytes, cache.by_age.len()), (0, 0));
+        assert_eq!(cache.bytes, 0);
+        assert_eq!(cache.by_age.len(), 0);
     }
 }

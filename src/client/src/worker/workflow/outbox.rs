@@ -187,7 +187,8 @@ mod tests {
             let (failure, interrupt) = rejection(&[children(1)], &ClientError::Refused(ErrorBody::new(code, "no")));
             failure.to_lease_call(interrupt)
         });
-        assert_eq!((full.outcome.as_deref(), full.retryable), (Some("failure"), None));
+        assert_eq!(full.outcome.as_deref(), Some("failure"));
+        assert_eq!(full.retryable, None);
         assert_eq!(canceling.cause, Some(ReleaseCause::Interrupted));
         assert_eq!(forbidden.retryable, Some(false));
     }

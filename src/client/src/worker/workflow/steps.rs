@@ -178,7 +178,8 @@ impl<'a> Step<'a> {
                 return Ok(StepOutput::default());
             }
             let is_new = !self.task.workflow().inspect(|run| run.is_stored(&self.name));
-            let (name, step_type) = (Arc::clone(&self.name), shape.step_type);
+            let name = Arc::clone(&self.name);
+            let step_type = shape.step_type;
             match is_new.then(define).transpose() {
                 Ok(wait) => self.open(shape, wait.map(|wait| StepSpec { name, step_type, ..wait })),
                 Err(error) => self.fail_job(&error.to_string()),

@@ -316,7 +316,8 @@ fn queue_operator_cannot_access_other_schedules_or_history() {
     let mut bench = bench();
     token(&mut bench, "cccccccc", &[Role::Operate], &["build"]);
     let put = |name: &str, queue: &str| {
-        let (timing, spec) = (Timing::Every { ms: 60_000 }, spec(queue).into());
+        let timing = Timing::Every { ms: 60_000 };
+        let spec = spec(queue).into();
         let definition = Definition {
             timing,
             missed: Missed::default(),

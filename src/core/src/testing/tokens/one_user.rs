@@ -132,7 +132,8 @@ fn fail(bench: &mut TestReplica, job: JobId) {
         panic!("it is claimed")
     };
     let lease = claimed[0].as_ref().expect("nobody holds it").lease;
-    let (fail_reason, report) = ("odd".into(), Box::default());
+    let fail_reason = "odd".into();
+    let report = Box::default();
     let action = LeaseAction::Failure { fail_reason, retryable: Some(false), delay_ms: None, report };
     apply_command(bench, Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None });
 }

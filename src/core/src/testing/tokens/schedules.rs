@@ -15,7 +15,8 @@ fn define(bench: &mut TestReplica, spec: Spec) {
 }
 
 fn put(bench: &mut TestReplica, name: &str, spec: Spec) {
-    let (timing, spec) = (Timing::Every { ms: 60_000 }, spec.into());
+    let timing = Timing::Every { ms: 60_000 };
+    let spec = spec.into();
     let definition = Definition {
         timing,
         missed: Missed::default(),
@@ -31,7 +32,8 @@ fn put(bench: &mut TestReplica, name: &str, spec: Spec) {
 /// Fires the schedule's first slot, as the leader does.
 fn take_slot(bench: &mut TestReplica) -> Option<SlotOutcome> {
     let version = bench.state.schedules().all()["hourly"].version;
-    let (now, later) = (WallMs(1_000_000), WallMs(1_060_000));
+    let now = WallMs(1_000_000);
+    let later = WallMs(1_060_000);
     let slot = DueSlot { at: now, text: "now".into(), missed: false };
     for (from, to, slot) in
         [(NextSlot::Unplanned, NextSlot::Slot(now), None), (NextSlot::Slot(now), NextSlot::Slot(later), Some(slot))]

@@ -59,7 +59,8 @@ fn fail_as_known(bench: &mut TestReplica, name: &str) {
     let claimed = by(bench, name, Command::Claim(Claim { start: true, ..Claim::of("known", wanted) }));
     let CommandResponse::Claimed(claimed) = claimed else { panic!("{claimed:?}") };
     let held = claimed[0].as_ref().expect("granted");
-    let (fail_reason, report) = (CWD_MISSING.into(), Box::default());
+    let fail_reason = CWD_MISSING.into();
+    let report = Box::default();
     let action = LeaseAction::Failure { fail_reason, retryable: None, delay_ms: None, report };
     let items = vec![LeaseItem { job: held.job, lease: held.lease, action }];
     by(bench, name, Command::Leases { items, claim: None });
@@ -75,7 +76,9 @@ fn worker_is_not_suspected_for_impersonated_claims() {
             token(&mut bench, worker, &[Role::Work], &["build"]);
         }
         for worker in ["known", "other"] {
-            let (id, info, queues) = (worker.into(), Json("{}".into()), vec!["build".into()]);
+            let id = worker.into();
+            let info = Json("{}".into());
+            let queues = vec!["build".into()];
             let serving = WorkerChange::Serving { id, info, ttl_ms: 60_000, resources: None, queues };
             assert_eq!(by(&mut bench, "wwwwwwww", Command::Worker(serving)), CommandResponse::Done);
         }
@@ -97,7 +100,8 @@ fn worker_is_not_counted_for_out_of_scope_queue() {
     token(&mut bench, "wwwwwwww", &[Role::Work], &["build"]);
     for (named, counts_for) in [(&["prod", "build"][..], "build"), (&["prod"], "")] {
         let queues = named.iter().map(|queue| Arc::from(*queue)).collect();
-        let (id, info) = ("w".into(), Json("{}".into()));
+        let id = "w".into();
+        let info = Json("{}".into());
         let serving = WorkerChange::Serving { id, info, ttl_ms: 60_000, resources: None, queues };
         assert_eq!(by(&mut bench, "wwwwwwww", Command::Worker(serving)), CommandResponse::Done);
         assert_eq!(bench.state.workers()["w"].more.queues, [Arc::<str>::from(counts_for)], "{named:?}");

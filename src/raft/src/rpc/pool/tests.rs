@@ -121,7 +121,8 @@ async fn moved_member_uses_new_address_until_unreachable() {
     let [old, new] = [TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.1:0").await]
         .map(|listener| listener.expect("listening"));
     let address = |listener: &TcpListener| listener.local_addr().expect("an address").to_string();
-    let (peers, disk) = (PeerPool::default(), DiskId(7));
+    let peers = PeerPool::default();
+    let disk = DiskId(7);
     let line = peers.link(&address(&old), ConnectionKind::Service);
     peers.override_address(disk, &address(&new));
     let peer = tokio::spawn(async move {

@@ -76,12 +76,14 @@ impl Model {
                     frame.release(below);
                 }
                 2 => {
-                    let (name, value) = (rng.random_range(0..3), rng.random());
+                    let name = rng.random_range(0..3);
+                    let value = rng.random();
                     frame.set_metadata(MetadataKey(name), &[value]);
                     self.notes.insert(name, value);
                 }
                 _ => {
-                    let (byte, length) = (rng.random(), rng.random_range(1..BLOCK));
+                    let byte = rng.random();
+                    let length = rng.random_range(1..BLOCK);
                     frame.record(self.next(), |bytes| bytes.extend(vec![byte; length]));
                     self.records.insert(self.next(), (byte, length));
                 }
@@ -120,7 +122,8 @@ impl JournalFixture {
 
     /// Creates a journal, writes `writes` random frames, and returns the model.
     fn written(&mut self, writes: usize) -> Model {
-        let (journal, mut model) = (self.open().expect("opens"), Model::default());
+        let journal = self.open().expect("opens");
+        let mut model = Model::default();
         for _ in 0..writes {
             journal.write(model.change(&mut self.rng)).expect("writes");
         }
@@ -148,7 +151,8 @@ impl JournalFixture {
 fn journal_matches_model_across_restarts() {
     for seed in 0..40 {
         let mut stage = JournalFixture::new(seed);
-        let (mut journal, mut model) = (stage.open().expect("opens"), Model::default());
+        let mut journal = stage.open().expect("opens");
+        let mut model = Model::default();
         for _ in 0..120 {
             journal.write(model.change(&mut stage.rng)).expect("writes");
             if stage.rng.random_bool(0.1) {
@@ -167,7 +171,8 @@ fn journal_matches_model_across_restarts() {
 fn torn_write_is_atomic() {
     for seed in 0..400 {
         let mut stage = JournalFixture::new(seed);
-        let (mut model, mut torn) = (Model::default(), Model::default());
+        let mut model = Model::default();
+        let mut torn = Model::default();
         for _ in 0..12 {
             let mut journal = stage.open().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             while stage.crashes_after(4, || journal.sync_recovered()) {

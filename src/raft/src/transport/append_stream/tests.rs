@@ -45,7 +45,8 @@ impl Leader {
     /// Runs a session up to its first conflict, and returns the requests whose responses were reported.
     async fn replicate(&mut self, spans: &[Span]) -> Vec<Span> {
         let envelope = || Envelope { protocol: PROTOCOL_VERSION, cluster: None, from: 1, to: 2, disk: None };
-        let (mut requests, mut reported) = (Some(stream::iter(spans.to_vec()).map(request)), Vec::new());
+        let mut requests = Some(stream::iter(spans.to_vec()).map(request));
+        let mut reported = Vec::new();
         self.appends.start_session();
         while let Some((sent, response)) = self.appends.next_response(&mut requests, envelope).await.expect("sent") {
             reported.push(span(sent));

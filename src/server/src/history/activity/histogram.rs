@@ -122,7 +122,8 @@ mod tests {
         let wide = histogram(0..100_000);
         assert!(wide.buckets.len() <= OCCUPIED_BUCKETS_MAX);
         for percent in [50, 95, 99] {
-            let (estimate, exact) = (wide.percentile(percent).unwrap(), percent * 1000);
+            let estimate = wide.percentile(percent).unwrap();
+            let exact = percent * 1000;
             assert!(estimate.abs_diff(exact) <= exact / 10, "p{percent} is {estimate}");
         }
     }
@@ -135,7 +136,8 @@ mod tests {
 
     #[test]
     fn merge_with_different_resolutions_equals_recording_everything() {
-        let (narrow, wide) = (histogram(500..600), histogram(0..10_000));
+        let narrow = histogram(500..600);
+        let wide = histogram(0..10_000);
         for (mut merged, other) in [(narrow.clone(), &wide), (wide.clone(), &narrow)] {
             merged.merge(other);
             assert_eq!(merged, histogram((0..10_000).chain(500..600)));

@@ -292,14 +292,16 @@ mod tests {
 
     #[test]
     fn record_for_longer_than_a_week_keeps_each_range_bounded() {
-        let (mut intervals, key) = (Intervals::default(), key("a", "x"));
+        let mut intervals = Intervals::default();
+        let key = key("a", "x");
         (0..11_000).for_each(|minute| succeed(&mut intervals, START + minute * MINUTE_MS, &key));
         assert_eq!(intervals.ranges.each_ref().map(VecDeque::len), ActivityRange::ALL.map(ActivityRange::steps));
     }
 
     #[test]
     fn advance_with_a_wrong_clock_does_not_stay_in_the_future() {
-        let (mut intervals, next_year) = (Intervals::default(), START + 365 * 1440 * MINUTE_MS);
+        let mut intervals = Intervals::default();
+        let next_year = START + 365 * 1440 * MINUTE_MS;
         assert_eq!(intervals.advance(next_year, START), START, "the leader's clock is wrong");
         succeed(&mut intervals, next_year, &key("a", "x"));
         succeed(&mut intervals, START, &key("a", "x"));

@@ -104,7 +104,8 @@ mod tests {
     #[test]
     fn add_replayed_entry_counts_once_under_stored_and_reported_names() {
         let mut queue = TestQueue::default();
-        let (old, new) = (queue.submit(json!({ "kind": "x", "name": "stored" })), JobId(2));
+        let old = queue.submit(json!({ "kind": "x", "name": "stored" }));
+        let new = JobId(2);
         let ended = |job| Activity::Ended {
             job,
             queue: "q".into(),

@@ -351,7 +351,9 @@ mod tests {
 
     #[test]
     fn read_with_timeout_header_sets_the_deadline() {
-        let (before, options, after) = (Instant::now(), read(&[(TIMEOUT, "1500")]).unwrap(), Instant::now());
+        let before = Instant::now();
+        let options = read(&[(TIMEOUT, "1500")]).unwrap();
+        let after = Instant::now();
         assert_eq!(options.timeout, Duration::from_millis(1500));
         assert!((before..=after).contains(&(options.deadline - options.timeout)));
     }

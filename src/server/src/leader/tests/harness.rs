@@ -323,7 +323,8 @@ impl LeaderHarness {
     /// Waits until the job has this status.
     #[track_caller]
     pub fn wait_for_status(&self, job: JobId, status: Status) -> impl Future<Output = ()> {
-        let (this, caller) = (self.clone(), std::panic::Location::caller());
+        let this = self.clone();
+        let caller = std::panic::Location::caller();
         async move {
             let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
             while this.status(job) != status {

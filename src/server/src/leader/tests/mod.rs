@@ -534,7 +534,8 @@ async fn failure_is_notified_when_submitter_cannot_run_commands() {
         let command = format!("{:?}", spec.ops[0].payload);
         (spec.queue.to_string(), command.contains("mail ci"), command.contains("etl"))
     };
-    let (default, own) = ("default".to_owned(), "build".to_owned());
+    let default = "default".to_owned();
+    let own = "build".to_owned();
     assert_eq!(
         [notification_of(3), notification_of(4)],
         [(default, false, false), (own, true, true)],

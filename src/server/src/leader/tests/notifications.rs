@@ -35,7 +35,8 @@ async fn failure_notification_in_fair_queue_runs_first_and_inherits_no_constrain
 
     let gpu = Supplies([("gpu".into(), Supply::Devices(vec![1_000]))].into());
     let grant = claim_one(&fixture, Claim { named_resources: gpu, ..Claim::of("gpu", ClaimTarget::Ids(vec![failed])) });
-    let (fail_reason, report) = ("odd".into(), Box::default());
+    let fail_reason = "odd".into();
+    let report = Box::default();
     let action = LeaseAction::Failure { fail_reason, retryable: Some(false), delay_ms: None, report };
     fixture
         .queue

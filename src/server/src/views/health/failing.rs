@@ -266,7 +266,8 @@ mod tests {
     #[test]
     fn final_failures_warn_only_if_many_and_recent() {
         let mut queue = TestQueue::default();
-        let (few, many) = (fail_jobs(&mut queue, 3, 0), fail_jobs(&mut queue, 10, 0));
+        let few = fail_jobs(&mut queue, 3, 0);
+        let many = fail_jobs(&mut queue, 10, 0);
         assert!(!warns(&queue, &few, 0) && warns(&queue, &many, 0) && !warns(&queue, &many, FINAL_FAILURE_MS));
     }
 

@@ -157,7 +157,8 @@ impl FailureGrouper<'_> {
 
     /// Adds the newest failures. Returns the newest ID that was not examined, if the scan stopped early.
     fn scan_newest(&mut self, view: &StateView) -> Option<JobId> {
-        let (mut start, mut until) = (IdCursor::Before(JobId(u64::MAX)), None);
+        let mut start = IdCursor::Before(JobId(u64::MAX));
+        let mut until = None;
         let deadline = Instant::now() + SCAN_TIME_MAX;
         let is_late = |until: Option<Instant>| until.is_some_and(|until| Instant::now() >= until);
         loop {
@@ -371,7 +372,8 @@ mod tests {
     #[test]
     fn signals_are_distinguished() {
         let job = |signal: &str, line: &str| serde_json::json!({ "fail_reason": "signal", "exit_code": null, "error_line": line, "ops": [{ "history": [{ "error": signal }] }] });
-        let (killed, crashed) = ("ended by signal 9", "ended by signal 11");
+        let killed = "ended by signal 9";
+        let crashed = "ended by signal 11";
         let silent = Filter::parse(&group_filter(SIGNAL, None, Some(killed), None)).expect("an expression");
         assert!(silent.fits(&job(killed, killed)) && !silent.fits(&job(crashed, crashed)));
         let loud = Filter::parse(&group_filter(SIGNAL, None, Some(killed), Some("part 0"))).expect("an expression");

@@ -162,7 +162,8 @@ impl GraphSearch<'_> {
             return;
         }
         self.spans.insert(span);
-        let (from, to) = (JobId(span * SPAN_IDS), JobId((span + 1) * SPAN_IDS));
+        let from = JobId(span * SPAN_IDS);
+        let to = JobId((span + 1) * SPAN_IDS);
         let dependent = |job: &Job| job.extras().waits.then_some((job.id, job.spec_bytes));
         // Live and finished jobs are read at one index, so that a job that finishes meanwhile is not missed.
         let read::WithRows { rows, value: mut dependents, .. } = read::query_and_pin(self.view, |state| {

@@ -130,7 +130,8 @@ impl ListRequest {
     /// call examined.
     fn group_similar(&self, view: &StateView, each: usize, mut start: IdCursor) -> AtIndex<JobList> {
         let mut kinds: BTreeMap<SimilarityKey, (u64, Vec<JobDetails>)> = BTreeMap::new();
-        let (mut index, mut next) = (0, None);
+        let mut index = 0;
+        let mut next = None;
         for _ in 0..CHUNKS_MAX {
             let page = self.selection.page(view, start, LIMIT_MAX, &self.fields);
             index = page.index;

@@ -22,7 +22,8 @@ pub fn held_by(reason: &WaitReason) -> String {
 
 /// Returns the `why` list of a job whose attempts and reasons are loaded.
 pub fn why(parts: &JobParts, obstacles: &[Obstacle]) -> Vec<String> {
-    let (status, held_by) = (parts.job.status(), parts.held_by.clone());
+    let status = parts.job.status();
+    let held_by = parts.held_by.clone();
     let obstacles: Vec<String> = obstacles.iter().map(describe_obstacle).collect();
     let mut lines = match status {
         Status::Queued => [held_by, obstacles].concat(),
@@ -87,7 +88,8 @@ fn explain_status(status: Status) -> &'static str {
 
 /// Describes the job's outcome, the last recorded reason, and what to do next.
 fn explain_outcome(parts: &JobParts, needs: Vec<String>) -> Vec<String> {
-    let (id, status) = (parts.job.id, parts.job.status());
+    let id = parts.job.id;
+    let status = parts.job.status();
     let attempt = parts.last_attempt();
     let failed = attempt.filter(|attempt| attempt.fail_reason.is_some() || status == Status::Success);
     let mut lines: Vec<String> = failed.map(describe_attempt).into_iter().collect();

@@ -203,7 +203,8 @@ impl<'a> ResultReader<'a> {
 
 fn describe(rows: &dyn RowReader, mut parts: JobDetails, group: Option<String>) -> ResultRecord {
     read::load_fields(rows, &mut parts, &[Field::Ops]);
-    let (job, has_failed) = (&parts.job, parts.job.has_failed());
+    let job = &parts.job;
+    let has_failed = parts.job.has_failed();
     let stored = parts.results.get(&(job.current() as u32)).filter(|_| job.status() == Status::Success);
     let summary = has_failed.then(|| parts.error_summary()).flatten();
 

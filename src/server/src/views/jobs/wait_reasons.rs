@@ -54,7 +54,8 @@ fn to_cause(state: &State, job: &Job, reason: WaitReason) -> WaitCause {
 }
 
 fn step_cause(state: &State, wait: OpenWait) -> WaitCause {
-    let (step, until) = (wait.name.to_string(), wait.deadline.map(|at| state.to_wall_time(at).0));
+    let step = wait.name.to_string();
+    let until = wait.deadline.map(|at| state.to_wall_time(at).0);
     match (wait.signal, wait.step_type) {
         (Some(signal), _) => WaitCause::Signal { step, signal: signal.to_string(), until },
         (None, StepType::Children) => WaitCause::Children { step, pending: wait.pending },

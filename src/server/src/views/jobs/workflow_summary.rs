@@ -56,7 +56,8 @@ impl WorkflowSummarizer<'_> {
     pub fn summarize(&self, workflow: &Job) -> WorkflowSummary {
         let job = workflow.id;
         // The first entry is the least relevant step.
-        let (mut listed, mut omitted) = (BTreeMap::new(), 0);
+        let mut listed = BTreeMap::new();
+        let mut omitted = 0;
         scan_steps(self.rows, StepId { job, position: 0 }, |position, step| {
             let children = if step.is_discarded { 0 } else { step.children };
             let needs_attention = !matches!(step.status, StepStatus::Success | StepStatus::Abandoned);

@@ -141,7 +141,8 @@ proptest! {
         let mut before = BTreeMap::new();
         // Two rounds confirm the surplus, the third submits into the freed capacity, and then the plan is stable.
         for round in 0..5 {
-            let (all, waited) = (count(&current), waiting(&current));
+            let all = count(&current);
+            let waited = waiting(&current);
             let plan = plan(&wanted, &current, &before, limits);
             let new: u64 = plan.submit.iter().map(|(_, count)| count).sum();
             prop_assert!(new == 0 || all + new <= max, "{all} and {new} of {max}");

@@ -186,7 +186,8 @@ fn stop_of_finished_job_does_nothing() {
 fn outcome_is_retried_without_rejected_part() {
     let mut table = running(&[1]);
     let report = FinishReport { stdout: Some("x".into()), ..FinishReport::default() };
-    let (jobs, report) = (Vec::new(), Box::new(report));
+    let jobs = Vec::new();
+    let report = Box::new(report);
     table.handle_exit(LeaseId(1), |_| {
         finish(LeaseAction::Success { result: None, jobs, atomic_children: false, report })
     });
@@ -246,7 +247,8 @@ fn rejected_request_drops_only_faulty_call() {
     assert_eq!(table.handle_rejection(&named), []);
     assert_eq!(leases(&table.take_request()), [1, 3, 4]);
     let unnamed = LeaseRejection { field: None, ..named };
-    let (mut taken, mut requests) = (Vec::new(), 0);
+    let mut taken = Vec::new();
+    let mut requests = 0;
     table.handle_no_response();
     while table.has_pending_calls() {
         let sent = leases(&table.take_request());

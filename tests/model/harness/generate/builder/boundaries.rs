@@ -26,7 +26,8 @@ enum Number<'a> {
 /// Changes one number of the command, if it has any.
 pub fn put(command: &mut Command, which: usize, odd: usize) {
     let mut numbers = of_command(command);
-    let (count, odd) = (numbers.len(), BOUNDARIES[odd % BOUNDARIES.len()]);
+    let count = numbers.len();
+    let odd = BOUNDARIES[odd % BOUNDARIES.len()];
     match numbers.get_mut(which % count.max(1)) {
         Some(Number::U32(number)) => **number = u32::try_from(odd).unwrap_or(u32::MAX),
         Some(Number::U64(number)) => **number = odd,

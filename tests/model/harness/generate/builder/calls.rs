@@ -49,8 +49,9 @@ impl RequestBuilder {
             }
             ActionSeed::Touch { lines: count, line_bytes, seq, progress, checkpoint, oversized } => {
                 let number = |number: &Option<u8>| number.map(|number| Json(number.to_string().into()));
-                let (mut log, mut progress, mut checkpoint) =
-                    (lines(*count, *line_bytes), number(progress), number(checkpoint));
+                let mut log = lines(*count, *line_bytes);
+                let mut progress = number(progress);
+                let mut checkpoint = number(checkpoint);
                 match oversized {
                     Some(Oversized::Line) => log.push(("note".into(), text(4_097))),
                     Some(Oversized::Progress) => progress = Some(Json(text(4_097))),
@@ -60,7 +61,8 @@ impl RequestBuilder {
                 LeaseAction::Touch { log, log_seq: *seq, progress, checkpoint }
             }
             ActionSeed::Success { children, refused, result: has, report: seed, remove } => {
-                let (result, jobs) = (result(state.free_bytes(job), *has), self.specs(state, children));
+                let result = result(state.free_bytes(job), *has);
+                let jobs = self.specs(state, children);
                 let report = Box::new(report(seed));
                 let success = match refused {
                     RefusedChildren::Deferred => LeaseAction::SuccessKeepingJobs { result, jobs, report },

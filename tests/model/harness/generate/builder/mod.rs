@@ -192,7 +192,8 @@ impl RequestBuilder {
             Step::Feature(_) => Command::Tick { hold_wall: true },
             Step::Tick { hold_wall } => Command::Tick { hold_wall: *hold_wall },
             Step::Submit { specs, atomic, once } => {
-                let (jobs, atomic) = (self.specs(state, specs), *atomic);
+                let jobs = self.specs(state, specs);
+                let atomic = *atomic;
                 if *once && state.rules().list_replacement {
                     let earlier = JobId(if self.digests.is_multiple_of(2) { state.last_job().0 } else { 0 });
                     Command::SubmitAgain { jobs, atomic, earlier }

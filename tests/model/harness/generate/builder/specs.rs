@@ -32,7 +32,8 @@ impl RequestBuilder {
                 // A spec that cannot be decoded never reaches this point.
                 let fault = spec.fault.filter(|fault| !matches!(fault, Fault::Undecodable));
                 let spec = self.spec(state, &SpecSeed { fault, ..SpecSeed::clone(spec) }).expect("it can be decoded");
-                let (missed, overlap) = (Missed::Once, if *skip { Overlap::Skip } else { Overlap::Allow });
+                let missed = Missed::Once;
+                let overlap = if *skip { Overlap::Skip } else { Overlap::Allow };
                 let timing = Timing::Every { ms: *every_ms };
                 let definition =
                     Box::new(Definition { timing, missed, overlap, whole_run: false, paused: *paused, spec });

@@ -150,8 +150,8 @@ fn discarded_group<'a>(request: &'a BulkRequest, verb: &Command) -> Option<&'a s
 /// A group without a batch is not an error here, because the selection can be empty.
 async fn end_batch(call: &ApiRequest, group: &str) -> Result<(), ApiError> {
     if call.http.node.feature_level().rules().batches {
-        let (key, command) =
-            (call.context.key_for_part(END_BATCH_PART, &call.body), Command::EndBatch { group: group.into() });
+        let key = call.context.key_for_part(END_BATCH_PART, &call.body);
+        let command = Command::EndBatch { group: group.into() };
         // The jobs have already changed, so a failure makes the call's outcome unknown.
         call.propose_until(key, command, call.context.deadline).await.map_err(|_| ApiError::outcome_unknown())?;
     }
@@ -440,7 +440,8 @@ fn tally_results(
             Err(refusal) => {
                 answer.refused += 1;
                 if answer.refusals.len() < REJECTIONS_MAX {
-                    let (code, message) = (refusal.code().to_owned(), ErrorBody::from(refusal).message);
+                    let code = refusal.code().to_owned();
+                    let message = ErrorBody::from(refusal).message;
                     answer.refusals.push(BulkRefusal { id: *id, code, message });
                 }
             }

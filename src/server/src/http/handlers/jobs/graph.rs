@@ -13,7 +13,8 @@ use crate::{
 };
 
 pub async fn graph(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobGraph> {
-    let (view, scope) = (call.view().await?, call.read_scope());
+    let view = call.view().await?;
+    let scope = call.read_scope();
     let index = find(&call, &view, id, &[])?.index;
     call.run_reader(
         view,

@@ -198,7 +198,9 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usiz
         let original = original.and_then(|spec| check_copy_can_start(view, id, &spec, &selected).map(|()| spec));
         originals.insert(id, original.and_then(|spec| check_key_is_free(call, view, id, &spec).map(|()| spec)));
     }
-    let (positions, mut jobs, mut named) = (set.order(ids), Vec::new(), BTreeSet::new());
+    let positions = set.order(ids);
+    let mut jobs = Vec::new();
+    let mut named = BTreeSet::new();
     for id in positions.iter().map(|at| ids[*at]) {
         if let Some(rejected) = set.dependencies(id).find(|target| originals[target].is_err()) {
             let message = format!("cannot rerun job {id}: it waits for job {rejected}, which was not run again");

@@ -100,7 +100,8 @@ impl RerunSet {
     /// only for the members of a group that precede it.
     pub fn order(&self, ids: &[JobId]) -> Vec<usize> {
         let first_positions: BTreeMap<JobId, usize> = ids.iter().enumerate().rev().map(|(at, id)| (*id, at)).collect();
-        let (mut order, mut visited) = (Vec::with_capacity(ids.len()), BTreeSet::new());
+        let mut order = Vec::with_capacity(ids.len());
+        let mut visited = BTreeSet::new();
         for (at, id) in ids.iter().enumerate() {
             if first_positions[id] != at {
                 order.push(at);

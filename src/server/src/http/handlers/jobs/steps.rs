@@ -38,7 +38,8 @@ pub async fn list(
     QueryParams(params): QueryParams<PageQuery>,
     call: ApiRequest,
 ) -> JsonResult<StepPage> {
-    let (from, limit) = (parse_cursor(params.after.as_deref())?, parse_limit(params.limit)?);
+    let from = parse_cursor(params.after.as_deref())?;
+    let limit = parse_limit(params.limit)?;
     let view = call.view().await?;
     let WithRows { index, rows, value } = find(&call, &view, id, &[])?;
     let reader = StepReader::Viewer(query_state(&view, |state| state.position().clocks).value);
@@ -47,7 +48,8 @@ pub async fn list(
 }
 
 pub async fn summary(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<WorkflowSummary> {
-    let (view, scope) = (call.view().await?, call.read_scope());
+    let view = call.view().await?;
+    let scope = call.read_scope();
     let WithRows { index, rows, value } = find(&call, &view, id, &[])?;
     run_blocking(move || {
         let summary = WorkflowSummarizer { view: &view, rows: &*rows, scope }.summarize(&value.job);

@@ -204,7 +204,8 @@ pub async fn report_differences(
     }
     let Ok(view) = call.command_view(Consistency::Local, index, call.context.deadline).await else { return };
     let lines = SubmittedLines { specs, ids };
-    let (scope, redaction) = (call.read_scope(), call.redaction());
+    let scope = call.read_scope();
+    let redaction = call.redaction();
     let compared = run_blocking(move || {
         let live =
             |state: &State| existing.iter().map(|(.., id)| read::read_live_job(state, *id, &[])).collect::<Vec<_>>();

@@ -65,7 +65,8 @@ pub async fn show(
     let mut applied = call.http.waiters.events.subscribe();
     let mut view = call.view().await?;
     loop {
-        let (wanted, next_read) = (name.clone(), Instant::now() + REREAD_INTERVAL);
+        let wanted = name.clone();
+        let next_read = Instant::now() + REREAD_INTERVAL;
         let AtIndex { index, value } =
             read_groups(&call, view, move |reader, view| reader.describe(view, &wanted)).await?;
         let group = value.ok_or_else(|| ApiError::new(ErrorCode::NotFound, format!("there is no group '{name}'")))?;
@@ -134,7 +135,8 @@ async fn read_groups<T: Send + 'static>(
     view: StateView,
     query: impl FnOnce(&GroupReader<'_>, &StateView) -> T + Send + 'static,
 ) -> Result<AtIndex<T>, ApiError> {
-    let (scope, now) = (call.read_scope(), WallMs(call.http.node.clock().wall_ms()));
+    let scope = call.read_scope();
+    let now = WallMs(call.http.node.clock().wall_ms());
     let user = call.context.principal.clone();
     let sender = headers::parent_job(&call.headers)?;
     call.run_reader(view, move |view| {

@@ -25,7 +25,8 @@ impl JobSelector {
 
         let fields = self.with_filter_fields(fields);
         let (index, rows, is_indexed, (live, reached)) = view.with_state(|reading| {
-            let (state, rows) = (reading.state(), Arc::clone(reading.rows()));
+            let state = reading.state();
+            let rows = Arc::clone(reading.rows());
             let is_indexed = state.is_search_index_complete() && self.can_use_search_index();
             let live = match self.name.as_deref() {
                 Some(name) if is_indexed => self.search_live_jobs(state, &rows, name, start, limit, &fields),
@@ -62,7 +63,8 @@ impl JobSelector {
         limit: usize,
         fields: &[Field],
     ) -> (Vec<JobDetails>, Option<JobId>) {
-        let (ids_max, jobs_max) = (self.live_ids_max(limit), if self.requires_scan() { usize::MAX } else { limit + 1 });
+        let ids_max = self.live_ids_max(limit);
+        let jobs_max = if self.requires_scan() { usize::MAX } else { limit + 1 };
         let ids = self.live_ids(state, start, ids_max);
         let matching = ids.iter().filter(|id| state.job(**id).is_some_and(|job| self.matches_job(job)));
 
@@ -117,11 +119,14 @@ impl JobSelector {
         to: &RowKey,
         count_max: usize,
     ) -> (Vec<JobDetails>, Option<JobId>) {
-        let (mut jobs, mut examined, mut reached) = (Vec::new(), 0, None);
+        let mut jobs = Vec::new();
+        let mut examined = 0;
+        let mut reached = None;
         start.scan(rows, from, to, &mut |_, row| {
             let Some(ended) = row.into_finished() else { return false };
             examined += 1;
-            let (id, fits) = (ended.job.id, self.matches_job(&ended.job));
+            let id = ended.job.id;
+            let fits = self.matches_job(&ended.job);
             if fits {
                 jobs.push(read::from_finished_row(ended));
             }
@@ -166,8 +171,10 @@ impl PageBuilder {
         limit: usize,
         mut fits: impl FnMut(&mut JobDetails) -> bool,
     ) -> (Vec<JobDetails>, Option<JobId>) {
-        let (mut page, mut last) = (Vec::new(), None);
-        let (until, reached) = (Instant::now() + EXAMINE_TIME_MAX, self.reached.map(|id| self.start.rank(id)));
+        let mut page = Vec::new();
+        let mut last = None;
+        let until = Instant::now() + EXAMINE_TIME_MAX;
+        let reached = self.reached.map(|id| self.start.rank(id));
         for (rank, mut parts) in self.jobs {
             if reached.is_some_and(|reached| rank > reached) {
                 break;

@@ -25,7 +25,8 @@ impl JobSelector {
         let WithRows { index, rows, value: candidates } =
             read::query_and_pin(view, |state| self.candidates(state, after, ids_max, &fields));
         let whole = candidates.len() < ids_max;
-        let (mut jobs, mut last) = (Vec::new(), None);
+        let mut jobs = Vec::new();
+        let mut last = None;
         for (urgency, mut parts) in candidates {
             if jobs.len() == limit {
                 return JobPage { index, rows, jobs, next: last };

@@ -39,7 +39,8 @@ impl JobSelector {
         // The name index also contains finished jobs, so start at the first live job.
         let start = start.advanced_past(start.id_at(start.rank(first) - 1));
         let candidates_max = self.candidates_max(limit);
-        let (mut jobs, mut examined) = (Vec::new(), 0);
+        let mut jobs = Vec::new();
+        let mut examined = 0;
         let reached =
             index_search::for_each_match(rows, start, vec![vec![SearchTerm::Name(name.into()).into()]], |id| {
                 examined += 1;

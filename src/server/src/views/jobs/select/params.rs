@@ -123,7 +123,8 @@ fn parse_index_range(text: &str) -> Option<(RangeInclusive<i64>, u64)> {
     let (range, step) = text.split_once(':').unwrap_or((text, "1"));
     // The first character can be a minus sign.
     let (first, last) = range.split_at(range.get(1..)?.find('-')? + 1);
-    let (range, step) = (first.parse().ok()?..=last[1..].parse().ok()?, step.parse().ok()?);
+    let range = first.parse().ok()?..=last[1..].parse().ok()?;
+    let step = step.parse().ok()?;
     (!range.is_empty() && step > 0).then_some((range, step))
 }
 

@@ -194,7 +194,8 @@ fn describe_failure(attempt: &Attempt, reason: &str) -> String {
 }
 
 fn next_step(rows: &dyn RowReader, parts: &JobDetails) -> Option<String> {
-    let (job, id) = (&parts.job, parts.job.id);
+    let job = &parts.job;
+    let id = parts.job.id;
     Some(match job.replacement() {
         Some(successor) => format!("replaced by job {successor}"),
         None if job.is_on_hold() => format!("lift the hold with `raftq unhold {id}`"),

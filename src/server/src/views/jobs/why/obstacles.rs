@@ -189,7 +189,8 @@ fn busy_resources(state: &State, job: &Job) -> Option<Vec<String>> {
 /// Returns the named resources of a worker that are unused and that this job can use. Which device runs which job is
 /// estimated if the worker does not identify its GPUs.
 fn free_resources(state: &State, name: &str, worker: &WorkerRecord, wanted_by: &Job) -> Supplies {
-    let (mut free, ids) = (worker.capabilities.named_resources.clone(), &worker.more.gpu_ids);
+    let mut free = worker.capabilities.named_resources.clone();
+    let ids = &worker.more.gpu_ids;
     for job in state.jobs_leased_by(name).filter_map(|id| state.job(id)) {
         let gpus = job.lease().map_or(&[][..], |lease| &lease.gpus);
         free.take_gpus_at(&job.shape.resources, |at| ids.get(at).is_none_or(|id| gpus.is_empty() || gpus.contains(id)));

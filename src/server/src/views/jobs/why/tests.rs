@@ -115,8 +115,8 @@ fn finished_job_reports_outcome_and_hint() {
         "the last line of its standard error: no such table: t",
         "`raftq show ID --output` shows what it wrote",
     ];
-    let (kick, again) =
-        ("kick it to run it again: `raftq kick ID`", "it has ended; kick it to run it again: `raftq kick ID`");
+    let kick = "kick it to run it again: `raftq kick ID`";
+    let again = "it has ended; kick it to run it again: `raftq kick ID`";
     for (on_failure, report, expected) in [
         ("bury", &failure, [&failed[..], &[kick]].concat()),
         ("error", &failure, [&failed[..], &[again]].concat()),
@@ -159,7 +159,8 @@ fn batch_system_status_from_runners_is_included() {
     let mut queue = TestQueue::default();
     let entry = json!({ "slots": 0, "ttl_ms": 60_000, "metadata": { "queues": ["etl"], "runners": "slurm: full" } });
     queue.register("runners", &entry);
-    let (served, other) = (queue.submit(json!({ "kind": "x", "queue": "etl" })), queue.submit(json!({ "kind": "x" })));
+    let served = queue.submit(json!({ "kind": "x", "queue": "etl" }));
+    let other = queue.submit(json!({ "kind": "x" }));
     assert_eq!(explain_lines(&queue, served), ["runners: slurm: full"]);
     assert!(!explain_lines(&queue, other).concat().contains("slurm"));
 }
@@ -219,8 +220,8 @@ fn last_line_skips_blank_lines() {
 #[test]
 fn function_worker_does_not_count_for_commands() {
     let mut queue = TestQueue::default();
-    let (command, call) =
-        (queue.submit(json!({ "shell": "true", "queue": "far" })), queue.submit(json!({ "kind": "mail" })));
+    let command = queue.submit(json!({ "shell": "true", "queue": "far" }));
+    let call = queue.submit(json!({ "kind": "mail" }));
     let held_by = |queue: &TestQueue| [command, call].map(|id| queue.state().wait_reasons(id));
     assert_eq!(held_by(&queue), [[WaitReason::NoWorker], [WaitReason::NoWorker]]);
     queue.register("w", &json!({ "kind": "python", "metadata": { "queues": ["default"], "kinds": ["mail"] } }));
@@ -293,7 +294,8 @@ fn why_names_a_reservation_for_another_job_and_paused_gpus() {
     let job = |gpus: u32, priority: i32| json!({ "kind": "x", "resources": { "gpu": gpus }, "priority": priority });
     queue.submit(job(1, 0));
     assert_eq!(queue.claim(&offer([1, 1])).len(), 1);
-    let (urgent, small) = (queue.submit(job(2, -1)), queue.submit(job(1, 0)));
+    let urgent = queue.submit(job(2, -1));
+    let small = queue.submit(job(1, 0));
     assert_eq!(queue.claim(&offer([0, 1])).len(), 0);
     assert!(causes(&queue, small).contains(&WaitCause::ResourcesBusy { resources: vec!["gpu".into()] }));
     queue.apply(Command::PauseDevices { worker: "w".into(), gpus: vec!["1".into()], paused: true });

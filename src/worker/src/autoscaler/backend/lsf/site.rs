@@ -161,10 +161,8 @@ mod tests {
             SiteConfig::parse(None, "", &HOSTS.replace("20.0", "10.0")),
             SiteConfig::default(),
         ] {
-            assert_eq!(
-                (site.run_limit(43_200).as_str(), site.limit_on_fastest_host(60.0, Some("hostA"))),
-                ("720", 60.0)
-            );
+            assert_eq!(site.run_limit(43_200).as_str(), "720");
+            assert_eq!(site.limit_on_fastest_host(60.0, Some("hostA")), 60.0);
         }
     }
 }

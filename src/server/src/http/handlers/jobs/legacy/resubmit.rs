@@ -33,7 +33,8 @@ const CANCEL_PART: u64 = 0;
 
 pub async fn resubmit(call: &ApiRequest, submission: &Submission) -> Result<(), ApiError> {
     call.leader_only().await?;
-    let (view, submission) = (call.view().await?, submission.clone());
+    let view = call.view().await?;
+    let submission = submission.clone();
     let waits = submission.jobs.iter().flatten().any(|spec| spec.awaited().next().is_some());
     let (edits, outdated) = run_blocking(move || Ok(plan_changes(&view, &submission))).await?;
     // A retry of this request submits nothing, so it must not cancel anything either. The key is stored even if there
