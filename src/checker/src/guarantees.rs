@@ -202,17 +202,18 @@ fn p10_nothing_fires_early(observations: &Observations) -> CheckResult {
         {
             return Err(format!("job {id} was granted at {at} µs, and due at {due} µs"));
         }
+
         for pair in grants.windows(2) {
             let [(lease, begun, _), (next, _, at)] = pair else { continue };
             if observations.abandoned_leases.get(lease).is_some_and(|abandoned_leases| begun + abandoned_leases <= *at)
             {
                 continue;
             }
-            let ends =
-                |timed: &&TimedCall<JobCall>| matches!(timed.call.operation, Operation::End(of, _) if of == *lease);
-            let may_have =
+
+            let ends_lease = |timed: &&TimedCall<JobCall>| matches!(timed.call.operation, Operation::End(ended_lease, _) if ended_lease == *lease);
+            let may_have_applied =
                 |timed: &TimedCall<JobCall>| timed.begun < *at && timed.call.outcome != Some(CallOutcome::Refused);
-            if !calls.iter().filter(ends).any(may_have) {
+            if !calls.iter().filter(ends_lease).any(may_have_applied) {
                 return Err(format!("nobody had ended lease {lease} of job {id} when lease {next} was granted"));
             }
         }

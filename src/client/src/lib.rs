@@ -437,14 +437,14 @@ impl Client {
                     self.shared.record_token_expiry(&answer);
                     return Ok(answer);
                 }
-                RetryDecision::Rejected(refused) => {
+                RetryDecision::Rejected(rejection) => {
                     self.shared.nodes.mark_served(&node);
-                    if retry_state.should_try_another_node(&refused) {
+                    if retry_state.should_try_another_node(&rejection) {
                         self.shared.nodes.avoid(&node, true);
-                    } else if refused.code != ErrorCode::Unauthorized
+                    } else if rejection.code != ErrorCode::Unauthorized
                         || !self.shared.is_token_replaced(sent_token.as_deref())
                     {
-                        return Err(retry_state.rejection_error(refused));
+                        return Err(retry_state.rejection_error(rejection));
                     }
                     retry_state.record_redirect().await?;
                 }
@@ -462,6 +462,7 @@ impl Client {
                     if is_missing && retry_state.led_to.as_ref() == Some(&node) {
                         self.shared.nodes.mark_unreachable(&node);
                     }
+
                     retry_state.forwards = false;
                     retry_state.record_failure(&node, &connection, reason).await?;
                 }

@@ -109,6 +109,7 @@ impl OutputStore {
             }
             is_sent = is_sent && self.next_chunk(run, stream, *next).await.is_none();
         }
+
         if is_sent {
             let end = UploadChunk {
                 run,

@@ -134,7 +134,8 @@ fn pause_unknown_gpu_is_rejected() {
 #[test]
 fn claim_for_gpu_jobs_only_leaves_other_jobs() {
     let mut replica = with_machines(&[SMALL]);
-    let (_, with_gpu) = (replica.submit(spec()), replica.submit(gpu_job()));
+    replica.submit(spec());
+    let with_gpu = replica.submit(gpu_job());
     let granted = replica.claim(Claim { gpu_jobs_only: true, ..offer(&replica, SMALL) });
     assert_eq!(granted.iter().map(|grant| grant.job).collect::<Vec<_>>(), [with_gpu]);
 }

@@ -129,24 +129,26 @@ impl Filter {
 }
 
 fn compile(parsed: ParsedExpression, times: Times<'_>, fields: &mut BTreeSet<Field>) -> Result<Expression, String> {
-    let mut each = |terms: Vec<ParsedExpression>| {
+    let mut compile_all = |terms: Vec<ParsedExpression>| {
         terms.into_iter().map(|term| compile(term, times, fields)).collect::<Result<_, _>>()
     };
     match parsed {
-        ParsedExpression::Or(terms) => each(terms).map(Expression::Or),
-        ParsedExpression::And(terms) => each(terms).map(Expression::And),
+        ParsedExpression::Or(terms) => compile_all(terms).map(Expression::Or),
+        ParsedExpression::And(terms) => compile_all(terms).map(Expression::And),
         ParsedExpression::Not(term) => compile(*term, times, fields).map(|term| Expression::Not(Box::new(term))),
         ParsedExpression::Compare(name, operator, literals) => {
             let mut path: Vec<String> = name.split('.').map(str::to_owned).collect();
             if OP_SHORTHANDS.contains(&&*path[0]) {
                 path.insert(0, Field::Ops.name().to_owned());
             }
+
             let field = Field::parse(&path[0]).ok_or_else(|| unknown_field_message(&path[0]))?;
-            let named = TypedField::find(&name, field, &path[1..])?;
-            let test = match time_spans(&named, &literals, times) {
-                Some(spans) => time_predicate(operator, spans).ok_or_else(|| named.no_pattern_message())?,
-                None => build_predicate(&named, operator, &literals)?,
+            let typed_field = TypedField::find(&name, field, &path[1..])?;
+            let test = match time_spans(&typed_field, &literals, times) {
+                Some(spans) => time_predicate(operator, spans).ok_or_else(|| typed_field.no_pattern_message())?,
+                None => build_predicate(&typed_field, operator, &literals)?,
             };
+
             fields.insert(field);
             fields.extend((field == Field::EndedAt).then_some(Field::FailedAt));
             Ok(Expression::Compare(Comparison { path, test }))

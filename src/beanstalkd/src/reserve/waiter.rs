@@ -134,7 +134,8 @@ mod tests {
 
     #[test]
     fn deadline_soon_takes_precedence_over_timeout() {
-        let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(5));
+        let now = Instant::now();
+        let later = Instant::now() + Duration::from_secs(5);
         let soon = WaitDeadline::Now(WakeReason::DeadlineSoon);
         assert_eq!(WaitDeadline::after(0).earliest(soon), soon);
         assert_eq!(WaitDeadline::after(1).earliest(soon), soon);

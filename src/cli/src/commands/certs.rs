@@ -114,6 +114,7 @@ pub fn run(output: Console, args: CertsArgs) -> CliResult {
             if !host.is_empty() && nodes.len() > 1 {
                 return Err(CliError::usage("--host applies to a single node; specify only that node's directory"));
             }
+
             let scope = if all {
                 RenewalScope::All
             } else if host.is_empty() {

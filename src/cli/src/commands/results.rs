@@ -125,6 +125,7 @@ async fn print(context: &CliContext, source: Source, shown: ResultFields) -> Cli
         let page = page
             .map_err(|failure| legacy::explain_missing_route(failure, "read the results", ApiFeature::ResultPages))?;
         totals.add(&page);
+
         for mut result in page.results {
             if context.output.is_terminal() {
                 let mut row = to_row(&result, render_context.width);
@@ -134,6 +135,7 @@ async fn print(context: &CliContext, source: Source, shown: ResultFields) -> Cli
                 rows.push(row);
                 continue;
             }
+
             if let Some(fields) = result.raw.as_object_mut() {
                 fields.retain(|name, _| match name.as_str() {
                     "state" => shown.state,
@@ -143,11 +145,13 @@ async fn print(context: &CliContext, source: Source, shown: ResultFields) -> Cli
             }
             context.output.json(&result.raw)?;
         }
+
         after = page.next;
         if after.is_none() {
             break;
         }
     }
+
     if !rows.is_empty() {
         let mut columns = COLUMNS.to_vec();
         if shown.params {
@@ -155,6 +159,7 @@ async fn print(context: &CliContext, source: Source, shown: ResultFields) -> Cli
         }
         context.output.raw(render_columns(&columns, &rows, render_context).as_bytes())?;
     }
+
     if let Some(note) = totals.describe_gaps(&source) {
         context.output.note(&note);
     }
@@ -252,22 +257,28 @@ async fn read_selected(
     let fields = Some(Field::join(&fields));
     let limit = Some(JOBS_PER_REQUEST);
     let page = context.read_job_page::<JobJson>(&JobListQuery { fields, limit, after, ..selection.clone() }).await?;
-    let convert = |job: &JobJson| {
-        let mut record = json!({ "id": job.id(), "name": job.name, "status": job.status, "state": job.raw["state"] });
-        record["index"] = job.raw["index"].clone();
-        record["params"] = job.raw["params"].clone();
-        if job.succeeded() {
-            record["result"] = job.ops.last().map(|op| op.result.to_value()).into();
-        } else if job.state() == Some(JobState::Failed) {
-            (record["fail_reason"], record["error"]) = (json!(job.typed.fail_reason), json!(job.error_line));
-        }
-        record.as_object_mut().expect("the record is an object").retain(|_, value| !value.is_null());
-        Decoded::new(record).map_err(anyhow::Error::from)
-    };
 
     // A job that has continued has no result of its own.
     let jobs = page.jobs.iter().filter(|job| job.continued_as.is_none());
-    Ok(Page { results: jobs.map(convert).collect::<Result<_, _>>()?, deleted: 0, next: page.next })
+    let results = jobs.map(|job| Decoded::new(result_record(job)).map_err(anyhow::Error::from));
+    Ok(Page { results: results.collect::<Result<_, _>>()?, deleted: 0, next: page.next })
+}
+
+/// Converts a listed job to the format of the results endpoints.
+fn result_record(job: &JobJson) -> serde_json::Value {
+    let mut record = json!({ "id": job.id(), "name": job.name, "status": job.status, "state": job.raw["state"] });
+    record["index"] = job.raw["index"].clone();
+    record["params"] = job.raw["params"].clone();
+
+    if job.succeeded() {
+        record["result"] = job.ops.last().map(|op| op.result.to_value()).into();
+    } else if job.state() == Some(JobState::Failed) {
+        record["fail_reason"] = json!(job.typed.fail_reason);
+        record["error"] = json!(job.error_line);
+    }
+
+    record.as_object_mut().expect("the record is an object").retain(|_, value| !value.is_null());
+    record
 }
 
 fn is_denied(failure: &CliError) -> bool {

@@ -80,6 +80,7 @@ async fn send_by_key(context: &CliContext, request: &UniqueSignalRequest) -> Cli
             legacy::explain_missing_route(failure, "signal by unique key", ApiFeature::StepOutcomes)
         }
     })?;
+
     let id = response.id;
     let name = &request.name;
     if context.output.is_json() {
@@ -93,6 +94,7 @@ async fn send_by_key(context: &CliContext, request: &UniqueSignalRequest) -> Cli
     } else {
         context.output.line(&id.to_string())?;
     }
+
     warn_if_stopped(context, id.0, response.state.as_ref());
     Ok(ExitKind::Ok)
 }

@@ -41,27 +41,7 @@ pub fn report_result(
             state_label(states::of_status(status))
         ));
     }
-    if let Some(latest) = response.latest_continuation {
-        context.output.note(&format!(
-            "the workflow of job {id} goes on as job {latest}; to stop it, run `raftq cancel {latest}`"
-        ));
-    }
-    if matches!(action.operation, Operation::Kick) && response.status() == Some(&JobStatus::Success) {
-        context.output.note(&format!("job {id} has succeeded; `raftq rerun {id}` runs it again as a new job"));
-    }
-    if matches!(action.operation, Operation::RetryFrom(_)) && !changed {
-        context.output.note(&format!(
-            "job {id} has not failed, and is neither canceled nor on hold, or it is compensating, so no step was \
-             reopened"
-        ));
-    }
-    let target = response.job.as_ref().map_or(id, JobJson::id);
-    if target != id {
-        context.output.note(&format!("job {id} has continued as job {target}, so the command applies to that job"));
-    }
-    if let Some(note) = describe_pending_stop(target, &action.operation, response) {
-        context.output.note(&note);
-    }
+    note_unexpected_effects(context, id, action, response);
 
     let (status, state) = match (&action.operation, response.status()) {
         (Operation::Delete, _) => ("deleted", "deleted"),
@@ -81,12 +61,39 @@ pub fn report_result(
     } else if !context.output.is_json() {
         context.output.rows(&[], &[vec![id.to_string(), format!("{status}{unchanged}")]])?;
     }
+
     let mut result = Map::new();
     result.insert("id".into(), id.into());
     result.insert("ok".into(), true.into());
     result.insert("changed".into(), changed.into());
     result.extend(response.job.as_ref().map(|job| ("job".to_owned(), job.raw.clone())));
     Ok(result.into())
+}
+
+/// Tells the user if the action had no effect, has yet to take effect, or applied to another job.
+fn note_unexpected_effects(context: &CliContext, id: u64, action: &JobAction, response: &OperationResult) {
+    if let Some(latest) = response.latest_continuation {
+        context.output.note(&format!(
+            "the workflow of job {id} goes on as job {latest}; to stop it, run `raftq cancel {latest}`"
+        ));
+    }
+    if matches!(action.operation, Operation::Kick) && response.status() == Some(&JobStatus::Success) {
+        context.output.note(&format!("job {id} has succeeded; `raftq rerun {id}` runs it again as a new job"));
+    }
+    if matches!(action.operation, Operation::RetryFrom(_)) && response.changed == Some(false) {
+        context.output.note(&format!(
+            "job {id} has not failed, and is neither canceled nor on hold, or it is compensating, so no step was \
+             reopened"
+        ));
+    }
+
+    let target = response.job.as_ref().map_or(id, JobJson::id);
+    if target != id {
+        context.output.note(&format!("job {id} has continued as job {target}, so the command applies to that job"));
+    }
+    if let Some(note) = describe_pending_stop(target, &action.operation, response) {
+        context.output.note(&note);
+    }
 }
 
 /// Explains why a cancel or a hold has not taken effect yet.
@@ -221,6 +228,7 @@ pub fn print_counts(
     if context.output.is_json() {
         return Ok(context.output.json(&json!(total))?);
     }
+
     if context.output.is_terminal() {
         context.output.line(&bulk_summary(action.prompt, total, target.dry_run))?;
     } else {
@@ -234,6 +242,7 @@ pub fn print_counts(
         context.output.record(&counts.map(|(name, count)| (name, count.to_string())).collect::<Vec<_>>())?;
         note_predicted_rejections(context, total);
     }
+
     if target.dry_run {
         note_dependents_at_risk(context, &total.dependents);
     } else {

@@ -164,6 +164,7 @@ impl SpecArgs {
         if let Some(sleep) = job.sleep {
             return Ok((Spec { sleep: Some(seconds(sleep)), ..Spec::default() }, None));
         }
+
         let body = job.read_body()?;
         if job.kind.is_some() || body.is_some() {
             // The arguments of a built-in kind already describe the whole op.
@@ -173,11 +174,13 @@ impl SpecArgs {
             let args = job.args.clone();
             return Ok((Spec { kind, args, body, timeout_s, ..Spec::default() }, None));
         }
+
         if job.command.is_empty() && job.shell.is_none() {
             return Err(CliError::usage(
                 "nothing to run: specify a command, as in `raftq submit ./extract --day 2026-11-20`, or see `raftq submit --help`",
             ));
         }
+
         let directory = resolve_working_dir(self.cwd())?;
         let environment = self.env_inherit.then(|| inherited_environment().0);
         Ok((Spec { environment, ..job.command_spec(Some(directory.path)) }, Some(directory.resolved)))

@@ -150,6 +150,7 @@ impl Driver {
                 if let Some(ms) = exit_when_stuck_ms {
                     worker = worker.exit_when_stuck(Duration::from_millis(ms));
                 }
+
                 tokio::spawn(async move {
                     emit(match worker.run_until(self.stop.cancelled()).await {
                         Ok(()) => json!({ "event": "stopped" }),

@@ -135,6 +135,7 @@ fn follow(Workflow(instructions): Workflow, task: &Task) -> BoxFuture<'_, Result
                 }
                 Err(failure) => return Err(failure),
             };
+
             if let Some(label) = note {
                 emit(
                     json!({ "event": "noted", "job": task.id(), "lease": task.lease(), "label": label, "value": result }),
@@ -257,6 +258,7 @@ impl Run {
             wait_for_file(path, task).await?;
             event.0.take();
         }
+
         let is_fixed = self.unless.as_ref().is_some_and(|path| path.exists());
         let mut failure = match self.fail.as_deref().filter(|_| !is_fixed) {
             Some("exit") => std::process::exit(EXIT_STATUS),
@@ -269,6 +271,7 @@ impl Run {
                 return Ok(RunResult::Json(result.unwrap_or_else(|| json!(task.lease()))));
             }
         };
+
         if let Some(reason) = &self.reason {
             failure = failure.with_reason(reason);
         }

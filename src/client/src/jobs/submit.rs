@@ -88,6 +88,7 @@ impl Client {
         if batch.jobs.is_empty() {
             return Ok(Vec::new());
         }
+
         let jobs = batch.jobs.into_iter().map(|job| match &batch.key {
             Some(key) => job.idempotency_key(key),
             None => job,
@@ -95,6 +96,8 @@ impl Client {
         let jobs = jobs.map(|job| self.finalize(job).into_spec()).collect::<Result<_, _>>()?;
         let request = JobBatch { jobs, atomic: batch.atomic, once: batch.once, ..JobBatch::default() };
         let results = self.submit_separately(&request, batch.key).await?;
+
+        // In an atomic batch, report the error that caused the other jobs to be aborted.
         let errors = results.iter().filter_map(|result| result.as_ref().err());
         if let Some(error) =
             errors.filter(|_| batch.atomic).min_by_key(|error| error.known_code() == Some(ErrorCode::Aborted))

@@ -112,6 +112,7 @@ impl Attempt {
             let _notify = stopped.clone().drop_guard();
             supervisor.run(slot).await
         };
+
         let renewing = async {
             if let Err(error) = self.renew_until(&stopped, &supervisor).await {
                 tracing::warn!(job = self.task.id().0, %error, "cannot renew the job's lease");
@@ -122,10 +123,12 @@ impl Attempt {
                 }
             }
         };
+
         let outcome = tokio::join!(handling, renewing).0?;
         if outcome.outcome.as_deref() == Some(LeaseItem::SUCCESS) {
             self.task.workflow().change(|run| run.prepare_success());
         }
+
         while self.task.workflow().inspect(|run| run.demand().has_call) {
             Box::pin(self.record(&supervisor)).await;
         }
@@ -172,6 +175,7 @@ impl Attempt {
                     continue;
                 }
             }
+
             let expiry = self.lease.expiry();
             Box::pin(watch_expiry(expiry, supervisor, self.touch())).await?;
             if let Some(request) = self.lease.stop {
@@ -247,6 +251,7 @@ impl Attempt {
             tracing::warn!(job = self.task.id().0, %error, "cannot delay the limit group; snoozing only the job");
             outcome.delay_limit = None;
         }
+
         let waits = (&*outcome.verb == "suspend").then(|| outcome.steps.clone());
         let result_bytes = outcome.result.as_ref().map_or(0, |result| result.get().len());
         match self.send_outcome(outcome, slot.take_if(|_| result_bytes <= RESULT_BYTES_WITH_CLAIM_MAX)).await {

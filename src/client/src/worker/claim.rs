@@ -116,6 +116,7 @@ pub(super) async fn claim_jobs(session: &Arc<Session>) -> Result<(), ClientError
             () = session.stopping.cancelled() => return Ok(()),
             slots = acquire_free_slots(session) => slots,
         };
+
         let mut claim = ClaimRequest { max: Some(slots.len() as u32), ..session.claim.clone() };
         if stage != ClaimStage::Probe {
             claim.steps = session.capabilities().steps;
@@ -129,12 +130,14 @@ pub(super) async fn claim_jobs(session: &Arc<Session>) -> Result<(), ClientError
                 claim.start_rerunnable = session.capabilities().offers;
             }
         }
+
         let sent_at = Instant::now();
         let result = tokio::select! {
             biased;
             result = send_claim(session, &claim) => result,
             () = end_claim_on_shutdown(session, &claim) => return Ok(()),
         };
+
         match result {
             Ok(mut response) => {
                 stage = if stage == ClaimStage::Probe { ClaimStage::First } else { ClaimStage::Offer };

@@ -178,6 +178,7 @@ impl Lease {
                 Ok(status) => return Ok(status),
                 Err(error) => error,
             };
+
             match error.known_code() {
                 Some(ErrorCode::StaleLease | ErrorCode::NotClaimed | ErrorCode::NotFound | ErrorCode::Finished) => {
                     return Err(LeaseError::Revoked(error));
@@ -195,6 +196,7 @@ impl Lease {
                 // An identical lease call is idempotent, even under a new key.
                 _ => tracing::debug!(job = self.job.0, %error, "cannot send a lease call; retrying"),
             }
+
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(RETRY_PAUSE_MAX);
         }

@@ -48,6 +48,7 @@ pub(super) async fn watch(session: &Session) -> Infallible {
         while session.attempts.is_empty() || !session.capabilities().stop_requests {
             session.responded.notified().await;
         }
+
         match poll(session, version).await {
             Ok(list) => {
                 if list.version != version {

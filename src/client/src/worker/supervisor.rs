@@ -84,9 +84,11 @@ impl Supervisor {
         if let Err(failure) = self.load_steps().await {
             return failure.to_lease_call(task.interrupt());
         }
+
         let handler = self.session.application_runtime.spawn(chain.clone().run_job(task.clone()));
         let mut handler = AbortOnDropHandle::new(handler);
         task.threads().close();
+
         let abort_due = async {
             self.overdue.cancelled().await;
             // Dropping the future would not stop a thread, and would only discard its result.
@@ -102,6 +104,7 @@ impl Supervisor {
                 handler.await
             }
         };
+
         let outcome = joined.unwrap_or_else(|error| match error.try_into_panic() {
             Ok(payload) => Failure::from_panic(payload).to_lease_call(task.interrupt()),
             Err(_aborted) => {
@@ -110,6 +113,7 @@ impl Supervisor {
                 Failure::from(reason).to_lease_call(Some(reason))
             }
         });
+
         task.signal(Interrupt::Ended);
         task.threads().wait().await;
         outcome

@@ -102,6 +102,7 @@ pub fn renew_node(
         if hosts.is_none() && !matches!(which, RenewalScope::All) && old.ends > now + RENEW_WITHIN_S {
             continue;
         }
+
         // Check the name first, so that the error below does not suggest appending an unsuitable CA.
         let id = if port == "peer" { Some(renewable_node_id(&files.certificate, &old, by)?) } else { None };
         let bundle = files.ca.clone().expect("a directory has all files");
@@ -110,6 +111,7 @@ pub fn renew_node(
                        node first, or the nodes will reject the new certificates";
             return Err(TlsError::Unusable { path: bundle, why: why.to_owned() });
         }
+
         let pair = match id {
             Some(id) => by.sign_peer(id, now)?,
             None => by.sign_api(hosts.unwrap_or(&old.names), now)?,

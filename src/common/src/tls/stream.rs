@@ -40,13 +40,13 @@ impl MaybeTlsStream {
     /// Whether the connection has neither unread data nor a pending EOF. If this returns false, the connection must be
     /// discarded.
     pub fn is_idle(&self) -> bool {
-        let has_read_on = match self {
+        let has_buffered_input = match self {
             Self::Plain(_) => false,
             // The close notification might have arrived together with the last bytes.
             Self::Tls(stream) => !stream.get_ref().1.wants_read(),
         };
-        let nothing_yet = |error: &io::Error| error.kind() == io::ErrorKind::WouldBlock;
-        !has_read_on && self.socket().try_read(&mut [0]).as_ref().is_err_and(nothing_yet)
+        let would_block = |error: &io::Error| error.kind() == io::ErrorKind::WouldBlock;
+        !has_buffered_input && self.socket().try_read(&mut [0]).as_ref().is_err_and(would_block)
     }
 }
 
@@ -63,30 +63,30 @@ impl From<TlsTcpStream> for MaybeTlsStream {
 }
 
 impl AsyncRead for MaybeTlsStream {
-    fn poll_read(self: Pin<&mut Self>, task: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::Plain(socket) => Pin::new(socket).poll_read(task, into),
-            Self::Tls(stream) => Pin::new(stream).poll_read(task, into),
+            Self::Plain(socket) => Pin::new(socket).poll_read(context, buffer),
+            Self::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
         }
     }
 }
 
 impl AsyncWrite for MaybeTlsStream {
-    fn poll_write(self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Self::Plain(socket) => Pin::new(socket).poll_write(task, bytes),
-            Self::Tls(stream) => Pin::new(stream).poll_write(task, bytes),
+            Self::Plain(socket) => Pin::new(socket).poll_write(context, bytes),
+            Self::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
         }
     }
 
     fn poll_write_vectored(
         self: Pin<&mut Self>,
-        task: &mut Context<'_>,
+        context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Self::Plain(socket) => Pin::new(socket).poll_write_vectored(task, slices),
-            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(task, slices),
+            Self::Plain(socket) => Pin::new(socket).poll_write_vectored(context, slices),
+            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(context, slices),
         }
     }
 
@@ -94,18 +94,18 @@ impl AsyncWrite for MaybeTlsStream {
         true
     }
 
-    fn poll_flush(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             // A plaintext socket has no user-space buffer to flush.
             Self::Plain(_) => Poll::Ready(Ok(())),
-            Self::Tls(stream) => Pin::new(stream).poll_flush(task),
+            Self::Tls(stream) => Pin::new(stream).poll_flush(context),
         }
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::Plain(socket) => Pin::new(socket).poll_shutdown(task),
-            Self::Tls(stream) => Pin::new(stream).poll_shutdown(task),
+            Self::Plain(socket) => Pin::new(socket).poll_shutdown(context),
+            Self::Tls(stream) => Pin::new(stream).poll_shutdown(context),
         }
     }
 }

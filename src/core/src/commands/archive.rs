@@ -63,6 +63,7 @@ pub fn move_all_to_archive(context: &mut ApplyContext, finished: Vec<FinishedJob
         state.ended_index.add_archived(&mut state.changes, context.rows, end, ids);
         state.counters.archived += ids.count();
     }
+
     for mut ended in finished {
         let id = ended.job.id;
         let job = &mut ended.job;

@@ -34,22 +34,24 @@ pub fn delete_among(context: &mut ApplyContext, place: FinishedPlace, plain: &[(
 /// Returns the jobs that were removed from the indexes.
 fn unindex_span(context: &mut ApplyContext, place: FinishedPlace, span: u64, ends: &BitsByEnd) -> JobSpan {
     let plain = JobSpan { span, bits: ends.values().fold(0, |all, bits| all | bits) };
-    let mut left = plain;
+    let mut remaining = plain;
     let mut removed = JobSpan { span, bits: 0 };
     for _ in 0..SAMPLES_MAX {
-        let Some(first) = left.ids().next() else { break };
+        let Some(first) = remaining.ids().next() else { break };
         let sample = context.read(place.key_of(first)).expect("an indexed job has a row").job;
-        let alike = context.jobs_indexed_like(&sample, left);
-        left.bits &= !alike.bits;
+        let similar = context.jobs_indexed_like(&sample, remaining);
+        remaining.bits &= !similar.bits;
+
         // The queue's own retention may not have indexed its older jobs yet.
         if context.state.retention.overrides_deletion(&sample.shape.queue) {
             continue;
         }
-        for (end, bits) in ends.iter().filter(|(_, bits)| *bits & alike.bits != 0) {
-            delete::unindex(context, &sample, *end, JobSpan { span, bits: bits & alike.bits });
+
+        for (end, bits) in ends.iter().filter(|(_, bits)| *bits & similar.bits != 0) {
+            delete::unindex(context, &sample, *end, JobSpan { span, bits: bits & similar.bits });
         }
-        alike.ids().for_each(|id| delete::announce(context, &sample, id));
-        removed.bits |= alike.bits;
+        similar.ids().for_each(|id| delete::announce(context, &sample, id));
+        removed.bits |= similar.bits;
     }
     removed
 }

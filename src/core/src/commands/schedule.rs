@@ -243,10 +243,11 @@ fn advance(context: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refus
     if schedule.paused || (schedule.version, schedule.next) != (to.version, to.from) {
         return Ok(());
     }
-    let mut moved = Schedule { next: to.to, ..schedule };
+
+    let mut advanced = Schedule { next: to.to, ..schedule };
     if let Some(slot) = &to.slot {
-        check_slot(context, &moved, slot)?;
-        let outcome = fire_slot(context, &to.name, &moved, slot);
+        check_slot(context, &advanced, slot)?;
+        let outcome = fire_slot(context, &to.name, &advanced, slot);
         match &outcome {
             SlotOutcome::Missed => {
                 let explanation = format!("slot {} was missed", slot.text).into();
@@ -261,15 +262,17 @@ fn advance(context: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refus
             }
             SlotOutcome::Submitted(_) | SlotOutcome::Existed(_) | SlotOutcome::Overlapped(_) => {}
         }
-        record_outcome(&mut moved, &outcome);
+
+        record_outcome(&mut advanced, &outcome);
         let taken = Taken { slot: slot.at, at: context.wall(), outcome };
         emit_event(context, &to.name, ScheduleEvent::Taken(Box::new(taken.clone())));
         if context.state.rules().schedule_spans {
-            moved.remember(to.from, slot.at);
+            advanced.remember(to.from, slot.at);
         }
-        moved.last = Some(taken);
+        advanced.last = Some(taken);
     }
-    store(context, &to.name, moved);
+
+    store(context, &to.name, advanced);
     Ok(())
 }
 

@@ -158,6 +158,7 @@ impl<'a> ReservationPlanner<'a> {
         let needs_more = |set: &&Arc<LimitSet>| {
             set.needs_several_units || set.limits.iter().any(|limit| !next.limits().contains(limit))
         };
+
         let mut last_slots = next.limits().iter().filter(|limit| state.unreserved_slots(limit) == Some(1));
         last_slots.find_map(|limit| {
             let contests = sets.contests(limit).take_while(|(priority, _)| *priority <= next.priority());
@@ -170,6 +171,7 @@ impl<'a> ReservationPlanner<'a> {
             let job = heads.take(LIMIT_SETS_MAX).map(|head| &*state.live[&head.id]).find(|job| {
                 precedes(state, job, next) && can_reserve_slots(state, job) && self.has_worker(state, job)
             })?;
+
             let reopenings =
                 job.limits().iter().filter(|limit| state.is_limit_closed(limit)).map(|limit| reopens_at(state, limit));
             let ready_at = reopenings.max().flatten();

@@ -87,22 +87,24 @@ fn removable_tokens(state: &State, busy: &BTreeSet<Box<str>>) -> Vec<TokenId> {
     let tokens = &state.access().tokens;
     let now = state.position().clocks.wall;
     let end = |token: &Token| token.revoked_at.or(token.expires_at).unwrap_or(WallMs(u64::MAX));
+
     // Find the token that expires last for each user and scope. Revoked tokens have no scope.
     let mut last = BTreeMap::new();
     for (id, token) in tokens {
-        let reach = token.revoked_at.is_none().then_some((token.roles.0, &token.queues, &token.run_as));
+        let scope = token.revoked_at.is_none().then_some((token.roles.0, &token.queues, &token.run_as));
         let end = (end(token), id);
-        last.entry((&token.user, token.speaks_for_others, reach))
+        last.entry((&token.user, token.speaks_for_others, scope))
             .and_modify(|last| *last = end.max(*last))
             .or_insert(end);
     }
     let last: BTreeSet<&TokenId> = last.into_values().map(|(_, id)| id).collect();
-    let ended = tokens.iter().filter(|(_, token)| token.state_at(now) != TokenValidity::Valid);
+
+    let invalid = tokens.iter().filter(|(_, token)| token.state_at(now) != TokenValidity::Valid);
     let is_needed = |token: &Token| token.speaks_for_others || busy.contains(&*token.user);
-    let free = ended.filter(|(id, token)| !last.contains(id) || !is_needed(token));
-    let mut free: Vec<_> = free.map(|(id, token)| (end(token), Arc::clone(id))).collect();
-    free.sort_unstable();
-    free.into_iter().take(tokens.len().saturating_sub(GC_THRESHOLD)).map(|(_, id)| id).collect()
+    let removable = invalid.filter(|(id, token)| !last.contains(id) || !is_needed(token));
+    let mut removable: Vec<_> = removable.map(|(id, token)| (end(token), Arc::clone(id))).collect();
+    removable.sort_unstable();
+    removable.into_iter().take(tokens.len().saturating_sub(GC_THRESHOLD)).map(|(_, id)| id).collect()
 }
 
 #[cfg(test)]

@@ -46,15 +46,18 @@ impl Spec {
     pub fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
         let rules = level.rules();
         require(rules.group_dependencies || !self.names_a_group(), "a dependency on a group")?;
+
         let mut depends = self.ops.iter().flat_map(|op| &op.depends);
         let awaits_outcome = depends.any(|depend| matches!(depend.on, JobRef::Group(_)) && !depend.accept.is_empty());
         require(rules.failure_hooks || self.policy.on_failure.command().is_none(), "on_failure_run")?;
         require(rules.group_outcomes || !awaits_outcome, "a dependency on the outcome of a group")?;
         require(rules.group_outcomes || self.policy.max_fails.is_none(), "max_fails")?;
+
         require(rules.enforced_stops || self.policy.grace_ms.is_none(), "grace_s")?;
         require(rules.start_deadlines || self.policy.start_deadlines_ms.is_empty(), "expire_ms")?;
         let limits_application = self.policy.time_limits_ms.keys().any(|op| !self.runs_command(*op));
         require(rules.enforced_stops || !limits_application, "timeout_s for this kind")?;
+
         require(rules.forced_users_are_inherited || self.forced_user.is_none(), "run_as for descendants")?;
         require(rules.keyed_rows || self.revision.is_none(), "revisions")?;
         require(rules.tenants || self.tenant.is_none(), "tenant")?;

@@ -59,16 +59,19 @@ async fn measure(
     in_flight: usize,
 ) -> Result<RunReport, CliError> {
     let requests = fixtures::create(context, args, mode).await?;
-    let mut waiting = start_long_polls(context, target, args, &requests).await?;
+    let mut long_polls = start_long_polls(context, target, args, &requests).await?;
+
     let length = args.total.is_none().then_some(args.duration);
     let window = MeasurementWindow::new(Instant::now() + args.warm_up, length);
     let downtime = DowntimeMeter::default();
     let stop = StopSignal::after_submissions(args.total);
     let load = args.load(mode, context.is_local());
     let run = LoadRun { target, requests: &requests, downtime: &downtime, stop: &stop, window, load, recorder: None };
+
     let samples = run.execute(in_flight).await?;
-    waiting.check()?;
-    drop(waiting);
+    long_polls.check()?;
+    drop(long_polls);
+
     let missing = fixtures::count_missing(context, &samples).await?;
     if !args.keep {
         fixtures::delete(context, &requests).await;

@@ -53,6 +53,7 @@ pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
         ..query::for_selection(&selection)
     };
     let response = fetch_groups(context, &query).await?;
+
     if context.output.is_json() {
         context.output.json(&response.raw)?;
     } else if context.output.is_terminal() {
@@ -65,6 +66,7 @@ pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
         context.output.rows(&[], &response.groups.iter().map(row).collect::<Vec<_>>())?;
         note_variants(context, &response.groups);
     }
+
     if let Some(omitted) = response.omitted_groups {
         let listed = response.groups.len() as u64;
         let total = listed + omitted;
@@ -109,6 +111,7 @@ async fn print_for_terminal(
             (false, None) => "No failed jobs.",
         })?);
     };
+
     let examples = fetch_examples(context, groups, DISPLAYED_FIELDS).await?;
     if args.verbose {
         return Ok(output.details(&failure_groups::describe(
@@ -118,6 +121,7 @@ async fn print_for_terminal(
             output.render_context().now,
         ))?);
     }
+
     output.raw(failure_groups::render_table(groups, &examples, output.render_context()).as_bytes())?;
     let id = first.example;
     output.line(&format!("\nInspect a job with `raftq show {id}`, or add --verbose for the retry commands."))?;

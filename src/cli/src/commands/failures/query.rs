@@ -40,6 +40,7 @@ pub fn for_selection(selection: &SelectorArgs) -> FailuresQuery {
     let ids = ids.collect::<Vec<_>>().join(" or ");
     let statuses = query.status.iter().flat_map(|words| words.split(',')).flat_map(|word| statuses_meant(word.trim()));
     let statuses = statuses.map(raftq_types::job::Status::name).collect::<Vec<_>>().join(", ");
+
     let conditions = [
         (!ids.is_empty()).then(|| format!("({ids})")),
         (!statuses.is_empty()).then(|| format!("status in ({statuses})")),
@@ -48,20 +49,18 @@ pub fn for_selection(selection: &SelectorArgs) -> FailuresQuery {
         query.unique.map(|key| format!("unique = {}", quote(&key))),
     ];
     let mut conditions = conditions.into_iter().flatten().peekable();
+
     // A filter that stands alone stays as typed, so that the positions in a syntax error match.
     let filter = match conditions.peek() {
         None => query.filter,
         Some(_) => SelectorArgs { filter: query.filter, ..SelectorArgs::default() }.and_filter(conditions).filter,
     };
-    let queue = query.queue;
-    let group = query.group;
-    let name = query.name;
-    let tenant = query.tenant;
+
     FailuresQuery {
-        queue,
-        group,
-        name,
-        tenant,
+        queue: query.queue,
+        group: query.group,
+        name: query.name,
+        tenant: query.tenant,
         words: query.words,
         archived: query.archived,
         index: query.index,

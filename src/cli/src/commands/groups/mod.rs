@@ -105,10 +105,12 @@ async fn list(context: &CliContext, args: &GroupsArgs) -> Result<(), CliError> {
             output.rows(&[], &page.groups.iter().map(piped_row).collect::<Vec<_>>())?;
             output.check_stdout_open()?;
         }
+
         if after.is_none() || groups.len() >= TERMINAL_GROUPS_MAX {
             break;
         }
     }
+
     if output.is_json() {
         output.json(&json!({ "groups": raw_groups, "next": null }))?;
     } else if output.is_terminal() {

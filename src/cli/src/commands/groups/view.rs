@@ -21,6 +21,7 @@ pub fn render_list(groups: &[GroupView], render_context: RenderContext) -> Strin
     if groups.is_empty() {
         return "No groups. Add jobs to a group with `raftq submit --group NAME`.\n".to_owned();
     }
+
     let is_wide = render_context.width >= WIDE_LAYOUT_WIDTH;
     let is_shown = |state: &JobState| {
         !matches!(state, JobState::Scheduled | JobState::Retrying)
@@ -28,6 +29,7 @@ pub fn render_list(groups: &[GroupView], render_context: RenderContext) -> Strin
     };
     let states: Vec<JobState> = JobState::ALL.into_iter().filter(is_shown).collect();
     let labels: Vec<String> = states.iter().map(|state| state.label().to_uppercase()).collect();
+
     let mut headings = vec![("GROUP", ColumnWidth::Fill)];
     headings.extend(["PROGRESS", "TIME LEFT", "TOTAL"].map(|name| (name, ColumnWidth::Content)));
     if is_wide {
@@ -35,6 +37,7 @@ pub fn render_list(groups: &[GroupView], render_context: RenderContext) -> Strin
     } else {
         headings.push(("JOBS", ColumnWidth::Fill));
     }
+
     let row = |group: &GroupView| {
         let mut row = vec![
             Cell::from(&group.name),
@@ -61,12 +64,14 @@ pub fn describe(group: &GroupView, now: u64) -> Details {
     let counts = Counts::of_group(group);
     details.add("Jobs", counts.describe(&FAILURES_FIRST));
     details.add_optional("Time left", time_left(group).map(|time| format!("about {time}")));
+
     if let Some(outcome) = &group.outcome {
         let state = states::of_status(&outcome.0.into());
         details.add_styled("Outcome", state_label(state), Style::for_state(state));
     }
     details.add_optional("Started", group.started_at.map(|at| humanize::timestamp(at, now)));
     details.add_optional("Last finished", group.last_finished_at.map(|at| humanize::timestamp(at, now)));
+
     if counts.get(JobState::Failed) + counts.get(JobState::Retrying) > 0 {
         details.add("Next step", format_command_line(["raftq", "failures", "--group", group.name.as_str()]));
     }

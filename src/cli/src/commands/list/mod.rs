@@ -123,6 +123,7 @@ pub async fn run(context: &CliContext, mut args: ListArgs) -> CliResult {
     if args.format.is_some() && context.output.is_json() {
         return Err(CliError::usage("cannot combine --format with --json"));
     }
+
     lookup::check_selection(context, &args.select).await?;
     args.select = batches::with_members(context, &args.select, args.members()).await?;
 
@@ -134,18 +135,7 @@ pub async fn run(context: &CliContext, mut args: ListArgs) -> CliResult {
         batches::warn_if_incomplete(context, group).await;
     }
 
-    let defaults: &[&str] = match (args.similar, args.format) {
-        (Some(_), _) => &SIMILAR_FIELDS,
-        (None, Some(_)) => &export::DEFAULT_COLUMNS,
-        (None, None) => &FIELDS,
-    };
-    let mut fields = chosen_fields(defaults, args.fields.as_deref());
-    if context.output.is_json() && args.has_standard_fields() {
-        fields.push("state".to_owned());
-    }
-    if args.similar.is_none() && fields.iter().any(|field| field == SIMILAR) {
-        return Err(CliError::usage("the field `similar` requires --similar N, which groups similar jobs"));
-    }
+    let mut fields = output_fields(context, &args)?;
     let mut layout = table::Layout::new(args.fields.as_deref());
     let is_terminal = args.prints_table(context);
     let mut query = args.query();
@@ -154,11 +144,13 @@ pub async fn run(context: &CliContext, mut args: ListArgs) -> CliResult {
     {
         return print_newest(context, &args, query, &layout).await;
     }
+
     // `similar` is the group size. The API adds this field automatically and rejects it in a field list.
     if args.similar.is_some() && !layout.has_column(SIMILAR) {
         fields.push(SIMILAR.to_owned());
         layout.add_column(SIMILAR);
     }
+
     let export = args.format.map(|format| ExportTable::new(format, fields.clone()));
     let mut listing = printer::ListPrinter::new(context, fields, layout, export);
     if let Some(key) = &args.sort {
@@ -171,6 +163,7 @@ pub async fn run(context: &CliContext, mut args: ListArgs) -> CliResult {
         listing.push_page(jobs)?;
         return listing.finish(None);
     }
+
     loop {
         let next = read_pages(context, &args, &query, &mut listing).await?;
         if !args.wait || !listing.is_empty() || args.limit.jobs == 0 {
@@ -181,10 +174,29 @@ pub async fn run(context: &CliContext, mut args: ListArgs) -> CliResult {
             }
             return Ok(exit);
         }
+
         if context.wait_deadline().is_some_and(|end| Instant::now() >= end) {
             return Err(CliError::TimedOut("timed out waiting for a matching job".into()));
         }
     }
+}
+
+/// Returns the fields to print. The defaults depend on the output format.
+fn output_fields(context: &CliContext, args: &ListArgs) -> Result<Vec<String>, CliError> {
+    let defaults: &[&str] = match (args.similar, args.format) {
+        (Some(_), _) => &SIMILAR_FIELDS,
+        (None, Some(_)) => &export::DEFAULT_COLUMNS,
+        (None, None) => &FIELDS,
+    };
+    let mut fields = chosen_fields(defaults, args.fields.as_deref());
+    if context.output.is_json() && args.has_standard_fields() {
+        fields.push("state".to_owned());
+    }
+
+    if args.similar.is_none() && fields.iter().any(|field| field == SIMILAR) {
+        return Err(CliError::usage("the field `similar` requires --similar N, which groups similar jobs"));
+    }
+    Ok(fields)
 }
 
 async fn print_newest(context: &CliContext, args: &ListArgs, query: JobListQuery, layout: &table::Layout) -> CliResult {
@@ -227,15 +239,16 @@ async fn read_pages(
     query: &JobListQuery,
     listing: &mut printer::ListPrinter<'_>,
 ) -> Result<Option<String>, CliError> {
-    let mut left = args.effective_limit(args.prints_table(context));
+    let mut remaining = args.effective_limit(args.prints_table(context));
     let mut after = args.after.clone();
     for ids in args.select.id_chunks(PAGE_MAX) {
-        while left > 0 {
-            let limit = Some(left.min(PAGE_MAX as u64) as usize);
+        while remaining > 0 {
+            let limit = Some(remaining.min(PAGE_MAX as u64) as usize);
             let wait_ms = (args.wait && listing.is_empty()).then_some(LONG_POLL_MS);
             let query = JobListQuery { ids: ids.clone(), limit, after, wait_ms, ..query.clone() };
             let page = context.read_job_page(&query).await.map_err(with_cli_columns)?;
-            left = left.saturating_sub(page.jobs.len() as u64);
+
+            remaining = remaining.saturating_sub(page.jobs.len() as u64);
             after = page.next;
             listing.push_page(page.jobs)?;
             context.output.check_stdout_open()?;

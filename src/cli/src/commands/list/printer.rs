@@ -41,18 +41,19 @@ impl<'a> ListPrinter<'a> {
     /// Prints or buffers the next page.
     pub fn push_page(&mut self, mut jobs: Vec<JobJson>) -> Result<(), CliError> {
         let output = &self.context.output;
-        let before = self.count;
+        let printed_count = self.count;
         self.count += jobs.len();
         self.missing.extend(jobs.iter().filter(|job| job.missing).map(JobJson::id));
+
         if output.is_json() {
             let text: Vec<String> = jobs.iter().map(|job| big_numbers::restore_numbers(job.raw.to_string())).collect();
-            let begin = if before == 0 { JSON_PREFIX } else { "," };
-            return if text.is_empty() {
-                Ok(())
-            } else {
-                Ok(output.raw((begin.to_owned() + &text.join(",")).as_bytes())?)
-            };
+            if text.is_empty() {
+                return Ok(());
+            }
+            let prefix = if printed_count == 0 { JSON_PREFIX } else { "," };
+            return Ok(output.raw((prefix.to_owned() + &text.join(",")).as_bytes())?);
         }
+
         jobs.retain(|job| !job.missing);
         if let Some(export) = &mut self.export {
             return jobs.iter().try_for_each(|job| export.push(job));
@@ -73,11 +74,12 @@ impl<'a> ListPrinter<'a> {
             let text = export.render()?;
             output.line(text.strip_suffix('\n').unwrap_or(&text))?;
         } else if output.is_json() {
-            let begin = if is_empty { JSON_PREFIX } else { "" };
-            output.line(&format!(r#"{begin}],"next":{}}}"#, json!(next)))?;
+            let prefix = if is_empty { JSON_PREFIX } else { "" };
+            output.line(&format!(r#"{prefix}],"next":{}}}"#, json!(next)))?;
         } else if output.is_terminal() && (!self.buffered.is_empty() || self.missing.is_empty()) {
             print_table(self.context, &self.buffered, &self.layout)?;
         }
+
         if let Some(next) = next.filter(|_| !output.is_json()) {
             output.note(&format!("more jobs match; use --limit N, or continue with --after {next}"));
         }

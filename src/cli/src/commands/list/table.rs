@@ -186,14 +186,17 @@ fn standard_columns(jobs: &[JobJson], render_context: RenderContext) -> Vec<Colu
     let text = |text: Option<String>| Cell::from(text.unwrap_or_default());
     let details =
         Column::new("DETAILS", ColumnWidth::Fill, jobs, |job| text(details(job, render_context.now))).if_nonempty();
+
     // The details matter more than the measurements, which are omitted first on a narrow terminal.
     let width = render_context.width.saturating_sub(if details.is_some() { DETAILS_WIDTH } else { 0 });
     let is_wide = width >= WIDE_LAYOUT_WIDTH;
     let has_time = width >= TIME_LAYOUT_WIDTH;
     let when = |job: &JobJson| status_time(job).map(|at| relative_time(at, render_context.now)).unwrap_or_default();
+
     let params = Column::new("PARAMS", ColumnWidth::Fill, jobs, |job| text(job_text::params(job))).if_nonempty();
     // The jobs of a sweep differ in their parameters, which therefore replace the command if only one of them fits.
     let is_sweep = params.as_ref().is_some_and(|params| params.cells.iter().all(|cell| !cell.text.is_empty()));
+
     let columns = [
         Some(Column::new("ID", ColumnWidth::Content, jobs, |job| job.id().to_string().into())),
         Some(Column::new("STATE", ColumnWidth::Content, jobs, job_state_cell)),

@@ -159,12 +159,14 @@ async fn wait_until_idle(context: &CliContext, target: &PauseTarget) -> CliResul
         if running == 0 {
             return Ok(ExitKind::Ok);
         }
+
         if reported != Some(running) {
             reported = Some(running);
             let end = estimated_end(context, target).await?.map(units::format_time);
             let end = end.map(|end| format!(", until about {end}")).unwrap_or_default();
             context.output.note(&format!("{running} still running{end}"));
         }
+
         if !context.pause_before_next(POLL_INTERVAL).await {
             let jobs = pluralize(running, "job");
             return Err(CliError::TimedOut(format!("timed out with {jobs} still running; the queue stays paused")));

@@ -6,6 +6,7 @@ use raftq_api::{
     full::BackfillRequest,
 };
 use raftq_common::clock::Clock;
+use raftq_types::error_code::ErrorCode;
 use serde_json::json;
 
 use crate::{
@@ -40,11 +41,11 @@ pub async fn run(context: &CliContext, args: BackfillArgs) -> CliResult {
     let rules = legacy::cluster_rules(context).await?;
     if args.missing && !rules.run_outcomes {
         let message = legacy::upgrade_message("find the missing runs", Release(14));
-        return Err(CliError::Rejected(ErrorBody::new("invalid", message)));
+        return Err(CliError::Rejected(ErrorBody::new(ErrorCode::Invalid.as_str(), message)));
     }
     if !rules.runs_own_batches {
         let message = legacy::upgrade_message("backfill a schedule", Release(13));
-        return Err(CliError::Rejected(ErrorBody::new("invalid", message)));
+        return Err(CliError::Rejected(ErrorBody::new(ErrorCode::Invalid.as_str(), message)));
     }
 
     let now = Clock::system().wall_ms();
@@ -63,6 +64,7 @@ pub async fn run(context: &CliContext, args: BackfillArgs) -> CliResult {
         context.output.json(&json!(response))?;
         return Ok(ExitKind::Ok);
     }
+
     if response.runs.is_empty() {
         let runs = if args.missing { "missing run" } else { "run" };
         context.output.note(&format!("the schedule has no {runs} in this range"));

@@ -300,6 +300,13 @@ fn show(context: &CliContext, response: &Decoded<ScheduleView>) -> CliResult {
         context.output.details(&view::describe(schedule, application, context.output.render_context().now))?;
         return Ok(ExitKind::Ok);
     }
+
+    let record = piped_record(schedule, application);
+    context.output.record(&record)?;
+    Ok(ExitKind::Ok)
+}
+
+fn piped_record(schedule: &ScheduleView, application: Option<&str>) -> Vec<(&'static str, String)> {
     let next: Vec<String> = schedule.next.iter().flatten().copied().map(units::format_time).collect();
     let mut record = vec![
         ("name", schedule.name.to_string()),
@@ -311,6 +318,7 @@ fn show(context: &CliContext, response: &Decoded<ScheduleView>) -> CliResult {
         ("submitted", schedule.submitted.to_string()),
         ("skipped", schedule.skipped.to_string()),
     ];
+
     if let Some(last) = &schedule.last {
         record.extend([("last slot", units::format_time(last.slot_at)), ("last outcome", format_outcome(last))]);
     }
@@ -320,8 +328,7 @@ fn show(context: &CliContext, response: &Decoded<ScheduleView>) -> CliResult {
     record.extend(application.map(|name| ("application", name.to_owned())));
     record.extend(schedule.notes.iter().map(|note| ("note", note.to_string())));
     record.extend(view::run_lines(schedule, units::format_time).into_iter().map(|line| ("run", line)));
-    context.output.record(&record)?;
-    Ok(ExitKind::Ok)
+    record
 }
 
 /// `30 2 * * * Europe/Berlin`, `every 5m00s`

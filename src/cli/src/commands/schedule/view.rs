@@ -47,6 +47,7 @@ pub fn describe(schedule: &ScheduleView, application: Option<&str>, now: u64) ->
     if schedule.paused {
         details.add_styled("Status", "paused", Style::Held);
     }
+
     let next_run = |at: &u64| format!("{} ({})", units::format_time_with_zone(*at), relative_time(*at, now));
     let next_runs: Vec<String> = schedule.next.iter().flatten().map(next_run).collect();
     details.add("Next runs", next_runs.join("\n"));
@@ -57,6 +58,7 @@ pub fn describe(schedule: &ScheduleView, application: Option<&str>, now: u64) ->
     details.add_optional("Recent runs", (!recent.is_empty()).then(|| recent.join("\n")));
     details.add_optional("Last job", schedule.last_job.map(|job| job.to_string()));
     details.add("History", format!("{} submitted, {} skipped", pluralize(schedule.submitted, "job"), schedule.skipped));
+
     details.add("Missed runs", if matches!(schedule.missed, Missed::Once) { "run once" } else { "skipped" });
     let overlap = match schedule.overlap {
         Overlap::Allow => "allowed",
@@ -64,11 +66,13 @@ pub fn describe(schedule: &ScheduleView, application: Option<&str>, now: u64) ->
         Overlap::Skip => "skipped",
     };
     details.add("Overlapping runs", overlap);
+
     details.add("Created", format!("{} by {}", humanize::timestamp(schedule.created_at, now), schedule.created_by));
     details.add_optional("Application", application.map(str::to_owned));
     for note in &schedule.notes {
         details.add_styled("Note", note, Style::Held);
     }
+
     if let Some(spec) = &schedule.spec {
         details.start_section();
         describe_spec(&mut details, &json!(spec));

@@ -97,12 +97,14 @@ pub fn record(workflow: &WorkflowSummary) -> Vec<(&'static str, String)> {
     let line = |subject: String, parts: Vec<Option<String>>| {
         format!("{subject}: {}", parts.into_iter().flatten().collect::<Vec<_>>().join(", "))
     };
+
     let mut record = Vec::new();
     record.extend((workflow.omitted > 0).then(|| ("steps_omitted", workflow.omitted.to_string())));
     for step in &workflow.steps {
         let time = step.ended_at.map(|end| humanize::duration(end.0.saturating_sub(step.started_at.0)));
         let parts = vec![Some(name(json!(step.step_type))), Some(name(json!(step.status))), time, step_outcome(step)];
         record.push(("step", line(step.name.clone(), parts)));
+
         for child in &step.children {
             let parts = vec![
                 Some(name(json!(child.status))),
@@ -111,16 +113,19 @@ pub fn record(workflow: &WorkflowSummary) -> Vec<(&'static str, String)> {
             ];
             record.push(("child", line(child.id.to_string(), parts)));
         }
-        record
-            .extend(Some(count_unlisted(step)).filter(|count| *count > 0).map(|n| ("children_omitted", n.to_string())));
+        let unlisted = count_unlisted(step);
+        if unlisted > 0 {
+            record.push(("children_omitted", unlisted.to_string()));
+        }
     }
-    record.extend(
-        workflow.running.iter().map(|step| {
-            ("step", line(step.name.clone(), vec![Some("run".to_owned()), Some(name(json!(step.status)))]))
-        }),
-    );
-    record
-        .extend(workflow.signals.iter().map(|signal| ("stored_signal", format!("{}: {}", signal.name, signal.count))));
+
+    for step in &workflow.running {
+        let parts = vec![Some("run".to_owned()), Some(name(json!(step.status)))];
+        record.push(("step", line(step.name.clone(), parts)));
+    }
+    for signal in &workflow.signals {
+        record.push(("stored_signal", format!("{}: {}", signal.name, signal.count)));
+    }
     record.extend(workflow.final_run.iter().map(|cause| ("final_run", format!("{}: {}", cause.reason, cause.error))));
     record.extend(workflow.compensating.then(|| ("compensating", true.to_string())));
     record

@@ -24,6 +24,7 @@ pub async fn wait_for_group(context: &CliContext, name: &str, selection: &Select
     if !legacy::cluster_rules(context).await?.group_outcomes {
         return wait_without_totals(context, name, selection).await;
     }
+
     let group = match read_group(context, name).await {
         // The totals include every user's jobs, so a token that can read only its own jobs has no access to them.
         Err(failure) if failure.rejection().is_some_and(|error| error.code == ErrorCode::Forbidden) => {
@@ -37,6 +38,7 @@ pub async fn wait_for_group(context: &CliContext, name: &str, selection: &Select
         }
         return wait_for_selected(context, &[]).await;
     };
+
     let selection = &batches::with_members(context, selection, Members::Batch).await?;
     let is_whole_group = selection.property_count() == 1;
     let finished: &[JobStatus] =
@@ -45,13 +47,16 @@ pub async fn wait_for_group(context: &CliContext, name: &str, selection: &Select
     ids.extend(finished_members(context, &group, selection, finished).await?);
     ids.sort_unstable();
     ids.dedup();
+
     if !is_whole_group {
         return wait_for_selected(context, &ids).await;
     }
+
     let Some(group) = until_settled(context, name, selection, ids).await? else {
         context.output.note(&format!("all jobs in group {name} were deleted"));
         return Ok(ExitKind::Failed);
     };
+
     if context.output.is_terminal() {
         context.output.line(&describe_totals(&group))?;
     } else {

@@ -126,20 +126,22 @@ impl RerunBatch {
                 format!("cannot rerun the job: its dependency {on} was not rerun"),
             )));
         }
+
         // A group also includes old buried jobs, so use the group only if there are too many jobs to list by ID.
-        let names_all = self.dependencies(id).count() <= DEPENDS_MAX;
+        let can_list_all = self.dependencies(id).count() <= DEPENDS_MAX;
         let remap = |original: &Depends| {
-            let named = self.dependency_targets(id, &original.on);
+            let targets = self.dependency_targets(id, &original.on);
             let is_group = matches!(original.on, JobRef::Group(_));
-            if is_group && !names_all {
-                return Vec::from_iter((!named.is_empty()).then(|| original.clone()));
+            if is_group && !can_list_all {
+                return Vec::from_iter((!targets.is_empty()).then(|| original.clone()));
             }
             let accept =
                 if is_group { FinalStatuses { success: true, error: true, canceled: true } } else { original.accept };
-            let new = named.iter().filter_map(|on| self.done.get(on)?.as_ref().ok());
+            let new = targets.iter().filter_map(|on| self.done.get(on)?.as_ref().ok());
             new.map(|new| Depends { on: JobRef::Id(*new), accept }).collect()
         };
         let request = RerunRequest { depends: self.depends.get(&id).into_iter().flatten().flat_map(remap).collect() };
+
         let mut response = context.request(RerunJob(id)).body(&request).send().await;
         if response
             .as_ref()
@@ -150,6 +152,7 @@ impl RerunBatch {
                 .note(&format!("job {id} is rerun without its dependencies, because the node runs an older version"));
             response = context.request(RerunJob(id)).send().await;
         }
+
         match response {
             Ok(new) => Ok(Ok(new.id.unwrap_or_default())),
             Err(failure) => failure.rejection().filter(|error| is_job_error(error)).cloned().map(Err).ok_or(failure),

@@ -109,19 +109,24 @@ impl<'a> Driver<'a> {
         if !self.is_in_charge {
             return Scope::Other.enter(|| future.poll(context)).map(Ok);
         }
+
         let workflow = self.task.workflow();
         let waker = workflow.change(Run::probe_waker).unwrap_or_else(|| Arc::clone(&self.wakeup).into());
         self.wakeup.executor.register(context.waker());
         self.wakeup.is_due.store(false, Ordering::SeqCst);
+
         let polled = Scope::Handler(self.task.lease()).enter(|| future.poll(&mut Context::from_waker(&waker)));
         // The probe counts the clones of this waker.
         drop(waker);
         if let Poll::Ready(output) = polled {
             return Poll::Ready(workflow.change(Run::take_failure).map_or(Ok(output), Err));
         }
+
         // When a task has used up its budget, tokio skips ready futures and wakes the task only later.
         let is_idle = !self.wakeup.is_due.load(Ordering::SeqCst) && tokio::task::coop::has_budget_remaining();
-        match if is_idle { workflow.change(|run| run.advance(self.task.interrupt())) } else { Progress::PollAgain } {
+        let progress =
+            if is_idle { workflow.change(|run| run.advance(self.task.interrupt())) } else { Progress::PollAgain };
+        match progress {
             Progress::Stop(failure) => return Poll::Ready(Err(failure)),
             Progress::PollAgain => context.waker().wake_by_ref(),
             Progress::Sleep => {}

@@ -7,6 +7,7 @@ use std::{
 };
 
 use raftq_api::{StepSpec, StepType};
+use raftq_types::error_code::ErrorCode;
 
 use crate::{ClientError, Failure, Interrupt};
 
@@ -134,9 +135,9 @@ pub(in crate::worker) fn rejection(steps: &[StepSpec], error: &ClientError) -> (
         [step] => format!("cannot record step '{}': {error}", step.name),
         [first, others @ ..] => format!("cannot record step '{}' and {} more: {error}", first.name, others.len()),
     };
-    match error.code() {
-        Some("queue_full" | "busy") => (message.into(), None),
-        Some("canceling") => (message.into(), Some(Interrupt::Canceled)),
+    match error.known_code() {
+        Some(ErrorCode::QueueFull | ErrorCode::Busy) => (message.into(), None),
+        Some(ErrorCode::Canceling) => (message.into(), Some(Interrupt::Canceled)),
         _ => (Failure::permanent(message), None),
     }
 }

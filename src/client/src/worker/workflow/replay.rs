@@ -82,6 +82,7 @@ async fn poll_changes(session: &Session, task: &Task, follow: Follow) -> Result<
     } else if follow == Follow::InBackground {
         sleep(BACKGROUND_POLL_DELAY).await;
     }
+
     let since = task.workflow().inspect(Run::version);
     let should_yield = follow == Follow::Lingering && !session.has_free_slot();
     let query = ReplayQuery {
@@ -89,6 +90,7 @@ async fn poll_changes(session: &Session, task: &Task, follow: Follow) -> Result<
         yield_to: session.claim.queues.as_ref().filter(|_| should_yield).map(|queues| queues.join(",")),
         ..changes_query(task, since.as_deref())
     };
+
     let call = session.client.endpoint(ReplaySteps(task.id())).query(&query);
     let first_page = call.waiting(LONG_POLL).deadline(session.client.deadline() + LONG_POLL).fetch().await?;
     let changes = read_remaining_pages(session, task, since.as_deref(), first_page).await?;

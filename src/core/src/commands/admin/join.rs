@@ -39,6 +39,7 @@ pub fn change(context: &mut ApplyContext, change: &JoinChange) -> Result<(), Ref
             if !tokens.contains_key(&token.id) && tokens.values().any(|existing| *existing.user == *user) {
                 return Err(StateCause::TokenExists { name: (&*token.id).into() }.into());
             }
+
             let new = from_seed(context, token, host, &user, TokenPurpose::Worker { ca_version: *ca_version });
             insert(context, &token.id, Token { roles: Roles::from_roles([Role::Work]), queues, ..new })
         }

@@ -43,11 +43,13 @@ pub fn apply_change(context: &mut ApplyContext, name: &Arc<str>, change: &LimitC
         if let Some(delay_ms) = change.delay_ms {
             group.delayed_until = (delay_ms > 0).then(|| now.after(delay_ms));
         }
+
         // No tick expires old claims during a delay, and a shorter period also makes claims obsolete.
         group.expire(now);
         // A group that exists only for a delay is removed automatically, because a delay does not pin a group.
         group.is_implicit = !group.is_defined() || (group.is_implicit && (change.max, change.rate) == (None, None));
     });
+
     if context.state.limit(name) != before {
         context.wake_limit(name);
         context.emit(Effect::SettingsChanged);

@@ -96,18 +96,21 @@ fn claim_by_priority(
     if max == 0 {
         return claimed;
     }
+
     let mut reserved = None;
     match reservation::check_reservation(context, claim_context, queues) {
         ReservationStatus::None => {}
         ReservationStatus::Waiting(rank) => reserved = Some(rank),
         ReservationStatus::Fits(id) => claimed.extend(claim_context.try_grant(context, id)),
     }
+
     let fitting = matching_classes(context, claim_context, queues).filter(|class| fits(context, claim_context, class));
     let classes: Vec<JobClass> = fitting.cloned().collect();
     if context.state.rules().reservations {
         reservation::reserve_limit_slots_among(context, &classes);
     }
     let starved = reserved.or_else(|| find_starved_job(context, claim_context, queues));
+
     let mut heads: ClassHeads =
         (0..classes.len()).filter_map(|class_index| head(context, &classes, class_index)).collect();
     while claimed.len() < max {
@@ -123,6 +126,7 @@ fn claim_by_priority(
         claimed.extend(claim_context.try_grant(context, id));
         heads.extend(head(context, &classes, class_index));
     }
+
     if let Some(starved) = starved.filter(|_| claimed.len() < max) {
         reservation::reserve(context, starved.id, Some(&claim_context.claim.worker));
     }

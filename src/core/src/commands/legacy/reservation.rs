@@ -52,12 +52,14 @@ pub fn claim_for_slots(
     if max == 0 {
         return claimed;
     }
+
     let mut starved = None;
     match check_reservation(context, claim_context, queues) {
         ReservationStatus::None => {}
         ReservationStatus::Waiting(rank) => starved = Some(rank),
         ReservationStatus::Fits(id) => claimed.extend(claim_context.try_grant(context, id)),
     }
+
     reserve_limit_slots(context, claim_context, queues);
     let starved = starved.or_else(|| find_starved_job(context, claim_context, queues));
     while claimed.len() < max
@@ -66,6 +68,7 @@ pub fn claim_for_slots(
     {
         claimed.extend(claim_context.try_grant(context, next.id));
     }
+
     if let Some(starved) = starved.filter(|_| claimed.len() < max && !claim_context.is_full(context)) {
         reserve(context, starved.id, Some(&claim_context.claim.worker));
     }
@@ -96,6 +99,7 @@ pub fn check_reservation(
     let Some(id) = context.state.indexes.reservations_on(&claim_context.claim.worker).next() else {
         return ReservationStatus::None;
     };
+
     let job = context.live_job(id).expect("a job in the index is live");
     let is_requested = queues.contains(&job.shape.queue)
         && !context.state.is_paused(&job.shape.queue)
@@ -103,6 +107,7 @@ pub fn check_reservation(
     if !is_requested || context.state.faults.is_job_suspended(id) {
         return ReservationStatus::None;
     }
+
     let is_free = context.state.first_full_limit(job).is_none();
     if is_free
         && claim_context.capacity.fits(context.state, job)
@@ -110,11 +115,13 @@ pub fn check_reservation(
     {
         return ReservationStatus::Fits(id);
     }
+
     if is_starved_on_worker(context, claim_context, job) {
         let rank = context.state.rank(job);
         reserve(context, id, Some(&claim_context.claim.worker));
         return ReservationStatus::Waiting(rank);
     }
+
     release(context, id);
     ReservationStatus::None
 }
@@ -124,19 +131,22 @@ fn find_starved_job(context: &mut ApplyContext, claim_context: &ClaimContext, qu
     if claim_context.claim.free.is_none() && claim_context.claim.named_resources.is_empty() {
         return None;
     }
+
     let mut idle = claim_context.capacity.clone();
-    let mut last_held = None;
+    let mut last_leased_rank = None;
     for leased_job in context.state.indexes.held_by(&claim_context.claim.worker).filter_map(|id| context.live_job(id)) {
         idle.give(context.state, leased_job);
-        last_held = last_held.max(Some(context.state.rank(leased_job)));
+        last_leased_rank = last_leased_rank.max(Some(context.state.rank(leased_job)));
     }
-    let last_held = last_held.filter(|_| idle != claim_context.capacity)?;
+    let last_leased_rank = last_leased_rank.filter(|_| idle != claim_context.capacity)?;
+
     let mut examined = Tentative::default();
     for _ in 0..CANDIDATES_MAX {
         context.state.refresh_ready();
         let next =
             Search { tentative: &examined, ..Search::new(context.state, claim_context.claim, &idle) }.run(queues);
-        let next = &*context.state.live[&next.filter(|next| *next < last_held)?.id];
+        let next = &*context.state.live[&next.filter(|next| *next < last_leased_rank)?.id];
+
         let job = context.moment().candidate(&JobClass::of(next));
         let is_starved = |job: &&Job| {
             !claim_context.capacity.fits(context.state, job) && is_starved_on_worker(context, claim_context, job)

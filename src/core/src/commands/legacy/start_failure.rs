@@ -38,6 +38,7 @@ pub fn exclude_failed_workers(context: &mut ApplyContext, id: JobId, failed: &Fa
     {
         return None;
     }
+
     let excluded = excluded_workers(context, job);
     let has_other_worker = has_eligible_worker(context, job, &excluded);
     let is_available_on_peer = available_on_peer(job, failed);
@@ -45,11 +46,13 @@ pub fn exclude_failed_workers(context: &mut ApplyContext, id: JobId, failed: &Fa
         if has_other_worker || context.state.rules().lone_pool_can_be_unhealthy {
             record_start_failure(context, id, failed);
         }
+
         let excluded = excluded.into_iter().map(|worker| (worker, Exclusion::Backoff)).collect();
         let backoff_until = Some(context.now().after(EXCLUSION_MS));
         let facts = PlacementFacts { excluded, backoff_until, ..PlacementFacts::default() };
         return Some(Relocation { facts, is_counted: true });
     }
+
     if ![fail_reason::START_FAILED, fail_reason::EXIT_NONZERO].contains(&failed.reason) {
         excluded.iter().for_each(|worker| reset_failure_streak(context, worker));
     }

@@ -75,6 +75,7 @@ fn discard_steps(context: &mut ApplyContext, job: JobId, positions: Range<u32>) 
         if has_progressed && !context.has_budget() {
             return (freed_bytes, false);
         }
+
         let id = StepId { job, position };
         let step = context.read_step(id);
         if step.is_discarded && step.status.is_void() {
@@ -83,6 +84,7 @@ fn discard_steps(context: &mut ApplyContext, job: JobId, positions: Range<u32>) 
         if step.status == StepStatus::Waiting {
             context.close_wait(id, CancelHow::AfterOp);
         }
+
         // A signal's value stays counted with the signal.
         freed_bytes += if step.step_type == StepType::Signal { 0 } else { step.outcome_bytes() };
         let discarded = Step {

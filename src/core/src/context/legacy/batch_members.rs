@@ -80,6 +80,7 @@ impl ApplyContext<'_> {
             Some(job) => self.finished_memberships(job, spec),
             None => self.batch_memberships(id),
         };
+
         let batches = memberships.iter().map(|membership| (*membership, self.batch(membership.batch)));
         let (own, others): (Vec<_>, Vec<_>) =
             batches.filter(|(_, batch)| batch.group == *group).partition(|(_, batch)| batch.owner == *owner);
@@ -87,11 +88,13 @@ impl ApplyContext<'_> {
         if own.iter().any(|(_, batch)| !batch.is_replaced && !is_abandoned(batch)) {
             return;
         }
+
         let is_counted_elsewhere =
             others.iter().any(|(membership, batch)| membership.is_in_group() && !batch.is_replaced);
         let role = if is_counted_elsewhere { BatchRole::Outsider } else { role(spec, group) };
         let membership = Membership::new(self.open_batch(id, group, owner, how), role);
         let Some(job) = finished else { return self.place_live_job(id, memberships, membership) };
+
         let older: Vec<Membership> = own.iter().map(|(membership, _)| *membership).collect();
         memberships.retain(|membership| !older.contains(membership));
         self.release_memberships(id, &older);

@@ -29,6 +29,7 @@ impl ApplyContext<'_> {
         if !self.state.rules().batches || self.state.dependencies.batches.last_id > 0 {
             return;
         }
+
         let waiters = self.state.dependencies.groups.all_waiters();
         for group in self.state.active_group_names("", usize::MAX) {
             let batch = self.adopt_group(&group);
@@ -42,6 +43,7 @@ impl ApplyContext<'_> {
                 after = id;
             }
         }
+
         // If no batch exists, the remaining waiters are about to be woken by the old rule.
         for id in waiters {
             let spec = self.spec(id).expect("a live job has a spec");
@@ -91,6 +93,7 @@ impl ApplyContext<'_> {
         let Some(id) = self.read(keys::CurrentBatch(group.clone(), SHARED_OWNER.into())) else { return };
         let mut batch = self.batch(id);
         let Some(legacy) = batch.legacy.as_mut().filter(|legacy| legacy.counted_in == counted_in) else { return };
+
         legacy.ends.uncount(job.status());
         batch.references += 1;
         let membership = Membership::new(id, role);
@@ -99,6 +102,7 @@ impl ApplyContext<'_> {
             batch.failures += 1;
             self.store_failure(job, job.status(), (membership, group), Vec::new());
         }
+
         self.save_batch(batch);
         memberships.push(membership);
         self.state.changes.put(keys::Memberships(job.id), memberships);

@@ -71,18 +71,21 @@ impl ApplyContext<'_> {
         if counted.is_empty() {
             return;
         }
+
         if self.state.rules().batches {
             for (job, batch) in counted {
                 self.adopt_counted_member(job, group, batch, BatchRole::Member);
             }
             return;
         }
+
         counted.iter().for_each(|(job, _)| self.state.changes.put(member(job.id), GroupEntry::Listed));
         let Some(mut totals) = self.state.group_totals(self.rows, group) else { return };
         counted.retain(|(_, batch)| *batch == totals.batch);
         if counted.is_empty() {
             return;
         }
+
         for (job, _) in counted {
             totals.by_queue.get_mut(&job.shape.queue).expect("the job was counted").uncount(job.status());
         }
@@ -126,6 +129,7 @@ impl ApplyContext<'_> {
             let groups = &self.state.dependencies.groups;
             let Some(id) = groups.next_member(group, after) else { return self.set_halting(group, None) };
             let job = &self.state.live[&id];
+
             // Each job opts in, so that one user's failures cannot stop another user's jobs. Callbacks must still run.
             let is_over_limit = job.policy.max_fails.is_some_and(|max| failures >= u64::from(max));
             let would_run = job.lease().is_none() && (job.wait.suspension.is_none() || job.is_unschedulable());
@@ -137,6 +141,7 @@ impl ApplyContext<'_> {
             }
             after = id;
         }
+
         self.set_halting(group, Some(after));
     }
 

@@ -206,6 +206,7 @@ impl BatchIndex {
             self.spans.remove(&span);
         }
         self.changed.insert(span);
+
         decrement(&mut self.sizes, membership.batch);
         if membership.inherited_rank.is_some() {
             decrement(&mut self.descendants, membership.batch);

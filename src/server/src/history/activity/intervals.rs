@@ -169,6 +169,7 @@ impl Intervals {
         if minute.series.is_empty() {
             return;
         }
+
         minute.limit_size(&earlier);
         for range in ActivityRange::ALL {
             let intervals = &mut self.ranges[range as usize];
@@ -176,10 +177,12 @@ impl Intervals {
             let unfinished = intervals.iter().position(|interval| interval.end == end);
             let unfinished = unfinished.and_then(|position| intervals.remove(position));
             let mut interval = unfinished.map_or(Interval { end, ..Interval::default() }, Arc::unwrap_or_clone);
+
             minute.series.iter().for_each(|(key, stats)| interval.add(key.clone(), stats));
             interval.limit_size(&earlier);
             // A clone has no spare capacity.
             intervals.push_back(Arc::new(interval.clone()));
+
             let duration = range.steps() as u64 * range.step_ms();
             intervals.retain(|interval| interval.end + duration > end);
         }

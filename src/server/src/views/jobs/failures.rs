@@ -107,6 +107,7 @@ pub fn group_failures(view: &StateView, query: &FailureQuery) -> AtIndex<Failure
         failures: Vec::new(),
         added: BTreeSet::new(),
     };
+
     // A failure that blocks other jobs must be reported even if the scan would not reach it.
     let blocking = grouper.blocking_failures(view, is_visible);
     grouper.blocking.extend(&blocking);
@@ -116,6 +117,7 @@ pub fn group_failures(view: &StateView, query: &FailureQuery) -> AtIndex<Failure
             grouper.add(&*blocking.rows, parts);
         }
     }
+
     let after = grouper.scan_newest(view).map(|id| id.to_string());
     let mut response = grouper.rank(view, is_visible);
     response.after = after;

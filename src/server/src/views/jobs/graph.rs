@@ -75,6 +75,7 @@ pub fn connected_graph(view: &StateView, scope: Option<&ReadScope>, start: JobId
         spec_bytes: 0,
         truncated: false,
     };
+
     search.add(vec![start]);
     while let Some(id) = search.unvisited.pop_front() {
         // Once the graph is full, the search continues only to find out whether it is complete.
@@ -83,12 +84,14 @@ pub fn connected_graph(view: &StateView, scope: Option<&ReadScope>, start: JobId
             search.truncated = true;
             break;
         }
+
         let Some(spec) = search.jobs[&id].spec.clone() else { continue };
         let upstream = search.upstream(id, &spec);
         search.add(upstream);
         let downstream = search.downstream(id, &spec);
         search.add(downstream);
     }
+
     search.into_response()
 }
 
@@ -101,10 +104,12 @@ impl GraphSearch<'_> {
         self.truncated |= candidates.len() > CANDIDATES_MAX;
         candidates.truncate(CANDIDATES_MAX);
         self.examined += candidates.len();
+
         let read::WithRows { rows, value, .. } = read::read_jobs(self.view, &candidates, &[]);
         let mut jobs: Vec<JobDetails> = value.into_iter().flatten().collect();
         jobs.retain_mut(|parts| self.scope.is_none_or(|scope| scope.is_visible(&*rows, parts)));
         jobs.sort_by_key(|parts| attention_rank(parts.job.state()));
+
         let capacity = NEIGHBORS_MAX.min(JOBS_MAX - self.jobs.len());
         self.truncated |= jobs.len() > capacity;
         for mut parts in jobs.into_iter().take(capacity) {
@@ -162,6 +167,7 @@ impl GraphSearch<'_> {
             return;
         }
         self.spans.insert(span);
+
         let from = JobId(span * SPAN_IDS);
         let to = JobId((span + 1) * SPAN_IDS);
         let dependent = |job: &Job| job.extras().waits.then_some((job.id, job.spec_bytes));
@@ -170,12 +176,14 @@ impl GraphSearch<'_> {
             let live = state.jobs_after(JobId(from.0.saturating_sub(1))).take_while(|job| job.id < to);
             live.filter_map(dependent).collect::<Vec<_>>()
         });
+
         for key in [RowKey::Ended, RowKey::Archived] {
             rows.scan_to(&key(from), &key(to), &mut |_, row| {
                 dependents.extend(row.into_finished().and_then(|finished| dependent(&finished.job)));
                 true
             });
         }
+
         for (id, bytes) in dependents {
             self.spec_bytes += u64::from(bytes);
             if self.spec_bytes > SPEC_BYTES_MAX {

@@ -129,31 +129,33 @@ impl ListRequest {
     /// Returns a few jobs for each combination of status, exit code and reason, with the number of matches that this
     /// call examined.
     fn group_similar(&self, view: &StateView, each: usize, mut start: IdCursor) -> AtIndex<JobList> {
-        let mut kinds: BTreeMap<SimilarityKey, (u64, Vec<JobDetails>)> = BTreeMap::new();
+        let mut groups: BTreeMap<SimilarityKey, (u64, Vec<JobDetails>)> = BTreeMap::new();
         let mut index = 0;
         let mut next = None;
         for _ in 0..CHUNKS_MAX {
             let page = self.selection.page(view, start, LIMIT_MAX, &self.fields);
             index = page.index;
             for mut parts in page.jobs {
-                let (count, examples) = kinds.entry(similarity_key(&*page.rows, &mut parts)).or_default();
+                let (count, examples) = groups.entry(similarity_key(&*page.rows, &mut parts)).or_default();
                 *count += 1;
                 if examples.len() < each {
                     self.selection.redaction.load_and_redact(&*page.rows, &mut parts, &self.fields);
                     examples.push(parts);
                 }
             }
+
             next = page.next;
             match next {
                 Some(last) => start = start.advanced_past(last),
                 None => break,
             }
         }
-        let shown =
+
+        let project =
             |count, parts| Box::new(ProjectedJob { parts, fields: Arc::clone(&self.fields), similar: Some(count) });
         let with_count =
-            kinds.into_values().flat_map(|(count, jobs)| jobs.into_iter().map(move |parts| (count, parts)));
-        let jobs = with_count.map(|(count, parts)| ListItem::Job(shown(count, parts))).collect();
+            groups.into_values().flat_map(|(count, jobs)| jobs.into_iter().map(move |parts| (count, parts)));
+        let jobs = with_count.map(|(count, parts)| ListItem::Job(project(count, parts))).collect();
         AtIndex { index, value: JobList { jobs, next: next.map(|id| id.to_string()) } }
     }
 }

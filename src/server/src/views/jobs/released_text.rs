@@ -92,6 +92,7 @@ fn explain_outcome(parts: &JobParts, needs: Vec<String>) -> Vec<String> {
     let status = parts.job.status();
     let attempt = parts.last_attempt();
     let failed = attempt.filter(|attempt| attempt.fail_reason.is_some() || status == Status::Success);
+
     let mut lines: Vec<String> = failed.map(describe_attempt).into_iter().collect();
     if failed.is_some_and(|attempt| attempt.fail_reason.as_deref() == Some(RESOURCES_IMPOSSIBLE)) {
         lines.extend(needs);
@@ -100,9 +101,11 @@ fn explain_outcome(parts: &JobParts, needs: Vec<String>) -> Vec<String> {
     if let Some(line) = failed.and_then(|attempt| summary_line(attempt.stderr.as_deref()?)) {
         lines.push(format!("the last line of its standard error: {line}"));
     }
-    let wrote = failed.is_some_and(|attempt| attempt.stdout.is_some() || attempt.stderr.is_some());
-    lines.extend(wrote.then(|| format!("`raftq show {id} --output` shows what it wrote")));
+
+    let has_output = failed.is_some_and(|attempt| attempt.stdout.is_some() || attempt.stderr.is_some());
+    lines.extend(has_output.then(|| format!("`raftq show {id} --output` shows what it wrote")));
     lines.extend(failed.and_then(|attempt| output_files_note(parts, attempt)));
+
     lines.push(match status {
         Status::Buried if parts.job.is_unschedulable() => "it is queued again once a worker has that".to_owned(),
         Status::Buried => format!("kick it to run it again: `raftq kick {id}`"),

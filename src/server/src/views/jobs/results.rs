@@ -126,7 +126,7 @@ impl<'a> ResultReader<'a> {
     /// Returns the last member that was examined, if the page is full.
     fn add_group(&mut self, name: &Arc<str>, mut after: JobId) -> Option<JobId> {
         let members = self.members(name);
-        let mut downstream = self.dependent.map(|id| DownstreamMembers::new(self.view, name.clone(), id));
+        let mut downstream_members = self.dependent.map(|id| DownstreamMembers::new(self.view, name.clone(), id));
         loop {
             let ids = members.candidates_after(&*read::query_and_pin(self.view, |_| ()).rows, after, MEMBERS_PER_READ);
             if ids.is_empty() {
@@ -134,13 +134,14 @@ impl<'a> ResultReader<'a> {
                 self.page.deleted += self.members(name).deleted;
                 return None;
             }
+
             let jobs = read::read_jobs(self.view, &ids, &[]);
             for (id, parts) in ids.into_iter().zip(jobs.value) {
                 self.examined += 1;
                 let parts = parts.filter(|parts| members.contains(&*jobs.rows, id, !parts.job.status().is_final()));
                 let parts = parts.filter(|parts| {
                     !parts.job.extras().waits
-                        || downstream.as_mut().is_none_or(|later| !later.contains(&*jobs.rows, id))
+                        || downstream_members.as_mut().is_none_or(|later| !later.contains(&*jobs.rows, id))
                 });
                 let mut parts = parts.and_then(|parts| self.with_result(&*jobs.rows, name, parts));
                 let is_hidden = parts.take_if(|parts| !self.is_visible(&*jobs.rows, parts)).is_some();

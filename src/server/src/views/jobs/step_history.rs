@@ -175,6 +175,7 @@ fn add_changes(builder: &mut PageBuilder<'_>, first: u32, last: u32, from: StepC
         StepCursor::Step(change) => (change.max(first), (first, 0)),
         StepCursor::Child(change, index) => (u32::MAX, (change, index)),
     };
+
     let rows = builder.rows;
     let job = builder.job.id;
     let mut next = None;
@@ -189,6 +190,7 @@ fn add_changes(builder: &mut PageBuilder<'_>, first: u32, last: u32, from: StepC
     if next.is_some() || !may_have_children {
         return next;
     }
+
     let (from, first_index) = from_child;
     visit_changes(rows, job, from..=last, |change, position| {
         let index = if change == from { first_index } else { 0 };

@@ -68,6 +68,7 @@ impl WorkflowSummarizer<'_> {
             }
             true
         });
+
         let in_order: BTreeMap<u32, _> = listed.into_iter().map(|((_, position), step)| (position, step)).collect();
         let steps = in_order
             .into_iter()
@@ -105,20 +106,25 @@ impl WorkflowSummarizer<'_> {
         if step.step_type != StepType::Children {
             return step;
         }
+
         let mut children = Vec::new();
         scan_children(self.rows, (id, 0), |(position, index), child, outcome| {
             let is_own = position == id.position && index < count_max;
             children.extend(is_own.then(|| describe_child(child.id, outcome.as_deref())));
             is_own
         });
+
         let without_outcome = children.iter_mut().filter(|child| child.status.is_none());
         self.for_each_visible(without_outcome.collect(), |child, _, parts| {
             (child.status, child.suspended) = (Some(parts.job.status().into()), parts.job.wait.suspension);
             child.state = Some(parts.job.state().into());
         });
+
+        // The counts include the children that the list omits.
         let counts = count(children.iter().map(|child| child_state(child, step.status)));
         children.sort_by_key(|child| CHILD_ORDER.iter().position(|state| *state == child_state(child, step.status)));
         children.truncate(CHILDREN_LISTED_MAX);
+
         self.for_each_visible(children.iter_mut().collect(), |child, rows, parts| {
             read::load_fields(rows, parts, &[Field::Name]);
             let name = parts.spec.as_ref().and_then(|spec| spec.name.as_deref());

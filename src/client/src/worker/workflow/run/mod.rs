@@ -303,6 +303,7 @@ impl Run {
         let retry_due = self.backoffs.due.get(name).copied().filter(|_| call.shape.step_type == StepType::Run);
         let sleep_end = retry_due.or_else(|| suspension::sleep_end(stored, call.new_wait.as_ref()));
         let is_final_failure = order.is_none() && self.has_final_failure_for(&call);
+
         self.catch_up.note_call(name);
         let is_early =
             if call.options.is_compensation { self.has_open_children() } else { self.catch_up.awaits_cause() };
@@ -366,6 +367,7 @@ impl Run {
             Phase::Halted => true,
             _ => false,
         };
+
         // A step that the end of the run has cut short must be able to run again.
         if !has_outcome && self.has_step_outcomes() && self.ending.is_none() && interrupt.is_none() {
             self.outbox.hold_abandonment(recording::abandonment(name, &step));
@@ -373,6 +375,7 @@ impl Run {
         if self.ending.is_none() {
             self.backoffs.pending.remove(name);
         }
+
         self.in_flight.remove(name);
         self.waiting.remove(name);
         self.unreplayed.remove(name);
@@ -383,6 +386,7 @@ impl Run {
         let waker = self.observe_step_waker(waker);
         let Some(step) = self.open.get_mut(name).filter(|_| !self.is_aborted) else { return Turn::Wait };
         step.waker.clone_from(&waker);
+
         match (&step.phase, interrupt) {
             (Phase::Running, _) => {
                 self.probe.saw_code = true;

@@ -235,6 +235,7 @@ impl Run {
             self.outbox.release_abandonments();
             return;
         }
+
         if delay.is_zero() {
             self.suspend(other_work, must_leave, interrupt);
         } else if self.outbox.is_empty() {

@@ -76,6 +76,7 @@ pub async fn adopt(WithBody(call, request): WithBody<CaAdoption>) -> JsonResult<
             slot.offer_successor(None, keyring.clone());
         }
     }
+
     Ok(progress(&keyring, members_without(&call, &keyring).await?))
 }
 

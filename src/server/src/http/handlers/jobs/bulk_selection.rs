@@ -162,15 +162,17 @@ impl BulkSelection {
             if result.value.iter().all(|(_, dependent)| *dependent >= boundary) {
                 break;
             }
+
             let capacity = JOBS_PER_REQUEST_MAX - chunk.chosen.len();
             if capacity == 0 {
                 chunk.end_above(result.value.iter().map(|(id, _)| *id).max().unwrap_or(boundary));
                 break;
             }
-            let more = self.page(call, cursor.advanced_to(boundary), capacity.min(CHUNK_MAX)).await?;
-            chunk.chosen.extend(more.chosen);
-            chunk.chain_starts.extend(more.chain_starts);
-            (chunk.index, chunk.next) = (more.index, more.next);
+
+            let next_chunk = self.page(call, cursor.advanced_to(boundary), capacity.min(CHUNK_MAX)).await?;
+            chunk.chosen.extend(next_chunk.chosen);
+            chunk.chain_starts.extend(next_chunk.chain_starts);
+            (chunk.index, chunk.next) = (next_chunk.index, next_chunk.next);
         }
         Ok(chunk)
     }

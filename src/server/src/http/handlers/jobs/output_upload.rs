@@ -103,25 +103,29 @@ fn lease_ownership(call: &ApiRequest, view: &StateView, run: AttemptId) -> Lease
     let Some(mut parts) = value.filter(|parts| is_in_scope(&parts.job.shape.queue)) else {
         return LeaseOwnership::Missing;
     };
-    let by = |is_other: bool| if is_other { LeaseOwnership::OtherUser } else { LeaseOwnership::Owned };
+
+    let ownership = |is_other: bool| if is_other { LeaseOwnership::OtherUser } else { LeaseOwnership::Owned };
     let user = call.principal.verified_token().map(|known| &*known.token.user);
     if let Some(lease) = parts.job.lease().filter(|lease| lease.id == run.lease) {
         let is_held_by_other_user = |user: &str| match rows.get(&RowKey::HeldBy(run.job)) {
             Some(Row::User(holder)) => *holder != *user,
             _ => lease.holder.leader_term.is_some(),
         };
-        return by(user.is_some_and(is_held_by_other_user));
+        return ownership(user.is_some_and(is_held_by_other_user));
     }
+
     if let Some(Row::User(holder)) = rows.get(&RowKey::WasHeldBy(run.job, run.lease.0)) {
-        return by(user.is_some_and(|user| *holder != *user));
+        return ownership(user.is_some_and(|user| *holder != *user));
     }
+
     read::load_fields(&*rows, &mut parts, &[Field::Ops]);
     let Some(attempt) = parts.attempts.values().flatten().find(|attempt| attempt.lease == run.lease) else {
         return LeaseOwnership::NeverLeased;
     };
+
     // The lease was granted before tokens were in use, or finished before feature level 8.
     let now = call.http.node.clock().wall_ms();
     let is_recent = attempt.ended_at.is_some_and(|end| now < end.0 + WORKER_NAME_VALID_MS);
     let is_own = |user: &str| query_state(view, |state| state.worker_owner(&attempt.worker) == Some(user)).value;
-    by(user.is_some_and(|user| !is_recent || !is_own(user)))
+    ownership(user.is_some_and(|user| !is_recent || !is_own(user)))
 }

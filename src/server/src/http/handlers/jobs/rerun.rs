@@ -198,6 +198,7 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usiz
         let original = original.and_then(|spec| check_copy_can_start(view, id, &spec, &selected).map(|()| spec));
         originals.insert(id, original.and_then(|spec| check_key_is_free(call, view, id, &spec).map(|()| spec)));
     }
+
     let positions = set.order(ids);
     let mut jobs = Vec::new();
     let mut named = BTreeSet::new();
@@ -206,6 +207,7 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usiz
             let message = format!("cannot rerun job {id}: it waits for job {rejected}, which was not run again");
             originals.insert(id, Err(Refusal::Conflict { message: message.into() }));
         }
+
         let batch_name = named.insert(id).then(|| batch_name(id));
         let copy = |original: Arc<Spec>| {
             let retain = |depends: &Depends| retain_input(call, view, id, &original, depends);

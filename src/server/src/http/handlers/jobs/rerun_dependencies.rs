@@ -67,10 +67,9 @@ fn is_still_satisfied(view: &StateView, user: &str, id: JobId, original: &Spec, 
         let awaited = state.awaited_members(rows, group, id, original.submitted_by.as_deref());
         let is_same_batch = awaited.first == state.group_members(rows, group, Some(user)).first;
         let summary = state.group_for(rows, group, Some(user), |_| true);
-        let Some(mut counts) = summary.filter(|_| is_same_batch && state.level().rules().batches).map(|it| it.counts)
-        else {
-            return false;
-        };
+        let Some(summary) = summary.filter(|_| is_same_batch && state.level().rules().batches) else { return false };
+        let mut counts = summary.counts;
+
         // The copy supersedes the callback's own failure.
         let job = state.job(id).cloned().or_else(|| Some(read::read_finished_job(rows, id)?.parts.job));
         match job.filter(|job| original.groups.contains(group) && !read::is_superseded(rows, job)) {
@@ -78,6 +77,7 @@ fn is_still_satisfied(view: &StateView, user: &str, id: JobId, original: &Spec, 
             Some(job) if job.status() == Status::Error => counts.errors = counts.errors.saturating_sub(1),
             _ => {}
         }
+
         let accept = depends.accept;
         let outcome = counts.outcome().filter(|_| counts.live() == 0 || accept.wants_failure());
         outcome.is_some_and(|outcome| accept.is_empty() || accept.allows(outcome))

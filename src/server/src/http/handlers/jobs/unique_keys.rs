@@ -202,17 +202,20 @@ pub async fn report_differences(
     if existing.is_empty() {
         return;
     }
+
     let Ok(view) = call.command_view(Consistency::Local, index, call.context.deadline).await else { return };
     let lines = SubmittedLines { specs, ids };
     let scope = call.read_scope();
     let redaction = call.redaction();
+
     let compared = run_blocking(move || {
-        let live =
+        let read_live_jobs =
             |state: &State| existing.iter().map(|(.., id)| read::read_live_job(state, *id, &[])).collect::<Vec<_>>();
-        let snapshot = read::query_and_pin(&view, live);
+        let snapshot = read::query_and_pin(&view, read_live_jobs);
         let rows = &*snapshot.rows;
         let names = lines.names();
         let id_of = |at: usize, on: &JobRef| lines.job_of(at, on, &names);
+
         let compared = existing.into_iter().zip(snapshot.value).filter_map(|((at, mut new, id), parts)| {
             // A short job can finish between the submission and this read.
             let has_just_finished = |parts: &JobDetails| parts.job.version.0 >= index;
@@ -221,22 +224,25 @@ pub async fn report_differences(
             if scope.as_ref().is_some_and(|scope| !scope.is_visible(rows, &mut parts)) {
                 return None;
             }
+
             if redaction.applies_to(old.submitted_by.as_deref()) {
                 [&mut new, &mut old].into_iter().for_each(hide_values);
             }
+
             let mut differs = differences(&new, &old);
             let [requested, awaited] =
                 [&new, &old].map(|spec| spec.awaited().filter_map(|on| id_of(at, on)).collect::<BTreeSet<_>>());
             // A script can specify the job as its own dependency, because that was the last job the script submitted.
-            let lacks_some = requested.difference(&awaited).any(|on| *on != id);
+            let misses_dependency = requested.difference(&awaited).any(|on| *on != id);
             let waits_for_others =
                 !requested.contains(&id) && awaited.difference(&requested).any(|on| is_live(rows, *on));
             let differs_in_groups = awaited_groups(&new) != awaited_groups(&old);
-            differs.extend((lacks_some || waits_for_others || differs_in_groups).then(|| "depends".into()));
+            differs.extend((misses_dependency || waits_for_others || differs_in_groups).then(|| "depends".into()));
             Some((at, differs))
         });
         Ok(compared.collect::<Vec<_>>())
     });
+
     for (at, differs) in compared.await.unwrap_or_default() {
         results[at].differs = differs;
     }

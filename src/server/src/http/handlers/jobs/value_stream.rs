@@ -91,6 +91,7 @@ impl StreamReader {
                 self.index = found.index;
                 read_events(&*found.rows, &found.value.job, self.after, self.limit)
             };
+
             call.authorize_read()?;
             self.after = page.next;
             let has_news = page.done || !page.events.is_empty();

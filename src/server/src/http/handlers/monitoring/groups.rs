@@ -61,6 +61,7 @@ pub async fn show(
     if params.wait_ms > WAIT_MS_MAX {
         return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));
     }
+
     let until = Instant::now() + Duration::from_millis(params.wait_ms);
     let mut applied = call.http.waiters.events.subscribe();
     let mut view = call.view().await?;
@@ -70,10 +71,12 @@ pub async fn show(
         let AtIndex { index, value } =
             read_groups(&call, view, move |reader, view| reader.describe(view, &wanted)).await?;
         let group = value.ok_or_else(|| ApiError::new(ErrorCode::NotFound, format!("there is no group '{name}'")))?;
+
         let is_final = group.settled || call.http.waiters.is_shut_down();
         if is_final || !matches!(call.wait(until, applied.changed()).await, Some(Ok(()))) {
             return Ok(JsonResponse::json(&group).at_index(index));
         }
+
         tokio::time::sleep_until(next_read.min(until)).await;
         view = call.view_at(Consistency::Local, index, until.max(call.context.deadline)).await?;
     }

@@ -34,6 +34,7 @@ impl JobSelector {
             };
             (reading.index(), rows, is_indexed, live)
         });
+
         let mut found = PageBuilder::new(start);
         found.add(live, reached);
         // Jobs after the last live job of this page belong to a later page.
@@ -46,6 +47,7 @@ impl JobSelector {
                 found.add(jobs, reached);
             }
         }
+
         let (jobs, next) = found.page(limit, |parts| self.matches(&*rows, parts));
         JobPage { index, rows, jobs, next }
     }

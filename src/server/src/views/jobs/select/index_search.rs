@@ -79,6 +79,7 @@ pub(super) fn for_each_match(
         conditions.into_iter().map(|terms| terms.into_iter().map(TermCursor::new).collect()).collect();
     let (IdCursor::After(excluded) | IdCursor::Before(excluded)) = start;
     let mut rank = start.rank(excluded).checked_add(1)?;
+
     let mut reads = 0;
     while reads < READS_MAX {
         let mut candidate = rank;
@@ -88,6 +89,7 @@ pub(super) fn for_each_match(
             if cursors.iter().any(|cursor| cursor.ranks.front() == Some(&candidate)) {
                 continue;
             }
+
             for cursor in &mut *cursors {
                 if cursor.ranks.is_empty() && cursor.has_more_rows {
                     cursor.read(rows, start, candidate);
@@ -96,6 +98,7 @@ pub(super) fn for_each_match(
             }
             candidate = cursors.iter().filter_map(|cursor| cursor.ranks.front().copied()).min()?;
         }
+
         if candidate > rank {
             rank = candidate;
         } else if each(start.id_at(rank)) {
@@ -104,6 +107,7 @@ pub(super) fn for_each_match(
             return Some(start.id_at(rank));
         }
     }
+
     Some(start.id_at(rank - 1))
 }
 

@@ -71,6 +71,7 @@ fn describe_workflow(parts: &JobDetails) -> Vec<String> {
     if let Some(successor) = job.successor() {
         return vec![format!("job {successor} has taken over the job's unread signals")];
     }
+
     if job.is_compensating() && job.has_failed() {
         return vec!["the job was canceled, and its compensation has failed".to_owned()];
     }
@@ -86,6 +87,7 @@ fn describe_workflow(parts: &JobDetails) -> Vec<String> {
     if let Some(cause) = job.final_run().map(describe_final_run) {
         return vec![format!("the job has a final run, in which its unfinished step fails: {}", cause.error)];
     }
+
     if job.status() == Status::Queued && job.shape.needs_outcome_worker {
         return vec![
             "the job has abandoned steps or failed waits, so its worker needs a client of 0.13.0 or newer".to_owned(),
@@ -95,6 +97,7 @@ fn describe_workflow(parts: &JobDetails) -> Vec<String> {
         // Workers declare workflow support only when they claim, so the cluster cannot tell whether one exists.
         return vec!["the job has steps, so only a worker whose client supports workflows can claim it".to_owned()];
     }
+
     let signals = parts.wait_reasons.iter().filter_map(|reason| match &reason.cause {
         WaitCause::Signal { signal, .. } => Some(format_command_line([signal.as_str()])),
         _ => None,

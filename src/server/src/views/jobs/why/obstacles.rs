@@ -103,16 +103,19 @@ pub fn collect(state: &State, job: &Job) -> Vec<Obstacle> {
     if is_blocked_by_paused_gpus(state, job) {
         return vec![Obstacle::GpusPaused];
     }
+
     if holds_for_all_workers(state, job, |name, _| state.is_reserved_ahead_of(name, job)) {
         obstacles.push(Obstacle::ReservedForOthers(job.shape.resources.keys().map(ToString::to_string).collect()));
     }
     obstacles.extend(state.avoided_gpu_worker(job).map(|worker| Obstacle::AvoidsGpus(worker.to_owned())));
     obstacles.extend(exec_disabled::applies_to(state, job).then_some(Obstacle::ExecDisabled));
+
     let position = state.queue_position(job);
     if position.count > 0 || position.is_cut {
         obstacles.push(Obstacle::Position(position));
         obstacles.extend(state.is_fair(&job.shape.queue).then(|| Obstacle::TenantTurn(job.shape.tenant.clone())));
     }
+
     obstacles.extend(busy_slots(state, job).map(Obstacle::SlotsBusy));
     obstacles.extend(busy_resources(state, job).map(Obstacle::ResourcesBusy));
     let serving = state.workers().iter().filter(|(name, _)| state.worker_placement(job, name).is_some());

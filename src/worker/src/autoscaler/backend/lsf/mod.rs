@@ -21,10 +21,11 @@ pub async fn partitions() -> Result<Vec<Partition>, BackendError> {
 /// Parses one queue from the output of `bqueues -l`, starting at its name. Returns `None` unless the queue is open.
 fn parse_partition(site: &SiteConfig, text: &str) -> Option<Partition> {
     let mut lines = text.lines();
-    let mut found = Partition { name: lines.next()?.trim().to_owned(), ..Partition::default() };
-    found.is_default = text.contains("This is the default queue");
+    let mut partition = Partition { name: lines.next()?.trim().to_owned(), ..Partition::default() };
+    partition.is_default = text.contains("This is the default queue");
     // `bqueues` reports no GPUs, but nearly all sites follow this convention.
-    found.is_for_gpus = found.name.to_lowercase().contains("gpu");
+    partition.is_for_gpus = partition.name.to_lowercase().contains("gpu");
+
     let mut is_open = false;
     let mut is_maximum = true;
     let mut heading = "";
@@ -33,16 +34,19 @@ fn parse_partition(site: &SiteConfig, text: &str) -> Option<Partition> {
             Some("PRIO") => is_open = line.contains("Open:"),
             Some(word) if word.ends_with("LIMIT") && is_maximum => {
                 let seconds = |limit: QueueLimit| site.limit_on_fastest_host(limit.number * 60.0, limit.host) as u64;
-                found.time_s = QueueLimit::find(heading, line, "RUNLIMIT").map(seconds).or(found.time_s);
-                found.ram_mb = QueueLimit::find(heading, line, "MEMLIMIT").map(QueueLimit::megabytes).or(found.ram_mb);
+                partition.time_s = QueueLimit::find(heading, line, "RUNLIMIT").map(seconds).or(partition.time_s);
+                partition.ram_mb =
+                    QueueLimit::find(heading, line, "MEMLIMIT").map(QueueLimit::megabytes).or(partition.ram_mb);
             }
             _ => {}
         }
+
         // Jobs may exceed the default limits.
         is_maximum = (is_maximum || line.starts_with("MAXIMUM LIMITS")) && !line.starts_with("DEFAULT LIMITS");
         heading = line;
     }
-    is_open.then_some(found)
+
+    is_open.then_some(partition)
 }
 
 /// ` 20 M`, or `60.0 min of hostA`.

@@ -56,6 +56,7 @@ fn plan_changes(view: &StateView, Submission { jobs, atomic, earlier, .. }: &Sub
         (holders, state.level(), state.drain().refusal().is_some())
     });
     let ((holders, level, is_drained), rows) = (&result.value, &*result.rows);
+
     let names: BTreeSet<&str> = jobs.iter().flatten().filter_map(|spec| spec.batch_name.as_deref()).collect();
     let exists = |at: usize, on: &JobRef| match on {
         JobRef::Id(id) => rows.get(&RowKey::Spec(*id)).is_some(),
@@ -63,23 +64,25 @@ fn plan_changes(view: &StateView, Submission { jobs, atomic, earlier, .. }: &Sub
         JobRef::Named(name) => names.contains(&**name),
         JobRef::Group(_) => true,
     };
-    let line = |(at, (job, holder)): (usize, (&BatchItem, &Option<Job>))| match job {
+    let predict_outcome = |(at, (job, holder)): (usize, (&BatchItem, &Option<Job>))| match job {
         Ok(spec) if spec.check().is_ok() && spec.awaited().all(|on| exists(at, on)) => {
-            let done = || once::find_completed(&RowChanges::default(), rows, *level, spec);
-            holder.as_ref().map(|job| job.id).or_else(done).map_or(LineOutcome::New, LineOutcome::Job)
+            let completed_job = || once::find_completed(&RowChanges::default(), rows, *level, spec);
+            holder.as_ref().map(|job| job.id).or_else(completed_job).map_or(LineOutcome::New, LineOutcome::Job)
         }
         _ => LineOutcome::Rejected,
     };
-    let lines: Vec<LineOutcome> = jobs.iter().zip(holders).enumerate().map(line).collect();
+    let lines: Vec<LineOutcome> = jobs.iter().zip(holders).enumerate().map(predict_outcome).collect();
     if *is_drained || (*atomic && lines.contains(&LineOutcome::Rejected)) {
         return Default::default();
     }
+
     let edit = |(new, job): (&BatchItem, &Option<Job>)| {
         let job = job.as_ref()?;
         let (old, _) = rows.get(&RowKey::Spec(job.id)).and_then(Row::into_spec)?;
         let spec = Ok(Some(Arc::new(resubmitted_list::updated_spec(job, &old, new.as_ref().ok()?)?)));
         Some(Command::Edit { id: job.id, edit: Box::new(JobEdit { spec, read_at: Some(job.version) }) })
     };
+
     let outdated =
         read::query_state(view, |state| resubmitted_list::outdated_jobs(state, jobs, &lines, *earlier, |_| true)).value;
     (jobs.iter().zip(holders).filter_map(edit).collect(), Vec::from_iter(outdated))

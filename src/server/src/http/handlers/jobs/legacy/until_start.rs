@@ -52,29 +52,32 @@ pub async fn submit_next(
     specs: &[Option<Arc<Spec>>],
     results: &mut [SubmitResult],
 ) -> Result<u64, ApiError> {
-    for form in 2..=KEY_VARIANTS_MAX {
+    for variant in 2..=KEY_VARIANTS_MAX {
         let existed = until_start.iter().filter(|at| results[**at].existed == Some(true));
         let existed: Vec<_> = existed.filter_map(|at| Some((*at, results[*at].id?))).collect();
         if existed.is_empty() {
             break;
         }
+
         let view = call.command_view(Consistency::Local, index, call.context.deadline).await?;
         let has_started = |state: &State, id| state.job(id).is_none_or(|job| job.lease().is_some());
         let snapshot = read::query_state(&view, |state| {
             existed.iter().filter(|(_, id)| has_started(state, *id)).map(|(at, _)| *at).collect::<Vec<_>>()
         });
-        let next = |at: &usize| specs.get(*at)?.as_ref().map(|spec| (*at, next_key_variant(spec, form)));
-        let (places, jobs): (Vec<usize>, Vec<_>) = snapshot.value.iter().filter_map(next).unzip();
-        if places.is_empty() {
+        let next = |at: &usize| specs.get(*at)?.as_ref().map(|spec| (*at, next_key_variant(spec, variant)));
+        let (positions, jobs): (Vec<usize>, Vec<_>) = snapshot.value.iter().filter_map(next).unzip();
+        if positions.is_empty() {
             break;
         }
+
         let jobs = jobs.into_iter().map(Ok).collect();
-        let key = call.context.key_for_part(form, &call.body);
+        let key = call.context.key_for_part(variant, &call.body);
         let committed = call.propose_with_key(key, Command::Submit { jobs, atomic: false }).await;
         // The other jobs are already submitted, so the overall outcome is unknown.
         let committed = committed.map_err(|_| ApiError::outcome_unknown())?;
         let CommandResponse::Submitted(next) = committed.answer else { return Err(ApiError::unexpected_result()) };
-        places.into_iter().zip(next).for_each(|(at, result)| results[at] = result.into());
+
+        positions.into_iter().zip(next).for_each(|(at, result)| results[at] = result.into());
         index = committed.index;
     }
     Ok(index)
