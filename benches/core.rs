@@ -185,30 +185,31 @@ type Life = fn(&mut Engine) -> Duration;
 fn lives(criterion: &mut Criterion) {
     let verbs: [(&str, Life); 4] = [
         ("submit", |engine| {
-            let took = engine.submit();
-            let (held, _) = engine.claim();
-            engine.lease(&held, success());
-            took
+            let elapsed = engine.submit();
+            let (grant, _) = engine.claim();
+            engine.lease(&grant, success());
+            elapsed
         }),
         ("claim", |engine| {
             engine.submit();
-            let (held, took) = engine.claim();
-            engine.lease(&held, success());
-            took
+            let (grant, elapsed) = engine.claim();
+            engine.lease(&grant, success());
+            elapsed
         }),
         ("touch", |engine| {
             engine.submit();
-            let (held, _) = engine.claim();
-            let took = engine.lease(&held, touch());
-            engine.lease(&held, success());
-            took
+            let (grant, _) = engine.claim();
+            let elapsed = engine.lease(&grant, touch());
+            engine.lease(&grant, success());
+            elapsed
         }),
         ("finish", |engine| {
             engine.submit();
-            let (held, _) = engine.claim();
-            engine.lease(&held, success())
+            let (grant, _) = engine.claim();
+            engine.lease(&grant, success())
         }),
     ];
+
     for live in LIVE {
         let mut engine = Engine::with_live(live);
         let mut group = criterion.benchmark_group("apply");
@@ -264,6 +265,7 @@ fn tenants(criterion: &mut Criterion) {
             let change = LimitChange { max: Some(max), rate: Some(rate), delay_ms: None };
             engine.apply(Command::EditLimit { name: name.into(), change });
         }
+
         let mut specs = (0..tenants).cycle().map(|tenant| {
             let limits = vec![("conn".into(), None), ("api".into(), None)];
             Ok(Arc::new(Spec { tenant: Some(tenant.to_string().into()), limits, ..spec(MEASURED) }))
@@ -271,6 +273,7 @@ fn tenants(criterion: &mut Criterion) {
         for _ in 0..TENANTS / FILL {
             engine.apply(Command::Submit { jobs: specs.by_ref().take(FILL).collect(), atomic: false });
         }
+
         let mut run_period = || {
             engine.apply(Command::Submit { jobs: specs.by_ref().take(2).collect(), atomic: false });
             engine.run_period()

@@ -108,7 +108,8 @@ impl Run<'_> {
         let state = &self.replica.state;
         let is_idle = state.is_idle_claim(&self.replica.rows, request, self.replica.clocks.wall);
         let mut copy = self.replica.clone();
-        (copy.clocks.cluster, copy.leader_term) = (state.position().clocks.cluster, state.position().leader_term);
+        copy.clocks.cluster = state.position().clocks.cluster;
+        copy.leader_term = state.position().leader_term;
         let is_empty = copy.send(request.clone()) == CommandResponse::Claimed(Vec::new());
         let has_same_jobs = copy.live_jobs().eq(self.replica.live_jobs());
         if is_idle {

@@ -22,19 +22,21 @@ pub fn is_linearizable<S, C>(first: S, calls: &[TimedCall<C>], step: impl Fn(&S,
 where
     S: Clone + Eq + Hash,
 {
-    let mut known = HashSet::new();
+    let mut visited = HashSet::new();
     let mut untried = vec![(vec![0_u64; calls.len().div_ceil(64)], first)];
     while let Some((taken, state)) = untried.pop() {
-        let left = || (0..calls.len()).filter(|at| taken[at / 64] >> (at % 64) & 1 == 0);
-        let bound = left().map(|at| calls[at].ended).min().unwrap_or(NEVER_COMPLETED);
+        // A call can be next only if it began before every other remaining call ended.
+        let remaining_calls = || (0..calls.len()).filter(|at| taken[at / 64] >> (at % 64) & 1 == 0);
+        let bound = remaining_calls().map(|at| calls[at].ended).min().unwrap_or(NEVER_COMPLETED);
         if bound == NEVER_COMPLETED {
             return true;
         }
-        for at in left().filter(|at| calls[*at].begun < bound) {
+
+        for at in remaining_calls().filter(|at| calls[*at].begun < bound) {
             let Some(next) = step(&state, &calls[at].call) else { continue };
             let mut taken = taken.clone();
             taken[at / 64] |= 1 << (at % 64);
-            if known.insert((taken.clone(), next.clone())) {
+            if visited.insert((taken.clone(), next.clone())) {
                 untried.push((taken, next));
             }
         }

@@ -113,14 +113,17 @@ fn normal_job_lifecycle_has_no_violations() {
         (Delete, Done),
         (Read, Is(None)),
     ]);
+
     // It is unknown when, or whether, the cancellation of job 2 took effect.
     observations.record_job_call(JobId(2), (200, 210), Submit, Some(Done));
     observations.record_job_call(JobId(2), (220, NEVER_COMPLETED), Cancel, None);
     observations.record_job_call(JobId(2), (230, 235), Read, Some(Is(Some(Status::Queued))));
     observations.record_job_call(JobId(2), (240, 245), Read, Some(Is(Some(Status::Canceled))));
+
     observations.due.insert(JobId(3), 1_000);
     observations.record_job_call(JobId(3), (300, 310), Submit, Some(Done));
     observations.record_job_call(JobId(3), (990, 1_001), Grant(LeaseId(7)), Some(Done));
+
     // Both workers that claimed job 5 crashed.
     observations.record_job_call(JobId(5), (1_100, 1_105), Submit, Some(Done));
     observations.record_job_call(JobId(5), (1_110, 1_115), Grant(LeaseId(9)), Some(Done));
@@ -129,6 +132,7 @@ fn normal_job_lifecycle_has_no_violations() {
     observations.record_job_call(JobId(5), (1_150, 1_155), Read, Some(Is(Some(Status::Queued))));
     observations.abandoned_jobs.insert(JobId(5));
     observations.abandoned_leases.extend([(LeaseId(9), 20), (LeaseId(10), 20)]);
+
     observations.restored.push((JobId(4), LeaseId(8)));
     observations.repeats.push([CommandResponse::Done, CommandResponse::Done]);
     observations.members.extend([(1, 77), (2, 77)]);
@@ -140,5 +144,6 @@ fn normal_job_lifecycle_has_no_violations() {
     {
         observations.record_drain_call((10 * at as u64 + 1, 10 * at as u64 + 2), *call);
     }
+
     assert_eq!(check_guarantees(&observations), Ok(()));
 }

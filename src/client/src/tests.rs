@@ -59,7 +59,7 @@ impl MockNode {
     }
 
     fn heard(&self) -> Vec<ReceivedRequest> {
-        self.heard.lock().expect("not poisoned").clone()
+        self.heard.lock().expect("no holder of this lock panics").clone()
     }
 
     fn keys(&self) -> Vec<String> {
@@ -84,8 +84,9 @@ async fn converse(
     heard: Arc<Mutex<Vec<ReceivedRequest>>>,
 ) {
     while let Some(request) = read_request(&mut stream).await {
-        heard.lock().expect("not poisoned").push(request);
-        let reply = script.lock().expect("not poisoned").pop_front().expect("the script covers every request");
+        heard.lock().expect("no holder of this lock panics").push(request);
+        let reply =
+            script.lock().expect("no holder of this lock panics").pop_front().expect("the script covers every request");
         let (status, location, body) = match reply {
             ScriptedReply::Respond(status, body) => (status, String::new(), body.to_string()),
             ScriptedReply::Redirect(to) => (307, format!("location: http://{to}/v1/jobs\r\n"), "{}".into()),

@@ -152,20 +152,24 @@ mod tests {
         let run = AttemptId { job: JobId(1), lease: LeaseId(2) };
         let text: Vec<u8> = (0..5_000_000u32).flat_map(u32::to_le_bytes).collect();
         sender.put(run, Stream::Stdout, 0, &text[..9_000_000]).expect("kept");
+
         let mut next = [0; 2];
         let count = Cell::new(0);
-        let to = |receiver: &Arc<OutputStore>, parcel: UploadChunk| {
+        let deliver = |receiver: &Arc<OutputStore>, upload: UploadChunk| {
             count.set(count.get() + 1);
             // Every third response is lost, so the sender keeps its previous offset.
-            let taken = receiver.store_upload(&parcel, ChunkOrigin::Worker).expect("kept");
-            Ok::<_, Infallible>(if count.get() % 3 == 0 { parcel.from } else { taken })
+            let next_offset = receiver.store_upload(&upload, ChunkOrigin::Worker).expect("kept");
+            Ok::<_, Infallible>(if count.get() % 3 == 0 { upload.from } else { next_offset })
         };
-        let sent = sender.send((run, true), &mut next, |parcel| async { to(&first, parcel) }).await;
+
+        let sent = sender.send((run, true), &mut next, |upload| async { deliver(&first, upload) }).await;
         assert_eq!(sent, Ok(false));
         assert_eq!(next[0], 9_000_000);
+
         sender.put(run, Stream::Stdout, 9_000_000, &text[9_000_000..]).expect("kept");
         // The first receiver is no longer available.
-        while !sender.send((run, false), &mut next, |parcel| async { to(&second, parcel) }).await.expect("sent") {}
+        while !sender.send((run, false), &mut next, |upload| async { deliver(&second, upload) }).await.expect("sent") {}
+
         let mut stored = Vec::new();
         while let Some(chunk) = second.next_chunk(run, Stream::Stdout, stored.len() as u64).await {
             assert_eq!(chunk.begins, stored.len() as u64);

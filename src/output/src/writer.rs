@@ -62,15 +62,17 @@ impl StreamWriter {
             let crc = self.prepare(offset)?;
             let (name, length) = self.segments.last_mut().expect("a segment was just prepared");
             let remaining_bytes = usize::try_from(self.segment_bytes - *length).unwrap_or(usize::MAX);
-            let (now, later) = rest.split_at(remaining_bytes.min(rest.len()));
-            OpenOptions::new().append(true).open(name.path_in(&self.directory))?.write_all(now)?;
-            *length += now.len() as u64;
-            self.crc = Some(crc32c::crc32c_append(crc, now));
-            if now.len() == remaining_bytes {
+            let (chunk, remainder) = rest.split_at(remaining_bytes.min(rest.len()));
+
+            OpenOptions::new().append(true).open(name.path_in(&self.directory))?.write_all(chunk)?;
+            *length += chunk.len() as u64;
+            self.crc = Some(crc32c::crc32c_append(crc, chunk));
+            if chunk.len() == remaining_bytes {
                 self.seal()?;
             }
-            offset += now.len() as u64;
-            rest = later;
+
+            offset += chunk.len() as u64;
+            rest = remainder;
         }
         Ok(())
     }

@@ -124,6 +124,7 @@ fn find_cycles(links: &BatchDependencies, open: &[bool]) -> Vec<Vec<usize>> {
             path.push(at);
             at = batch_targets(&links[at]).find(|member| open[*member]).expect("an open job waits for an open one");
         }
+
         if walked_by[at] == start {
             let from = path.iter().position(|step| *step == at).expect("this walk has visited the job");
             cycles.push(path.split_off(from));

@@ -19,6 +19,8 @@ pub async fn put_entry(
     let deadline = Instant::now() + timeout;
     loop {
         let response = client.endpoint(EnterWorker(name.to_owned())).body(&entry).deadline(deadline).send_raw().await;
+
+        // An older node rejects the fields that it does not know, so retry without them.
         let rejects = |field| matches!(&response, Err(ClientError::Refused(error)) if rejects_field(error, field));
         if entry.queues.is_some() && (rejects("queues") || rejects("kinds")) {
             entry.queues = None;

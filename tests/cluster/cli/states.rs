@@ -172,7 +172,8 @@ fn pause_gpu_or_host_is_shown_among_the_workers() {
     let session = Session::new(&cluster, "q");
     let gpus = json!({ "named_resources": { "gpu": [1, 1] }, "gpu_ids": ["a", "b"] });
     let mut entry = gpus.clone();
-    (entry["host"], entry["ttl_ms"]) = (json!("rack7"), json!(600_000));
+    entry["host"] = json!("rack7");
+    entry["ttl_ms"] = json!(600_000);
     session.put("/v1/workers/tester", &entry).ok();
     session.put("/v1/workers/second", &json!({ "host": "rack7", "ttl_ms": 600_000 })).ok();
 

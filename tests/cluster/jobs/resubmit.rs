@@ -534,16 +534,19 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
             r#"printf '%s\n' '{{"groups": ["p"], "shell": "{part}"}}' '{merge}' | raftq submit --once --file - 2>&1"#
         )
     };
+
     let unchanged = format!("{0}; raftq wait 1 >&2; {0}; raftq wait 1 >&2", list("false"));
     assert_eq!(
         bash(&cluster, &unchanged).stdout,
         "1\n2\nraftq: jobs: 0 kept, 2 new, 0 replaced\n\
          1\n2\nraftq: jobs: 1 kept, 0 new, 0 replaced, 1 retried (line 1)\n"
     );
+
     let printed = bash(&cluster, &list("echo part >> ran")).stdout;
     assert!(printed.starts_with("3\n4\n") && printed.contains("1 failed job outside this list (1)"), "{printed}");
     let live = bash(&cluster, "raftq kick 2 2>&1");
     assert!(live.code != 0 && live.stdout.contains("job 4 has replaced this job"), "{}", live.stdout);
+
     assert_eq!(
         bash(&cluster, &format!("raftq bury 1 >&2; {}", list("echo part >> ran"))).stdout,
         "3\n4\nraftq: jobs: 2 kept, 0 new, 0 replaced\n",
@@ -553,6 +556,7 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
         bash(&cluster, "raftq delete 1 >&2; raftq wait -g p >&2; raftq wait 4 >&2; cat ran").stdout,
         "part\nmerge\n"
     );
+
     let again = format!("raftq groups p --new-batch; {}; raftq wait -g p", list("echo part >> ran"));
     assert_eq!(bash(&cluster, &again).code, 0);
 }

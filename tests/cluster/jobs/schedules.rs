@@ -16,8 +16,9 @@ fn schedule_submits_each_run_once_across_failovers() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
     let definition = json!({"every_ms": EVERY_MS, "spec": session.task(1)});
-    let made = session.put("/v1/schedules/tick", &definition).ok();
+    let created = session.put("/v1/schedules/tick", &definition).ok();
     let submitted = || session.get("/v1/schedules/tick").ok()["submitted"].as_u64().expect("a count");
+
     for round in 1..=3 {
         let before = submitted();
         eventually("slots are taken", SOON, || (submitted() >= before + 2).then_some(()));
@@ -25,6 +26,7 @@ fn schedule_submits_each_run_once_across_failovers() {
         eventually(&format!("a slot is taken after kill {round}"), SOON, || (submitted() > before + 2).then_some(()));
         cluster.heal();
     }
+
     let paused = session.post("/v1/schedules/tick/pause", &json!({})).ok();
     let taken = paused["submitted"].as_u64().expect("a count");
     let slots = scheduled_times(&session, "tick");
@@ -32,7 +34,8 @@ fn schedule_submits_each_run_once_across_failovers() {
     assert!(slots.is_sorted(), "each slot once: {slots:?}");
     assert!(slots.windows(2).all(|pair| pair[0] != pair[1]), "each slot once: {slots:?}");
     let last = &paused["last"];
-    let passed = (last["slot_at"].as_u64().expect("a time") - made["defined_at"].as_u64().expect("a time")) / EVERY_MS;
+    let passed =
+        (last["slot_at"].as_u64().expect("a time") - created["defined_at"].as_u64().expect("a time")) / EVERY_MS;
     assert!(taken <= passed, "{taken} jobs for {passed} slots");
 
     // The schedule's state survives a restart of all nodes.
@@ -44,6 +47,7 @@ fn schedule_submits_each_run_once_across_failovers() {
     // them.
     assert_eq!(seen.as_array().and_then(|jobs| jobs.last()), Some(&paused["last_job"]));
     assert_eq!(restarted, without_seen(paused.clone()).1);
+
     let resumed = session.post("/v1/schedules/tick/resume", &json!({})).ok();
     assert_eq!(resumed["last"], paused["last"]);
     eventually("it goes on", SOON, || (submitted() > taken).then_some(()));

@@ -19,7 +19,8 @@ fn worker_contract_holds_through_failover() {
 
 /// Each pass has its own worker, so that it sees only its own stop requests.
 fn claim(session: &Session, mut more: Value) -> Vec<Held> {
-    (more["worker"], more["start"]) = (json!({"id": session.queue}), json!(true));
+    more["worker"] = json!({"id": session.queue});
+    more["start"] = json!(true);
     session.claim_with(more)
 }
 

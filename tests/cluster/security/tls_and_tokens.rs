@@ -21,9 +21,9 @@ impl Guarded {
     fn start() -> Self {
         let cluster = start_tls_cluster();
         let ops = create_admin_token(&cluster, cluster.node(1));
-        let guarded = Self { ca: ca_file(&cluster), ops, cluster };
-        assert_eq!(guarded.run(&["auth", "require", "--same-user"]).0, Some(0));
-        guarded
+        let fixture = Self { ca: ca_file(&cluster), ops, cluster };
+        assert_eq!(fixture.run(&["auth", "require", "--same-user"]).0, Some(0));
+        fixture
     }
 
     fn run(&self, arguments: &[&str]) -> (Option<i32>, String) {
@@ -41,15 +41,15 @@ impl Guarded {
 
 #[test]
 fn bench_and_drill_work_with_tls_and_token() {
-    let guarded = Guarded::start();
+    let fixture = Guarded::start();
     let crowd = ["--total", "60", "--waiting-claims", "5", "--waiting-jobs", "5"];
     for load in [&["life", "--in-flight", "4"][..], &["submit", "--connections", "2", "--in-flight", "7"]] {
-        let report = guarded.report(&[&["bench"], load, &crowd].concat());
+        let report = fixture.report(&[&["bench"], load, &crowd].concat());
         let run = &report["runs"][0];
         assert_eq!(run["missing"], 0, "{report}");
         assert_eq!(run["repeats"], 0, "{report}");
     }
-    let drill = guarded.report(&["drill", "--rounds", "1", "--pause", "500ms"]);
+    let drill = fixture.report(&["drill", "--rounds", "1", "--pause", "500ms"]);
     let faults = ["missing", "granted_twice", "broken_promises"].map(|fault| &drill[fault]);
     assert_eq!(faults, [&json!(0); 3], "{drill}");
     assert!(drill["finished"].as_u64() > Some(0), "{drill}");
@@ -57,22 +57,22 @@ fn bench_and_drill_work_with_tls_and_token() {
 
 #[test]
 fn commands_of_a_worker_get_no_token() {
-    let guarded = Guarded::start();
-    let cluster = &guarded.cluster;
+    let fixture = Guarded::start();
+    let cluster = &fixture.cluster;
     let worker_token = save_token(
         cluster,
         "builder",
-        guarded.run(&["token", "create", "builder", "--role", "work", "--expires", "10d"]),
+        fixture.run(&["token", "create", "builder", "--role", "work", "--expires", "10d"]),
     );
     let token = fs::read_to_string(&worker_token).expect("there");
     let environment = [
-        ("RAFTQ_CA", guarded.ca.to_str().expect("text")),
+        ("RAFTQ_CA", fixture.ca.to_str().expect("text")),
         ("RAFTQ_TOKEN_FILE", worker_token.to_str().expect("text")),
         ("RAFTQ_TOKEN", token.trim()),
     ];
     let _worker = Process::start_with(cluster, "worker", &environment, &["worker", "-q", "remote", "--slots", "1"]);
     let submit = ["submit", "-q", "remote", "--env-inherit", "--follow", "--timeout", "60s", "--shell", "env"];
-    let (code, printed) = guarded.run(&submit);
+    let (code, printed) = fixture.run(&submit);
     assert_eq!(code, Some(0), "{printed}");
     assert!(printed.contains("RAFTQ_CA="), "{printed}");
     assert!(!printed.contains("RAFTQ_TOKEN"), "{printed}");

@@ -18,7 +18,7 @@ use crate::harness::{
 };
 
 /// Starts a cluster that requires tokens. Also returns the path of an administrator's token.
-fn guarded() -> (Cluster, PathBuf) {
+fn start_cluster_with_tokens() -> (Cluster, PathBuf) {
     let cluster = Cluster::of_one();
     let ops = create_admin_token(&cluster, cluster.node(1));
     assert_eq!(with_token(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));
@@ -39,7 +39,7 @@ fn job(cluster: &Cluster, ops: &Path, id: &str) -> Value {
 
 #[test]
 fn login_stores_token_and_errors_report_its_source() {
-    let (cluster, ops) = guarded();
+    let (cluster, ops) = start_cluster_with_tokens();
     // The token's user differs from the local account.
     let ci = save_token(&cluster, "ci", with_token(&cluster, &ops, &["token", "create", "ci", "--role", "submit"]));
     let home = cluster.directory().join("home");
@@ -80,7 +80,7 @@ fn login_stores_token_and_errors_report_its_source() {
 
 #[test]
 fn worker_continues_with_renewed_token() {
-    let (cluster, ops) = guarded();
+    let (cluster, ops) = start_cluster_with_tokens();
     let file = save_token(&cluster, "w", with_token(&cluster, &ops, &["token", "create", "w", "--role", "work"]));
     let old = fs::read_to_string(&file).expect("there")[6..14].to_owned();
     let worker = ["worker", "-q", "remote", "--slots", "1"];
@@ -102,7 +102,7 @@ fn worker_continues_with_renewed_token() {
 /// A worker reports a finished job in the same request that claims the next job.
 #[test]
 fn worker_without_claim_permission_finishes_running_jobs() {
-    let (cluster, ops) = guarded();
+    let (cluster, ops) = start_cluster_with_tokens();
     for change in [&["renew", "--overlap", "0s"][..], &["edit", "--queue", "remote"]] {
         let file = save_token(&cluster, "w", with_token(&cluster, &ops, &["token", "create", "w", "--role", "work"]));
         let worker = ["worker", "-q", "remote,other", "--slots", "2"];
@@ -131,7 +131,7 @@ fn worker_without_claim_permission_finishes_running_jobs() {
 
 #[test]
 fn revoke_with_flags_releases_or_cancels_jobs() {
-    let (cluster, ops) = guarded();
+    let (cluster, ops) = start_cluster_with_tokens();
     let create = |name: &str, role: &str| {
         let made = with_token(&cluster, &ops, &["token", "create", name, "--role", role]);
         save_token(&cluster, name, made)
@@ -159,7 +159,7 @@ fn revoke_with_flags_releases_or_cancels_jobs() {
 /// In an emergency, an operator revokes the token first and cleans up later.
 #[test]
 fn revoke_user_after_token_releases_leases() {
-    let (cluster, ops) = guarded();
+    let (cluster, ops) = start_cluster_with_tokens();
     let worker_token =
         save_token(&cluster, "builder", with_token(&cluster, &ops, &["token", "create", "builder", "--role", "work"]));
     let (_, held) = with_token(&cluster, &ops, &["submit", "-q", "remote", "--sleep", "600"]);
@@ -231,7 +231,7 @@ fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
 
 #[test]
 fn token_edit_changes_roles_and_revoke_user_stops_all_work() {
-    let (cluster, ops) = guarded();
+    let (cluster, ops) = start_cluster_with_tokens();
     let op = save_token(&cluster, "op", with_token(&cluster, &ops, &["token", "create", "op", "--role", "read"]));
     let id = fs::read_to_string(&op).expect("there")[6..14].to_owned();
     let schedule = ["schedule", "add", "hourly", "--every", "1h", "--cwd", "/", "--", "true"];
@@ -264,7 +264,7 @@ fn token_edit_changes_roles_and_revoke_user_stops_all_work() {
 
 #[test]
 fn backup_role_permits_only_backups() {
-    let (cluster, ops) = guarded();
+    let (cluster, ops) = start_cluster_with_tokens();
     let create = |name: &str, role: &str| {
         save_token(&cluster, name, with_token(&cluster, &ops, &["token", "create", name, "--role", role]))
     };
@@ -287,7 +287,7 @@ fn restore_into_cluster_that_requires_tokens_sends_the_token() {
     let backup = old.directory().join("backup");
     assert_eq!(Process::output(&old, &["cluster", "backup", "--out", text(&backup)]).0, Some(0));
 
-    let (new, ops) = guarded();
+    let (new, ops) = start_cluster_with_tokens();
     let restore = ["cluster", "restore", text(&backup)];
     assert_ne!(Process::output(&new, &restore).0, Some(0));
     let restored = Cli::new(&restore).client_of(&new).env("RAFTQ_TOKEN_FILE", &ops).run_ok();

@@ -190,33 +190,36 @@ fn partitioned_worker_buffers_output() {
     let cluster = Cluster::builder().nodes(1).configure();
     let node = &cluster.nodes[0];
     // Advertise the proxy's address to clients and workers.
-    let wire = cluster.wires.start_proxy(node.id, &node.api);
+    let proxy = cluster.wires.start_proxy(node.id, &node.api);
     let text = fs::read_to_string(node.config_path()).expect("written");
     let (own, members) = text.split_once("[[member]]").expect("it is a founder");
-    let text = format!("{own}advertise_api = \"{wire}\"\n\n[[member]]{}", members.replace(&node.api, &wire));
+    let text = format!("{own}advertise_api = \"{proxy}\"\n\n[[member]]{}", members.replace(&node.api, &proxy));
     fs::write(node.config_path(), text).expect("writable");
+
     cluster.start_all();
     cluster.settle();
-    let worker = Process::start(&cluster, "worker", &["--server", &wire, "worker", "-q", "remote", "--slots", "1"]);
+    let worker = Process::start(&cluster, "worker", &["--server", &proxy, "worker", "-q", "remote", "--slots", "1"]);
     cluster.wires.register_process(worker.pid(), WORKER);
 
     let session = Session::new(&cluster, "remote");
     let line = "for n in $(seq 0 29); do seq $((n * 10000 + 1)) $((n * 10000 + 10000)); touch part$n; sleep 0.2; done";
     let spec = json!({ "queue": "remote", "shell": line, "cwd": cluster.directory(), "lease_ms": 60_000 });
     let id = session.submit(&spec);
-    let writes = |part: &str| {
+    let wait_for_part = |part: &str| {
         let file = cluster.directory().join(part);
         eventually(&format!("the command writes {part}"), SOON, || file.exists().then_some(()));
     };
-    writes("part2");
+
+    wait_for_part("part2");
     cluster.wires.cut(WORKER, node.id);
-    writes("part10");
+    wait_for_part("part10");
     cluster.wires.heal();
-    writes("part15");
+    wait_for_part("part15");
     node.kill();
-    writes("part23");
+    wait_for_part("part23");
     node.start();
     cluster.wait_ready(node);
+
     session.wait_status(id, "success");
     let (_, text) = Process::output(&cluster, &["logs", &id.to_string()]);
     assert_same_text(&text, &seq_output(300_000), "logs");

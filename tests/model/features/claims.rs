@@ -234,6 +234,7 @@ impl Run {
         };
         let mut ready: Vec<&Job> = replica.live_jobs().filter(is_wanted).collect();
         ready.sort_by_key(|job| (job.priority(), job.id));
+
         let mut leased: Vec<&Job> = replica.live_jobs().filter(|job| job.lease().is_some()).collect();
         let mut free = claim.free.unwrap_or_default();
         let mut supplies = claim.named_resources.clone();

@@ -148,7 +148,8 @@ fn with_machines(machines: &[Machine]) -> Replica {
 
 fn gpu_job() -> Spec {
     let mut spec = Spec { resources: [(GPU.into(), UNIT_MILLI)].into(), ..spec() };
-    (spec.policy.retries, spec.policy.backoff_base_ms) = (1, 0);
+    spec.policy.retries = 1;
+    spec.policy.backoff_base_ms = 0;
     spec
 }
 

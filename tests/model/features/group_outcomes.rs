@@ -99,7 +99,8 @@ fn fail_max_fails_members_holds_the_waiting_members() {
 fn fail_attempt_with_retries_left_does_not_count_toward_max_fails() {
     let mut replica = Replica::new();
     let mut spec = member(FailureRule::Bury);
-    (spec.policy.max_fails, spec.policy.retries) = (Some(1), 1);
+    spec.policy.max_fails = Some(1);
+    spec.policy.retries = 1;
     let [retried, other] = [(); 2].map(|()| replica.submit(spec.clone()));
     replica.run_to_failure(retried);
     assert_eq!([retried, other].map(|id| replica.status(id)), [Status::Delayed, Status::Queued]);

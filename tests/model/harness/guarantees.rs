@@ -235,6 +235,7 @@ impl Guarantees {
         if matches!(answer, CommandResponse::Refused(refusal) if refusal.field() == Some("idempotency-key")) {
             return Ok(Novelty::Repeat);
         }
+
         let now = entry.clocks.cluster;
         let history = self.answers.entry((request.principal.to_string(), name.to_string())).or_default();
         let fresh = now.0 < history.used.0 + KEY_UNUSED_MS;
@@ -248,6 +249,7 @@ impl Guarantees {
         if refused || *number + KEY_WINDOW <= history.highest {
             return Ok(Novelty::Repeat);
         }
+
         // An empty claim and an edit of a changed job are not final responses, because both commands are proposed again
         // with the same key.
         let is_nothing = match answer {
@@ -258,6 +260,7 @@ impl Guarantees {
         if is_nothing && !history.answers.contains_key(number) {
             return Ok(Novelty::New);
         }
+
         history.used = now;
         match history.answers.get(number) {
             Some((_, first)) if first == answer => Ok(Novelty::Repeat),
@@ -361,6 +364,7 @@ fn p12_every_deadline_is_scheduled(entry: &QueueEntry, next: NextDeadline, live:
             }
             first.0 = earlier(first.0, lease.deadline);
         }
+
         if job.status() == Status::Buried || job.lease().is_some() {
             continue;
         }
@@ -373,13 +377,16 @@ fn p12_every_deadline_is_scheduled(entry: &QueueEntry, next: NextDeadline, live:
         first.0 = earlier(first.0, job.wait.placement().backoff_until);
         first.0 = earlier(first.0, job.reservation().map(|reservation| reservation.until));
     }
-    let asks = |mine: Option<u64>, theirs: Option<u64>| mine.is_none_or(|mine| theirs.is_some_and(|at| at <= mine));
+
+    let is_scheduled = |deadline: Option<u64>, next_tick: Option<u64>| {
+        deadline.is_none_or(|deadline| next_tick.is_some_and(|at| at <= deadline))
+    };
     // An immediate tick satisfies every deadline.
     if next.cluster == Some(ClusterMs(0)) {
         return Ok(());
     }
-    if !asks(first.0.map(|at| at.0), next.cluster.map(|at| at.0))
-        || !asks(first.1.map(|at| at.0), next.wall.map(|at| at.0))
+    if !is_scheduled(first.0.map(|at| at.0), next.cluster.map(|at| at.0))
+        || !is_scheduled(first.1.map(|at| at.0), next.wall.map(|at| at.0))
     {
         return Err(format!("P12: the first deadline is {first:?}, and the state asks for {next:?}"));
     }

@@ -92,10 +92,12 @@ impl RandomRun {
             if replica.state.live_count() == 0 {
                 return replica.reload();
             }
+
             replica.commands_that_lift_restrictions().into_iter().for_each(|command| replica.accept(command));
             replica.advance(DAY_MS);
             let canceling = ids(replica, |job| job.status() == Status::Canceling);
             replica.run(Command::Cancel { ids: canceling, how: CancelHow::Kill, reason: None });
+
             // No retry can meet a start deadline of zero.
             let expired =
                 ids(replica, |job| job.awaits_retry() && job.policy.start_deadlines_ms.values().any(|ms| *ms == 0));
@@ -106,12 +108,14 @@ impl RandomRun {
             // A job that is still suspended has a dependency that it can never accept.
             let suspended = ids(replica, |job| job.status() == Status::Buried);
             replica.run(Command::Cancel { ids: suspended, how: CancelHow::Waiting, reason: None });
+
             replica.claim(claim_everything());
             for id in ids(replica, |job| job.lease().is_some()) {
                 replica.call(id, success(None));
             }
         }
-        let left: Vec<_> = replica.live_jobs().map(|job| (job.id, replica.state.wait_reasons(job.id))).collect();
-        panic!("P12: these jobs never finish: {left:?}");
+
+        let remaining: Vec<_> = replica.live_jobs().map(|job| (job.id, replica.state.wait_reasons(job.id))).collect();
+        panic!("P12: these jobs never finish: {remaining:?}");
     }
 }

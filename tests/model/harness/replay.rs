@@ -57,6 +57,7 @@ fn replay(log: &[LogStep], mut next_action: impl FnMut() -> After) -> Outcome {
     let mut answers = Vec::new();
     let mut effects = Vec::new();
     let mut costs = Vec::new();
+
     for LogStep { level, restore_point, entry } in log {
         state.set_level(*level);
         if let Some(restore_point) = restore_point {
@@ -64,11 +65,13 @@ fn replay(log: &[LogStep], mut next_action: impl FnMut() -> After) -> Outcome {
             state = load(*level, rows);
             state.restore(rows, restore_point);
         }
+
         let index = Index(state.position().index.0 + 1);
         let applied = state.apply(rows, index, entry);
         answers.push(codec::encode(Format::ANSWERS, &applied.answers));
         effects.push(applied.effects);
         costs.push(state.last_entry_cost());
+
         let after = next_action();
         if after != After::Nothing {
             rows.store(state.take_changes());
@@ -77,6 +80,7 @@ fn replay(log: &[LogStep], mut next_action: impl FnMut() -> After) -> Outcome {
             state = load(*level, rows);
         }
     }
+
     rows.store(state.take_changes());
     let rows = rows.rows.iter().map(|(key, row)| (key.clone(), codec::encode(Format::ROW, row))).collect();
     Outcome { answers, effects, costs, rows }

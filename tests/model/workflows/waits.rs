@@ -81,7 +81,8 @@ fn suspend_again_under_same_lease_changes_nothing() {
 fn record_step_resets_retries_and_losses() {
     let mut replica = Replica::new();
     let mut fragile = spec();
-    (fragile.policy.retries, fragile.policy.lost_limit) = (1, 1);
+    fragile.policy.retries = 1;
+    fragile.policy.lost_limit = 1;
     let id = replica.begin(fragile);
     for number in 0..5 {
         replica.call(id, fail());

@@ -63,7 +63,8 @@ impl CauseDetails {
         self.cause = variant_name(cause);
         match cause {
             FieldCause::OutOfRange { min, max } | FieldCause::AmountOutOfRange { min, max } => {
-                (self.min, self.max) = (to_number(*min), to_number(*max));
+                self.min = to_number(*min);
+                self.max = to_number(*max);
             }
             FieldCause::InvalidLength { max } | FieldCause::TooLong { max } | FieldCause::TooMany { max } => {
                 self.max = Some((*max).into());

@@ -64,6 +64,7 @@ pub(super) fn remove_null(schema: &mut Schema) {
             keywords.entry(keyword).or_insert_with(|| value.clone());
         }
     }
+
     if let Some(Value::Array(values)) = keywords.get_mut("enum") {
         values.retain(|value| !value.is_null());
     }
@@ -87,6 +88,7 @@ fn normalize_fields(schema: &mut Schema) {
             required.retain(|other| other != name);
         }
     }
+
     if required.len() < count {
         schema.remove("required");
         if !required.is_empty() {

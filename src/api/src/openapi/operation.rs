@@ -271,6 +271,7 @@ impl Operation {
         ] {
             self = self.response_header(name, description);
         }
+
         let success = &mut self.json["responses"]["200"];
         success["headers"]["raftq-lease"]["schema"] = json!({ "type": "integer", "format": "int64" });
         self = self.status(200, "The text.").status(206, "The requested range.");

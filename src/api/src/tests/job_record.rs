@@ -24,6 +24,7 @@ fn running_job() -> JobParts {
     let lease = Lease::new(LeaseId(9), holder, 100, None);
     let queued = Op::new("x".into(), Priority(0));
     let running = Op { status: OpStatus::Running(Box::new(lease)), ..queued.clone() };
+
     let mut parts = JobParts::new(Job {
         id: JobId(17),
         shape: std::sync::Arc::default(),
@@ -39,13 +40,16 @@ fn running_job() -> JobParts {
         spec_bytes: 0,
         archived: false,
     });
+
     parts.spec = Some(spec.into());
     parts.results.insert(0, OpResult { result: Some(Json("[true]".into())), jobs: Vec::new() });
     parts.attempts.insert(0, vec![Attempt { number: 1, exit_code: Some(3), ..Attempt::default() }]);
     parts.reasons.push(Reason { source: "me".into(), text: "testing".into(), at: WallMs(3) });
     parts.blocked_by.push(Blocker { id: JobId(3), status: Some(StatusName(Status::Buried)), queue: None });
     parts.heard_at = Some(WallMs(4));
-    (parts.counts.releases, parts.counts.buries, parts.counts.kicks) = (1, 2, 3);
+    parts.counts.releases = 1;
+    parts.counts.buries = 2;
+    parts.counts.kicks = 3;
     parts
 }
 

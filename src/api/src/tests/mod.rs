@@ -297,9 +297,11 @@ fn lease_action_round_trips() {
             summary: None,
         })
     };
+
     let log = vec![("t".into(), "l".into())];
     let delay_limit =
         raftq_types::command::LeaseActionModifier::DelayLimit { name: Some("smtp".into()), delay_ms: 30_000 };
+
     for action in [
         LeaseAction::Start { host: Some("h".into()), pid: Some(1) },
         LeaseAction::Touch { log, log_seq: Some(7), progress: json("[0.5]"), checkpoint: json("\"c\"") },

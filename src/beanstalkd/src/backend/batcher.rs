@@ -120,7 +120,7 @@ mod tests {
         let requests = Arc::new(Mutex::new(Vec::new()));
         let recorded_requests = Arc::clone(&requests);
         let batcher = RequestBatcher::start(move |operations: Vec<usize>| {
-            recorded_requests.lock().expect("no panics").push(operations.len());
+            recorded_requests.lock().expect("no holder of this lock panics").push(operations.len());
             async move { Ok(operations.into_iter().map(|number| number * 2).collect()) }
         });
         let calls = (0..100).map(|number| batcher.call(number, 1));
@@ -128,7 +128,7 @@ mod tests {
         assert!(
             answers.iter().enumerate().all(|(number, answer)| matches!(answer, Ok(double) if *double == 2 * number))
         );
-        assert_eq!(*requests.lock().expect("no panics"), [100]);
+        assert_eq!(*requests.lock().expect("no holder of this lock panics"), [100]);
     }
 
     #[tokio::test]

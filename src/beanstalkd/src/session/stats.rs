@@ -214,6 +214,7 @@ async fn count_urgent(bridge: &BridgeState, counts: TubeJobCounts, tube: Option<
         if counts.ready == 0 {
             break;
         }
+
         let page = bridge.cluster.list(&query).await?;
         let found = page.jobs.iter().filter(|job| job.priority < URGENT_BELOW).count();
         count += found as u64;

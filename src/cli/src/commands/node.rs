@@ -326,7 +326,8 @@ pub fn run(args: NodeArgs) -> CliResult {
     let variables = Overrides::from_environment().map_err(|error| CliError::usage(error.to_string()))?;
     let overrides = args.overrides().or(variables);
     let unknown = unknown_variables(std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()));
-    let read = move || {
+
+    let load_config = move || {
         let mut config = match &path {
             Some(path) => Config::load(path, overrides.clone())?,
             None => Config::local(overrides.clone())?,
@@ -334,8 +335,9 @@ pub fn run(args: NodeArgs) -> CliResult {
         config.without_effect.extend(unknown.iter().cloned());
         Ok::<_, ConfigError>(config)
     };
-    let config = read().map_err(|error| CliError::usage(error.to_string()))?;
-    node::serve(config, Box::new(read)).map_err(CliError::Server)?;
+
+    let config = load_config().map_err(|error| CliError::usage(error.to_string()))?;
+    node::serve(config, Box::new(load_config)).map_err(CliError::Server)?;
     Ok(ExitKind::Ok)
 }
 

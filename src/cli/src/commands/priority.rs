@@ -27,15 +27,17 @@ pub struct PriorityArgs {
 pub async fn run(context: &CliContext, args: PriorityArgs) -> CliResult {
     let (priority, jobs) = args.resolve().map_err(CliError::usage)?;
     lookup::check_selection(context, &jobs.selection).await?;
+
     let operation = Operation::Priority(PriorityRequest { priority });
     let action = JobAction::new(operation, "change the priority of", "priority --to high");
     let priority = priority.0;
     let action =
         action.with_message(format!("has priority {priority}")).with_change(format!("set priority {priority} on"));
     let exit = job_changes::apply(context, &jobs, &action).await?;
-    let all_have_it = exit == ExitKind::Ok && !action.was_already_finished();
+
+    let all_have_priority = exit == ExitKind::Ok && !action.was_already_finished();
     let ids = &jobs.selection.ids;
-    if all_have_it && !ids.is_empty() && !jobs.dry_run && !context.output.is_terminal() {
+    if all_have_priority && !ids.is_empty() && !jobs.dry_run && !context.output.is_terminal() {
         // In a pipe, the printed rows do not contain the priority.
         context.output.note(&success_message(priority, ids));
     }

@@ -54,6 +54,7 @@ pub async fn run(context: &CliContext, args: RerunArgs) -> CliResult {
             _ => {}
         }
     }
+
     if context.output.is_json() {
         context.output.json(&json!({ "results": results }))?;
     }

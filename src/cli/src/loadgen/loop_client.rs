@@ -147,6 +147,7 @@ impl<'a> LoopClient<'a> {
         if response.status < 300 {
             return Ok(SendOutcome::Success(response.body));
         }
+
         let error = serde_json::from_slice::<ErrorEnvelope>(&response.body).map_err(io::Error::other)?.error;
         match ErrorCode::parse(&error.code) {
             Some(ErrorCode::NoLeader | ErrorCode::Timeout | ErrorCode::OutcomeUnknown | ErrorCode::Busy) => {

@@ -238,10 +238,11 @@ impl<'a> LoadLoop<'a> {
                 }
             };
             round = round.wrapping_add(7919);
-            let sent = Instant::now();
+
+            let sent_at = Instant::now();
             let body = self.client.read(&path).await?;
             self.run.downtime.record_response(Instant::now(), self.run.window);
-            self.samples.record_request(self.run.window, sent, jobs);
+            self.samples.record_request(self.run.window, sent_at, jobs);
             requests::check_read(&body, jobs)?;
         }
         Ok(())

@@ -275,6 +275,7 @@ fn command_before_dashes(word: &str, words: &[OsString]) -> Option<String> {
     if let Some(line) = unquoted_line(&around) {
         return Some(quote(command, &line));
     }
+
     let command = if command == "schedule create" { "schedule create NAME" } else { command };
     Some(if is_shell_command(word) {
         format!("`{word}` is a shell command line; use `raftq {command} ... --shell {}`", shell_quote(word))

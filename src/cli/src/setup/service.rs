@@ -179,6 +179,7 @@ impl Service<'_> {
     fn spawn(&self) -> Result<Option<Child>, CliError> {
         let Some(mut pid_file) = self.lock_pid_file()? else { return Ok(None) };
         let log = private_file(&self.path("log")).map_err(|error| file_error("open", &self.path("log"), &error))?;
+
         let mut command = Command::new(std::env::current_exe()?);
         match self.kind {
             MachineKind::Node => command.arg("node").arg("--config").arg(self.layout.node_config()),
@@ -187,6 +188,7 @@ impl Service<'_> {
         for name in CLIENT_VARIABLES {
             command.env_remove(name);
         }
+
         pid_file.set_len(0)?;
         // A separate process group does not receive the terminal's signals.
         command.stdin(pid_file.try_clone()?).stdout(log.try_clone()?).stderr(log).process_group(0);

@@ -57,9 +57,9 @@ mod tests {
 
     #[test]
     fn local_script_resolves_to_runnable_command() {
-        let place = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().expect("a directory");
         let write = |name: &str, text: &str, mode: u32| {
-            let path = place.path().join(name);
+            let path = directory.path().join(name);
             fs::write(&path, text).expect("written");
             fs::set_permissions(&path, fs::Permissions::from_mode(mode)).expect("set");
         };
@@ -69,9 +69,10 @@ mod tests {
         write("done.sh", "#!/bin/bash\n", 0o755);
         write("ls", "true\n", 0o755);
         write("data.bin", "\0\0", 0o644);
+
         let run = |command: &str| {
             let words = command.split(' ').map(str::to_owned).collect();
-            resolve_program(words, place.path().to_str().expect("UTF-8")).join(" ")
+            resolve_program(words, directory.path().to_str().expect("UTF-8")).join(" ")
         };
         for (typed, runs) in [
             ("job.sh a b", "/bin/bash -e ./job.sh a b"),

@@ -39,6 +39,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
     if let Ok(timeout_ms) = env::var("CONFORMANCE_TIMEOUT_MS") {
         builder = builder.timeout(Duration::from_millis(timeout_ms.parse()?));
     }
+
     let stop = CancellationToken::new();
     let stopped = CancellationToken::new();
     let mut termination = signal(SignalKind::terminate())?;
@@ -47,6 +48,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
         termination.recv().await;
         terminated.cancel();
     });
+
     let driver = Driver { client: builder.clone().build(), builder, stop, stopped: stopped.clone() };
     stopped.run_until_cancelled(serve(driver)).await.unwrap_or(Ok(()))
 }

@@ -174,6 +174,7 @@ impl From<Job> for NewJob {
             spec.unique = job.unique.map(Into::into);
             spec.depends = job.depends;
         });
+
         if job.rerun_on_loss == Some(false) {
             new_job = new_job.at_most_once();
         }
@@ -198,6 +199,7 @@ async fn simulate(job: Job) -> Result<Value, ClientError> {
         counter.fetch_add(1, Ordering::Relaxed);
         next.run(task)
     });
+
     let job = cluster.client().submit_job(NewJob::from(job)).await?;
     loop {
         cluster.drain(&worker).await?;

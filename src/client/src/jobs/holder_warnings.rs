@@ -28,7 +28,7 @@ impl HolderWarnings {
     }
 
     fn is_due(&self, id: JobId) -> bool {
-        let mut logged_at = self.logged_at.lock().expect("nothing panics under this lock");
+        let mut logged_at = self.logged_at.lock().expect("no holder of this lock panics");
         if logged_at.get(&id).is_some_and(|at| at.elapsed() < REPEAT_AFTER) {
             return false;
         }

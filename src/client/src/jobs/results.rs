@@ -101,8 +101,10 @@ impl Results {
     pub async fn next(&mut self) -> Result<Option<JobOutcome>, ResultError> {
         while self.deleted == 0 && self.page.is_empty() && !self.is_last_page {
             let page = self.read_page().await?;
-            (self.page, self.deleted) = (page.results.into(), page.deleted);
-            (self.is_last_page, self.after) = (page.next.is_none(), page.next);
+            self.page = page.results.into();
+            self.deleted = page.deleted;
+            self.is_last_page = page.next.is_none();
+            self.after = page.next;
         }
         match mem::take(&mut self.deleted) {
             0 => Ok(self.page.pop_front().map(JobOutcome::of_record)),

@@ -226,6 +226,7 @@ fn deliver(waits: Vec<Wait>, polled: Result<Vec<JobRecord>, ClientError>) -> Vec
             }
             Err(error) => Err(error.clone()),
         };
+
         // The caller might have stopped waiting.
         let _ = wait.reply.send(result);
     }

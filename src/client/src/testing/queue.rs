@@ -122,7 +122,8 @@ impl Queue {
             job.lease = Some(LeaseId(self.leases));
             job.has_failed_attempt = false;
             job.workflow.begin_run();
-            (job.status, job.worker) = (JobStatus::Reserved, claim.worker.id.clone());
+            job.status = JobStatus::Reserved;
+            job.worker = claim.worker.id.clone();
             if claim.start || (claim.start_rerunnable && job.is_rerunnable()) {
                 job.start(self.now_ms);
             }
@@ -145,6 +146,7 @@ impl Queue {
                 ErrorBody::new("invalid", "expected a limit group of this job").with("field", "delay_limit.name")
             );
         }
+
         let stop = job.stop_cause(now_ms);
         let cancel = Some(job.signal(now_ms).into());
         if matches!(&*call.verb, "record" | "suspend") {
@@ -153,6 +155,7 @@ impl Queue {
             call.steps.retain(|step| !is_ending || step.step_type == StepType::Run);
             self.record_steps(call.job, mem::take(&mut call.steps))?;
         }
+
         let job = self.job(call.job)?;
         match &*call.verb {
             "record" => {}
@@ -160,6 +163,7 @@ impl Queue {
             "start" | "touch" => job.touch(call, now_ms),
             _ => job.give_up_lease(call, now_ms),
         }
+
         if matches!(job.status, JobStatus::Buried | JobStatus::Error) && !job.is_on_hold {
             for group in job.spec.groups.clone() {
                 self.apply_max_fails(&group);
@@ -219,7 +223,8 @@ impl Queue {
         let failed = self.group(group).counts.failed;
         for job in self.jobs.iter_mut().filter(|job| job.is_waiting() && job.is_in_group(group)) {
             if job.spec.max_fails.is_some_and(|max| failed >= u64::from(max)) {
-                (job.status, job.is_on_hold) = (JobStatus::Buried, true);
+                job.status = JobStatus::Buried;
+                job.is_on_hold = true;
             }
         }
     }
@@ -233,6 +238,7 @@ impl Queue {
         if let Some(holder) = self.jobs.iter_mut().rev().find(|job| job.holds_key_of(spec, policy)) {
             return Ok((holder.id, holder.resolve_conflict(spec, policy, start_ms)));
         }
+
         let mut dependencies = Vec::new();
         for depends in &spec.depends {
             let ids = self.resolve(&depends.on, request, earlier).ok_or_else(|| {
@@ -243,6 +249,7 @@ impl Queue {
                 _ => Dependency::Job(ids[0], depends.accept),
             });
         }
+
         let id = JobId(self.jobs.len() as u64 + 1);
         self.jobs.push(Job {
             id,
@@ -329,7 +336,10 @@ impl Job {
 
     pub fn kick(&mut self) {
         if self.status.is_unsuccessful() || self.status == JobStatus::Delayed {
-            (self.status, self.failures, self.ready_at_ms, self.is_on_hold) = (JobStatus::Queued, 0, 0, false);
+            self.status = JobStatus::Queued;
+            self.failures = 0;
+            self.ready_at_ms = 0;
+            self.is_on_hold = false;
             self.workflow.reopen_failed_steps();
         }
     }
@@ -391,7 +401,9 @@ impl Job {
             _ => return SubmitOutcome::Existing,
         };
         if !self.workflow.has_steps() {
-            (self.spec, self.ready_at_ms, self.scheduled_at_ms) = (spec.clone(), start_ms, start_ms);
+            self.spec = spec.clone();
+            self.ready_at_ms = start_ms;
+            self.scheduled_at_ms = start_ms;
         }
         outcome
     }
@@ -429,7 +441,8 @@ impl Job {
                 JobStatus::Buried
             }
             (_, Some("success")) => {
-                (self.result, self.fail_reason) = (call.result, None);
+                self.result = call.result;
+                self.fail_reason = None;
                 JobStatus::Success
             }
             _ => self.fail(call, now_ms),
@@ -473,7 +486,8 @@ impl Job {
     fn fail(&mut self, call: LeaseItem, now_ms: u64) -> JobStatus {
         let has_timed_out = self.stop_cause(now_ms) == Some(StopCause::Timeout);
         self.fail_reason = if has_timed_out { Some("time".into()) } else { call.fail_reason };
-        (self.error, self.workflow.failed_steps) = (call.error, call.failed_steps);
+        self.error = call.error;
+        self.workflow.failed_steps = call.failed_steps;
         if call.retryable == Some(false) || self.failures >= self.spec.retries.unwrap_or(0) {
             return self.failed_status();
         }
@@ -481,7 +495,8 @@ impl Job {
         let grown = backoff.base_ms.unwrap_or(BACKOFF_BASE_MS).saturating_mul(2_u64.saturating_pow(self.failures));
         let delay_ms = call.delay_ms.unwrap_or(grown.min(backoff.cap_ms.unwrap_or(BACKOFF_CAP_MS)));
         self.ready_at_ms = now_ms.saturating_add(delay_ms);
-        (self.failures, self.has_failed_attempt) = (self.failures + 1, true);
+        self.failures = self.failures + 1;
+        self.has_failed_attempt = true;
         JobStatus::Queued
     }
 }

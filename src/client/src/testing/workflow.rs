@@ -56,7 +56,8 @@ impl Workflow {
     }
 
     pub fn begin_run(&mut self) {
-        (self.runs, self.has_news) = (self.runs + 1, false);
+        self.runs = self.runs + 1;
+        self.has_news = false;
         self.failed_steps.clear();
     }
 
@@ -79,7 +80,8 @@ impl Workflow {
         let names = mem::take(&mut self.failed_steps);
         for Step { record, .. } in &mut self.steps {
             if record.status.is_failure() && names.contains(&record.name) {
-                (record.status, record.order) = (StepStatus::Reopened, None);
+                record.status = StepStatus::Reopened;
+                record.order = None;
             }
         }
     }
@@ -93,9 +95,11 @@ impl Workflow {
         let record = &mut self.steps[position].record;
         let is_wait = record.step_type != StepType::Run;
         self.outcomes += 1;
-        (record.status, record.order) = (status, Some(((2 * self.runs + u64::from(is_wait)) << 32) + self.outcomes));
+        record.status = status;
+        record.order = Some(((2 * self.runs + u64::from(is_wait)) << 32) + self.outcomes);
         if is_wait {
-            (self.has_news, self.is_suspended) = (true, false);
+            self.has_news = true;
+            self.is_suspended = false;
         }
     }
 
@@ -184,7 +188,8 @@ impl Queue {
         let workflow = &mut self.jobs[index].workflow;
         workflow.steps[position].children = children;
         if has_ended {
-            (workflow.steps[position].record.status, workflow.is_suspended) = (StepStatus::Canceled, false);
+            workflow.steps[position].record.status = StepStatus::Canceled;
+            workflow.is_suspended = false;
             return true;
         }
         let outcome = workflow.resolve(position, self.now_ms);
@@ -204,6 +209,7 @@ impl Queue {
             Some(Step { record, .. }) if !record.status.is_void() => return Ok(()),
             _ => {}
         }
+
         let until = match &old {
             Some(Step { record, .. }) if record.status == StepStatus::Canceled => record.until,
             _ => spec.ms.or(spec.timeout_ms).map(|ms| WallMs(now_ms.saturating_add(ms))),
@@ -212,11 +218,13 @@ impl Queue {
             Some(old) => old.children.into_iter().map(|child| self.retry_child(child)).collect(),
             None => self.submit_children(id, &spec)?,
         };
+
         let StepSpec { name, step_type, result, error, signal, .. } = spec;
         let status = if error.is_some() { StepStatus::Error } else { StepStatus::Success };
         let signal = (step_type == StepType::Signal).then(|| signal.unwrap_or_else(|| Arc::clone(&name)));
         let record =
             StepRecord { name, step_type, result, error, children: count, signal, until, ..StepRecord::default() };
+
         let job = self.job(id)?;
         job.failures = 0;
         match job.workflow.steps.get_mut(position) {

@@ -260,6 +260,7 @@ impl BatchRoute for Arc<Session> {
             serde_json::to_writer(&mut body, &claim).expect("a claim has only strings and numbers");
         }
         body.push(b'}');
+
         let sent_at = Instant::now();
         let mut response = send_lease_calls(&self.client, body.into(), &request.key, request.deadline).await?;
         start_attempts(self, &claim, sent_at, &mut response, slots);

@@ -40,6 +40,7 @@ impl Next {
     pub(super) async fn run_job(self, task: Task) -> LeaseItem {
         let span = tracing::info_span!("job", id = task.id().0, kind = task.kind(), attempt = task.attempt());
         let run = RUNNING_JOB.scope(task.id().0, self.run(task.clone()));
+
         match task.trace_context().scope(run).instrument(span.clone()).await {
             Ok(result) => {
                 LeaseItem { outcome: Some(LeaseItem::SUCCESS.into()), result: Some(result), ..lease::call("finish") }
@@ -49,6 +50,7 @@ impl Next {
                 // The handler has had its chance to compensate. If a step has ended the attempt, its call replaces this one.
                 let is_own_error = task.interrupt().is_none() || failure.is_permanent();
                 call.raised_by_handler = task.has_step_outcomes() && call.fail_reason.is_some() && is_own_error;
+
                 if failure.failed_step().is_some() {
                     task.workflow().change(|run| run.note_passed_on_failure());
                 }

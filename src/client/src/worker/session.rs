@@ -82,6 +82,7 @@ impl Session {
             kinds: Some(worker.handlers.keys().cloned().collect()),
             ..ClaimRequest::default()
         };
+
         let chains =
             worker.handlers.iter().map(|(kind, handler)| (Arc::clone(kind), Next::new(handler, &worker.middleware)));
         let permits = (worker.slots as usize).min(Semaphore::MAX_PERMITS);
@@ -152,6 +153,7 @@ impl Session {
         self.stopping.cancel();
         self.attempts.close();
         self.handlers.close();
+
         let reports_overdue = async {
             self.interrupting.cancelled().await;
             self.handlers.wait().await;

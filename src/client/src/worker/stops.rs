@@ -54,7 +54,8 @@ pub(super) async fn watch(session: &Session) -> Infallible {
                 if list.version != version {
                     session.stops.send_replace(decode_list(&list));
                 }
-                (version, pause) = (list.version, ERROR_PAUSE_FIRST);
+                version = list.version;
+                pause = ERROR_PAUSE_FIRST;
             }
             Err(error) => {
                 if pause == ERROR_PAUSE_FIRST {

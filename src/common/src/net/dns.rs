@@ -173,7 +173,7 @@ mod tests {
         let count = Arc::clone(&lookup_count);
         let names = Resolver::new(move |_| {
             count.fetch_add(1, Ordering::SeqCst);
-            answers.lock().expect("one at a time").recv().expect("the test says something")
+            answers.lock().expect("no holder of this lock panics").recv().expect("the test says something")
         });
         (names, say, lookup_count)
     }

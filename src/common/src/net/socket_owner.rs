@@ -107,10 +107,12 @@ fn find_socket(source: SocketAddr, target: SocketAddr) -> io::Result<Option<Sock
     let netlink =
         socket(AddressFamily::Netlink, SockType::Datagram, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkSockDiag)?;
     send(netlink.as_raw_fd(), &request(source, target), MsgFlags::empty())?;
+
     let mut response = [0; 512];
     // The kernel queues its response before `send` returns.
     let length = recv(netlink.as_raw_fd(), &mut response, MsgFlags::MSG_DONTWAIT)?;
     let response = &response[..length];
+
     if u16::from_ne_bytes(field(response, TYPE_OFFSET)?) != SOCK_DIAG_BY_FAMILY {
         return match Errno::from_raw(-i32::from_ne_bytes(field(response, ERROR_OFFSET)?)) {
             Errno::ENOENT => Ok(None),
@@ -135,6 +137,7 @@ fn request(source: SocketAddr, target: SocketAddr) -> Vec<u8> {
         SocketAddr::V6(source) if source.scope_id() != 0 => source.scope_id(),
         SocketAddr::V4(_) | SocketAddr::V6(_) => LOOPBACK_INTERFACE,
     };
+
     let sequence_and_pid = [0; 8];
     let all_states = [0xff; 4];
     let no_cookie = [0xff; 8];

@@ -58,7 +58,8 @@ impl CertReloader {
             }
             Ok(external_error) => self.finish(stamps, external_error.as_ref()),
             Err(error) => {
-                (self.done, self.check_count) = (stamps, 0);
+                self.done = stamps;
+                self.check_count = 0;
                 self.fail(&error);
             }
         }
@@ -85,7 +86,8 @@ impl CertReloader {
 
     fn finish(&mut self, stamps: FileStamps, external_error: Option<&TlsError>) {
         self.ports.set_external_error(external_error);
-        (self.done, self.check_count) = (stamps, 0);
+        self.done = stamps;
+        self.check_count = 0;
         self.ports.reload_failed.store(false, Ordering::Relaxed);
         let api = self.ports.api.mode().name();
         let peer = self.ports.peer.mode().name();
@@ -100,19 +102,20 @@ impl CertReloader {
     fn warn_if_expiring(&mut self, now: u64) {
         for certificate in self.ports.certificates() {
             let purpose = certificate.purpose;
-            let left = certificate.ends.saturating_sub(now) / DAY_S;
-            let due = WARN_DAYS.into_iter().find(|days| left < *days);
+            let days_left = certificate.ends.saturating_sub(now) / DAY_S;
+            let due = WARN_DAYS.into_iter().find(|days| days_left < *days);
             let Some(due) = due.filter(|_| certificate.expires_soon(now)) else {
-                self.warned.retain(|(known, _)| *known != purpose);
+                self.warned.retain(|(other, _)| *other != purpose);
                 continue;
             };
             if self.warned.contains(&(purpose, due)) {
                 continue;
             }
-            self.warned.retain(|(known, _)| *known != purpose);
+
+            self.warned.retain(|(other, _)| *other != purpose);
             self.warned.push((purpose, due));
             let hint = renewal_hint(purpose, self.ports.keyring.active().as_ref().map(|keyring| keyring.version));
-            tracing::warn!(certificate = purpose, days = left, "a certificate expires soon; {hint}");
+            tracing::warn!(certificate = purpose, days = days_left, "a certificate expires soon; {hint}");
         }
     }
 }

@@ -298,13 +298,14 @@ fn reload_uses_new_files_once_they_match() {
 
 #[test]
 fn invalid_files_never_replace_valid_files() {
-    let place = Certificates::new(&[1, 2], now());
-    let authorities = cert_dir::read_authorities(&place.path("ca")).expect("as written");
+    let fixture = Certificates::new(&[1, 2], now());
+    let authorities = cert_dir::read_authorities(&fixture.path("ca")).expect("as written");
     let old = authorities.sign_node(1, &["n.example".to_owned()], now() - 400 * DAY_S).expect("signed");
-    cert_dir::write_node(&place.path("old"), &old, &authorities).expect("written");
-    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
-    let certificate = place.path("node1");
-    let read = |name: &str| fs::read(place.path(name)).expect("there");
+    cert_dir::write_node(&fixture.path("old"), &old, &authorities).expect("written");
+    let (ports, mut reloader) = CertReloader::open(fixture.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
+
+    let certificate = fixture.path("node1");
+    let read = |name: &str| fs::read(fixture.path(name)).expect("there");
     let half = |name: &str| read(name)[..100].to_owned();
     for (fault, files) in [
         ("half a key", vec![("peer.key", half("node1/peer.key"))]),
@@ -319,6 +320,7 @@ fn invalid_files_never_replace_valid_files() {
         (0..3).for_each(|_| reloader.reload_if_changed(now()));
         assert!(ports.has_reload_failed(), "{fault}");
         assert!(Arc::ptr_eq(&before, &ports.peer.config()), "{fault}: the old set stays");
+
         good.iter().for_each(|(name, bytes)| fs::write(certificate.join(name), bytes).expect("written"));
         reloader.reload_if_changed(now());
         assert!(!ports.has_reload_failed(), "{fault} is mended");

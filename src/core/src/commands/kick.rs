@@ -272,11 +272,13 @@ fn satisfiable_deps(view: RequestView, job: &Job) -> Result<Box<[Dependency]>, R
 fn refreshed_deps(view: RequestView, job: &Job) -> Box<[Dependency]> {
     let (deps, groups) = stored_deps(view, job);
     let spec = LazyCell::new(|| view.spec(job.id).expect("each job has a spec"));
+
     let check_dependency = |dep: &Dependency| {
         let dep = &with_current_input(view, job, dep);
         let on =
             if dep.group_position().is_some() { dep.on } else { view.state.follow_continuations(view.rows, dep.on) };
         let dep = &Dependency { on, ..*dep };
+
         let outcome = match dep.group_position() {
             _ if (dep.op as usize) < job.current() => return Some(*dep),
             Some(position) if view.predicted.groups.contains(&groups[&position]) => None,
@@ -290,6 +292,7 @@ fn refreshed_deps(view: RequestView, job: &Job) -> Box<[Dependency]> {
         };
         Some(Dependency { outcome, ..*dep })
     };
+
     deps.iter().filter_map(check_dependency).collect()
 }
 

@@ -17,6 +17,7 @@ impl ApplyContext<'_> {
             if (leader_term.node, leader_term.incarnation) == current_process {
                 continue;
             }
+
             let renew = |job: &mut Job| {
                 let lease = job.current_op_mut().status.lease_mut().expect("a job in the pool's index has a lease");
                 lease.deadline = Some(deadline);

@@ -142,40 +142,40 @@ mod tests {
 
     /// Applies an entry like a node that panics on the jobs in [`PANIC_TEST_QUEUE`]. Also returns the number of
     /// restarts.
-    fn apply(bench: &mut TestReplica, requests: Vec<CommandRequest>) -> (ApplyResult, usize) {
-        bench.index.0 += 1;
-        let entry = QueueEntry { clocks: bench.clocks, leader_term: bench.leader_term, requests };
+    fn apply(replica: &mut TestReplica, requests: Vec<CommandRequest>) -> (ApplyResult, usize) {
+        replica.index.0 += 1;
+        let entry = QueueEntry { clocks: replica.clocks, leader_term: replica.leader_term, requests };
         let mut skipped_units = BTreeSet::new();
         let mut times = 0;
         loop {
             let units = ApplyUnits::skipping(skipped_units.clone(), true);
-            let apply = AssertUnwindSafe(|| bench.state.apply_units(&bench.rows, bench.index, &entry, units));
+            let apply = AssertUnwindSafe(|| replica.state.apply_units(&replica.rows, replica.index, &entry, units));
             if let Ok(applied) = catch_unwind(apply) {
-                bench.store();
+                replica.store();
                 return (applied, times);
             }
-            assert!(bench.state.skip_panicked_unit(&mut skipped_units), "no piece is to blame");
-            let level = bench.state.level();
-            bench.state = State::load(&bench.rows);
-            bench.state.set_level(level);
+            assert!(replica.state.skip_panicked_unit(&mut skipped_units), "no piece is to blame");
+            let level = replica.state.level();
+            replica.state = State::load(&replica.rows);
+            replica.state.set_level(level);
             times += 1;
         }
     }
 
-    fn apply_command(bench: &mut TestReplica, command: Command) -> CommandResponse {
-        apply(bench, vec![request(command)]).0.answers.remove(0)
+    fn apply_command(replica: &mut TestReplica, command: Command) -> CommandResponse {
+        apply(replica, vec![request(command)]).0.answers.remove(0)
     }
 
     fn request(command: Command) -> CommandRequest {
         CommandRequest { principal: "ann".into(), key: None, command }
     }
 
-    fn submit(bench: &mut TestReplica, queue: &str, when: StartTime) -> JobId {
+    fn submit(replica: &mut TestReplica, queue: &str, when: StartTime) -> JobId {
         let mut spec = Spec::of_ops(vec![OpSpec::new("x", Payload::Args(Json("{}".into())))]);
         spec.queue = queue.into();
         spec.when = when;
         let CommandResponse::Submitted(results) =
-            apply_command(bench, Command::Submit { jobs: vec![Ok(spec.into())], atomic: false })
+            apply_command(replica, Command::Submit { jobs: vec![Ok(spec.into())], atomic: false })
         else {
             panic!("a submission")
         };
@@ -186,42 +186,42 @@ mod tests {
         Command::Cancel { ids, how: CancelHow::Waiting, reason: None }
     }
 
-    fn status(bench: &TestReplica, id: JobId) -> Option<Status> {
-        bench.state.job(id).map(Job::status)
+    fn status(replica: &TestReplica, id: JobId) -> Option<Status> {
+        replica.state.job(id).map(Job::status)
     }
 
     #[test]
     fn panicking_job_is_rejected_and_rest_of_entry_applies() {
-        let mut bench = TestReplica::default();
-        let [one, bad, two] = ["a", PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut bench, queue, StartTime::Now));
+        let mut replica = TestReplica::default();
+        let [one, bad, two] = ["a", PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut replica, queue, StartTime::Now));
         let requests = [cancel(vec![one, bad]), cancel(vec![two])].map(request).into();
-        let (applied, times) = apply(&mut bench, requests);
+        let (applied, times) = apply(&mut replica, requests);
         assert_eq!(times, 1);
         let [CommandResponse::Jobs(first), CommandResponse::Jobs(second)] = &applied.answers[..] else {
             panic!("{:?}", applied.answers)
         };
         assert!(first[0].is_ok() && second[0].is_ok(), "{first:?}, {second:?}");
         assert_eq!(first[1], Err(panic_rejection()));
-        assert_eq!([one, bad, two].map(|id| status(&bench, id)), [None, Some(Status::Queued), None]);
-        assert_eq!(bench.state.faults().last, bench.index);
+        assert_eq!([one, bad, two].map(|id| status(&replica, id)), [None, Some(Status::Queued), None]);
+        assert_eq!(replica.state.faults().last, replica.index);
     }
 
     #[test]
     fn panicking_kick_does_not_affect_other_jobs() {
-        let mut bench = TestReplica::default();
-        let ids = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut bench, queue, StartTime::Delay(5)));
-        let (applied, times) = apply(&mut bench, vec![request(Command::Kick { ids: ids.into() })]);
+        let mut replica = TestReplica::default();
+        let ids = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut replica, queue, StartTime::Delay(5)));
+        let (applied, times) = apply(&mut replica, vec![request(Command::Kick { ids: ids.into() })]);
         let CommandResponse::Jobs(kicked) = &applied.answers[0] else { panic!("{:?}", applied.answers) };
         assert_eq!(kicked[0], Err(panic_rejection()));
         assert!(kicked[1].is_ok());
         assert_eq!(times, 1);
-        assert_eq!(ids.map(|id| status(&bench, id)), [Some(Status::Delayed), Some(Status::Queued)]);
+        assert_eq!(ids.map(|id| status(&replica, id)), [Some(Status::Delayed), Some(Status::Queued)]);
     }
 
     #[test]
     fn panic_rejection_is_stored_under_idempotency_key() {
-        let mut bench = TestReplica::default();
-        let bad = submit(&mut bench, PANIC_TEST_QUEUE, StartTime::Now);
+        let mut replica = TestReplica::default();
+        let bad = submit(&mut replica, PANIC_TEST_QUEUE, StartTime::Now);
         let edit =
             Command::Chunk { command: Box::new(cancel(vec![bad])), ids: vec![bad], versions: vec![], next: None };
         for number in [0, 1] {
@@ -229,8 +229,8 @@ mod tests {
                 key: Some(IdempotencyKey { name: "n".into(), number, digest: 7 }),
                 ..request(edit.clone())
             };
-            let (first, times) = apply(&mut bench, vec![command_for.clone()]);
-            let (again, none) = apply(&mut bench, vec![command_for]);
+            let (first, times) = apply(&mut replica, vec![command_for.clone()]);
+            let (again, none) = apply(&mut replica, vec![command_for]);
             assert_eq!(first.answers, again.answers);
             assert_eq!(times, 1);
             assert_eq!(none, 0);
@@ -239,10 +239,10 @@ mod tests {
 
     #[test]
     fn request_with_many_panicking_jobs_is_skipped_entirely() {
-        let mut bench = TestReplica::default();
-        let ids: Vec<JobId> = (0..30).map(|_| submit(&mut bench, PANIC_TEST_QUEUE, StartTime::Now)).collect();
-        let good = submit(&mut bench, "a", StartTime::Now);
-        let (applied, times) = apply(&mut bench, [cancel(ids), cancel(vec![good])].map(request).into());
+        let mut replica = TestReplica::default();
+        let ids: Vec<JobId> = (0..30).map(|_| submit(&mut replica, PANIC_TEST_QUEUE, StartTime::Now)).collect();
+        let good = submit(&mut replica, "a", StartTime::Now);
+        let (applied, times) = apply(&mut replica, [cancel(ids), cancel(vec![good])].map(request).into());
         assert_eq!(applied.answers[0], CommandResponse::Refused(panic_rejection()));
         assert!(
             matches!(&applied.answers[1], CommandResponse::Jobs(results) if results[0].is_ok()),
@@ -255,49 +255,49 @@ mod tests {
     /// Without the suspension, every tick would force every member to reload its state.
     #[test]
     fn tick_holds_panicking_job_and_continues() {
-        let mut bench = TestReplica::default();
-        let [bad, good] = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut bench, queue, StartTime::Delay(5)));
-        bench.advance(5);
+        let mut replica = TestReplica::default();
+        let [bad, good] = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut replica, queue, StartTime::Delay(5)));
+        replica.advance(5);
         let tick = || vec![request(Command::Tick { hold_wall: false })];
-        assert_eq!(apply(&mut bench, tick()).1, 1);
-        assert_eq!([bad, good].map(|id| status(&bench, id)), [Some(Status::Delayed), Some(Status::Queued)]);
-        bench.advance(1_000);
-        assert_eq!(apply(&mut bench, tick()).1, 0, "it is held");
-        let next = bench.state.next_deadline();
-        assert_eq!(next.cluster, Some(bench.clocks.cluster.after(1_000)), "the leader does not hurry");
-        bench.advance(SUSPENSION_MS);
-        assert_eq!(apply(&mut bench, tick()).1, 0, "the members' versions may differ");
-        bench.state.set_version(Some("1".into()));
-        bench.store();
-        assert_eq!(apply(&mut bench, tick()).1, 1, "it is tried again");
+        assert_eq!(apply(&mut replica, tick()).1, 1);
+        assert_eq!([bad, good].map(|id| status(&replica, id)), [Some(Status::Delayed), Some(Status::Queued)]);
+        replica.advance(1_000);
+        assert_eq!(apply(&mut replica, tick()).1, 0, "it is held");
+        let next = replica.state.next_deadline();
+        assert_eq!(next.cluster, Some(replica.clocks.cluster.after(1_000)), "the leader does not hurry");
+        replica.advance(SUSPENSION_MS);
+        assert_eq!(apply(&mut replica, tick()).1, 0, "the members' versions may differ");
+        replica.state.set_version(Some("1".into()));
+        replica.store();
+        assert_eq!(apply(&mut replica, tick()).1, 1, "it is tried again");
     }
 
     #[test]
     fn claim_skips_panicking_job() {
-        let mut bench = TestReplica::default();
-        let bad = submit(&mut bench, PANIC_TEST_QUEUE, StartTime::Now);
-        let good = submit(&mut bench, "a", StartTime::Now);
+        let mut replica = TestReplica::default();
+        let bad = submit(&mut replica, PANIC_TEST_QUEUE, StartTime::Now);
+        let good = submit(&mut replica, "a", StartTime::Now);
         let claim = |ids| Command::Claim(Claim { max: 5, ..Claim::of("w", ids) });
         let queues = || ClaimTarget::Queues(vec![PANIC_TEST_QUEUE.into(), "a".into()]);
-        let (applied, times) = apply(&mut bench, vec![request(claim(queues()))]);
+        let (applied, times) = apply(&mut replica, vec![request(claim(queues()))]);
         let CommandResponse::Claimed(claimed) = &applied.answers[0] else { panic!("{:?}", applied.answers) };
         let claimed: Vec<JobId> = claimed.iter().flatten().map(|claimed| claimed.job).collect();
         assert_eq!(claimed, vec![good]);
         assert_eq!(times, 1);
-        assert_eq!(apply(&mut bench, vec![request(claim(queues()))]).1, 0, "it is held");
+        assert_eq!(apply(&mut replica, vec![request(claim(queues()))]).1, 0, "it is held");
         assert_eq!(
-            apply_command(&mut bench, claim(ClaimTarget::Ids(vec![bad]))),
+            apply_command(&mut replica, claim(ClaimTarget::Ids(vec![bad]))),
             CommandResponse::Claimed(vec![Err(panic_rejection())])
         );
     }
 
     #[test]
     fn panicking_lease_call_does_not_affect_other_calls() {
-        let mut bench = TestReplica::default();
-        let ids = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut bench, queue, StartTime::Now));
+        let mut replica = TestReplica::default();
+        let ids = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut replica, queue, StartTime::Now));
         // Claim without the injected panic, as the pool of another version would have done.
         let claim = Command::Claim(Claim { max: 5, ..Claim::of("w", ClaimTarget::Ids(ids.into())) });
-        let CommandResponse::Claimed(claimed) = bench.apply("ann", None, claim).answers.remove(0) else {
+        let CommandResponse::Claimed(claimed) = replica.apply("ann", None, claim).answers.remove(0) else {
             panic!("a claim")
         };
         let items = claimed.into_iter().flatten().map(|claimed| LeaseItem {
@@ -306,12 +306,13 @@ mod tests {
             action: LeaseAction::Release { delay_ms: 0, reason: None },
         });
         let items = items.collect();
-        let CommandResponse::Leases { results, .. } = apply_command(&mut bench, Command::Leases { items, claim: None })
+        let CommandResponse::Leases { results, .. } =
+            apply_command(&mut replica, Command::Leases { items, claim: None })
         else {
             panic!("lease calls")
         };
         assert_eq!(results[0], Err(panic_rejection()));
         assert!(results[1].is_ok(), "{results:?}");
-        assert_eq!(ids.map(|id| status(&bench, id)), [Some(Status::Reserved), Some(Status::Queued)]);
+        assert_eq!(ids.map(|id| status(&replica, id)), [Some(Status::Reserved), Some(Status::Queued)]);
     }
 }

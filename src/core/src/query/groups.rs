@@ -53,6 +53,7 @@ impl State {
         if !batches.is_empty() && batches.iter().all(is_declared_empty) {
             return Some(GroupSummary::default());
         }
+
         Some(self.summarize(rows, &batches, &in_scope)).filter(has_jobs).or_else(|| {
             // A newer batch that is out of scope must not hide an older batch that is in scope.
             let summary = match &*self.current_batches(rows, &name) {
@@ -86,15 +87,18 @@ impl State {
         for batch in batches {
             let counts = self.batch_counts(batch, &in_scope);
             summary.counts.add_live(&counts);
-            let success = counts.succeeded;
-            let error = counts.errors;
-            let canceled = counts.canceled;
-            summary.counts.add_finished(&Ends { success, error, canceled });
+            summary.counts.add_finished(&Ends {
+                success: counts.succeeded,
+                error: counts.errors,
+                canceled: counts.canceled,
+            });
+
             if counts.total() > counts.live() {
                 summary.started_at = summary.started_at.into_iter().chain(batch.started_at).min();
                 summary.last_finished_at = summary.last_finished_at.max(Some(batch.last_finished_at));
             }
         }
+
         self.uncount_duplicates(rows, batches, in_scope, &mut summary.counts);
         summary
     }

@@ -136,11 +136,13 @@ impl<'a> ReservationPlanner<'a> {
         if demand == 0 || !next.limits().iter().any(is_scarce) {
             return None;
         }
+
         for rival in &mut self.rivals {
             while rival.slots > 0 {
                 let search = Search { tentative: &self.promised, ..Search::new(state, rival.claim, &rival.capacity) };
                 let job = search.next_job().map(|id| &*state.live[&id]);
                 let Some(job) = job.filter(|job| precedes(state, job, next)) else { break };
+
                 self.promised.take(job);
                 rival.capacity.take(state, job);
                 rival.slots -= 1;

@@ -182,19 +182,19 @@ mod tests {
     }
 
     /// Uses the number and returns the name's row. The harness compares the state with the state loaded from its rows.
-    fn used(bench: &mut TestReplica, number: u64) -> Option<Row> {
-        bench.apply("p", Some(key(number)), Command::Submit { jobs: Vec::new(), atomic: false });
-        bench.rows.get(&RowKey::KeyName("p".into(), "n".into()))
+    fn used(replica: &mut TestReplica, number: u64) -> Option<Row> {
+        replica.apply("p", Some(key(number)), Command::Submit { jobs: Vec::new(), atomic: false });
+        replica.rows.get(&RowKey::KeyName("p".into(), "n".into()))
     }
 
     #[test]
     fn row_of_busy_name_lags_by_less_than_step_size() {
-        let mut bench = TestReplica::default();
+        let mut replica = TestReplica::default();
         // At higher levels, a name that only used number 0 does not have this row.
-        bench.state.set_level(FeatureLevel(8));
+        replica.state.set_level(FeatureLevel(8));
         let mut written = Vec::new();
         for number in [0, 1, 2, 16, 17, 18, 40, 39, 55, 56] {
-            let row = used(&mut bench, number);
+            let row = used(&mut replica, number);
             if written.last() != Some(&row) {
                 written.push(row);
             }
@@ -206,37 +206,37 @@ mod tests {
 
     #[test]
     fn row_of_a_name_used_once_never_lags() {
-        let mut bench = TestReplica::default();
-        used(&mut bench, 7);
-        bench.advance(USE_STEP_MS);
-        let row = used(&mut bench, 7);
+        let mut replica = TestReplica::default();
+        used(&mut replica, 7);
+        replica.advance(USE_STEP_MS);
+        let row = used(&mut replica, 7);
         assert_eq!(row, Some(Row::KeyName(KeyNameRecord { highest: 7, used: ClusterMs(USE_STEP_MS) })));
     }
 
     #[test]
     fn dropped_name_leaves_no_response() {
         for numbers in [&[0][..], &[0, 0], &[0, 1], &[7, 3]] {
-            let mut bench = TestReplica::default();
-            numbers.iter().for_each(|number| drop(used(&mut bench, *number)));
-            bench.advance(limits::KEY_UNUSED_MS + USE_STEP_MS);
-            bench.apply("p", None, Command::Tick { hold_wall: false });
+            let mut replica = TestReplica::default();
+            numbers.iter().for_each(|number| drop(used(&mut replica, *number)));
+            replica.advance(limits::KEY_UNUSED_MS + USE_STEP_MS);
+            replica.apply("p", None, Command::Tick { hold_wall: false });
             let mut left = Vec::new();
-            bench.rows.scan(&RowKey::KeySlot("".into(), "".into(), 0), None, &mut |key, _| {
+            replica.rows.scan(&RowKey::KeySlot("".into(), "".into(), 0), None, &mut |key, _| {
                 left.push(key);
                 true
             });
             assert!(left.is_empty(), "{left:?}");
-            assert_eq!(bench.rows.get(&RowKey::KeyName("p".into(), "n".into())), None);
+            assert_eq!(replica.rows.get(&RowKey::KeyName("p".into(), "n".into())), None);
         }
     }
 
     #[test]
     fn skipped_numbers_differ_from_new_numbers_after_restart() {
-        let mut bench = TestReplica::default();
+        let mut replica = TestReplica::default();
         for number in [3, 4, 9] {
-            used(&mut bench, number);
+            used(&mut replica, number);
         }
-        let loaded = State::load(&bench.rows);
+        let loaded = State::load(&replica.rows);
         assert_eq!(loaded.keys.get("p", "n").map(|name_state| name_state.highest), Some(9));
     }
 
@@ -247,18 +247,18 @@ mod tests {
             [0, 1, limits::KEY_ANSWERS - 9, limits::KEY_ANSWERS - 2, limits::KEY_ANSWERS - 1, 3 * limits::KEY_ANSWERS]
         {
             for ahead in [0, 1, 5, LAG_MAX - 1] {
-                let mut bench = TestReplica::default();
+                let mut replica = TestReplica::default();
                 // Fill the slots that the later numbers use with responses from the previous round.
-                (0..limits::KEY_ANSWERS.min(start)).for_each(|number| drop(used(&mut bench, number)));
-                used(&mut bench, start + LAG_MAX);
-                used(&mut bench, start + 2 * LAG_MAX);
-                used(&mut bench, start + 2 * LAG_MAX + ahead);
-                bench.apply(
+                (0..limits::KEY_ANSWERS.min(start)).for_each(|number| drop(used(&mut replica, number)));
+                used(&mut replica, start + LAG_MAX);
+                used(&mut replica, start + 2 * LAG_MAX);
+                used(&mut replica, start + 2 * LAG_MAX + ahead);
+                replica.apply(
                     "p",
                     Some(IdempotencyKey { name: "o".into(), ..key(start + 3 * LAG_MAX) }),
                     Command::Submit { jobs: Vec::new(), atomic: false },
                 );
-                let loaded = State::load(&bench.rows);
+                let loaded = State::load(&replica.rows);
                 let highest = loaded.keys.get("p", "n").map(|name_state| name_state.highest);
                 assert_eq!(highest, Some(start + 2 * LAG_MAX + ahead), "from {start}");
             }

@@ -115,20 +115,20 @@ mod tests {
     use crate::testing::TestReplica;
 
     /// Submits a job with this key. The response contains the job's ID.
-    fn apply(bench: &mut TestReplica, name: &str, number: u64) -> CommandResponse {
+    fn apply(replica: &mut TestReplica, name: &str, number: u64) -> CommandResponse {
         let key = IdempotencyKey { name: name.into(), number, digest: 0 };
         let spec = Spec::of_ops(vec![OpSpec::new("x", Payload::Text("".into()))]);
-        bench.apply("p", Some(key), Command::Submit { jobs: vec![Ok(spec.into())], atomic: false }).answers.remove(0)
+        replica.apply("p", Some(key), Command::Submit { jobs: vec![Ok(spec.into())], atomic: false }).answers.remove(0)
     }
 
-    fn tick_after(bench: &mut TestReplica, ms: u64) {
-        bench.advance(ms);
-        bench.apply("p", None, Command::Tick { hold_wall: false });
+    fn tick_after(replica: &mut TestReplica, ms: u64) {
+        replica.advance(ms);
+        replica.apply("p", None, Command::Tick { hold_wall: false });
     }
 
     /// Returns the number of single-use names and the total number of names.
-    fn names(bench: &TestReplica) -> (usize, usize) {
-        (bench.state.single_keys.name_count(), bench.state.idempotency_name_count())
+    fn names(replica: &TestReplica) -> (usize, usize) {
+        (replica.state.single_keys.name_count(), replica.state.idempotency_name_count())
     }
 
     #[test]
@@ -138,27 +138,27 @@ mod tests {
 
     #[test]
     fn retry_returns_first_response_and_retains_name() {
-        let mut bench = TestReplica::default();
-        let first = apply(&mut bench, "a", 0);
+        let mut replica = TestReplica::default();
+        let first = apply(&mut replica, "a", 0);
         for _ in 0..3 {
-            tick_after(&mut bench, limits::KEY_UNUSED_MS - 1);
-            assert_eq!(apply(&mut bench, "a", 0), first);
-            assert_eq!(names(&bench), (1, 1));
+            tick_after(&mut replica, limits::KEY_UNUSED_MS - 1);
+            assert_eq!(apply(&mut replica, "a", 0), first);
+            assert_eq!(names(&replica), (1, 1));
         }
-        tick_after(&mut bench, limits::KEY_UNUSED_MS + USE_STEP_MS);
-        assert_eq!(names(&bench), (0, 0));
-        assert_ne!(apply(&mut bench, "a", 0), first);
+        tick_after(&mut replica, limits::KEY_UNUSED_MS + USE_STEP_MS);
+        assert_eq!(names(&replica), (0, 0));
+        assert_ne!(apply(&mut replica, "a", 0), first);
     }
 
     #[test]
     fn second_number_promotes_name_and_retains_first_response() {
-        let mut bench = TestReplica::default();
-        let first = apply(&mut bench, "a", 0);
-        tick_after(&mut bench, limits::KEY_UNUSED_MS - 1);
-        assert_ne!(apply(&mut bench, "a", 1), first);
-        tick_after(&mut bench, limits::KEY_UNUSED_MS - 1);
-        assert_eq!(apply(&mut bench, "a", 0), first);
-        assert_eq!(names(&bench), (0, 1));
+        let mut replica = TestReplica::default();
+        let first = apply(&mut replica, "a", 0);
+        tick_after(&mut replica, limits::KEY_UNUSED_MS - 1);
+        assert_ne!(apply(&mut replica, "a", 1), first);
+        tick_after(&mut replica, limits::KEY_UNUSED_MS - 1);
+        assert_eq!(apply(&mut replica, "a", 0), first);
+        assert_eq!(names(&replica), (0, 1));
     }
 
     #[test]
@@ -168,37 +168,37 @@ mod tests {
         let (one, other) = twins
             .find_map(|name| seen.insert(fingerprint("p", &name), name.clone()).map(|twin| (twin, name)))
             .expect("there are fewer fingerprints than names");
-        let mut bench = TestReplica::default();
-        let responses = [&one, &other].map(|name| apply(&mut bench, name, 0));
+        let mut replica = TestReplica::default();
+        let responses = [&one, &other].map(|name| apply(&mut replica, name, 0));
         assert_ne!(responses[0], responses[1]);
-        apply(&mut bench, &other, 1);
-        assert_eq!(names(&bench), (1, 2));
-        assert_eq!([&one, &other].map(|name| apply(&mut bench, name, 0)), responses);
+        apply(&mut replica, &other, 1);
+        assert_eq!(names(&replica), (1, 2));
+        assert_eq!([&one, &other].map(|name| apply(&mut replica, name, 0)), responses);
     }
 
     #[test]
     fn name_from_older_feature_level_is_found() {
-        let mut bench = TestReplica::default();
-        bench.state.set_level(FeatureLevel(8));
-        let first = apply(&mut bench, "a", 0);
-        bench.state.set_level(FeatureLevel(9));
-        assert_eq!(apply(&mut bench, "a", 0), first);
-        assert_eq!(names(&bench), (0, 1));
+        let mut replica = TestReplica::default();
+        replica.state.set_level(FeatureLevel(8));
+        let first = apply(&mut replica, "a", 0);
+        replica.state.set_level(FeatureLevel(9));
+        assert_eq!(apply(&mut replica, "a", 0), first);
+        assert_eq!(names(&replica), (0, 1));
     }
 
     #[test]
     fn tick_drops_one_chunk_and_schedules_the_next() {
-        let mut bench = TestReplica::default();
+        let mut replica = TestReplica::default();
         let request_for = |number: usize| {
             let key = Some(IdempotencyKey { name: number.to_string().into(), number: 0, digest: 0 });
             CommandRequest { principal: "p".into(), key, command: Command::Drain { drained: false, reason: None } }
         };
-        bench.apply_all((0..=limits::KEY_SINGLES_CHUNK).map(request_for).collect());
-        tick_after(&mut bench, limits::KEY_UNUSED_MS);
-        assert_eq!(names(&bench), (1, 1));
-        assert_eq!(bench.state.next_deadline().cluster, Some(bench.clocks.cluster));
-        tick_after(&mut bench, 0);
-        assert_eq!(names(&bench), (0, 0));
-        assert_eq!(bench.state.next_deadline().cluster, None);
+        replica.apply_all((0..=limits::KEY_SINGLES_CHUNK).map(request_for).collect());
+        tick_after(&mut replica, limits::KEY_UNUSED_MS);
+        assert_eq!(names(&replica), (1, 1));
+        assert_eq!(replica.state.next_deadline().cluster, Some(replica.clocks.cluster));
+        tick_after(&mut replica, 0);
+        assert_eq!(names(&replica), (0, 0));
+        assert_eq!(replica.state.next_deadline().cluster, None);
     }
 }

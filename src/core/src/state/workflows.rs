@@ -242,10 +242,12 @@ impl WaitIndex {
             assert_eq!(wait.pending as usize, pending, "job {} counts its unfinished children", id.job);
             assert!(pending > 0 || wait.deadline.is_some() || wait.signal.is_some(), "a wait of {} never ends", id.job);
         }
+
         for Child { id, .. } in self.children.values() {
             let has_ended = live.get(id).is_none_or(|job| job.awaits_retry());
             assert!(!has_ended || self.outcomes.contains_key(id), "job {id} has ended and is awaited");
         }
+
         for job in live.values().filter(|job| job.awaits_steps()) {
             assert!(self.of_job(job.id).next().is_some(), "job {} is suspended without a wait", job.id);
             assert!(

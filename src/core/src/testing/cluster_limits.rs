@@ -35,9 +35,9 @@ struct BulkReplica {
 impl BulkReplica {
     fn apply(&mut self, requests: Vec<CommandRequest>) -> Vec<CommandResponse> {
         self.index += 1;
-        let bench = TestReplica::default();
-        let clocks = EntryClocks { cluster: ClusterMs(self.cluster_ms), ..bench.clocks };
-        let entry = QueueEntry { clocks, leader_term: bench.leader_term, requests };
+        let replica = TestReplica::default();
+        let clocks = EntryClocks { cluster: ClusterMs(self.cluster_ms), ..replica.clocks };
+        let entry = QueueEntry { clocks, leader_term: replica.leader_term, requests };
         let answers = self.state.apply(&self.rows, Index(self.index), &entry).answers;
         self.rows.store(self.state.take_changes());
         answers

@@ -56,13 +56,13 @@ const BYTES_PER_JOB_MAX: i64 = 300;
 
 fn fill(state: &mut State, spec: &str) {
     let spec = script_args::spec(&[spec.to_owned()]).expect("a spec of the test");
-    let bench = TestReplica::default();
+    let replica = TestReplica::default();
     let rows = MemoryRows::default();
     for index in 1..=JOBS / BATCH {
         let jobs = (0..BATCH).map(|_| Ok(Arc::new(spec.clone()))).collect();
         let command = Command::Submit { jobs, atomic: false };
         let request = CommandRequest { principal: "tester".into(), key: None, command };
-        let entry = QueueEntry { clocks: bench.clocks, leader_term: bench.leader_term, requests: vec![request] };
+        let entry = QueueEntry { clocks: replica.clocks, leader_term: replica.leader_term, requests: vec![request] };
         state.apply(&rows, Index(state.position().index.0 + index as u64), &entry);
         state.take_changes();
     }
@@ -88,18 +88,18 @@ fn queued_job_uses_at_most_300_bytes() {
 
 #[test]
 fn finished_jobs_use_no_memory() {
-    let mut bench = TestReplica::default();
-    let round = |bench: &mut TestReplica| {
+    let mut replica = TestReplica::default();
+    let round = |replica: &mut TestReplica| {
         let spec = script_args::spec(&["unique=u".to_owned()]).expect("a spec of the test");
-        bench.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(spec))], atomic: false });
-        let last = bench.state.counters().last_job;
-        bench.apply("t", None, Command::Delete { ids: vec![last] });
+        replica.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(spec))], atomic: false });
+        let last = replica.state.counters().last_job;
+        replica.apply("t", None, Command::Delete { ids: vec![last] });
     };
-    bench.apply("t", None, Command::Policy(PolicyChange::default()));
-    round(&mut bench);
+    replica.apply("t", None, Command::Policy(PolicyChange::default()));
+    round(&mut replica);
     let before = HELD.get();
     for _ in 0..100 {
-        round(&mut bench);
+        round(&mut replica);
     }
     let grown = HELD.get() - before;
     assert!(grown <= 0, "a hundred jobs that came and went left {grown} bytes");

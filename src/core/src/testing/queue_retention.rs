@@ -70,18 +70,21 @@ fn deletion_age_of_queue_overrides_the_policy_in_both_directions() {
         ..PolicyChange::default()
     };
     leader.run(Command::Policy(policy));
+
     let queues = ["short", "default", "long", "audit"];
     let earlier = queues.map(|queue| finished_job(&mut leader, queue));
     configure(&mut leader, "short", deletion(Some(Deletion::AfterMs(3 * MINUTE_MS))));
     configure(&mut leader, "long", deletion(Some(Deletion::AfterMs(30 * MINUTE_MS))));
     configure(&mut leader, "audit", deletion(Some(Deletion::Never)));
     let later = queues.map(|queue| finished_job(&mut leader, queue));
+
     for (minutes, deleted) in [(2, 0), (2, 1), (7, 2), (10, 2), (10, 3), (1_000, 3)] {
         pass(&mut leader, minutes * MINUTE_MS);
         let expected = [0, 1, 2, 3].map(|position| position >= deleted);
         assert_eq!(earlier.map(|id| exists(&leader, id)), expected, "after {minutes} more minutes");
         assert_eq!(later.map(|id| exists(&leader, id)), expected, "after {minutes} more minutes");
     }
+
     queues.iter().for_each(|queue| configure(&mut leader, queue, deletion(None)));
     pass(&mut leader, 1_000);
     assert!(!exists(&leader, earlier[3]) && !exists(&leader, later[3]), "the policy applies again");

@@ -115,13 +115,13 @@ fn spec_of_more_than_a_mebibyte_is_too_large() {
 
 #[test]
 fn batch_of_more_than_ten_thousand_is_rejected() {
-    let mut bench = TestReplica::default();
+    let mut replica = TestReplica::default();
     let one = Arc::new(spec(""));
     let jobs = vec![Ok(one); limits::JOBS_PER_REQUEST_MAX + 1];
-    let answer = bench.apply("t", None, Command::Submit { jobs, atomic: false }).answers.remove(0);
+    let answer = replica.apply("t", None, Command::Submit { jobs, atomic: false }).answers.remove(0);
     assert!(matches!(answer, CommandResponse::Refused(Refusal::Field { field, .. }) if &*field == "jobs"));
     let ids = vec![JobId(1); limits::JOBS_PER_REQUEST_MAX + 1];
-    let answer = bench.apply("t", None, Command::Kick { ids }).answers.remove(0);
+    let answer = replica.apply("t", None, Command::Kick { ids }).answers.remove(0);
     assert!(matches!(answer, CommandResponse::Refused(Refusal::Field { field, .. }) if &*field == "ids"));
 }
 
@@ -149,8 +149,8 @@ fn claim_beyond_a_limit_is_rejected_by_name() {
 fn claim_of_large_jobs_leaves_the_rest_for_the_next_claim() {
     let mut large = spec("");
     large.ops[0].payload = Payload::Text(text(1_000_000));
-    let mut bench = TestReplica::default();
-    bench.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(large)); 40], atomic: false });
+    let mut replica = TestReplica::default();
+    replica.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(large)); 40], atomic: false });
     let queues = vec![spec("").queue];
     let all = Claim { max: 1000, wanted: ClaimTarget::Queues(queues.clone()), ..claim("") };
     let prefetching = Claim { wanted: ClaimTarget::Ahead { queues, slots: 2 }, ..all.clone() };
@@ -159,7 +159,7 @@ fn claim_of_large_jobs_leaves_the_rest_for_the_next_claim() {
         Command::Leases { items: Vec::new(), claim: Some(prefetching) },
         Command::Claim(all),
     ];
-    let granted = commands.map(|command| match bench.apply("t", None, command).answers.remove(0) {
+    let granted = commands.map(|command| match replica.apply("t", None, command).answers.remove(0) {
         CommandResponse::Claimed(claimed) | CommandResponse::Leases { claimed, .. } => claimed.len(),
         other => panic!("{other:?}"),
     });
@@ -170,10 +170,10 @@ fn claim_of_large_jobs_leaves_the_rest_for_the_next_claim() {
 fn claim_by_id_rejects_the_jobs_beyond_the_size_limit() {
     let mut large = spec("");
     large.ops[0].payload = Payload::Text(text(1_000_000));
-    let mut bench = TestReplica::default();
-    bench.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(large)); 18], atomic: false });
+    let mut replica = TestReplica::default();
+    replica.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(large)); 18], atomic: false });
     let by_id = Claim { wanted: ClaimTarget::Ids((1..=18).map(JobId).collect()), ..claim("") };
-    let CommandResponse::Claimed(results) = bench.apply("t", None, Command::Claim(by_id)).answers.remove(0) else {
+    let CommandResponse::Claimed(results) = replica.apply("t", None, Command::Claim(by_id)).answers.remove(0) else {
         panic!("the claim is valid")
     };
     assert!(results[..17].iter().all(Result::is_ok));
@@ -234,8 +234,8 @@ fn lease_call_beyond_a_limit_is_rejected_by_name() {
 
 #[test]
 fn settings_beyond_a_limit_are_rejected_by_name() {
-    let mut bench = TestReplica::default();
-    let mut refused = |command: Command| match bench.apply("t", None, command).answers.remove(0) {
+    let mut replica = TestReplica::default();
+    let mut refused = |command: Command| match replica.apply("t", None, command).answers.remove(0) {
         CommandResponse::Refused(refusal) => Err(refusal),
         _ => Ok(()),
     };
@@ -256,10 +256,10 @@ fn settings_beyond_a_limit_are_rejected_by_name() {
     names(refused(Command::Limit { name: text(limits::NAME_BYTES_MAX + 1).into(), max: Some(1) }), "name");
 }
 
-fn finish(bench: &mut TestReplica, action: LeaseAction) -> Result<(), Refusal> {
-    let lease = bench.state.job(JobId(1)).and_then(|job| job.lease()).expect("the job is held").id;
+fn finish(replica: &mut TestReplica, action: LeaseAction) -> Result<(), Refusal> {
+    let lease = replica.state.job(JobId(1)).and_then(|job| job.lease()).expect("the job is held").id;
     let items = vec![LeaseItem { job: JobId(1), lease, action }];
-    match bench.apply("t", None, Command::Leases { items, claim: None }).answers.remove(0) {
+    match replica.apply("t", None, Command::Leases { items, claim: None }).answers.remove(0) {
         CommandResponse::Leases { mut results, .. } => results.remove(0).map(drop),
         other => panic!("{other:?}"),
     }
@@ -269,28 +269,31 @@ fn finish(bench: &mut TestReplica, action: LeaseAction) -> Result<(), Refusal> {
 /// log lines are dropped.
 #[test]
 fn job_at_two_mebibytes_cannot_grow() {
-    let mut bench = TestReplica::default();
+    let mut replica = TestReplica::default();
     let mut large = spec("ops=a,b,c");
     large.ops[0].payload = Payload::Text(text(limits::JOB_BYTES_MAX - 1_000));
-    bench.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(large))], atomic: false });
+    replica.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(large))], atomic: false });
     let success = |result: usize, output: usize| LeaseAction::Success {
         result: Some(Json(format!("\"{}\"", text(result)).into())),
         jobs: Vec::new(),
         atomic_children: false,
         report: Box::new(FinishReport { stdout: Some(text(output)), ..FinishReport::default() }),
     };
-    bench.apply("t", None, Command::Claim(claim("start=true")));
+
+    replica.apply("t", None, Command::Claim(claim("start=true")));
     let line = (text(1), text(limits::LOG_LINE_BYTES_MAX));
     let touch = LeaseAction::Touch { log: vec![line; 20], log_seq: None, progress: None, checkpoint: None };
-    assert_eq!(finish(&mut bench, touch), Ok(()));
-    let refused = finish(&mut bench, success(limits::JOB_BYTES_MAX + 2_000, 0)).unwrap_err();
+    assert_eq!(finish(&mut replica, touch), Ok(()));
+
+    let refused = finish(&mut replica, success(limits::JOB_BYTES_MAX + 2_000, 0)).unwrap_err();
     assert_eq!(refused.code(), "too_large");
-    assert_eq!(finish(&mut bench, success(limits::JOB_BYTES_MAX - 20_000, 10)), Ok(()));
-    let dropped = bench.state.job(JobId(1)).expect("the job is live").extras().log_dropped;
+    assert_eq!(finish(&mut replica, success(limits::JOB_BYTES_MAX - 20_000, 10)), Ok(()));
+    let dropped = replica.state.job(JobId(1)).expect("the job is live").extras().log_dropped;
     assert!((14..20).contains(&dropped), "the oldest {dropped} lines made room for the result");
-    bench.apply("t", None, Command::Claim(claim("start=true")));
-    assert_eq!(finish(&mut bench, success(1, limits::OUTPUT_BYTES_MAX)), Ok(()));
-    match bench.rows.get(&RowKey::Attempt(JobId(1), 1, 0)) {
+
+    replica.apply("t", None, Command::Claim(claim("start=true")));
+    assert_eq!(finish(&mut replica, success(1, limits::OUTPUT_BYTES_MAX)), Ok(()));
+    match replica.rows.get(&RowKey::Attempt(JobId(1), 1, 0)) {
         Some(Row::Attempt(attempt)) => assert!(attempt.stdout.is_some_and(|text| text.contains("omitted"))),
         other => panic!("{other:?}"),
     }
@@ -298,33 +301,33 @@ fn job_at_two_mebibytes_cannot_grow() {
 
 #[test]
 fn reasons_beyond_hundred_evict_oldest() {
-    let mut bench = TestReplica::default();
-    bench.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(spec("")))], atomic: false });
+    let mut replica = TestReplica::default();
+    replica.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(spec("")))], atomic: false });
     for number in 0..limits::REASONS_KEPT + 5 {
         let reason = Some(number.to_string().into());
-        bench.apply("t", None, Command::Bury { ids: vec![JobId(1)], reason });
-        bench.apply("t", None, Command::Kick { ids: vec![JobId(1)] });
+        replica.apply("t", None, Command::Bury { ids: vec![JobId(1)], reason });
+        replica.apply("t", None, Command::Kick { ids: vec![JobId(1)] });
     }
     let mut texts = Vec::new();
-    bench.rows.scan(&RowKey::Reason(JobId(1), 0), None, &mut |_, row| {
+    replica.rows.scan(&RowKey::Reason(JobId(1), 0), None, &mut |_, row| {
         let Row::Reason(reason) = row else { panic!("a reason's row holds one") };
         texts.push(reason.text.parse::<u32>().expect("a number"));
         true
     });
     texts.sort_unstable();
     assert_eq!(texts, (5..limits::REASONS_KEPT + 5).collect::<Vec<_>>());
-    assert_eq!(inherited_reasons(&mut bench), texts, "children have them in the order in which they were given");
+    assert_eq!(inherited_reasons(&mut replica), texts, "children have them in the order in which they were given");
 }
 
 /// The reasons that a child of the first job inherits.
-fn inherited_reasons(bench: &mut TestReplica) -> Vec<u32> {
-    bench.apply("t", None, Command::Claim(claim("start=true")));
+fn inherited_reasons(replica: &mut TestReplica) -> Vec<u32> {
+    replica.apply("t", None, Command::Claim(claim("start=true")));
     let jobs = vec![Ok(Arc::new(spec("")))];
     let report = Box::default();
     let action = LeaseAction::Success { result: None, jobs, atomic_children: true, report };
-    let items = vec![LeaseItem { job: JobId(1), lease: bench.state.counters().last_lease, action }];
-    bench.apply("t", None, Command::Leases { items, claim: None });
-    let Some(Row::Born(child, _)) = bench.rows.get(&RowKey::Spec(JobId(2))) else { panic!("the child has a spec") };
+    let items = vec![LeaseItem { job: JobId(1), lease: replica.state.counters().last_lease, action }];
+    replica.apply("t", None, Command::Leases { items, claim: None });
+    let Some(Row::Born(child, _)) = replica.rows.get(&RowKey::Spec(JobId(2))) else { panic!("the child has a spec") };
     child.reasons.iter().map(|reason| reason.text.parse().expect("a number")).collect()
 }
 

@@ -16,21 +16,21 @@ const RUN_S: u64 = 40;
 
 /// Simulates a worker with 24 GB of memory and a continuous stream of jobs.
 struct WorkerSimulation {
-    bench: TestReplica,
+    replica: TestReplica,
     now_s: u64,
     held: Vec<(u64, ClaimGrant)>,
 }
 
 impl WorkerSimulation {
     fn new() -> Self {
-        Self { bench: TestReplica::default(), now_s: 0, held: Vec::new() }
+        Self { replica: TestReplica::default(), now_s: 0, held: Vec::new() }
     }
 
     fn submit(&mut self, spec: &str) -> JobId {
         let words: Vec<String> = spec.split_whitespace().map(str::to_owned).collect();
         let spec = Arc::new(script_args::spec(&words).expect("a spec of the test"));
         let command = Command::Submit { jobs: vec![Ok(spec)], atomic: false };
-        let CommandResponse::Submitted(all) = self.bench.apply("tester", None, command).answers.remove(0) else {
+        let CommandResponse::Submitted(all) = self.replica.apply("tester", None, command).answers.remove(0) else {
             panic!()
         };
         all[0].as_ref().expect("there is room").id
@@ -38,7 +38,7 @@ impl WorkerSimulation {
 
     /// Advances one step, finishes the completed jobs, and claims the jobs that fit. Returns the newly claimed jobs.
     fn work(&mut self, run_s: impl Fn(JobId) -> u64) -> Vec<JobId> {
-        self.bench.advance(STEP_S * 1000);
+        self.replica.advance(STEP_S * 1000);
         self.now_s += STEP_S;
         let now_s = self.now_s;
         let over: Vec<_> = self.held.extract_if(.., |(until, _)| *until <= now_s).collect();
@@ -46,15 +46,15 @@ impl WorkerSimulation {
             || LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report: Box::default() };
         let items = over.iter().map(|(_, held)| LeaseItem { job: held.job, lease: held.lease, action: success() });
         let items = items.collect();
-        self.bench.apply("leader", None, Command::Tick { hold_wall: false });
+        self.replica.apply("leader", None, Command::Tick { hold_wall: false });
         let needs = |held: &ClaimGrant| {
-            let job = self.bench.state.job(held.job).expect("it is held");
-            self.bench.state.needs(job).ram_mb
+            let job = self.replica.state.job(held.job).expect("it is held");
+            self.replica.state.needs(job).ram_mb
         };
         let used: u64 = self.held.iter().map(|(_, held)| needs(held)).sum();
         let claim = ["max=9", "start=true", "lease=80000000", &format!("ram={}", 24_000 - used)].map(str::to_owned);
         let claim = Some(script_args::claim(&claim).expect("a claim of the test"));
-        let answer = self.bench.apply("w", None, Command::Leases { items, claim }).answers.remove(0);
+        let answer = self.replica.apply("w", None, Command::Leases { items, claim }).answers.remove(0);
         let CommandResponse::Leases { claimed, .. } = answer else { panic!("{answer:?}") };
         let claimed: Vec<ClaimGrant> = claimed.into_iter().flatten().collect();
         self.held.extend(claimed.iter().map(|claimed| (now_s + run_s(claimed.job), claimed.clone())));
@@ -118,7 +118,7 @@ fn large_job_starts_although_others_run_over_an_hour() {
 #[test]
 fn worker_continues_if_blocking_job_never_finishes_before_level_12() {
     let mut day = WorkerSimulation::new();
-    day.bench.state.set_level(FeatureLevel(11));
+    day.replica.state.set_level(FeatureLevel(11));
     day.submit("ram=1000");
     day.work(|_| RUN_S);
     let large = day.submit("ram=24000");

@@ -90,7 +90,7 @@ mod scripts {
 
 #[derive(Default)]
 struct Script {
-    bench: TestReplica,
+    replica: TestReplica,
 }
 
 type ScriptArgs<'a> = ArgumentConsumer<'a>;
@@ -106,7 +106,7 @@ impl goldenscript::Runner for Script {
         let key = key(&mut args)?;
         let command = self.command(&command.name, &mut args)?;
         args.reject_rest()?;
-        Ok(trace::format_applied(&self.bench.apply(&by, key, command)))
+        Ok(trace::format_applied(&self.replica.apply(&by, key, command)))
     }
 }
 
@@ -115,27 +115,27 @@ impl Script {
     fn run_query(&mut self, name: &str, args: &mut ScriptArgs) -> ParseResult<Option<String>> {
         Ok(Some(match name {
             "advance" => {
-                self.bench.advance(number(args)?);
+                self.replica.advance(number(args)?);
                 String::new()
             }
             "wall" => {
-                self.bench.clocks.wall = WallMs(number(args)?);
+                self.replica.clocks.wall = WallMs(number(args)?);
                 String::new()
             }
             "leader" => {
                 let term = number(args)?;
                 let node = number(args)?;
                 let incarnation = number(args)?;
-                self.bench.leader_term = LeaderTerm { term, node, incarnation };
+                self.replica.leader_term = LeaderTerm { term, node, incarnation };
                 String::new()
             }
             "level" => {
-                self.bench.state.set_level(FeatureLevel(text(args)?.parse()?));
+                self.replica.state.set_level(FeatureLevel(text(args)?.parse()?));
                 String::new()
             }
             "group" => {
                 let counts =
-                    self.bench.state.group(&self.bench.rows, &text(args)?, |_| true).unwrap_or_default().counts;
+                    self.replica.state.group(&self.replica.rows, &text(args)?, |_| true).unwrap_or_default().counts;
                 let live = counts.live();
                 let failed = counts.failures();
                 let outcome = counts.outcome();
@@ -146,36 +146,36 @@ impl Script {
                 )
             }
             "unhealthy" => {
-                let state = &self.bench.state;
+                let state = &self.replica.state;
                 let unhealthy = state.workers().iter().filter(|(_, worker)| state.unhealthy(worker).is_some());
                 format!("{:?}\n", unhealthy.map(|(name, _)| name).collect::<Vec<_>>())
             }
             "restore" => {
                 let point = self.restore_point(args)?;
-                format!("{} leases ended\n", self.bench.restore(&point))
+                format!("{} leases ended\n", self.replica.restore(&point))
             }
             "recover" => {
                 let point = self.restore_point(args)?;
-                self.bench.recover(&point);
+                self.replica.recover(&point);
                 "recovered\n".to_owned()
             }
             "job" => self.jobs(&script_args::ids(&text(args)?)?),
-            "jobs" => self.jobs(&self.bench.state.ids(LiveJobFilter::default(), JobId(0), 100)),
+            "jobs" => self.jobs(&self.replica.state.ids(LiveJobFilter::default(), JobId(0), 100)),
             "list" => self.list(args)?,
             "rows" => self.rows(JobId(number(args)?)),
             "why" => {
-                self.bench.state.wait_reasons(JobId(number(args)?)).iter().map(|held| format!("{held}\n")).collect()
+                self.replica.state.wait_reasons(JobId(number(args)?)).iter().map(|held| format!("{held}\n")).collect()
             }
             "stops" => {
-                let stops = self.bench.state.stop_requests(&text(args)?, None);
+                let stops = self.replica.state.stop_requests(&text(args)?, None);
                 format!("{:?}\n", stops.iter().map(|(job, _, request)| (job.0, request)).collect::<Vec<_>>())
             }
             "counts" => self.counts(),
             "demand" => self.demand(args)?,
             "notices" => self.notices(),
-            "schedules" => schedules::format_schedules(self.bench.state.schedules()),
+            "schedules" => schedules::format_schedules(self.replica.state.schedules()),
             "next" => {
-                let next = self.bench.state.next_deadline();
+                let next = self.replica.state.next_deadline();
                 format!("cluster {:?} wall {:?}\n", next.cluster.map(|at| at.0), next.wall.map(|at| at.0))
             }
             _ => return Ok(None),
@@ -185,7 +185,7 @@ impl Script {
     fn restore_point(&self, args: &mut ScriptArgs) -> ParseResult<RestorePoint> {
         Ok(RestorePoint {
             index: Index(number(args)?),
-            wall: self.bench.clocks.wall,
+            wall: self.replica.clocks.wall,
             last_job: JobId(args.lookup_parse("last_job")?.unwrap_or(0)),
             last_lease: LeaseId(args.lookup_parse("last_lease")?.unwrap_or(0)),
             paused: args.lookup_parse("paused")?.unwrap_or(false),
@@ -197,13 +197,13 @@ impl Script {
     }
 
     fn job(&self, id: JobId) -> String {
-        if let Some(job) = self.bench.state.job(id) {
-            return trace::format_job(&self.bench.state, job);
+        if let Some(job) = self.replica.state.job(id) {
+            return trace::format_job(&self.replica.state, job);
         }
-        let ended = [RowKey::Ended(id), RowKey::Archived(id)].into_iter().find_map(|key| self.bench.rows.get(&key));
+        let ended = [RowKey::Ended(id), RowKey::Archived(id)].into_iter().find_map(|key| self.replica.rows.get(&key));
         match ended.and_then(Row::into_finished).map(|ended| ended.job) {
-            Some(job) if job.archived => format!("archived {}", trace::format_job(&self.bench.state, &job)),
-            Some(job) => trace::format_job(&self.bench.state, &job),
+            Some(job) if job.archived => format!("archived {}", trace::format_job(&self.replica.state, &job)),
+            Some(job) => trace::format_job(&self.replica.state, &job),
             None => format!("no job {id}\n"),
         }
     }
@@ -214,7 +214,7 @@ impl Script {
         let status = status.and_then(|name| Status::ALL.into_iter().find(|it| it.name() == name));
         let after = JobId(args.lookup_parse("after")?.unwrap_or(0));
         let limit = args.lookup_parse("limit")?.unwrap_or(100);
-        let ids = self.bench.state.ids(LiveJobFilter { queue: queue.as_deref(), status }, after, limit);
+        let ids = self.replica.state.ids(LiveJobFilter { queue: queue.as_deref(), status }, after, limit);
         Ok(format!("{:?}\n", ids.iter().map(|id| id.0).collect::<Vec<_>>()))
     }
 
@@ -222,8 +222,8 @@ impl Script {
         let names = |arg: Option<&Argument>| arg.map(|arg| arg.value.split(',').map(Arc::from).collect::<Vec<_>>());
         let queues = names(args.lookup("queues"));
         let kinds = names(args.lookup("kinds"));
-        let holders: Vec<_> = self.bench.state.busy_workers(&text(args).unwrap_or_default()).collect();
-        let demand = self.bench.state.demand(queues.as_deref(), kinds.as_deref(), DemandPrecision::Rounded);
+        let holders: Vec<_> = self.replica.state.busy_workers(&text(args).unwrap_or_default()).collect();
+        let demand = self.replica.state.demand(queues.as_deref(), kinds.as_deref(), DemandPrecision::Rounded);
         let lines = demand.iter().map(|Demand { queue, limits, needs, jobs, work_s, .. }| {
             let Needs { cores_milli, ram_mb, disk_mb, time_s } = needs;
             format!("{queue} {limits:?} {cores_milli}/{ram_mb}/{disk_mb}/{time_s}: {jobs} jobs, {work_s} s\n")
@@ -232,12 +232,12 @@ impl Script {
     }
 
     fn rows(&self, id: JobId) -> String {
-        let rows = self.bench.rows.rows.iter().filter(|(key, _)| key.job() == Some(id));
+        let rows = self.replica.rows.rows.iter().filter(|(key, _)| key.job() == Some(id));
         rows.filter_map(|(key, row)| trace::format_row(key, row)).map(|line| line + "\n").collect()
     }
 
     fn notices(&self) -> String {
-        let notices = self.bench.state.notices().iter();
+        let notices = self.replica.state.notices().iter();
         notices.map(|(id, notice)| format!("{}/{} {notice:?}\n", id.index, id.number)).collect()
     }
 
@@ -246,7 +246,7 @@ impl Script {
         let named = args.lookup("notice").map(|id| id.value.clone());
         let notice = match named.as_deref().and_then(|id| id.split_once('/')) {
             Some((index, number)) => NoticeId { index: Index(index.parse()?), number: number.parse()? },
-            None => self.bench.state.notices().keys().next().copied().unwrap_or_default(),
+            None => self.replica.state.notices().keys().next().copied().unwrap_or_default(),
         };
         let is_there = args.lookup_parse("job")?.unwrap_or(true);
         let job = is_there.then(|| script_args::spec(&rest(args))).transpose()?.map(Arc::new);
@@ -254,7 +254,7 @@ impl Script {
     }
 
     fn counts(&self) -> String {
-        let state = &self.bench.state;
+        let state = &self.replica.state;
         let counters = state.counters();
         let mut text = format!(
             "live {} ended {} archived {} succeeded {} failed {} canceled {} names {}\n",
@@ -276,9 +276,10 @@ impl Script {
     }
 
     fn command(&self, name: &str, args: &mut ScriptArgs) -> ParseResult<Command> {
-        if let Some(change) = schedules::parse_change(name, args, self.bench.state.schedules())? {
+        if let Some(change) = schedules::parse_change(name, args, self.replica.state.schedules())? {
             return Ok(Command::Schedule(change));
         }
+
         let reason = if name == "batch" || name == "submit" { None } else { args.lookup("reason") };
         let reason: Option<Box<str>> = reason.map(|reason| reason.value.as_str().into());
         Ok(match name {
@@ -366,8 +367,10 @@ impl Script {
 
     fn item(&self, name: &str, args: &mut ScriptArgs, reason: Option<Box<str>>) -> ParseResult<LeaseItem> {
         let job = JobId(number(args)?);
-        let held = self.bench.state.job(job).and_then(|job| job.lease()).map_or(LeaseId(0), |lease| lease.id);
-        let lease = args.lookup_parse("lease")?.map_or(held, LeaseId);
+        let current_lease =
+            self.replica.state.job(job).and_then(|job| job.lease()).map_or(LeaseId(0), |lease| lease.id);
+        let lease = args.lookup_parse("lease")?.map_or(current_lease, LeaseId);
+
         let json = |arg: Option<&Argument>| arg.map(|arg| Json(arg.value.as_str().into()));
         let report = Box::new(FinishReport {
             wall_ms: args.lookup_parse("wall_ms")?,
@@ -383,6 +386,7 @@ impl Script {
         });
         let log_seq = args.lookup_parse("seq")?;
         let log = args.lookup("log").map_or(Vec::new(), |lines| log(&lines.value));
+
         let action = match name {
             "start" => LeaseAction::Start {
                 host: args.lookup("host").map(|host| host.value.as_str().into()),
@@ -419,6 +423,7 @@ impl Script {
             }
             _ => LeaseAction::Bury { reason },
         };
+
         let remove = args.lookup_parse("remove")?.unwrap_or(false).then_some(LeaseActionModifier::Remove);
         let extra = args.lookup_parse("to")?.map(Priority).map(LeaseActionModifier::Priority).or(remove);
         let delay_limit = args.lookup_parse("delay_limit")?;
@@ -498,11 +503,13 @@ fn worker(args: &mut ScriptArgs) -> ParseResult<WorkerChange> {
     let is_pool = args.lookup_parse("pool")?.unwrap_or(false);
     let queues = args.lookup("queues").map(|names| names.value.split(',').map(Arc::from).collect());
     let instance = args.lookup_parse("instance")?;
+
     let resources: Vec<&Argument> = args.rest_key();
     let mut free = Free::default();
-    for one in &resources {
-        script_args::set_resource(&mut free, one.name(), &one.value)?;
+    for resource in &resources {
+        script_args::set_resource(&mut free, resource.name(), &resource.value)?;
     }
+
     let info = Json("{}".into());
     let resources = (!resources.is_empty()).then_some(free);
     Ok(match ttl_ms {

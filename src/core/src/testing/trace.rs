@@ -133,6 +133,7 @@ pub fn format_job(state: &State, job: &Job) -> String {
         Some(Suspension::Unschedulable) => text += " until a worker fits",
         Some(Suspension::Failed) | None => {}
     }
+
     if let Some(next) = job.reservation() {
         let _ = write!(text, " next at {:?} until {}", next.worker, next.until);
     }
@@ -147,11 +148,12 @@ pub fn format_job(state: &State, job: &Job) -> String {
         let _ =
             write!(text, " blocked by {}", blocked_by.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "));
     }
-    let seen = |stamp: OptionalWallMs| stamp.time().map_or("-".to_owned(), |at| at.to_string());
-    let _ = write!(text, " started {} ended {}", seen(job.started_at), seen(job.ended_at));
+
+    let format_time = |stamp: OptionalWallMs| stamp.time().map_or("-".to_owned(), |at| at.to_string());
+    let _ = write!(text, " started {} ended {}", format_time(job.started_at), format_time(job.ended_at));
     let _ = write!(text, " version {}", job.version);
-    for (at, one) in job.ops.iter().enumerate() {
-        let _ = write!(text, "\n  op {at} {}", op(job, at, one));
+    for (at, job_op) in job.ops.iter().enumerate() {
+        let _ = write!(text, "\n  op {at} {}", op(job, at, job_op));
     }
     text + "\n"
 }

@@ -170,6 +170,7 @@ impl NodeCore {
             let member = membership.membership().get_node(&id).ok_or(NoResponse)?;
             self.call_member((id, member), RpcKind::Output, &request, within).await.map_err(|error| error.to_string())
         };
+
         response.map_err(|error| {
             tracing::debug!(member = id, %error, "cannot read output from a member");
             NoResponse

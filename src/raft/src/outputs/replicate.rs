@@ -288,6 +288,7 @@ impl NodeCore {
             if target.rejections >= REJECTIONS_MAX {
                 continue;
             }
+
             match self.copy_and_verify(due, local, target).await {
                 Ok(true) => return Some(target.id),
                 // The member has no space, or its copy has a gap that appending cannot fill.

@@ -182,6 +182,7 @@ fn write_rows(out: &mut impl Write, pinned: &StoreSnapshot) -> Result<SnapshotTr
             }
             write_error.is_none()
         });
+
         scan_result.map_err(io::Error::from)?;
         if let Some(error) = write_error {
             return Err(error.into());

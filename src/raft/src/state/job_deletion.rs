@@ -96,7 +96,7 @@ mod tests {
         let few = vec![3, 5, 67];
         let many = vec![1, 2, 4, 5, 6, 70, 135, 136, 1_000, 1_001, 1_003, 1_004];
         let ranges = (4..=1_001).filter(|job| ![6, 133].contains(job)).collect();
-        for gone in [alone, few, many, ranges, (67..=1_020).collect(), (1..=1_100).collect()] {
+        for removed in [alone, few, many, ranges, (67..=1_020).collect(), (1..=1_100).collect()] {
             let directory = tempfile::tempdir().expect("a directory");
             let store = Store::open(directory.path(), FAMILIES).expect("opens");
             let mut batch = Batch::new();
@@ -107,21 +107,23 @@ mod tests {
                 for key in keys.iter().filter(|key| job % 5 > 0 || matches!(key, RowKey::Spec(_))) {
                     let (family, bytes) = encode_key(key);
                     batch.put(family, &bytes, b"row");
-                    retained.extend((!gone.contains(&job)).then_some((family, bytes)));
+                    retained.extend((!removed.contains(&job)).then_some((family, bytes)));
                 }
             }
             store.write(batch).expect("writes");
+
             let mut changes = RowChanges::default();
-            gone.iter().for_each(|&job| changes.drop_job(JobId(job)));
+            removed.iter().for_each(|&job| changes.drop_job(JobId(job)));
             let mut batch = Batch::new();
             put_changes(&changes, &store, &mut batch).expect("reads");
             store.write(batch).expect("writes");
-            let mut left = std::collections::BTreeSet::new();
+
+            let mut remaining = std::collections::BTreeSet::new();
             for &family in FAMILIES {
-                let mut each = |key: &[u8], _: &[u8]| left.insert((family, key.to_vec()));
+                let mut each = |key: &[u8], _: &[u8]| remaining.insert((family, key.to_vec()));
                 store.scan(family, &[], &[], &mut each).expect("reads");
             }
-            assert_eq!(left, retained, "{} jobs dropped", gone.len());
+            assert_eq!(remaining, retained, "{} jobs dropped", removed.len());
         }
     }
 }

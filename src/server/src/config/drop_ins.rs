@@ -88,6 +88,7 @@ mod tests {
         for ignored_name in ["30.toml~", ".40.toml.swp", "50.toml.dpkg-old"] {
             write(ignored_name, "nonsense");
         }
+
         let config = load(Overrides::default()).expect("valid");
         assert_eq!(config.feature_level_max.map(|level| level.0), Some(3));
         assert_eq!(config.shell, crate::config::Shell::Path("/bin/dash".into()));
@@ -95,9 +96,11 @@ mod tests {
         assert_eq!(config.timing.election_min_ms, 1_000);
         assert_eq!(config.commands.user.as_deref(), Some("nobody"));
         assert_eq!(config.without_effect.len(), 0);
+
         write("60.toml.txt", "nonsense");
         let warnings = load(Overrides::default()).expect("valid").without_effect;
         assert!(warnings.len() == 1 && warnings[0].contains("60.toml.txt has no effect"), "{warnings:?}");
+
         let variable = Overrides { feature_level_max: Some(9), ..Overrides::default() };
         assert_eq!(load(variable).expect("valid").feature_level_max.map(|level| level.0), Some(9));
 

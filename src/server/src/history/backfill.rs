@@ -78,12 +78,15 @@ mod tests {
         add(&other, &[9, 10, 11, 12, 13, 14, 15, 16, 17], 2);
         other.begin(7);
         assert!(own.has_gaps(HistoryRange::Hour));
+
         own.backfill(HistoryRange::Hour, &[]);
         assert!(own.has_gaps(HistoryRange::Hour), "nobody has answered");
+
         own.backfill(HistoryRange::Hour, &[other.range(HistoryRange::Hour)]);
         let filled = own.range(HistoryRange::Hour);
         assert_eq!(filled.submitted, vec![2, 1, 1, 2, 2, 2, 2, 1]);
         assert_eq!(filled.since, Some(7));
+
         add(&own, &[17], 1);
         assert!(!own.has_gaps(HistoryRange::Hour));
         add(&own, &[22], 1);

@@ -414,11 +414,13 @@ mod tests {
                 ..HistoryPoint::default()
             });
         }
+
         let ranges = [HistoryRange::Hour, HistoryRange::Day, HistoryRange::Week, HistoryRange::Year];
         let [hour, day, week, year] = ranges.map(|range| history.range(range));
         assert_eq!(hour.at.len(), HOUR_POINTS);
         assert_eq!(day.at.len(), DAY_POINTS);
         assert_eq!(week.at.len(), WEEK_POINTS);
+
         assert_eq!(hour.submitted[0], 2);
         assert_eq!(hour.waiting.last(), Some(&steps));
         assert_eq!(day.submitted[0], 60);

@@ -133,7 +133,7 @@ mod tests {
 
     impl Write for CapturedLines {
         fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-            self.0.lock().expect("nobody panics").write(line)
+            self.0.lock().expect("no holder of this lock panics").write(line)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -152,7 +152,8 @@ mod tests {
                 tracing::error!(target: "openraft::raft::raft_inner", "failed to receive");
                 tracing::error!("the disk failed");
             });
-            let lines = String::from_utf8(lines.0.lock().expect("nobody panics").clone()).expect("text");
+            let lines =
+                String::from_utf8(lines.0.lock().expect("no holder of this lock panics").clone()).expect("text");
             assert_eq!(lines.contains("failed to receive"), heard, "{lines}");
             assert!(lines.contains("the disk failed"), "{lines}");
         }

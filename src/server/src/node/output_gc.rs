@@ -160,6 +160,7 @@ async fn remove_obsolete(node: &Node, jobs: BTreeSet<JobId>) -> io::Result<()> {
     let rows = node.with_state(|reading| Arc::clone(reading.rows()));
     let removal = outputs.run_blocking(IoClass::Background, move |files| {
         let Some(counters) = rows.read(keys::Counters) else { return Ok(()) };
+
         let mut removed = Ok(());
         // This node may not have applied the newest jobs yet.
         for job in jobs.into_iter().filter(|job| *job <= counters.last_job) {

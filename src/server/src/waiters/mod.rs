@@ -131,6 +131,7 @@ pub async fn run(
                 if changed.is_err() {
                     return;
                 }
+
                 let is_leader = leadership.borrow().role == RaftRole::Leader;
                 if was_leader && !is_leader {
                     waiters.claims.close_all();

@@ -63,6 +63,7 @@ impl Command {
                 refusal.downgrade(level.rules());
             }
         };
+
         match self {
             Self::Submit { jobs, .. } | Self::SubmitOnce { jobs, .. } | Self::SubmitAgain { jobs, .. } => {
                 jobs.iter_mut().for_each(refuse);

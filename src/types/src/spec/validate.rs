@@ -108,6 +108,7 @@ impl Spec {
         self.check_texts()?;
         self.check_ops(rules)?;
         self.check_scheduling()?;
+
         if self.bytes() > limits::JOB_BYTES_MAX {
             return Err(StateCause::SpecTooLarge { max: limits::JOB_BYTES_MAX as u64 }.into());
         }

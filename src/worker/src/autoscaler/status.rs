@@ -62,6 +62,7 @@ pub fn format_status(
     let sum = |count: fn(&WorkerCounts) -> u64| existing.values().map(count).sum::<u64>();
     let running = sum(|current| current.running);
     let waiting = sum(|current| current.waiting);
+
     let mut parts = vec![format!("{running} running")];
     if waiting > 0 {
         let pending = entries.iter().filter(|entry| entry.state == BatchJobState::Pending);
@@ -70,6 +71,7 @@ pub fn format_status(
         let reasons = if reasons.is_empty() { reasons } else { format!(" ({reasons})") };
         parts.push(format!("{waiting} waiting for a machine{reasons}"));
     }
+
     if running + waiting >= max {
         parts.push(format!("--max allows no more than {max}"));
     }

@@ -343,6 +343,7 @@ impl LeaseHolder {
         let worker_expired = self.has_expired && was_interrupted;
         // Without an exit status, the error already says what happened to the command.
         let cause = self.interruption_cause.filter(|_| was_interrupted && report.signal.or(report.exit_code).is_some());
+
         let had_needs = self.table.handle_exit(lease, |log_seq| {
             let mut finish = actions::finish(report, remaining_updates, log_seq);
             if let LeaseAction::Failure { retryable, report, .. } = &mut finish.action {

@@ -85,6 +85,7 @@ impl GpuLocks {
                 self.devices[position].state = LockState::Free;
             }
         }
+
         let is_waiting = (0..self.devices.len()).any(|position| self.is_foreign(position));
         self.next_check_at = is_waiting.then(|| Instant::now() + CHECK_INTERVAL);
         has_released

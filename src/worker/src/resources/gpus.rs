@@ -336,6 +336,7 @@ mod tests {
         let table = page.lines().skip_while(|line| !line.starts_with("| Machine |")).skip(2);
         let rows: Vec<&str> = table.take_while(|line| line.starts_with('|')).collect();
         assert!(rows.len() > 20, "{rows:?}");
+
         for row in rows {
             let cells: Vec<&str> = row.split('|').map(str::trim).collect();
             let ["", machine, inherited, flag, devices, expected, ""] = cells[..] else { panic!("{row}") };
@@ -344,6 +345,7 @@ mod tests {
                 assert!(gpus.expect_err(row).to_string().contains(expected), "{row}");
                 continue;
             }
+
             let gpus = gpus.expect(row);
             assert_eq!(gpus.ids.join(" "), devices.replace("None", ""), "{row}");
             if let Some(warning) = expected.strip_prefix("Warning: ") {

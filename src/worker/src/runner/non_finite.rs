@@ -9,6 +9,7 @@ pub fn replace_with_null(json: &str) -> Option<String> {
     let mut copied = 0;
     let mut in_string = false;
     let mut is_escaped = false;
+
     for (at, char) in json.char_indices() {
         if in_string {
             in_string = is_escaped || char != '"';

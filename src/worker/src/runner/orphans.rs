@@ -40,17 +40,18 @@ pub fn reap_supervisor(
     marker: &str,
     groups: HashSet<i32>,
 ) -> std::io::Result<()> {
-    let give_up = Instant::now() + time_limit;
+    let deadline = Instant::now() + time_limit;
     // An error means that the supervisor is no longer a child of this process, so it has exited.
     while let Ok(None) = supervisor.try_wait() {
-        if Instant::now() >= give_up {
+        if Instant::now() >= deadline {
             supervisor.kill()?;
         }
         std::thread::sleep(POLL_INTERVAL);
     }
+
     let mut orphans = Orphans { marker, groups, cgroup: Cgroup::for_supervisor(marker), members: HashSet::new() };
-    let give_up = Instant::now() + KILL_TIMEOUT;
-    while orphans.kill() > 0 && Instant::now() < give_up {
+    let deadline = Instant::now() + KILL_TIMEOUT;
+    while orphans.kill() > 0 && Instant::now() < deadline {
         std::thread::sleep(POLL_INTERVAL);
     }
     if let Some(cgroup) = orphans.cgroup {
@@ -75,12 +76,14 @@ impl Orphans<'_> {
             self.members.extend(cgroup.members());
             cgroup.kill();
         }
-        let own = std::process::id() as i32;
+
+        let own_pid = std::process::id() as i32;
         let processes = all_processes();
-        let trees = group_by_lease(&processes, own, |child| self.is_ours(child).then_some(0));
+        let trees = group_by_lease(&processes, own_pid, |child| self.is_ours(child).then_some(0));
         let live_pids = trees.into_values().flatten().map(|process| process.pid);
-        let dead = children_of(own, &processes).filter(|child| child.is_zombie && self.is_known(child));
-        let pids: Vec<i32> = live_pids.chain(dead.map(|child| child.pid)).collect();
+        let zombies = children_of(own_pid, &processes).filter(|child| child.is_zombie && self.is_known(child));
+        let pids: Vec<i32> = live_pids.chain(zombies.map(|child| child.pid)).collect();
+
         for pid in pids.iter().map(|pid| Pid::from_raw(*pid)) {
             let _may_have_ended = kill(pid, Signal::SIGKILL);
             // Reaps the process even if this returns an error: nix reads the status only after the system call.

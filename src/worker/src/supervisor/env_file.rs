@@ -54,13 +54,16 @@ fn parse_variables(text: &str) -> Result<Vec<(&str, &str)>, String> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+
         let line = line.strip_prefix("export ").unwrap_or(line);
         let (name, value) = line.split_once('=').ok_or_else(|| format!("line {} is not NAME=VALUE", number + 1))?;
         let name = name.trim();
         if name.is_empty() || name.contains(char::is_whitespace) || line.contains('\0') {
             return Err(format!("line {} is not NAME=VALUE", number + 1));
         }
-        variables.retain(|(known, _)| *known != name);
+
+        // The last definition of a name wins.
+        variables.retain(|(other, _)| *other != name);
         variables.push((name, unquote(value.trim())));
     }
     Ok(variables)

@@ -110,26 +110,30 @@ mod tests {
         write("meminfo", "MemTotal: 32000000 kB\nMemAvailable: 32000000 kB\n".to_owned());
         write("memory.max", "max\n".to_owned());
         write("memory.stat", "anon 5\n".to_owned());
-        let mut watch = PressureMonitor::from_sources(meminfo, vec![MemoryCgroup::v2(directory.path().to_owned())]);
+
+        let mut monitor = PressureMonitor::from_sources(meminfo, vec![MemoryCgroup::v2(directory.path().to_owned())]);
         let mut now = Boottime::from_ms(1000);
-        let mut glance = |watch: &mut PressureMonitor, used_mb: u64| {
+        let mut sample_at_usage = |monitor: &mut PressureMonitor, used_mb: u64| {
             write("memory.current", format!("{}\n", used_mb * MB));
-            now = now.after_ms(KILL_MS).max(watch.next_sample_at());
-            (watch.sample(now), watch.is_under_pressure())
+            now = now.after_ms(KILL_MS).max(monitor.next_sample_at());
+            (monitor.sample(now), monitor.is_under_pressure())
         };
-        assert_eq!(glance(&mut watch, 5000), (false, false), "there is no limit");
+
+        assert_eq!(sample_at_usage(&mut monitor, 5000), (false, false), "there is no limit");
+
         write("memory.max", format!("{}\n", 640 * MB));
-        assert_eq!(glance(&mut watch, 600), (false, false), "40 MB are left, and none are taken");
-        assert_eq!(glance(&mut watch, 612), (true, true), "12 MB at once, and 28 are left");
-        assert_eq!(glance(&mut watch, 612), (false, false));
-        assert_eq!(glance(&mut watch, 621), (true, true));
-        assert_eq!(glance(&mut watch, 621), (false, true), "this is no news");
+        assert_eq!(sample_at_usage(&mut monitor, 600), (false, false), "40 MB are left, and none are taken");
+        assert_eq!(sample_at_usage(&mut monitor, 612), (true, true), "12 MB at once, and 28 are left");
+        assert_eq!(sample_at_usage(&mut monitor, 612), (false, false));
+        assert_eq!(sample_at_usage(&mut monitor, 621), (true, true));
+        assert_eq!(sample_at_usage(&mut monitor, 621), (false, true), "this is no news");
+
         write("memory.stat", format!("anon 5\nactive_file {}\ninactive_file {}\n", 20 * MB, 90 * MB));
-        assert_eq!(glance(&mut watch, 639), (false, false), "the rest is cache");
+        assert_eq!(sample_at_usage(&mut monitor, 639), (false, false), "the rest is cache");
         write("memory.stat", format!("anon 5\nslab_reclaimable {}\nslab_unreclaimable 7\n", 500 * MB));
-        assert_eq!(glance(&mut watch, 639), (false, false), "the rest is cached inodes");
+        assert_eq!(sample_at_usage(&mut monitor, 639), (false, false), "the rest is cached inodes");
         write("memory.stat", format!("anon 5\nslab_reclaimable 7\nslab_unreclaimable {}\n", 500 * MB));
-        assert_eq!(glance(&mut watch, 639), (true, true), "the kernel cannot free this memory");
+        assert_eq!(sample_at_usage(&mut monitor, 639), (true, true), "the kernel cannot free this memory");
     }
 
     #[test]

@@ -178,10 +178,11 @@ pub fn group_by_lease(
 ) -> HashMap<u64, Vec<Process>> {
     let mut children: HashMap<i32, Vec<&Process>> = HashMap::new();
     processes.iter().for_each(|process| children.entry(process.parent).or_default().push(process));
-    let mut sorted: HashMap<u64, Vec<Process>> = HashMap::new();
+
+    let mut trees: HashMap<u64, Vec<Process>> = HashMap::new();
     for top in children.remove(&root).unwrap_or_default() {
         let Some(lease) = lease_of(top) else { continue };
-        let tree = sorted.entry(lease).or_default();
+        let tree = trees.entry(lease).or_default();
         let mut pending = vec![top];
         while let Some(process) = pending.pop() {
             // Remove the children instead of only reading them: processes change while /proc is read, so the lists may
@@ -192,7 +193,7 @@ pub fn group_by_lease(
             }
         }
     }
-    sorted
+    trees
 }
 
 #[cfg(test)]

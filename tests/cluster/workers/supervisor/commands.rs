@@ -220,6 +220,7 @@ async fn directives_and_output_are_available_while_running() {
     let line = "echo visible; echo '::raftq log one'; echo '::raftq progress 0.4 half'; echo bad >&2; \
                 echo cp > $RAFTQ_CHECKPOINT_FILE; sleep 1000";
     let handle = rig.start(json!({ "shell": line }));
+
     let mut log = Vec::new();
     let mut progress = None;
     let mut checkpoint = None;
@@ -230,12 +231,15 @@ async fn directives_and_output_are_available_while_running() {
         progress = updates.progress.or(progress);
         checkpoint = updates.checkpoint.or(checkpoint);
     }
+
     assert_eq!(log, vec!["one".to_owned()]);
     assert_eq!(checkpoint, Some(b"cp\n".to_vec()));
     assert_eq!(progress, Some(Progress { fraction: 0.4, text: "half".into() }));
+
     let tail = handle.tail().await.unwrap();
     assert!(tail.stdout.text.starts_with("visible\n"), "{tail:?}");
     assert_eq!(tail.stderr.text, "bad\n");
+
     handle.cancel(raftq_worker::CancelMode::Kill);
     report_of(&handle).await;
     assert_eq!(handle.take_updates().checkpoint, None, "it was told before");

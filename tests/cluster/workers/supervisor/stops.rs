@@ -149,6 +149,7 @@ async fn memory_pressure_kills_command_furthest_over_its_request() {
     let available = |kb: u64| fs::write(&meminfo, format!("MemTotal: 32000000 kB\nMemAvailable: {kb} kB\n")).unwrap();
     available(16_000_000);
     let rig = SupervisorRig::with(|options| options.meminfo.clone_from(&meminfo));
+
     let holding = |megabytes: u64, needs_ram_mb: u64| {
         let hold = format!("x=$(head -c {megabytes}000000 /dev/zero | tr '\\0' x); echo ready; sleep 1000; echo $x");
         rig.runner.run(Task { needs_ram_mb, ..rig.task("exec", json!({ "shell": hold })) })
@@ -161,6 +162,7 @@ async fn memory_pressure_kills_command_furthest_over_its_request() {
     }
     assert_succeeded(&rig.shell("sleep 0.6").await);
     assert_eq!(rig.runner.running(), 3, "there is enough for all");
+
     available(900_000);
     let report = report_of(&over).await;
     assert_failed(&report, FailureReason::Ram);
@@ -168,6 +170,7 @@ async fn memory_pressure_kills_command_furthest_over_its_request() {
     assert!(report.error.as_deref().is_some_and(|text| text.contains("low on memory")), "{report:?}");
     assert_succeeded(&rig.shell("sleep 0.6").await);
     assert_eq!(rig.runner.running(), 2, "the others have what they need, or too little to matter");
+
     rig.runner.kill_all(Duration::ZERO).await.unwrap();
     rig.end().await;
 }
@@ -202,6 +205,7 @@ async fn concurrent_cancels_and_timeouts_leave_no_process() {
             rig.start(json!({"shell": line, "timeout_s": 0.1 * (1 + n % 20) as f64}))
         })
         .collect();
+
     for (n, handle) in handles.iter().enumerate() {
         match n % 5 {
             0 => handle.cancel(CancelMode::Kill),
@@ -209,6 +213,7 @@ async fn concurrent_cancels_and_timeouts_leave_no_process() {
             _ => {}
         }
     }
+
     for handle in &handles {
         let report = report_of(handle).await;
         let stopped = [
@@ -218,6 +223,7 @@ async fn concurrent_cancels_and_timeouts_leave_no_process() {
         ];
         assert!(stopped.contains(&report.outcome), "{report:?}");
     }
+
     assert_no_process_with(&token, "");
     assert_succeeded(&rig.shell("true").await);
     rig.end().await;

@@ -72,7 +72,8 @@ async fn command_as_other_user_can_use_job_files() {
     }
     let rig = bench_of_user();
     let mut task = rig.task("exec", json!({"shell": "cat $RAFTQ_CHECKPOINT_FILE $RAFTQ_RESULTS_FILE; echo 2 > $RAFTQ_CHECKPOINT_FILE; echo 7 > $RAFTQ_RESULT_FILE"}));
-    (task.checkpoint, task.results) = (Some(b"1 ".to_vec()), Some("[5]".into()));
+    task.checkpoint = Some(b"1 ".to_vec());
+    task.results = Some("[5]".into());
     let handle = rig.runner.run(task);
     let report = report_of(&handle).await;
     assert_succeeded(&report);
@@ -87,9 +88,10 @@ async fn command_as_other_user_cannot_access_foreign_files() {
     if skip_unless_root() {
         return;
     }
+
     let rig = bench_of_user();
     let key = key(rig.directory.path());
-    for (line, because) in [
+    for (line, expected_error) in [
         (format!("ln -s {key} $RAFTQ_RESULT_FILE"), "result file: a link"),
         (format!("ln -s {key} $RAFTQ_JOBS_FILE"), "jobs file: a link"),
         ("mkfifo $RAFTQ_RESULT_FILE".to_owned(), "result file: not a regular file"),
@@ -97,10 +99,12 @@ async fn command_as_other_user_cannot_access_foreign_files() {
     ] {
         let report = rig.shell(&line).await;
         assert_failed(&report, FailureReason::InvalidExit);
-        assert!(report.error.as_ref().is_some_and(|error| error.starts_with(because)), "{line}: {report:?}");
+        assert!(report.error.as_ref().is_some_and(|error| error.starts_with(expected_error)), "{line}: {report:?}");
     }
+
     let stdin = rig.run(json!({"argv": ["cat"], "stdin_file": key})).await;
     assert_failed(&stdin, FailureReason::EnvInvalid);
+
     let closed = rig.directory.path().join("closed");
     fs::create_dir(&closed).unwrap();
     fs::set_permissions(&closed, Permissions::from_mode(0o700)).unwrap();

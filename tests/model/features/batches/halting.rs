@@ -35,6 +35,7 @@ fn retry_failures_runs_them_only_if_batch_falls_below_limit() {
 
 fn limited(max_fails: u32) -> Spec {
     let mut spec = member();
-    (spec.policy.max_fails, spec.policy.on_failure) = (Some(max_fails), FailureRule::Bury);
+    spec.policy.max_fails = Some(max_fails);
+    spec.policy.on_failure = FailureRule::Bury;
     spec
 }

@@ -89,6 +89,7 @@ fn same_job(mine: &Job, place: Place, theirs: &job::Job) -> Result<(), String> {
     for (number, (mine, theirs)) in mine.ops.iter().zip(&theirs.ops).enumerate() {
         same_op(mine, theirs).map_err(|what| format!("op {number}: {what}"))?;
     }
+
     same("start time", &mine.wait.start, &theirs.wait.not_before)?;
     same("suspension", &mine.wait.suspension, &theirs.wait.suspension)?;
     same("blocked", &(mine.status() == Status::Blocked), &theirs.wait.blocked)?;
@@ -100,11 +101,13 @@ fn same_job(mine: &Job, place: Place, theirs: &job::Job) -> Result<(), String> {
         &(mine.raised.ram_mb, mine.raised.time_s),
         &(theirs.shape.ram_floor_mb, theirs.shape.time_floor_s),
     )?;
+
     same("version", &mine.version, &theirs.version)?;
     same("received_at", &mine.received_at, &theirs.received_at)?;
     same("changed_at", &mine.changed_at, &theirs.changed_at)?;
     same("ended_at", &mine.ended_at, &theirs.ended_at.time())?;
     same("started_at", &mine.started_at, &theirs.started_at.time())?;
+
     let more = theirs.extras.as_deref().cloned().unwrap_or_default();
     same("log lines", &(mine.log.len() as u64, mine.log_dropped as u64), &(more.log_serial, more.log_dropped))?;
     let mine = [mine.spec.bytes(), mine.output_bytes(), mine.log_bytes()].map(|bytes| bytes as u32);

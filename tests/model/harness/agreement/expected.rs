@@ -32,11 +32,13 @@ pub fn expected(model: &Model) -> Expected<'_> {
     expect_names(&mut rows, model);
     expect_settings(&mut rows, model);
     expect_schedules(&mut rows, model);
+
     rows.insert(RowKey::Counters, ExpectedRow::Exactly(Row::Counters(Box::new(counters(model)))));
     rows.extend([RowKey::FeasibilityScanDue, RowKey::Upgrade].map(|key| (key, ExpectedRow::Optional)));
     if let Some(command) = &model.failures.command {
         rows.insert(RowKey::FailureCommand, ExpectedRow::Exactly(Row::FailureCommand((&**command).into())));
     }
+
     for ((parent, op), jobs) in &model.deferred_jobs {
         rows.insert(RowKey::DeferredChildren(*parent, *op), ExpectedRow::Exactly(Row::DeferredChildren(jobs.clone())));
     }
@@ -70,12 +72,14 @@ fn expect_job<'a>(rows: &mut Expected<'a>, job: &'a Job) {
         rows.insert(RowKey::Fresh(id.0 / SPAN), ExpectedRow::Optional);
         rows.insert(RowKey::Granted(id.0 / SPAN), ExpectedRow::Optional);
     }
+
     rows.insert(RowKey::Spec(id), ExpectedRow::Spec(&job.spec));
     rows.extend(job.spec.groups.iter().map(|group| (RowKey::Group(group.clone(), id), ExpectedRow::Present)));
     rows.extend(job.retained_log().map(|(serial, line)| (RowKey::Log(id, serial), ExpectedRow::Log(line))));
     for (at, reason) in newest(&job.reasons, RING_OF_REASONS) {
         rows.insert(RowKey::Reason(id, (at % RING_OF_REASONS) as u32), ExpectedRow::Reason(reason));
     }
+
     for (number, op) in (0..).zip(&job.ops) {
         if *op.result != OpResult::default() {
             rows.insert(RowKey::Result(id, number), ExpectedRow::Result(&op.result));
@@ -83,10 +87,11 @@ fn expect_job<'a>(rows: &mut Expected<'a>, job: &'a Job) {
         // A single attempt can be stored in the job's row. The history comparison detects a missing attempt.
         let may_be_elsewhere = is_final && job.ops.len() == 1 && op.history.len() == 1;
         for (at, attempt) in newest(&op.history, RING_OF_ATTEMPTS) {
-            let mine = if may_be_elsewhere { ExpectedRow::Optional } else { ExpectedRow::Attempt(attempt) };
-            rows.insert(RowKey::Attempt(id, number, (at % RING_OF_ATTEMPTS) as u32), mine);
+            let expected = if may_be_elsewhere { ExpectedRow::Optional } else { ExpectedRow::Attempt(attempt) };
+            rows.insert(RowKey::Attempt(id, number, (at % RING_OF_ATTEMPTS) as u32), expected);
         }
     }
+
     if job.counts != JobCounts::default() {
         rows.insert(RowKey::Counts(id), ExpectedRow::Exactly(Row::Counts(job.counts)));
     }

@@ -33,17 +33,19 @@ pub fn same_views(model: &Model, core: &State) -> Result<(), String> {
     let live: Vec<JobId> = model.live().map(|job| job.id).collect();
     same("live jobs", &live, &core.jobs_after(JobId(0)).map(|job| job.id).collect())?;
     for (position, status) in Status::ALL.into_iter().enumerate() {
-        let mine = model.live().filter(|job| job.status() == status).count();
-        same(&format!("count of {}", status.name()), &mine, &core.status_counts()[position])?;
+        let expected = model.live().filter(|job| job.status() == status).count();
+        same(&format!("count of {}", status.name()), &expected, &core.status_counts()[position])?;
     }
     for queue in ["default", "slow", "q.$3"] {
         same(&format!("order of {queue}"), &order(model, queue), &core.ready_after(Some(queue), None, ANY))?;
     }
+
     for job in model.live().filter(|job| job.status() == Status::Blocked) {
         let open = job.depends[job.current()].iter().filter(|dependency| dependency.outcome.is_none());
         let open = open.filter(|dependency| dependency.group.is_none()).map(|dependency| dependency.on);
         same(&format!("what job {} waits for", job.id), &open.collect(), &core.blocked_by(job.id))?;
     }
+
     for job in model.live() {
         let mut reasons = core.wait_reasons(job.id);
         reasons.retain(|reason| !is_lack_of_worker(reason));
@@ -54,15 +56,18 @@ pub fn same_views(model: &Model, core: &State) -> Result<(), String> {
         )?;
         same(&format!("what holds job {}", job.id), &model.held_by(job), &reasons)?;
     }
+
     let ended = model.jobs.len() - live.len();
     let pool = model.live().filter(|job| in_pool(job)).count();
     same("ended jobs", &(ended as u64), &core.counters().ended)?;
     let archived = model.jobs.values().filter(|job| job.archived).count();
     same("archived jobs", &(archived as u64), &core.counters().archived)?;
     same("the pool's leases without deadline", &pool, &core.pool_running())?;
-    let theirs = core.limits().into_iter().map(|(name, status)| (name, (status.max, status.running)));
-    let theirs = theirs.filter(|(_, of)| *of != (None, 0));
-    same("limits", &limits(model), &theirs.map(|(name, of)| (name.clone(), of)).collect())?;
+
+    let actual = core.limits().into_iter().map(|(name, status)| (name, (status.max, status.running)));
+    let actual = actual.filter(|(_, usage)| *usage != (None, 0));
+    same("limits", &limits(model), &actual.map(|(name, usage)| (name.clone(), usage)).collect())?;
+
     let forgotten = core.totals().others().map(|ends| ("".into(), ends));
     same(
         "how jobs ended",

@@ -85,7 +85,8 @@ impl Task {
     /// Makes the first run exceed its memory limit, and allows retries.
     pub fn exceeding_memory(mut self) -> Self {
         self.exceeds_memory = true;
-        (self.spec.policy.retries, self.spec.policy.backoff_base_ms) = (2, 10_000);
+        self.spec.policy.retries = 2;
+        self.spec.policy.backoff_base_ms = 10_000;
         self
     }
 

@@ -106,6 +106,7 @@ fn extend_spec(spec: &mut Arc<Spec>, random: &mut StdRng) {
     if let Some((name, _)) = spec.limits.first().filter(|_| random.random_bool(0.4)) {
         spec.rates.insert(name.clone(), rate(random));
     }
+
     if spec.groups.is_empty() && random.random_bool(0.3) {
         spec.groups.insert(format!("g{}", random.random_range(0..3)).into());
     }
@@ -116,6 +117,7 @@ fn extend_spec(spec: &mut Arc<Spec>, random: &mut StdRng) {
     if !spec.groups.is_empty() && random.random_bool(0.3) {
         spec.policy.max_fails = Some(random.random_range(1..3));
     }
+
     for op in 0..spec.ops.len().min(4) as u32 {
         let limit_ms = pick(random, &[None, None, None, None, Some(1), Some(50), Some(1_000), Some(u64::MAX)]);
         spec.policy.time_limits_ms.extend(limit_ms.map(|ms| (op, ms)));
@@ -128,6 +130,7 @@ fn extend_spec(spec: &mut Arc<Spec>, random: &mut StdRng) {
         let op = random.random_range(0..spec.ops.len().clamp(1, 2)) as u32;
         spec.policy.start_deadlines_ms.insert(op, pick(random, &[0, 50, 1_000, 100_000]));
     }
+
     if spec.unique.is_some() {
         spec.on_conflict = random.random_bool(0.6).then(|| pick(random, &POLICIES));
         spec.unique_until_start = random.random_bool(0.2);

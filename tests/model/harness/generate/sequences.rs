@@ -29,6 +29,7 @@ fn list() -> BoxedStrategy<Requests> {
         spec.ops[0].depends = depends;
         SpecSeed { group, retries: 0, payload_bytes: None, ..spec }
     });
+
     let round = (0..6usize, 0..12usize, 0..3u32, vec(item(), 0..3), prop::bool::weighted(0.2));
     let rounds = (vec(line, 2..7), vec(round, 2..5)).prop_map(|(mut specs, rounds)| {
         specs.iter_mut().enumerate().for_each(|(at, spec)| spec.unique = Some(at));
@@ -37,7 +38,9 @@ fn list() -> BoxedStrategy<Requests> {
             if lost_limit == 0 {
                 specs.last_mut().expect("there are lines").ops[0].depends.clear();
             }
-            (specs[at].unique, specs[0].lost_limit) = (Some(key), lost_limit);
+            specs[at].unique = Some(key);
+            specs[0].lost_limit = lost_limit;
+
             let claim = Step::Claim(ClaimSeed { queues: vec![2], start: true, max: 1, ..ClaimSeed::default() });
             let end = |item| {
                 [
@@ -188,6 +191,7 @@ fn turn() -> impl Strategy<Value = Vec<Step>> {
             remove: false,
         }
     });
+
     let touch = (1..200usize).prop_map(|lines| ActionSeed::Touch {
         lines,
         line_bytes: 4_096,
@@ -196,11 +200,13 @@ fn turn() -> impl Strategy<Value = Vec<Step>> {
         checkpoint: None,
         oversized: None,
     });
+
     let call = prop_oneof![10 => failure, 1 => success, 1 => touch].prop_map(|action| {
         let call = Step::Leases { items: vec![ItemSeed { lease: LeaseChoice::Latest, action }], claim: None };
         let ids = Some(vec![Pick::Newest]);
         vec![Step::Claim(ClaimSeed { ids, start: true, max: 1, ..ClaimSeed::default() }), call]
     });
+
     let edit = spec().prop_map(|spec| vec![Step::Edit { pick: Pick::Newest, to: Some(spec), is_current: None }]);
     let hold = Just(vec![Step::Bury { picks: vec![Pick::Newest], has_text: true }]);
     let kick = Just(vec![Step::Kick(vec![Pick::Newest])]);

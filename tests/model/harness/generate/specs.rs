@@ -98,11 +98,13 @@ pub fn spec() -> BoxedStrategy<SpecSeed> {
         select(vec![100u64, 1_000, 60_000]),
         option::weighted(0.3, amounts()),
     );
+
     let batch_name = option::weighted(0.3, 0..3usize);
     let environment = option::weighted(0.08, 0..4usize);
     let payload_bytes = option::weighted(0.007, select(vec![500_000usize, 1_000_000]));
     let has_text = (prop::bool::weighted(0.2), payload_bytes);
     let more = (option::weighted(0.2, 0..2usize), 0..3u8, batch_name, environment, has_text);
+
     // The value tree of each `option` contains a whole test runner, so one unboxed tuple would overflow the stack.
     (option::weighted(0.06, fault()).boxed(), shape.boxed(), failing.boxed(), time.boxed(), ops.boxed(), more.boxed())
         .prop_map(|(fault, shape, failing, time, ops, more)| {

@@ -56,6 +56,7 @@ impl Model {
         if jobs.is_empty() || matches!(self.jobs[&parent].ops[op].status, OpStatus::Canceling(..)) {
             return Ok(Vec::new());
         }
+
         let adopted: Vec<Member> =
             jobs.iter().map(|job| job.clone().map(|spec| self.adopt(parent, op, &spec))).collect();
         let plans = self.plan(&adopted, OnConflict::Keep, &[]).into_iter().enumerate();
@@ -68,12 +69,14 @@ impl Model {
                 None => self.submit_children(parent, op, jobs, false),
             };
         };
+
         let signed = adopted.into_iter().enumerate().map(|(at, job)| {
             let mut spec = Spec::clone(&*job.map_err(|fault| fault.within(&format!("jobs[{at}]")))?);
             spec.submitted_by = spec.submitted_by.or(Some((&*self.principal).into()));
             Ok(Arc::new(spec))
         });
         let deferred = signed.collect::<Result<Vec<_>, Refusal>>()?;
+
         let result = match closed {
             Refusal::QueueFull { .. } => ChildResult::AwaitsCapacity,
             _ => ChildResult::AwaitsUndrain,
@@ -102,25 +105,28 @@ impl Model {
     /// deferred. Dependencies on deleted jobs are dropped, and dependents of a rejected job are rejected.
     fn submit_part(&mut self, parent: JobId, op: u32, jobs: &[Arc<Spec>], capacity: usize) {
         let on: Vec<Vec<Option<usize>>> = (0..jobs.len()).map(|at| members_awaited(jobs, at)).collect();
-        let mut now: BTreeSet<usize> = BTreeSet::new();
-        while now.len() < capacity {
-            let may = |at: &usize| !now.contains(at) && on[*at].iter().flatten().all(|on| now.contains(on));
-            let Some(at) = (0..jobs.len()).find(may) else { break };
-            now.insert(at);
+        let mut selected: BTreeSet<usize> = BTreeSet::new();
+        while selected.len() < capacity {
+            let is_ready =
+                |at: &usize| !selected.contains(at) && on[*at].iter().flatten().all(|on| selected.contains(on));
+            let Some(at) = (0..jobs.len()).find(is_ready) else { break };
+            selected.insert(at);
         }
-        if now.is_empty() {
+        if selected.is_empty() {
             // The jobs form a dependency cycle and will be rejected.
-            now = (0..jobs.len()).collect();
+            selected = (0..jobs.len()).collect();
         }
+
         self.deferred_jobs.remove(&(parent, op));
         let others = std::mem::take(&mut self.deferred_jobs);
-        let part = now.iter().map(|at| {
-            self.drop_deleted_references(&rewrite_references(&jobs[*at], *at, &on[*at], &now, &BTreeMap::new()))
+        let part = selected.iter().map(|at| {
+            self.drop_deleted_references(&rewrite_references(&jobs[*at], *at, &on[*at], &selected, &BTreeMap::new()))
         });
         let part: Vec<Member> = part.collect();
         let answers = self.submit_batch(&part, false).into_iter().map(child);
-        let mut results: BTreeMap<usize, ChildResult> = now.iter().copied().zip(answers).collect();
+        let mut results: BTreeMap<usize, ChildResult> = selected.iter().copied().zip(answers).collect();
         self.deferred_jobs = others;
+
         let next_rejected = |results: &BTreeMap<usize, ChildResult>| {
             let waits = |at: &usize| {
                 on[*at].iter().flatten().any(|on| results.get(on).is_some_and(|child| child.id().is_none()))
@@ -130,13 +136,15 @@ impl Model {
         while let Some(at) = next_rejected(&results) {
             results.insert(at, child(Err(invalid("depends"))));
         }
-        let left: BTreeSet<usize> = (0..jobs.len()).filter(|at| !results.contains_key(at)).collect();
+
+        let remaining: BTreeSet<usize> = (0..jobs.len()).filter(|at| !results.contains_key(at)).collect();
         let ids = results.iter().filter_map(|(at, child)| Some((*at, child.id()?))).collect();
         let deferred: Vec<_> =
-            left.iter().map(|at| rewrite_references(&jobs[*at], *at, &on[*at], &left, &ids)).collect();
+            remaining.iter().map(|at| rewrite_references(&jobs[*at], *at, &on[*at], &remaining, &ids)).collect();
         if !deferred.is_empty() {
             self.deferred_jobs.insert((parent, op), deferred);
         }
+
         if let Some(job) = self.jobs.get_mut(&parent) {
             let result = Arc::make_mut(&mut job.ops[op as usize].result);
             let open = result.jobs.iter_mut().filter(|job| job.is_deferred());

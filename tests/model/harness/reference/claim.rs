@@ -222,6 +222,7 @@ impl Model {
         let claim = &claimant.claim;
         claimant.capacity.take(&self.needs(job), &job.spec.resources);
         claimant.granted_bytes += job.spec.bytes() + job.output_bytes();
+
         let length_ms = claim.lease_ms.unwrap_or(job.spec.policy.lease_ms);
         let lease = Lease {
             id: self.last_lease,
@@ -238,6 +239,7 @@ impl Model {
             time_limit: None,
             grace_until: None,
         };
+
         let starts = claim.start || (claim.start_rerunnable && !job.would_fail_if_lost());
         self.count_against_rates(id);
         let wall = self.now.wall;
@@ -246,12 +248,15 @@ impl Model {
         job.wait.set_start(None);
         let number = job.current();
         let op = &mut job.ops[number];
-        (op.reserved_at, op.exec_at, op.lease_ended_at) = (Some(wall), None, None);
+        op.reserved_at = Some(wall);
+        op.exec_at = None;
+        op.lease_ended_at = None;
         op.status = if starts { OpStatus::Running(lease) } else { OpStatus::Reserved(lease) };
         if starts {
             job.count_start(number, wall);
             self.start_time_limit(id);
         }
+
         let attempts = self.jobs[&id].ops[number].attempts;
         self.changed(id);
         ClaimGrant { job: id, op: number as u32, lease: self.last_lease, lease_ms: length_ms, attempts }

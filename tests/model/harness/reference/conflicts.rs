@@ -52,7 +52,9 @@ impl Job {
         let mut spec = Spec::clone(&self.spec);
         for ((op, new), state) in spec.ops.iter_mut().zip(&new.ops).zip(&self.ops) {
             if state.status == OpStatus::Queued {
-                (op.kind, op.payload, op.priority) = (new.kind.clone(), new.payload.clone(), new.priority);
+                op.kind = new.kind.clone();
+                op.payload = new.payload.clone();
+                op.priority = new.priority;
             }
         }
         let Spec { ops, groups, reasons, batch_name, when, submitted_by, parent, tenant, schedule, .. } = spec;

@@ -34,10 +34,12 @@ impl Model {
                 return None;
             }
         };
+
         let job = &self.jobs[&id];
         if failure.delay_ms.is_some() || !self.is_safe_to_move(job, failure) {
             return None;
         }
+
         let mut placement = job.wait.placement.clone();
         placement.suspects.insert(lease.worker.clone());
         let can_move = if is_transient {

@@ -235,6 +235,7 @@ impl Model {
         job.end_if_superseded();
         job.version = index;
         job.changed_at = wall;
+
         let status = job.status();
         let spec = job.spec.clone();
         let has_successor = job.replaced_by.or(job.superseded_by).is_some();
@@ -248,6 +249,7 @@ impl Model {
                 self.hand_over_dependents(id);
             }
         }
+
         self.note_burial(id);
         self.note_job(id);
         self.unchecked.insert(id);

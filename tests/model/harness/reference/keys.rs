@@ -48,7 +48,8 @@ impl Name {
     fn use_now(&mut self, now: ClusterMs) {
         let noted = ClusterMs(now.0.next_multiple_of(USE_STEP_MS));
         if noted != self.used {
-            (self.used, self.rises) = (noted, 0);
+            self.used = noted;
+            self.rises = 0;
         }
     }
 
@@ -70,6 +71,7 @@ impl Model {
         if let Err(refusal) = allow(wrong_key(key)) {
             return CommandResponse::Refused(refusal);
         }
+
         let id = (self.principal.clone(), key.name.clone());
         let now = self.now.cluster;
         if let Some(name) = self.keys.get_mut(&id) {
@@ -87,6 +89,7 @@ impl Model {
         } else if self.keys.len() >= NAMES_MAX {
             return CommandResponse::Refused(busy());
         }
+
         let answer = self.command(command);
         match &answer {
             // A waiting claim is proposed again with the same key until it finds a job.
@@ -95,6 +98,7 @@ impl Model {
             CommandResponse::Refused(Refusal::Changed { .. } | Refusal::EnvironmentGone) => return answer,
             _ => {}
         }
+
         let is_single = key.number == 0 && !self.keys.contains_key(&id);
         let name = self.keys.entry(id).or_default();
         name.is_single = is_single;

@@ -84,6 +84,7 @@ impl Model {
         if matches!(action, LeaseAction::Start { .. } | LeaseAction::Touch { .. }) {
             self.admit_renewal(id)?;
         }
+
         let state = self.lease_state(id, op);
         match action {
             LeaseAction::Start { host, pid } => self.start(id, op, host.as_deref(), *pid),
@@ -250,7 +251,8 @@ impl Model {
         let job = self.end_lease(id, op, lease, LeaseEnd::FinishedSuccess);
         job.ops[op].status = OpStatus::Success;
         // The progress and checkpoint were only needed for another attempt of this op.
-        (job.progress, job.checkpoint) = (None, None);
+        job.progress = None;
+        job.checkpoint = None;
         job.wait.clear_exclusions();
         // A recalled job that has finished is not put on hold.
         if lease.cancel_after || job.status().is_final() {
@@ -273,6 +275,7 @@ impl Model {
         let is_128 = failure.reason == "invalid_exit" && failure.report.exit_code == Some(128);
         let counts = is_128 && failure.retryable != Some(false);
         let mut rule = rule_of(if counts { "exit_nonzero" } else { failure.reason }, failure.retryable);
+
         if matches!(failure.reason, "ram" | "time") {
             self.learn(id, failure.report);
             self.raise(id, failure.reason, failure.report);
@@ -282,6 +285,7 @@ impl Model {
             rule = table("lost_contact");
         }
         let relocation = self.relocate(id, lease, failure);
+
         // An interrupted op that must not run twice is recorded as lost, and each loss uses an attempt.
         let lost = matches!(rule.retry, Retry::Released) && !self.jobs[&id].spec.policy.rerun_on_loss;
         if rule.counts_as_attempt {
@@ -290,11 +294,13 @@ impl Model {
             self.uncount_start(id, op);
         }
         self.log_report(id, op, failure.report);
+
         if let Retry::Released = rule.retry {
             let Failure { reason, delay_ms, report, .. } = *failure;
             let back = Return { is_interruption: true, delay_ms: delay_ms.unwrap_or(0), how, reason, report };
             return self.requeue(id, op, lease, &back);
         }
+
         self.record_attempt(id, op, Some(failure.reason), failure.report);
         if self.ends_canceled(id, op, lease, how) {
             return;
@@ -304,13 +310,16 @@ impl Model {
             self.job_mut(id).ops[op].status = OpStatus::Error;
             return self.end_all(id, &OpStatus::Canceled);
         }
+
         if let Some(relocation) = relocation {
             let job = self.job_mut(id);
             job.ops[op].start_failures += u32::from(relocation.is_transient);
-            (job.ops[op].status, job.wait.placement) = (OpStatus::Queued, relocation.placement);
+            job.ops[op].status = OpStatus::Queued;
+            job.wait.placement = relocation.placement;
             job.wait.jitter_ms = job.wait.jitter_ms.max(job.spec.policy.backoff_base_ms);
             return self.changed(id);
         }
+
         if let Retry::Lost = rule.retry {
             self.job_mut(id).ops[op].start_failures = 0;
             return self.lose_once(id, op);
@@ -408,7 +417,8 @@ impl Model {
     pub(super) fn uncount_start(&mut self, id: JobId, op: usize) {
         let job = self.job_mut(id);
         if !matches!(job.ops[op].status, OpStatus::Reserved(_)) {
-            (job.ops[op].attempts, job.ops[op].exec_at) = (job.ops[op].attempts - 1, None);
+            job.ops[op].attempts = job.ops[op].attempts - 1;
+            job.ops[op].exec_at = None;
         }
     }
 
@@ -426,7 +436,8 @@ impl Model {
     pub(super) fn end_lease(&mut self, id: JobId, op: usize, lease: &Lease, how: LeaseEnd) -> &mut Job {
         let wall = self.now.wall;
         let job = self.job_mut(id);
-        (job.ops[op].last, job.ops[op].lease_ended_at) = (Some((lease.id, how)), Some(wall));
+        job.ops[op].last = Some((lease.id, how));
+        job.ops[op].lease_ended_at = Some(wall);
         if lease.hold_after {
             job.wait.suspend(Suspension::OnHold);
         }

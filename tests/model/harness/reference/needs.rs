@@ -68,6 +68,7 @@ impl Model {
                 let is_between = largest().is_some_and(|largest| rounded - step < largest && largest < rounded);
                 if is_between { rounded - step } else { rounded }
             });
+
             // Smaller jobs do not predict the usage of a job that requests more than any of them.
             let is_comparable = runs.is_some_and(|runs| amount(&own) <= amount(&runs.requested));
             let chosen = match (job.spec.policy.needs_override, learned) {
@@ -75,6 +76,7 @@ impl Model {
                 (0 | 1, Some(learned)) => learned.max(amount(&own)),
                 _ => amount(&own),
             };
+
             // An increase applies only while a worker has that much, or had it within the last five minutes.
             let floor = amount(&job.raised);
             let is_below = |largest: Option<u64>| largest.is_some_and(|largest| largest < floor);
@@ -82,6 +84,7 @@ impl Model {
                 floor > 0 && is_below(largest()) && is_below(self.largest(job, &[Present, Departed], resource));
             if lapses { chosen } else { chosen.max(floor) }
         };
+
         let ram_mb = runs.and_then(Runs::ram_mb).map(|mb| (mb, RAM_STEP_MB));
         let time_s = runs.and_then(Runs::time_s).map(|s| (s, time_step_s(s)));
         Needs {

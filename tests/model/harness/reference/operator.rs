@@ -52,6 +52,7 @@ impl Model {
             self.changed(id);
             return Ok(self.jobs[&id].brief(true));
         }
+
         let job = &self.jobs[&id];
         let was_final = match job.status() {
             Status::Error | Status::Canceled => true,
@@ -59,6 +60,7 @@ impl Model {
             Status::Queued if !job.wait.placement.excluded.is_empty() => false,
             _ => return Ok(job.brief(false)),
         };
+
         // A job that has not failed already shares its key with any newer job.
         let has_lost_key = self.holder_of(job.spec.unique.as_ref()).is_some_and(|holder| holder != id);
         let is_superseded = job.superseded_by.is_some() && !was_final && job.has_failed();
@@ -75,6 +77,7 @@ impl Model {
         if self.would_end_again(id) {
             return Err(conflict());
         }
+
         let depends = self.refreshed_dependencies(id);
         let start = self.start_after_kick(job);
         let spec = job.spec.clone();
@@ -84,12 +87,17 @@ impl Model {
         if was_final {
             self.create_limits(&spec);
         }
+
         let job = self.job_mut(id);
         (job.depends, job.archived, job.wait) =
             (depends, false, Wait { start, jitter_ms: job.wait.jitter_ms, ..Wait::default() });
         for op in job.ops.iter_mut().skip_while(|op| op.status == OpStatus::Success) {
-            (op.status, op.retries_used, op.lost, op.start_failures) = (OpStatus::Queued, 0, 0, 0);
+            op.status = OpStatus::Queued;
+            op.retries_used = 0;
+            op.lost = 0;
+            op.start_failures = 0;
         }
+
         self.inputs.spared.remove(&id);
         self.record_inputs(id, |_| true);
         self.changed(id);
@@ -166,7 +174,8 @@ impl Model {
         let changed = !std::mem::replace(&mut job.archived, true);
         if changed {
             let job = self.jobs.get_mut(&id).expect("the job was found above");
-            (job.version, job.changed_at) = (self.index, self.now.wall);
+            job.version = self.index;
+            job.changed_at = self.now.wall;
         }
         Ok(self.jobs[&id].brief(changed))
     }
@@ -257,21 +266,24 @@ impl Model {
             return Err(Refusal::Claimed { owner: lease.worker.clone() });
         }
         let Some(spec) = &spec else { return Ok(job.brief(false)) };
+
         self.check_edit(id, spec)?;
         self.create_limits(spec);
         self.create_resource_group(spec);
         if spec.policy.start_deadlines_ms != self.jobs[&id].spec.policy.start_deadlines_ms {
             self.job_mut(id).deadlines_from = self.now.wall;
         }
+
         let job = self.job(id)?;
-        let written =
+        let declared_priorities =
             |spec: &Spec| spec.ops.iter().map(|op| op.priority.or(spec.priority).unwrap_or_default()).collect();
-        let (old, new): (Vec<_>, Vec<_>) = (written(&job.spec), written(spec));
+        let (old, new): (Vec<_>, Vec<_>) = (declared_priorities(&job.spec), declared_priorities(spec));
         for (op, (old, new)) in job.ops.iter_mut().zip(old.into_iter().zip(new)) {
             if op.status == OpStatus::Queued && old != new {
                 op.priority = new;
             }
         }
+
         let requests = |spec: &Spec| (spec.needs, spec.policy.needs_override, spec.ops.clone());
         if names_needs || requests(&job.spec) != requests(spec) || job.spec == *spec {
             job.raised = Needs::default();
@@ -281,6 +293,7 @@ impl Model {
             let at = job.current();
             job.ops[at].start_failures = 0;
         }
+
         let submitted_by = job.spec.submitted_by.clone();
         let parent = job.spec.parent;
         let tenant = spec.tenant.clone().or(job.spec.tenant.clone());

@@ -63,10 +63,12 @@ impl Model {
         if !self.fair_queues.contains(&job.spec.queue) {
             return;
         }
+
         let tenant = job.tenant();
         let priority = job.priority();
         let granted = self.profile(job);
         let turn = Turn { job: JobId(self.last_job.0 + 1), lease: self.last_lease };
+
         let peers = self.live().filter(|other| (other.tenant(), other.priority()) == (tenant.clone(), priority));
         let heads = peers.filter(|other| self.is_head(other));
         let before: BTreeSet<_> = heads.map(|other| (self.profile(other), self.turn(other))).collect();
@@ -80,6 +82,7 @@ impl Model {
             let after = ProfileTurn { turn: if is_used { turn } else { before.turn }, is_plentiful };
             (!is_used || !is_plentiful).then_some((profile, after))
         });
+
         let next = PriorityTurn { priority, turn, exceptions: exceptions.collect() };
         let turns = self.turns.entry(tenant).or_default();
         turns.retain(|other| other.priority != priority);

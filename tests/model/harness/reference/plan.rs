@@ -76,6 +76,7 @@ impl Model {
             }
             return Ok(Plan::Existing(spec, id));
         }
+
         let has_key = |plan: &Result<Plan, Refusal>| match plan {
             Ok(Plan::New(other, _)) => spec.unique.is_some() && other.unique == spec.unique,
             Ok(Plan::Existing(..) | Plan::Duplicate(..) | Plan::Done(..)) | Err(_) => false,
@@ -86,6 +87,7 @@ impl Model {
             }
             return Ok(Plan::Duplicate(spec, first));
         }
+
         if policy == OnConflict::SkipSucceeded
             && let Some(id) = self.succeeded_with(spec.unique.as_ref()).or_else(|| self.lost_with(&spec))
             && !replaces(&spec)
@@ -93,6 +95,7 @@ impl Model {
         {
             return Ok(Plan::Done(spec, id));
         }
+
         let new =
             earlier.iter().filter(|plan| matches!(plan, Ok(Plan::New(spec, _)) if !replaces(spec))).count() as u64;
         let limit = self.settings.live_jobs_max;

@@ -31,6 +31,7 @@ impl Model {
         if is_interruption && job.has_timed_out() {
             return self.time_out(id, op, lease, LeaseEnd::Released);
         }
+
         let is_killed = is_canceling && cause == Some(ReleaseCause::Interrupted);
         let reason = reason.unwrap_or(if is_killed { "killed" } else { "released" });
         self.count(id, |counts| counts.releases += 1);
@@ -42,6 +43,7 @@ impl Model {
             }
             _ => {}
         }
+
         if is_canceling && cause == Some(ReleaseCause::Unstarted) {
             self.end_lease(id, op, lease, LeaseEnd::Released);
             return self.end_all(id, &OpStatus::Canceled);

@@ -141,7 +141,8 @@ impl Model {
                 || shared.any(|(name, milli)| spare.named.largest_request(name) < *milli)
             {
                 drain.spare.give(&used, &held.spec.resources);
-                (drain.blockers, drain.ready_at) = (drain.blockers + 1, self.end(held));
+                drain.blockers = drain.blockers + 1;
+                drain.ready_at = self.end(held);
             }
         }
         let fits = registered.is_none_or(|worker| self.fits(&worker.capacity(), job))
@@ -154,13 +155,14 @@ impl Model {
         let current = self.drain(claimant, &[]).map(|drain| self.jobs[&drain.job].priority());
         let is_due = |job: &&Job| self.precedes(job, next) && current.is_none_or(|current| job.priority() < current);
         let reserve = |job: &Job| {
-            let Drain { blockers, ready_at, .. } = self.plan_drain(claimant, job).filter(|it| it.blockers > 0)?;
+            let Drain { blockers, ready_at, .. } = self.plan_drain(claimant, job).filter(|plan| plan.blockers > 0)?;
             let worker = Some(claimant.claim.worker.clone());
             let until = self.now.cluster.after(RESERVATION_MS);
             Some((job.id, CapacityReservation { worker, until, ready_at, blockers }))
         };
-        let on_worker = |job| self.active_reservation(job).filter(|it| it.worker.is_some());
-        let outlook = |it: &CapacityReservation| (it.ready_at.is_none(), it.ready_at, it.blockers);
+
+        let on_worker = |job| self.active_reservation(job).filter(|plan| plan.worker.is_some());
+        let outlook = |plan: &CapacityReservation| (plan.ready_at.is_none(), plan.ready_at, plan.blockers);
         let mut jobs = self.eligible(&claimant.claim, idle, &[]);
         loop {
             let job = self.first(&jobs).filter(is_due).filter(|_| *idle != claimant.capacity)?;
@@ -206,18 +208,21 @@ impl Model {
             let contested = groups.into_iter().filter(|name| needs_several_units || self.is_in_several_sets(name));
             (contested.cloned().collect::<BTreeSet<Arc<str>>>(), needs_several_units)
         };
+
         let could_starve = |job: &Job| {
             let (groups, needs_several_units) = contested_part(job);
             needs_several_units || (groups.len() > 1 && groups.iter().any(|name| !next.is_limited_by(name)))
         };
+
         let has_worker = |job: &Job| {
-            let mut held = self.live().filter(|held| matches!(held.status(), Status::Running | Status::Reserved));
-            held.any(|held| self.has_passed_over(held, job))
+            let mut leased = self.live().filter(|leased| matches!(leased.status(), Status::Running | Status::Reserved));
+            leased.any(|leased| self.has_passed_over(leased, job))
                 || claims().map(|it| &it.claim).any(|claim| {
                     claim.wanted.queues().contains(&job.spec.queue)
                         && self.is_placeable(claim, &self.idle_capacity(claim), job)
                 })
         };
+
         let mut last_slots = next.limit_groups().into_iter().filter(|name| self.unreserved_slots(name) == Some(1));
         let job = last_slots.find_map(|name| {
             let heads: Vec<&Job> = self.live().filter(|job| job.is_limited_by(name) && self.is_head(job)).collect();
@@ -231,6 +236,7 @@ impl Model {
             let protected = starving.filter(|job| self.can_reserve_slots(job, name) && has_worker(job));
             protected.min_by_key(|job| (first_of_part(job), first_of_set(job), job.urgency())).copied()
         })?;
+
         let full = job.limit_groups().into_iter().filter(|name| self.free_slots(name) == Some(0));
         let ready_at = full.filter_map(|name| self.reopens_at(name)).max();
         let until = self.now.cluster.after(RESERVATION_MS);

@@ -101,7 +101,9 @@ impl Model {
         let index = self.index;
         let schedule = self.schedules.get_mut(name).ok_or_else(|| unknown(name))?;
         if schedule.paused != paused {
-            (schedule.paused, schedule.version, schedule.next) = (paused, index, NextSlot::Unplanned);
+            schedule.paused = paused;
+            schedule.version = index;
+            schedule.next = NextSlot::Unplanned;
             let news = if paused { ScheduleEvent::Paused } else { ScheduleEvent::Resumed };
             self.effects.schedules.push((name.clone(), news));
         }

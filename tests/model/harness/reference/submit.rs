@@ -175,9 +175,11 @@ impl Model {
             let outcome = self.jobs.get(&on).and_then(|other| Self::outcome_for(other, depends.accept));
             Dependency { on, accept: depends.accept, outcome, group: None }
         };
+
         let dependencies =
             |(op, targets): (&OpSpec, &Vec<Target>)| op.depends.iter().zip(targets).map(&mut dependency).collect();
         let depends: Vec<Vec<Dependency>> = spec.ops.iter().zip(targets).map(dependencies).collect();
+
         let mut spec = without_conflict_options(spec);
         let declared = spec.ops.iter_mut().flat_map(|op| &mut op.depends);
         let jobs = declared.zip(depends.iter().flatten()).filter(|(_, dependency)| dependency.group.is_none());

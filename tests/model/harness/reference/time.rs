@@ -94,6 +94,7 @@ impl Model {
         let now = self.now.wall.0;
         let archive_after = self.settings.archive_after_ms;
         let delete_after = self.settings.delete_after_ms;
+
         let mut due = Vec::new();
         let mut recent = 0;
         for (job, end) in self.jobs.values().filter_map(|job| Some((job, job.ended_at?))) {
@@ -108,6 +109,7 @@ impl Model {
             };
             due.push((action, end, job.id, job.spec.bytes() + job.output_bytes() + job.log_bytes()));
         }
+
         due.sort();
         let mut total_bytes = 0;
         for (action, _, id, bytes) in due.into_iter().take((recent / 4).clamp(1_024, 8_192)) {
@@ -132,20 +134,24 @@ impl Model {
             self.effects.leases_ended.insert((id, lease.id));
             return self.time_out(id, op, lease, LeaseEnd::Expired);
         }
+
         // A prefetched job may have run, so its loss is recorded, but not counted.
         let state = &mut job.ops[op];
         if lease.is_prefetched() && matches!(state.status, OpStatus::Running(_)) {
-            (state.attempts, state.exec_at) = (state.attempts - 1, None);
+            state.attempts = state.attempts - 1;
+            state.exec_at = None;
             state.status = OpStatus::Reserved(lease.clone());
             let error = Some(raftq_types::fail_reason::MAY_HAVE_RUN.into());
             self.record_attempt(id, op, Some("lost_contact"), &FinishReport { error, ..FinishReport::default() });
         }
+
         let reason = if lease.grace_until.is_some() { "killed" } else { "lost_contact" };
         self.record_if_started(id, op, reason, &FinishReport::default());
         self.effects.leases_ended.insert((id, lease.id));
         if self.ends_canceled(id, op, lease, LeaseEnd::Expired) {
             return;
         }
+
         let job = self.end_lease(id, op, lease, LeaseEnd::Expired);
         let started = matches!(job.ops[op].status, OpStatus::Running(_));
         if lease.cancel_after {

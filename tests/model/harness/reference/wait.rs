@@ -21,11 +21,13 @@ impl Wait {
 
     /// Only a job that competes for workers has a reservation.
     pub fn set_start(&mut self, start: Option<NotBefore>) {
-        (self.start, self.placement.reservation) = (start, None);
+        self.start = start;
+        self.placement.reservation = None;
     }
 
     pub fn suspend(&mut self, suspension: Suspension) {
-        (self.suspension, self.placement.reservation) = (Some(suspension), None);
+        self.suspension = Some(suspension);
+        self.placement.reservation = None;
     }
 
     pub fn clear_exclusions(&mut self) {

@@ -92,6 +92,7 @@ impl Property for FinalRunsHappen {
             };
             violations.extend(skipped.map(|id| Fault::FinalRunSkipped.because(format!("job {id} has ended"))));
         }
+
         self.running.clear();
         self.compensable.clear();
         for job in entry.api.live_jobs() {

@@ -268,6 +268,7 @@ fn serve_standalone(args: &BeanstalkdArgs, bound: BoundSocket) -> CliResult {
         (None, Some(temporary)) => temporary.path.join("data"),
         (None, None) => unreachable!("a process without a directory has a temporary one"),
     };
+
     // The embedded cluster has no other worker with this name.
     let options = BridgeOptions { owns_cluster: true, ..args.options("beanstalkd".to_owned()) };
     let sidecar = move |embedded: EmbeddedNode| -> LifecycleEvent {
@@ -277,6 +278,7 @@ fn serve_standalone(args: &BeanstalkdArgs, bound: BoundSocket) -> CliResult {
             }
         })
     };
+
     node::serve_embedded(data_dir, args.log_level(), Box::new(sidecar)).map_err(CliError::Server)?;
     Ok(ExitKind::Ok)
 }

@@ -48,6 +48,7 @@ pub async fn run(context: &CliContext, args: DrillArgs) -> CliResult {
     let requests = RequestFactory::random();
     let downtime = DowntimeMeter::default();
     let stop = StopSignal::default();
+
     // The number of rounds limits the run, so the window has no deadline.
     let window = MeasurementWindow::new(Instant::now(), None);
     let load = LoadConfig::single_jobs(context.is_local());
@@ -94,6 +95,7 @@ async fn disrupt_leader(context: &CliContext, args: &DrillArgs, downtime: &Downt
         }
         progress.inc(1);
     }
+
     tokio::time::sleep(args.pause).await;
     progress.finish_and_clear();
     Ok(())

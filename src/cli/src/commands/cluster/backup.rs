@@ -219,6 +219,7 @@ async fn save(
         file.set_len(0).and_then(|()| file.rewind()).with_context(unwritable)?;
         download = request_backup(context).await?;
     }
+
     file.sync_all().with_context(unwritable)?;
     let summary = read_summary(context.output, &open(&partial.0)?)?;
     persist_file(&partial.0, destination).with_context(|| format!("cannot write {}", destination.display()))?;

@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn prune_deletes_only_exact_backup_file_names() {
-        let place = tempfile::tempdir().expect("a directory");
+        let root = tempfile::tempdir().expect("a directory");
         let old = "raftq-2026-12-01T000000Z.raftq";
         let others = [
             "2026-12-01T000000.raftq",
@@ -244,23 +244,26 @@ mod tests {
             "x.partial",
         ];
         for name in others.iter().chain([&old, &"raftq-2026-12-02T000000Z.raftq.partial"]) {
-            fs::write(place.path().join(name), "").expect("written");
+            fs::write(root.path().join(name), "").expect("written");
         }
-        fs::create_dir(place.path().join("raftq-2026-12-01T000001Z.raftq")).expect("made");
-        let mut directory = directory(place.path(), 1, 0, "2026-12-23T20:00:00");
+        fs::create_dir(root.path().join("raftq-2026-12-01T000001Z.raftq")).expect("made");
+
+        let mut directory = directory(root.path(), 1, 0, "2026-12-23T20:00:00");
         directory.delete_abandoned().expect("deletes");
         assert_eq!(
             directory.prune_before_backup().expect("deletes"),
             Vec::<String>::new(),
             "there is no newer one yet"
         );
+
         let next = directory.begin().expect("begins");
         directory.delete_abandoned().expect("deletes");
         fs::rename(&next.partial, &next.destination).expect("it is still there");
         assert_eq!(directory.prune().expect("deletes"), [old]);
-        let mut left = [&others[..], &["raftq-2026-12-23T200000Z.raftq"]].concat();
-        left.sort_unstable();
-        assert_eq!(names(&directory), left);
+
+        let mut remaining = [&others[..], &["raftq-2026-12-23T200000Z.raftq"]].concat();
+        remaining.sort_unstable();
+        assert_eq!(names(&directory), remaining);
     }
 
     #[test]

@@ -387,9 +387,9 @@ async fn remove_after_copying(
             // The next leader removes the member.
             Err(failure) => drop(late_transfer::wait(context, failure).await?),
             Ok(mut response) => {
-                let left = response.as_object_mut().and_then(|fields| fields.remove("output_left"));
-                if let Some(why) = left.as_ref().and_then(Value::as_str) {
-                    context.output.note(why);
+                let output_left = response.as_object_mut().and_then(|fields| fields.remove("output_left"));
+                if let Some(note) = output_left.as_ref().and_then(Value::as_str) {
+                    context.output.note(note);
                 }
                 return Ok(response);
             }

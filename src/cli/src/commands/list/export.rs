@@ -51,6 +51,7 @@ impl ExportTable {
         }
         self.keys.extend(row.keys().cloned());
         self.rows.push(row);
+
         if self.keys.len() > COLUMNS_MAX {
             return Err(CliError::usage(format!(
                 "cannot export the jobs: the table has more than {COLUMNS_MAX} columns; choose keys, as in \

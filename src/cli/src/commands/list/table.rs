@@ -116,6 +116,7 @@ pub async fn fetch_newest(
     query.limit = Some(limit.saturating_add(1).min(JOBS_PER_REQUEST));
     let by_age = JobListQuery { order: Some("newest".to_owned()), ..query.clone() };
     let mut pages = Box::pin(context.list_jobs(by_age));
+
     let mut jobs = Vec::new();
     while jobs.len() <= limit {
         match pages.try_next().await {
@@ -125,6 +126,7 @@ pub async fn fetch_newest(
             Err(failure) => return Err(failure),
         }
     }
+
     let has_older = jobs.len() > limit;
     jobs.truncate(limit);
     jobs.reverse();

@@ -126,6 +126,7 @@ impl RowPatch {
         let mut shell = Vec::new();
         let mut unvisited: Vec<(&str, &Value)> =
             self.fields.iter().map(|(name, value)| (name.as_str(), value)).collect();
+
         while let Some((field, value)) = unvisited.pop() {
             match value {
                 Value::String(text) if SHELL_FIELDS.contains(&field) => shell.push(text.as_str()),

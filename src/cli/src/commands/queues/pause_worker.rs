@@ -114,10 +114,12 @@ async fn wait_until_idle(context: &CliContext, target: &Target) -> Result<(), Cl
         if running == 0 {
             return Ok(());
         }
+
         let jobs = pluralize(running, "job");
         if std::mem::replace(&mut reported, running) != running {
             context.output.note(&format!("waiting for {jobs} on {name}"));
         }
+
         if !context.pause_before_next(POLL_INTERVAL).await {
             let verb = if target.gpus.len() > 1 { "stay" } else { "stays" };
             return Err(CliError::TimedOut(format!("timed out waiting for {jobs}; {name} {verb} paused")));

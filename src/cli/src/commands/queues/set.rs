@@ -52,6 +52,7 @@ pub async fn set(context: &CliContext, args: QueueSetArgs) -> CliResult {
     };
     let response = context.request(SetQueue(args.queue.clone())).body(&request).send_decoded().await;
     let Decoded { raw, typed: PauseResponse { retention, .. } } = response.map_err(CliError::with_flag_names)?;
+
     let fairness = request.fair.map(|is_fair| {
         if is_fair {
             "is fair: its tenants take turns within each priority".to_owned()
@@ -63,8 +64,12 @@ pub async fn set(context: &CliContext, args: QueueSetArgs) -> CliResult {
         rules if rules.is_empty() => "follows the cluster's retention policy".to_owned(),
         rules => rules.join(", "),
     });
-    let sentences: Vec<String> =
-        fairness.into_iter().chain(retention).map(|what| format!("Queue {} {what}.", args.queue)).collect();
+
+    let sentences: Vec<String> = fairness
+        .into_iter()
+        .chain(retention)
+        .map(|description| format!("Queue {} {description}.", args.queue))
+        .collect();
     context.output.outcome(&sentences.join(" "), &raw)?;
     Ok(ExitKind::Ok)
 }

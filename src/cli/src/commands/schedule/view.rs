@@ -22,6 +22,7 @@ pub fn render_list(schedules: &[ScheduleView], context: RenderContext) -> String
     if schedules.is_empty() {
         return "No schedules. Create a schedule with `raftq schedule create`.\n".to_owned();
     }
+
     let time = |at: Option<u64>| Cell::from(at.map_or_else(|| "-".to_owned(), |at| relative_time(at, context.now)));
     let row = |schedule: &ScheduleView| {
         let (last_at, result) = last_result(schedule).unzip();
@@ -34,6 +35,7 @@ pub fn render_list(schedules: &[ScheduleView], context: RenderContext) -> String
             result.unwrap_or_else(|| Cell::from("")),
         ]
     };
+
     let mut headings =
         ["SCHEDULE", "WHEN", "NEXT RUN", "LAST RUN", "RECENT"].map(|name| (name, ColumnWidth::Content)).to_vec();
     headings.push(("RESULT", ColumnWidth::Fill));

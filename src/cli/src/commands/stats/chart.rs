@@ -165,9 +165,9 @@ fn columns(
 
 /// Draws a two-line chart with a figure next to each line.
 fn chart(name: &str, columns: &[Option<u64>], figures: [String; 2], style: Style, context: RenderContext) -> String {
-    let most = columns.iter().flatten().copied().max().unwrap_or(0).max(1);
+    let maximum = columns.iter().flatten().copied().max().unwrap_or(0).max(1);
     // Round up so that every nonzero value is visible.
-    let height = |value: u64| (value * HEIGHTS).div_ceil(most);
+    let height = |value: u64| (value * HEIGHTS).div_ceil(maximum);
     let heights: Vec<Option<u64>> = columns.iter().map(|value| value.map(height)).collect();
     let upper = heights.iter().map(|height| BLOCKS[height.unwrap_or(0).saturating_sub(8) as usize]);
     let lower = heights.iter().map(|height| match height {
@@ -175,6 +175,7 @@ fn chart(name: &str, columns: &[Option<u64>], figures: [String; 2], style: Style
         Some(0) => '·',
         Some(height) => BLOCKS[(*height).min(8) as usize],
     });
+
     let [above, below] = figures;
     let line = |name: &str, blocks: String, figure: &str| {
         let name = Style::Dim.paint(&format!("{name:NAME_WIDTH$}"), context.color);

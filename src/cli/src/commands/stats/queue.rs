@@ -83,6 +83,7 @@ fn render(
         let hint = if name.is_some() { " Rare names are counted together as (other)." } else { "" };
         return format!("No attempts were recorded for {subject} in the last {}.{hint}\n", range.name());
     }
+
     let mut text = format!("The last {} of {subject}\n\n", range.name());
     text += &describe(&activity.total.summary).render(context.color);
     text += &format!("\n{}", chart::draw_attempts(activity, context));

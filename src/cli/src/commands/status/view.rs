@@ -149,12 +149,13 @@ mod tests {
     }
 
     fn troubled() -> StatusSnapshot {
-        let calm = quiet();
+        let baseline = quiet();
         let op = |line: &str| json!([{ "kind": "exec", "args": { "shell": line } }]);
         let queue = |name: &str, paused: bool, queued: u64, running: u64, buried: u64| json!({ "name": name, "paused": paused, "counts": { "queued": queued, "running": running, "buried": buried } });
         let mut default = queue("default", false, 230, 8, 6);
         default["aside"] = 1.into();
-        let mut cluster = calm.cluster.clone();
+
+        let mut cluster = baseline.cluster.clone();
         cluster.typed.members[2].reachable = Some(false);
         let problem = |text: &str| json!({ "text": text });
         let problems = [
@@ -163,11 +164,13 @@ mod tests {
             problem("Node 3 at 10.0.0.3:7401 does not answer."),
             problem("5 jobs failed. Run them again, or discard them."),
         ];
+
         let reasons = |code: &str, message: &str| json!([{ "code": code, "message": message }]);
         let failure_groups = json!([
             { "count": 1, "blocks": 5, "fail_reason": "time", "example": 9, "last_at": NOW - 7_300_000 },
             { "count": 4, "fail_reason": "exit_nonzero", "exit_code": 3, "error_line": "no table", "example": 17, "last_at": NOW - 60_000 },
         ]);
+
         StatusSnapshot {
             health: sample(json!({ "level": "critical", "problems": problems })),
             cluster,
@@ -213,7 +216,7 @@ mod tests {
             schedules: sample(json!({ "schedules": [
                 { "name": "nightly", "next_at": NOW + 20_000_000 }, { "name": "poll", "next_at": NOW + 240_000 },
                 { "name": "held", "next_at": NOW + 1, "paused": true } ] })),
-            ..calm
+            ..baseline
         }
     }
 

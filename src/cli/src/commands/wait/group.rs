@@ -113,6 +113,7 @@ async fn until_settled(
         if group.as_ref().is_none_or(|group| group.settled && group.counts.waiting == 0) {
             return Ok(group);
         }
+
         ids = resolve_selector::resolve_ids(context, &active).await?;
         if ids.is_empty() {
             // An unschedulable member can count as waiting. Read again, in case a member has finished just now.

@@ -24,15 +24,16 @@ pub async fn evict(context: &CliContext, worker: &str, force: bool) -> Result<(V
     let entry = registry_entry(context, worker).await?;
     // Never revoke the leases of a node's pool, because the node knows whether it is the leader.
     let is_pool = entry.as_ref().is_some_and(|entry| entry.expires_in_ms.is_none());
-    let WorkerLeases { items: held, heard_at } =
+    let WorkerLeases { items: leases, heard_at } =
         if is_pool { WorkerLeases::default() } else { fetch_worker_leases(context, worker).await? };
-    if !held.is_empty()
+    if !leases.is_empty()
         && !force
         && let Some(wait_ms) = remaining_liveness_ms(entry.as_ref(), heard_at, Clock::system().wall_ms())
     {
-        return Err(CliError::Rejected(still_alive_error(worker, wait_ms, held.len())));
+        return Err(CliError::Rejected(still_alive_error(worker, wait_ms, leases.len())));
     }
-    let lost = end_leases(context, held).await?;
+
+    let lost = end_leases(context, leases).await?;
     if entry.is_some() || lost.is_empty() {
         context.request(RemoveWorker(worker.to_owned())).send_json().await?;
         return Ok((lost, true));

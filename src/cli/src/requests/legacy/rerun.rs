@@ -72,16 +72,18 @@ impl RerunBatch {
         if !self.taken.insert(id) {
             self.done.remove(&id);
         }
+
+        // This is a depth-first search. A job is submitted on its second visit, after its dependencies.
         let mut path = vec![id];
-        let mut seen = BTreeSet::new();
+        let mut visited = BTreeSet::new();
         while let Some(next) = path.pop() {
             if self.done.contains_key(&next) {
                 continue;
             }
-            if seen.insert(next) {
+            if visited.insert(next) {
                 path.push(next);
                 path.extend(
-                    self.dependencies(next).filter(|on| !self.done.contains_key(on) && !seen.contains(on)).rev(),
+                    self.dependencies(next).filter(|on| !self.done.contains_key(on) && !visited.contains(on)).rev(),
                 );
             } else {
                 let rerun = self.submit(context, next).await?;

@@ -115,6 +115,6 @@ impl Workflow {
     }
 
     fn lock(&self) -> MutexGuard<'_, Run> {
-        self.run.lock().expect("nothing panics under this lock")
+        self.run.lock().expect("no holder of this lock panics")
     }
 }

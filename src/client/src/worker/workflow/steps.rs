@@ -229,6 +229,7 @@ impl<'a> Step<'a> {
             if !self.is_open {
                 return Poll::Pending;
             }
+
             match self.task.workflow().change(|run| run.poll_step(&self.name, context.waker(), self.task.interrupt())) {
                 Turn::Return(outcome) => {
                     self.task.drop_held_updates();

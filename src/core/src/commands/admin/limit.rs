@@ -107,6 +107,7 @@ pub fn record_claim(context: &mut ApplyContext, shape: &JobShape) {
                 has_freed_slots = group.window.remaining(rate) > remaining;
                 group.window.record(rate, now);
             });
+
             // Ticks do not expire claims while the group is open, so the leader's forecast did not count these slots.
             if has_freed_slots {
                 context.wake_limit(name);

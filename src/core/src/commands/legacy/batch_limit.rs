@@ -87,10 +87,10 @@ mod tests {
 
     const JOBS: usize = SMALL_BATCH_MAX + 1;
 
-    fn bench() -> TestReplica {
-        let mut bench = TestReplica::default();
-        bench.state.set_level(FeatureLevel(5));
-        bench
+    fn replica() -> TestReplica {
+        let mut replica = TestReplica::default();
+        replica.state.set_level(FeatureLevel(5));
+        replica
     }
 
     fn spec() -> Spec {
@@ -101,29 +101,29 @@ mod tests {
         Command::Submit { jobs: vec![Ok(Arc::new(spec.clone())); jobs], atomic: false }
     }
 
-    fn apply_shortened(bench: &mut TestReplica, mut command: Command) -> CommandResponse {
+    fn apply_shortened(replica: &mut TestReplica, mut command: Command) -> CommandResponse {
         assert!(is_large_batch(&mut command));
-        rewrite_large_batch(&mut command, &bench.state, &bench.rows);
-        bench.apply("ann", None, command).answers.remove(0)
+        rewrite_large_batch(&mut command, &replica.state, &replica.rows);
+        replica.apply("ann", None, command).answers.remove(0)
     }
 
     #[test]
     fn children_of_verbose_parent_inherit_few_reasons() {
-        let mut bench = bench();
+        let mut replica = replica();
         let reason = |_| Reason { source: "ann".into(), text: "r".repeat(4_000).into(), at: WallMs(0) };
-        bench.apply("ann", None, submission(&Spec { reasons: (0..50).map(reason).collect(), ..spec() }, 1));
+        replica.apply("ann", None, submission(&Spec { reasons: (0..50).map(reason).collect(), ..spec() }, 1));
         let claim = Claim { start: true, ..Claim::of("w", ClaimTarget::Ids(vec![JobId(1)])) };
-        bench.apply("w", None, Command::Claim(claim));
+        replica.apply("w", None, Command::Claim(claim));
 
         let own = Spec { reasons: vec![Reason { source: "x".into(), text: "own".into(), at: WallMs(0) }], ..spec() };
         let mut jobs = vec![Ok(Arc::new(spec())); JOBS];
         jobs[0] = Ok(Arc::new(own));
         let action = LeaseAction::Success { result: None, jobs, atomic_children: false, report: Box::default() };
         let items = vec![LeaseItem { job: JobId(1), lease: LeaseId(1), action }];
-        let response = apply_shortened(&mut bench, Command::Leases { items, claim: None });
+        let response = apply_shortened(&mut replica, Command::Leases { items, claim: None });
         assert!(matches!(&response, CommandResponse::Leases { results, .. } if results[0].is_ok()), "{response:?}");
         let reasons = |id: u64| {
-            let spec = bench.rows.read(keys::Spec(JobId(id))).expect("submitted").spec;
+            let spec = replica.rows.read(keys::Spec(JobId(id))).expect("submitted").spec;
             spec.reasons.iter().map(|reason| reason.text.len()).collect::<Vec<_>>()
         };
         assert_eq!(reasons(2), vec![3]);
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn out_of_scope_errors_list_few_queues() {
-        let mut bench = bench();
+        let mut replica = replica();
         let token = NewToken {
             name: "ci".into(),
             user: "ann".into(),
@@ -144,18 +144,20 @@ mod tests {
             digest: [7; 32],
             expires_at: None,
         };
-        bench.apply(
+        replica.apply(
             "root",
             None,
             Command::Token(TokenChange::Create { id: "abcdefgh".into(), token: Box::new(token) }),
         );
-        bench.apply("root", None, Command::AuthMode(AuthMode::Require));
+        replica.apply("root", None, Command::AuthMode(AuthMode::Require));
         let submit = || Command::As("abcdefgh".into(), Box::new(submission(&spec(), JOBS)));
-        let CommandResponse::Submitted(results) = apply_shortened(&mut bench, submit()) else { panic!("a submission") };
+        let CommandResponse::Submitted(results) = apply_shortened(&mut replica, submit()) else {
+            panic!("a submission")
+        };
         for refusal in results.iter().map(|result| result.as_ref().expect_err("out of reach")) {
             assert!(refusal.code() == "forbidden" && refusal.to_string().len() < 1_000, "{refusal}");
         }
-        let CommandResponse::Submitted(results) = bench.apply("ann", None, submit()).answers.remove(0) else {
+        let CommandResponse::Submitted(results) = replica.apply("ann", None, submit()).answers.remove(0) else {
             panic!("the same")
         };
         assert!(results[0].as_ref().is_err_and(|refusal| refusal.to_string().len() > 20_000), "older members say more");

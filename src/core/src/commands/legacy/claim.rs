@@ -72,6 +72,7 @@ fn prefetch(
     if start_failure::claim_allowance(context, &claim_context.claim.worker) < u32::MAX {
         return claimed;
     }
+
     let classes: Vec<JobClass> = matching_classes(context, claim_context, queues).cloned().collect();
     let mut heads: ClassHeads =
         (0..classes.len()).filter_map(|class_index| head(context, &classes, class_index)).collect();

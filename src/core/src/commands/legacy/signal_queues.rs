@@ -74,12 +74,14 @@ fn send_to_job(context: &mut ApplyContext, id: JobId, signal: &Signal) -> Result
     if signal.key.as_ref().is_some_and(|key| has_key(context, id, key)) {
         return Ok(brief(found.job(), false));
     }
+
     let target = found.authorized();
     found.require_live()?;
     count_signal(context, target, signal)?;
     if let Some(key) = received {
         context.state.changes.mark(key);
     }
+
     match context.state.waits.listener(id, &signal.name) {
         Some(wait) => context.end_wait(wait, StepStatus::Success, signal.value.clone()),
         None => store(context, id, signal),

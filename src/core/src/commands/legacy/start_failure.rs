@@ -127,6 +127,7 @@ fn has_eligible_worker(context: &ApplyContext, job: &Job, excluded: &BTreeSet<Bo
     if !is_command(&job.current_op().kind) {
         return false;
     }
+
     let State { workers, pool, .. } = &*context.state;
     let needs = context.state.needs(job);
     let serving = workers.all().iter().filter(|(_, worker)| worker.more.queues.contains(&job.shape.queue));
@@ -134,15 +135,17 @@ fn has_eligible_worker(context: &ApplyContext, job: &Job, excluded: &BTreeSet<Bo
     if eligible.any(|(_, worker)| worker.resources.is_none_or(|free| free.fits(&needs))) {
         return true;
     }
-    let leading = format!("pool-{}", context.leader_term.node);
+
+    let leader_pool = format!("pool-{}", context.leader_term.node);
     let pool_serves_job =
         pool.active && pool.size > 0 && context.state.pool_accepts(&job.current_op().kind, &job.shape);
-    let runs_it = |pool: &WorkerRecord| {
+    let can_run_job = |pool: &WorkerRecord| {
         // When tokens are required, a pool does not run commands if they could read the node's keys.
-        let runs_none = context.state.access.requires_command_isolation() && pool.info.0.contains(EXPOSES_THE_NODE);
-        !runs_none && pool.resources.is_none_or(|free| free.fits(&needs))
+        let is_exec_disabled =
+            context.state.access.requires_command_isolation() && pool.info.0.contains(EXPOSES_THE_NODE);
+        !is_exec_disabled && pool.resources.is_none_or(|free| free.fits(&needs))
     };
-    pool_serves_job && !excluded.contains(&*leading) && workers.all().get(&*leading).is_some_and(runs_it)
+    pool_serves_job && !excluded.contains(&*leader_pool) && workers.all().get(&*leader_pool).is_some_and(can_run_job)
 }
 
 /// Records that the lease holder failed to start the job.
@@ -151,6 +154,7 @@ fn record_start_failure(context: &mut ApplyContext, id: JobId, failed: &FailureD
     if context.is_foreign_worker(&holder.worker) {
         return;
     }
+
     let rests_until = cooldown_deadline(context, &holder.worker);
     let wall = context.wall();
     context.state.workers.update_details(&holder.worker, &mut context.state.changes, |details| {

@@ -27,6 +27,7 @@ pub fn check(context: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Resul
         if holder.is_some_and(|id| waiters.jobs.contains(&id)) {
             return Err((position, Constraint::WaitCycle.at("unique")));
         }
+
         let waits_for_parent = |depends: &Depends| match &depends.on {
             JobRef::Id(id) => waiters.jobs.contains(&context.follow_continuations(context.view().current_input(*id))),
             JobRef::Group(name) if stored_statuses(context, depends).is_empty() => waiters.groups.contains_key(name),

@@ -28,6 +28,7 @@ impl ApplyContext<'_> {
                 inherited.push(membership);
             }
         }
+
         if let Some(Origin::Rerun(original)) = origin {
             inherited.extend(self.supersede_original(original));
         }
@@ -38,6 +39,7 @@ impl ApplyContext<'_> {
                 }
             }
         }
+
         keep_lowest_ranks(&mut inherited);
         self.complete_memberships_by_spec(id, spec, inherited);
     }

@@ -26,6 +26,7 @@ pub fn needs(state: &State, shape: &JobShape) -> Needs {
             offer.queues.is_empty() || offer.queues.contains(&shape.queue)
         }
     };
+
     let has_less = |resource: ResourceSelector, amount: u64| {
         move |offer: &WorkerOffer| offer.resources.as_ref().and_then(resource).is_some_and(|offered| offered < amount)
     };
@@ -39,6 +40,7 @@ pub fn needs(state: &State, shape: &JobShape) -> Needs {
             && all_have_less(resource, amount)
             && departed.all(has_less(resource, amount))
     };
+
     needs::effective(shape, learned, all_have_less, is_out_of_reach)
 }
 

@@ -269,6 +269,7 @@ impl BatchIndex {
             if let Some(limit) = failure_limit(job, membership) {
                 self.stoppable.remove((batch, limit), job.id);
             }
+
             if membership.is_in_group() {
                 let key = (batch, job.shape.queue.clone());
                 let counts = self.counts.get_mut(&key).expect("the job was counted");

@@ -10,10 +10,10 @@ fn is_denied(answer: &CommandResponse) -> bool {
 
 #[test]
 fn global_operations_require_token_for_all_queues() {
-    let mut bench = bench();
-    token(&mut bench, "oooooooo", &[Role::Operate], &["build"]);
-    token(&mut bench, "aaaaaaaa", &[Role::Admin], &["build"]);
-    token(&mut bench, "pppppppp", &[Role::Operate], &["*"]);
+    let mut replica = replica();
+    token(&mut replica, "oooooooo", &[Role::Operate], &["build"]);
+    token(&mut replica, "aaaaaaaa", &[Role::Admin], &["build"]);
+    token(&mut replica, "pppppppp", &[Role::Operate], &["*"]);
     let pause = |queue: Option<&str>| Command::Pause { queue: queue.map(Into::into), paused: true };
     let limit = || Command::Limit { name: "db".into(), max: Some(0) };
     let forget = || Command::Forget { resource_group: "big".into() };
@@ -28,46 +28,46 @@ fn global_operations_require_token_for_all_queues() {
         ("pppppppp", limit(), false),
         ("pppppppp", forget(), false),
     ] {
-        let answer = by(&mut bench, name, command.clone());
+        let answer = by(&mut replica, name, command.clone());
         assert_eq!(is_denied(&answer), denied, "{name} {command:?}: {answer:?}");
     }
 }
 
 #[test]
 fn token_edit_applies_in_place_without_hidden_escalation() {
-    let mut bench = bench();
-    token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
+    let mut replica = replica();
+    token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
     let edit = |edit: TokenEdit| Command::Token(TokenChange::Edit { id: "aaaaaaaa".into(), edit: Box::new(edit) });
-    assert!(submit(&mut bench, "aaaaaaaa", "prod").is_err());
+    assert!(submit(&mut replica, "aaaaaaaa", "prod").is_err());
     let both = TokenEdit { queues: Some(vec!["build".into(), "prod".into()]), ..TokenEdit::default() };
-    assert_eq!(apply_command(&mut bench, edit(both)), CommandResponse::Done);
-    submit(&mut bench, "aaaaaaaa", "prod").expect("in reach now");
+    assert_eq!(apply_command(&mut replica, edit(both)), CommandResponse::Done);
+    submit(&mut replica, "aaaaaaaa", "prod").expect("in reach now");
     let admin = TokenEdit { roles: Some(Roles::from_roles([Role::Admin])), ..TokenEdit::default() };
-    let refused = apply_command(&mut bench, edit(admin));
+    let refused = apply_command(&mut replica, edit(admin));
     assert!(
         matches!(&refused, CommandResponse::Refused(Refusal::Field { field, .. }) if &**field == "queues"),
         "{refused:?}"
     );
-    apply_command(&mut bench, Command::Token(TokenChange::Revoke { id: "aaaaaaaa".into() }));
-    let refused = apply_command(&mut bench, edit(TokenEdit::default()));
+    apply_command(&mut replica, Command::Token(TokenChange::Revoke { id: "aaaaaaaa".into() }));
+    let refused = apply_command(&mut replica, edit(TokenEdit::default()));
     assert!(matches!(refused, CommandResponse::Refused(Refusal::State(_))), "{refused:?}");
 }
 
 /// Denials are recorded separately for the worker's token and the submitter's token.
 #[test]
 fn observe_mode_records_lease_and_child_job_denials() {
-    let mut bench = bench();
-    token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
+    let mut replica = replica();
+    token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
     for worker in ["wwwwwwww", "vvvvvvvv"] {
-        token(&mut bench, worker, &[Role::Work], &["build"]);
+        token(&mut replica, worker, &[Role::Work], &["build"]);
     }
-    apply_command(&mut bench, Command::AuthMode(AuthMode::Observe));
-    submit(&mut bench, "aaaaaaaa", "build").expect("submitted");
-    let (job, lease) = claim(&mut bench, "wwwwwwww", "build").expect("in reach").expect("a job");
+    apply_command(&mut replica, Command::AuthMode(AuthMode::Observe));
+    submit(&mut replica, "aaaaaaaa", "build").expect("submitted");
+    let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
     let jobs = vec![Ok(spec("prod").into())];
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: Box::default() };
     let finish = Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None };
-    let applied = bench.apply("vvvvvvvv", None, Command::As("vvvvvvvv".into(), Box::new(finish)));
+    let applied = replica.apply("vvvvvvvv", None, Command::As("vvvvvvvv".into(), Box::new(finish)));
     let CommandResponse::Leases { results, .. } = &applied.answers[0] else { panic!("{:?}", applied.answers) };
     assert!(results[0].is_ok(), "{results:?}");
     let notices = applied.effects.iter().filter_map(|effect| match effect {
@@ -82,14 +82,14 @@ fn observe_mode_records_lease_and_child_job_denials() {
 fn pause_by_operator_requires_one_queue_in_scope_and_level_14() {
     let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
     for (level, expected) in [(13, [false, false, false]), (14, [true, false, false])] {
-        let mut bench =
+        let mut replica =
             TestReplica::at_level(FeatureLevel(level), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
-        assert_eq!(apply_command(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
-        token(&mut bench, "oooooooo", &[Role::Operate], &["build"]);
+        assert_eq!(apply_command(&mut replica, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
+        token(&mut replica, "oooooooo", &[Role::Operate], &["build"]);
 
         let allowed = [Some("build"), Some("prod"), None].map(|queue| {
             let pause = Command::Pause { queue: queue.map(Into::into), paused: true };
-            !matches!(by(&mut bench, "oooooooo", pause), CommandResponse::Refused(_))
+            !matches!(by(&mut replica, "oooooooo", pause), CommandResponse::Refused(_))
         });
         assert_eq!(allowed, expected, "level {level}");
     }

@@ -19,24 +19,24 @@ fn refusal(answer: CommandResponse) -> Refusal {
 
 /// Creates a job that finished before another user's job acquired its key, a queued job, and a job that depends on a
 /// job in `prod`.
-fn stage(bench: &mut TestReplica) -> [JobId; 3] {
-    token(bench, "aaaaaaaa", &[Role::Submit], &["build"]);
-    token(bench, "cccccccc", &[Role::Operate], &[]);
-    token(bench, "wwwwwwww", &[Role::Work], &["build"]);
-    token(bench, "vvvvvvvv", &[Role::Work, Role::Read], &[]);
-    let ended = submitted(by(bench, "aaaaaaaa", submission_of(keyed("build"))));
-    assert_eq!(cancel(bench, "aaaaaaaa", ended), Ok(()));
-    let queued = submit(bench, "aaaaaaaa", "build").expect("in reach");
-    apply_command(bench, submission_of(keyed("build")));
-    let far = submitted(apply_command(bench, submission("prod")));
+fn submit_sample_jobs(replica: &mut TestReplica) -> [JobId; 3] {
+    token(replica, "aaaaaaaa", &[Role::Submit], &["build"]);
+    token(replica, "cccccccc", &[Role::Operate], &[]);
+    token(replica, "wwwwwwww", &[Role::Work], &["build"]);
+    token(replica, "vvvvvvvv", &[Role::Work, Role::Read], &[]);
+    let ended = submitted(by(replica, "aaaaaaaa", submission_of(keyed("build"))));
+    assert_eq!(cancel(replica, "aaaaaaaa", ended), Ok(()));
+    let queued = submit(replica, "aaaaaaaa", "build").expect("in reach");
+    apply_command(replica, submission_of(keyed("build")));
+    let far = submitted(apply_command(replica, submission("prod")));
     let mut waiting = spec("build");
     waiting.ops[0].depends = vec![Depends { on: JobRef::Id(far), accept: FinalStatuses::default() }];
-    [ended, queued, submitted(apply_command(bench, submission_of(waiting)))]
+    [ended, queued, submitted(apply_command(replica, submission_of(waiting)))]
 }
 
 /// Returns the errors for a caller who can see the other job and for a caller who cannot.
-fn refusals(bench: &mut TestReplica) -> [[Refusal; 2]; 3] {
-    let [ended, queued, waiting] = stage(bench);
+fn refusals(replica: &mut TestReplica) -> [[Refusal; 2]; 3] {
+    let [ended, queued, waiting] = submit_sample_jobs(replica);
     let edit = JobEdit { spec: Ok(Some(keyed("build").into())), read_at: None };
     let claim = Claim { start: true, ..Claim::of("w", ClaimTarget::Ids(vec![waiting])) };
     [
@@ -44,14 +44,14 @@ fn refusals(bench: &mut TestReplica) -> [[Refusal; 2]; 3] {
         (["cccccccc", "aaaaaaaa"], Command::Edit { id: queued, edit: edit.into() }),
         (["vvvvvvvv", "wwwwwwww"], Command::Claim(claim)),
     ]
-    .map(|(names, command)| names.map(|name| refusal(by(bench, name, command.clone()))))
+    .map(|(names, command)| names.map(|name| refusal(by(replica, name, command.clone()))))
 }
 
 #[test]
 fn rejection_does_not_reveal_hidden_job() {
-    let mut bench = bench();
+    let mut replica = replica();
     let taken = Refusal::State(StateCause::UniqueKeyTaken);
-    let [kick, edit, claim] = refusals(&mut bench);
+    let [kick, edit, claim] = refusals(&mut replica);
     assert_eq!(kick, [StateCause::OwnKeyTaken { id: JobId(3) }.into(), taken.clone()]);
     assert_eq!(edit, [StateCause::NewKeyTaken { id: JobId(3) }.into(), taken]);
     let causes = [ClaimCause::Dependency { id: JobId(4) }, ClaimCause::HiddenDependency];
@@ -61,9 +61,9 @@ fn rejection_does_not_reveal_hidden_job() {
 #[test]
 fn older_levels_reveal_job_as_before() {
     let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
-    let mut bench = TestReplica::at_level(FeatureLevel(6), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
-    assert_eq!(apply_command(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
-    for [seen, hidden] in refusals(&mut bench) {
+    let mut replica = TestReplica::at_level(FeatureLevel(6), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
+    assert_eq!(apply_command(&mut replica, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
+    for [seen, hidden] in refusals(&mut replica) {
         assert_eq!(seen, hidden);
     }
 }

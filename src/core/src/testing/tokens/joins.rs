@@ -15,18 +15,18 @@ fn seed(id: &str) -> TokenSeed {
     TokenSeed { id: id.into(), digest: [id.as_bytes()[7]; 32], lifetime_ms: LIFETIME_MS }
 }
 
-fn is_done(bench: &mut TestReplica, change: JoinChange) -> bool {
-    bench.advance(1);
-    apply_command(bench, Command::Token(TokenChange::Join(Box::new(change)))) == CommandResponse::Done
+fn is_done(replica: &mut TestReplica, change: JoinChange) -> bool {
+    replica.advance(1);
+    apply_command(replica, Command::Token(TokenChange::Join(Box::new(change)))) == CommandResponse::Done
 }
 
 fn with_join_tokens() -> TestReplica {
-    let mut bench = bench();
+    let mut replica = replica();
     for (id, purpose) in [("nodesaaa", TokenPurpose::JoinNode { last_node: 0 }), ("workersa", TokenPurpose::JoinWorker)]
     {
-        assert!(is_done(&mut bench, JoinChange::CreateJoinToken { token: seed(id), purpose }));
+        assert!(is_done(&mut replica, JoinChange::CreateJoinToken { token: seed(id), purpose }));
     }
-    bench
+    replica
 }
 
 fn reserve(by: &str, node: u64) -> JoinChange {
@@ -41,17 +41,17 @@ fn renew(by: &str, id: &str) -> JoinChange {
     JoinChange::RenewWorker { by: by.into(), token: seed(id), ca_version: 2 }
 }
 
-fn worker_tokens(bench: &TestReplica) -> Vec<(&str, &Token)> {
-    let tokens = bench.state.access().tokens.iter().filter(|(id, _)| id.starts_with("machine"));
+fn worker_tokens(replica: &TestReplica) -> Vec<(&str, &Token)> {
+    let tokens = replica.state.access().tokens.iter().filter(|(id, _)| id.starts_with("machine"));
     tokens.map(|(id, token)| (&**id, &**token)).collect()
 }
 
 #[test]
 fn join_token_serves_only_its_purpose_until_it_expires() {
-    let mut bench = with_join_tokens();
-    assert!(is_done(&mut bench, add("workersa", "machinea")));
-    assert!(is_done(&mut bench, add("workersa", "machinea")), "a repetition succeeds");
-    assert!(is_done(&mut bench, reserve("nodesaaa", 2)));
+    let mut replica = with_join_tokens();
+    assert!(is_done(&mut replica, add("workersa", "machinea")));
+    assert!(is_done(&mut replica, add("workersa", "machinea")), "a repetition succeeds");
+    assert!(is_done(&mut replica, reserve("nodesaaa", 2)));
     for misuse in [
         reserve("nodesaaa", 2),
         reserve("workersa", 3),
@@ -61,100 +61,100 @@ fn join_token_serves_only_its_purpose_until_it_expires() {
         renew("workersa", "machineb"),
         renew("nodesaaa", "machineb"),
     ] {
-        assert!(!is_done(&mut bench, misuse.clone()), "{misuse:?}");
+        assert!(!is_done(&mut replica, misuse.clone()), "{misuse:?}");
     }
-    bench.advance(LIFETIME_MS);
+    replica.advance(LIFETIME_MS);
     for late in [reserve("nodesaaa", 3), add("workersa", "machineb"), renew("machinea", "machineb")] {
-        assert!(!is_done(&mut bench, late.clone()), "{late:?}");
+        assert!(!is_done(&mut replica, late.clone()), "{late:?}");
     }
 }
 
 #[test]
 fn renew_worker_token_keeps_its_restrictions_and_cannot_escape_revocation() {
-    let mut bench = with_join_tokens();
-    assert!(is_done(&mut bench, add("workersa", "machinea")));
+    let mut replica = with_join_tokens();
+    assert!(is_done(&mut replica, add("workersa", "machinea")));
     for (by, id) in [("machinea", "machineb"), ("machineb", "machinec"), ("machinec", "machined")] {
-        assert!(is_done(&mut bench, renew(by, id)));
+        assert!(is_done(&mut replica, renew(by, id)));
     }
-    assert_eq!(worker_tokens(&bench).iter().map(|(id, _)| *id).collect::<Vec<_>>(), ["machinec", "machined"]);
-    assert!(!is_done(&mut bench, add("workersa", "machinea")), "the deleted ID still names the worker's user");
+    assert_eq!(worker_tokens(&replica).iter().map(|(id, _)| *id).collect::<Vec<_>>(), ["machinec", "machined"]);
+    assert!(!is_done(&mut replica, add("workersa", "machinea")), "the deleted ID still names the worker's user");
     let expire = TokenChange::Expire { id: "machined".into(), at: raftq_types::ids::WallMs(0) };
-    assert!(matches!(apply_command(&mut bench, Command::Token(expire)), CommandResponse::Refused(_)));
+    assert!(matches!(apply_command(&mut replica, Command::Token(expire)), CommandResponse::Refused(_)));
 
     let edit = Box::new(TokenEdit { queues: Some(vec!["build".into()]), ..TokenEdit::default() });
-    apply_command(&mut bench, Command::Token(TokenChange::Edit { id: "machined".into(), edit }));
+    apply_command(&mut replica, Command::Token(TokenChange::Edit { id: "machined".into(), edit }));
     for id in ["machinee", "machinef", "machineg"] {
-        assert!(is_done(&mut bench, renew("machinec", id)));
+        assert!(is_done(&mut replica, renew("machinec", id)));
     }
-    assert_eq!(worker_tokens(&bench).len(), 3);
-    for (_, token) in worker_tokens(&bench) {
+    assert_eq!(worker_tokens(&replica).len(), 3);
+    for (_, token) in worker_tokens(&replica) {
         assert_eq!(&*token.user, "worker-machinea");
         assert_eq!(token.roles, Roles::from_roles([Role::Work]));
         assert!(token.reaches("build") && !token.reaches("prod"));
     }
 
-    apply_command(&mut bench, Command::Token(TokenChange::Revoke { id: "machinec".into() }));
-    assert!(worker_tokens(&bench).iter().all(|(_, token)| token.revoked_at.is_some()));
-    assert!(!is_done(&mut bench, renew("machineg", "machineh")));
+    apply_command(&mut replica, Command::Token(TokenChange::Revoke { id: "machinec".into() }));
+    assert!(worker_tokens(&replica).iter().all(|(_, token)| token.revoked_at.is_some()));
+    assert!(!is_done(&mut replica, renew("machineg", "machineh")));
 }
 
 /// Joins a machine whose token outlasts the test.
-fn join_for_long(bench: &mut TestReplica, id: &str, host: &str) {
+fn join_for_long(replica: &mut TestReplica, id: &str, host: &str) {
     let token = TokenSeed { lifetime_ms: 100 * WORKER_SILENCE_MS, ..seed(id) };
-    assert!(is_done(bench, JoinChange::AddWorker { by: "workersa".into(), token, host: host.into(), ca_version: 1 }));
+    assert!(is_done(replica, JoinChange::AddWorker { by: "workersa".into(), token, host: host.into(), ca_version: 1 }));
 }
 
-fn claim_for_long(bench: &mut TestReplica, token: &str) {
-    submitted(apply_command(bench, submission("build")));
+fn claim_for_long(replica: &mut TestReplica, token: &str) {
+    submitted(apply_command(replica, submission("build")));
     let claim = Claim { lease_ms: Some(3_600_000), ..Claim::of(token, ClaimTarget::Queues(vec!["build".into()])) };
-    by(bench, token, Command::Claim(claim));
+    by(replica, token, Command::Claim(claim));
 }
 
-fn registers(bench: &mut TestReplica, token: &str, name: &str) -> bool {
+fn registers(replica: &mut TestReplica, token: &str, name: &str) -> bool {
     let info = Json("{}".into());
     let put = WorkerChange::Put { id: name.into(), info, ttl_ms: 10 * WORKER_SILENCE_MS, resources: None };
-    by(bench, token, Command::Worker(put)) == CommandResponse::Done
+    by(replica, token, Command::Worker(put)) == CommandResponse::Done
 }
 
 #[test]
 fn register_after_rejoin_takes_only_the_name_of_a_stopped_worker_of_that_host() {
-    let mut bench = with_join_tokens();
+    let mut replica = with_join_tokens();
     for (id, host) in [("machinea", "w1"), ("machineb", "w1"), ("machinec", "w2")] {
-        join_for_long(&mut bench, id, host);
+        join_for_long(&mut replica, id, host);
     }
-    assert!(registers(&mut bench, "machinea", "w1"));
-    assert!(!registers(&mut bench, "machineb", "w1"));
+    assert!(registers(&mut replica, "machinea", "w1"));
+    assert!(!registers(&mut replica, "machineb", "w1"));
 
-    bench.advance(15_000);
-    assert!(!registers(&mut bench, "machinec", "w1"));
-    assert!(registers(&mut bench, "machineb", "w1"));
-    assert!(registers(&mut bench, "machinea", "another-name"), "a join locks nobody out");
+    replica.advance(15_000);
+    assert!(!registers(&mut replica, "machinec", "w1"));
+    assert!(registers(&mut replica, "machineb", "w1"));
+    assert!(registers(&mut replica, "machinea", "another-name"), "a join locks nobody out");
 }
 
 #[test]
 fn new_token_at_the_limit_evicts_only_departed_workers() {
-    let mut bench = with_join_tokens();
+    let mut replica = with_join_tokens();
     for id in ["machinea", "machineb", "machinec", "machined", "machinee"] {
-        join_for_long(&mut bench, id, "w1");
+        join_for_long(&mut replica, id, "w1");
     }
-    assert!(registers(&mut bench, "machinea", "w1"));
-    claim_for_long(&mut bench, "machined");
+    assert!(registers(&mut replica, "machinea", "w1"));
+    claim_for_long(&mut replica, "machined");
 
-    let filler = Token::clone(&bench.state.access.tokens["nodesaaa"]);
-    for number in bench.state.access.tokens.len()..TOKENS_MAX {
+    let filler = Token::clone(&replica.state.access.tokens["nodesaaa"]);
+    for number in replica.state.access.tokens.len()..TOKENS_MAX {
         let id: std::sync::Arc<str> = format!("{number:08}").into();
-        bench.state.changes.put(keys::Token(id.clone()), Box::new(filler.clone()));
-        bench.state.access.tokens.insert(id, filler.clone().into());
+        replica.state.changes.put(keys::Token(id.clone()), Box::new(filler.clone()));
+        replica.state.access.tokens.insert(id, filler.clone().into());
     }
-    bench.store();
-    assert!(!is_done(&mut bench, renew("machinec", "machinef")), "the others may be starting");
+    replica.store();
+    assert!(!is_done(&mut replica, renew("machinec", "machinef")), "the others may be starting");
 
-    bench.advance(WORKER_SILENCE_MS);
-    claim_for_long(&mut bench, "machineb");
-    assert!(bench.state.is_silent_holder("machined") && !bench.state.is_silent_holder("machineb"));
-    assert!(is_done(&mut bench, renew("machinec", "machinef")));
-    token(&mut bench, "operator", &[Role::Read], &[]);
-    assert!(!is_done(&mut bench, renew("machinea", "machineg")), "no departed worker is left");
-    let remaining: Vec<&str> = worker_tokens(&bench).iter().map(|(id, _)| *id).collect();
+    replica.advance(WORKER_SILENCE_MS);
+    claim_for_long(&mut replica, "machineb");
+    assert!(replica.state.is_silent_holder("machined") && !replica.state.is_silent_holder("machineb"));
+    assert!(is_done(&mut replica, renew("machinec", "machinef")));
+    token(&mut replica, "operator", &[Role::Read], &[]);
+    assert!(!is_done(&mut replica, renew("machinea", "machineg")), "no departed worker is left");
+    let remaining: Vec<&str> = worker_tokens(&replica).iter().map(|(id, _)| *id).collect();
     assert_eq!(remaining, ["machinea", "machineb", "machinec", "machinef"]);
 }

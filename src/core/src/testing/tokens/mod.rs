@@ -30,18 +30,18 @@ use crate::testing::TestReplica;
 const END: WallMs = WallMs(2_000_000);
 
 /// A cluster that requires tokens.
-fn bench() -> TestReplica {
-    let mut bench = TestReplica::default();
-    assert_eq!(apply_command(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
-    bench
+fn replica() -> TestReplica {
+    let mut replica = TestReplica::default();
+    assert_eq!(apply_command(&mut replica, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
+    replica
 }
 
-fn apply_command(bench: &mut TestReplica, command: Command) -> CommandResponse {
-    bench.apply("root", None, command).answers.remove(0)
+fn apply_command(replica: &mut TestReplica, command: Command) -> CommandResponse {
+    replica.apply("root", None, command).answers.remove(0)
 }
 
 /// Creates a token that uses `name` as its name, ID and user.
-fn token(bench: &mut TestReplica, name: &str, roles: &[Role], queues: &[&str]) {
+fn token(replica: &mut TestReplica, name: &str, roles: &[Role], queues: &[&str]) {
     let token = NewToken {
         name: name.into(),
         user: name.into(),
@@ -53,11 +53,11 @@ fn token(bench: &mut TestReplica, name: &str, roles: &[Role], queues: &[&str]) {
         expires_at: Some(END),
     };
     let create = TokenChange::Create { id: name.into(), token: Box::new(token) };
-    assert_eq!(apply_command(bench, Command::Token(create)), CommandResponse::Done);
+    assert_eq!(apply_command(replica, Command::Token(create)), CommandResponse::Done);
 }
 
-fn by(bench: &mut TestReplica, name: &str, command: Command) -> CommandResponse {
-    bench.apply(name, None, Command::As(name.into(), Box::new(command))).answers.remove(0)
+fn by(replica: &mut TestReplica, name: &str, command: Command) -> CommandResponse {
+    replica.apply(name, None, Command::As(name.into(), Box::new(command))).answers.remove(0)
 }
 
 fn spec(queue: &str) -> Spec {
@@ -84,34 +84,34 @@ fn submitted(answer: CommandResponse) -> JobId {
     results.remove(0).expect("submitted").id
 }
 
-fn submit(bench: &mut TestReplica, name: &str, queue: &str) -> Result<JobId, Refusal> {
-    match by(bench, name, submission(queue)) {
+fn submit(replica: &mut TestReplica, name: &str, queue: &str) -> Result<JobId, Refusal> {
+    match by(replica, name, submission(queue)) {
         CommandResponse::Submitted(mut results) => results.remove(0).map(|submitted| submitted.id),
         CommandResponse::Refused(refusal) => Err(refusal),
         other => panic!("{other:?}"),
     }
 }
 
-fn cancel(bench: &mut TestReplica, name: &str, id: JobId) -> Result<(), Refusal> {
-    match by(bench, name, Command::Cancel { ids: vec![id], how: CancelHow::Waiting, reason: None }) {
+fn cancel(replica: &mut TestReplica, name: &str, id: JobId) -> Result<(), Refusal> {
+    match by(replica, name, Command::Cancel { ids: vec![id], how: CancelHow::Waiting, reason: None }) {
         CommandResponse::Jobs(mut results) => results.remove(0).map(drop),
         CommandResponse::Refused(refusal) => Err(refusal),
         other => panic!("{other:?}"),
     }
 }
 
-fn claim(bench: &mut TestReplica, name: &str, queue: &str) -> Result<Option<(JobId, LeaseId)>, Refusal> {
+fn claim(replica: &mut TestReplica, name: &str, queue: &str) -> Result<Option<(JobId, LeaseId)>, Refusal> {
     let wanted = ClaimTarget::Queues(vec![queue.into()]);
-    match by(bench, name, Command::Claim(Claim { start: true, ..Claim::of(name, wanted) })) {
+    match by(replica, name, Command::Claim(Claim { start: true, ..Claim::of(name, wanted) })) {
         CommandResponse::Claimed(claimed) => Ok(claimed.into_iter().flatten().next().map(|one| (one.job, one.lease))),
         CommandResponse::Refused(refusal) => Err(refusal),
         other => panic!("{other:?}"),
     }
 }
 
-fn touch(bench: &mut TestReplica, name: &str, (job, lease): (JobId, LeaseId)) -> Result<(), Refusal> {
+fn touch(replica: &mut TestReplica, name: &str, (job, lease): (JobId, LeaseId)) -> Result<(), Refusal> {
     let action = LeaseAction::Touch { log: Vec::new(), log_seq: None, progress: None, checkpoint: None };
-    match by(bench, name, Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None }) {
+    match by(replica, name, Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None }) {
         CommandResponse::Leases { mut results, .. } => results.remove(0).map(drop),
         CommandResponse::Refused(refusal) => Err(refusal),
         other => panic!("{other:?}"),
@@ -124,68 +124,68 @@ fn role_missing(needs: Role, has: &[Role]) -> Refusal {
 
 #[test]
 fn submitter_accesses_own_jobs_in_own_queues() {
-    let mut bench = bench();
-    token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build", "test-*"]);
-    token(&mut bench, "bbbbbbbb", &[Role::Submit], &[]);
-    token(&mut bench, "cccccccc", &[Role::Operate], &["build"]);
-    let own = submit(&mut bench, "aaaaaaaa", "build").expect("in reach");
-    submit(&mut bench, "aaaaaaaa", "test-7").expect("in reach");
-    let far = submit(&mut bench, "aaaaaaaa", "prod").expect_err("out of reach");
+    let mut replica = replica();
+    token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build", "test-*"]);
+    token(&mut replica, "bbbbbbbb", &[Role::Submit], &[]);
+    token(&mut replica, "cccccccc", &[Role::Operate], &["build"]);
+    let own = submit(&mut replica, "aaaaaaaa", "build").expect("in reach");
+    submit(&mut replica, "aaaaaaaa", "test-7").expect("in reach");
+    let far = submit(&mut replica, "aaaaaaaa", "prod").expect_err("out of reach");
     assert!(matches!(far, Refusal::Denied(Denial::Queue { .. })), "{far:?}");
-    let other = submit(&mut bench, "bbbbbbbb", "build").expect("everywhere");
-    let elsewhere = submit(&mut bench, "bbbbbbbb", "prod").expect("everywhere");
-    assert_eq!(cancel(&mut bench, "aaaaaaaa", other), Err(Refusal::NotFound { id: other }));
-    assert_eq!(cancel(&mut bench, "aaaaaaaa", elsewhere), Err(Refusal::NotFound { id: elsewhere }));
-    assert_eq!(cancel(&mut bench, "aaaaaaaa", own), Ok(()));
-    assert_eq!(cancel(&mut bench, "cccccccc", elsewhere), Err(Refusal::NotFound { id: elsewhere }));
-    assert_eq!(cancel(&mut bench, "cccccccc", other), Ok(()));
+    let other = submit(&mut replica, "bbbbbbbb", "build").expect("everywhere");
+    let elsewhere = submit(&mut replica, "bbbbbbbb", "prod").expect("everywhere");
+    assert_eq!(cancel(&mut replica, "aaaaaaaa", other), Err(Refusal::NotFound { id: other }));
+    assert_eq!(cancel(&mut replica, "aaaaaaaa", elsewhere), Err(Refusal::NotFound { id: elsewhere }));
+    assert_eq!(cancel(&mut replica, "aaaaaaaa", own), Ok(()));
+    assert_eq!(cancel(&mut replica, "cccccccc", elsewhere), Err(Refusal::NotFound { id: elsewhere }));
+    assert_eq!(cancel(&mut replica, "cccccccc", other), Ok(()));
 }
 
 #[test]
 fn worker_reports_only_on_own_leases() {
-    let mut bench = bench();
-    token(&mut bench, "aaaaaaaa", &[Role::Submit], &[]);
+    let mut replica = replica();
+    token(&mut replica, "aaaaaaaa", &[Role::Submit], &[]);
     for worker in ["wwwwwwww", "vvvvvvvv"] {
-        token(&mut bench, worker, &[Role::Work], &["build"]);
+        token(&mut replica, worker, &[Role::Work], &["build"]);
     }
-    submit(&mut bench, "aaaaaaaa", "build").expect("submitted");
-    assert_eq!(claim(&mut bench, "aaaaaaaa", "build"), Err(role_missing(Role::Work, &[Role::Submit])));
-    assert!(matches!(claim(&mut bench, "wwwwwwww", "prod"), Err(Refusal::Denied(Denial::Queue { .. }))));
-    let held = claim(&mut bench, "wwwwwwww", "build").expect("in reach").expect("a job");
-    assert_eq!(touch(&mut bench, "vvvvvvvv", held), Err(Refusal::Denied(Denial::OtherHolder)));
-    assert_eq!(touch(&mut bench, "wwwwwwww", held), Ok(()));
-    assert_eq!(submit(&mut bench, "wwwwwwww", "build"), Err(role_missing(Role::Submit, &[Role::Work])));
+    submit(&mut replica, "aaaaaaaa", "build").expect("submitted");
+    assert_eq!(claim(&mut replica, "aaaaaaaa", "build"), Err(role_missing(Role::Work, &[Role::Submit])));
+    assert!(matches!(claim(&mut replica, "wwwwwwww", "prod"), Err(Refusal::Denied(Denial::Queue { .. }))));
+    let held = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
+    assert_eq!(touch(&mut replica, "vvvvvvvv", held), Err(Refusal::Denied(Denial::OtherHolder)));
+    assert_eq!(touch(&mut replica, "wwwwwwww", held), Ok(()));
+    assert_eq!(submit(&mut replica, "wwwwwwww", "build"), Err(role_missing(Role::Submit, &[Role::Work])));
 }
 
 #[test]
 fn expired_token_finishes_work_but_starts_none() {
-    let mut bench = bench();
-    token(&mut bench, "wwwwwwww", &[Role::Work, Role::Submit], &[]);
-    submit(&mut bench, "wwwwwwww", "q").expect("submitted");
-    let held = claim(&mut bench, "wwwwwwww", "q").expect("in reach").expect("a job");
-    bench.clocks.wall = END;
-    assert_eq!(touch(&mut bench, "wwwwwwww", held), Ok(()));
+    let mut replica = replica();
+    token(&mut replica, "wwwwwwww", &[Role::Work, Role::Submit], &[]);
+    submit(&mut replica, "wwwwwwww", "q").expect("submitted");
+    let held = claim(&mut replica, "wwwwwwww", "q").expect("in reach").expect("a job");
+    replica.clocks.wall = END;
+    assert_eq!(touch(&mut replica, "wwwwwwww", held), Ok(()));
     let ended = Refusal::Denied(Denial::Expired { at: END });
-    assert_eq!(claim(&mut bench, "wwwwwwww", "q"), Err(ended.clone()));
-    assert_eq!(submit(&mut bench, "wwwwwwww", "q"), Err(ended));
+    assert_eq!(claim(&mut replica, "wwwwwwww", "q"), Err(ended.clone()));
+    assert_eq!(submit(&mut replica, "wwwwwwww", "q"), Err(ended));
     assert_eq!(
-        apply_command(&mut bench, Command::Token(TokenChange::Revoke { id: "wwwwwwww".into() })),
+        apply_command(&mut replica, Command::Token(TokenChange::Revoke { id: "wwwwwwww".into() })),
         CommandResponse::Done
     );
-    assert_eq!(touch(&mut bench, "wwwwwwww", held), Err(Refusal::Denied(Denial::Revoked { at: END })));
+    assert_eq!(touch(&mut replica, "wwwwwwww", held), Err(Refusal::Denied(Denial::Revoked { at: END })));
     assert_eq!(
-        apply_command(&mut bench, Command::Token(TokenChange::Forget { id: "wwwwwwww".into() })),
+        apply_command(&mut replica, Command::Token(TokenChange::Forget { id: "wwwwwwww".into() })),
         CommandResponse::Done
     );
-    assert_eq!(touch(&mut bench, "wwwwwwww", held), Err(Refusal::Denied(Denial::Unknown)));
+    assert_eq!(touch(&mut replica, "wwwwwwww", held), Err(Refusal::Denied(Denial::Unknown)));
 }
 
 #[test]
 fn unique_key_reveals_nothing_about_out_of_scope_jobs() {
-    let mut bench = bench();
-    token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
-    assert!(matches!(apply_command(&mut bench, submission_of(keyed("prod"))), CommandResponse::Submitted(_)));
-    let CommandResponse::Submitted(results) = by(&mut bench, "aaaaaaaa", submission_of(keyed("build"))) else {
+    let mut replica = replica();
+    token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
+    assert!(matches!(apply_command(&mut replica, submission_of(keyed("prod"))), CommandResponse::Submitted(_)));
+    let CommandResponse::Submitted(results) = by(&mut replica, "aaaaaaaa", submission_of(keyed("build"))) else {
         panic!("it is judged")
     };
     assert!(matches!(results[0], Err(Refusal::State(_))), "{results:?}");
@@ -193,25 +193,25 @@ fn unique_key_reveals_nothing_about_out_of_scope_jobs() {
 
 #[test]
 fn only_admins_create_tokens_and_retry_is_idempotent() {
-    let mut bench = bench();
-    token(&mut bench, "aaaaaaaa", &[Role::Operate], &[]);
+    let mut replica = replica();
+    token(&mut replica, "aaaaaaaa", &[Role::Operate], &[]);
     let off = Command::AuthMode(AuthMode::Off);
     let denied = CommandResponse::Refused(role_missing(Role::Admin, &[Role::Operate]));
-    assert_eq!(by(&mut bench, "aaaaaaaa", off.clone()), denied);
+    assert_eq!(by(&mut replica, "aaaaaaaa", off.clone()), denied);
     let key = || Some(IdempotencyKey { name: "k".into(), number: 1, digest: 1 });
     let revoke = Command::Token(TokenChange::Revoke { id: "aaaaaaaa".into() });
     for _ in 0..2 {
-        assert_eq!(bench.apply("root", key(), revoke.clone()).answers, [CommandResponse::Done]);
+        assert_eq!(replica.apply("root", key(), revoke.clone()).answers, [CommandResponse::Done]);
     }
     // No request is denied while tokens are not required.
-    assert_eq!(apply_command(&mut bench, Command::AuthMode(AuthMode::Observe)), CommandResponse::Done);
-    assert_eq!(by(&mut bench, "aaaaaaaa", off), CommandResponse::Done);
+    assert_eq!(apply_command(&mut replica, Command::AuthMode(AuthMode::Observe)), CommandResponse::Done);
+    assert_eq!(by(&mut replica, "aaaaaaaa", off), CommandResponse::Done);
 }
 
 #[test]
 fn invalid_tokens_are_rejected_by_field() {
-    let mut bench = bench();
-    token(&mut bench, "aaaaaaaa", &[Role::Admin], &[]);
+    let mut replica = replica();
+    token(&mut replica, "aaaaaaaa", &[Role::Admin], &[]);
     let good = || NewToken {
         name: "n".into(),
         user: "u".into(),
@@ -231,52 +231,52 @@ fn invalid_tokens_are_rejected_by_field() {
         ("bbbbbbbb", NewToken { queues: vec!["a b".into()], ..good() }, "queues"),
     ] {
         let answer =
-            apply_command(&mut bench, Command::Token(TokenChange::Create { id: id.into(), token: Box::new(token) }));
+            apply_command(&mut replica, Command::Token(TokenChange::Create { id: id.into(), token: Box::new(token) }));
         assert!(
             matches!(&answer, CommandResponse::Refused(Refusal::Field { field: of, .. }) if &**of == field),
             "{answer:?}"
         );
     }
     let taken = TokenChange::Create { id: "aaaaaaaa".into(), token: Box::new(good()) };
-    assert!(matches!(apply_command(&mut bench, Command::Token(taken)), CommandResponse::Refused(Refusal::State(_))));
+    assert!(matches!(apply_command(&mut replica, Command::Token(taken)), CommandResponse::Refused(Refusal::State(_))));
 }
 
 #[test]
 fn key_of_out_of_scope_job_conflicts_for_every_command() {
-    let mut bench = bench();
-    token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
+    let mut replica = replica();
+    token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
     let taken = Refusal::State(StateCause::UniqueKeyTaken);
     // An edit.
-    let far = submitted(apply_command(&mut bench, submission_of(keyed("prod"))));
-    let own = submit(&mut bench, "aaaaaaaa", "build").expect("in reach");
+    let far = submitted(apply_command(&mut replica, submission_of(keyed("prod"))));
+    let own = submit(&mut replica, "aaaaaaaa", "build").expect("in reach");
     let edit = JobEdit { spec: Ok(Some(keyed("build").into())), read_at: None };
     assert_eq!(
-        by(&mut bench, "aaaaaaaa", Command::Edit { id: own, edit: edit.into() }),
+        by(&mut replica, "aaaaaaaa", Command::Edit { id: own, edit: edit.into() }),
         CommandResponse::Jobs(vec![Err(taken.clone())])
     );
     // A job that finished while it held the key, and is now kicked.
-    apply_command(&mut bench, Command::Cancel { ids: vec![far], how: CancelHow::Waiting, reason: None });
-    let ended = submitted(by(&mut bench, "aaaaaaaa", submission_of(keyed("build"))));
-    assert_eq!(cancel(&mut bench, "aaaaaaaa", ended), Ok(()));
-    apply_command(&mut bench, submission_of(keyed("prod")));
+    apply_command(&mut replica, Command::Cancel { ids: vec![far], how: CancelHow::Waiting, reason: None });
+    let ended = submitted(by(&mut replica, "aaaaaaaa", submission_of(keyed("build"))));
+    assert_eq!(cancel(&mut replica, "aaaaaaaa", ended), Ok(()));
+    apply_command(&mut replica, submission_of(keyed("prod")));
     let kick = Command::Kick { ids: vec![ended] };
-    assert_eq!(by(&mut bench, "aaaaaaaa", kick), CommandResponse::Jobs(vec![Err(taken)]));
+    assert_eq!(by(&mut replica, "aaaaaaaa", kick), CommandResponse::Jobs(vec![Err(taken)]));
 }
 
 #[test]
 fn resubmission_kicks_only_jobs_that_token_can_modify() {
-    let mut bench = bench();
-    token(&mut bench, "aaaaaaaa", &[Role::Submit], &[]);
-    token(&mut bench, "cccccccc", &[Role::Operate], &[]);
-    let job = submitted(apply_command(&mut bench, submission_of(keyed("build"))));
-    apply_command(&mut bench, Command::Claim(Claim::of("w", ClaimTarget::Ids(vec![job]))));
-    let lease = bench.state.job(job).and_then(|job| job.lease()).expect("it is claimed").id;
+    let mut replica = replica();
+    token(&mut replica, "aaaaaaaa", &[Role::Submit], &[]);
+    token(&mut replica, "cccccccc", &[Role::Operate], &[]);
+    let job = submitted(apply_command(&mut replica, submission_of(keyed("build"))));
+    apply_command(&mut replica, Command::Claim(Claim::of("w", ClaimTarget::Ids(vec![job]))));
+    let lease = replica.state.job(job).and_then(|job| job.lease()).expect("it is claimed").id;
     let fails = LeaseItem { job, lease, action: LeaseAction::Bury { reason: None } };
-    apply_command(&mut bench, Command::Leases { items: vec![fails], claim: None });
+    apply_command(&mut replica, Command::Leases { items: vec![fails], claim: None });
     for (name, status) in [("aaaaaaaa", Status::Buried), ("cccccccc", Status::Queued)] {
         let again = Command::SubmitOnce { jobs: vec![Ok(keyed("build").into())], atomic: false };
-        assert_eq!(submitted(by(&mut bench, name, again)), job);
-        assert_eq!(bench.state.job(job).map(|job| job.status()), Some(status), "{name}");
+        assert_eq!(submitted(by(&mut replica, name, again)), job);
+        assert_eq!(replica.state.job(job).map(|job| job.status()), Some(status), "{name}");
     }
 }
 
@@ -293,28 +293,31 @@ fn resubmitted_list_changes_only_jobs_that_token_can_modify() {
             earlier: JobId(0),
         }
     };
+
     for (role, mode, changes, is_noted) in [
         (Role::Submit, None, false, false),
         (Role::Operate, None, true, false),
         (Role::Submit, Some(AuthMode::Observe), true, true),
     ] {
-        let mut bench = bench();
-        token(&mut bench, "aaaaaaaa", &[role], &[]);
-        apply_command(&mut bench, list("wrong", "old"));
-        mode.map(|mode| apply_command(&mut bench, Command::AuthMode(mode)));
-        let version = |bench: &TestReplica| bench.state.job(JobId(3)).map(|job| job.version);
-        let before = version(&bench);
-        let applied = bench.apply("aaaaaaaa", None, Command::As("aaaaaaaa".into(), Box::new(list("mended", "new"))));
-        assert_eq!(bench.state.job(JobId(2)).is_none(), changes, "{role:?}");
-        assert_eq!(version(&bench) != before, changes, "{role:?}");
+        let mut replica = replica();
+        token(&mut replica, "aaaaaaaa", &[role], &[]);
+        apply_command(&mut replica, list("wrong", "old"));
+        mode.map(|mode| apply_command(&mut replica, Command::AuthMode(mode)));
+
+        let version = |replica: &TestReplica| replica.state.job(JobId(3)).map(|job| job.version);
+        let before = version(&replica);
+        let applied = replica.apply("aaaaaaaa", None, Command::As("aaaaaaaa".into(), Box::new(list("mended", "new"))));
+
+        assert_eq!(replica.state.job(JobId(2)).is_none(), changes, "{role:?}");
+        assert_eq!(version(&replica) != before, changes, "{role:?}");
         assert_eq!(applied.effects.iter().any(|effect| matches!(effect, Effect::Observed(_))), is_noted, "{role:?}");
     }
 }
 
 #[test]
 fn queue_operator_cannot_access_other_schedules_or_history() {
-    let mut bench = bench();
-    token(&mut bench, "cccccccc", &[Role::Operate], &["build"]);
+    let mut replica = replica();
+    token(&mut replica, "cccccccc", &[Role::Operate], &["build"]);
     let put = |name: &str, queue: &str| {
         let timing = Timing::Every { ms: 60_000 };
         let spec = spec(queue).into();
@@ -328,34 +331,38 @@ fn queue_operator_cannot_access_other_schedules_or_history() {
         };
         Command::Schedule(ScheduleChange::Put { name: name.into(), definition: definition.into(), if_absent: false })
     };
-    assert_eq!(apply_command(&mut bench, put("nightly", "prod")), CommandResponse::Done);
-    assert_eq!(by(&mut bench, "cccccccc", put("hourly", "build")), CommandResponse::Done);
-    let replaced = by(&mut bench, "cccccccc", put("nightly", "build"));
+
+    assert_eq!(apply_command(&mut replica, put("nightly", "prod")), CommandResponse::Done);
+    assert_eq!(by(&mut replica, "cccccccc", put("hourly", "build")), CommandResponse::Done);
+
+    let replaced = by(&mut replica, "cccccccc", put("nightly", "build"));
     assert!(matches!(replaced, CommandResponse::Refused(Refusal::State(_))), "{replaced:?}");
+
     for change in [
         ScheduleChange::Run { name: "nightly".into() },
         ScheduleChange::Pause { name: "nightly".into(), paused: true },
         ScheduleChange::Remove { name: "nightly".into() },
     ] {
         let unknown = CommandResponse::Refused(Refusal::NoSchedule { name: "nightly".into() });
-        assert_eq!(by(&mut bench, "cccccccc", Command::Schedule(change)), unknown);
+        assert_eq!(by(&mut replica, "cccccccc", Command::Schedule(change)), unknown);
     }
+
     let archive = Command::Autoarchive(Autoarchive { age_ms: None, limit: 10, after: None });
-    let refused = by(&mut bench, "cccccccc", archive);
+    let refused = by(&mut replica, "cccccccc", archive);
     assert!(matches!(refused, CommandResponse::Refused(Refusal::Denied(Denial::Queue { .. }))), "{refused:?}");
 }
 
 #[test]
 fn worker_cannot_defer_child_to_out_of_scope_queue() {
-    let mut bench = bench();
-    token(&mut bench, "wwwwwwww", &[Role::Work, Role::Submit], &["build"]);
-    submit(&mut bench, "wwwwwwww", "build").expect("in reach");
-    let (job, lease) = claim(&mut bench, "wwwwwwww", "build").expect("in reach").expect("a job");
-    apply_command(&mut bench, Command::Drain { drained: true, reason: None });
+    let mut replica = replica();
+    token(&mut replica, "wwwwwwww", &[Role::Work, Role::Submit], &["build"]);
+    submit(&mut replica, "wwwwwwww", "build").expect("in reach");
+    let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
+    apply_command(&mut replica, Command::Drain { drained: true, reason: None });
     let jobs = vec![Ok(spec("prod").into())];
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: Box::default() };
     let finish = Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None };
-    let CommandResponse::Leases { mut results, .. } = by(&mut bench, "wwwwwwww", finish) else {
+    let CommandResponse::Leases { mut results, .. } = by(&mut replica, "wwwwwwww", finish) else {
         panic!("it is judged")
     };
     let refused = results.remove(0);
@@ -366,7 +373,7 @@ fn worker_cannot_defer_child_to_out_of_scope_queue() {
 /// Finishes the job, deferring any child that cannot be submitted now. Without a `worker`, the call comes from the
 /// leader's pool.
 fn finish_with(
-    bench: &mut TestReplica,
+    replica: &mut TestReplica,
     worker: Option<&str>,
     (job, lease): (JobId, LeaseId),
     queue: &str,
@@ -375,48 +382,50 @@ fn finish_with(
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: Box::default() };
     let finish = Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None };
     match worker {
-        Some(worker) => by(bench, worker, finish),
-        None => bench.apply("raftq", None, finish).answers.remove(0),
+        Some(worker) => by(replica, worker, finish),
+        None => replica.apply("raftq", None, finish).answers.remove(0),
     }
 }
 
 #[test]
 fn child_jobs_are_authorized_as_parent_submitter() {
-    let mut bench = bench();
-    token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build", "test-*"]);
-    token(&mut bench, "wwwwwwww", &[Role::Work], &["build"]);
+    let mut replica = replica();
+    token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build", "test-*"]);
+    token(&mut replica, "wwwwwwww", &[Role::Work], &["build"]);
     for worker in [None, Some("wwwwwwww")] {
-        submit(&mut bench, "aaaaaaaa", "build").expect("in reach");
-        let held = match worker {
-            Some(worker) => claim(&mut bench, worker, "build").expect("in reach").expect("a job"),
+        submit(&mut replica, "aaaaaaaa", "build").expect("in reach");
+        let lease = match worker {
+            Some(worker) => claim(&mut replica, worker, "build").expect("in reach").expect("a job"),
             None => {
                 let claim = Claim { start: true, ..Claim::of("pool", ClaimTarget::Queues(vec!["build".into()])) };
-                let CommandResponse::Claimed(claimed) = apply_command(&mut bench, Command::Claim(claim)) else {
+                let CommandResponse::Claimed(claimed) = apply_command(&mut replica, Command::Claim(claim)) else {
                     panic!("it is a claim")
                 };
-                claimed.into_iter().flatten().next().map(|one| (one.job, one.lease)).expect("a job")
+                claimed.into_iter().flatten().next().map(|grant| (grant.job, grant.lease)).expect("a job")
             }
         };
-        let CommandResponse::Leases { results, .. } = finish_with(&mut bench, worker, held, "prod") else {
+
+        let CommandResponse::Leases { results, .. } = finish_with(&mut replica, worker, lease, "prod") else {
             panic!("judged")
         };
         assert!(matches!(results[..], [Err(Refusal::Field { .. })]), "{results:?}");
-        let CommandResponse::Leases { results, .. } = finish_with(&mut bench, worker, held, "test-7") else {
+
+        let CommandResponse::Leases { results, .. } = finish_with(&mut replica, worker, lease, "test-7") else {
             panic!("judged")
         };
         assert!(results[0].is_ok(), "{results:?}");
-        let child = bench.state.counters().last_job;
-        assert_eq!(cancel(&mut bench, "aaaaaaaa", child), Ok(()), "it is his own");
+        let child = replica.state.counters().last_job;
+        assert_eq!(cancel(&mut replica, "aaaaaaaa", child), Ok(()), "it is his own");
     }
 }
 
 #[test]
 fn jobs_predating_tokens_submit_as_before() {
-    let mut bench = bench();
-    token(&mut bench, "wwwwwwww", &[Role::Work], &["build"]);
-    apply_command(&mut bench, submission("build"));
-    let held = claim(&mut bench, "wwwwwwww", "build").expect("in reach").expect("a job");
-    let CommandResponse::Leases { results, .. } = finish_with(&mut bench, Some("wwwwwwww"), held, "prod") else {
+    let mut replica = replica();
+    token(&mut replica, "wwwwwwww", &[Role::Work], &["build"]);
+    apply_command(&mut replica, submission("build"));
+    let held = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
+    let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), held, "prod") else {
         panic!("judged")
     };
     assert!(results[0].is_ok(), "{results:?}");
@@ -424,64 +433,64 @@ fn jobs_predating_tokens_submit_as_before() {
 
 #[test]
 fn other_users_cannot_inspect_leases_or_modify_workers() {
-    let mut bench = bench();
+    let mut replica = replica();
     for worker in ["wwwwwwww", "vvvvvvvv"] {
-        token(&mut bench, worker, &[Role::Work], &[]);
+        token(&mut replica, worker, &[Role::Work], &[]);
     }
-    token(&mut bench, "aaaaaaaa", &[Role::Admin], &[]);
-    apply_command(&mut bench, submission("build"));
-    let (job, lease) = claim(&mut bench, "wwwwwwww", "build").expect("in reach").expect("a job");
+    token(&mut replica, "aaaaaaaa", &[Role::Admin], &[]);
+    apply_command(&mut replica, submission("build"));
+    let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
     let wrong = (job, LeaseId(lease.0 + 1));
-    assert_eq!(touch(&mut bench, "vvvvvvvv", wrong), Err(Refusal::Denied(Denial::OtherHolder)));
-    assert!(matches!(touch(&mut bench, "wwwwwwww", wrong), Err(Refusal::StaleLease { owner: Some(_), .. })));
+    assert_eq!(touch(&mut replica, "vvvvvvvv", wrong), Err(Refusal::Denied(Denial::OtherHolder)));
+    assert!(matches!(touch(&mut replica, "wwwwwwww", wrong), Err(Refusal::StaleLease { owner: Some(_), .. })));
 
     let put = || {
         let info = Json("{}".into());
         Command::Worker(WorkerChange::Put { id: "w1".into(), info, ttl_ms: 60_000, resources: None })
     };
     let remove = || Command::Worker(WorkerChange::Remove { id: "w1".into() });
-    assert_eq!(by(&mut bench, "wwwwwwww", put()), CommandResponse::Done);
+    assert_eq!(by(&mut replica, "wwwwwwww", put()), CommandResponse::Done);
     for change in [put(), remove()] {
-        let refused = by(&mut bench, "vvvvvvvv", change);
+        let refused = by(&mut replica, "vvvvvvvv", change);
         assert!(matches!(refused, CommandResponse::Refused(Refusal::State(_))), "{refused:?}");
     }
-    assert_eq!(by(&mut bench, "wwwwwwww", put()), CommandResponse::Done, "its own user goes on");
-    assert_eq!(by(&mut bench, "aaaaaaaa", remove()), CommandResponse::Done);
-    assert_eq!(by(&mut bench, "vvvvvvvv", put()), CommandResponse::Done, "the name is free");
+    assert_eq!(by(&mut replica, "wwwwwwww", put()), CommandResponse::Done, "its own user goes on");
+    assert_eq!(by(&mut replica, "aaaaaaaa", remove()), CommandResponse::Done);
+    assert_eq!(by(&mut replica, "vvvvvvvv", put()), CommandResponse::Done, "the name is free");
 }
 
 /// Responses and stored rows must match an older member's until that member is upgraded.
 #[test]
 fn older_levels_authorize_as_before() {
     let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
-    let mut bench = TestReplica::at_level(FeatureLevel(4), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
-    assert_eq!(apply_command(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
+    let mut replica = TestReplica::at_level(FeatureLevel(4), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
+    assert_eq!(apply_command(&mut replica, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
     for worker in ["wwwwwwww", "vvvvvvvv"] {
-        token(&mut bench, worker, &[Role::Work, Role::Submit], &["build"]);
+        token(&mut replica, worker, &[Role::Work, Role::Submit], &["build"]);
     }
-    submit(&mut bench, "vvvvvvvv", "build").expect("in reach");
-    let held = claim(&mut bench, "wwwwwwww", "build").expect("in reach").expect("a job");
+    submit(&mut replica, "vvvvvvvv", "build").expect("in reach");
+    let held = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
     let wrong = (held.0, LeaseId(held.1.0 + 1));
-    assert!(matches!(touch(&mut bench, "vvvvvvvv", wrong), Err(Refusal::StaleLease { owner: Some(_), .. })));
-    let CommandResponse::Leases { results, .. } = finish_with(&mut bench, Some("wwwwwwww"), held, "prod") else {
+    assert!(matches!(touch(&mut replica, "vvvvvvvv", wrong), Err(Refusal::StaleLease { owner: Some(_), .. })));
+    let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), held, "prod") else {
         panic!("judged")
     };
     assert!(matches!(results[..], [Err(Refusal::Denied(Denial::Queue { .. }))]), "{results:?}");
-    let CommandResponse::Leases { results, .. } = finish_with(&mut bench, Some("wwwwwwww"), held, "build") else {
+    let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), held, "build") else {
         panic!("judged")
     };
     assert!(results[0].is_ok(), "{results:?}");
-    let child = bench.state.counters().last_job;
+    let child = replica.state.counters().last_job;
     let other = Err(Refusal::Denied(Denial::OtherSubmitter { id: child }));
-    assert_eq!(cancel(&mut bench, "vvvvvvvv", child), other, "it belongs to the worker's user");
+    assert_eq!(cancel(&mut replica, "vvvvvvvv", child), other, "it belongs to the worker's user");
 }
 
 #[test]
 fn observe_mode_allows_requests_and_records_denials() {
-    let mut bench = bench();
-    token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
-    let far = submitted(apply_command(&mut bench, submission("prod")));
-    apply_command(&mut bench, Command::AuthMode(AuthMode::Observe));
+    let mut replica = replica();
+    token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
+    let far = submitted(apply_command(&mut replica, submission("prod")));
+    apply_command(&mut replica, Command::AuthMode(AuthMode::Observe));
     let cancel = |id| Command::Cancel { ids: vec![id], how: CancelHow::Waiting, reason: None };
     for (command, message) in [
         (submission("build"), None),
@@ -489,7 +498,7 @@ fn observe_mode_allows_requests_and_records_denials() {
         (cancel(far), Some(("cancel", "queue"))),
         (Command::Drain { drained: false, reason: None }, Some(("change settings", "role"))),
     ] {
-        let applied = bench.apply("aaaaaaaa", None, Command::As("aaaaaaaa".into(), Box::new(command)));
+        let applied = replica.apply("aaaaaaaa", None, Command::As("aaaaaaaa".into(), Box::new(command)));
         assert!(!matches!(applied.answers[0], CommandResponse::Refused(_)), "{:?}", applied.answers);
         let observed = applied.effects.iter().find_map(|effect| match effect {
             Effect::Observed(observed) => Some((observed.verb, observed.reason)),
@@ -501,12 +510,12 @@ fn observe_mode_allows_requests_and_records_denials() {
 
 #[test]
 fn selected_job_of_other_user_is_denied_not_changed() {
-    let mut bench = bench();
-    token(&mut bench, "aaaaaaaa", &[Role::Submit, Role::Read], &[]);
-    let job = submitted(apply_command(&mut bench, submission("build")));
+    let mut replica = replica();
+    token(&mut replica, "aaaaaaaa", &[Role::Submit, Role::Read], &[]);
+    let job = submitted(apply_command(&mut replica, submission("build")));
     let cancel = Command::Cancel { ids: vec![job], how: CancelHow::Waiting, reason: None };
-    let versions = vec![bench.state.job(job).map_or(Index(0), |job| job.version)];
+    let versions = vec![replica.state.job(job).map_or(Index(0), |job| job.version)];
     let chunk = Command::Chunk { command: Box::new(cancel), ids: vec![job], versions, next: None };
-    let CommandResponse::Chunk { results, .. } = by(&mut bench, "aaaaaaaa", chunk) else { panic!("it is a chunk") };
+    let CommandResponse::Chunk { results, .. } = by(&mut replica, "aaaaaaaa", chunk) else { panic!("it is a chunk") };
     assert_eq!(results, [Err(Refusal::Denied(Denial::OtherSubmitter { id: job }))]);
 }

@@ -9,12 +9,12 @@ use raftq_types::{
 use super::*;
 
 /// Defines a schedule that submits this job, as the operator of one queue.
-fn define(bench: &mut TestReplica, spec: Spec) {
-    token(bench, "cccccccc", &[Role::Operate], &["build"]);
-    put(bench, "cccccccc", spec);
+fn define(replica: &mut TestReplica, spec: Spec) {
+    token(replica, "cccccccc", &[Role::Operate], &["build"]);
+    put(replica, "cccccccc", spec);
 }
 
-fn put(bench: &mut TestReplica, name: &str, spec: Spec) {
+fn put(replica: &mut TestReplica, name: &str, spec: Spec) {
     let timing = Timing::Every { ms: 60_000 };
     let spec = spec.into();
     let definition = Definition {
@@ -26,12 +26,12 @@ fn put(bench: &mut TestReplica, name: &str, spec: Spec) {
         spec,
     };
     let put = ScheduleChange::Put { name: "hourly".into(), definition: definition.into(), if_absent: false };
-    assert_eq!(by(bench, name, Command::Schedule(put)), CommandResponse::Done);
+    assert_eq!(by(replica, name, Command::Schedule(put)), CommandResponse::Done);
 }
 
 /// Fires the schedule's first slot, as the leader does.
-fn take_slot(bench: &mut TestReplica) -> Option<SlotOutcome> {
-    let version = bench.state.schedules().all()["hourly"].version;
+fn take_slot(replica: &mut TestReplica) -> Option<SlotOutcome> {
+    let version = replica.state.schedules().all()["hourly"].version;
     let now = WallMs(1_000_000);
     let later = WallMs(1_060_000);
     let slot = DueSlot { at: now, text: "now".into(), missed: false };
@@ -39,20 +39,20 @@ fn take_slot(bench: &mut TestReplica) -> Option<SlotOutcome> {
         [(NextSlot::Unplanned, NextSlot::Slot(now), None), (NextSlot::Slot(now), NextSlot::Slot(later), Some(slot))]
     {
         let advance = ScheduleChange::Advance(ScheduleAdvance { name: "hourly".into(), version, from, to, slot });
-        assert_eq!(apply_command(bench, Command::Schedule(advance)), CommandResponse::Done);
+        assert_eq!(apply_command(replica, Command::Schedule(advance)), CommandResponse::Done);
     }
-    bench.state.schedules().all()["hourly"].last.clone().map(|taken| taken.outcome)
+    replica.state.schedules().all()["hourly"].last.clone().map(|taken| taken.outcome)
 }
 
 #[test]
 fn scheduled_run_matches_unique_key_in_any_queue() {
-    let mut bench = bench();
-    let far = submitted(apply_command(&mut bench, submission_of(keyed("prod"))));
-    define(&mut bench, keyed("build"));
+    let mut replica = replica();
+    let far = submitted(apply_command(&mut replica, submission_of(keyed("prod"))));
+    define(&mut replica, keyed("build"));
     let run = Command::Schedule(ScheduleChange::Run { name: "hourly".into() });
-    let refused = by(&mut bench, "cccccccc", run);
+    let refused = by(&mut replica, "cccccccc", run);
     assert!(matches!(refused, CommandResponse::Refused(Refusal::State(_))), "here a token asks: {refused:?}");
-    assert_eq!(take_slot(&mut bench), Some(SlotOutcome::Existed(far)));
+    assert_eq!(take_slot(&mut replica), Some(SlotOutcome::Existed(far)));
 }
 
 #[test]
@@ -62,10 +62,10 @@ fn schedule_outlives_defining_token() {
         TokenChange::Edit { id: "cccccccc".into(), edit: Box::new(edit) },
         TokenChange::Revoke { id: "cccccccc".into() },
     ] {
-        let mut bench = bench();
-        define(&mut bench, spec("build"));
-        assert_eq!(apply_command(&mut bench, Command::Token(change)), CommandResponse::Done);
-        assert!(matches!(take_slot(&mut bench), Some(SlotOutcome::Submitted(_))));
+        let mut replica = replica();
+        define(&mut replica, spec("build"));
+        assert_eq!(apply_command(&mut replica, Command::Token(change)), CommandResponse::Done);
+        assert!(matches!(take_slot(&mut replica), Some(SlotOutcome::Submitted(_))));
     }
 }
 
@@ -73,10 +73,10 @@ fn schedule_outlives_defining_token() {
 #[test]
 fn replacing_schedule_with_narrower_scope_changes_user() {
     for (reach, user) in [(&[][..], "cccccccc"), (&["build", "prod"], "cccccccc"), (&["build"], "aaaaaaaa")] {
-        let mut bench = bench();
-        token(&mut bench, "aaaaaaaa", &[Role::Operate], reach);
-        put(&mut bench, "aaaaaaaa", spec("build"));
-        define(&mut bench, spec("build"));
-        assert_eq!(&*bench.state.schedules().all()["hourly"].created_by, user, "{reach:?}");
+        let mut replica = replica();
+        token(&mut replica, "aaaaaaaa", &[Role::Operate], reach);
+        put(&mut replica, "aaaaaaaa", spec("build"));
+        define(&mut replica, spec("build"));
+        assert_eq!(&*replica.state.schedules().all()["hourly"].created_by, user, "{reach:?}");
     }
 }

@@ -20,12 +20,12 @@ fn verbs(id: JobId) -> Vec<Command> {
 }
 
 /// A queued, a buried, a canceled and an archived job.
-fn jobs_of_each_kind(bench: &mut TestReplica, name: &str, queue: &str) -> Vec<JobId> {
-    let ids: Vec<JobId> = (0..4).map(|_| submit(bench, name, queue).expect("in reach")).collect();
+fn jobs_of_each_kind(replica: &mut TestReplica, name: &str, queue: &str) -> Vec<JobId> {
+    let ids: Vec<JobId> = (0..4).map(|_| submit(replica, name, queue).expect("in reach")).collect();
     let bury = Command::Bury { ids: vec![ids[1]], reason: None };
     let cancel = Command::Cancel { ids: ids[2..].to_vec(), how: CancelHow::Waiting, reason: None };
     for command in [bury, cancel, Command::Archive { ids: ids[3..].to_vec() }] {
-        assert!(results(apply_command(bench, command)).iter().all(Result::is_ok));
+        assert!(results(apply_command(replica, command)).iter().all(Result::is_ok));
     }
     ids
 }
@@ -36,27 +36,27 @@ fn results(answer: CommandResponse) -> Vec<Result<JobBrief, Refusal>> {
 }
 
 /// All rows but the position in the log.
-fn rows(bench: &TestReplica) -> MemoryRows {
-    let mut rows = bench.rows.clone();
+fn rows(replica: &TestReplica) -> MemoryRows {
+    let mut rows = replica.rows.clone();
     rows.rows.remove(&RowKey::Counters);
     rows
 }
 
 #[test]
 fn actions_reject_out_of_scope_jobs_without_changes() {
-    let mut bench = bench();
-    token(&mut bench, "aaaaaaaa", &[Role::Submit], &[]);
-    token(&mut bench, "bbbbbbbb", &[Role::Submit, Role::Read], &[]);
-    token(&mut bench, "cccccccc", &[Role::Operate], &["build"]);
-    token(&mut bench, "dddddddd", &[Role::Submit], &[]);
-    for id in jobs_of_each_kind(&mut bench, "aaaaaaaa", "prod") {
+    let mut replica = replica();
+    token(&mut replica, "aaaaaaaa", &[Role::Submit], &[]);
+    token(&mut replica, "bbbbbbbb", &[Role::Submit, Role::Read], &[]);
+    token(&mut replica, "cccccccc", &[Role::Operate], &["build"]);
+    token(&mut replica, "dddddddd", &[Role::Submit], &[]);
+    for id in jobs_of_each_kind(&mut replica, "aaaaaaaa", "prod") {
         let of_other = Refusal::Denied(Denial::OtherSubmitter { id });
         let missing = || Refusal::NotFound { id };
         for (name, refusal) in [("bbbbbbbb", of_other), ("cccccccc", missing()), ("dddddddd", missing())] {
             for verb in verbs(id) {
-                let before = rows(&bench);
-                assert_eq!(results(by(&mut bench, name, verb.clone())), [Err(refusal.clone())], "{verb:?}");
-                assert_eq!(rows(&bench).rows, before.rows, "{verb:?}");
+                let before = rows(&replica);
+                assert_eq!(results(by(&mut replica, name, verb.clone())), [Err(refusal.clone())], "{verb:?}");
+                assert_eq!(rows(&replica).rows, before.rows, "{verb:?}");
             }
         }
     }
@@ -65,15 +65,15 @@ fn actions_reject_out_of_scope_jobs_without_changes() {
 /// A worker may claim all of these jobs.
 #[test]
 fn worker_sees_job_statuses_only_in_its_queues() {
-    let mut bench = bench();
-    token(&mut bench, "aaaaaaaa", &[Role::Submit], &[]);
-    token(&mut bench, "wwwwwwww", &[Role::Work], &["build"]);
-    for id in jobs_of_each_kind(&mut bench, "aaaaaaaa", "build") {
-        let refused = touch(&mut bench, "wwwwwwww", (id, LeaseId(1)));
+    let mut replica = replica();
+    token(&mut replica, "aaaaaaaa", &[Role::Submit], &[]);
+    token(&mut replica, "wwwwwwww", &[Role::Work], &["build"]);
+    for id in jobs_of_each_kind(&mut replica, "aaaaaaaa", "build") {
+        let refused = touch(&mut replica, "wwwwwwww", (id, LeaseId(1)));
         assert!(matches!(refused, Err(Refusal::NotClaimed { .. })), "{refused:?}");
     }
-    for id in jobs_of_each_kind(&mut bench, "aaaaaaaa", "prod") {
-        assert_eq!(touch(&mut bench, "wwwwwwww", (id, LeaseId(1))), Err(Refusal::NotFound { id }));
+    for id in jobs_of_each_kind(&mut replica, "aaaaaaaa", "prod") {
+        assert_eq!(touch(&mut replica, "wwwwwwww", (id, LeaseId(1))), Err(Refusal::NotFound { id }));
     }
 }
 
@@ -81,14 +81,14 @@ fn worker_sees_job_statuses_only_in_its_queues() {
 #[test]
 fn out_of_scope_archive_is_unchanged_at_older_levels() {
     let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
-    let mut bench = TestReplica::at_level(FeatureLevel(5), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
-    assert_eq!(apply_command(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
-    token(&mut bench, "aaaaaaaa", &[Role::Submit], &[]);
-    token(&mut bench, "bbbbbbbb", &[Role::Submit], &[]);
-    let ids = jobs_of_each_kind(&mut bench, "aaaaaaaa", "prod");
-    let before = rows(&bench);
+    let mut replica = TestReplica::at_level(FeatureLevel(5), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
+    assert_eq!(apply_command(&mut replica, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
+    token(&mut replica, "aaaaaaaa", &[Role::Submit], &[]);
+    token(&mut replica, "bbbbbbbb", &[Role::Submit], &[]);
+    let ids = jobs_of_each_kind(&mut replica, "aaaaaaaa", "prod");
+    let before = rows(&replica);
     let [queued, buried, canceled, archived] =
-        &results(by(&mut bench, "bbbbbbbb", Command::Archive { ids: ids.clone() }))[..]
+        &results(by(&mut replica, "bbbbbbbb", Command::Archive { ids: ids.clone() }))[..]
     else {
         panic!("one result for each job")
     };
@@ -96,21 +96,21 @@ fn out_of_scope_archive_is_unchanged_at_older_levels() {
     assert_eq!(*buried, Err(Refusal::NotFinal { status: Status::Buried }));
     assert_eq!(*canceled, Err(Refusal::Denied(Denial::OtherSubmitter { id: ids[2] })));
     assert!(matches!(archived, Ok(JobBrief { changed: false, .. })), "{archived:?}");
-    assert_eq!(rows(&bench).rows, before.rows);
+    assert_eq!(rows(&replica).rows, before.rows);
 }
 
 /// The job's children are authorized as the job's user.
 #[test]
 fn operator_cannot_edit_command_of_user_with_wider_scope() {
     for (reach, may) in [(&[][..], false), (&["build", "prod"], false), (&["build"], true)] {
-        let mut bench = bench();
-        token(&mut bench, "aaaaaaaa", &[Role::Submit], reach);
-        token(&mut bench, "cccccccc", &[Role::Operate], &["build"]);
+        let mut replica = replica();
+        token(&mut replica, "aaaaaaaa", &[Role::Submit], reach);
+        token(&mut replica, "cccccccc", &[Role::Operate], &["build"]);
         let hers = Spec { submitted_by: Some("aaaaaaaa".into()), ..spec("build") };
-        let id = submitted(by(&mut bench, "aaaaaaaa", submission_of(hers)));
+        let id = submitted(by(&mut replica, "aaaaaaaa", submission_of(hers)));
         let mut edits = |spec: Spec| {
             let edit = Box::new(JobEdit { spec: Ok(Some(spec.into())), read_at: None });
-            let CommandResponse::Jobs(results) = by(&mut bench, "cccccccc", Command::Edit { id, edit }) else {
+            let CommandResponse::Jobs(results) = by(&mut replica, "cccccccc", Command::Edit { id, edit }) else {
                 panic!("refused")
             };
             assert!(matches!(results[0], Ok(_) | Err(Refusal::Denied(_))), "{results:?}");

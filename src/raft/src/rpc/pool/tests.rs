@@ -123,22 +123,25 @@ async fn moved_member_uses_new_address_until_unreachable() {
     let address = |listener: &TcpListener| listener.local_addr().expect("an address").to_string();
     let peers = PeerPool::default();
     let disk = DiskId(7);
-    let line = peers.link(&address(&old), ConnectionKind::Service);
+    let link = peers.link(&address(&old), ConnectionKind::Service);
     peers.override_address(disk, &address(&new));
+
     let peer = tokio::spawn(async move {
         for (listener, answer) in [(new, 1), (old, 2)] {
-            let mut wire = accepted(&listener).await;
+            let mut connection = accepted(&listener).await;
             drop(listener);
-            question(&mut wire).await;
-            wire.send_response(number(answer)).await.expect("answered");
+            question(&mut connection).await;
+            connection.send_response(number(answer)).await.expect("answered");
         }
     });
+
     let call_peer = async || {
         let envelope = Envelope { disk: Some(disk), ..envelope() };
-        line.call::<_, u64>(RpcKind::ReadIndex, envelope, &ReadIndexRequest, SOON).await
+        link.call::<_, u64>(RpcKind::ReadIndex, envelope, &ReadIndexRequest, SOON).await
     };
     assert_eq!(call_peer().await.expect("at the new address"), 1);
-    line.clear_idle();
+
+    link.clear_idle();
     assert!(call_peer().await.is_err(), "nobody is there any more");
     assert_eq!(call_peer().await.expect("at the old one"), 2);
     peer.await.expect("no panic");

@@ -150,18 +150,18 @@ impl JournalFixture {
 #[test]
 fn journal_matches_model_across_restarts() {
     for seed in 0..40 {
-        let mut stage = JournalFixture::new(seed);
-        let mut journal = stage.open().expect("opens");
+        let mut fixture = JournalFixture::new(seed);
+        let mut journal = fixture.open().expect("opens");
         let mut model = Model::default();
         for _ in 0..120 {
-            journal.write(model.change(&mut stage.rng)).expect("writes");
-            if stage.rng.random_bool(0.1) {
+            journal.write(model.change(&mut fixture.rng)).expect("writes");
+            if fixture.rng.random_bool(0.1) {
                 drop(journal);
-                journal = stage.open().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+                journal = fixture.open().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             }
             assert_eq!(Model::of(&journal), model, "seed {seed}");
         }
-        assert!(stage.files().len() < 40, "seed {seed}: files are written over");
+        assert!(fixture.files().len() < 40, "seed {seed}: files are written over");
     }
 }
 
@@ -170,20 +170,21 @@ fn journal_matches_model_across_restarts() {
 #[test]
 fn torn_write_is_atomic() {
     for seed in 0..400 {
-        let mut stage = JournalFixture::new(seed);
+        let mut fixture = JournalFixture::new(seed);
         let mut model = Model::default();
         let mut torn = Model::default();
         for _ in 0..12 {
-            let mut journal = stage.open().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-            while stage.crashes_after(4, || journal.sync_recovered()) {
+            let mut journal = fixture.open().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            while fixture.crashes_after(4, || journal.sync_recovered()) {
                 drop(journal);
-                journal = stage.open().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+                journal = fixture.open().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             }
             let left = Model::of(&journal);
             assert!(left == model || left == torn, "seed {seed}: {left:?} is neither {model:?} nor {torn:?}");
-            (model, torn) = (left.clone(), left);
-            let mut rng = StdRng::seed_from_u64(stage.rng.random());
-            while !stage.crashes_after(12, || journal.write(torn.change(&mut rng))) {
+            model = left.clone();
+            torn = left;
+            let mut rng = StdRng::seed_from_u64(fixture.rng.random());
+            while !fixture.crashes_after(12, || journal.write(torn.change(&mut rng))) {
                 model = torn.clone();
             }
         }
@@ -194,19 +195,21 @@ fn torn_write_is_atomic() {
 fn corruption_that_loses_data_is_rejected() {
     let mut refused = 0;
     for seed in 0..150 {
-        let mut stage = JournalFixture::new(seed);
-        let mut model = stage.written(40);
-        let journal = stage.open().expect("opens");
-        journal.write(model.change(&mut stage.rng)).expect("writes");
+        let mut fixture = JournalFixture::new(seed);
+        let mut model = fixture.written(40);
+        let journal = fixture.open().expect("opens");
+        journal.write(model.change(&mut fixture.rng)).expect("writes");
         drop(journal);
-        let files = stage.files();
-        let path = &files[stage.rng.random_range(0..files.len())];
+
+        let files = fixture.files();
+        let path = &files[fixture.rng.random_range(0..files.len())];
         let mut bytes = fs::read(path).expect("reads");
         let end = bytes.iter().rposition(|byte| *byte != 0).expect("it was written");
-        let at = stage.rng.random_range(0..=end);
-        bytes[at] ^= 1 << stage.rng.random_range(0..8);
+        let at = fixture.rng.random_range(0..=end);
+        bytes[at] ^= 1 << fixture.rng.random_range(0..8);
         fs::write(path, &bytes).expect("writes");
-        match stage.open() {
+
+        match fixture.open() {
             Ok(journal) => assert_eq!(Model::of(&journal), model, "seed {seed}: byte {at} of {}", path.display()),
             Err(StorageError::Corrupt { .. } | StorageError::NewerFormat { .. }) => {
                 refused += 1;
@@ -215,6 +218,7 @@ fn corruption_that_loses_data_is_rejected() {
             Err(error) => panic!("seed {seed}: {error}"),
         }
     }
+
     assert!(refused > 20, "only {refused} flips met what is in use");
 }
 
@@ -229,28 +233,28 @@ fn logged(act: impl FnOnce()) -> String {
 #[test]
 fn corrupt_last_frame_is_rejected() {
     for seed in 0..100 {
-        let mut stage = JournalFixture::new(seed);
-        let writes = stage.rng.random_range(1..40);
-        let model = stage.written(writes);
+        let mut fixture = JournalFixture::new(seed);
+        let writes = fixture.rng.random_range(1..40);
+        let model = fixture.written(writes);
         // Half of the damage hits the header.
-        let position = stage.rng.random_range(0..if seed % 2 == 0 { 56 } else { 3 * BLOCK as u64 });
-        let byte = LastFrameByte::find(stage.directory.path(), position);
+        let position = fixture.rng.random_range(0..if seed % 2 == 0 { 56 } else { 3 * BLOCK as u64 });
+        let byte = LastFrameByte::find(fixture.directory.path(), position);
         byte.invert();
-        let error = stage.open().err().unwrap_or_else(|| panic!("seed {seed}: the frame was dropped"));
+        let error = fixture.open().err().unwrap_or_else(|| panic!("seed {seed}: the frame was dropped"));
         assert!(matches!(error, StorageError::Corrupt { .. } | StorageError::NewerFormat { .. }), "{error}");
         byte.invert();
-        assert_eq!(Model::of(&stage.open().expect("opens")), model, "seed {seed}");
+        assert_eq!(Model::of(&fixture.open().expect("opens")), model, "seed {seed}");
     }
 }
 
 #[test]
 fn torn_last_frame_is_reported_but_stale_data_is_not() {
     for seed in 0..60 {
-        let mut stage = JournalFixture::new(seed);
-        let model = stage.written(40);
-        assert_eq!(logged(|| drop(stage.open().expect("opens"))), "", "seed {seed}");
-        lose_power(stage.directory.path(), stage.rng.random_range(1..12) * SECTOR);
-        let log = logged(|| assert_eq!(Model::of(&stage.open().expect("opens")), model, "seed {seed}"));
+        let mut fixture = JournalFixture::new(seed);
+        let model = fixture.written(40);
+        assert_eq!(logged(|| drop(fixture.open().expect("opens"))), "", "seed {seed}");
+        lose_power(fixture.directory.path(), fixture.rng.random_range(1..12) * SECTOR);
+        let log = logged(|| assert_eq!(Model::of(&fixture.open().expect("opens")), model, "seed {seed}"));
         assert!(log.contains("the last log record, which is incomplete"), "seed {seed}: {log}");
     }
 }
@@ -259,24 +263,24 @@ fn torn_last_frame_is_reported_but_stale_data_is_not() {
 fn unsynced_note_survives_crashes_and_after_a_sync_power_failures() {
     const NOTE: MetadataKey = MetadataKey(9);
     for seed in 0..40 {
-        let mut stage = JournalFixture::new(seed);
-        let mut model = stage.written(3);
+        let mut fixture = JournalFixture::new(seed);
+        let mut model = fixture.written(3);
         let mut newest = None;
         for value in 0..60 {
-            let journal = stage.open().expect("opens");
+            let journal = fixture.open().expect("opens");
             assert_eq!(journal.metadata(NOTE), newest, "seed {seed}");
             journal.sync_recovered().expect("syncs");
             let synced = newest.replace(vec![value]);
             journal.set_unsynced_metadata(NOTE, vec![value]).expect("writes");
-            let next = stage.rng.random_range(0..3);
+            let next = fixture.rng.random_range(0..3);
             match next {
-                0 => journal.write(model.change(&mut stage.rng)).expect("writes"),
+                0 => journal.write(model.change(&mut fixture.rng)).expect("writes"),
                 1 => journal.sync_metadata().expect("syncs"),
                 _ => {}
             }
             drop(journal);
-            if stage.rng.random() {
-                lose_power(stage.directory.path(), 0);
+            if fixture.rng.random() {
+                lose_power(fixture.directory.path(), 0);
                 newest = if next < 2 { newest } else { synced };
             }
         }
@@ -287,23 +291,23 @@ fn unsynced_note_survives_crashes_and_after_a_sync_power_failures() {
 /// continued.
 #[test]
 fn corrupt_start_is_rejected_even_if_unreferenced() {
-    let stage = JournalFixture::new(1);
+    let fixture = JournalFixture::new(1);
     let write = |journal: &Journal, number| {
         let mut frame = Frame::default();
         frame.record(number, |bytes| bytes.push(7));
         journal.write(frame)
     };
-    let journal = stage.open().expect("opens");
+    let journal = fixture.open().expect("opens");
     // Together with the first frame, these records fill the first file.
     (0..SEGMENT_BYTES / BLOCK as u64 - 1).for_each(|number| write(&journal, number).expect("writes"));
     CRASH.set(Some((1, StdRng::seed_from_u64(1))));
     write(&journal, 7).expect_err("the power fails in the second write, after the beginning of the next file");
     CRASH.set(None);
     drop(journal);
-    write(&stage.open().expect("opens"), 7).expect("writes");
-    let newest = File::options().write(true).open(&stage.files()[1]).expect("opens");
+    write(&fixture.open().expect("opens"), 7).expect("writes");
+    let newest = File::options().write(true).open(&fixture.files()[1]).expect("opens");
     newest.write_all_at(&[0xff], 30).expect("writes");
-    let error = stage.open().err().expect("a record is missing");
+    let error = fixture.open().err().expect("a record is missing");
     assert!(matches!(error, StorageError::Corrupt { .. }), "{error}");
 }
 
@@ -312,14 +316,14 @@ fn corrupt_start_is_rejected_even_if_unreferenced() {
 fn truncated_file_is_rejected_unless_no_data_is_lost() {
     let mut refused = 0;
     for seed in 0..100 {
-        let mut stage = JournalFixture::new(seed);
-        let model = stage.written(40);
-        let files = stage.files();
-        let file = File::options().write(true).open(&files[stage.rng.random_range(0..files.len())]).expect("opens");
+        let mut fixture = JournalFixture::new(seed);
+        let model = fixture.written(40);
+        let files = fixture.files();
+        let file = File::options().write(true).open(&files[fixture.rng.random_range(0..files.len())]).expect("opens");
         // Truncation cannot be detected if the file was never longer than its first frame.
         let bytes = file.metadata().expect("there").len();
-        file.set_len(stage.rng.random_range(2 * BLOCK as u64..=bytes)).expect("cut");
-        match stage.open() {
+        file.set_len(fixture.rng.random_range(2 * BLOCK as u64..=bytes)).expect("cut");
+        match fixture.open() {
             Ok(journal) => assert_eq!(Model::of(&journal), model, "seed {seed}"),
             Err(StorageError::Corrupt { .. }) => refused += 1,
             Err(error) => panic!("seed {seed}: {error}"),
@@ -331,11 +335,11 @@ fn truncated_file_is_rejected_unless_no_data_is_lost() {
 #[test]
 fn missing_file_is_rejected() {
     for seed in 0..60 {
-        let mut stage = JournalFixture::new(seed);
-        let model = stage.written(40);
-        let files = stage.files();
-        fs::remove_file(&files[stage.rng.random_range(0..files.len())]).expect("removed");
-        if let Ok(journal) = stage.open() {
+        let mut fixture = JournalFixture::new(seed);
+        let model = fixture.written(40);
+        let files = fixture.files();
+        fs::remove_file(&files[fixture.rng.random_range(0..files.len())]).expect("removed");
+        if let Ok(journal) = fixture.open() {
             assert_eq!(Model::of(&journal), model, "seed {seed}: only what is not needed may be missing");
         }
     }
@@ -343,10 +347,10 @@ fn missing_file_is_rejected() {
 
 #[test]
 fn rocksdb_log_is_rejected_as_older_format() {
-    let stage = JournalFixture::new(1);
-    fs::write(stage.directory.path().join("CURRENT"), "MANIFEST-000004").expect("writes");
-    fs::write(stage.directory.path().join("000005.log"), [7; 9000]).expect("writes");
-    let error = stage.open().err().expect("not of this version");
+    let fixture = JournalFixture::new(1);
+    fs::write(fixture.directory.path().join("CURRENT"), "MANIFEST-000004").expect("writes");
+    fs::write(fixture.directory.path().join("000005.log"), [7; 9000]).expect("writes");
+    let error = fixture.open().err().expect("not of this version");
     assert!(matches!(error, StorageError::OlderFormat { .. }), "{error}");
 }
 
@@ -380,18 +384,18 @@ fn version_1_frame_decodes() {
 
 #[test]
 fn log_is_rejected_as_newer_format() {
-    let mut stage = JournalFixture::new(1);
-    stage.written(3);
-    let path = &stage.files()[0];
+    let mut fixture = JournalFixture::new(1);
+    fixture.written(3);
+    let path = &fixture.files()[0];
     File::options().write(true).open(path).and_then(|file| file.write_all_at(&[9], 4)).expect("writes");
-    let error = stage.open().err().expect("not of this version");
+    let error = fixture.open().err().expect("not of this version");
     assert!(matches!(error, StorageError::NewerFormat { .. }), "{error}");
 }
 
 #[test]
 fn oversized_frame_gets_dedicated_file() {
-    let stage = JournalFixture::new(1);
-    let journal = stage.open().expect("opens");
+    let fixture = JournalFixture::new(1);
+    let journal = fixture.open().expect("opens");
     let large = 3 * SEGMENT_BYTES as usize;
     for number in 0..3 {
         let mut frame = Frame::default();
@@ -399,15 +403,15 @@ fn oversized_frame_gets_dedicated_file() {
         journal.write(frame).expect("writes");
     }
     drop(journal);
-    let records = Model::of(&stage.open().expect("opens")).records;
+    let records = Model::of(&fixture.open().expect("opens")).records;
     assert_eq!(records.into_values().collect::<Vec<_>>(), vec![(7, large); 3]);
 }
 
 /// A slow reader can still be active when its records are released and files are reused.
 #[test]
 fn file_being_read_is_not_overwritten() {
-    let stage = JournalFixture::new(1);
-    let journal = stage.open().expect("opens");
+    let fixture = JournalFixture::new(1);
+    let journal = fixture.open().expect("opens");
     let write = |number: u64, released: u64| {
         let mut frame = Frame::default();
         frame.record(number, |bytes| bytes.extend_from_slice(&number.to_le_bytes()));

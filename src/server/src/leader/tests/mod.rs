@@ -519,6 +519,7 @@ async fn failure_is_notified_when_submitter_cannot_run_commands() {
     fixture.queue.apply(Command::Token(create));
     fixture.queue.apply(Command::AuthMode(AuthMode::Require));
     fixture.queue.apply(Command::PolicyAndFailureCommand(PolicyChange::default(), Some("mail ops".into())));
+
     let failing = |kind: &str| {
         let op = OpSpec::new(kind, Payload::Args(Json(r#"{"shell":"true","run_as":"etl"}"#.into())));
         let policy = RunPolicy { on_failure: FailureRule::BuryAndRun("mail ci".into()), ..RunPolicy::for_ops(1) };
@@ -528,6 +529,7 @@ async fn failure_is_notified_when_submitter_cannot_run_commands() {
     fixture.queue.apply(Command::Submit { jobs: vec![failing("render"), failing(KIND_EXEC_AS)], atomic: false });
     fail(&fixture.queue, vec![JobId(1), JobId(2)], None);
     poll(|| fixture.queue.with_state(|state, _| state.notices().is_empty()), "the failures are told").await;
+
     let notification_of = |id: u64| {
         let row = fixture.queue.with_state(|_, rows| rows.get(&RowKey::Spec(JobId(id))));
         let (spec, _) = row.and_then(Row::into_spec).expect("a job tells of it");
@@ -541,6 +543,7 @@ async fn failure_is_notified_when_submitter_cannot_run_commands() {
         [(default, false, false), (own, true, true)],
         "and as the user of the failed command"
     );
+
     fixture.duties.stop().await;
 }
 

@@ -382,22 +382,25 @@ mod tests {
         assert_eq!(healthy.level, HealthLevel::Ok);
         assert!(healthy.problems.is_empty(), "{:?}", healthy.problems);
         assert_eq!(healthy.text, "All is well. Node 1 is the leader and the only member.");
+
         queue.submit(json!({ "kind": "x", "queue": "mail" }));
         let on_hold = queue.submit(json!({ "kind": "x" }));
         queue.apply(Command::Bury { ids: vec![on_hold], reason: None });
         assert_eq!(codes(&health(&queue)), [""; 0], "whoever has put a job aside knows of it");
+
         queue.submit(json!({ "kind": "x" }));
         let claimed = queue.claim(&json!({ "worker": { "id": "w" }, "queues": ["default"] }));
         queue.finish(&claimed[0], &json!({ "outcome": "failure", "fail_reason": "exit_nonzero" }));
         queue.apply(Command::Pause { queue: Some("mail".into()), paused: true });
         queue.apply(Command::Drain { drained: true, reason: Some("the disks move".into()) });
-        let ill = health(&queue);
-        assert_eq!(codes(&ill), ["closed", "queue_paused", "buried"]);
-        assert_eq!(ill.problems[2].text, "1 job failed. Retry or cancel it.");
-        assert_eq!(ill.level, HealthLevel::Critical);
-        assert_eq!(ill.text, "New jobs are rejected because test drained the cluster: the disks move.");
-        assert_eq!(ill.problems[1].queue.as_deref(), Some("mail"));
-        assert_eq!(ill.problems[1].level, HealthLevel::Warning);
+
+        let unhealthy = health(&queue);
+        assert_eq!(codes(&unhealthy), ["closed", "queue_paused", "buried"]);
+        assert_eq!(unhealthy.problems[2].text, "1 job failed. Retry or cancel it.");
+        assert_eq!(unhealthy.level, HealthLevel::Critical);
+        assert_eq!(unhealthy.text, "New jobs are rejected because test drained the cluster: the disks move.");
+        assert_eq!(unhealthy.problems[1].queue.as_deref(), Some("mail"));
+        assert_eq!(unhealthy.problems[1].level, HealthLevel::Warning);
     }
 
     #[test]

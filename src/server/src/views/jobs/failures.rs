@@ -160,9 +160,11 @@ impl FailureGrouper<'_> {
     /// Adds the newest failures. Returns the newest ID that was not examined, if the scan stopped early.
     fn scan_newest(&mut self, view: &StateView) -> Option<JobId> {
         let mut start = IdCursor::Before(JobId(u64::MAX));
+        // The deadline applies only from the second page on, so that every scan makes progress.
         let mut until = None;
         let deadline = Instant::now() + SCAN_TIME_MAX;
         let is_late = |until: Option<Instant>| until.is_some_and(|until| Instant::now() >= until);
+
         loop {
             let page = self.query.selection.page(view, start, CHUNK, &[]);
             for parts in page.jobs {
@@ -171,11 +173,13 @@ impl FailureGrouper<'_> {
                 }
                 self.add(&*page.rows, parts);
             }
+
             let last = page.next?;
             if is_late(until) {
                 return Some(JobId(last.0.saturating_sub(1)));
             }
-            (start, until) = (start.advanced_past(last), Some(deadline));
+            start = start.advanced_past(last);
+            until = Some(deadline);
         }
     }
 

@@ -109,17 +109,18 @@ impl ListRequest {
         text: impl Fn(&C) -> String,
     ) -> AtIndex<JobList> {
         let mut bytes = 0;
-        let mut fit = page.jobs.len();
+        let mut fitting_count = page.jobs.len();
         for (at, parts) in page.jobs.iter_mut().enumerate() {
             self.selection.redaction.load_and_redact(&*page.rows, parts, &self.fields);
             bytes += serde_json::to_vec(&parts.select(&self.fields)).map_or(0, |json| json.len());
-            if bytes > BYTES_MAX && at + 1 < fit {
-                fit = at + 1;
+            if bytes > BYTES_MAX && at + 1 < fitting_count {
+                fitting_count = at + 1;
                 break;
             }
         }
-        if fit < page.jobs.len() {
-            page.jobs.truncate(fit);
+
+        if fitting_count < page.jobs.len() {
+            page.jobs.truncate(fitting_count);
             page.next = page.jobs.last().map(cursor);
         }
         let jobs = page.jobs.into_iter().map(|parts| self.project(parts)).collect();

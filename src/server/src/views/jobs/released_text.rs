@@ -38,6 +38,7 @@ pub fn why(parts: &JobParts, obstacles: &[Obstacle]) -> Vec<String> {
         }
         Status::Blocked | Status::Reserved | Status::Running | Status::Canceling => held_by,
     };
+
     if lines.is_empty() {
         lines.push(explain_status(status).to_owned());
     }
@@ -137,6 +138,7 @@ pub(super) fn describe_attempt(attempt: &Attempt) -> String {
     if reason == RESOURCES_IMPOSSIBLE {
         return format!("it was not run: no known worker had what it needs ({reason})");
     }
+
     let error = match reason {
         "time" => Some("it was stopped at its time limit"),
         "killed" => Some("somebody canceled it while it ran"),
@@ -145,6 +147,7 @@ pub(super) fn describe_attempt(attempt: &Attempt) -> String {
         }
         _ => attempt.error.as_deref(),
     };
+
     let description = match (error, code) {
         (Some(error), Some(code)) => format!("{error} ({reason}, {code})"),
         (Some(error), None) => format!("{error} ({reason})"),

@@ -159,6 +159,7 @@ impl<'a> PageBuilder<'a> {
             if step_position != position || index >= step.children {
                 return false;
             }
+
             let bytes = step.name.len() as u64 + outcome.as_ref().map_or(0, |outcome| outcome.bytes());
             if !self.budget.try_add(bytes) {
                 next = Some(index);

@@ -116,7 +116,8 @@ impl WorkflowSummarizer<'_> {
 
         let without_outcome = children.iter_mut().filter(|child| child.status.is_none());
         self.for_each_visible(without_outcome.collect(), |child, _, parts| {
-            (child.status, child.suspended) = (Some(parts.job.status().into()), parts.job.wait.suspension);
+            child.status = Some(parts.job.status().into());
+            child.suspended = parts.job.wait.suspension;
             child.state = Some(parts.job.state().into());
         });
 

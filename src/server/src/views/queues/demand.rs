@@ -45,15 +45,18 @@ mod tests {
         let needs = json!({ "cores": 1.5, "ram_mb": 100, "time_s": 60 });
         let spec = json!({ "kind": "x", "queue": "a", "limits": ["db:2"], "needs": needs });
         queue.submit_all(&vec![spec; 4]);
+
         let demand_json = |queue: &TestQueue, wanted: &DemandFilter| {
             serde_json::to_value(demand(queue.state(), wanted, None)).expect("an answer is JSON")
         };
         let needs = json!({ "cores": 2, "ram_mb": 1024, "disk_mb": 0, "time_s": 1800 });
         let expected = json!([{ "queue": "a", "limits": ["db"], "needs": needs, "jobs": 2, "work_s": 120 }]);
         assert_eq!(demand_json(&queue, &DemandFilter::default()), json!({ "demand": expected }));
+
         let exact = DemandFilter { precision: DemandPrecision::Exact, ..DemandFilter::default() };
         let needs = json!({ "cores": 1.5, "ram_mb": 100, "disk_mb": 0, "time_s": 60 });
         assert_eq!(demand_json(&queue, &exact)["demand"][0]["needs"], needs);
+
         queue.claim(&json!({ "worker": { "id": "raftq-1-c1-7" }, "queues": ["a"] }));
         let own = DemandFilter {
             queues: Some(vec!["a".into(), "b".into()]),
@@ -61,9 +64,10 @@ mod tests {
             workers: Some("raftq-1-".to_owned()),
             ..DemandFilter::default()
         };
-        let answer = demand_json(&queue, &own);
-        assert_eq!(answer["demand"][0]["jobs"], json!(1));
-        assert_eq!(answer["busy_workers"], json!(["raftq-1-c1-7"]));
+        let response = demand_json(&queue, &own);
+        assert_eq!(response["demand"][0]["jobs"], json!(1));
+        assert_eq!(response["busy_workers"], json!(["raftq-1-c1-7"]));
+
         let others =
             DemandFilter { kinds: Some(vec!["exec".into()]), workers: Some("y".to_owned()), ..DemandFilter::default() };
         assert_eq!(demand_json(&queue, &others), json!({ "demand": [], "busy_workers": [] }));

@@ -41,6 +41,7 @@ async fn output(program: &str, arguments: &[String], input: &str) -> io::Result<
     }
     // SAFETY: prctl is a system call, and allocates nothing.
     unsafe { command.pre_exec(kill_on_parent_exit) };
+
     let mut child = command.spawn()?;
     let mut stdin = child.stdin.take().expect("it is a pipe");
     let write = async move {

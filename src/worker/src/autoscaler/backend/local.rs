@@ -61,11 +61,13 @@ pub async fn submit(launch: &WorkerTemplate, size: WorkerSize, count: u64) -> Re
         cores = cores.saturating_sub(entry.size.cores);
         ram_mb = ram_mb.saturating_sub(entry.size.ram_mb);
     }
+
     let fitting = count.min(cores / size.cores.max(1)).min(ram_mb / size.ram_mb.max(1));
     if size.gpus == 0 {
         (0..fitting).try_for_each(|_| start(launch, size, &[]))?;
         return Ok(fitting);
     }
+
     let free_gpus = unassigned_gpus(launch).await;
     let assignments: Vec<&[String]> = free_gpus.chunks_exact(size.gpus as usize).take(fitting as usize).collect();
     assignments.iter().try_for_each(|gpus| start(launch, size, gpus))?;

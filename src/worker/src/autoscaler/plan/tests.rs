@@ -136,9 +136,10 @@ proptest! {
         let mut wanted: Vec<SizeDemand> = (1..).map(size).zip(wishes).map(wish).collect();
         // Priority is independent of size.
         wanted.reverse();
-        let count = |current: &BTreeMap<WorkerSize, WorkerCounts>| -> u64 { current.values().map(|it| it.waiting + it.running).sum() };
-        let waiting = |current: &BTreeMap<WorkerSize, WorkerCounts>| -> u64 { current.values().map(|it| it.waiting).sum() };
+        let count = |current: &BTreeMap<WorkerSize, WorkerCounts>| -> u64 { current.values().map(|counts| counts.waiting + counts.running).sum() };
+        let waiting = |current: &BTreeMap<WorkerSize, WorkerCounts>| -> u64 { current.values().map(|counts| counts.waiting).sum() };
         let mut before = BTreeMap::new();
+
         // Two rounds confirm the surplus, the third submits into the freed capacity, and then the plan is stable.
         for round in 0..5 {
             let all = count(&current);
@@ -149,6 +150,7 @@ proptest! {
             prop_assert!(new == 0 || waited + new <= max_waiting, "{waited} and {new} of {max_waiting}");
             prop_assert!(round > 0 || plan.withdraw.is_empty(), "withdrawn in the first round");
             prop_assert!(round < 4 || (new == 0 && plan.withdraw.is_empty()), "no rest: {plan:?}");
+
             for (size, count) in &plan.withdraw {
                 let waits = &mut current.get_mut(size).expect("it exists").waiting;
                 prop_assert!(count <= waits, "more than wait");

@@ -243,11 +243,13 @@ fn rejected_request_drops_only_faulty_call() {
     let mut table = running(&[1, 2, 3, 4]);
     (1..=4).for_each(|lease| table.touch(LeaseId(lease), touch));
     table.take_request();
+
     let named = LeaseRejection { code: "invalid".into(), field: Some("items[1].lease".into()), message: "?".into() };
     assert_eq!(table.handle_rejection(&named), []);
     assert_eq!(leases(&table.take_request()), [1, 3, 4]);
+
     let unnamed = LeaseRejection { field: None, ..named };
-    let mut taken = Vec::new();
+    let mut accepted = Vec::new();
     let mut requests = 0;
     table.handle_no_response();
     while table.has_pending_calls() {
@@ -257,10 +259,11 @@ fn rejected_request_drops_only_faulty_call() {
             drop(table.handle_rejection(&unnamed));
         } else {
             table.handle_response(&vec![OK; sent.len()], &[]);
-            taken.extend(sent);
+            accepted.extend(sent);
         }
     }
-    assert_eq!(taken, vec![1, 4]);
+
+    assert_eq!(accepted, vec![1, 4]);
     assert_eq!(table.running().count(), 4);
     assert!(requests < 8, "{requests} requests");
 }

@@ -153,10 +153,12 @@ impl Run {
         }
         let names: Vec<_> = changes.steps.iter().map(|step| Arc::clone(&step.name)).collect();
         self.history.apply(changes);
+
         for name in names {
             let Some(stored) = self.history.get(&name).filter(|_| self.used_names.contains(&name)) else { continue };
             let Some(order) = stored.record.order else { continue };
             self.reached.insert(Arc::clone(&name));
+
             let phase = self.open.get(&name).map(|step| &step.phase);
             if matches!(phase, Some(Phase::Queued | Phase::Committing | Phase::Waiting)) {
                 let outcome = stored.outcome();

@@ -309,6 +309,7 @@ impl Run {
             let has_steps_left = !self.queued.is_empty() || self.catch_up.is_holding();
             call.resume = must_leave && (self.is_recalled || has_steps_left || other_work != OtherWork::Absent);
         }
+
         self.idleness.warning = match other_work {
             OtherWork::Pending if !call.resume => Some(PENDING_WORK_WARNING),
             OtherWork::Hidden if !call.resume => Some(HIDDEN_WORK_WARNING),

@@ -98,6 +98,7 @@ fn slots(calendar: &Calendar, request: BackfillRequest, now: WallMs) -> Result<V
     if request.from > request.to {
         return Err(ApiError::invalid("from", "expected a time before the end of the range"));
     }
+
     let first = calendar.next_after(WallMs(request.from.saturating_sub(1)));
     let in_range = successors(first, |slot| calendar.next_after(*slot)).take_while(|slot| slot.0 <= request.to);
     let slots: Vec<WallMs> = in_range.take(BACKFILL_RUNS_MAX + 1).collect();
@@ -105,6 +106,7 @@ fn slots(calendar: &Calendar, request: BackfillRequest, now: WallMs) -> Result<V
         let message = format!("the range has more than {BACKFILL_RUNS_MAX} runs; backfill several shorter ranges");
         return Err(ApiError::invalid("from", &message));
     }
+
     match slots.iter().find(|slot| **slot > now) {
         Some(slot) => {
             let message = format!("the run of {} is not due yet; end the range earlier", calendar.format_slot(*slot));

@@ -64,6 +64,7 @@ fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> Jso
         Some(_) => call.http.observe(&call.context, &call.principal, "queue"),
         None => {}
     }
+
     let mut schedule = found.describe(&call.http.history);
     if let Some(queue) = found.long_command_queue() {
         let pool = view.with_state(|reading| reading.state().pool().clone());
@@ -71,6 +72,7 @@ fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> Jso
         schedule.notes.extend(long_commands::warning(&queue, &pool, members).map(Into::into));
     }
     schedule.notes.extend(clock_skew::skew_warning(&call.http.node.status()).map(Into::into));
+
     schedule.spec = found.spec(&call.redaction(), is_whole).map(Box::new);
     schedule.application = found.application;
     add_recent_runs(view, &mut schedule, 1);

@@ -24,16 +24,19 @@ use crate::http::{
 pub async fn cancel(JobPath(id): JobPath, WithBody(call, request): WithBody<CancelRequest>) -> JsonResult<JobAnswer> {
     let how = request.how()?;
     call.leader_only().await?;
+
     let command = Command::Cancel { ids: vec![id], how, reason: request.reason };
     let cascade = Cascade::predict(&call, &command).await?;
     let command = if cascade.is_stored { cascade.chunk(command, vec![id], Vec::new(), None) } else { command };
     let committed = call.propose(command).await?;
+
     // A retry gets the response to the first attempt, which may have had either form.
     let (ids, results) = match committed.answer {
         CommandResponse::Jobs(results) => (vec![id], results),
         CommandResponse::Chunk { ids, results, .. } => (ids, results),
         _ => return Err(ApiError::unexpected_result()),
     };
+
     let mut response = single_result(&call, results.clone()).await?;
     response.dependents = cascade.confirm(&call, &ids, &results).await;
     Ok(JsonResponse::json(&response).at_index(committed.index))

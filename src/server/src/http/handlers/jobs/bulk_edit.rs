@@ -69,7 +69,8 @@ pub async fn edit_jobs(
             if matches!(result, Err(Refusal::Changed { .. })) && edit.round < ROUNDS_MAX {
                 pending.push_back(PendingEdit { round: edit.round + 1, ..edit });
             }
-            (outcome.index, outcome.results[edit.position]) = (outcome.index.max(index), result);
+            outcome.index = outcome.index.max(index);
+            outcome.results[edit.position] = result;
         }
     }
     Ok(outcome)

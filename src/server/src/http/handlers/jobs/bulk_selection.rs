@@ -172,7 +172,8 @@ impl BulkSelection {
             let next_chunk = self.page(call, cursor.advanced_to(boundary), capacity.min(CHUNK_MAX)).await?;
             chunk.chosen.extend(next_chunk.chosen);
             chunk.chain_starts.extend(next_chunk.chain_starts);
-            (chunk.index, chunk.next) = (next_chunk.index, next_chunk.next);
+            chunk.index = next_chunk.index;
+            chunk.next = next_chunk.next;
         }
         Ok(chunk)
     }

@@ -56,6 +56,7 @@ async fn store_chunk(job: JobId, stream: Stream, params: UploadQuery, call: ApiR
             ErrorBody::new(ErrorCode::Invalid.as_str(), "no stream is as long as that").with("field", "from"),
         ));
     }
+
     let chunk = UploadChunk { run, stream, from, skip, last, bytes: call.body.clone() };
     let outputs = call.http.node.outputs();
     let next =

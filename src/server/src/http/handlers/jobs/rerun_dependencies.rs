@@ -106,6 +106,7 @@ impl RerunSet {
             if first_positions[id] != at {
                 order.push(at);
             }
+
             // The search keeps its own stack, because a chain can have thousands of jobs.
             let mut path = Vec::from_iter(visited.insert(*id).then(|| (*id, self.dependencies(*id))));
             while let Some((current, dependencies)) = path.last_mut() {
@@ -150,6 +151,7 @@ impl RerunSet {
                 JobRef::Group(_) => member_statuses(depends.accept).filter(|_| can_list_all),
                 _ => Some(depends.accept),
             };
+
             match accept {
                 _ if self.targets(id, &depends.on).next().is_none() => {
                     translated.extend(retain(depends));

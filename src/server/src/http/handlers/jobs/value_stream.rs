@@ -56,6 +56,7 @@ pub async fn read(
     let accepted = call.headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let wants_events = accepted.is_some_and(|accepted| accepted.contains(EVENT_STREAM));
     call.release_read_buffer();
+
     // The first read has the requested consistency. Later reads follow the entries that this node applies.
     let index = call.view().await?.min_index();
     let mut reader = StreamReader { call, job, after, limit, index };
@@ -64,6 +65,7 @@ pub async fn read(
         let first = reader.next_page(Instant::now()).await?;
         return Ok(reader.into_events(first));
     }
+
     let page = reader.next_page(until).await?;
     Ok(JsonResponse::json(&page).at_index(reader.index).into_response())
 }
@@ -131,6 +133,7 @@ fn encode_events(page: &StreamPage) -> Bytes {
         let data = serde_json::to_string(event).expect("plain JSON").replace(['\n', '\r'], " ");
         let _ = write!(text, "id: {}\nevent: {}\ndata: {data}\n\n", event.id, event.kind);
     }
+
     if page.done {
         let mut end = json!({ "type": "done", "status": page.status, "state": page.state });
         if let Some(successor) = page.successor {
@@ -138,6 +141,7 @@ fn encode_events(page: &StreamPage) -> Bytes {
         }
         let _ = write!(text, "event: done\ndata: {end}\n\n");
     }
+
     if text.is_empty() {
         text.push_str(": waiting\n\n");
     }

@@ -84,6 +84,7 @@ impl JobSelector {
         if self.is_out_of_scope() {
             return Vec::new();
         }
+
         let ids_of = |listing| match start {
             IdCursor::After(id) => state.ids(listing, id, count_max),
             IdCursor::Before(id) => state.ids_before(listing, id, count_max),
@@ -98,6 +99,7 @@ impl JobSelector {
             let live = Status::ALL.into_iter().filter(|status| !status.is_final() && self.includes_status(*status));
             live.flat_map(|status| ids_of(LiveJobFilter { queue, status: Some(status) })).collect()
         };
+
         ids.sort_unstable_by_key(|id| start.rank(*id));
         ids.truncate(count_max);
         ids
@@ -132,6 +134,7 @@ impl JobSelector {
             if fits {
                 jobs.push(read::from_finished_row(ended));
             }
+
             let should_continue = (jobs.len() < count_max || self.requires_scan()) && examined < EXAMINED_MAX;
             if !should_continue {
                 reached = Some(id);
@@ -177,6 +180,7 @@ impl PageBuilder {
         let mut last = None;
         let until = Instant::now() + EXAMINE_TIME_MAX;
         let reached = self.reached.map(|id| self.start.rank(id));
+
         for (rank, mut parts) in self.jobs {
             if reached.is_some_and(|reached| rank > reached) {
                 break;
@@ -184,6 +188,7 @@ impl PageBuilder {
             if page.len() == limit || last.is_some() && Instant::now() > until {
                 return (page, last);
             }
+
             last = Some(parts.job.id);
             if fits(&mut parts) {
                 page.push(parts);

@@ -24,19 +24,20 @@ impl JobSelector {
         let fields = self.with_filter_fields(fields);
         let WithRows { index, rows, value: candidates } =
             read::query_and_pin(view, |state| self.candidates(state, after, ids_max, &fields));
-        let whole = candidates.len() < ids_max;
+        let is_last_page = candidates.len() < ids_max;
+
         let mut jobs = Vec::new();
         let mut last = None;
-        for (urgency, mut parts) in candidates {
+        for (cursor, mut parts) in candidates {
             if jobs.len() == limit {
                 return JobPage { index, rows, jobs, next: last };
             }
-            last = Some(urgency);
+            last = Some(cursor);
             if self.matches(&*rows, &mut parts) {
                 jobs.push(parts);
             }
         }
-        JobPage { index, rows, jobs, next: last.filter(|_| !whole) }
+        JobPage { index, rows, jobs, next: last.filter(|_| !is_last_page) }
     }
 
     fn candidates(

@@ -38,6 +38,7 @@ impl JobSelector {
         let Some(first) = next_live(start) else { return (Vec::new(), None) };
         // The name index also contains finished jobs, so start at the first live job.
         let start = start.advanced_past(start.id_at(start.rank(first) - 1));
+
         let candidates_max = self.candidates_max(limit);
         let mut jobs = Vec::new();
         let mut examined = 0;
@@ -49,6 +50,7 @@ impl JobSelector {
                 }
                 jobs.len() < candidates_max && examined < EXAMINED_MAX && !read_budget::is_spent()
             });
+
         (jobs, reached.filter(|id| next_live(start.advanced_past(*id)).is_some()))
     }
 

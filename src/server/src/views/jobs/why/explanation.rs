@@ -29,6 +29,7 @@ pub fn explain(rows: &dyn RowReader, parts: &JobDetails) -> Vec<String> {
     lines.extend(describe_workflow(parts));
     lines.extend(describe_waits_during_backoff(rows, job));
     lines.extend(describe_unread_signals(rows, parts));
+
     // Suspending a workflow records no attempt, so its last attempt would show an old failure that no longer matters.
     if job.lease().is_none() && !job.awaits_steps() {
         lines.extend(describe_last_attempt(parts));
@@ -36,6 +37,7 @@ pub fn explain(rows: &dyn RowReader, parts: &JobDetails) -> Vec<String> {
     if job.status().is_final() || job.wait.suspension.is_some() {
         lines.extend(history::last_reason(parts).map(|reason| format!("reason ({}): {}", reason.source, reason.text)));
     }
+
     lines.extend(next_step(rows, parts));
     if lines.is_empty() {
         lines.push(if job.status().is_final() { "the job has finished" } else { "the job is waiting" }.to_owned());
@@ -165,12 +167,14 @@ fn describe_last_attempt(parts: &JobDetails) -> Vec<String> {
         }
         Some(reason) => format!("the last attempt failed: {}", describe_failure(attempt, reason)),
     }];
+
     let stderr_line = attempt.stderr.as_deref().and_then(summary_line);
     // Standard output is shown only if there is no error message and nothing on standard error.
     let stdout_line = attempt_error_line(attempt)
         .filter(|_| stderr_line.is_none() && attempt.error.is_none() && attempt.summary.is_none());
     lines.extend(stderr_line.map(|line| format!("last line of stderr: {line}")));
     lines.extend(stdout_line.map(|line| format!("last line of stdout: {line}")));
+
     match history::output_files(parts) {
         Some(files) => lines.push(format!("the output is in {files} on {}", attempt.host)),
         None if attempt.stdout.is_some() || attempt.stderr.is_some() => {

@@ -74,6 +74,7 @@ pub fn explain_job(rows: &dyn RowReader, parts: &mut JobDetails, context: WhyCon
     parts.blocker_states.extend(buried_states);
     redaction.redact_blockers(rows, parts);
     read::load_fields(rows, parts, &[Field::Ops, Field::Reasons]);
+
     let why = released_text::why(parts, &obstacles).into_iter().chain(silence.clone()).collect();
     parts.wait_reasons.extend(obstacles.iter().map(Obstacle::to_view));
     let failure_limit = history::reached_failure_limit(parts);

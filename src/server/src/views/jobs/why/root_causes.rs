@@ -44,6 +44,7 @@ pub fn find(view: &impl Stepwise, id: JobId, redaction: &Redaction) -> RootCause
         }
         blockers.extend(stalled_children(state, current));
         blockers.retain(|blocker| state.job(*blocker).is_some_and(|job| redaction.is_job_visible(rows, job)));
+
         if blockers.is_empty() && current != id {
             roots.extend(state.job(current).map(|job| (!job.awaits_retry(), job.wait.suspension.is_none(), job.id)));
         }

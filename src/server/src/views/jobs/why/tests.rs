@@ -117,6 +117,7 @@ fn finished_job_reports_outcome_and_hint() {
     ];
     let kick = "kick it to run it again: `raftq kick ID`";
     let again = "it has ended; kick it to run it again: `raftq kick ID`";
+
     for (on_failure, report, expected) in [
         ("bury", &failure, [&failed[..], &[kick]].concat()),
         ("error", &failure, [&failed[..], &[again]].concat()),
@@ -128,6 +129,7 @@ fn finished_job_reports_outcome_and_hint() {
         let expected: Vec<String> = expected.iter().map(|text| text.replace("ID", &id.to_string())).collect();
         assert_eq!(explain_lines(&queue, id), expected);
     }
+
     let reason = || Some("not before Monday".into());
     let bury = |id| Command::Bury { ids: vec![id], reason: reason() };
     let cancel = |id| Command::Cancel { ids: vec![id], how: CancelHow::Waiting, reason: reason() };
