@@ -86,10 +86,12 @@ impl Engine {
             leader_term: LeaderTerm { term: 1, node: 1, incarnation: 1 },
             requests: vec![request],
         };
+
         let began = Instant::now();
         let mut applied = self.state.apply(&self.rows, Index(self.index), &entry);
         let changes = self.state.take_changes();
-        let took = began.elapsed();
+        let elapsed = began.elapsed();
+
         for id in changes.dropped_jobs {
             // The measured jobs have no other rows.
             for key in [RowKey::Ended(id), RowKey::Archived(id), RowKey::Spec(id), RowKey::Result(id, 0)] {
@@ -102,7 +104,7 @@ impl Engine {
                 None => self.rows.0.remove(&key),
             };
         }
-        (applied.answers.remove(0), took)
+        (applied.answers.remove(0), elapsed)
     }
 
     fn submit(&mut self) -> Duration {
@@ -227,9 +229,9 @@ fn lives(criterion: &mut Criterion) {
 fn retention(criterion: &mut Criterion) {
     let cases: [(&str, Life); 3] = [
         ("run", |engine| {
-            let took = engine.run_batch();
+            let elapsed = engine.run_batch();
             engine.apply_retention(Some(0));
-            took
+            elapsed
         }),
         ("delete", |engine| {
             engine.run_batch();
@@ -240,6 +242,7 @@ fn retention(criterion: &mut Criterion) {
             engine.apply_retention(None) + engine.apply_retention(Some(0))
         }),
     ];
+
     let mut engine = Engine::with_live(LIVE[0]);
     let mut group = criterion.benchmark_group("retention");
     group.sample_size(20).measurement_time(Duration::from_secs(2)).warm_up_time(Duration::from_millis(500));

@@ -68,6 +68,7 @@ fn serve(mut stream: &TcpStream, heard: &Sender<Value>) -> Option<()> {
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|length| *length > 0)?;
     let request = line.split([' ', '?']).take(2).collect::<Vec<_>>().join(" ");
+
     let mut length = 0;
     loop {
         line.clear();
@@ -78,9 +79,11 @@ fn serve(mut stream: &TcpStream, heard: &Sender<Value>) -> Option<()> {
             None => break,
         }
     }
+
     let mut body = vec![0; length];
     reader.read_exact(&mut body).ok()?;
     heard.send(serde_json::from_slice(&body).unwrap_or_default()).ok()?;
+
     let (status, answer) = answer(&request);
     let answer = answer.to_string();
     let head =

@@ -72,6 +72,7 @@ fn claims(page: &str) -> Vec<String> {
     let mut claims: Vec<String> = Vec::new();
     let mut in_code = false;
     let mut in_paragraph = false;
+
     for line in page.lines().map(str::trim) {
         let is_fence = line.starts_with("```");
         in_code ^= is_fence;

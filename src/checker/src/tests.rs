@@ -88,9 +88,10 @@ fn history_that_violates_guarantee_is_detected() {
             }),
         ),
     ];
-    for (promise, observations) in broken {
-        let found = check_guarantees(&observations).expect_err(promise);
-        assert!(found.starts_with(&format!("{promise}: ")), "{promise} was broken, and the judge says {found}");
+
+    for (guarantee, observations) in broken {
+        let found = check_guarantees(&observations).expect_err(guarantee);
+        assert!(found.starts_with(&format!("{guarantee}: ")), "{guarantee} was broken, and the judge says {found}");
     }
 }
 

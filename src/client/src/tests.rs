@@ -110,12 +110,14 @@ async fn read_request(stream: &mut TcpStream) -> Option<ReceivedRequest> {
             return None;
         }
     };
+
     let head = String::from_utf8(bytes[..head_end].to_vec()).expect("requests are text");
     let header = |name: &str| {
         head.lines()
             .find_map(|line| line.strip_prefix(name).and_then(|rest| rest.strip_prefix(": ")))
             .map(str::to_owned)
     };
+
     let length: usize = header("content-length").map_or(0, |length| length.parse().expect("a number"));
     while bytes.len() < head_end + length {
         stream.read_buf(&mut bytes).await.ok().filter(|read| *read > 0)?;

@@ -42,17 +42,19 @@ mod tests {
         let directory = TempDir::new().expect("a directory");
         let outputs = OutputStore::new(directory.path().join("output"), OutputLimits::default());
         assert_eq!(outputs.quarantine().expect("nothing to do"), None);
+
         let run = AttemptId { job: JobId(1), lease: LeaseId(1) };
         let text = || outputs.read(run, Stream::Stdout, 0, 100).expect("readable").map(|chunk| chunk.bytes);
         for (number, written) in ["the first", "second"].into_iter().enumerate() {
             outputs.put(run, Stream::Stdout, 0, written.as_bytes()).expect("kept");
             assert_eq!(text().as_deref(), Some(written.as_bytes()));
             outputs.close_attempt(run);
-            let place = outputs.root().join(format!("earlier-{}", number + 1));
-            assert_eq!(outputs.quarantine().expect("moved"), Some(place));
+            let destination = outputs.root().join(format!("earlier-{}", number + 1));
+            assert_eq!(outputs.quarantine().expect("moved"), Some(destination));
             assert_eq!(text(), None);
             assert_eq!(outputs.attempts(), []);
         }
+
         fs::rename(outputs.root().join("earlier-1/0"), outputs.root().join("0")).expect("moved back");
         assert_eq!(text().as_deref(), Some(&b"the first"[..]));
         outputs.scan(0).expect("readable");

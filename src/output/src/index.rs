@@ -103,6 +103,7 @@ impl OutputIndex {
         for lease in self.usage_of(job).into_keys().filter(|lease| !attempts.contains_key(lease)) {
             self.remove(AttemptId { job, lease });
         }
+
         for (&lease, &usage) in attempts {
             let run = AttemptId { job, lease };
             let (entry, is_due) = self.remove(run).unwrap_or_default();
@@ -113,6 +114,7 @@ impl OutputIndex {
                 self.changed.insert(job);
             }
         }
+
         if attempts.is_empty() {
             self.changed.remove(&job);
         }

@@ -121,10 +121,12 @@ fn long_stream_retains_head_and_tail() {
         outputs.put(RUN, Stream::Stdout, at, &chunk[..length as usize]).expect("kept");
         at += length;
     }
+
     let first = outputs.read(RUN, Stream::Stdout, 0, 3).expect("readable").expect("there");
     assert_eq!(&first.bytes[..], &[0, 1, 2][..]);
     assert_eq!(first.whole_to, 8 * SEGMENT_BYTES);
     assert_eq!(first.end, total);
+
     let next = outputs.read(RUN, Stream::Stdout, first.whole_to, 1).expect("readable").expect("there");
     assert_eq!(next.begins, 93 * SEGMENT_BYTES);
     assert_eq!(next.whole_to, total);

@@ -265,12 +265,14 @@ fn history(session: &Session) -> Vec<u64> {
     let archived = session.submit(&json!({"shell": "true", "groups": ["old"]}));
     session.wait_status(archived, "success");
     session.verb(archived, "archive", json!({}));
+
     let failed = session.submit(&json!({"shell": "echo why; exit 3", "on_failure": "error"}));
     session.wait_status(failed, "error");
     let buried = session.submit(&json!({"argv": ["false"]}));
     session.wait_status(buried, "buried");
     let canceled = session.submit(&session.task(1));
     session.verb(canceled, "cancel", json!({}));
+
     let delayed = session.submit(&session.task_with(1, json!({"delay_ms": 3_600_000})));
     let waiting =
         session.submit(&session.task_with(2, json!({"priority": -3, "unique": "once", "meta": {"kept": true}})));

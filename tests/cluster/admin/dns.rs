@@ -63,6 +63,7 @@ fn members_with_swapped_addresses_reconnect_after_dns_update() {
         let known = NAMES.into_iter().enumerate().map(|(at, name)| (name, if at == own { new[at] } else { old[at] }));
         node.set_hosts(known);
     }
+
     cluster.start_all();
     let is_ready = |node: &Node| {
         let response = cluster.client_of(node).once(&node.api, &Call::get("/readyz"));
@@ -71,6 +72,7 @@ fn members_with_swapped_addresses_reconnect_after_dns_update() {
     stays("nobody leads, as each name leads to another node", Duration::from_secs(2), || {
         !cluster.nodes.iter().any(is_ready)
     });
+
     cluster.nodes.iter().for_each(|node| node.set_hosts(NAMES.into_iter().zip(new)));
     cluster.settle();
     assert_eq!(Session::new(&cluster, "q").status(id), "queued");

@@ -238,6 +238,7 @@ fn stop_follower_not_needed_for_majority_does_not_wait_for_jobs() {
     let line = format!("until test -e {}; do sleep 0.05; done", end.display());
     let id = session.submit(&json!({"shell": line, "rerun_on_loss": false}));
     session.wait_status(id, "running");
+
     let leader = cluster.leader().id;
     for node in cluster.nodes.iter().filter(|node| node.id != leader) {
         assert!(node.terminate(SOON).success());
@@ -246,6 +247,7 @@ fn stop_follower_not_needed_for_majority_does_not_wait_for_jobs() {
         node.start();
         cluster.settle();
     }
+
     fs::write(end, "").expect("writable");
     let job = session.wait_status(id, "success");
     assert_eq!(job["attempts"], 1, "{job}");

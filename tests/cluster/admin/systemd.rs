@@ -69,17 +69,21 @@ fn worker_notifies_systemd_of_readiness_and_outages() {
     let manager = Manager::listen(&cluster);
     let worker = manager.start(&cluster, &["worker", "--queue", "etl"]);
     manager.hear(&["READY=1"]);
+
     let session = Session::new(&cluster, "etl");
     let end = cluster.directory().join("end");
     let line = format!("echo ::raftq log begun; until test -e {}; do sleep 0.05; done", end.display());
     let log = format!("/v1/jobs/{}/log", session.submit(&json!({"queue": "etl", "shell": line})));
     eventually("the worker has told of it", SETTLE, || session.get(&log).ok()["log"][0].is_object().then_some(()));
+
     cluster.kill_all();
     // A report times out sooner than a claim, so let the job finish.
     fs::write(end, "").expect("writable");
     manager.hear(&["STATUS=cannot reach"]);
+
     cluster.heal();
     manager.hear(&["STATUS=accepting jobs"]);
+
     assert_eq!(worker.end_with(Signal::SIGTERM, Duration::from_secs(30)), Some(0));
     manager.hear(&["STOPPING=1"]);
 }

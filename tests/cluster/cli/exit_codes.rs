@@ -191,6 +191,7 @@ fn check_followed(what: &str, followed: &str, written: &[u8]) {
         let marked = part.len() < rest.len();
         // The marker starts on a new line.
         let part = if marked { part.strip_suffix('\n').unwrap_or(part) } else { part };
+
         if written[position..].starts_with(part.as_bytes()) {
             position += part.len();
         } else {
@@ -199,11 +200,13 @@ fn check_followed(what: &str, followed: &str, written: &[u8]) {
         if !marked {
             break;
         }
+
         let (_, mark) = rest.split_once("... omitting ").expect("a mark begins here");
         let (count, behind) = mark.split_once(" bytes ...\n").expect("a mark is a line");
         position += count.parse::<usize>().expect("a number");
         rest = behind;
     }
+
     assert_eq!(position, written.len(), "{what}");
     assert!(written.len() > 32_000 || !followed.contains("omitting"), "{what}: so little is shown whole");
 }

@@ -128,13 +128,16 @@ fn submit_records_working_directory() {
     fs::create_dir(&release).expect("made");
     std::os::unix::fs::symlink(&release, &current).expect("made");
     fs::write(release.join("jobs.json"), r#"{"queue": "hold", "argv": ["./work"]}"#).expect("written");
+
     let line = "cd current && raftq submit --file jobs.json && raftq submit -q hold --unique-command -- ./work";
     assert_eq!(run(&cluster, directory.path(), line).code, 0);
     let args = |id: u64| session.job(id)["ops"][0]["args"].clone();
+
     // The job stores the path of the symlink and not its target.
     let place = current.to_str().expect("text");
     assert_eq!(args(1), json!({"argv": ["./work"], "env": {"RAFTQ_SUBMIT_DIR": place}}));
     assert_eq!(args(2), json!({"argv": ["./work"], "cwd": place}));
+
     // The unique key is derived from the symlink's target.
     let again = "cd release-1 && raftq submit -q hold --unique-command -- ./work";
     assert!(run(&cluster, directory.path(), again).stderr.contains("job 2 already has this unique key"));

@@ -69,6 +69,7 @@ fn timed_job_with_leader_clock_ahead_stays_delayed() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
     wait_for_level_2(&cluster);
+
     let wrong = cluster.followers()[0];
     wrong.kill();
     wrong.set_wall_clock_offset(HOUR_MS);
@@ -78,6 +79,7 @@ fn timed_job_with_leader_clock_ahead_stays_delayed() {
         session.post("/v1/cluster/transfer", &json!({"to": wrong.id, "now": true}));
         (cluster.leader().id == wrong.id).then_some(())
     });
+
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970");
     let in_half_an_hour = u64::try_from(now.as_millis()).expect("a time") + 30 * 60_000;
     let at = |at_ms: u64| session.submit(&json!({"queue": session.queue, "run_at_ms": at_ms, "sleep": 0}));

@@ -174,18 +174,22 @@ fn promote_lagging_learner_waits_for_catch_up() {
     let old = cluster.followers()[0].id;
     cluster.node(old).kill();
     cluster.configure_replacement(FRESH, old);
+
     let fresh = cluster.node(FRESH);
     fresh.start();
     let add = ["cluster", "add", "4", "--api", &fresh.api, "--peer", &fresh.peer];
     eventually("it is added", SOON, || (Process::stderr(&cluster, &add).0 == Some(0)).then_some(()));
+
     fresh.kill();
     let (code, stderr) = Process::stderr(&cluster, &["--timeout", "2", "cluster", "promote", "4"]);
     assert_eq!(code, Some(6), "{stderr}");
     assert!(stderr.contains("run the command again"), "{stderr}");
+
     let promotion = Process::start(&cluster, "promote", &["cluster", "promote", "4"]);
     let log = cluster.directory().join("promote.log");
     let is_catching_up = || fs::read_to_string(&log).is_ok_and(|text| text.contains("catching up"));
     eventually("it says what it waits for", SOON, || is_catching_up().then_some(()));
+
     fresh.start();
     assert_eq!(promotion.ended(SOON), Some(0));
 }

@@ -71,6 +71,7 @@ fn leader_with_hung_disk_steps_down_and_rejoins() {
     let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task(1));
+
     let hung = cluster.leader();
     hung.fail(Fault::HungDisk);
     let others = cluster.client_without(hung.id);
@@ -79,8 +80,10 @@ fn leader_with_hung_disk_steps_down_and_rejoins() {
     let answer = eventually("writes go on", SOON, || others.attempt(&write).ok().filter(|answer| answer.status == 200));
     let later = answer.ok()["results"][0]["id"].as_u64().expect("accepted");
     assert_eq!(later, id + 1, "the write was taken twice");
+
     eventually("another node leads", SOON, || (cluster.leader().id != hung.id).then_some(()));
     eventually("the old leader finds its successor", SOON, || (cluster.status(hung)["role"] != "leader").then_some(()));
+
     hung.clear_fault(Fault::HungDisk);
     assert_eq!(hung.exited(), None, "{}", hung.log());
     cluster.heal();

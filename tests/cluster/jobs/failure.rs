@@ -130,23 +130,25 @@ fn job_with_missing_program_runs_on_another_worker() {
 fn worker_loss_beyond_limit_buries_job() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
-    let deadly = session.submit(&session.task_with(1, json!({"lost_limit": 3, "retries": 7})));
-    let innocent = session.submit(&session.task(1));
+    let crashing = session.submit(&session.task_with(1, json!({"lost_limit": 3, "retries": 7})));
+    let bystander = session.submit(&session.task(1));
+
     for lost in 0..4 {
         let held =
             session.claim_with(json!({"start": true, "lease_ms": 100, "wait_ms": 5000})).pop().expect("it comes back");
-        assert_eq!(held.job, deadly);
-        assert_eq!(session.job(deadly)["attempts"], json!(lost + 1));
+        assert_eq!(held.job, crashing);
+        assert_eq!(session.job(crashing)["attempts"], json!(lost + 1));
         eventually("the loss is noticed", Duration::from_secs(10), || {
-            (session.job(deadly)["lost"] == lost + 1).then_some(())
+            (session.job(crashing)["lost"] == lost + 1).then_some(())
         });
     }
-    let job = session.job(deadly);
+
+    let job = session.job(crashing);
     assert_eq!(job["status"], "buried");
     assert_eq!(job["attempts"], 4);
     assert_eq!(job["retries_left"], 7);
     assert!(job.to_string().contains("lost_contact"), "{job}");
-    assert_eq!(session.take().job, innocent, "other jobs are unharmed");
+    assert_eq!(session.take().job, bystander, "other jobs are unharmed");
 }
 
 #[test]

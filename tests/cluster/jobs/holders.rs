@@ -40,9 +40,11 @@ fn release_and_bury_set_the_priority_and_are_counted() {
     scenario(|session| {
         session.cluster.wait_for_newest_level();
         let ids = session.submit_each(&vec![session.task(1); 2]);
+
         let held = session.take();
         session.lease_ok(held.item("release", json!({"priority": "low"})));
         assert_eq!(session.take().job, ids[1], "the released job is less urgent now");
+
         let held = session.take();
         session.lease_ok(held.item("bury", json!({"priority": -7, "reason": "odd"})));
         let job = session.job(ids[0]);
@@ -51,8 +53,10 @@ fn release_and_bury_set_the_priority_and_are_counted() {
         assert_eq!(job["releases"], 1, "{job}");
         assert_eq!(job["buries"], 1, "{job}");
         assert_eq!(job["kicks"], Value::Null, "{job}");
+
         session.verb(ids[0], "kick", json!({}));
         assert_eq!(session.job(ids[0])["kicks"], 1);
+
         let refused = json!({"items": [held.item("finish", json!({"outcome": "success", "priority": 1}))]});
         session.post("/v1/leases", &refused).assert_error(400, "invalid");
     });

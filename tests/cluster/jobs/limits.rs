@@ -44,17 +44,20 @@ fn finish_in_resource_group_updates_learned_requests() {
         session.cluster.wait_for_newest_level();
         let one = format!("{}-g1", session.queue);
         let ten = format!("{}-g10", session.queue);
+
         for peak in 0..20_u64 {
             session.submit(&session.task_with(1, json!({"resource_group": one})));
             let finish = json!({"outcome": "success", "peak_ram_mb": 1 + peak / 2, "wall_ms": 1000});
             session.lease_ok(session.take().item("finish", finish));
         }
         session.submit(&session.task_with(1, json!({"resource_group": ten})));
+
         let stats = session.get("/v1/stats").ok();
         let learned = |group: &str| stats["learned"][group].clone();
         assert_eq!(learned(&one)["ram_mb"], 100, "{stats}");
         assert_eq!(learned(&one)["time_s"], 1, "{stats}");
         assert!(learned(&ten).is_null(), "one group reads another: {stats}");
+
         assert_eq!(Process::output(session.cluster, &["stats", "--forget", &one]).0, Some(0));
         let stats = session.get("/v1/stats").ok();
         assert!(stats["learned"][&one].is_null(), "it was to forget: {stats}");

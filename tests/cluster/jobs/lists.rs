@@ -34,14 +34,18 @@ fn job_waits_for_the_earlier_jobs_of_a_group() {
         let waits = ["submit", "-q", &session.queue, "-d", &format!("group:{group}"), "--kind", "task"];
         let id: u64 = Process::output(session.cluster, &waits).1.trim().parse().expect("an id");
         let later = session.submit(&session.task_with(1, json!({"groups": [group]})));
+
         let job = session.job(id);
         assert_eq!(job["held_by"], json!([format!("waits for earlier jobs of group {group}")]), "{job}");
+
         session.succeed(&session.take(), json!(1));
         session.verb(members[1], "cancel", json!({}));
         assert_eq!(session.status(id), "blocked");
+
         session.succeed(&session.take(), json!(1));
         assert_eq!(session.status(id), "queued");
         assert_eq!(session.status(later), "queued");
+
         let accepting = |status: &str| session.task_with(1, json!({"depends": [[format!("group:{group}"), [status]]]}));
         assert_eq!(session.status(session.submit(&accepting("success"))), "blocked");
         session.post("/v1/jobs", &accepting("running")).assert_error(400, "invalid");

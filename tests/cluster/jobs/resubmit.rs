@@ -86,6 +86,7 @@ fn rerun_several_jobs_preserves_dependencies() {
         lines[0], lines[1]
     );
     assert_eq!(bash(&cluster, &first).code, 0);
+
     assert_eq!(bash(&cluster, "raftq rerun 3 1 2").stdout, "6\n5\n4\n", "each id stands where its job was named");
     let refused = bash(&cluster, "raftq rerun 1 2 2>&1");
     assert!(
@@ -93,6 +94,7 @@ fn rerun_several_jobs_preserves_dependencies() {
         "{}",
         refused.stdout
     );
+
     assert_eq!(
         bash(&cluster, "raftq list 5 6 -o status; touch go; raftq wait 6 >&2; cat ran").stdout,
         "blocked\nblocked\nload\nreport\nmerge\n"
@@ -193,7 +195,7 @@ fn resubmit_list_does_not_rerun_lost_job_without_rerun_on_loss() {
 #[test]
 fn resubmit_fixed_line_makes_dependents_wait_for_new_job() {
     let cluster = Cluster::of_one();
-    mend_a_line(&cluster);
+    correct_failed_line(&cluster);
     for (old, new) in [(2, 5), (3, 6)] {
         let printed = bash(&cluster, &format!("raftq why {old}")).stdout;
         assert!(printed.contains(&format!("job {new} takes its place")) && !printed.contains("kick"), "{printed}");
@@ -207,7 +209,7 @@ fn resubmit_fixed_line_makes_dependents_wait_for_new_job() {
 #[test]
 fn resubmit_fixed_line_at_level_9_replaces_dependents() {
     let cluster = at_level_9(|node| node.start_with(&["--init-if-new", "--feature-level-max", "9"]));
-    mend_a_line(&cluster);
+    correct_failed_line(&cluster);
     assert_eq!(bash(&cluster, "raftq kick 2").code, 0, "members of an older version would kick it");
 }
 
@@ -234,7 +236,7 @@ fn at_level_9(start: impl FnOnce(&Node)) -> Cluster {
     cluster
 }
 
-fn mend_a_line(cluster: &Cluster) {
+fn correct_failed_line(cluster: &Cluster) {
     let list = |first: &str| {
         let behind = |name| format!(r#"'{{"shell": "echo {name} >> ran", "depends": [[-1, ["success"]]]}}'"#);
         format!(
@@ -243,20 +245,25 @@ fn mend_a_line(cluster: &Cluster) {
             behind("c")
         )
     };
+
     assert_eq!(
         bash(cluster, &format!("{}; raftq wait 1 >&2; {}", list("false"), list("false"))).stdout,
         "1\n2\n3\n".repeat(2)
     );
+
     let refused = format!("raftq drain on >&2; {}; raftq drain off >&2; raftq list -o status", list("echo a >> ran"));
     assert_eq!(bash(cluster, &refused).stdout, "buried\nblocked\nblocked\n", "a refused list changes nothing");
+
     let faulty = format!("{} >&2; raftq list -o status", list(r#"echo a >> ran", "name": ""#));
     assert_eq!(bash(cluster, &faulty).stdout, "buried\nblocked\nblocked\n", "nor does a refused line");
+
     let typo = r#"echo a >> ran"}' '{"shell": "echo b >> ran", "depends": [[-1, []]]}' '{"depends": [["@typo", []]], "shell": "x"#;
     let aborted = format!("{} --atomic >&2; raftq list -o status", list(typo));
     assert_eq!(bash(cluster, &aborted).stdout, "buried\nblocked\nblocked\n", "nor a list that is refused as a whole");
-    let mended = format!("{} && raftq wait 4-6 >&2; cat ran", list("echo a >> ran"));
+
+    let corrected = format!("{} && raftq wait 4-6 >&2; cat ran", list("echo a >> ran"));
     for _ in 0..2 {
-        assert_eq!(bash(cluster, &mended).stdout, "4\n5\n6\na\nb\nc\n");
+        assert_eq!(bash(cluster, &corrected).stdout, "4\n5\n6\na\nb\nc\n");
     }
     assert_eq!(bash(cluster, "raftq list 1-3 -o status").stdout, "buried\ncanceled\ncanceled\n");
 }

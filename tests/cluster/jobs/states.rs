@@ -75,6 +75,7 @@ impl User<'_> {
     fn create(&self, base: Value, more: &Value, actions: &str) -> u64 {
         let spec = extended(extended(json!({"kind": "task", "lease_ms": DAY_MS}), &base), more);
         let id = self.post("/v1/jobs", &spec)["results"][0]["id"].as_u64().expect("an ID");
+
         let mut held = None;
         for action in actions.split_whitespace() {
             let (verb, fields) = match action {
@@ -92,6 +93,7 @@ impl User<'_> {
                 "kill" => ("cancel", json!({"kill": true})),
                 verb => (verb, json!({})),
             };
+
             if let "finish" | "release" = verb {
                 let item = held.take().expect("a lease").item(verb, fields);
                 assert_eq!(self.post("/v1/leases", &json!({"items": [item]}))["results"][0]["ok"], true, "{item}");

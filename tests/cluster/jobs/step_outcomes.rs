@@ -84,10 +84,12 @@ fn compensate_in_final_run(session: &Session) {
 fn resume_stream(session: &Session) {
     let id = session.submit(&session.task_with(1, json!({"retries": 1})));
     let held = session.take();
+
     let log = json!([{"value": 1, "step": "a"}, {"text": "half"}, {"value": null}]);
     session.lease_ok(held.item("touch", json!({"log": log, "log_seq": 1})));
     let first = session.get(&format!("/v1/jobs/{id}/stream?limit=1")).ok();
     assert_eq!(first["events"], json!([{"id": 1, "type": "value", "value": 1, "step": "a"}]));
+
     session.lease_ok(held.item("touch", json!({"log": log, "log_seq": 1})));
     session.lease_ok(held.item("finish", json!({"outcome": "failure", "fail_reason": "exception", "delay_ms": 0})));
     session.lease_ok(session.take().item("finish", json!({"outcome": "success", "log": [{"value": 2}]})));
@@ -98,6 +100,7 @@ fn resume_stream(session: &Session) {
         {"id": 5, "type": "value", "value": 2},
     ]);
     assert_eq!(rest, json!({"events": events, "next": 5, "done": true, "status": "success", "state": "succeeded"}));
+
     let browser = Call::get(&format!("/v1/jobs/{id}/stream")).header("accept", "text/event-stream");
     let sent = session.call(browser.header("last-event-id", "4")).text;
     assert!(sent.starts_with("id: 5\nevent: value\ndata: {\"id\":5,"), "{sent}");

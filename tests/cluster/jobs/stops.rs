@@ -89,6 +89,7 @@ fn hung_job_times_out_instead_of_being_lost(session: &Session) {
     let held = claim(session, json!({"lease_ms": 5_000})).remove(0);
     assert_eq!(held.raw["op"]["timeout_ms"], 50);
     assert_eq!(held.raw["job"]["grace_ms"], 50);
+
     let mut told = Value::Null;
     let rejected = eventually("a renewal is rejected", SETTLE, || {
         let result = session.lease(held.item("touch", json!({})));
@@ -98,9 +99,11 @@ fn hung_job_times_out_instead_of_being_lost(session: &Session) {
         }
         Some(result)
     });
+
     assert_eq!(told["cancel"], "term");
     assert_eq!(told["stop"], "timeout");
     assert_eq!(rejected["error"]["details"]["cause"], "grace_expired", "{rejected}");
+
     let job = session.wait_status(id, "buried");
     assert_eq!(job["fail_reason"], "time");
     assert_eq!(job["ops"][0]["lost"], 0);

@@ -164,6 +164,7 @@ fn submit_with_waiting_claim_wakes_it() {
             let waiting = scope.spawn(move || client.call(claim).ok());
             let is_waiting = || metric_or_zero(&cluster, cluster.leader(), "raftq_waiting_claims") == 1;
             eventually("the claim waits", SETTLE, || is_waiting().then_some(()));
+
             let id = session.submit(&session.task(1));
             eventually("the submission wakes the claim", SETTLE, || waiting.is_finished().then_some(()));
             let answer = waiting.join().expect("the claim was answered");

@@ -164,12 +164,14 @@ fn adopt_offline_ca_renews_without_failed_request() {
     let token = create_admin_token(&cluster, cluster.node(1));
     let variables = [("RAFTQ_CA", ca_file(&cluster)), ("RAFTQ_TOKEN_FILE", token)];
     let shell = |line: &str| Cli::in_shell("sh", line).client_of(&cluster).envs(&variables);
+
     let servers = cluster.servers().join(",");
     let client = variables.clone();
     let load = Load::start(move || {
         Cli::new(&["--timeout", "60s", "submit", "--wait", "--", "true"]).servers(&servers).envs(&client).run_ok();
     });
     load.wait_for_progress();
+
     for (line, message) in [
         ("raftq cluster join-command", "adopt-ca"),
         ("raftq certs init other --name prod && raftq cluster adopt-ca other", "did not sign"),
@@ -189,6 +191,7 @@ fn adopt_offline_ca_renews_without_failed_request() {
         load.wait_for_progress();
         certificates.iter().zip(&adopted).all(|(path, adopted)| read(path) != *adopted).then_some(())
     });
+
     cluster.node(2).terminate(SETTLE);
     cluster.node(2).start_with(&[]);
     load.wait_for_progress();

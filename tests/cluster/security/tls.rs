@@ -95,6 +95,7 @@ impl Crowd {
         let client = cluster.client();
         let ids = Arc::clone(&acknowledged);
         let job = json!({ "queue": "build", "ops": [{ "shell": "true", "cwd": "/" }] });
+
         // The script waits for each job, because a backlog of its jobs would delay the other clients.
         let script = Load::start(move || {
             let id = client.post("/v1/jobs", &job).ok()["results"][0]["id"].as_u64().expect("accepted");
@@ -106,6 +107,7 @@ impl Crowd {
                 job = client.get(&format!("/v1/jobs/{id}")).ok();
             }
         });
+
         let worker = Process::start(cluster, "plain-worker", &["worker", "--queue", "build"]);
         let ann = User::start(cluster, &acknowledged, &[]);
         let bob = User::start(cluster, &acknowledged, &["--wait"]);

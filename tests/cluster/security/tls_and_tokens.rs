@@ -10,14 +10,14 @@ use crate::harness::{
     tokens::{create_admin_token, save_token},
 };
 
-struct Guarded {
+struct SecureCluster {
     cluster: Cluster,
     ca: PathBuf,
     /// The file with an administrator's token.
     ops: PathBuf,
 }
 
-impl Guarded {
+impl SecureCluster {
     fn start() -> Self {
         let cluster = start_tls_cluster();
         let ops = create_admin_token(&cluster, cluster.node(1));
@@ -41,7 +41,7 @@ impl Guarded {
 
 #[test]
 fn bench_and_drill_work_with_tls_and_token() {
-    let fixture = Guarded::start();
+    let fixture = SecureCluster::start();
     let crowd = ["--total", "60", "--waiting-claims", "5", "--waiting-jobs", "5"];
     for load in [&["life", "--in-flight", "4"][..], &["submit", "--connections", "2", "--in-flight", "7"]] {
         let report = fixture.report(&[&["bench"], load, &crowd].concat());
@@ -57,13 +57,14 @@ fn bench_and_drill_work_with_tls_and_token() {
 
 #[test]
 fn commands_of_a_worker_get_no_token() {
-    let fixture = Guarded::start();
+    let fixture = SecureCluster::start();
     let cluster = &fixture.cluster;
     let worker_token = save_token(
         cluster,
         "builder",
         fixture.run(&["token", "create", "builder", "--role", "work", "--expires", "10d"]),
     );
+
     let token = fs::read_to_string(&worker_token).expect("there");
     let environment = [
         ("RAFTQ_CA", fixture.ca.to_str().expect("text")),
@@ -71,11 +72,13 @@ fn commands_of_a_worker_get_no_token() {
         ("RAFTQ_TOKEN", token.trim()),
     ];
     let _worker = Process::start_with(cluster, "worker", &environment, &["worker", "-q", "remote", "--slots", "1"]);
+
     let submit = ["submit", "-q", "remote", "--env-inherit", "--follow", "--timeout", "60s", "--shell", "env"];
     let (code, printed) = fixture.run(&submit);
     assert_eq!(code, Some(0), "{printed}");
     assert!(printed.contains("RAFTQ_CA="), "{printed}");
     assert!(!printed.contains("RAFTQ_TOKEN"), "{printed}");
+
     let worker_log = fs::read_to_string(cluster.directory().join("worker.log")).expect("written");
     assert_eq!(worker_log.matches("expires on").count(), 1, "the token expires soon: {worker_log}");
 }

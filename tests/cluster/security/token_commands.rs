@@ -87,13 +87,15 @@ fn worker_continues_with_renewed_token() {
     let worker = Process::start_with(&cluster, "worker", &[("RAFTQ_TOKEN_FILE", text(&file))], &worker);
     let submit = ["submit", "-q", "remote", "--wait", "--timeout", "60s", "--", "true"];
     assert_eq!(with_token(&cluster, &ops, &submit).0, Some(0));
+
     save_token(&cluster, "w", with_token(&cluster, &ops, &["token", "renew", &old]));
     let listed: Value =
         serde_json::from_str(&with_token(&cluster, &ops, &["token", "list", "--json"]).1).expect("JSON");
-    let his = listed["tokens"].as_array().expect("a list").iter().filter(|token| token["user"] == "w");
-    let ends: Vec<u64> = his.filter_map(|token| token["expires_at"].as_u64()).collect();
+    let worker_tokens = listed["tokens"].as_array().expect("a list").iter().filter(|token| token["user"] == "w");
+    let ends: Vec<u64> = worker_tokens.filter_map(|token| token["expires_at"].as_u64()).collect();
     let days_apart = ends[0].abs_diff(*ends.last().expect("two")).div_ceil(86_400_000);
     assert_eq!(days_apart, 364, "the old one lives for a day: {listed}");
+
     assert_eq!(with_token(&cluster, &ops, &["token", "revoke", &old]).0, Some(0));
     assert_eq!(with_token(&cluster, &ops, &submit).0, Some(0));
     assert_eq!(worker.end_with(Signal::SIGTERM, Duration::from_secs(20)), Some(0));

@@ -145,22 +145,26 @@ fn transfer_through_admin_socket_of_follower_at_level_13_names_the_leader() {
 fn partitioned_node_uses_last_known_tokens() {
     let cluster = Cluster::builder().wired().start();
     let leader = cluster.leader();
-    let alone = cluster.followers()[0];
+    let isolated = cluster.followers()[0];
+
     let ops = create_admin_token(&cluster, leader);
     let created = with_token(&cluster, &ops, &["token", "create", "reader", "--role", "read"]);
     let reader = save_token(&cluster, "reader", created);
     assert_eq!(with_token(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));
     let [ops, reader] = [ops, reader].map(|file| fs::read_to_string(file).expect("there").trim().to_owned());
+
     let read = || {
         let call = Call::get("/v1/stats").header("raftq-consistency", "local");
-        cluster.client_of(alone).call(call.header("authorization", format!("Bearer {reader}"))).status
+        cluster.client_of(isolated).call(call.header("authorization", format!("Bearer {reader}"))).status
     };
-    let strangers = || cluster.client_of(alone).get("/v1/stats").status;
-    eventually("it asks for tokens too", SETTLE, || (strangers() == 401).then_some(()));
-    cluster.nodes.iter().filter(|node| node.id != alone.id).for_each(|node| cluster.wires.cut(alone.id, node.id));
+    let anonymous_status = || cluster.client_of(isolated).get("/v1/stats").status;
+    eventually("it asks for tokens too", SETTLE, || (anonymous_status() == 401).then_some(()));
+
+    cluster.nodes.iter().filter(|node| node.id != isolated.id).for_each(|node| cluster.wires.cut(isolated.id, node.id));
     let revoke = Call::post(&format!("/v1/tokens/{}/revoke", &reader[6..14]), &json!({}));
     cluster.client_of(leader).call(revoke.header("authorization", format!("Bearer {ops}"))).ok();
     assert_eq!(read(), 200);
+
     cluster.wires.heal();
     eventually("it hears of the end", SETTLE, || (read() == 401).then_some(()));
 }

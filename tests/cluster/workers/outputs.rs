@@ -288,12 +288,14 @@ fn remove_member_waits_for_output_copies_and_resumes_on_retry() {
         fs::create_dir_all(&directory).expect("made");
         File::create(directory.join("1.stdout.0")).and_then(|file| file.set_len(60_000_000)).expect("made");
     }
+
     let remove = ["cluster", "remove", &gone.id.to_string()];
     let (code, printed) = Process::stderr(&cluster, &[&["--timeout", "3s"][..], &remove].concat());
     assert_eq!(code, Some(6), "{printed}");
     assert!(printed.contains("until it has copied"), "{printed}");
     assert!(printed.contains("run the command again to continue"), "{printed}");
     assert!(gone.exited().is_none(), "{printed}");
+
     let (code, printed) = Process::stderr(&cluster, &remove);
     assert_eq!(code, Some(0), "{printed}");
     for job in [1, 2] {

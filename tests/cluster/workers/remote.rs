@@ -119,12 +119,15 @@ fn failover_loses_no_job_of_remote_worker() {
     let go = cluster.directory().join("go");
     let line = format!("echo $$ >> {}; while ! test -e {}; do sleep 0.05; done", runs.display(), go.display());
     let id = command(&session, &line, json!({}));
+
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--lease", "4s"]);
     let lines = || fs::read_to_string(&runs).unwrap_or_default().lines().count();
     eventually("the command runs", Duration::from_secs(20), || (lines() == 1).then_some(()));
+
     cluster.kill_leader();
     // This wait outlasts the lease, so the worker must renew the lease with the new leader.
     stays("the job is held", Duration::from_secs(5), || session.status(id) == "running");
+
     fs::write(&go, "").expect("writable");
     let job = session.wait_status(id, "success");
     assert_eq!(job["attempts"], 1, "{job}");
@@ -139,15 +142,18 @@ fn worker_at_max_time_releases_unfinished_jobs() {
     let long = command(&session, "sleep 300", json!({"retries": 2, "rerun_on_loss": true}));
     let too_long = command(&session, "true", json!({"needs": {"time_s": 3600}}));
     let short = command(&session, "true", json!({"needs": {"time_s": 1}}));
+
     let arguments = ["worker", "--queue", "remote", "--slots", "3", "--max-time", "9s"];
     let (code, _) = Process::output(&cluster, &arguments);
     assert_eq!(code, Some(0));
     assert_eq!(session.status(short), "success");
+
     let job = session.job(long);
     assert_eq!(job["status"], "queued", "{job}");
     assert_eq!(job["lost"], 1, "no worker lives longer, so the attempt is lost: {job}");
     assert_eq!(job["retries_left"], 2, "a lost attempt uses no retry: {job}");
     assert!(job.to_string().contains("interrupted"), "{job}");
+
     let job = session.job(too_long);
     assert_eq!(job["status"], "queued", "it would not have ended in time");
     assert_eq!(job["attempts"], 0, "it would not have ended in time");

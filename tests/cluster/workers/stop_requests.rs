@@ -142,12 +142,15 @@ fn submit_and_edit_set_grace_period_and_time_limit_of_any_kind() {
     let job = || session.job(id.parse().expect("an ID"));
     assert_eq!(job()["ops"][0]["timeout_s"], 90);
     assert_eq!(job()["grace_s"], 120);
+
     assert_eq!(Process::output(&cluster, &["edit", id, "--grace", "500ms"]).0, Some(0));
     assert_eq!(job()["ops"][0]["timeout_s"], 90);
     assert_eq!(job()["grace_s"], json!(0.5));
+
     let (_, shown) = Process::output(&cluster, &["show", id]);
     assert!(shown.contains("grace_s"), "{shown}");
     assert!(shown.contains("timeout_s"), "{shown}");
+
     let (code, error) = Process::stderr(&cluster, &["submit", "--grace", "2d", "--", "true"]);
     assert_eq!(code, Some(2), "{error}");
     assert!(error.contains("--grace"), "{error}");

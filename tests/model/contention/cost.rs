@@ -24,6 +24,7 @@ fn cost(spec: impl Fn(usize) -> Spec) -> Duration {
     for first in (0..jobs()).step_by(1_000) {
         cluster.replica.submit_all((first..first + 1_000).map(&spec));
     }
+
     let claim = cluster.workers[0].offer().expect("the worker is idle");
     let mut replica = cluster.replica;
     let round = |_| {
@@ -37,6 +38,7 @@ fn cost(spec: impl Fn(usize) -> Spec) -> Duration {
         replica.advance(1_000);
         began.elapsed()
     };
+
     (0..20).map(round).min().expect("there are rounds")
 }
 

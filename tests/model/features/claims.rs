@@ -171,6 +171,7 @@ impl Run {
             ..spec()
         };
         spec.ops[0].kind = pick(random, &KINDS).into();
+
         // Many jobs share a class with other jobs, and the remaining jobs have almost unique sizes.
         spec.needs = random.random_bool(0.6).then(|| Needs {
             cores_milli: random.random_range(0..5) * 1_000,
@@ -178,6 +179,7 @@ impl Run {
             disk_mb: pick(random, &[0, 0, 500]),
             time_s: pick(random, &[0, 0, 600, 7_200]),
         });
+
         if is_upgraded {
             let requests = [(GPU, pick(random, &[300, 500, 1_000, 2_000])), ("io", 1_500), ("avx512", 1_000)];
             let requests = requests.into_iter().filter(|_| random.random_bool(0.15));

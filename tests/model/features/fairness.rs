@@ -115,11 +115,13 @@ impl Turns {
         if !self.is_fair {
             return assert_eq!(id, first, "a queue that is not fair ignores tenants");
         }
+
         if std::mem::replace(&mut self.priority, priority) != priority {
             self.passed_by.clear();
         }
         let overtaken = self.waiting.range(..(priority, id)).find(|(_, other)| **other == tenant);
         assert_eq!(overtaken, None, "job {id} overtook a job of its own tenant");
+
         self.passed_by.remove(&tenant);
         let is_last_job = !self.waiting.values().any(|other| *other == tenant);
         let rivals: BTreeSet<&Arc<str>> =

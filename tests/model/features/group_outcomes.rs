@@ -79,8 +79,10 @@ fn fail_max_fails_members_holds_the_waiting_members() {
         let delayed = replica.submit(Spec { when: StartTime::Delay(30_000), ..spec.clone() });
         let outsider = replica.submit(Spec { groups: ["other".into()].into(), ..spec });
         replica.start(running);
+
         replica.run_to_failure(first);
         assert_eq!(replica.status(ready), Status::Queued);
+
         replica.reload();
         replica.run_to_failure(second);
         assert!(replica.job(ready).is_on_hold());

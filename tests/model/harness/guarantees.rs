@@ -99,6 +99,7 @@ impl Guarantees {
                 Novelty::Unknown => self.lose_track(&request.command, answer),
             }
         }
+
         let live: Vec<_> = stored_jobs(store).filter(|(place, _)| *place == Place::Live).map(|(_, job)| job).collect();
         let live: BTreeMap<JobId, &Job> = live.iter().map(|job| (job.id, &**job)).collect();
         self.p3_one_lease_per_op(&live)?;
@@ -106,6 +107,7 @@ impl Guarantees {
         self.p10_leases_last(entry, &live)?;
         self.p10_delays_last(entry, &live)?;
         p12_every_deadline_is_scheduled(entry, next, &live)?;
+
         let delayed = live.values().filter(|job| job.status() == Status::Delayed);
         self.start_times = delayed.filter_map(|job| Some((job.id, job.wait.not_before?))).collect();
         let requested_start = |id: &JobId| Some((*id, store.rows.get(&RowKey::Spec(*id))?.clone().into_spec()?.0.when));

@@ -31,12 +31,14 @@ fn run_random_cluster_starts_every_job_that_fits_an_idle_worker() {
         cluster.define_limit("api", "2 3/10s");
         let bury_impossible = Some(random.random());
         cluster.replica.accept(Command::Policy(PolicyChange { bury_impossible, ..PolicyChange::default() }));
+
         for _ in 0..EVENTS {
             event(&mut cluster, &machines, random);
             let ms = if random.random_bool(0.02) { 400_000 } else { pick(random, &[0, 1_000, 3_000, 10_000]) };
             run_for(&mut cluster, ms);
             cluster.check_wait_reasons();
         }
+
         finish_all_jobs(&mut cluster);
     });
 }

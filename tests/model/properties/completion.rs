@@ -31,6 +31,7 @@ pub fn finish_all_jobs(run: &mut Run) -> Option<Violation> {
         }
         idle_rounds = if live_jobs < fewest_jobs { 0 } else { idle_rounds + 1 };
         fewest_jobs = fewest_jobs.min(live_jobs);
+
         operator::lift_restrictions(run);
         repair_jobs(run);
         workers::send_heartbeats(run);
@@ -40,8 +41,9 @@ pub fn finish_all_jobs(run: &mut Run) -> Option<Violation> {
         finish_leased_jobs(run);
         run.advance(ROUND_MS);
     }
-    let left: Vec<_> = run.api().live_jobs().map(|job| (job.id, run.replica.state.wait_reasons(job.id))).collect();
-    Some(Fault::JobNeverFinishes.because(format!("these jobs remain: {left:?}")))
+
+    let remaining: Vec<_> = run.api().live_jobs().map(|job| (job.id, run.replica.state.wait_reasons(job.id))).collect();
+    Some(Fault::JobNeverFinishes.because(format!("these jobs remain: {remaining:?}")))
 }
 
 fn repair_jobs(run: &mut Run) {

@@ -94,6 +94,7 @@ impl Run {
         let exchanges = [Exchange::new(&entry.requests[0], &applied.answers[0])];
         let api = Api::new(&self.replica);
         self.history.record(&exchanges, &applied.effects, api);
+
         let observation = Observation {
             entry: &entry,
             exchanges: &exchanges,
@@ -105,6 +106,7 @@ impl Run {
         };
         let mut violations = Vec::from_iter(dry_runs::compare(predicted, &applied.answers[0]));
         self.properties.iter_mut().for_each(|property| property.check(&observation, &mut violations));
+
         let response = applied.answers[0].clone();
         self.log.push(LogStep { level, restore_point: None, entry });
         self.responses.push(applied.answers);

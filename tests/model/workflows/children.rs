@@ -38,6 +38,7 @@ fn outcomes(replica: &Replica, parent: JobId) -> Vec<Option<Status>> {
 fn end_children_in_every_way_copies_outcomes_and_wakes_parent_last() {
     let mut replica = Replica::new();
     let (parent, ids) = parent_of(&mut replica, vec![child(), child(), spec(), child(), child()]);
+
     replica.end(ids[0], LeaseAction::With(Box::new(succeed("7")), LeaseActionModifier::Remove));
     replica.end(ids[1], fail());
     replica.end(ids[2], fail());
@@ -45,9 +46,11 @@ fn end_children_in_every_way_copies_outcomes_and_wakes_parent_last() {
     replica.accept(Command::Bury { ids: vec![ids[4]], reason: None });
     replica.reload();
     assert_eq!(replica.status(parent), Status::Blocked);
+
     replica.accept(Command::Kick { ids: vec![ids[2]] });
     replica.end(ids[2], succeed("8"));
     replica.accept(cancel(ids[4].0, CancelHow::Waiting));
+
     assert_eq!(replica.status(parent), Status::Queued);
     assert_eq!(replica.statuses(parent), vec![StepStatus::Error]);
     let expected = [Status::Success, Status::Error, Status::Error, Status::Canceled, Status::Canceled];

@@ -95,6 +95,7 @@ fn fail_permanently_or_on_older_worker_or_without_steps_grants_no_final_run() {
         report: Box::default(),
     };
     let raised = LeaseAction::With(Box::new(fail()), LeaseActionModifier::RaisedByHandler);
+
     let mut replica = Replica::new();
     for failure in [permanent, raised] {
         let id = replica.begin_with_outcomes(with_retries(0));
@@ -102,6 +103,7 @@ fn fail_permanently_or_on_older_worker_or_without_steps_grants_no_final_run() {
         replica.call(id, failure);
         assert!(replica.job(id).has_failed());
     }
+
     let older = replica.begin(with_retries(0));
     replica.call(older, Record(run("charge", "1")));
     let plain = replica.begin_with_outcomes(with_retries(0));

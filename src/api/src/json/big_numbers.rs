@@ -39,17 +39,19 @@ pub fn restore_numbers(text: String) -> String {
     if !text.contains(MARK) {
         return text;
     }
+
     let mut chunks = text.split(MARK);
-    let mut whole = chunks.next().unwrap_or_default().to_owned();
+    let mut restored = chunks.next().unwrap_or_default().to_owned();
     for chunk in chunks {
-        let quoted = whole.ends_with('"');
-        whole.truncate(whole.len() - usize::from(quoted));
+        let quoted = restored.ends_with('"');
+        restored.truncate(restored.len() - usize::from(quoted));
+
         let end = chunk.find(|letter| !is_number_char(letter)).unwrap_or(chunk.len());
         let (number, rest) = chunk.split_at(end);
-        whole.push_str(number);
-        whole.push_str(if quoted { rest.strip_prefix('"').unwrap_or(rest) } else { rest });
+        restored.push_str(number);
+        restored.push_str(if quoted { rest.strip_prefix('"').unwrap_or(rest) } else { rest });
     }
-    whole
+    restored
 }
 
 /// The ranges of the numbers outside of strings.

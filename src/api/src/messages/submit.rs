@@ -196,12 +196,14 @@ impl Submission {
         submitter: &str,
     ) -> Self {
         let mut environments = BTreeMap::new();
-        let mut keep = |environment: &Environment| {
+        let mut store_environment = |environment: &Environment| {
             let (digest, json) = encode_environment(environment)?;
             environments.entry(digest).or_insert(json);
             Ok::<_, Refusal>(digest)
         };
-        let mut digest_of = |environment: Option<Environment>| environment.as_ref().map(&mut keep).transpose();
+        let mut digest_of =
+            |environment: Option<Environment>| environment.as_ref().map(&mut store_environment).transpose();
+
         let common = digest_of(environment);
         let jobs = specs.map(|spec| {
             let mut spec = spec?;
@@ -215,6 +217,7 @@ impl Submission {
             spec.submitted_by = Some(submitter.into());
             Ok(Arc::new(spec))
         });
+
         let mut jobs: Vec<_> = jobs.map(|job| job.map_err(Refusal::short)).collect();
         reject_cycles(&mut jobs);
         let is_until_start = |at: &usize| jobs[*at].as_ref().is_ok_and(|spec| spec.unique_until_start);

@@ -155,6 +155,7 @@ impl WorkFingerprint {
             }
             Payload::Binary(bytes) => OpFingerprint::Other(op.kind.clone(), xxh3_128(bytes)),
         };
+
         Self { ops: spec.ops.iter().map(op).collect(), inherited }
     }
 

@@ -42,6 +42,7 @@ pub fn write_environment(spec: &mut job::Spec, environment: &Json) -> Result<(),
     if added_bytes(spec, environment) > ADDED_BYTES_MAX {
         return Err(too_large_error("use fewer commands in the job"));
     }
+
     let inherited: Environment = serde_json::from_str(&environment.0).expect("`encode_environment` wrote it");
     for op in &mut spec.ops {
         let is_written = edit_command(op, |command| {
@@ -52,6 +53,7 @@ pub fn write_environment(spec: &mut job::Spec, environment: &Json) -> Result<(),
             return Err(limit_reached_error("submit without an environment"));
         }
     }
+
     spec.environment = None;
     Ok(())
 }

@@ -68,6 +68,7 @@ fn oversized_list_is_rejected_during_decoding() {
             assert_eq!(decode_submission(body(MOST).as_bytes(), "me").expect("accepted").jobs.len(), MOST);
         }
     }
+
     let finish = |jobs| {
         let jobs = list("{}", jobs);
         format!(r#"{{"items":[{{"job":1,"lease":1,"do":"finish","outcome":"success","jobs":[{jobs}]}}]}}"#)
@@ -75,6 +76,7 @@ fn oversized_list_is_rejected_during_decoding() {
     let refusal = decode_leases(finish(MOST + 1).as_bytes()).expect_err("too many").to_string();
     assert_eq!(refusal, "items[0].jobs: at most 10000 are allowed");
     assert!(decode_leases(finish(MOST).as_bytes()).is_ok());
+
     let items = format!(r#"{{"items":[{}]}}"#, list(r#"{"job":1,"lease":1,"do":"touch"}"#, MOST + 1));
     let refusal = decode_leases(items.as_bytes()).expect_err("too many").to_string();
     assert_eq!(refusal, "items: at most 10000 are allowed");

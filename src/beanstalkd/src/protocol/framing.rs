@@ -41,6 +41,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FramedStream<S> {
                 is_too_long |= line.len() > LINE_BYTES_MAX;
                 return Ok(Some(if is_too_long { InputLine::TooLong } else { InputLine::Complete(line.slice(..end)) }));
             }
+
             if self.received.len() >= LINE_BYTES_MAX {
                 is_too_long = true;
                 // The last byte may be the first half of the CRLF.

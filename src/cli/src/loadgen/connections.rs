@@ -127,10 +127,13 @@ impl ConnectionOptions {
         if let Some(connection) = usable() {
             return Ok(connection);
         }
+
+        // Another task may open the connection while this one waits for the lock, so check again afterward.
         let _opening = opening.lock().await;
         if let Some(connection) = usable() {
             return Ok(connection);
         }
+
         let opened = self.open(target, node).await?;
         let connection = if self.http2 {
             MultiplexedConnection::Http2(Rc::new(Box::pin(Http2Connection::handshake(opened)).await?))

@@ -202,6 +202,7 @@ impl<'a> LoadLoop<'a> {
         while !self.run.is_over() {
             let began = Instant::now();
             self.submit(0).await?;
+
             let claim = self.run.requests.claim(self.batch).to_string();
             let started_at = self.now();
             let claimed = self.post::<Claim>(claim.as_bytes(), 0).await?;
@@ -209,6 +210,7 @@ impl<'a> LoadLoop<'a> {
             for granted in &claimed.jobs {
                 granted.lease.inspect(|lease| self.record(granted.job.id, started_at, Operation::Grant(*lease)));
             }
+
             self.finish(&claimed.jobs, false).await?;
             self.samples.record_round(self.run.window, began);
         }

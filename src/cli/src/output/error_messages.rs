@@ -93,11 +93,13 @@ impl Unit {
             }
             Unit::Megabytes => &[("T", 1_048_576.0), ("G", 1024.0), ("M", 1.0)],
         };
+
         let number = number.as_f64()?;
         let number = if matches!(self, Unit::Seconds) { (number * 1000.0).round() } else { number };
         if number == 0.0 {
             return Some("0".to_owned());
         }
+
         // Use the largest unit that yields an integer.
         let (unit, step) = steps.iter().find(|(_, step)| number % step == 0.0)?;
         Some(format!("{}{unit}", number / step))

@@ -47,6 +47,7 @@ mod tests {
             let tls = (!insecure).then(|| json!({}));
             json!({ "insecure": address(insecure), "open": address(auth != "require"), "auth": auth, "tls": tls })
         };
+
         for (insecure_port, auth, warning, summary) in [
             (true, "off", Some("set up TLS and tokens"), None),
             (true, "require", Some("read the tokens"), Some("required")),
@@ -63,6 +64,7 @@ mod tests {
             let text = auth_summary(&status).unwrap_or_default();
             assert!(text.starts_with(summary.unwrap_or_default()), "{status:?}: {text}");
         }
+
         assert_eq!(insecure_warning(&ClusterStatus::default()), None, "an older node says nothing");
         assert_eq!(auth_summary(&ClusterStatus::default()), None, "an older node says nothing");
     }

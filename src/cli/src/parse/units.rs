@@ -107,9 +107,11 @@ pub fn parse_size(text: &str) -> Result<Size, String> {
         .trim()
         .parse()
         .map_err(|_| format!("invalid size '{text}': expected a value such as 500, 500M or 2G"))?;
+
     let has_byte_suffix = unit.eq_ignore_ascii_case("b");
     let unit_bytes = if unit.is_empty() || has_byte_suffix { Some(MEGABYTE) } else { units::size_unit_bytes(unit) };
     let unit_bytes = unit_bytes.ok_or_else(|| format!("invalid size unit '{unit}': expected K, M, G or T"))?;
+
     let megabytes = number * (unit_bytes as f64 / MEGABYTE as f64);
     if (0.0..9e15).contains(&megabytes) {
         Ok(Size { megabytes: megabytes.ceil() as u64, has_byte_suffix })
@@ -373,6 +375,7 @@ mod tests {
         assert_eq!(parse_wall_time("1795284000.123456789"), Ok(1_795_284_000_123));
         assert_eq!(parse_wall_time("0"), Ok(0));
         assert_eq!(parse_wall_time("17"), Ok(17));
+
         assert!(parse_wall_time("2026-11-21T18:00").is_ok());
         assert!(parse_wall_time("tomorrow").is_ok_and(|at| at > Clock::system().wall_ms()));
         assert!(parse_wall_time("soon").is_err() && parse_since("soon").is_err());
@@ -381,6 +384,7 @@ mod tests {
                 .is_ok_and(|at| parse_until("yesterday") == Ok(parse_since("today").expect("a day"))
                     && at < parse_until("now").expect("now"))
         );
+
         assert_eq!(format_duration(Duration::from_millis(850)), "850ms");
         assert_eq!(format_duration(Duration::from_secs(245)), "4m05s");
         assert_eq!(format_duration(Duration::from_secs(90_061)), "1d1h");

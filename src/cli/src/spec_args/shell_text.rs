@@ -39,6 +39,7 @@ pub fn reference_columns(text: &str, columns: &[String]) -> Result<String, Strin
     let mut tracker = QuoteTracker { unsupported: evaluating_command(text), ..QuoteTracker::default() };
     let mut rewritten = String::new();
     let mut problem = None;
+
     for segment in placeholders::split(text, columns) {
         let part = match segment {
             Segment::Literal(literal) => literal.to_owned(),

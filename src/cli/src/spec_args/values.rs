@@ -97,6 +97,7 @@ pub fn parse_depends(text: &str) -> Result<Depends, String> {
             (json!(id.parse::<u64>().map_err(invalid)?), statuses)
         }
     };
+
     let statuses: Vec<JobStatus> = statuses.split(',').filter(|status| !status.is_empty()).map(parse_outcome).collect();
     serde_json::from_value(json!([target, statuses])).map_err(|error| error.to_string())
 }

@@ -93,6 +93,7 @@ async fn failed_blockers(context: &CliContext, jobs: &[JobJson]) -> BTreeMap<u64
     let mut failed = BTreeMap::new();
     let mut groups = BTreeMap::new();
     let mut chains = BTreeMap::new();
+
     for job in jobs.iter().filter(|job| job.status == JobStatus::Blocked) {
         for blocker in &job.blocked_by {
             if blocker.status == Some(JobStatus::Buried) {

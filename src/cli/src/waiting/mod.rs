@@ -404,6 +404,7 @@ pub async fn poll_once(
     if end.is_some_and(|end| end <= now) {
         return Err(CliError::TimedOut(format!("timed out waiting for job {id}")));
     }
+
     let poll = end.map_or(poll, |end| poll.min(end - now));
     let timeout_ms = Some(poll.as_millis() as u64);
     let query = WaitQuery { since: known.version, log_serial: known.log_serial, fields: None, timeout_ms };

@@ -64,6 +64,7 @@ async fn serve(driver: Driver) -> Result<(), Box<dyn Error>> {
                 Err(error) => json!({ "id": id, "error": error }),
             });
         });
+
         // The first poll happens here, so that calls start in order.
         if futures::poll!(&mut call).is_pending() {
             tokio::spawn(call);

@@ -62,12 +62,14 @@ async fn blocking_handler_that_outlasts_grace_period_still_delivers_result() {
     let finished = Mutex::new(finished);
     let started = Arc::new(Notify::new());
     let notify = Arc::clone(&started);
+
     let worker = Worker::new(cluster.client()).handle_blocking(move |_: Double, task| {
         notify.notify_one();
         tokio::runtime::Handle::current().block_on(task.interrupted());
         task.log("overdue");
         Ok(finished.lock().unwrap().recv()?)
     });
+
     let job = cluster.client().submit(Double(0)).timeout(HOUR).grace(Duration::ZERO).await.unwrap();
     tokio::join!(drain(&cluster, &worker), async {
         started.notified().await;

@@ -495,7 +495,7 @@ impl Job {
         let grown = backoff.base_ms.unwrap_or(BACKOFF_BASE_MS).saturating_mul(2_u64.saturating_pow(self.failures));
         let delay_ms = call.delay_ms.unwrap_or(grown.min(backoff.cap_ms.unwrap_or(BACKOFF_CAP_MS)));
         self.ready_at_ms = now_ms.saturating_add(delay_ms);
-        self.failures = self.failures + 1;
+        self.failures += 1;
         self.has_failed_attempt = true;
         JobStatus::Queued
     }

@@ -56,7 +56,7 @@ impl Workflow {
     }
 
     pub fn begin_run(&mut self) {
-        self.runs = self.runs + 1;
+        self.runs += 1;
         self.has_news = false;
         self.failed_steps.clear();
     }
@@ -185,6 +185,7 @@ impl Queue {
                 job.workflow.orphaned = Some(if is_killed { Orphaned::CancelNow } else { Orphaned::CancelAfterRun });
             }
         }
+
         let workflow = &mut self.jobs[index].workflow;
         workflow.steps[position].children = children;
         if has_ended {

@@ -111,11 +111,13 @@ async fn workflow_with_every_step_type_runs_code_once_on_one_slot() {
         Ok(json!([doubled, none, typed, untyped, first, second.is_err_and(|error| error.is_timeout())]))
     })
     .await;
+
     for value in ["yes", "repeated"] {
         fixture.job.send_signal_with_key("vote", value, "key").await.unwrap();
     }
     assert_eq!([fixture.drain().await, fixture.advance().await], [JobStatus::Blocked; 2]);
     assert_eq!(fixture.advance().await, JobStatus::Success);
+
     assert_eq!(fixture.result().await, json!([[6, 2, 4], [], 8, 10, "yes", true]));
     assert_eq!(fixture.effects.list().len(), 1);
     assert_eq!(statuses(&fixture.cluster).len(), 5);
@@ -419,6 +421,7 @@ async fn blocking_handler_and_middleware_that_swallow_suspension_cannot_undo_it(
         let _ignored = task.block_on(task.sleep("pause", HOUR));
         Ok(json!(task.block_on(in_handler.step(&task, "after"))??))
     });
+
     let worker = worker.middleware(move |task, next: Next| {
         let effects = in_middleware.clone();
         async move {
@@ -427,6 +430,7 @@ async fn blocking_handler_and_middleware_that_swallow_suspension_cannot_undo_it(
             Ok(result.unwrap_or_default())
         }
     });
+
     let job = cluster.client().submit(Flow).await.unwrap();
     let fixture = Fixture { cluster, worker, job, effects };
     assert_eq!([fixture.drain().await, fixture.advance().await], [JobStatus::Blocked, JobStatus::Success]);

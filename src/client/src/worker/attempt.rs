@@ -189,10 +189,12 @@ impl Attempt {
         let (call, receipt) = self.task.workflow().change(|run| run.take_call());
         let steps = call.steps.clone();
         let recorded = watch_expiry(self.lease.expiry(), supervisor, self.send_record(call, receipt)).await;
+
         // The stop comes first, so that the next step does not start.
         if let Some(request) = self.lease.stop {
             supervisor.stop(request);
         }
+
         let (failure, interrupt) = match recorded {
             Ok((changes, failures)) => return self.task.workflow().change(|run| run.commit(steps, changes, failures)),
             Err(LeaseError::Rejected(error)) => workflow::rejection(&steps, &error),

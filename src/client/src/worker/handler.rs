@@ -104,6 +104,7 @@ where
         let threads = task.threads().clone();
         let run = move || RUNNING_JOB.sync_scope(task.id().0, || function(args, task));
         let thread = threads.spawn_blocking(move || span.in_scope(|| trace.sync_scope(run)));
+
         async move {
             match thread.await {
                 Ok(result) => result,

@@ -55,6 +55,7 @@ impl JobSlot {
             *claim = Some(acquire(&session.slots).await);
             pending::<Infallible>().await
         };
+
         tokio::select! {
             () = run => {}
             never = reduce_claims => match never {},

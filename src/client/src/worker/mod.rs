@@ -256,6 +256,7 @@ fn start_thread(session: Arc<Session>) -> Result<oneshot::Receiver<Result<(), Cl
         // The application might have dropped the worker's future.
         let _ = sender.send(result);
     };
+
     std::thread::Builder::new().name("raftq-worker".into()).spawn(run).map_err(start_error)?;
     Ok(stopped)
 }

@@ -51,6 +51,7 @@ impl CertReloader {
         if stamps == self.done && !self.has_external_recovered(now) {
             return;
         }
+
         self.check_count += 1;
         match self.ports.load(&self.settings, self.id, now) {
             Ok(Some(error)) | Err(error) if self.check_count < FAILED_CHECKS_MAX => {

@@ -38,25 +38,26 @@ fn each_port_has_certificate_from_separate_ca() {
 
 #[test]
 fn mismatched_files_are_rejected_by_name() {
-    let place = Certificates::new(&[1, 2], now());
-    let node = place.path("node1");
-    let other = place.path("node2");
-    let broken = |name: &str, bytes: &[u8]| {
+    let fixture = Certificates::new(&[1, 2], now());
+    let node = fixture.path("node1");
+    let other = fixture.path("node2");
+    let load_error_with = |name: &str, bytes: &[u8]| {
         let path = node.join(name);
-        let whole = fs::read(&path).expect("there");
+        let original = fs::read(&path).expect("there");
         fs::write(&path, bytes).expect("written");
         let error = load(&node, "peer").expect_err(name);
-        fs::write(&path, whole).expect("written");
+        fs::write(&path, original).expect("written");
         error.to_string()
     };
+
     let key = fs::read(other.join("peer.key")).expect("there");
-    assert!(broken("peer.key", &key).contains("does not match the certificate"));
-    assert!(broken("peer.key", b"half").contains("peer.key"));
-    let strange = b"-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
-    assert!(broken("peer.key", strange).contains("an unsupported key"));
-    assert!(broken("peer.pem", b"").contains("no certificate in PEM format"));
+    assert!(load_error_with("peer.key", &key).contains("does not match the certificate"));
+    assert!(load_error_with("peer.key", b"half").contains("peer.key"));
+    let unsupported = b"-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
+    assert!(load_error_with("peer.key", unsupported).contains("an unsupported key"));
+    assert!(load_error_with("peer.pem", b"").contains("no certificate in PEM format"));
     let ca = fs::read(node.join("api-ca.pem")).expect("there");
-    assert!(broken("peer-ca.pem", &ca).contains("not signed by any CA"));
+    assert!(load_error_with("peer-ca.pem", &ca).contains("not signed by any CA"));
     load(&node, "peer").expect("as before");
 }
 
@@ -154,10 +155,12 @@ fn hosts_are_signed_without_port_and_scheme() {
 async fn between(dials: &TlsPort, accepts: &Arc<TlsPort>) -> (io::Result<PeerStream>, io::Result<PeerStream>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
+
     // A node retries without TLS if the handshake fails. A connection from this socket marks the end of the attempts.
     let sentinel = tokio::net::TcpSocket::new_v4().expect("a socket");
     sentinel.bind((address.ip(), 0).into()).expect("a port");
     let sentinel_address = sentinel.local_addr().expect("bound");
+
     let port = Arc::clone(accepts);
     let accepted = tokio::spawn(async move {
         let mut last = None;
@@ -169,6 +172,7 @@ async fn between(dials: &TlsPort, accepts: &Arc<TlsPort>) -> (io::Result<PeerStr
             last = Some(port.accept_peer(socket).await);
         }
     });
+
     let mut dialed = dials.connect_peer(&address.to_string()).await;
     if let Ok(stream) = &mut dialed {
         stream.stream.write_all(&[0]).await.expect("open");
@@ -179,19 +183,22 @@ async fn between(dials: &TlsPort, accepts: &Arc<TlsPort>) -> (io::Result<PeerStr
 
 #[tokio::test]
 async fn peers_authenticate_by_certificate() {
-    let place = Certificates::new(&[1, 2], now());
-    let one = place.ports(1, PortTlsMode::Require);
-    let two = place.ports(2, PortTlsMode::Require);
-    let (dialed, accepted) = between(&one.peer, &two.peer).await;
+    let fixture = Certificates::new(&[1, 2], now());
+    let first = fixture.ports(1, PortTlsMode::Require);
+    let second = fixture.ports(2, PortTlsMode::Require);
+
+    let (dialed, accepted) = between(&first.peer, &second.peer).await;
     let mut dialed = dialed.expect("trusted");
     let mut accepted = accepted.expect("trusted");
     assert_eq!(dialed.facts.node, Some(2));
     assert_eq!(accepted.facts.node, Some(1));
+
     assert_eq!(accepted.stream.read_u8().await.expect("sent"), 0);
     accepted.stream.write_all(b"x").await.expect("open");
     accepted.stream.flush().await.expect("open");
     assert_eq!(dialed.stream.read_u8().await.expect("sent"), b'x');
     assert!(dialed.stream.is_idle() && accepted.stream.is_idle(), "no ticket comes unasked");
+
     accepted.stream.shutdown().await.expect("open");
     dialed.stream.socket().readable().await.expect("the end arrives");
     assert!(!dialed.stream.is_idle());
@@ -212,12 +219,13 @@ async fn foreign_ca_is_rejected_with_cause_on_both_sides() {
 /// A client might hold a certificate from the API CA, even a certificate with a node's name.
 #[tokio::test]
 async fn api_certificate_is_rejected_on_peer_port() {
-    let place = Certificates::new(&[1, 2], now());
-    let authorities = cert_dir::read_authorities(&place.path("ca")).expect("as written");
+    let fixture = Certificates::new(&[1, 2], now());
+    let authorities = cert_dir::read_authorities(&fixture.path("ca")).expect("as written");
     for host in ["n.example", "n2.peer.prod.raftq.internal"] {
         let pairs = authorities.sign_node(2, &[host.to_owned()], now()).expect("signed");
-        let client = place.path(host);
+        let client = fixture.path(host);
         cert_dir::write_node(&client, &pairs, &authorities).expect("written");
+
         let node = load(&client, "peer").expect("valid");
         let names = PeerNamePattern::for_cluster("prod");
         let shown = Credentials { roots: node.roots, ..load(&client, "api").expect("valid") };
@@ -228,7 +236,8 @@ async fn api_certificate_is_rejected_on_peer_port() {
             names: Some(names),
             ..Default::default()
         });
-        let (dialed, accepted) = between(&port, &place.ports(1, PortTlsMode::Require).peer).await;
+
+        let (dialed, accepted) = between(&port, &fixture.ports(1, PortTlsMode::Require).peer).await;
         dialed.expect_err("it is refused");
         let accepted = accepted.expect_err("it is refused").to_string();
         assert!(accepted.contains("its certificate"), "{accepted}");

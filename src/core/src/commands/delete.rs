@@ -82,6 +82,7 @@ fn check_deletable(view: RequestView, id: JobId) -> Result<DeletableJob, Refusal
     }
     found.check_not_leased()?;
     deferred_children::check_deletion(view.state, job)?;
+
     let target = found.authorized();
     let brief = brief(job, true);
     let ended = match found {

@@ -164,6 +164,7 @@ fn read_and_process(
         if !budget.has_size_left() {
             break;
         }
+
         let finished: Vec<FinishedJob> =
             load(context, action.place(), batch).take_while(|ended| budget.admit(&ended.job, action)).collect();
         match action {

@@ -45,6 +45,7 @@ fn merge_sorted<T: Copy + Ord, L: Iterator<Item = T>, R: Ord>(
     let mut lists: Vec<L> = lists.collect();
     let entry = |(at, list): (usize, &mut L)| list.next().map(|item| Reverse((rank(item), item, at)));
     let mut heads: BinaryHeap<_> = lists.iter_mut().enumerate().filter_map(entry).collect();
+
     let mut merged = Vec::new();
     while merged.len() < limit
         && let Some(mut head) = heads.peek_mut()
@@ -56,6 +57,7 @@ fn merge_sorted<T: Copy + Ord, L: Iterator<Item = T>, R: Ord>(
             None => drop(PeekMut::pop(head)),
         }
     }
+
     read_budget::charge(merged.len() as u64 * read_budget::EDGE);
     merged
 }

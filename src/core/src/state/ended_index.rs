@@ -305,6 +305,7 @@ mod tests {
         changes.delete(RowKey::EndedAt(WallMs(5), id_bitmap::span_and_bit(JobId(700)).0));
         changes.rows.insert(RowKey::EndedAt(WallMs(5), 700), Some(Row::Mark));
         rows.rows.store(changes);
+
         let mut changes = RowChanges::default();
         ended_index.add_finished(&mut changes, &rows, WallMs(6), JobId(701));
         let mut indexed = Vec::new();
@@ -314,6 +315,7 @@ mod tests {
         });
         assert_eq!(indexed, [(5, 700), (6, 701)]);
         assert_eq!(ended_index.count_finished_before(&changes, &rows, WallMs(6)), 1);
+
         ended_index.remove_finished(&mut changes, &rows, WallMs(5), JobId(700));
         ended_index.refresh(&changes, &rows);
         assert_eq!(ended_index.oldest_ended, Some(WallMs(6)));

@@ -119,10 +119,11 @@ fn new_resource_group_at_limit_is_rejected() {
 fn least_trained_resource_groups_are_evicted_first() {
     let mut filled = BulkReplica::default();
     filled.state.set_level(FeatureLevel::NEWEST);
-    let taught = |number: usize| spec(&format!("resource_group=g{number}"));
+    let spec_in_group = |number: usize| spec(&format!("resource_group=g{number}"));
     let more = limits::RESOURCE_GROUPS_MAX..limits::RESOURCE_GROUPS_MAX + 1;
-    assert_eq!(filled.submit(0..limits::RESOURCE_GROUPS_MAX, taught), []);
-    assert_eq!(filled.submit(more.clone(), taught)[0].code(), "busy", "live jobs are in all of them");
+    assert_eq!(filled.submit(0..limits::RESOURCE_GROUPS_MAX, spec_in_group), []);
+    assert_eq!(filled.submit(more.clone(), spec_in_group)[0].code(), "busy", "live jobs are in all of them");
+
     let claim = script_args::claim(&["start=true".to_owned()]).expect("a claim of the test");
     filled.run(Command::Claim(claim));
     let report = Box::new(FinishReport { peak_ram_mb: Some(10), ..FinishReport::default() });
@@ -130,7 +131,8 @@ fn least_trained_resource_groups_are_evicted_first() {
     let item = LeaseItem { job: JobId(1), lease: LeaseId(1), action };
     filled.run(Command::Leases { items: vec![item], claim: None });
     filled.run(Command::Delete { ids: (2..=limits::RESOURCE_GROUPS_MAX as u64).map(JobId).collect() });
-    assert_eq!(filled.submit(more, taught), []);
+
+    assert_eq!(filled.submit(more, spec_in_group), []);
     let learned = filled.state.learned();
     assert_eq!(learned.len(), limits::RESOURCE_GROUPS_MAX / 2 + 1);
     assert!(learned.contains_key("g0") && !learned.contains_key("g1"), "only the first has learned anything");
@@ -254,10 +256,12 @@ fn implicit_limit_groups_are_evicted_at_limit_before_level_11() {
     assert_eq!(filled.submit(0..1, |_| spec("limits=night")), [], "this one relies on the group");
     assert_eq!(filled.submit(2..limits::LIMIT_GROUPS_MAX, customer), []);
     assert_eq!(filled.submit(0..1, customer)[0].code(), "busy", "live jobs are in all others");
+
     let ids = (1..=limits::LIMIT_GROUPS_MAX as u64).map(JobId).collect();
     filled.run(Command::Cancel { ids, how: CancelHow::Waiting, reason: None });
     assert_eq!(filled.submit(0..1, customer), []);
     assert_eq!(limit_groups(&filled), ["c0", "night", "set"]);
+
     let CommandResponse::Jobs(kicked) = filled.run(Command::Kick { ids: vec![JobId(3)] }) else {
         panic!("it names the job")
     };
@@ -286,18 +290,21 @@ fn eviction_searches_per_entry_are_bounded_before_level_11() {
 fn new_worker_at_limit_is_rejected() {
     let mut filled = BulkReplica::default();
     let put = |id: String| WorkerChange::Put { id: id.into(), info: Json("{}".into()), ttl_ms: 1, resources: None };
-    let hello = |number: usize| request(None, Command::Worker(put(number.to_string())));
-    let answers = filled.apply((0..limits::WORKERS_MAX).map(hello).collect());
+    let register = |number: usize| request(None, Command::Worker(put(number.to_string())));
+    let answers = filled.apply((0..limits::WORKERS_MAX).map(register).collect());
     assert!(answers.iter().all(|answer| *answer == CommandResponse::Done));
+
     let refused = filled.run(Command::Worker(put("more".to_owned())));
     assert!(matches!(refused, CommandResponse::Refused(why) if why.code() == "busy"));
     assert_eq!(filled.run(Command::Worker(put("7".to_owned()))), CommandResponse::Done);
+
     filled.run(Command::Worker(WorkerChange::Remove { id: "7".into() }));
     assert_eq!(
         filled.run(Command::Worker(put("more".to_owned()))),
         CommandResponse::Done,
         "one that is removed makes room"
     );
+
     while filled.state.next_deadline().cluster.is_some() {
         filled.cluster_ms = 1;
         filled.run(Command::Tick { hold_wall: false });

@@ -113,6 +113,7 @@ fn failed_jobs_finish_by_count_and_age_with_one_hook_each() {
     leader.run(Command::PolicyAndFailureCommand(PolicyChange::default(), Some("mail ops".into())));
     let change = RetentionChange { finish_failed_after_ms: Some(Some(10 * MINUTE_MS)), ..failed_jobs_max(2) };
     configure(&mut leader, "q", change);
+
     let other = failed_job(&mut leader, "retries=0");
     let held = leader.submit(&["queue=q"])[0];
     leader.run(Command::Bury { ids: vec![held], reason: None });
@@ -122,11 +123,13 @@ fn failed_jobs_finish_by_count_and_age_with_one_hook_each() {
         id
     });
     assert_eq!(ids.map(|id| leader.status(id)), [Status::Error, Status::Buried, Status::Buried]);
+
     leader.replica.restart();
     pass(&mut leader, 8 * MINUTE_MS + 1_000);
     assert_eq!(ids.map(|id| leader.status(id)), [Status::Error, Status::Error, Status::Buried]);
     assert_eq!([other, held].map(|id| leader.status(id)), [Status::Buried; 2]);
     assert_eq!(leader.replica.state.notices().len(), 4);
+
     leader.run(Command::Kick { ids: vec![ids[0]] });
     assert_eq!(leader.status(ids[0]), Status::Queued, "a finished failure can still be retried");
 }

@@ -77,9 +77,11 @@ fn spec_beyond_a_limit_is_rejected_by_name() {
         (format!("disk={}", limits::DISK_MB_MAX + 1), "needs.disk_mb"),
         (format!("time={}", limits::TIME_S_MAX + 1), "needs.time_s"),
     ];
+
     for (text, wanted) in cases {
         names(spec(&text).check(), wanted);
     }
+
     let meta = Some(Json(text(limits::META_BYTES_MAX + 1)));
     names(Spec { meta, ..spec("") }.check(), "meta");
     names(Spec { ops: Vec::new(), ..spec("") }.check(), "ops");
@@ -239,6 +241,7 @@ fn settings_beyond_a_limit_are_rejected_by_name() {
         CommandResponse::Refused(refusal) => Err(refusal),
         _ => Ok(()),
     };
+
     let settings = PolicyChange::default;
     let too_many = Some(limits::LIVE_JOBS_MAX_MAX + 1);
     names(refused(Command::Policy(PolicyChange { live_jobs_max: too_many, ..settings() })), "live_jobs_max");
@@ -249,6 +252,7 @@ fn settings_beyond_a_limit_are_rejected_by_name() {
         let pool_timeout_ms = Some(timeout_ms);
         names(refused(Command::Policy(PolicyChange { pool_timeout_ms, ..settings() })), "pool_timeout_ms");
     }
+
     let size = Some(limits::POOL_SIZE_MAX + 1);
     names(refused(Command::Pool(PoolChange { size, ..PoolChange::default() })), "size");
     let queues = Some(vec!["q".into(); limits::CLAIM_MAX as usize + 1]);

@@ -41,22 +41,26 @@ impl WorkerSimulation {
         self.replica.advance(STEP_S * 1000);
         self.now_s += STEP_S;
         let now_s = self.now_s;
-        let over: Vec<_> = self.held.extract_if(.., |(until, _)| *until <= now_s).collect();
+
+        let finished: Vec<_> = self.held.extract_if(.., |(until, _)| *until <= now_s).collect();
         let success =
             || LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report: Box::default() };
-        let items = over.iter().map(|(_, held)| LeaseItem { job: held.job, lease: held.lease, action: success() });
+        let items = finished.iter().map(|(_, held)| LeaseItem { job: held.job, lease: held.lease, action: success() });
         let items = items.collect();
         self.replica.apply("leader", None, Command::Tick { hold_wall: false });
+
         let needs = |held: &ClaimGrant| {
             let job = self.replica.state.job(held.job).expect("it is held");
             self.replica.state.needs(job).ram_mb
         };
         let used: u64 = self.held.iter().map(|(_, held)| needs(held)).sum();
+
         let claim = ["max=9", "start=true", "lease=80000000", &format!("ram={}", 24_000 - used)].map(str::to_owned);
         let claim = Some(script_args::claim(&claim).expect("a claim of the test"));
         let answer = self.replica.apply("w", None, Command::Leases { items, claim }).answers.remove(0);
         let CommandResponse::Leases { claimed, .. } = answer else { panic!("{answer:?}") };
         let claimed: Vec<ClaimGrant> = claimed.into_iter().flatten().collect();
+
         self.held.extend(claimed.iter().map(|claimed| (now_s + run_s(claimed.job), claimed.clone())));
         claimed.iter().map(|claimed| claimed.job).collect()
     }

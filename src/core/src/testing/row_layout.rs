@@ -202,9 +202,11 @@ fn attempt_gets_own_row_when_job_is_retried() {
         delay_ms: None,
         report: Box::default(),
     };
+
     let first = claim(&mut replica, [1], true);
     call(&mut replica, &first, &failure());
     assert!(matches!(replica.rows.get(&RowKey::Ended(JobId(1))), Some(Row::Done(..))));
+
     replica.apply("", None, Command::Kick { ids: vec![JobId(1)] });
     let retained = |replica: &TestReplica, slot| match replica.rows.get(&RowKey::Attempt(JobId(1), 0, slot)) {
         Some(Row::Attempt(attempt)) => Some(attempt.lease),
@@ -212,6 +214,7 @@ fn attempt_gets_own_row_when_job_is_retried() {
     };
     assert_eq!(retained(&replica, 0), Some(first[0].lease));
     assert_eq!(retained(&replica, 1), None);
+
     let second = claim(&mut replica, [1], true);
     call(&mut replica, &second, &failure());
     assert!(matches!(replica.rows.get(&RowKey::Ended(JobId(1))), Some(Row::Job(_))));

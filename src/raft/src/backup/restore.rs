@@ -287,6 +287,7 @@ impl NodeCore {
         if self.membership().membership().nodes().any(|(&id, _)| id != self.options.id) {
             return Err(MembershipError::NotPristine { id: self.options.id, peer: self.options.peer.clone() }.into());
         }
+
         // After a restart, acknowledged entries are missing from the state until this node is the leader and has
         // applied its log.
         let deadline = Instant::now() + LEADER_TIMEOUT;
@@ -294,6 +295,7 @@ impl NodeCore {
         wait.metrics(|metrics| metrics.state.is_leader(), "leadership").await.map_err(|_| MembershipError::Busy)?;
         let last_index = self.metrics().last_log_index.unwrap_or(0);
         self.wait_until_applied(last_index, deadline).await.map_err(|_| MembershipError::Busy)?;
+
         let reading = self.replica.read();
         let state = reading.state();
         let is_unused = state.counters().last_job == JobId(0) && state.schedules().all().is_empty();

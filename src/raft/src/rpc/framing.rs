@@ -212,6 +212,7 @@ mod tests {
         let (mut near, far) = pair().await;
         let mut far = FramedConnection::new(far).expect("open");
         let long = Bytes::from(vec![7; 3 * WRITE_BUFFER_BYTES]);
+
         let sending = async {
             near.feed(Bytes::from_static(b"head")).await?;
             near.feed(long.clone()).await?;
@@ -220,14 +221,17 @@ mod tests {
         let reading = async {
             [far.next_frame().await, far.next_frame().await, far.next_frame().await].map(|f| f.unwrap().unwrap())
         };
+
         let (sent, read) = tokio::join!(sending, reading);
         sent.expect("written");
         assert_eq!(read, [Bytes::from_static(b"head"), long, Bytes::new()]);
-        for wire in [&mut near, &mut far] {
-            wire.shrink_buffers();
-            let capacities = [wire.frames.read_buffer().capacity(), wire.frames.write_buffer().capacity()];
+
+        for connection in [&mut near, &mut far] {
+            connection.shrink_buffers();
+            let capacities = [connection.frames.read_buffer().capacity(), connection.frames.write_buffer().capacity()];
             assert_eq!(capacities, [0, 0], "an idle connection holds no large buffer");
         }
+
         near.finish_request().await.expect("written");
         assert_eq!(far.next_frame().await.expect("read"), Some(Bytes::new()), "and works all the same");
     }
@@ -289,6 +293,7 @@ mod tests {
             }
             assert!(retries.next().is_some(), "every transfer failed: {frame:?}");
         };
+
         far.write_all(&10_u32.to_be_bytes()).await.expect("written");
         let error = near.next_frame_with_idle_timeout(TIMEOUT).await.expect_err("nothing follows");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);

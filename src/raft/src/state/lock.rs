@@ -99,6 +99,7 @@ mod tests {
         let runtime = builder.worker_threads(1).max_blocking_threads(BLOCKING_READERS_MAX + 4).build().expect("builds");
         let lock = Arc::new(StateLock::new(0));
         let mut writer = lock.write();
+
         let (started, starts) = mpsc::channel();
         let reader = |_| {
             let lock = Arc::clone(&lock);
@@ -113,6 +114,7 @@ mod tests {
         for _ in &readers {
             starts.recv_timeout(std::time::Duration::from_secs(30)).expect("the runtime keeps starting tasks");
         }
+
         *writer = 7;
         drop(writer);
         for reader in readers {

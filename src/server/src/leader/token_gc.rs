@@ -145,25 +145,28 @@ mod tests {
         make(&queue, 1, "busy", Some(2));
         make(&queue, 2, "busy", Some(3));
         make(&queue, 3, "gateway", Some(1));
+
         let op = OpSpec::new("sleep", Payload::Args(Json("{\"seconds\":1}".into())));
         let spec = Spec { submitted_by: Some("busy".into()), ..Spec::of_ops(vec![op]) };
         queue.apply(Command::Submit { jobs: vec![Ok(Arc::new(spec))], atomic: false });
-        let there = |number| queue.with_state(|state, _| state.access().tokens.contains_key(&id(number)));
+        let exists = |number| queue.with_state(|state, _| state.access().tokens.contains_key(&id(number)));
+
         (4..=GC_THRESHOLD).for_each(|number| make(&queue, number, "valid", None));
         remove_stale_tokens(&queue).await;
-        assert!(!there(0), "there is one too many, and it ended first");
-        assert!(there(1) && there(2));
+        assert!(!exists(0), "there is one too many, and it ended first");
+        assert!(exists(1) && exists(2));
+
         (GC_THRESHOLD + 1..GC_THRESHOLD + 4).for_each(|number| make(&queue, number, "valid", None));
         remove_stale_tokens(&queue).await;
-        assert!(!there(1) && there(2), "the last one says what the jobs of its user may do");
-        assert!(there(3), "it says the same for people without tokens");
-        assert!(there(4) && there(GC_THRESHOLD + 3), "valid tokens stay");
+        assert!(!exists(1) && exists(2), "the last one says what the jobs of its user may do");
+        assert!(exists(3), "it says the same for people without tokens");
+        assert!(exists(4) && exists(GC_THRESHOLD + 3), "valid tokens stay");
 
         for number in [2, 4] {
             queue.apply(Command::Token(TokenChange::Revoke { id: id(number) }));
         }
         remove_stale_tokens(&queue).await;
-        assert!(!there(4), "a token that is revoked after each build makes room too");
-        assert!(there(2), "without any token nothing would limit the jobs of its user");
+        assert!(!exists(4), "a token that is revoked after each build makes room too");
+        assert!(exists(2), "without any token nothing would limit the jobs of its user");
     }
 }

@@ -157,16 +157,19 @@ mod tests {
         let names = (0..120).flat_map(|number| vec![format!("q{number}"); if number < 10 { 3 } else { 1 }]);
         let specs: Vec<_> = names.chain([OTHER.to_owned()]).map(|name| json!({ "kind": "x", "queue": name })).collect();
         queue.submit_all(&specs);
+
         let samples = sample_queues(queue.state(), 0);
         let queued = |name: &str| {
             let of = samples.iter().find(|sample| sample.name == name);
             of.map(|sample| sample.counts[Status::Queued as usize])
         };
+
         assert_eq!(samples.len(), 101, "{samples:?}");
         assert_eq!(queued("q3"), Some(3), "{samples:?}");
         assert_eq!(queued(OTHER), Some(21), "{samples:?}");
         let all: usize = samples.iter().map(|sample| sample.counts[Status::Queued as usize]).sum();
         assert_eq!(all, specs.len());
+
         let mut text = PrometheusWriter::default();
         write_queues(&samples, &mut text);
         let text = text.into_string();

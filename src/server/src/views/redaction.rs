@@ -55,6 +55,7 @@ impl Redaction {
             hidden.extend((!is_visible).then_some(blocker.id.0));
             is_visible
         });
+
         for (reason, sentence) in wait_reasons.iter_mut().zip(&mut parts.held_by) {
             if matches!(reason.cause, WaitCause::Dependency { job } if hidden.contains(&job)) {
                 *reason = WaitCause::HiddenDependency.into();

@@ -388,9 +388,11 @@ mod tests {
             let entries = vec![AppliedEntry { index, clocks, effects: effects.clone(), activity: Vec::new() }];
             events.add(&AppliedBatch { index, entries, skipped: false });
         };
+
         let now = Clock::system().wall_ms();
         add(1, WallMs(now - 60_000));
         assert_eq!(events.failure_counters(), FailureCounters::default());
+
         add(2, WallMs(now + 60_000));
         assert_eq!(
             events.failure_counters(),

@@ -26,6 +26,7 @@ impl BatchOptions {
     pub fn add_slurm(&mut self, words: &[String]) {
         let mut words = words.to_vec();
         self.set_partition_argument(take_option(&mut words, &["--partition", "-p"]));
+
         let generic = take_option(&mut words, &["--gres"]).unwrap_or_default();
         for entry in generic.split(',').filter(|entry| !entry.is_empty()) {
             match entry.split_once(':').unwrap_or((entry, "")) {
@@ -36,6 +37,7 @@ impl BatchOptions {
         if let Some(request) = take_option(&mut words, &["--gpus", "--gpus-per-node", "--gpus-per-task", "-G"]) {
             self.set_slurm_gpus(&request);
         }
+
         if let Some(time) = take_option(&mut words.clone(), &["--time", "-t"]) {
             self.time_s = parse_slurm_time(&time);
         }

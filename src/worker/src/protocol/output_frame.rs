@@ -44,10 +44,12 @@ impl FrameHeader {
         let mut numbers =
             head.chunks_exact(8).map(|bytes| u64::from_le_bytes(bytes.try_into().expect("chunks of eight")));
         let mut next = || numbers.next().expect("the head has five numbers");
+
         let run = AttemptId { job: JobId(next()), lease: LeaseId(next()) };
         let tag = next();
         let offset = next();
         let bytes = next();
+
         let chunk = |stream| FrameKind::Chunk { stream, offset, bytes };
         let kind = match tag {
             STDOUT => chunk(Stream::Stdout),

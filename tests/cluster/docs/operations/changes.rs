@@ -29,9 +29,11 @@ fn cluster_grows_to_five_and_shrinks_again() {
         site.place(id, id);
         site.start(id);
     }
+
     site.run(1, &add);
     assert_eq!(role(&site, 4), "voter");
     site.run(1, &add);
+
     let for_5 = |command: &str| command.replace(" 4", " 5").replace(".4:", ".5:");
     site.run(1, &for_5(&add).replace(" --promote", ""));
     assert_eq!(role(&site, 5), "learner");

@@ -36,19 +36,22 @@ impl Slurm {
         if !nix::unistd::geteuid().is_root() {
             return Err("a Slurm of its own needs root".to_owned());
         }
-        let turn = File::create(std::env::temp_dir().join("raftq-test-slurm.lock")).expect("writable");
-        let turn = Flock::lock(turn, FlockArg::LockExclusive).expect("it can be locked");
+
+        let lock = File::create(std::env::temp_dir().join("raftq-test-slurm.lock")).expect("writable");
+        let lock = Flock::lock(lock, FlockArg::LockExclusive).expect("it can be locked");
         if PORTS.into_iter().any(|port| std::net::TcpListener::bind(("127.0.0.1", port)).is_err()) {
             return Err(format!("one of the ports {PORTS:?} is taken"));
         }
+
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/dev/fetch");
         let fetched =
             Command::new(script).arg("slurm").env("RAFTQ_INSTALL", "no").output().map_err(|error| error.to_string())?;
         if !fetched.status.success() {
             return Err(String::from_utf8_lossy(&fetched.stderr).trim().to_owned());
         }
+
         let root = PathBuf::from(String::from_utf8_lossy(&fetched.stdout).trim());
-        let mut slurm = Self { root, run: directory.join("slurm"), daemons: Vec::new(), _turn: turn };
+        let mut slurm = Self { root, run: directory.join("slurm"), daemons: Vec::new(), _turn: lock };
         slurm.write_files(site);
         slurm.start_daemons();
         eventually("both nodes are idle", SOON, || {

@@ -184,17 +184,21 @@ async fn result_and_jobs_files_are_read_only_on_success() {
     let rig = SupervisorRig::new();
     let line =
         r#"echo '{"a": 1}' > $RAFTQ_RESULT_FILE; printf '{"sleep": 1}\n\n{"sleep": 2}\n' > $RAFTQ_JOBS_FILE; exit "#;
+
     let report = rig.shell(&format!("{line} 0")).await;
     assert_succeeded(&report);
     assert_eq!(report.result.as_deref(), Some("{\"a\": 1}\n"));
     assert_eq!(report.jobs.len(), 2);
+
     let report = rig.shell(&format!("{line} 1")).await;
     assert_failed(&report, FailureReason::ExitNonzero);
     assert_eq!(report.result.as_deref(), None);
     assert_eq!(report.jobs.len(), 0);
+
     let report = rig.shell("echo '{' > $RAFTQ_RESULT_FILE").await;
     assert_failed(&report, FailureReason::InvalidExit);
     assert!(report.error.as_deref().unwrap().starts_with("result file: "));
+
     assert_failed(&rig.shell("echo nonsense > $RAFTQ_JOBS_FILE").await, FailureReason::InvalidExit);
     assert_failed(&rig.shell("head -c 2000000 /dev/zero > $RAFTQ_JOBS_FILE").await, FailureReason::InvalidExit);
     assert_failed(&rig.shell("mkfifo $RAFTQ_RESULT_FILE").await, FailureReason::InvalidExit);

@@ -95,13 +95,16 @@ async fn start_with_slow_file_delays_no_other_job() {
     for slow in &files {
         slow.until_blocking().await;
     }
+
     assert_eq!(rig.shell("echo unaffected").await.stdout.text, "unaffected\n");
     until_async("only the quick job has ended", || rig.runner.running() == stuck.len() + 1).await;
+
     drop(files);
     for handle in &stuck {
         assert_succeeded(&report_of(handle).await);
     }
     assert!(has_run(&rig));
+
     bystander.cancel(CancelMode::Kill);
     assert_failed(&report_of(&bystander).await, FailureReason::Killed);
     rig.end().await;
@@ -175,12 +178,14 @@ async fn exit_during_supervisor_stall_is_not_a_timeout() {
     let pid = pid_of(&handle).await;
     let past_limit = Boottime::now().after_ms(LIMIT_S * 1000 + 10);
     let is_in_state = |pid: i32, state: &str| fs::read_to_string(format!("/proc/{pid}/stat")).unwrap().contains(state);
+
     kill(supervisor, Signal::SIGSTOP).unwrap();
     until_async("the supervisor has stopped", || is_in_state(supervisor.as_raw(), ") T ")).await;
     fs::write(&go, "").unwrap();
     until_async("the command has exited", || is_in_state(pid, ") Z ")).await;
     until_async("the time limit has passed", || Boottime::now() > past_limit).await;
     kill(supervisor, Signal::SIGCONT).unwrap();
+
     assert_succeeded(&report_of(&handle).await);
     rig.end().await;
 }

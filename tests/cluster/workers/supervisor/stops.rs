@@ -304,17 +304,20 @@ async fn permit_renewed_during_supervisor_stall_keeps_commands_running() {
     let supervisor = SupervisorHandle::start(supervisor_options(directory.path().into())).unwrap();
     let pid = nix::unistd::Pid::from_raw(supervisor.pid() as i32);
     let runner = Runner::new(supervisor);
-    let runs_out = Boottime::now().after_ms(3000);
-    runner.set_leadership_deadline(runs_out);
+    let deadline = Boottime::now().after_ms(3000);
+    runner.set_leadership_deadline(deadline);
+
     // The commands write output, so the supervisor has other events to handle besides the socket when it resumes.
     let line = "trap '' TERM; while :; do echo; read -t 0.05 < <(:) ; done";
     let handles: Vec<TaskHandle> =
         (1..=10).map(|lease| runner.run(task(lease, "exec", json!({ "shell": line })))).collect();
     until_async("all run", || handles.iter().all(|handle| handle.pid().is_some())).await;
+
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGSTOP).unwrap();
     runner.set_leadership_deadline(Boottime::now().after_ms(600_000));
-    until_async("the first proof has run out", || Boottime::now() > runs_out.after_ms(100)).await;
+    until_async("the first proof has run out", || Boottime::now() > deadline.after_ms(100)).await;
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGCONT).unwrap();
+
     assert!(handles[0].tail().await.is_some());
     assert_eq!(runner.running(), handles.len());
     runner.kill_all(Duration::ZERO).await.unwrap();

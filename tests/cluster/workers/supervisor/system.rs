@@ -61,6 +61,7 @@ async fn programs_run_as_a_shell_would_run_them() {
     ] {
         fs::write(directory.join("work"), text).unwrap();
         fs::set_permissions(directory.join("work"), fs::Permissions::from_mode(0o700)).unwrap();
+
         for program in ["./work".to_owned(), directory.join("work").display().to_string()] {
             let report = rig.run(json!({"argv": [program, "a b"], "cwd": directory})).await;
             assert_eq!(report.exit_code, Some(code), "{report:?}");
@@ -157,6 +158,7 @@ async fn memory_limit_after_slow_measurement_is_enforced() {
     let rig = SupervisorRig::with(|options| options.meminfo.clone_from(&meminfo));
     let grows = "select undef, undef, undef, 0.02 until -e $ARGV[0]; $x = 'x' x 100_000_000; sleep 1000";
     let handle = rig.start(json!({"argv": ["perl", "-e", grows, go], "max_ram_mb": 50}));
+
     // A measurement reads this FIFO and blocks until the writer closes it.
     let stall = tokio::task::spawn_blocking(move || {
         let pipe = fs::OpenOptions::new().write(true).open(&meminfo).unwrap();
@@ -166,6 +168,7 @@ async fn memory_limit_after_slow_measurement_is_enforced() {
     });
     stall.await.unwrap();
     until_measured(&handle, 1).await;
+
     fs::write(&go, "").unwrap();
     assert_failed(&report_of(&handle).await, FailureReason::Ram);
     rig.end().await;

@@ -22,7 +22,7 @@ use crate::harness::{
 /// A user that exists on every Debian system.
 const USER: &str = "daemon";
 
-fn bench_of_user() -> SupervisorRig {
+fn rig_with_other_user() -> SupervisorRig {
     bench_as(USER)
 }
 
@@ -45,10 +45,11 @@ async fn command_as_other_user_has_only_that_users_permissions() {
     if skip_unless_root() {
         return;
     }
-    let rig = bench_of_user();
+    let rig = rig_with_other_user();
     let key = key(rig.directory.path());
     let node = std::process::id();
     let supervisor = rig.supervisor;
+
     let report = rig.shell("id -un; id -Gn; echo $HOME $USER $LOGNAME; umask; grep -E 'CapEff|NoNewPrivs' /proc/self/status; ls /proc/self/fd | wc -l").await;
     assert_succeeded(&report);
     let words: Vec<&str> = report.stdout.text.split_whitespace().collect();
@@ -56,12 +57,14 @@ async fn command_as_other_user_has_only_that_users_permissions() {
     assert_eq!(words[6..10], ["CapEff:", "0000000000000000", "NoNewPrivs:", "1"], "{words:?}");
     // The four descriptors are the standard streams and the directory that `ls` reads.
     assert_eq!(words[10], "4", "{words:?}");
+
     for path in [&key, &format!("/proc/{node}/environ"), &format!("/proc/{supervisor}/environ")] {
         let report = rig.shell(&format!("cat {path}")).await;
         assert_failed(&report, FailureReason::ExitNonzero);
         assert!(report.stderr.text.contains("Permission denied"), "{path}: {report:?}");
     }
     assert_failed(&rig.shell(&format!("kill -9 {supervisor}")).await, FailureReason::ExitNonzero);
+
     rig.end().await;
 }
 
@@ -70,7 +73,7 @@ async fn command_as_other_user_can_use_job_files() {
     if skip_unless_root() {
         return;
     }
-    let rig = bench_of_user();
+    let rig = rig_with_other_user();
     let mut task = rig.task("exec", json!({"shell": "cat $RAFTQ_CHECKPOINT_FILE $RAFTQ_RESULTS_FILE; echo 2 > $RAFTQ_CHECKPOINT_FILE; echo 7 > $RAFTQ_RESULT_FILE"}));
     task.checkpoint = Some(b"1 ".to_vec());
     task.results = Some("[5]".into());
@@ -89,7 +92,7 @@ async fn command_as_other_user_cannot_access_foreign_files() {
         return;
     }
 
-    let rig = bench_of_user();
+    let rig = rig_with_other_user();
     let key = key(rig.directory.path());
     for (line, expected_error) in [
         (format!("ln -s {key} $RAFTQ_RESULT_FILE"), "result file: a link"),
@@ -119,7 +122,7 @@ async fn start_failure_as_other_user_reports_the_cause() {
     if skip_unless_root() {
         return;
     }
-    let rig = bench_of_user();
+    let rig = rig_with_other_user();
     let missing = rig.run(json!({"argv": ["no-such-program"]})).await;
     assert_failed(&missing, FailureReason::NotFound);
     assert_eq!(missing.exit_code, Some(127), "{missing:?}");
@@ -143,7 +146,7 @@ async fn start_failure_as_other_user_reports_the_cause() {
     assert!(report.error.as_ref().is_some_and(|error| error.contains("no user nobody-of-this-name")), "{report:?}");
     rig.end().await;
 
-    let rig = bench_of_user();
+    let rig = rig_with_other_user();
     fs::set_permissions(rig.directory.path(), Permissions::from_mode(0o700)).unwrap();
     let report = rig.shell("id").await;
     assert_failed(&report, FailureReason::StartFailed);
@@ -166,7 +169,7 @@ async fn cancel_as_other_user_kills_entire_process_tree() {
     if skip_unless_root() {
         return;
     }
-    let rig = bench_of_user();
+    let rig = rig_with_other_user();
     let token = unique_marker();
     let handle = rig.start(json!({"shell": tree(&token)}));
     until_async("all run", || processes_with(&token).len() >= 4).await;
@@ -186,7 +189,7 @@ async fn supervisor_crash_kills_process_tree_of_other_user() {
     if skip_unless_root() {
         return;
     }
-    let rig = bench_of_user();
+    let rig = rig_with_other_user();
     let token = unique_marker();
     let handle = rig.start(json!({"shell": tree(&token)}));
     until_async("all run", || processes_with(&token).len() >= 4).await;

@@ -187,6 +187,7 @@ impl Run {
                 None => Status::Canceled,
             };
         }
+
         let is_blocked = |(id, _): &(JobId, _)| self.replica.status(*id) == Status::Blocked;
         let resolved: BTreeMap<_, _>;
         (self.callbacks, resolved) = std::mem::take(&mut self.callbacks).into_iter().partition(is_blocked);
@@ -198,6 +199,7 @@ impl Run {
                 assert!(earlier.any(|(_, job)| is_failure(job)), "callback {id} was canceled without a failure");
                 continue;
             }
+
             self.succeeded_callbacks += 1;
             for (other, job) in earlier.filter(|(_, job)| job.batch == callback.batch && !job.is_abandoned) {
                 assert_eq!(job.status, Status::Success, "callback {id} runs despite job {other}");

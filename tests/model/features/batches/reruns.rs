@@ -25,12 +25,14 @@ fn rerun_member_of_any_status_repeatedly_leaves_one_current_job() {
         let [original, other] = [(); 2].map(|()| replica.submit(in_group(GROUP)));
         let callbacks = [callback(Status::Success), after(JobRef::Group(GROUP.into()))].map(|it| replica.submit(it));
         progress(&mut replica, original);
+
         let first = replica.rerun(original, in_group(GROUP));
         replica.run_to_success(first);
         let second = replica.rerun(original, in_group(GROUP));
         replica.run_to_success(other);
         replica.reload();
         assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Blocked; 2]);
+
         replica.run_to_success(second);
         assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Queued; 2]);
         assert_eq!(replica.results(Some(callbacks[0])), [other, second]);
@@ -125,14 +127,17 @@ fn replace_failed_row_makes_callback_wait_for_all_new_rows() {
     let failed = replica.submit(row.clone());
     let on_success = replica.submit(callback(Status::Success));
     replica.run_to_failure(failed);
+
     let corrected = replica.submit(row);
     let added = replica.submit(in_group(GROUP));
     let replacements = [corrected, added].map(|new| MemberReplacement { old: failed, new: Some(new) }).into();
     replica.accept(Command::ReplaceMembers { group: GROUP.into(), replacements });
     replica.reload();
     assert_eq!([failed, corrected].map(|id| replica.status(id)), [Status::Canceled, Status::Queued]);
+
     replica.run_to_success(corrected);
     assert_eq!(replica.status(on_success), Status::Blocked);
+
     replica.run_to_success(added);
     assert_eq!(replica.status(on_success), Status::Queued);
     assert_eq!(replica.results(Some(on_success)), vec![corrected, added]);

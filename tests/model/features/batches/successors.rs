@@ -25,10 +25,12 @@ fn end_attempt_of_debounced_member_keeps_callback_waiting_for_successor() {
         first.policy.retries = retries;
         first.policy.on_failure = on_failure;
         let (mut replica, old, callbacks) = with_running_member(first);
+
         let new = replica.submit(debounced());
         replica.call(old, action);
         replica.reload();
         assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Blocked; 2]);
+
         replica.run_to_success(new);
         assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Queued, Status::Canceled]);
         assert_eq!(replica.counts().total(), 1);

@@ -15,10 +15,12 @@ fn upgrade_with_waiting_callbacks_keeps_failures_and_follows_children() {
         let [failed, parent] = [(); 2].map(|()| replica.submit(member()));
         let callbacks = replica.submit_callbacks();
         replica.run_to_failure(failed);
+
         replica.state.set_level(FeatureLevel::NEWEST);
         replica.start(parent);
         replica.reload();
         replica.call(parent, success_with(vec![member()]));
+
         if is_repaired {
             replica.accept(Command::Kick { ids: vec![failed] });
             replica.run_to_success(failed);
@@ -26,6 +28,7 @@ fn upgrade_with_waiting_callbacks_keeps_failures_and_follows_children() {
             replica.accept(Command::Delete { ids: vec![failed] });
         }
         assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Blocked; 2]);
+
         replica.run_to_success(replica.last_job());
         assert_eq!(callbacks.map(|id| replica.status(id) == Status::Queued), [is_repaired, !is_repaired]);
         assert_eq!(replica.counts().total(), 3);

@@ -25,11 +25,13 @@ fn fail_job_of_another_user_affects_batch_only_if_that_user_may_change_it() {
         limited.policy.max_fails = Some(1);
         let [running, waiting] = [(); 2].map(|()| submit(&mut replica, &ann, limited.clone()));
         replica.start(running);
+
         let other = Spec { queue: "b".into(), origin: Some(Origin::RunningJob(running)), ..member() };
         let other = submit(&mut replica, &bob, other);
         replica.run_to_failure(other);
         let on_success = submit(&mut replica, &ann, callback(Status::Success));
         assert_eq!(replica.job(waiting).is_on_hold(), may_change, "{role:?} on {queue}");
+
         replica.accept(Command::Kick { ids: vec![waiting] });
         replica.call(running, crate::harness::log::success(None));
         replica.run_to_success(waiting);

@@ -24,6 +24,7 @@ impl Pair {
             if self.model.live().next().is_none() {
                 return Ok(());
             }
+
             // A deferred or retried job can recreate a limit group.
             self.apply(&self.entry(self.opening()))?;
             self.apply(&self.entry(vec![Command::Tick { hold_wall: false }]))?;
@@ -31,6 +32,7 @@ impl Pair {
             if round >= ROUNDS_OF_DELAYS {
                 ids.extend(self.ids(Status::Delayed));
             }
+
             // A failed job that was superseded cannot be retried, and a deadline can be too short for any retry.
             let is_stale = |id: &JobId| {
                 let job = &self.model.jobs[id];
@@ -41,8 +43,9 @@ impl Pair {
             self.apply(&self.entry(vec![cancel, Command::Kick { ids }, Command::Claim(claim_everything())]))?;
             self.apply(&self.entry(vec![self.finish_all()]))?;
         }
-        let left: Vec<_> = self.model.live().map(|job| (job.id, job.status())).collect();
-        Err(format!("P12: these jobs never end: {left:?}"))
+
+        let remaining: Vec<_> = self.model.live().map(|job| (job.id, job.status())).collect();
+        Err(format!("P12: these jobs never end: {remaining:?}"))
     }
 
     fn opening(&self) -> Vec<Command> {

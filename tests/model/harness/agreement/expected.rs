@@ -150,6 +150,7 @@ fn expect_ends(rows: &mut Expected<'_>, model: &Model) {
         if !model.inputs.spared.contains(&job.id) {
             *ended.entry(by_end).or_default() |= bit;
         }
+
         if let Some(unique) = &job.spec.unique {
             rows.insert(RowKey::Unique(unique.clone(), job.id), ExpectedRow::Exactly(Row::Mark));
             if job.status() == Status::Success && !model.inputs.forgotten.contains(&job.id) {
@@ -160,6 +161,7 @@ fn expect_ends(rows: &mut Expected<'_>, model: &Model) {
             *minutes.entry(minute(end)).or_default() += 1;
         }
     }
+
     let count = |(minute, jobs)| (RowKey::EndedMinute(minute), ExpectedRow::Exactly(Row::Count(jobs)));
     rows.extend(minutes.into_iter().map(count));
     rows.extend(ended.into_iter().map(|(key, bits)| (key, ExpectedRow::Exactly(Row::Count(bits)))));

@@ -239,6 +239,7 @@ impl Model {
         self.blame_suspects(id);
         self.count_start(id, op);
         self.log_report(id, op, report);
+
         let job = self.job_mut(id);
         if !matches!(job.ops[op].status, OpStatus::Canceling(..)) {
             job.ops[op].result = Arc::new(result);
@@ -248,12 +249,14 @@ impl Model {
         if self.ends_canceled(id, op, lease, LeaseEnd::FinishedSuccess) {
             return;
         }
+
         let job = self.end_lease(id, op, lease, LeaseEnd::FinishedSuccess);
         job.ops[op].status = OpStatus::Success;
         // The progress and checkpoint were only needed for another attempt of this op.
         job.progress = None;
         job.checkpoint = None;
         job.wait.clear_exclusions();
+
         // A recalled job that has finished is not put on hold.
         if lease.cancel_after || job.status().is_final() {
             job.end_unfinished(&OpStatus::Canceled);
@@ -417,7 +420,7 @@ impl Model {
     pub(super) fn uncount_start(&mut self, id: JobId, op: usize) {
         let job = self.job_mut(id);
         if !matches!(job.ops[op].status, OpStatus::Reserved(_)) {
-            job.ops[op].attempts = job.ops[op].attempts - 1;
+            job.ops[op].attempts -= 1;
             job.ops[op].exec_at = None;
         }
     }

@@ -64,10 +64,12 @@ impl Model {
         if change.delay_ms.is_some_and(|ms| ms > TEN_YEARS_MS) {
             return Err(invalid("delay_ms"));
         }
+
         let now = self.now.cluster;
         let group = self.limits.entry(name.clone()).or_default();
         let visible = |group: &LimitGroup| (group.max, group.rate, group.blocked_until().map(|until| until.max(now)));
         let before = visible(group);
+
         (group.max, group.rate) = (change.max.unwrap_or(group.max), change.rate.unwrap_or(group.rate));
         if group.rate.is_none() {
             group.window = RateWindow::default();
@@ -76,6 +78,7 @@ impl Model {
         group.expire(now);
         // A delay does not protect a group from eviction.
         group.is_implicit = !group.is_defined() || (group.is_implicit && change.max.is_none() && change.rate.is_none());
+
         self.effects.settings |= visible(group) != before;
         self.drop_empty_limits();
         Ok(CommandResponse::Done)

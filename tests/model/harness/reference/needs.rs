@@ -133,11 +133,13 @@ impl Model {
         if self.jobs[&id].spec.policy.needs_override == 2 {
             return;
         }
+
         let before = self.needs(&self.jobs[&id]);
         let largest = self.largest(&self.jobs[&id], &[Present], |free| free.ram_mb);
         let longest_s = self.largest(&self.jobs[&id], &[Present], |free| free.time_s);
         let longer_s = (before.time_s + 3600).min(TEN_YEARS_S);
         let raised = &mut self.job_mut(id).raised;
+
         match reason {
             "ram" => {
                 let peak = report.peak_ram_mb.unwrap_or(before.ram_mb);

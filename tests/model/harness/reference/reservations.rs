@@ -128,6 +128,7 @@ impl Model {
         let registered = self.workers.get(worker).filter(|worker| self.serves(worker, job));
         let mut held: Vec<&Job> = self.leased_by(worker).collect();
         held.sort_by_key(|held| (self.end(held).is_none(), self.end(held), held.held().map(|(_, lease)| lease.id)));
+
         let mut drain = Drain { job: job.id, blockers: 0, ready_at: None, spare: claimant.capacity.clone() };
         for held in held {
             let needs = self.needs(job);
@@ -141,10 +142,11 @@ impl Model {
                 || shared.any(|(name, milli)| spare.named.largest_request(name) < *milli)
             {
                 drain.spare.give(&used, &held.spec.resources);
-                drain.blockers = drain.blockers + 1;
+                drain.blockers += 1;
                 drain.ready_at = self.end(held);
             }
         }
+
         let fits = registered.is_none_or(|worker| self.fits(&worker.capacity(), job))
             && self.is_placeable(&claimant.claim, &drain.spare, job);
         drain.spare.take(&self.needs(job), &job.spec.resources);

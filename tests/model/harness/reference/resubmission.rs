@@ -28,6 +28,7 @@ impl Model {
             let lines = model.plan(jobs, POLICY, &[]);
             let outdated = List { model, jobs, plans: &lines, earlier, replaceable: &|_| true }.replaced_or_repeated();
             let plans = model.plan(jobs, POLICY, &outdated);
+
             let mut updated = Vec::new();
             for plan in plans.iter().filter(|_| !is_aborted(&plans, atomic)) {
                 if let Ok(Plan::Existing(spec, id)) = plan
@@ -37,6 +38,7 @@ impl Model {
                     model.take_settings(*id, spec);
                 }
             }
+
             let verdicts = model.submit_and_replace(plans, &lines, &outdated, atomic, POLICY);
             let has_options = jobs.iter().flatten().any(|spec| spec.on_conflict.is_some() || spec.unique_until_start);
             let plans = model.plan(jobs, POLICY, &[]);

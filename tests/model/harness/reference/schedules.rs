@@ -69,6 +69,7 @@ impl Model {
         if old.is_some() && if_absent {
             return Err(conflict());
         }
+
         let now = self.now.wall;
         let by = (&*self.principal).into();
         let same_timing = old.filter(|old| old.definition.timing == definition.timing);
@@ -85,6 +86,7 @@ impl Model {
             spans: old.map_or(Vec::new(), |old| old.spans.clone()),
             last_job: old.and_then(|old| old.last_job),
         };
+
         self.schedules.insert(name.clone(), schedule);
         self.effects.schedules.push((name.clone(), ScheduleEvent::Defined));
         Ok(())

@@ -103,6 +103,7 @@ impl Model {
                 let mut job = self.new_job(&spec, &targets, ids);
                 job.depends[0].extend(self.waits_for_outdated(&spec));
                 self.jobs.insert(id, job);
+
                 self.settle(id);
                 self.unchecked.insert(id);
                 self.effects.news.insert(id);
@@ -114,6 +115,7 @@ impl Model {
             Plan::Duplicate(spec, _) if spec.on_conflict == Some(OnConflict::Replace) => (OnConflict::Replace, spec),
             Plan::Duplicate(spec, _) | Plan::Done(spec, _) => (OnConflict::Keep, spec),
         };
+
         self.join(id, &spec);
         self.resolve_conflict(id, &spec, policy)
     }

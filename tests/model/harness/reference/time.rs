@@ -138,7 +138,7 @@ impl Model {
         // A prefetched job may have run, so its loss is recorded, but not counted.
         let state = &mut job.ops[op];
         if lease.is_prefetched() && matches!(state.status, OpStatus::Running(_)) {
-            state.attempts = state.attempts - 1;
+            state.attempts -= 1;
             state.exec_at = None;
             state.status = OpStatus::Reserved(lease.clone());
             let error = Some(raftq_types::fail_reason::MAY_HAVE_RUN.into());

@@ -97,14 +97,17 @@ pub fn run(common: &GlobalArgs, args: BeanstalkdArgs) -> CliResult {
         output.line(&format!("beanstalkd {} (raftq {})", raftq_beanstalkd::VERSION, env!("CARGO_PKG_VERSION")))?;
         return Ok(ExitKind::Ok);
     }
+
     let has_cluster = has_explicit_cluster();
     args.warn_ignored_flags(output, has_cluster);
     let bound = args.bind(output)?;
+
     // Read the token before switching users, because the new user may not have access to the file.
     let token = if has_cluster { token_source::find(common)? } else { None };
     if let Some(user) = &args.user {
         drop_privileges(user)?;
     }
+
     if has_cluster { serve(common, &args, bound, token) } else { serve_standalone(&args, bound) }
 }
 

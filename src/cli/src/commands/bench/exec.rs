@@ -88,17 +88,18 @@ async fn measure(context: &CliContext, args: &ExecArgs, pool: &PoolView) -> CliR
 /// Submits the commands and returns the ID of the last job.
 async fn submit(context: &CliContext, args: &ExecArgs, queue: &str, group: &str) -> Result<Option<u64>, CliError> {
     let spec = json!({ "queue": queue, "groups": [group], "argv": args.command, "cwd": "/" });
-    let mut left = args.jobs;
+    let mut remaining = args.jobs;
     let mut last = None;
-    while left > 0 {
-        let chunk = left.min(CHUNK);
+    while remaining > 0 {
+        let chunk = remaining.min(CHUNK);
         let request = json!({ "jobs": vec![&spec; chunk as usize] }).to_string();
         let response = context.request(SubmitJobs).map_call(|call| call.encoded_body(request)).send().await?;
+
         last = response.results.last().and_then(|result| result.id).map(|id| id.0);
         if let Some(error) = response.results.into_iter().find_map(|result| result.error) {
             return Err(CliError::Rejected(error));
         }
-        left -= chunk;
+        remaining -= chunk;
     }
     Ok(last)
 }
@@ -117,6 +118,7 @@ async fn wait_until_finished(
     {
         settled?;
     }
+
     loop {
         let now = Instant::now();
         if count(context, group, &unsettled, 1).await? == 0 {

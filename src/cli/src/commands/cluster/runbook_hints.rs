@@ -16,14 +16,15 @@ pub fn runbook_hints(status: &ClusterStatus, problems: &[HealthProblemView]) -> 
         let is_cut_off = problems.iter().any(|problem| problem.code == "no_leader" && problem.node.is_some());
         return vec![if is_cut_off { ONE_IS_DOWN } else { MAJORITY_IS_DOWN }];
     }
+
     let is_down = status.members.iter().any(|member| member.reachable == Some(false));
     let is_full = matches!(status.space.as_deref(), Some("low" | "full"));
-    let known = [
+    let hints = [
         (is_down, ONE_IS_DOWN),
         (is_full, "see docs/operations/runbooks.md, `A disk is full`"),
         (status.clock_problem.is_some(), "see docs/operations/runbooks.md, `A clock is wrong`"),
     ];
-    known.into_iter().filter_map(|(applies, advice)| applies.then_some(advice)).collect()
+    hints.into_iter().filter_map(|(applies, advice)| applies.then_some(advice)).collect()
 }
 
 #[cfg(test)]

@@ -106,6 +106,7 @@ async fn note_workflow_explanation(context: &CliContext, response: &WhyResponse)
 async fn print_for_terminal(context: &CliContext, response: &WhyResponse) -> Result<(), CliError> {
     let render_context = context.output.render_context();
     let mut text = render("Job", response, fetch_state(context, response).await, render_context);
+
     let roots: Vec<u64> = response.root_causes.iter().map(|root| root.id).filter(|id| *id != response.id).collect();
     for id in roots.iter().take(ROOT_CAUSES_MAX) {
         let root = match fetch(context, *id).await {
@@ -115,6 +116,7 @@ async fn print_for_terminal(context: &CliContext, response: &WhyResponse) -> Res
         };
         text += &render("Root cause: job", &root, fetch_state(context, &root).await, render_context);
     }
+
     if roots.len() > ROOT_CAUSES_MAX {
         let more = pluralize((roots.len() - ROOT_CAUSES_MAX) as u64, "more root cause");
         text += &format!("{more}: `raftq why {} --json`\n", response.id);

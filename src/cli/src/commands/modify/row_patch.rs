@@ -75,6 +75,7 @@ impl RowPatch {
             let suggestion = placeholders::suggestion(name, &columns);
             return Err(format!("cannot edit the jobs: `{{{name}}}` matches none of their parameters{suggestion}"));
         }
+
         let mut patches = BTreeMap::new();
         for job in jobs {
             let patch = self.fill_for(&Parameters::of(job), &columns);

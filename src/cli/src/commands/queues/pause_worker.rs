@@ -36,6 +36,7 @@ pub async fn pause(context: &CliContext, name: &str, gpus: &[String], wait: bool
         let sentence = format!("Paused {}. {possessive} running jobs continue.", target.describe());
         context.output.outcome(&sentence, &request.send_json().await?)?;
     }
+
     for target in targets.iter().filter(|_| wait) {
         wait_until_idle(context, target).await?;
     }

@@ -76,6 +76,7 @@ fn next_pair(text: &str) -> Result<(&str, &str, &str), String> {
         let found = text.split(',').next().unwrap_or_default();
         return Err(format!("expected KEY=VALUE instead of '{found}'; put a value with commas in double quotes"));
     };
+
     let key = key.trim();
     let (value, rest) = match rest.strip_prefix('"') {
         Some(quoted) => quoted
@@ -84,6 +85,7 @@ fn next_pair(text: &str) -> Result<(&str, &str, &str), String> {
             .ok_or_else(|| format!("expected a closing quote at the end of the value of {key}"))?,
         None => rest.split_once(',').unwrap_or((rest, "")),
     };
+
     if value.trim().is_empty() {
         return Err(format!("expected a value for {key}"));
     }

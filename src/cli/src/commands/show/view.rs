@@ -207,9 +207,11 @@ fn summarize_attempt(attempt: &AttemptRecord) -> String {
     let elapsed = || attempt.ended_at?.checked_sub(attempt.started_at?);
     let duration =
         attempt.wall_ms.or_else(elapsed).map(|ms| format!(" after {}", humanize::duration(ms))).unwrap_or_default();
+
     let is_interrupted = attempt.fail_reason.as_deref() == Some(INTERRUPTED);
     let cause = attempt.error.as_deref().filter(|_| is_interrupted).and_then(raftq_api::last_line);
     let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
+
     let end_time = || attempt.ended_at.map(|at| format!("ended {}", units::format_time(at)));
     let parts = [
         Some(attempt_outcome(attempt) + &duration + &cause),

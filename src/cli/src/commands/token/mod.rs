@@ -212,11 +212,13 @@ async fn issue_token(context: &CliContext, request: TokenRequest, tenant: Option
     let secret = Secret::draw();
     let request = TokenRequest { id: secret.id().into(), sha256: secret.hexadecimal_digest().into(), ..request };
     context.request(CreateToken).body(&request).send().await?;
+
     // Nobody has the secret yet, so the token is never used without its tenant.
     if tenant.is_some() {
         let edit = EditTokenRequest { tenant: Some(tenant), ..EditTokenRequest::default() };
         context.request(EditToken(secret.id().to_string())).body(&edit).send().await?;
     }
+
     if context.output.is_json() {
         context.output.json(&json!({ "id": secret.id(), "token": secret.reveal() }))?;
     } else {

@@ -9,16 +9,19 @@ pub async fn submit_or_retry(context: &CliContext, spec: &JobSpec) -> Result<Sub
     let request = JobBatch { jobs: vec![spec.clone()], ..JobBatch::default() };
     let first = submit(context, &request).await?;
     let Some(holder) = first.id.filter(|_| first.existed == Some(true)) else { return Ok(first) };
+
     let job = read_job(context, holder).await;
     // A job that must not run twice is left to the user.
     if job.status != JobStatus::Buried || job.rerun_on_loss == Some(false) {
         return Ok(first);
     }
+
     let second = submit(context, &JobBatch { once: true, ..request.clone() }).await?;
     if second.id == Some(holder) {
         let is_retried = read_job(context, holder).await.status != JobStatus::Buried;
         return Ok(SubmitResult { outcome: is_retried.then_some(SubmitOutcome::Retried), ..second });
     }
+
     // With `once`, the key can also match an earlier job that succeeded.
     if second.existed == Some(true) { submit(context, &request).await } else { Ok(second) }
 }

@@ -41,10 +41,12 @@ impl HistoryCache {
         if history.version.is_none() || history.is_empty() || bytes > self.bytes_max {
             return;
         }
+
         self.insertions += 1;
         self.bytes += bytes;
         self.by_age.insert(self.insertions, job);
         self.entries.insert(job, Entry { history, bytes, insertion: self.insertions });
+
         while self.bytes > self.bytes_max
             && let Some((_, oldest)) = self.by_age.pop_first()
         {

@@ -89,10 +89,12 @@ impl History {
         if changes.reset {
             self.steps.clear();
         }
+
         let mut children = HashMap::<Arc<str>, Vec<ChildRecord>>::new();
         for child in changes.children {
             children.entry(Arc::clone(&child.step)).or_default().push(child);
         }
+
         for record in changes.steps {
             if matches!(record.status, StepStatus::Canceled | StepStatus::Reopened) {
                 self.steps.remove(&record.name);

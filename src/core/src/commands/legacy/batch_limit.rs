@@ -150,6 +150,7 @@ mod tests {
             Command::Token(TokenChange::Create { id: "abcdefgh".into(), token: Box::new(token) }),
         );
         replica.apply("root", None, Command::AuthMode(AuthMode::Require));
+
         let submit = || Command::As("abcdefgh".into(), Box::new(submission(&spec(), JOBS)));
         let CommandResponse::Submitted(results) = apply_shortened(&mut replica, submit()) else {
             panic!("a submission")
@@ -157,6 +158,7 @@ mod tests {
         for refusal in results.iter().map(|result| result.as_ref().expect_err("out of reach")) {
             assert!(refusal.code() == "forbidden" && refusal.to_string().len() < 1_000, "{refusal}");
         }
+
         let CommandResponse::Submitted(results) = replica.apply("ann", None, submit()).answers.remove(0) else {
             panic!("the same")
         };

@@ -23,6 +23,7 @@ pub fn index_old_jobs(context: &mut ApplyContext) {
             context.index_finished(&job);
         }
     }
+
     let next = names.get(limits::RETENTION_CHUNK - 1).map(|(last, _)| JobId(last.0 + 1));
     let next_to_index = next.filter(|next| *next <= progress.last_job);
     context.set_upgrade(UpgradeProgress { next_to_index, ..progress });

@@ -137,6 +137,7 @@ pub fn give_back<'a>(context: &mut ApplyContext, id: JobId, replaced: impl Itera
     let consumers = replaced.filter(|step| step.status == StepStatus::Success && step.arrival.is_none());
     let mut consumers: Vec<_> = consumers.filter_map(|step| Some((step.signal.as_ref()?, step))).collect();
     consumers.sort_by_key(|(_, step)| Reverse(step.order));
+
     for (name, step) in &consumers {
         let SignalQueue { oldest, next } = read_queue(context, id, name);
         // A signal that went straight to its wait never had a serial number, so the numbers can fall below 0.
@@ -144,6 +145,7 @@ pub fn give_back<'a>(context: &mut ApplyContext, id: JobId, replaced: impl Itera
         context.state.changes.put(signal_key(id, name, serial), step.result.clone());
         write_queue(context, id, name, serial, next);
     }
+
     for (name, _) in consumers {
         if let Some(wait) = context.state.waits.listener(id, name) {
             deliver_stored(context, wait, name);

@@ -105,6 +105,7 @@ fn excluded_workers(context: &ApplyContext, job: &Job) -> BTreeSet<Box<str>> {
     let op = job.current();
     let runs = job.current_op().runs();
     let holder = job.lease().expect("a leased job has a lease").holder.worker.clone();
+
     let before = runs.start_failures.min(runs.recorded).min(limits::ATTEMPTS_KEPT);
     let slots = (1..=before).map(|back| (runs.recorded - back) % limits::ATTEMPTS_KEPT);
     let attempts = slots.filter_map(|slot| match context.read(keys::Attempt(job.id, op as u32, slot)) {

@@ -47,6 +47,7 @@ pub fn reopen_failed_steps(context: &mut ApplyContext, job: JobId) {
     if context.live_job(job).is_some_and(|job| job.step_state().is_some()) {
         context.change_silently(AuthorizedJob::system(job), |job, _| begin_retry(job.step_state_mut()));
     }
+
     let workflow = context.live_job(job).and_then(|job| job.workflow());
     for position in workflow.map(|workflow| workflow.failed_steps.clone()).unwrap_or_default() {
         let id = StepId { job, position };

@@ -182,6 +182,7 @@ impl BatchIndex {
         if *bits & bit != 0 {
             return;
         }
+
         *bits |= bit;
         self.changed.insert(span);
         *self.sizes.entry(membership.batch).or_default() += 1;

@@ -64,10 +64,12 @@ fn observe_mode_records_lease_and_child_job_denials() {
     apply_command(&mut replica, Command::AuthMode(AuthMode::Observe));
     submit(&mut replica, "aaaaaaaa", "build").expect("submitted");
     let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
+
     let jobs = vec![Ok(spec("prod").into())];
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: Box::default() };
     let finish = Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None };
     let applied = replica.apply("vvvvvvvv", None, Command::As("vvvvvvvv".into(), Box::new(finish)));
+
     let CommandResponse::Leases { results, .. } = &applied.answers[0] else { panic!("{:?}", applied.answers) };
     assert!(results[0].is_ok(), "{results:?}");
     let notices = applied.effects.iter().filter_map(|effect| match effect {

@@ -163,16 +163,19 @@ fn expired_token_finishes_work_but_starts_none() {
     token(&mut replica, "wwwwwwww", &[Role::Work, Role::Submit], &[]);
     submit(&mut replica, "wwwwwwww", "q").expect("submitted");
     let held = claim(&mut replica, "wwwwwwww", "q").expect("in reach").expect("a job");
+
     replica.clocks.wall = END;
     assert_eq!(touch(&mut replica, "wwwwwwww", held), Ok(()));
     let ended = Refusal::Denied(Denial::Expired { at: END });
     assert_eq!(claim(&mut replica, "wwwwwwww", "q"), Err(ended.clone()));
     assert_eq!(submit(&mut replica, "wwwwwwww", "q"), Err(ended));
+
     assert_eq!(
         apply_command(&mut replica, Command::Token(TokenChange::Revoke { id: "wwwwwwww".into() })),
         CommandResponse::Done
     );
     assert_eq!(touch(&mut replica, "wwwwwwww", held), Err(Refusal::Denied(Denial::Revoked { at: END })));
+
     assert_eq!(
         apply_command(&mut replica, Command::Token(TokenChange::Forget { id: "wwwwwwww".into() })),
         CommandResponse::Done
@@ -468,14 +471,17 @@ fn older_levels_authorize_as_before() {
     for worker in ["wwwwwwww", "vvvvvvvv"] {
         token(&mut replica, worker, &[Role::Work, Role::Submit], &["build"]);
     }
+
     submit(&mut replica, "vvvvvvvv", "build").expect("in reach");
     let held = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
     let wrong = (held.0, LeaseId(held.1.0 + 1));
     assert!(matches!(touch(&mut replica, "vvvvvvvv", wrong), Err(Refusal::StaleLease { owner: Some(_), .. })));
+
     let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), held, "prod") else {
         panic!("judged")
     };
     assert!(matches!(results[..], [Err(Refusal::Denied(Denial::Queue { .. }))]), "{results:?}");
+
     let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), held, "build") else {
         panic!("judged")
     };

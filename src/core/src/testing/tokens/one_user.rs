@@ -99,11 +99,14 @@ fn child_jobs_use_scope_of_valid_user_token() {
         submitted(by_ann(&mut replica, "aaaaaaaa", None, submission("build")));
     }
     assert_eq!(child(&mut replica, "prod"), Ok(()));
+
     revoke(&mut replica, "aaaaaaaa");
     assert!(matches!(child(&mut replica, "prod"), Err(Refusal::Field { .. })));
     assert_eq!(child(&mut replica, "test"), Ok(()));
+
     revoke(&mut replica, "bbbbbbbb");
     assert!(matches!(child(&mut replica, "test"), Err(Refusal::Field { .. })), "none of her tokens is valid");
+
     for id in ["aaaaaaaa", "bbbbbbbb"] {
         assert_eq!(
             apply_command(&mut replica, Command::Token(TokenChange::Forget { id: id.into() })),

@@ -75,6 +75,7 @@ fn worker_is_not_suspected_for_impersonated_claims() {
         for worker in ["wwwwwwww", "vvvvvvvv"] {
             token(&mut replica, worker, &[Role::Work], &["build"]);
         }
+
         for worker in ["known", "other"] {
             let id = worker.into();
             let info = Json("{}".into());
@@ -82,12 +83,14 @@ fn worker_is_not_suspected_for_impersonated_claims() {
             let serving = WorkerChange::Serving { id, info, ttl_ms: 60_000, resources: None, queues };
             assert_eq!(by(&mut replica, "wwwwwwww", Command::Worker(serving)), CommandResponse::Done);
         }
+
         for _ in 0..3 {
             let mut command = spec("build");
             command.ops[0].kind = KIND_EXEC.into();
             apply_command(&mut replica, submission_of(command));
             fail_as_known(&mut replica, name);
         }
+
         let suspected =
             replica.state.jobs_after(JobId(0)).filter(|job| job.wait.placement().suspects.contains("known"));
         assert_eq!(suspected.count(), failed, "{name}");

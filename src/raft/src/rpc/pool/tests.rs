@@ -75,21 +75,24 @@ async fn timeout_keeps_connection_and_discards_late_response() {
 
 #[tokio::test]
 async fn handshake_that_outlasts_a_call_serves_the_next_call() {
-    let place = Certificates::new(&[1, 2], now());
-    let [own, other] = [1, 2].map(|node| place.ports(node, PortTlsMode::Require).peer);
+    let fixture = Certificates::new(&[1, 2], now());
+    let [own, other] = [1, 2].map(|node| fixture.ports(node, PortTlsMode::Require).peer);
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
     let address = listener.local_addr().expect("an address").to_string();
     let peers = PeerPool::new(SOON, own);
     let service = peers.link(&address, ConnectionKind::Service);
+
     assert!(matches!(call_peer(&service, LATE).await, Err(CallError::Timeout { .. })));
     let socket = listener.accept().await.expect("accepted").0;
     drop(listener);
-    let mut wire = FramedConnection::new(other.accept_peer(socket).await.expect("of this cluster")).expect("open");
+    let mut connection =
+        FramedConnection::new(other.accept_peer(socket).await.expect("of this cluster")).expect("open");
     wait_for_idle_connection(&service).await;
+
     let votes = peers.link(&address, ConnectionKind::Vote);
     let (response, ()) = tokio::join!(call_peer(&votes, SOON), async {
-        question(&mut wire).await;
-        wire.send_response(number(1)).await.expect("answered");
+        question(&mut connection).await;
+        connection.send_response(number(1)).await.expect("answered");
     });
     assert_eq!(response.expect("the vote borrows the connection"), 1);
 }

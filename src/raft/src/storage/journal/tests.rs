@@ -179,10 +179,14 @@ fn torn_write_is_atomic() {
                 drop(journal);
                 journal = fixture.open().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             }
-            let left = Model::of(&journal);
-            assert!(left == model || left == torn, "seed {seed}: {left:?} is neither {model:?} nor {torn:?}");
-            model = left.clone();
-            torn = left;
+
+            let recovered = Model::of(&journal);
+            assert!(
+                recovered == model || recovered == torn,
+                "seed {seed}: {recovered:?} is neither {model:?} nor {torn:?}"
+            );
+            model = recovered.clone();
+            torn = recovered;
             let mut rng = StdRng::seed_from_u64(fixture.rng.random());
             while !fixture.crashes_after(12, || journal.write(torn.change(&mut rng))) {
                 model = torn.clone();
@@ -270,6 +274,7 @@ fn unsynced_note_survives_crashes_and_after_a_sync_power_failures() {
             let journal = fixture.open().expect("opens");
             assert_eq!(journal.metadata(NOTE), newest, "seed {seed}");
             journal.sync_recovered().expect("syncs");
+
             let synced = newest.replace(vec![value]);
             journal.set_unsynced_metadata(NOTE, vec![value]).expect("writes");
             let next = fixture.rng.random_range(0..3);
@@ -278,6 +283,7 @@ fn unsynced_note_survives_crashes_and_after_a_sync_power_failures() {
                 1 => journal.sync_metadata().expect("syncs"),
                 _ => {}
             }
+
             drop(journal);
             if fixture.rng.random() {
                 lose_power(fixture.directory.path(), 0);
@@ -297,16 +303,20 @@ fn corrupt_start_is_rejected_even_if_unreferenced() {
         frame.record(number, |bytes| bytes.push(7));
         journal.write(frame)
     };
+
     let journal = fixture.open().expect("opens");
     // Together with the first frame, these records fill the first file.
     (0..SEGMENT_BYTES / BLOCK as u64 - 1).for_each(|number| write(&journal, number).expect("writes"));
+
     CRASH.set(Some((1, StdRng::seed_from_u64(1))));
     write(&journal, 7).expect_err("the power fails in the second write, after the beginning of the next file");
     CRASH.set(None);
     drop(journal);
+
     write(&fixture.open().expect("opens"), 7).expect("writes");
     let newest = File::options().write(true).open(&fixture.files()[1]).expect("opens");
     newest.write_all_at(&[0xff], 30).expect("writes");
+
     let error = fixture.open().err().expect("a record is missing");
     assert!(matches!(error, StorageError::Corrupt { .. }), "{error}");
 }
@@ -364,11 +374,13 @@ fn version_1_frame_decodes() {
         (0..STORED.len() / 2).map(|at| u8::from_str_radix(&STORED[2 * at..][..2], 16).expect("hex")).collect();
     let mut blocks = stored.clone();
     blocks.resize(BLOCK, 0);
+
     let BlockContent::Frame(header) = FrameHeader::parse(&blocks) else { panic!("no frame") };
     assert_eq!(
         header,
         FrameHeader { journal: 7, segment: 3, number: 0, file_bytes: 8192, kind: FrameKind::Changes, body_bytes: 95 }
     );
+
     let frame = SealedFrame::verify(header, blocks).expect("whole");
     let part = RecordRange { segment: 2, records: 3..5, offset: 4096 };
     let changes = [

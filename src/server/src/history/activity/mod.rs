@@ -110,6 +110,7 @@ impl ActivityRecorder {
                 _ = timeout(SAVE_INTERVAL, self.arrival.notified()).await;
             };
             stop.run_until_cancelled(pause).await;
+
             self.count_inbox(&node).await;
             if Instant::now() >= save_at {
                 let bytes = self.save(&node).await as u64;

@@ -78,6 +78,7 @@ impl QueueHandle for LeaderHarness {
         if !self.core().leads {
             return ProposalOutcome::NotApplied;
         }
+
         let fault = match command {
             Command::Leases { .. } => self.core().faults.pop_front(),
             _ => None,
@@ -252,9 +253,11 @@ impl LeaderHarness {
         let request = |command| CommandRequest { principal: "test".into(), key: None, command };
         let requests = [command].into_iter().chain(follower).map(request).collect();
         let entry = QueueEntry { clocks, leader_term: core.leader_term, requests };
+
         let Core { state, rows, .. } = &mut *core;
         let mut applied = state.apply(rows, Index(index), &entry);
         rows.store(state.take_changes());
+
         let batch = AppliedBatch {
             index,
             entries: vec![AppliedEntry { index, clocks, effects: applied.effects, activity: Vec::new() }],

@@ -149,16 +149,19 @@ async fn pool_respects_machine_capacity() {
     let cores = |cores_milli| Needs { cores_milli, ..Needs::default() };
     let large: Vec<JobId> = (0..3).map(|_| fixture.queue.submit_sleep_with(30.0, cores(900), None)).collect();
     fixture.until_running(2).await;
+
     let small = fixture.queue.submit_sleep_with(30.0, cores(200), None);
     let too_large = fixture.queue.submit_sleep_with(30.0, cores(2_001), None);
     fixture.queue.wait_for_status(small, Status::Running).await;
-    let unsaid: Vec<JobId> = (0..6).map(|_| fixture.queue.submit_sleep(30.0)).collect();
+
+    let without_needs: Vec<JobId> = (0..6).map(|_| fixture.queue.submit_sleep(30.0)).collect();
     fixture.until_running(9).await;
     assert!(
-        unsaid.iter().all(|job| fixture.queue.status(*job) == Status::Running),
+        without_needs.iter().all(|job| fixture.queue.status(*job) == Status::Running),
         "what says nothing is packed by slots"
     );
     assert_eq!(fixture.queue.status(large[2]), Status::Queued, "a slot is free, and no core");
+
     fixture.queue.apply(Command::Cancel { ids: vec![large[0]], how: CancelHow::Kill, reason: None });
     fixture.queue.wait_for_status(large[2], Status::Running).await;
     assert_eq!(fixture.queue.status(too_large), Status::Queued);
@@ -486,6 +489,7 @@ async fn failure_with_longest_error_is_notified() {
     else {
         panic!("a claim is answered with jobs")
     };
+
     let error = Some("e".repeat(limits::TEXT_BYTES_MAX).into());
     let action = LeaseAction::Failure {
         fail_reason: "odd".into(),
@@ -496,6 +500,7 @@ async fn failure_with_longest_error_is_notified() {
     let lease = claimed[0].as_ref().expect("granted").lease;
     let items = vec![LeaseItem { job, lease, action }];
     fixture.queue.apply(Command::Leases { items, claim: None });
+
     poll(|| fixture.queue.with_state(|state, _| state.notices().is_empty()), "the notice is taken").await;
     assert_eq!(fixture.queue.status(JobId(2)), Status::Queued, "by a job that tells of it");
     fixture.duties.stop().await;

@@ -19,11 +19,13 @@ async fn failure_notification_in_fair_queue_runs_first_and_inherits_no_constrain
         }
         other => panic!("unexpected outcome {other:?}"),
     };
+
     let op = OpSpec::new(KIND_EXEC, Payload::Args(Json(r#"{"argv":["false"]}"#.into())));
     let plain = Spec { queue: queue.clone(), ..Spec::of_ops(vec![op]) };
     for tenant in ["a", "b", "c"] {
         submit(Spec { tenant: Some(tenant.into()), priority: Some(Priority(-1_000_000)), ..plain.clone() });
     }
+
     let mut constrained = plain;
     constrained.groups.insert("sweep".into());
     constrained.limits = [("smtp".into(), None)].into_iter().collect();

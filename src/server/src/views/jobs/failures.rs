@@ -190,6 +190,7 @@ impl FailureGrouper<'_> {
         if !self.is_in_time_range(job) || is_handled || !self.added.insert(job.id) {
             return;
         }
+
         read::load_fields(rows, &mut parts, &[Field::ErrorLine]);
         // A job that was buried without an attempt has no cause to group by.
         let Some((attempt, reason)) = parts.last_attempt().and_then(|last| Some((last, last.fail_reason.as_ref()?)))

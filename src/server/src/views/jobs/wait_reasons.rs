@@ -20,6 +20,7 @@ pub fn describe(state: &State, job: &Job) -> Vec<(WaitReasonView, String)> {
         let sentence = released.unwrap_or_else(|| view.message.clone());
         (view, sentence)
     };
+
     let is_postponed = state.faults().is_job_suspended(job.id);
     let postponed = is_postponed.then(|| (WaitCause::InternalError.into(), released_text::POSTPONED.to_owned()));
     state.wait_reasons(job.id).into_iter().map(describe).chain(postponed).collect()

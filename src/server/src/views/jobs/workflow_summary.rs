@@ -182,6 +182,7 @@ pub fn stored_failure(rows: &dyn RowReader, job: &Job) -> Option<String> {
     if !workflow.failed_steps.is_empty() || !job.running_steps().is_empty() {
         return None;
     }
+
     let mut latest = None;
     let mut has_unfinished_step = false;
     scan_steps(rows, StepId { job: job.id, position: workflow.first_step }, |position, step| {
@@ -191,6 +192,7 @@ pub fn stored_failure(rows: &dyn RowReader, job: &Job) -> Option<String> {
         latest = latest.take().max(step.status.is_failure().then_some(rank));
         true
     });
+
     // A canceled job continues with the wait at which it was stopped.
     latest.filter(|_| job.has_failed() || !has_unfinished_step).map(|(_, _, name)| name.to_string())
 }

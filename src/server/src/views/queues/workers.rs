@@ -228,6 +228,7 @@ mod tests {
                 capabilities: WorkerCapabilities::default(),
             }
         };
+
         let pool = worker(ClusterMs::NEVER);
         let remote = worker(ClusterMs(1));
         let is_reported = |id: String, worker| unhealthy_reason(&state, &id, worker).is_some();

@@ -120,9 +120,11 @@ impl Backend {
             BackendKind::Lsf => BatchOptions::add_lsf,
             BackendKind::Local => return BatchOptions::default(),
         };
+
         let launch = &self.launch;
         let mut options = BatchOptions { partitions: launch.partitions.clone(), ..BatchOptions::default() };
         add(&mut options, &launch.options);
+
         if size.gpus > 0 {
             options.select(&launch.gpu_partitions, launch.gpu_model.as_deref());
         }

@@ -317,6 +317,7 @@ mod tests {
             assert_eq!(entry.partitions.as_deref(), Some("lab"));
             assert_eq!(entry.time_s, Some(3780));
         }
+
         for others in ["17_3|CG|raftq-1-c1m1024t30|None", "17|PD|sleep|None", ""] {
             assert_eq!(parse_batch_job(&launch, others), None, "{others}");
         }

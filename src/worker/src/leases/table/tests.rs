@@ -320,13 +320,16 @@ fn request_is_limited_to_one_entry_size() {
             children: Vec::new(),
         }
     };
+
     let calls = [700_000, 700_000, 2_000_000, 1].map(large);
     let sizes: Vec<_> = (0..4).map(|from| count_fitting_calls(&calls[from..], REQUEST_CALLS_MAX)).collect();
     assert_eq!(sizes, [1, 1, 1, 1]);
     assert_eq!(count_fitting_calls(&calls[3..], REQUEST_CALLS_MAX), 1);
+
     let small = vec![large(10); 2_000];
     assert_eq!(count_fitting_calls(&small, REQUEST_CALLS_MAX), REQUEST_CALLS_MAX);
     assert_eq!(count_fitting_calls(&small, 5), 5);
+
     table.handle_exit(LeaseId(1), |_| FinishCall { children: vec!["{}".into()], ..success() });
     table.handle_exit(LeaseId(2), |_| success());
     assert_eq!(leases(&table.take_request()), [1], "specs go alone");

@@ -88,6 +88,7 @@ fn of_spec(spec: &mut Arc<Spec>) -> Vec<Number<'_>> {
     numbers.extend(policy.no_retry_after_ms.iter_mut().map(Number::U64));
     numbers.extend(spec.priority.iter_mut().map(|priority| Number::I64(&mut priority.0)));
     numbers.extend(spec.limits.iter_mut().filter_map(|(_, max)| max.as_mut()).map(Number::U32));
+
     match &mut spec.when {
         StartTime::Now => {}
         StartTime::Delay(ms) => numbers.push(Number::U64(ms)),

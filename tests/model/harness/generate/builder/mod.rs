@@ -145,6 +145,7 @@ impl RequestBuilder {
             *number += by + 1;
             (name, *number - 1)
         };
+
         let (name, number) = match seed {
             KeySeed::None | KeySeed::Again { .. } | KeySeed::Conflict { .. } => return ("alice", None),
             KeySeed::Next { name } => next(name, 0),
@@ -159,6 +160,7 @@ impl RequestBuilder {
                 return ("alice", Some(self.keyed(name, (1 << 53) - u64::from(how < 3))));
             }
         };
+
         let (principal, name) = NAMES[name];
         (principal, Some(self.keyed(name.to_owned(), number)))
     }

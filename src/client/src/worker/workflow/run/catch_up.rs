@@ -165,6 +165,7 @@ impl Run {
         if new.is_empty() && self.waiting.iter().any(is_working) {
             return false;
         }
+
         if !new.is_empty() {
             new.into_iter().for_each(|(name, new_wait)| self.start_added_step(name, new_wait));
         } else if self.catch_up.has_reached_interruption && !self.catch_up.awaits_cause() {
@@ -173,6 +174,7 @@ impl Run {
         } else if self.catch_up.is_holding() {
             self.end(self.catch_up.failure(), None);
         }
+
         self.wake_driver();
         true
     }

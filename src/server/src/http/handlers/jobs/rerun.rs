@@ -290,11 +290,13 @@ fn check_submitter(call: &ApiRequest, id: JobId, spec: &Spec) -> Result<(), Refu
     else {
         return Ok(());
     };
+
     if known.is_required {
         let refusal = Refusal::Denied(Denial::OtherSubmitter { id });
         audit::log_denial(&call.http, &call.context, call.caller.address(), &refusal.clone().into());
         return Err(refusal);
     }
+
     // If the token cannot see the job, the denial was already recorded when the job was read.
     if known.token.roles.allows(Role::Read) && known.token.reaches(&spec.queue) {
         call.http.observe(&call.context, &call.principal, "submitter");

@@ -51,6 +51,7 @@ pub async fn expand_keys(call: &ApiRequest, submission: Submission) -> Result<Su
     if !submission.jobs.iter().flatten().any(has_first_part) {
         return Ok(submission);
     }
+
     let (submission, keys) = run_blocking(move || {
         let keys = full_keys(&submission);
         Ok((submission, keys))
@@ -59,6 +60,7 @@ pub async fn expand_keys(call: &ApiRequest, submission: Submission) -> Result<Su
     if keys.is_empty() {
         return Ok(submission);
     }
+
     call.leader_only().await?;
     let view = call.view().await?;
     run_blocking(move || Ok(with_keys(&view, submission, keys))).await

@@ -24,6 +24,7 @@ pub async fn submit(call: &ApiRequest, mut submission: Submission) -> JsonResult
     if call.http.node.feature_level().rules().nodes_complete_unique_keys {
         submission = unique_keys::expand_keys(call, submission).await?;
     }
+
     let submission = store_environments(call, submission).await?;
     let mut submitted = if submission.once && !call.http.node.feature_level().rules().list_replacement {
         resubmit(call, &submission).await?;
@@ -31,6 +32,7 @@ pub async fn submit(call: &ApiRequest, mut submission: Submission) -> JsonResult
     } else {
         propose(call, submission, atomic_command).await?
     };
+
     let specs = &submitted.keyed_specs;
     submitted.index =
         until_start::submit_next(call, submitted.index, &until_start, specs, &mut submitted.results).await?;
