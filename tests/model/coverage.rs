@@ -237,7 +237,7 @@ fn count_stops(seen: &mut Seen, model: &Model) {
 
 fn count_effects(seen: &mut Seen, effects: &Effects) {
     let mut note = |what, times: usize| *seen.entry(("effects", what)).or_default() += times as u32;
-    let stops = |of| effects.stops.iter().filter(|(_, _, signal)| *signal == of).count();
+    let stops = |expected_signal| effects.stops.iter().filter(|(_, _, signal)| *signal == expected_signal).count();
     note("stop: term", stops(CancelSignal::Term));
     note("stop: kill", stops(CancelSignal::Kill));
     note("lease ended", effects.leases_ended.len());

@@ -25,6 +25,6 @@ fn apply_across_upgrade_with_any_batching_and_restarts_is_deterministic() {
 /// Returns the entries and restores that a seed produces.
 fn real_log(seed: u64) -> Vec<LogStep> {
     let mut pair = Pair::new();
-    let step = |step| pair.step(step).unwrap_or_else(|what| panic!("agreement, which is tested elsewhere: {what}"));
+    let step = |step| pair.step(step).unwrap_or_else(|error| panic!("agreement, which is tested elsewhere: {error}"));
     seeded_log(seed, ENTRIES).iter().map(step).collect()
 }

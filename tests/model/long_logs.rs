@@ -13,13 +13,13 @@ const SEEDS: u64 = 20;
 
 #[test]
 fn apply_long_logs_matches_model() {
-    for_each_seed(SEEDS, |seed| live(seed).unwrap_or_else(|what| panic!("{what}")));
+    for_each_seed(SEEDS, |seed| live(seed).unwrap_or_else(|error| panic!("{error}")));
 }
 
 fn live(seed: u64) -> Result<(), String> {
     let mut pair = Pair::new();
     for (number, entry) in seeded_log(seed, ENTRIES).iter().enumerate() {
-        pair.step(entry).map_err(|what| format!("entry {number}: {what}"))?;
+        pair.step(entry).map_err(|error| format!("entry {number}: {error}"))?;
         if number % 25 == 0 {
             pair.check_memory()?;
         }

@@ -126,7 +126,7 @@ fn kick_after_dependency_deleted_is_rejected() {
     };
     assert_eq!(kicked[0].as_ref().map_err(Refusal::code), Err("conflict"));
     assert_eq!(log.status(2), Status::Canceled);
-    log.pair.check_memory().unwrap_or_else(|what| panic!("{what}"));
+    log.pair.check_memory().unwrap_or_else(|error| panic!("{error}"));
 }
 
 /// Regression: the job waited for itself forever (P12).
@@ -149,8 +149,8 @@ fn learn_group_needs_wakes_claims_on_every_queue() {
     let mut log = Log::new();
     let policy = RunPolicy { resource_group: Some("rg".into()), ..RunPolicy::for_ops(1) };
     let needs = Some(Needs { ram_mb: 5_000, ..Needs::default() });
-    let of = |queue: &str| Spec { queue: queue.into(), policy: policy.clone(), needs, ..spec() };
-    log.submit(vec![of("default"), of("slow")]);
+    let spec_in_queue = |queue: &str| Spec { queue: queue.into(), policy: policy.clone(), needs, ..spec() };
+    log.submit(vec![spec_in_queue("default"), spec_in_queue("slow")]);
     log.run(Command::Claim(claim(true)));
     log.call(1, 1, success(Some(10)));
 }

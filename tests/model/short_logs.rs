@@ -27,7 +27,7 @@ fn check_random_logs(part: u64) {
     proptest!(config(part), |(log in generate::log(1..60))| {
         let mut pair = Pair::new();
         for (number, seed) in log.iter().enumerate() {
-            pair.step(seed).map_err(|what| TestCaseError::fail(format!("entry {number}: {what}")))?;
+            pair.step(seed).map_err(|error| TestCaseError::fail(format!("entry {number}: {error}")))?;
         }
         pair.check_memory().and_then(|()| pair.restart()).map_err(TestCaseError::fail)?;
         pair.finish_all_jobs().map_err(TestCaseError::fail)?;

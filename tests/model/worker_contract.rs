@@ -209,6 +209,6 @@ fn lease_id(job: &Job) -> LeaseId {
 }
 
 fn lost_jobs_on<'a>(state: &'a State, worker: &'a str) -> Vec<&'a Job> {
-    let held = state.jobs_leased_by(worker).filter_map(|id| state.job(id));
-    held.filter(|job| job.current_op().runs().lost > 0).collect()
+    let leased = state.jobs_leased_by(worker).filter_map(|id| state.job(id));
+    leased.filter(|job| job.current_op().runs().lost > 0).collect()
 }

@@ -53,11 +53,11 @@ fn answer(request: &str) -> (u16, Value) {
 fn node() -> (String, Receiver<Value>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
-    let (heard, bodies) = channel();
+    let (request_sender, bodies) = channel();
     thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
-            let heard = heard.clone();
-            thread::spawn(move || while serve(&stream, &heard).is_some() {});
+            let request_sender = request_sender.clone();
+            thread::spawn(move || while serve(&stream, &request_sender).is_some() {});
         }
     });
     (address, bodies)

@@ -132,8 +132,8 @@ fn tests_named_in_guarantees_exist() {
     let names: BTreeSet<&str> = names.filter(|name| name.matches('_').count() > 2).collect();
     assert!(names.len() > 12, "{names:?}");
     let is_there = |name: &str| files.iter().any(|file| file.text.contains(&format!("fn {name}(")));
-    let gone: Vec<_> = names.into_iter().filter(|name| !is_there(name)).collect();
-    assert!(gone.is_empty(), "docs/internals/guarantee-tests.md names tests that are not there: {gone:?}");
+    let missing: Vec<_> = names.into_iter().filter(|name| !is_there(name)).collect();
+    assert!(missing.is_empty(), "docs/internals/guarantee-tests.md names tests that are not there: {missing:?}");
 }
 
 #[track_caller]

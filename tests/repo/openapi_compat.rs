@@ -144,15 +144,15 @@ impl Comparison {
     }
 
     fn lists(&mut self, place: &str, released: &[Value], today: &[Value]) {
-        let was = as_set(released);
+        let released_set = as_set(released);
         let is = as_set(today);
         let holds = match place.rsplit('/').next().unwrap_or_default() {
             "parameters" => return self.parameters(place, released, today),
-            "enum" | "x-extensible-enum" => was.is_subset(&is),
-            "required" if place.contains("/responses/") => was.is_subset(&is),
-            "required" => is.is_subset(&was),
-            "type" if place.contains("/responses/") => was == is,
-            "type" => was.is_subset(&is),
+            "enum" | "x-extensible-enum" => released_set.is_subset(&is),
+            "required" if place.contains("/responses/") => released_set.is_subset(&is),
+            "required" => is.is_subset(&released_set),
+            "type" if place.contains("/responses/") => released_set == is,
+            "type" => released_set.is_subset(&is),
             _ if released.len() == today.len() => {
                 return released.iter().zip(today).for_each(|(released, today)| self.values(place, released, today));
             }

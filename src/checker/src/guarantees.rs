@@ -40,7 +40,9 @@ pub fn check_guarantees(observations: &Observations) -> CheckResult {
     if let Some(fault) = observations.faults.first() {
         return Err(fault.clone());
     }
-    GUARANTEES.iter().try_for_each(|(name, holds)| holds(observations).map_err(|what| format!("{name}: {what}")))
+    GUARANTEES
+        .iter()
+        .try_for_each(|(name, holds)| holds(observations).map_err(|violation| format!("{name}: {violation}")))
 }
 
 fn p01_acknowledged_jobs_exist(observations: &Observations) -> CheckResult {
@@ -243,8 +245,9 @@ fn p12_no_job_is_forgotten(observations: &Observations) -> CheckResult {
         let reads = observations.jobs.get(id)?.iter().filter(|timed| timed.call.operation == Operation::Read);
         reads.max_by_key(|timed| timed.begun)?.call.outcome
     };
-    let held = [Status::Reserved, Status::Running, Status::Canceling].map(|status| Some(CallOutcome::Is(Some(status))));
-    match observations.abandoned_jobs.iter().find(|id| held.contains(&last_read(id))) {
+    let leased_statuses =
+        [Status::Reserved, Status::Running, Status::Canceling].map(|status| Some(CallOutcome::Is(Some(status))));
+    match observations.abandoned_jobs.iter().find(|id| leased_statuses.contains(&last_read(id))) {
         Some(id) => Err(format!("the worker of job {id} is dead, and nobody gets it: {:?}", observations.jobs[id])),
         None => Ok(()),
     }

@@ -31,7 +31,9 @@ impl SecurityConfig {
     /// Enables TLS if a server address starts with `https://`, or if a CA is given and no address starts with
     /// `http://`. Without a CA, the client trusts the system's CAs.
     pub fn new(servers: &[String], ca: Option<&Path>) -> Result<Self, ClientError> {
-        let has = |scheme| servers.iter().flat_map(|list| list.split(',')).any(|one| one.trim().starts_with(scheme));
+        let has = |scheme| {
+            servers.iter().flat_map(|list| list.split(',')).any(|challenge| challenge.trim().starts_with(scheme))
+        };
         match (has(HTTP), has(HTTPS)) {
             (true, true) => Err(ClientError::Usage(
                 "some servers are named with http:// and some with https://; name all in the same way".to_owned(),

@@ -63,7 +63,7 @@ impl MockNode {
     }
 
     fn keys(&self) -> Vec<String> {
-        self.heard().into_iter().filter_map(|heard| heard.key).collect()
+        self.heard().into_iter().filter_map(|received| received.key).collect()
     }
 }
 
@@ -208,7 +208,7 @@ async fn unreachable_leader_causes_forwarding() {
         let response: Value = client.call(write(LATER)).await.expect("answered").json().expect("JSON");
         assert_eq!(response, json!({ "n": expected }));
     }
-    let forwards: Vec<_> = balancer.heard().into_iter().map(|heard| heard.forward).collect();
+    let forwards: Vec<_> = balancer.heard().into_iter().map(|received| received.forward).collect();
     let forwarded = Some("1".to_owned());
     assert_eq!(forwards, [None, None, forwarded.clone(), None, forwarded]);
     assert_eq!(balancer.keys()[0], balancer.keys()[2], "it is one write");

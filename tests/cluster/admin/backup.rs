@@ -38,7 +38,7 @@ fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
     let old = Cluster::start();
     let session = Session::new(&old, "q");
     let jobs = history(&session);
-    let held = session.claim_with(json!({"start": true, "lease_ms": 60_000, "queues": ["held"]})).remove(0);
+    let grant = session.claim_with(json!({"start": true, "lease_ms": 60_000, "queues": ["held"]})).remove(0);
     let before: Vec<Value> = jobs.iter().map(|id| seen(&session, *id)).collect();
     let file = old.directory().join("queue.raftq");
     under_load(&old, || raftq_ok(&old, &["cluster", "backup", "--out", text(&file)]));
@@ -65,13 +65,13 @@ fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
     }
 
     // Workers and event subscribers of the old cluster receive errors for their leases and positions.
-    session.assert_lease_error(held.item("touch", json!({})), "not_claimed");
+    session.assert_lease_error(grant.item("touch", json!({})), "not_claimed");
     session.call(Call::get("/v1/drain").header("raftq-min-index", token.clone())).assert_error(410, "gone");
     let (_, index) = token.rsplit_once('.').expect("CLUSTER.N");
     for old in [format!("{index}.0"), "0.0".to_owned()] {
-        let gone = session.get(&format!("/v1/events?from={old}"));
-        gone.assert_error(410, "gone");
-        assert!(gone.body["error"]["details"]["oldest"].is_string(), "{}", gone.text);
+        let expired = session.get(&format!("/v1/events?from={old}"));
+        expired.assert_error(410, "gone");
+        assert!(expired.body["error"]["details"]["oldest"].is_string(), "{}", expired.text);
     }
 
     // No job runs until the operator resumes the queues.
@@ -79,8 +79,8 @@ fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
     raftq_ok(&new, &["resume", "--all"]);
     let again =
         session.claim_with(json!({"queues": ["held"], "start": true})).pop().expect("the lost job is queued again");
-    assert_eq!(again.job, held.job);
-    assert!(again.lease > held.lease + 1_000_000_000);
+    assert_eq!(again.job, grant.job);
+    assert!(again.lease > grant.lease + 1_000_000_000);
     let next = session.submit(&session.task(1));
     assert_eq!(next, restored["last_job"].as_u64().expect("a number") + 1);
     assert!(next > holds["last_job"].as_u64().expect("a number") + 1_000_000_000);
@@ -244,8 +244,8 @@ fn backup_is_recorded_only_after_copy_succeeds() {
     fs::write(&old, "old").expect("writable");
     fs::write(old.with_extension("raftq.partial"), "cut short").expect("writable");
     fs::write(old.with_file_name("mine.raftq"), "mine").expect("writable");
-    let made = raftq_ok(&cluster, &[&["--json"], &into[..], &["cp \"$RAFTQ_BACKUP\" copy.raftq"]].concat());
-    assert_eq!(made.json()["deleted"].as_array().map(Vec::len), Some(2), "{made:?}");
+    let created = raftq_ok(&cluster, &[&["--json"], &into[..], &["cp \"$RAFTQ_BACKUP\" copy.raftq"]].concat());
+    assert_eq!(created.json()["deleted"].as_array().map(Vec::len), Some(2), "{created:?}");
     assert_eq!(fs::read_dir(old.parent().expect("kept")).expect("there").count(), 2, "the new one, and mine");
     verified(&cluster, &cluster.directory().join("copy.raftq"));
     let confirmed = progress();

@@ -195,13 +195,13 @@ fn start_wiped_initial_member_does_not_bootstrap_second_cluster() {
 
 #[test]
 fn server_list_with_two_clusters_prints_warning() {
-    let one = Cluster::of_one();
+    let single_node = Cluster::of_one();
     let other = Cluster::of_one();
-    let servers = format!("{},{}", one.node(1).api, other.node(1).api);
+    let servers = format!("{},{}", single_node.node(1).api, other.node(1).api);
     for command in [&["queues"][..], &["cluster", "status"]] {
-        let (code, message) = Process::stderr(&one, &[&["--server", &servers], command].concat());
+        let (code, message) = Process::stderr(&single_node, &[&["--server", &servers], command].concat());
         assert_eq!(code, Some(0), "{message}");
-        for cluster in [&one, &other] {
+        for cluster in [&single_node, &other] {
             let id = cluster.status(cluster.node(1))["cluster"].as_str().expect("an id").to_owned();
             assert!(message.contains("different clusters"), "{message}");
             assert!(message.contains(&id), "{message}");
@@ -376,8 +376,8 @@ fn interrupted_membership_change_completes_automatically() {
     // log.
     let cluster = Cluster::start();
     let leader = cluster.leader().id;
-    let gone = cluster.followers()[0].id;
-    let removal = Process::start(&cluster, "remove", &["cluster", "remove", &gone.to_string()]);
+    let removed = cluster.followers()[0].id;
+    let removal = Process::start(&cluster, "remove", &["cluster", "remove", &removed.to_string()]);
     thread::sleep(Duration::from_millis(30));
     cluster.node(leader).kill();
     drop(removal);

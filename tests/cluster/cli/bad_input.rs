@@ -365,10 +365,10 @@ fn change_log_format(path: &Path, change: &dyn Fn(u8) -> u8) -> u8 {
     /// The offset of the version, which follows the marker at the start of every write.
     const AT: usize = 4;
     let mut bytes = fs::read(log_file(path)).expect("readable");
-    let was = bytes[AT];
-    bytes[AT] = change(was);
+    let original = bytes[AT];
+    bytes[AT] = change(original);
     fs::write(log_file(path), bytes).expect("writable");
-    was
+    original
 }
 
 fn change_state_format(path: &Path, change: &dyn Fn(u8) -> u8) -> u8 {
@@ -382,10 +382,10 @@ fn change_state_format(path: &Path, change: &dyn Fn(u8) -> u8) -> u8 {
     let store = rocksdb::DB::open_cf_with_opts(&options, path, families).expect("no process has it open");
     let meta = store.cf_handle("meta").expect("every store has this family");
     let mut record = store.get_cf(meta, KEY).expect("readable").expect("every store has this record");
-    let was = record[AT];
-    record[AT] = change(was);
+    let original = record[AT];
+    record[AT] = change(original);
     store.put_cf(meta, KEY, record).expect("writable");
-    was
+    original
 }
 
 fn append(node: &Node, section: &str, line: &str) {

@@ -41,9 +41,11 @@ fn bench_with_waiting_requests_and_many_connections_loses_no_job() {
 #[test]
 fn bench_reads_pages_and_statistics() {
     let cluster = Cluster::of_one();
-    for what in ["page", "stats"] {
-        let report =
-            bench(&cluster, &["read", "--what", what, "--in-flight", "3", "--duration", "200ms", "--warm-up", "0s"]);
+    for workload in ["page", "stats"] {
+        let report = bench(
+            &cluster,
+            &["read", "--what", workload, "--in-flight", "3", "--duration", "200ms", "--warm-up", "0s"],
+        );
         assert!(report["runs"][0]["jobs_per_s"].as_f64().expect("a number") > 0.0, "{report}");
     }
 }

@@ -13,10 +13,10 @@ fn continue_twice(cluster: &Cluster) -> Session<'_> {
     let session = Session::new(cluster, "q");
     session.submit(&session.task_with(1, json!({"unique": "counter", "name": "tally"})));
     for value in ["first", "second"] {
-        let held = claim_with_outcomes(&session);
-        session.lease_ok(held.item("touch", json!({"log": [{"value": value}]})));
+        let grant = claim_with_outcomes(&session);
+        session.lease_ok(grant.item("touch", json!({"log": [{"value": value}]})));
         let spec = session.task_with(1, json!({"on_failure": "bury"}));
-        session.lease_ok(held.item("finish", json!({"outcome": "success", "continue_as": spec, "receipt": {}})));
+        session.lease_ok(grant.item("finish", json!({"outcome": "success", "continue_as": spec, "receipt": {}})));
     }
     session
 }

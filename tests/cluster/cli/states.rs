@@ -118,10 +118,11 @@ fn inspect_application_job_shows_title_arguments_log_and_error() {
     let args = json!({ "function": "tasks:send_mail", "args": ["ann", "x".repeat(500)] });
     let spec = json!({ "queue": "mail", "name": "tasks:send_mail", "kind": "python", "args": args, "tenant": "acme" });
     session.submit_each(&[spec, session.task(1)]);
-    let held = session.take();
-    session.lease_ok(held.item("touch", json!({ "log": [{ "type": "message", "text": "connecting" }] })));
+    let grant = session.take();
+    session.lease_ok(grant.item("touch", json!({ "log": [{ "type": "message", "text": "connecting" }] })));
     let error = "Traceback:\nValueError: no address";
-    session.lease_ok(held.item("finish", json!({ "outcome": "failure", "fail_reason": "ValueError", "error": error })));
+    session
+        .lease_ok(grant.item("finish", json!({ "outcome": "failure", "fail_reason": "ValueError", "error": error })));
     session.succeed(&session.take(), json!({ "sent": [1] }));
 
     let list = on_terminal(&cluster, "list");
@@ -180,10 +181,10 @@ fn pause_gpu_or_host_is_shown_among_the_workers() {
     assert_view(&cluster, "pause --worker rack7 --gpus a --wait", &["Paused GPU a of worker tester."]);
     assert_eq!(bash(&cluster, "raftq pause --worker rack7 --gpus c").code, 2);
     session.submit(&session.task_with(1, json!({ "resources": { "gpu": 1 } })));
-    let held = session.claim_with(gpus).pop().expect("one GPU is in service");
+    let grant = session.claim_with(gpus).pop().expect("one GPU is in service");
     assert_view(&cluster, "workers", &["1/2 busy, 1 paused", "tester a paused -\ntester b busy 1\n"]);
-    session.lease_ok(held.item("start", json!({})));
-    session.succeed(&held, json!(null));
+    session.lease_ok(grant.item("start", json!({})));
+    session.succeed(&grant, json!(null));
     assert_view(&cluster, "show 1", &[", GPU b"]);
     piped(&cluster, "resume --worker tester --gpus a");
     assert_eq!(piped(&cluster, "workers --gpus"), "tester\ta\tidle\t-\t0\ntester\tb\tidle\t-\t0\n");

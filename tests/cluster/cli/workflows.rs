@@ -95,20 +95,20 @@ fn recover_workflow_with_signal_by_key_retry_from_step_and_forced_cancel() {
     let send = r#"signal --unique order paid -1 --or-submit '{"queue": "q", "kind": "order"}'"#;
     assert_eq!([piped(&cluster, send), piped(&cluster, send)], ["1\n", "1\n"]);
 
-    let held = claim_with_outcomes(&session);
+    let grant = claim_with_outcomes(&session);
     let steps = json!([
         {"name": "charge", "type": "run", "result": {"$raftq": "typed", "value": ["x".repeat(300)]}},
         {"name": "card", "type": "run", "abandoned": true},
         {"name": "ship", "type": "run", "error": "no label"},
     ]);
     let report = json!({"steps": steps, "running": [{"name": "alert"}], "compensate_on_cancel": true});
-    session.lease_ok(held.item("record", report));
-    session.lease_ok(held.item("touch", json!({"log": [{"text": "charged"}, {"value": [7]}]})));
+    session.lease_ok(grant.item("record", report));
+    session.lease_ok(grant.item("touch", json!({"log": [{"text": "charged"}, {"value": [7]}]})));
     assert_view(&cluster, "show 1", &["card run abandoned", "alert run running", "2 signals paid"]);
     assert_contains(&piped(&cluster, "show 1"), &["success, 0ms, [\"xxx", "step\talert: run, running\n"]);
     assert_contains(&piped(&cluster, "show 1 --steps"), &[&"x".repeat(300)]);
 
-    session.lease_ok(held.item("suspend", json!({"steps": [{"name": "alert", "type": "run"}]})));
+    session.lease_ok(grant.item("suspend", json!({"steps": [{"name": "alert", "type": "run"}]})));
     assert_contains(&bash(&cluster, "raftq logs 1").stderr, &["  charged\n", "  [7]\n"]);
 
     let fail = || {

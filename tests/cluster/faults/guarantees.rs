@@ -82,16 +82,16 @@ fn promise_03_concurrent_claims_never_share_an_op() {
     });
 
     let grants = grants.into_inner().expect("all claimers have ended");
-    let jobs: BTreeSet<u64> = grants.iter().map(|held| held.job).collect();
-    let leases: BTreeSet<u64> = grants.iter().map(|held| held.lease).collect();
+    let jobs: BTreeSet<u64> = grants.iter().map(|grant| grant.job).collect();
+    let leases: BTreeSet<u64> = grants.iter().map(|grant| grant.lease).collect();
     assert_eq!(grants.len(), JOBS, "each job is granted exactly once");
     assert_eq!(jobs.len(), JOBS, "a job was given twice");
     assert_eq!(leases.len(), JOBS, "a lease was given twice");
 
-    for held in grants.iter().step_by(20) {
-        let stale = Held { lease: held.lease + 1_000_000, ..held.clone() };
+    for grant in grants.iter().step_by(20) {
+        let stale = Held { lease: grant.lease + 1_000_000, ..grant.clone() };
         session.assert_lease_error(stale.item("finish", json!({"outcome": "success"})), "stale_lease");
-        session.touch(held);
+        session.touch(grant);
     }
 }
 
@@ -240,9 +240,9 @@ fn promise_10_leases_and_delays_never_expire_early() {
     let session = Session::new(&cluster, "q");
     let held_id = session.submit(&session.task(1));
     let began = Instant::now();
-    let held = session.claim_with(json!({"start": true, "lease_ms": GRANTED.as_millis() as u64})).remove(0);
+    let grant = session.claim_with(json!({"start": true, "lease_ms": GRANTED.as_millis() as u64})).remove(0);
     let delayed = session.submit(&session.task_with(1, json!({"delay_ms": GRANTED.as_millis() as u64})));
-    assert_eq!(held.job, held_id);
+    assert_eq!(grant.job, held_id);
 
     // The stall and the failover both happen before the lease and the delay expire.
     cluster.nodes.iter().for_each(Node::pause);
@@ -252,8 +252,8 @@ fn promise_10_leases_and_delays_never_expire_early() {
     let mut fired = BTreeMap::new();
     while fired.len() < 2 {
         assert!(began.elapsed() < SOON * 2, "{fired:?}");
-        for held in session.claim_with(json!({"wait_ms": 500})) {
-            fired.insert(held.job, began.elapsed());
+        for grant in session.claim_with(json!({"wait_ms": 500})) {
+            fired.insert(grant.job, began.elapsed());
         }
     }
     for id in [held_id, delayed] {

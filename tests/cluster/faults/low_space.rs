@@ -1,5 +1,5 @@
 //! Tests of running jobs while a majority of the disks is low on space or full. No lease may expire because the cluster
-//! rejected a call, and every result must be accepted once there is room.
+//! rejected a call, and every result must be accepted once space is available.
 
 use std::{fs, time::Duration};
 
@@ -50,11 +50,11 @@ fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
     let [running, small, large, timed] = [(); 4].map(|()| take(&session, LEASE_MS));
     let queued = session.submit(&session.task(1));
     fill(&cluster, FULL, "full", || {
-        for held in [&canary, &running, &small, &large, &timed] {
-            session.touch(held);
+        for grant in [&canary, &running, &small, &large, &timed] {
+            session.touch(grant);
         }
     });
-    let success = |held: &Held, result: Value| held.item("finish", json!({"outcome": "success", "result": result}));
+    let success = |grant: &Held, result: Value| grant.item("finish", json!({"outcome": "success", "result": result}));
     let touch = running.item("touch", json!({}));
     let large_finish = success(&large, json!("x".repeat(100_000)));
     let value = timed.item("touch", json!({"log": [{"value": 7}], "log_seq": 1}));
@@ -65,8 +65,8 @@ fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
             session.post("/v1/leases", &json!({"items": items})).assert_error(507, "no_space");
         }
     });
-    assert_eq!([&running, &small, &large].map(|held| session.status(held.job)), ["running"; 3]);
-    // A lease that has exceeded its time limit would not last until there is room.
+    assert_eq!([&running, &small, &large].map(|grant| session.status(grant.job)), ["running"; 3]);
+    // A lease that has exceeded its time limit would not last until space is available.
     assert_eq!(session.status(timed.job), "success");
     let log = session.get(&format!("/v1/jobs/{}/log", timed.job)).ok();
     assert_eq!(log["log"][0]["text"], "7", "{log}");
@@ -84,7 +84,7 @@ fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
         Some(session.post("/v1/leases", &held_back)).filter(|answer| answer.status == 200)
     });
     assert!(answer.body["results"].as_array().expect("a list").iter().all(|result| result["ok"] == true));
-    [running, small, large, timed].iter().for_each(|held| assert_ran_once(&session.wait_status(held.job, "success")));
+    [running, small, large, timed].iter().for_each(|grant| assert_ran_once(&session.wait_status(grant.job, "success")));
 }
 
 #[test]

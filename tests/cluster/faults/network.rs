@@ -24,7 +24,7 @@ fn restart_after_crash_of_all_nodes_preserves_state() {
     let buried = session.submit(&session.task(1));
     session.fail(&session.take(), "exit_nonzero");
     let running = session.submit(&session.task(1));
-    let held = session.claim_with(json!({"start": true, "lease_ms": 60_000})).remove(0);
+    let grant = session.claim_with(json!({"start": true, "lease_ms": 60_000})).remove(0);
     let reserved = session.submit(&session.task(1));
     let waiting = session.claim().expect("the reserved one");
     let delayed = session.submit(&session.task_with(1, json!({"delay_ms": 3_600_000})));
@@ -56,7 +56,7 @@ fn restart_after_crash_of_all_nodes_preserves_state() {
         assert!(new_ready_at >= ready_at, "no delay is shorter than granted: {new_ready_at:?}, {ready_at:?}");
     }
 
-    session.touch(&held);
+    session.touch(&grant);
     session.start(&waiting);
     assert_eq!(session.submit(&session.task(1)), queued + 1, "job IDs continue after the restart");
 }

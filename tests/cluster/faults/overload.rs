@@ -77,15 +77,15 @@ fn running_job_outlasts_overload_and_failover() {
     let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task(1));
-    let held = session.take();
+    let grant = session.take();
     under_overload(&cluster, |outcomes| {
         eventually("the health check reports the overload", SETTLE, || {
-            session.touch(&held);
+            session.touch(&grant);
             session.get("/v1/health").text.contains(r#""code":"overloaded""#).then_some(())
         });
         cluster.kill_leader();
         outcomes.wait_for_overload();
-        session.succeed(&held, json!(null));
+        session.succeed(&grant, json!(null));
     });
     assert_eq!(session.job(id)["ops"][0]["attempts"], 1);
 }

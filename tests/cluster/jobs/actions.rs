@@ -31,29 +31,29 @@ fn cancel_of_queued_job_is_permanent(session: &Session) {
 
 fn cancel_of_reserved_op_prevents_start(session: &Session) {
     let id = session.submit(&session.task(1));
-    let held = session.claim().expect("the job");
+    let grant = session.claim().expect("the job");
     session.verb(id, "cancel", json!({}));
     assert_eq!(session.status(id), "canceled");
-    assert_eq!(session.lease(held.item("start", json!({})))["ok"], false, "a canceled op was started");
+    assert_eq!(session.lease(grant.item("start", json!({})))["ok"], false, "a canceled op was started");
     assert_eq!(session.status(id), "canceled");
 }
 
 fn cancel_of_running_op_requires_kill(session: &Session) {
     let id = session.submit(&session.task(3));
-    let held = session.take();
+    let grant = session.take();
     session.try_verb(id, "cancel", json!({})).assert_error(409, "not_cancelable");
     session.verb(id, "cancel", json!({"after_op": true}));
-    session.succeed(&held, json!("done"));
+    session.succeed(&grant, json!("done"));
     assert_eq!(session.op_statuses(id), ["success", "canceled", "canceled"]);
 
     let id = session.submit(&session.task(1));
-    let held = session.take();
+    let grant = session.take();
     session.verb(id, "cancel", json!({"kill": true}));
     assert_eq!(session.status(id), "canceling");
-    assert_eq!(session.touch(&held)["cancel"], "term");
+    assert_eq!(session.touch(&grant)["cancel"], "term");
     session.verb(id, "cancel", json!({"kill": true}));
-    assert_eq!(session.touch(&held)["cancel"], "kill");
-    session.fail(&held, "killed");
+    assert_eq!(session.touch(&grant)["cancel"], "kill");
+    session.fail(&grant, "killed");
     assert_eq!(session.status(id), "canceled");
 }
 

@@ -27,7 +27,7 @@ fn one_result_reaches_thousands_of_workflows_through_a_failover() {
     let ids = parents.submit_each(&vec![parents.task(1); JOBS]);
     let child = children.task_with(1, json!({"unique": "catalog"}));
     let wait = json!({"steps": [{"name": "catalog", "type": "children", "jobs": [child]}]});
-    let items: Vec<Value> = claim_all(&parents).iter().map(|held| held.item("suspend", wait.clone())).collect();
+    let items: Vec<Value> = claim_all(&parents).iter().map(|grant| grant.item("suspend", wait.clone())).collect();
     assert_all_ok(&parents.post("/v1/leases", &json!({"items": items})).ok());
 
     let catalog = json!("x".repeat(500_000));
@@ -48,7 +48,7 @@ fn split_request_receives_one_complete_response_with_or_without_a_key() {
     for has_key in [false, true] {
         let session = Session::new(&cluster, &format!("key-{has_key}"));
         let ids = session.submit_each(&vec![session.task_with(1, json!({"name": "row", "groups": ["table"]})); JOBS]);
-        let finish = |held: &Held| held.item("finish", json!({"outcome": "success"}));
+        let finish = |grant: &Held| grant.item("finish", json!({"outcome": "success"}));
         let items: Vec<Value> = claim_all(&session).iter().map(finish).collect();
         let request = Call::post("/v1/leases", &json!({"items": items})).within(SETTLE);
         let request = if has_key { session.client.keyed(request) } else { request };

@@ -95,9 +95,9 @@ fn depending(session: &Session, depends: Value) -> Value {
 
 #[track_caller]
 fn finish(session: &Session, id: u64) {
-    let held = session.take();
-    assert_eq!(held.job, id);
-    session.succeed(&held, json!(null));
+    let grant = session.take();
+    assert_eq!(grant.job, id);
+    session.succeed(&grant, json!(null));
 }
 
 /// Returns the IDs of the jobs that block `job`.

@@ -21,9 +21,9 @@ fn failure_after_last_retry_buries_job_until_kicked() {
 
         for (retries_left, attempt, next_status) in [(2, 1, "delayed"), (1, 2, "delayed"), (0, 3, "buried")] {
             assert_eq!(session.job(id)["retries_left"], retries_left);
-            let held = session.claim_with(json!({"start": true, "wait_ms": 5000})).pop().expect("the job comes back");
+            let grant = session.claim_with(json!({"start": true, "wait_ms": 5000})).pop().expect("the job comes back");
             let before_failure = Instant::now();
-            session.fail(&held, "exit_nonzero");
+            session.fail(&grant, "exit_nonzero");
 
             let job = session.job(id);
             assert_eq!(job["attempts"], attempt);
@@ -134,9 +134,9 @@ fn worker_loss_beyond_limit_buries_job() {
     let bystander = session.submit(&session.task(1));
 
     for lost in 0..4 {
-        let held =
+        let grant =
             session.claim_with(json!({"start": true, "lease_ms": 100, "wait_ms": 5000})).pop().expect("it comes back");
-        assert_eq!(held.job, crashing);
+        assert_eq!(grant.job, crashing);
         assert_eq!(session.job(crashing)["attempts"], json!(lost + 1));
         eventually("the loss is noticed", Duration::from_secs(10), || {
             (session.job(crashing)["lost"] == lost + 1).then_some(())

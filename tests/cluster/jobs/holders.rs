@@ -22,8 +22,8 @@ fn finish_with_remove_deletes_the_job_once_its_dependent_has_ended() {
         session.cluster.wait_for_newest_level();
         let id = session.submit(&session.task(1));
         let next = session.submit(&session.task_with(1, json!({"depends": [[id, ["success"]]]})));
-        let held = session.take();
-        let finish = held.item("finish", json!({"outcome": "success", "result": 1, "remove": true}));
+        let grant = session.take();
+        let finish = grant.item("finish", json!({"outcome": "success", "result": 1, "remove": true}));
         session.lease_ok(finish.clone());
         assert_eq!(session.job(id)["ops"][0]["result"], 1);
 
@@ -41,12 +41,12 @@ fn release_and_bury_set_the_priority_and_are_counted() {
         session.cluster.wait_for_newest_level();
         let ids = session.submit_each(&vec![session.task(1); 2]);
 
-        let held = session.take();
-        session.lease_ok(held.item("release", json!({"priority": "low"})));
+        let grant = session.take();
+        session.lease_ok(grant.item("release", json!({"priority": "low"})));
         assert_eq!(session.take().job, ids[1], "the released job is less urgent now");
 
-        let held = session.take();
-        session.lease_ok(held.item("bury", json!({"priority": -7, "reason": "odd"})));
+        let grant = session.take();
+        session.lease_ok(grant.item("bury", json!({"priority": -7, "reason": "odd"})));
         let job = session.job(ids[0]);
         assert_eq!(job["status"], "buried");
         assert_eq!(job["priority"], -7);
@@ -57,7 +57,7 @@ fn release_and_bury_set_the_priority_and_are_counted() {
         session.verb(ids[0], "kick", json!({}));
         assert_eq!(session.job(ids[0])["kicks"], 1);
 
-        let refused = json!({"items": [held.item("finish", json!({"outcome": "success", "priority": 1}))]});
+        let refused = json!({"items": [grant.item("finish", json!({"outcome": "success", "priority": 1}))]});
         session.post("/v1/leases", &refused).assert_error(400, "invalid");
     });
 }

@@ -17,7 +17,7 @@ fn call_with_unknown_lease_is_rejected_and_changes_nothing() {
         }
         assert_eq!(session.status(id), "queued");
 
-        let held = session.take();
+        let grant = session.take();
         let version = session.job(id)["version"].clone();
         for verb in EVERY_VERB {
             let error = session.assert_lease_error(made_up(id, verb), "stale_lease");
@@ -26,7 +26,7 @@ fn call_with_unknown_lease_is_rejected_and_changes_nothing() {
         assert_eq!(session.status(id), "running");
         assert_eq!(session.job(id)["version"], version);
 
-        let finish = held.item("finish", json!({"outcome": "success", "result": 1}));
+        let finish = grant.item("finish", json!({"outcome": "success", "result": 1}));
         session.lease_ok(finish.clone());
         session.lease_ok(finish);
         session.assert_lease_error(made_up(id, "finish"), "not_claimed");
@@ -38,8 +38,8 @@ fn call_with_unknown_lease_is_rejected_and_changes_nothing() {
 fn lease_batch_returns_result_for_each_item() {
     scenario(|session| {
         let ids = session.submit_each(&vec![session.task(1); 4]);
-        let held = session.claim_with(json!({"max": 4}));
-        let [first, second, third, fourth] = &held[..] else { panic!("four were there: {held:?}") };
+        let grants = session.claim_with(json!({"max": 4}));
+        let [first, second, third, fourth] = &grants[..] else { panic!("four were there: {grants:?}") };
         let line = json!({"log": [{"text": "half"}], "log_seq": 1, "progress": 0.5});
         let success = json!({"outcome": "success", "result": 3});
         let calls = [
@@ -139,13 +139,13 @@ fn failover_with_active_leases_preserves_them() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
     session.submit_each(&vec![session.task(1); LEASES]);
-    let held = session.claim_with(json!({"max": LEASES, "start": true, "lease_ms": 30_000}));
-    assert_eq!(held.len(), LEASES);
+    let grants = session.claim_with(json!({"max": LEASES, "start": true, "lease_ms": 30_000}));
+    assert_eq!(grants.len(), LEASES);
     session.submit(&session.task(1));
     let dead = claim_as(&session, "dead", json!({"start": true, "lease_ms": 2000}));
 
     cluster.kill_leader();
-    let touches: Vec<Value> = held.iter().map(|held| held.item("touch", json!({}))).collect();
+    let touches: Vec<Value> = grants.iter().map(|grants| grants.item("touch", json!({}))).collect();
     let answer = session.post("/v1/leases", &json!({"items": touches})).ok();
     let refused: Vec<&Value> =
         answer["results"].as_array().expect("results").iter().filter(|r| r["ok"] != true).collect();
@@ -160,9 +160,9 @@ fn leader_clock_jump_expires_no_lease() {
     let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     session.submit_each(&vec![session.task(1); LEASES]);
-    let held = session.claim_with(json!({"max": LEASES, "start": true, "lease_ms": 20_000}));
-    assert_eq!(held.len(), LEASES);
-    let before = session.job(held[0].job)["received_at"].as_u64().expect("a time");
+    let grants = session.claim_with(json!({"max": LEASES, "start": true, "lease_ms": 20_000}));
+    assert_eq!(grants.len(), LEASES);
+    let before = session.job(grants[0].job)["received_at"].as_u64().expect("a time");
     session.submit(&session.task(1));
     let dead = claim_as(&session, "dead", json!({"start": true, "lease_ms": 1000}));
 
@@ -175,7 +175,7 @@ fn leader_clock_jump_expires_no_lease() {
     assert!(after < before + YEAR_S, "jobs are stamped with the wrong time: {before}, {after}");
     let lost = session.wait_status(dead.job, "queued")["lost"].clone();
     assert_eq!(lost, 1, "a dead worker is noticed");
-    let touches: Vec<Value> = held.iter().map(|held| held.item("touch", json!({}))).collect();
+    let touches: Vec<Value> = grants.iter().map(|grants| grants.item("touch", json!({}))).collect();
     let answer = session.post("/v1/leases", &json!({"items": touches})).ok();
     let results = answer["results"].as_array().expect("results");
     assert!(results.iter().all(|result| result["ok"] == true), "a lease ended early: {answer}");
@@ -192,14 +192,14 @@ fn worker_stopped_past_its_lease_kills_its_command() {
     let pid = eventually("the worker runs the command", Duration::from_secs(20), || lines(&pids).pop());
 
     worker.pause();
-    let held = claim_as(&session, "tester", json!({"wait_ms": 10_000, "start": true}));
-    assert_eq!(held.job, id);
+    let grant = claim_as(&session, "tester", json!({"wait_ms": 10_000, "start": true}));
+    assert_eq!(grant.job, id);
     worker.resume();
     eventually("the command is dead", Duration::from_secs(10), || (!is_alive(&pid)).then_some(()));
     stays("the report of the late worker changes nothing", Duration::from_millis(500), || {
         session.status(id) == "running"
     });
-    session.succeed(&held, json!(null));
+    session.succeed(&grant, json!(null));
     assert_eq!(session.job(id)["lost"], 1);
 }
 

@@ -24,17 +24,17 @@ fn claim_across_failover_respects_limit_groups() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
     session.submit_each(&vec![session.task_with(1, json!({"limits": ["a:3", "b:2"]})); 5]);
-    let mut held = vec![session.take(), session.take()];
+    let mut grants = vec![session.take(), session.take()];
     assert!(session.claim().is_none(), "b admits two");
-    session.succeed(&held.remove(0), json!(null));
-    held.push(session.take());
+    session.succeed(&grants.remove(0), json!(null));
+    grants.push(session.take());
     assert!(session.claim().is_none());
     session.put("/v1/limits/b", &json!({"max": 4})).ok();
-    held.push(session.take());
+    grants.push(session.take());
     assert!(session.claim().is_none(), "a admits three");
     cluster.kill_leader();
     assert!(session.claim().is_none(), "a new leader forgot what runs");
-    session.succeed(&held.remove(0), json!(null));
+    session.succeed(&grants.remove(0), json!(null));
     session.take();
 }
 
@@ -42,11 +42,11 @@ fn claim_across_failover_respects_limit_groups() {
 fn finish_in_resource_group_updates_learned_requests() {
     scenario(|session| {
         session.cluster.wait_for_newest_level();
-        let one = format!("{}-g1", session.queue);
+        let first_group = format!("{}-g1", session.queue);
         let ten = format!("{}-g10", session.queue);
 
         for peak in 0..20_u64 {
-            session.submit(&session.task_with(1, json!({"resource_group": one})));
+            session.submit(&session.task_with(1, json!({"resource_group": first_group})));
             let finish = json!({"outcome": "success", "peak_ram_mb": 1 + peak / 2, "wall_ms": 1000});
             session.lease_ok(session.take().item("finish", finish));
         }
@@ -54,12 +54,12 @@ fn finish_in_resource_group_updates_learned_requests() {
 
         let stats = session.get("/v1/stats").ok();
         let learned = |group: &str| stats["learned"][group].clone();
-        assert_eq!(learned(&one)["ram_mb"], 100, "{stats}");
-        assert_eq!(learned(&one)["time_s"], 1, "{stats}");
+        assert_eq!(learned(&first_group)["ram_mb"], 100, "{stats}");
+        assert_eq!(learned(&first_group)["time_s"], 1, "{stats}");
         assert!(learned(&ten).is_null(), "one group reads another: {stats}");
 
-        assert_eq!(Process::output(session.cluster, &["stats", "--forget", &one]).0, Some(0));
+        assert_eq!(Process::output(session.cluster, &["stats", "--forget", &first_group]).0, Some(0));
         let stats = session.get("/v1/stats").ok();
-        assert!(stats["learned"][&one].is_null(), "it was to forget: {stats}");
+        assert!(stats["learned"][&first_group].is_null(), "it was to forget: {stats}");
     });
 }

@@ -89,9 +89,10 @@ fn send_mail(session: &Session, jobs: usize) -> Vec<String> {
             let granted = response["jobs"].as_array().expect("a claim returns a list");
             (!granted.is_empty()).then(|| granted.iter().map(Held::read).collect())
         });
-        let items: Vec<Value> = granted.iter().map(|held| held.item("finish", json!({"outcome": "success"}))).collect();
+        let items: Vec<Value> =
+            granted.iter().map(|grant| grant.item("finish", json!({"outcome": "success"}))).collect();
         session.post("/v1/leases", &json!({"items": items})).ok();
-        tenants.extend(granted.iter().map(|held| tenant_of(&held.raw["job"])));
+        tenants.extend(granted.iter().map(|grant| tenant_of(&grant.raw["job"])));
     }
     tenants
 }

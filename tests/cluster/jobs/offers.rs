@@ -54,9 +54,9 @@ fn offer_starts_only_rerunnable_jobs_and_only_on_request() {
         let response = offer(&session, json!({"start_rerunnable": start_rerunnable}), || {
             session.submit(&session.task_with(1, json!({"rerun_on_loss": rerun_on_loss})));
         });
-        let held = Held::read(&response["jobs"][0]);
-        assert_eq!(session.status(held.job), status);
-        assert_eq!(held.raw["started"] == true, status == "running");
+        let grant = Held::read(&response["jobs"][0]);
+        assert_eq!(session.status(grant.job), status);
+        assert_eq!(grant.raw["started"] == true, status == "running");
         assert!(response["waited_ms"].is_u64(), "{response}");
         assert_eq!(response["capabilities"]["offers"], true, "{response}");
     }
@@ -125,10 +125,10 @@ fn finish_with_claim_leaves_limit_slot_to_offer_for_urgent_job() {
     let cluster = Cluster::of_one();
     let bulk = Session::new(&cluster, "bulk");
     let urgent = Session::new(&cluster, "urgent");
-    let held = hold_limit_group(&bulk);
+    let grant = hold_limit_group(&bulk);
     let job = urgent.submit(&urgent.task_with(1, json!({"limits": ["db:1"], "priority": -1})));
     let worker = json!({"worker": {"id": "other", "host": "localhost", "pid": 2}});
-    let response = offer(&urgent, worker, || assert_eq!(finish_and_claim(&bulk, &held), json!([])));
+    let response = offer(&urgent, worker, || assert_eq!(finish_and_claim(&bulk, &grant), json!([])));
     assert_eq!(Held::read(&response["jobs"][0]).job, job);
 }
 
@@ -136,12 +136,12 @@ fn finish_with_claim_leaves_limit_slot_to_offer_for_urgent_job() {
 fn finish_with_claim_leaves_limit_slot_to_pool_for_urgent_job() {
     let cluster = Cluster::of_one();
     let bulk = Session::new(&cluster, "bulk");
-    let held = hold_limit_group(&bulk);
+    let grant = hold_limit_group(&bulk);
     let await_success =
         |job| eventually("the pool runs the job", SETTLE, || (bulk.status(job) == "success").then_some(()));
     let urgent = bulk.submit(&json!({"argv": ["true"], "limits": ["db:1"], "priority": -1}));
     // The pool has made its offer once it has run a later job.
     await_success(bulk.submit(&json!({"argv": ["true"]})));
-    assert_eq!(finish_and_claim(&bulk, &held), json!([]));
+    assert_eq!(finish_and_claim(&bulk, &grant), json!([]));
     await_success(urgent);
 }

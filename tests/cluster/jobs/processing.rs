@@ -22,21 +22,21 @@ fn op_transitions_determine_job_status(session: &Session) {
     let id = job();
     assert_eq!(session.status(id), "queued");
 
-    let held = session.claim().expect("the job");
+    let grant = session.claim().expect("the job");
     assert_eq!(session.status(id), "reserved");
-    session.start(&held);
-    session.succeed(&held, json!(0));
-    let held = session.take();
-    assert_eq!(held.op, 1);
+    session.start(&grant);
+    session.succeed(&grant, json!(0));
+    let grant = session.take();
+    assert_eq!(grant.op, 1);
     assert_eq!(session.status(id), "running");
-    session.succeed(&held, json!(1));
-    let held = session.claim().expect("the third op");
-    assert_eq!(held.op, 2);
+    session.succeed(&grant, json!(1));
+    let grant = session.claim().expect("the third op");
+    assert_eq!(grant.op, 2);
     assert_eq!(session.status(id), "reserved");
-    session.start(&held);
+    session.start(&grant);
     session.verb(id, "cancel", json!({"kill": true}));
     assert_eq!(session.status(id), "canceling");
-    session.release(&held);
+    session.release(&grant);
     assert_eq!(session.status(id), "canceled");
 
     let id = job();
@@ -84,10 +84,10 @@ fn job_with_several_ops_runs_each_once_in_order() {
             let id = session.submit(&session.task(ops));
 
             for op in 0..ops {
-                let held = session.take();
-                assert_eq!(held.job, id);
-                assert_eq!(held.op, op as u64);
-                session.succeed(&held, json!({"op": op}));
+                let grant = session.take();
+                assert_eq!(grant.job, id);
+                assert_eq!(grant.op, op as u64);
+                session.succeed(&grant, json!({"op": op}));
                 if op == 0 && ops > 1 {
                     let job = session.job(id);
                     assert_eq!(job["status"], "queued");
@@ -129,15 +129,15 @@ fn failure_of_op_fails_later_ops_without_starting_them(session: &Session) {
 fn log_across_ops_has_consecutive_serials(session: &Session) {
     let id = session.submit(&session.task(5));
     for op in 0..5 {
-        let held = session.take();
+        let grant = session.take();
         let lines = match op {
             1 => vec!["one", "two", "three"],
             4 => vec!["four", "five"],
             _ => vec![],
         };
         let log: Vec<Value> = lines.iter().map(|text| json!({"type": "message", "text": text})).collect();
-        session.lease_ok(held.item("touch", json!({"log": log, "log_seq": 0})));
-        session.succeed(&held, json!(null));
+        session.lease_ok(grant.item("touch", json!({"log": log, "log_seq": 0})));
+        session.succeed(&grant, json!(null));
     }
     assert_eq!(log_serials(session, id, 0), [1, 2, 3, 4, 5]);
     assert_eq!(log_serials(session, id, 3), [4, 5]);
@@ -148,9 +148,9 @@ fn priority_change_between_ops_applies_to_next_claim(session: &Session) {
     let id = session.submit(&session.task(3));
     let mut ran_at = Vec::new();
     for change in [Some(-10), Some(5), None] {
-        let held = session.take();
-        ran_at.push(held.raw["job"]["priority"].as_i64().expect("a claim tells the priority"));
-        session.succeed(&held, json!(null));
+        let grant = session.take();
+        ran_at.push(grant.raw["job"]["priority"].as_i64().expect("a claim tells the priority"));
+        session.succeed(&grant, json!(null));
         if let Some(priority) = change {
             session.verb(id, "priority", json!({"priority": priority}));
         }
@@ -168,9 +168,9 @@ fn leader_change_between_ops_runs_remaining_ops() {
         (0..done).for_each(|op| session.succeed(&session.take(), json!(op)));
         cluster.kill_leader();
         for op in done..10 {
-            let held = session.take();
-            assert_eq!(held.op, op);
-            session.succeed(&held, json!(op));
+            let grant = session.take();
+            assert_eq!(grant.op, op);
+            session.succeed(&grant, json!(op));
         }
         assert!(session.claim().is_none());
         assert_eq!(results(&session.job(id)), (0..10).map(|op| json!(op)).collect::<Vec<_>>());

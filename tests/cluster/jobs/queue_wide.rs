@@ -31,12 +31,12 @@ fn drain_rejects_submissions_and_lets_jobs_finish() {
     refused_everywhere();
     assert_eq!(session.get("/v1/drain").ok()["drained"], true);
 
-    let held = session.take();
+    let grant = session.take();
     let with_child = json!({"outcome": "success", "jobs": [session.task(1)]});
     let atomic = json!({"outcome": "success", "jobs": [session.task(1)], "atomic_children": true});
-    assert_eq!(session.lease(held.item("finish", atomic))["ok"], false, "an atomic finish brought jobs along");
-    session.lease_ok(held.item("finish", with_child));
-    let job = session.job(held.job);
+    assert_eq!(session.lease(grant.item("finish", atomic))["ok"], false, "an atomic finish brought jobs along");
+    session.lease_ok(grant.item("finish", with_child));
+    let job = session.job(grant.job);
     assert_eq!(job["status"], "success");
     assert_eq!(job["ops"][0]["result"]["jobs"][0][1]["code"], "drained");
     session.verb(ids[1], "cancel", json!({}));
@@ -185,13 +185,13 @@ fn leader_change_during_wait_loses_no_log_line() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task(1));
-    let held = session.take();
+    let grant = session.take();
 
     let mut seen: Vec<String> = Vec::new();
     for round in 0..4 {
         let lines = [format!("{round} a"), format!("{round} b")];
         let log: Vec<Value> = lines.iter().map(|text| json!({"type": "message", "text": text})).collect();
-        session.lease_ok(held.item("touch", json!({"log": log, "log_seq": round * 2})));
+        session.lease_ok(grant.item("touch", json!({"log": log, "log_seq": round * 2})));
         if round == 1 {
             cluster.kill_leader();
         }

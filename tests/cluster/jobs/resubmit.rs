@@ -68,9 +68,9 @@ fn rerun_archived_job_creates_new_job() {
     let line = "raftq submit --wait --shell 'echo ran >> runs' > /dev/null && raftq archive 1 > /dev/null && \
                 new=$(raftq rerun 1) && raftq wait $new > /dev/null && echo $new && cat runs";
     assert_eq!(bash(&cluster, line).stdout, "2\nran\nran\n");
-    let some = bash(&cluster, "raftq rerun 4711 1");
-    assert_eq!(some.code, 1, "one that does not exist keeps no other back");
-    assert_eq!(some.stdout.as_str(), "3\n", "one that does not exist keeps no other back");
+    let partial = bash(&cluster, "raftq rerun 4711 1");
+    assert_eq!(partial.code, 1, "one that does not exist keeps no other back");
+    assert_eq!(partial.stdout.as_str(), "3\n", "one that does not exist keeps no other back");
 }
 
 #[test]

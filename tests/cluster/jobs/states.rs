@@ -76,12 +76,12 @@ impl User<'_> {
         let spec = extended(extended(json!({"kind": "task", "lease_ms": DAY_MS}), &base), more);
         let id = self.post("/v1/jobs", &spec)["results"][0]["id"].as_u64().expect("an ID");
 
-        let mut held = None;
+        let mut grant = None;
         for action in actions.split_whitespace() {
             let (verb, fields) = match action {
                 "reserve" | "start" => {
                     let claim = json!({"worker": {"id": "tester"}, "ids": [id], "start": action == "start"});
-                    held = Some(Held::read(&self.post("/v1/claim", &claim)["jobs"][0]));
+                    grant = Some(Held::read(&self.post("/v1/claim", &claim)["jobs"][0]));
                     continue;
                 }
                 "succeed" => ("finish", json!({"outcome": "success"})),
@@ -95,7 +95,7 @@ impl User<'_> {
             };
 
             if let "finish" | "release" = verb {
-                let item = held.take().expect("a lease").item(verb, fields);
+                let item = grant.take().expect("a lease").item(verb, fields);
                 assert_eq!(self.post("/v1/leases", &json!({"items": [item]}))["results"][0]["ok"], true, "{item}");
             } else {
                 self.post(&format!("/v1/jobs/{id}/{verb}"), &fields);

@@ -30,35 +30,35 @@ fn stops(session: &Session, since: &Value) -> Value {
 
 fn cancellation_reaches_a_long_lease(session: &Session) {
     let id = session.submit(&session.task(1));
-    let held = claim(session, json!({"lease_ms": HOUR_MS})).remove(0);
+    let grant = claim(session, json!({"lease_ms": HOUR_MS})).remove(0);
     let mut version = json!(0);
     assert_eq!(stops(session, &version), json!({"version": 0, "stops": []}));
     for cancel in ["term", "kill"] {
         session.verb(id, "cancel", json!({"kill": true}));
         let list = stops(session, &version);
-        assert_eq!(list["stops"], json!([{"job": id, "lease": held.lease, "stop": "canceled", "cancel": cancel}]));
+        assert_eq!(list["stops"], json!([{"job": id, "lease": grant.lease, "stop": "canceled", "cancel": cancel}]));
         assert_ne!(list["version"], version);
         version = list["version"].clone();
     }
-    session.lease_ok(held.item("release", json!({"cause": "interrupted"})));
+    session.lease_ok(grant.item("release", json!({"cause": "interrupted"})));
     assert_eq!(session.status(id), "canceled");
     assert_eq!(stops(session, &version)["version"], 0);
 }
 
 fn hold_and_cancel_wait_for_a_recalled_job(session: &Session) {
     session.submit_each(&vec![session.task(1); 4]);
-    let held = claim(session, json!({"max": 4, "prefetch": 3}));
-    let [_, to_hold, to_cancel, begun] = &held[..] else { panic!("expected four grants: {held:?}") };
-    for (held, verb) in [(to_hold, "bury"), (to_cancel, "cancel"), (begun, "cancel")] {
-        session.verb(held.job, verb, json!({}));
-        assert_eq!(session.status(held.job), "running");
+    let grants = claim(session, json!({"max": 4, "prefetch": 3}));
+    let [_, to_hold, to_cancel, begun] = &grants[..] else { panic!("expected four grants: {grants:?}") };
+    for (grants, verb) in [(to_hold, "bury"), (to_cancel, "cancel"), (begun, "cancel")] {
+        session.verb(grants.job, verb, json!({}));
+        assert_eq!(session.status(grants.job), "running");
     }
-    let recall = |held: &Held| json!({"job": held.job, "lease": held.lease, "stop": "recall", "cancel": "none"});
+    let recall = |grants: &Held| json!({"job": grants.job, "lease": grants.lease, "stop": "recall", "cancel": "none"});
     assert_eq!(stops(session, &json!(0))["stops"], json!([recall(to_hold), recall(to_cancel), recall(begun)]));
     session.lease_ok(to_hold.item("release", json!({"cause": "unstarted"})));
     session.lease_ok(to_cancel.item("release", json!({"cause": "unstarted"})));
     session.succeed(begun, json!(null));
-    assert_eq!([to_hold, to_cancel, begun].map(|held| session.status(held.job)), ["buried", "canceled", "success"]);
+    assert_eq!([to_hold, to_cancel, begun].map(|grants| session.status(grants.job)), ["buried", "canceled", "success"]);
     assert_eq!(session.job(to_hold.job)["ops"][0]["attempts"], 0);
 }
 
@@ -86,22 +86,22 @@ fn eviction_of_an_instance_spares_its_namesake(session: &Session) {
 
 fn hung_job_times_out_instead_of_being_lost(session: &Session) {
     let id = session.submit(&json!({"queue": session.queue, "kind": "mail", "timeout_s": 0.05, "grace_s": 0.05}));
-    let held = claim(session, json!({"lease_ms": 5_000})).remove(0);
-    assert_eq!(held.raw["op"]["timeout_ms"], 50);
-    assert_eq!(held.raw["job"]["grace_ms"], 50);
+    let grant = claim(session, json!({"lease_ms": 5_000})).remove(0);
+    assert_eq!(grant.raw["op"]["timeout_ms"], 50);
+    assert_eq!(grant.raw["job"]["grace_ms"], 50);
 
-    let mut told = Value::Null;
+    let mut last_renewal = Value::Null;
     let rejected = eventually("a renewal is rejected", SETTLE, || {
-        let result = session.lease(held.item("touch", json!({})));
+        let result = session.lease(grant.item("touch", json!({})));
         if result["ok"] == true {
-            told = result;
+            last_renewal = result;
             return None;
         }
         Some(result)
     });
 
-    assert_eq!(told["cancel"], "term");
-    assert_eq!(told["stop"], "timeout");
+    assert_eq!(last_renewal["cancel"], "term");
+    assert_eq!(last_renewal["stop"], "timeout");
     assert_eq!(rejected["error"]["details"]["cause"], "grace_expired", "{rejected}");
 
     let job = session.wait_status(id, "buried");

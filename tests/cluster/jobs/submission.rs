@@ -141,11 +141,11 @@ fn claim_after_release_preserves_submission_order(session: &Session) {
     let ids = session.submit_each(&vec![session.task(1); 1000]);
     let mut claimed = Vec::new();
     while claimed.len() < ids.len() {
-        let some = session.claim_with(json!({"max": 100}));
-        assert!(!some.is_empty(), "only {} of {} could be claimed", claimed.len(), ids.len());
-        claimed.extend(some);
+        let grants = session.claim_with(json!({"max": 100}));
+        assert!(!grants.is_empty(), "only {} of {} could be claimed", claimed.len(), ids.len());
+        claimed.extend(grants);
     }
-    assert_eq!(claimed.iter().map(|held| held.job).collect::<Vec<_>>(), ids);
+    assert_eq!(claimed.iter().map(|grant| grant.job).collect::<Vec<_>>(), ids);
     session.release(&claimed[0]);
     assert_eq!(session.claim().expect("the released one").job, ids[0]);
 }

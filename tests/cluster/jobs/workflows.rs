@@ -22,21 +22,21 @@ fn replay_with_ten_thousand_children_takes_at_most_twenty_requests() {
     suspend_workflow(&parents, &claim_workflow(&parents), &json!([{"name": "all", "type": "children", "jobs": jobs}]));
     let last = parent + 10_000;
     for _ in 0..10 {
-        let finish = |held: &Held| {
-            if held.job == last {
-                held.item("finish", json!({"outcome": "failure", "fail_reason": "exception"}))
+        let finish = |grant: &Held| {
+            if grant.job == last {
+                grant.item("finish", json!({"outcome": "failure", "fail_reason": "exception"}))
             } else {
-                held.item("finish", json!({"outcome": "success", "result": held.job}))
+                grant.item("finish", json!({"outcome": "success", "result": grant.job}))
             }
         };
         let calls: Vec<Value> = children.claim_with(json!({"start": true, "max": 1000})).iter().map(finish).collect();
         children.post("/v1/leases", &json!({"items": calls})).ok();
     }
 
-    let held = claim_workflow(&parents);
-    let mut pages = vec![held.raw["job"]["steps"].clone()];
+    let grant = claim_workflow(&parents);
+    let mut pages = vec![grant.raw["job"]["steps"].clone()];
     while let Some(after) = pages.last().and_then(|page| page["next"].as_str()) {
-        let path = format!("/v1/jobs/{parent}/replay?lease={}&after={after}", held.lease);
+        let path = format!("/v1/jobs/{parent}/replay?lease={}&after={after}", grant.lease);
         pages.push(parents.get(&path).ok());
     }
     assert!((2..=20).contains(&pages.len()), "{} pages", pages.len());
@@ -54,17 +54,17 @@ fn replay_with_ten_thousand_children_takes_at_most_twenty_requests() {
 fn promise_13_steps_and_waits_survive_a_leader_kill() {
     scenario(|session| {
         let parent = session.submit(&session.task(1));
-        let held = claim_workflow(session);
-        session.lease_ok(held.item("record", json!({"steps": [{"name": "pay", "type": "run", "result": 1}]})));
+        let grant = claim_workflow(session);
+        session.lease_ok(grant.item("record", json!({"steps": [{"name": "pay", "type": "run", "result": 1}]})));
 
         let waits = json!([
             {"name": "pay", "type": "run", "result": 2},
             {"name": "ship", "type": "children", "jobs": [session.task(1)]},
             {"name": "approval", "type": "signal"},
         ]);
-        suspend_workflow(session, &held, &waits);
+        suspend_workflow(session, &grant, &waits);
         // The leader is killed about here.
-        suspend_workflow(session, &held, &waits);
+        suspend_workflow(session, &grant, &waits);
         assert_eq!(session.status(parent), "blocked");
 
         session.succeed(&session.take(), json!("shipped"));
@@ -203,9 +203,9 @@ fn workflow_of_another_user_rejects_signals_and_hides_jobs() {
     let worker = User::create(&cluster, "worker", "--role work");
     bob.submit(&json!({"kind": "task", "unique": "taken"}));
     let id = ann.submit(&json!({"kind": "task"}));
-    let held = worker.take(id);
+    let grant = worker.take(id);
     let wait_for = |job: Value| {
-        worker.lease(&held.item("suspend", json!({"steps": [{"name": "all", "type": "children", "jobs": [job]}]})))
+        worker.lease(&grant.item("suspend", json!({"steps": [{"name": "all", "type": "children", "jobs": [job]}]})))
     };
     assert_eq!(wait_for(json!({"kind": "task", "unique": "taken"}))["error"]["code"], "conflict");
     assert_eq!(wait_for(json!({"kind": "task", "queue": "private", "name": "secret"}))["ok"], true);

@@ -222,8 +222,8 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
     wait_until_plain_requests_get(426, &cluster);
     operator.follow(&steps[6]);
     let authority = ca_file(&cluster);
-    let stranger = ["--ca", authority.to_str().expect("text"), "list"];
-    eventually("strangers are refused", SETTLE, || (Process::stderr(&cluster, &stranger).0 == Some(4)).then_some(()));
+    let untrusted = ["--ca", authority.to_str().expect("text"), "list"];
+    eventually("strangers are refused", SETTLE, || (Process::stderr(&cluster, &untrusted).0 == Some(4)).then_some(()));
     users.iter().for_each(|user| user.work.wait_for_progress());
     let status = operator.run("raftq cluster status");
     assert!(["anyone who can connect", "without TLS"].iter().all(|no| !status.contains(no)), "{status}");

@@ -135,8 +135,8 @@ fn worker_without_claim_permission_finishes_running_jobs() {
 fn revoke_with_flags_releases_or_cancels_jobs() {
     let (cluster, ops) = start_cluster_with_tokens();
     let create = |name: &str, role: &str| {
-        let made = with_token(&cluster, &ops, &["token", "create", name, "--role", role]);
-        save_token(&cluster, name, made)
+        let created = with_token(&cluster, &ops, &["token", "create", name, "--role", role]);
+        save_token(&cluster, name, created)
     };
     let ci = create("ci", "submit");
     let worker_token = create("builder", "work");

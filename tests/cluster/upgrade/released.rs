@@ -125,7 +125,7 @@ fn open_data_of_each_release_preserves_state() {
         assert_eq!(status["cluster"], release.answers["cluster"]["cluster"], "{}", release.name);
         // Only the pool's registration may differ.
         let differences: Vec<_> =
-            release.differences(&session).into_iter().filter(|what| !is_of_another_leader(what)).collect();
+            release.differences(&session).into_iter().filter(|difference| !is_of_another_leader(difference)).collect();
         assert!(differences.is_empty(), "{}:\n{}", release.name, differences.join("\n"));
 
         // The cluster must continue the stored work, run a new job and survive a failover.
@@ -389,7 +389,8 @@ fn restore_backup_of_each_release_preserves_state() {
 
         let session = Session::new(&cluster, "q");
         let differences = release.differences(&session);
-        let unexplained: Vec<_> = differences.iter().filter(|what| !follows_from_a_restore(&release, what)).collect();
+        let unexplained: Vec<_> =
+            differences.iter().filter(|difference| !follows_from_a_restore(&release, difference)).collect();
         assert!(unexplained.is_empty(), "{}:\n{unexplained:#?}", release.name);
 
         if release.feature_level() >= 12 {

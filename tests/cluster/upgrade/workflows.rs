@@ -52,24 +52,24 @@ fn resume_workflows_that_0_12_suspended_works_with_both_kinds_of_claims() {
     let [older, newer] = &sessions;
 
     signal(older, ids[0], "approval");
-    let held = claim_workflow(older);
-    assert_eq!(outcomes(&held.raw["job"]["steps"]), replayed);
+    let grant = claim_workflow(older);
+    assert_eq!(outcomes(&grant.raw["job"]["steps"]), replayed);
     signal(older, ids[0], "review");
-    let page = older.get(&format!("/v1/jobs/{}/replay?lease={}", held.job, held.lease)).ok();
+    let page = older.get(&format!("/v1/jobs/{}/replay?lease={}", grant.job, grant.lease)).ok();
     assert_eq!(outcomes(&page), replayed);
     assert_eq!(page["version"], Value::Null);
-    suspend_workflow(older, &held, &json!([]));
+    suspend_workflow(older, &grant, &json!([]));
     assert_eq!(older.status(ids[0]), "queued");
 
     signal(newer, ids[1], "approval");
-    let held = claim_with_outcomes(newer);
-    let page = &held.raw["job"]["steps"];
+    let grant = claim_with_outcomes(newer);
+    let page = &grant.raw["job"]["steps"];
     assert_eq!(outcomes(page), replayed);
     signal(newer, ids[1], "review");
     let wait = json!({"since": page["version"], "steps": [{"name": "stored", "type": "signal"}]});
-    let changes = newer.lease_ok(held.item("record", wait))["steps"].take();
+    let changes = newer.lease_ok(grant.item("record", wait))["steps"].take();
     assert_eq!(outcomes(&changes), json!([["review", "review"], ["stored", "stored"]]));
-    newer.lease_ok(held.item("suspend", json!({"since": changes["version"], "resume": true})));
+    newer.lease_ok(grant.item("suspend", json!({"since": changes["version"], "resume": true})));
     let all = json!([["charge", 1], ["approval", "approval"], ["review", "review"], ["stored", "stored"]]);
     assert_eq!(outcomes(&claim_workflow(newer).raw["job"]["steps"]), all, "an older worker can take over");
 }
@@ -101,21 +101,21 @@ fn resume_continuation_that_0_14_suspended_keeps_its_receipt_and_mailbox() {
     session.lease_ok(claim_with_outcomes(&session).item("finish", finish));
 
     // The handler receives only the first of two signals that have ended its waits.
-    let held = claim_with_outcomes(&session);
-    session.lease_ok(held.item("record", json!({"steps": [item_wait(0), item_wait(1)], "receipt": {}})));
+    let grant = claim_with_outcomes(&session);
+    session.lease_ok(grant.item("record", json!({"steps": [item_wait(0), item_wait(1)], "receipt": {}})));
     let receipt = json!({"received": 1, "read": ["item 0"]});
-    session.lease_ok(held.item("suspend", json!({"resume": true, "receipt": receipt})));
+    session.lease_ok(grant.item("suspend", json!({"resume": true, "receipt": receipt})));
 
     restart_with(&cluster, node, None);
     cluster.wait_for_newest_level();
     (2..4).for_each(|number| send_item(&session, first, number));
 
-    let held = claim_with_outcomes(&session);
-    assert_eq!(held.raw["replay"]["received"], 1);
-    assert_eq!(held.raw["replay"]["unread"], json!(["item 1"]));
+    let grant = claim_with_outcomes(&session);
+    assert_eq!(grant.raw["replay"]["received"], 1);
+    assert_eq!(grant.raw["replay"]["unread"], json!(["item 1"]));
 
     let finish = json!({"outcome": "success", "continue_as": session.task(1), "receipt": receipt});
-    session.lease_ok(held.item("finish", finish));
+    session.lease_ok(grant.item("finish", finish));
     assert_eq!(read_items(&session, json!({"receipt": {}})), json!([["item 1", 1], ["item 2", 2], ["item 3", 3]]));
 }
 
@@ -166,8 +166,8 @@ fn send_item(session: &Session, id: u64, number: u32) {
 
 /// Resumes a job, opens one wait more than it has signals with the fields of `call`, and returns all outcomes.
 fn read_items(session: &Session, mut call: Value) -> Value {
-    let held = claim_with_outcomes(session);
+    let grant = claim_with_outcomes(session);
     call["steps"] = (1..5).map(item_wait).collect();
-    session.lease_ok(held.item("record", call));
-    outcomes(&session.get(&format!("/v1/jobs/{}/replay?lease={}", held.job, held.lease)).ok())
+    session.lease_ok(grant.item("record", call));
+    outcomes(&session.get(&format!("/v1/jobs/{}/replay?lease={}", grant.job, grant.lease)).ok())
 }

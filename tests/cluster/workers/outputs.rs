@@ -281,25 +281,25 @@ fn logs_with_filters_prints_selected_part() {
 #[test]
 fn remove_member_waits_for_output_copies_and_resumes_on_retry() {
     let cluster = Cluster::start();
-    let gone = cluster.followers()[0];
+    let removed = cluster.followers()[0];
     for job in [1, 2] {
         Session::new(&cluster, "q").submit(&json!({ "body": "x" }));
-        let directory = gone.data_dir().join(format!("output/0/{job}"));
+        let directory = removed.data_dir().join(format!("output/0/{job}"));
         fs::create_dir_all(&directory).expect("made");
         File::create(directory.join("1.stdout.0")).and_then(|file| file.set_len(60_000_000)).expect("made");
     }
 
-    let remove = ["cluster", "remove", &gone.id.to_string()];
+    let remove = ["cluster", "remove", &removed.id.to_string()];
     let (code, printed) = Process::stderr(&cluster, &[&["--timeout", "3s"][..], &remove].concat());
     assert_eq!(code, Some(6), "{printed}");
     assert!(printed.contains("until it has copied"), "{printed}");
     assert!(printed.contains("run the command again to continue"), "{printed}");
-    assert!(gone.exited().is_none(), "{printed}");
+    assert!(removed.exited().is_none(), "{printed}");
 
     let (code, printed) = Process::stderr(&cluster, &remove);
     assert_eq!(code, Some(0), "{printed}");
     for job in [1, 2] {
-        let others = cluster.nodes.iter().filter(|node| node.id != gone.id);
+        let others = cluster.nodes.iter().filter(|node| node.id != removed.id);
         assert_eq!(others.map(|node| stored_bytes(node, job)).max(), Some(60_000_000), "job {job}");
     }
 }

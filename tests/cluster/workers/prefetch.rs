@@ -71,11 +71,11 @@ fn claim_with_prefetch_grants_additional_jobs_until_their_start() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let ids = session.submit_each(&vec![session.task(1); 4]);
-    let held = session.claim_with(json!({"max": 3, "prefetch": 2, "start": true}));
+    let grants = session.claim_with(json!({"max": 3, "prefetch": 2, "start": true}));
     let phases = || ids.iter().map(|id| session.job(*id)["lease_phase"].clone()).collect::<Value>();
     assert_eq!(phases(), json!(["running", "prefetched", "prefetched", null]));
 
-    session.start(&held[1]);
+    session.start(&grants[1]);
     assert_eq!(session.claim_with(json!({"max": 5, "prefetch": 5, "start": true})).len(), 1);
     assert_eq!(phases(), json!(["running", "running", "prefetched", "prefetched"]));
 }

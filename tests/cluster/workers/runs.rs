@@ -209,9 +209,9 @@ fn forget_worker_with_force_requeues_its_jobs() {
     let session = Session::new(&cluster, "q");
     let specs = [json!({}), json!({}), json!({"rerun_on_loss": false})].map(|more| session.task_with(1, more));
     let ids = session.submit_each(&specs);
-    let held = session.claim_with(json!({"max": 3, "lease_ms": 3_600_000}));
-    session.start(&held[1]);
-    session.start(&held[2]);
+    let grants = session.claim_with(json!({"max": 3, "lease_ms": 3_600_000}));
+    session.start(&grants[1]);
+    session.start(&grants[2]);
     let forget =
         |more: &[&str]| Process::output(&cluster, &[&["workers", "--forget", "tester", "--json"], more].concat());
     session.put("/v1/workers/tester", &json!({"kind": "runner", "ttl_ms": 3_600_000})).ok();
@@ -232,12 +232,12 @@ fn forget_worker_with_force_requeues_its_jobs() {
     assert_eq!(forget(&[]).0, Some(1), "there is none any more");
 
     // Registration is optional. This unregistered worker claims a job and renews its lease.
-    let held = session.take();
-    session.touch(&held);
+    let grants = session.take();
+    session.touch(&grants);
     assert_eq!(forget(&[]).0, Some(1));
-    assert_eq!(session.status(held.job), "running");
+    assert_eq!(session.status(grants.job), "running");
     assert_eq!(forget(&["--force"]).0, Some(0));
-    assert_eq!(session.status(held.job), "queued");
+    assert_eq!(session.status(grants.job), "queued");
 }
 
 /// This happens when nodes share an environment file, or when a worker's unit file is copied.

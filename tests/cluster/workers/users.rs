@@ -100,7 +100,10 @@ fn token_run_as_determines_command_user() {
     let ops_token = [("RAFTQ_TOKEN_FILE", ops.to_str().expect("text"))];
     let (_, listed) = Process::output_with(&cluster, &ops_token, &["token", "list", "--json"]);
     let listed: Value = serde_json::from_str(&listed).expect("JSON");
-    assert!(listed["tokens"].as_array().is_some_and(|all| all.iter().any(|one| one["run_as"] == "nobody")), "{listed}");
+    assert!(
+        listed["tokens"].as_array().is_some_and(|all| all.iter().any(|entry| entry["run_as"] == "nobody")),
+        "{listed}"
+    );
 
     // Commands cannot access the node's data, so `--same-user` is not required.
     assert_eq!(Process::output_with(&cluster, &ops_token, &["auth", "require"]).0, Some(0));

@@ -46,7 +46,7 @@ fn cost(spec: impl Fn(usize) -> Spec) -> Duration {
 fn claim_among_many_tenants_kinds_or_resources_costs_as_much_as_with_one() {
     let task = || Task::new("q", 1).limit("conn").limit("api");
     let is_wanted = |number: usize| number >= jobs() - 100;
-    let one = cost(|_| task().spec);
+    let baseline = cost(|_| task().spec);
     let many = [
         cost(|number| task().tenant(&number.to_string()).spec),
         cost(|number| task().tenant(&number.to_string()).limit(&format!("own-{number}")).spec),
@@ -59,7 +59,7 @@ fn claim_among_many_tenants_kinds_or_resources_costs_as_much_as_with_one() {
             }
         }),
     ];
-    eprintln!("one: {one:?}, many: {many:?}");
+    eprintln!("one: {baseline:?}, many: {many:?}");
     // A scan of all classes would cost more than a hundred times as much.
-    assert!(many.iter().all(|many| *many < one * 5), "{one:?} grew to {many:?}");
+    assert!(many.iter().all(|many| *many < baseline * 5), "{baseline:?} grew to {many:?}");
 }

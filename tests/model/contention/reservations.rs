@@ -149,7 +149,7 @@ fn reservation_on_a_worker_that_is_paused_or_dies_moves_to_another_worker() {
         let urgent = submit_urgent(&mut cluster);
         cluster.run_for_s(20);
         let reservation = cluster.replica.job(urgent).reservation();
-        assert_eq!(reservation.and_then(|it| it.worker.as_deref()), Some("w0"));
+        assert_eq!(reservation.and_then(|reserved| reserved.worker.as_deref()), Some("w0"));
         remove(&mut cluster);
         assert!(cluster.wait_s(urgent, 60 + 800).is_some());
         assert_eq!(cluster.starts.iter().find(|start| start.job == urgent).map(|start| start.worker), Some(1));

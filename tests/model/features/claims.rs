@@ -192,7 +192,7 @@ impl Run {
     fn claim(&mut self) -> Claim {
         let random = &mut self.random;
         let queues = pick(random, &[&QUEUES[..], &QUEUES[..1], &QUEUES[1..]]).iter().map(|queue| (*queue).into());
-        let mut amount = |most: u64| random.random_bool(0.7).then(|| random.random_range(0..most));
+        let mut amount = |maximum: u64| random.random_bool(0.7).then(|| random.random_range(0..maximum));
         let free =
             Free { cores_milli: amount(8_000), ram_mb: amount(6_000), disk_mb: amount(1_500), time_s: amount(9_000) };
         let devices = (0..3).map(|_| pick(random, &[0, 400, 1_000, 1_000])).collect();

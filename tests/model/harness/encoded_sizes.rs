@@ -24,7 +24,7 @@ pub fn check(entry: &QueueEntry, applied: &ApplyResult, changes: &RowChanges) ->
     is_read_again(Format::ANSWERS, &applied.answers, ANSWERS_BYTES_MAX)?;
     let rows = changes.rows.iter().filter_map(|(key, row)| Some((key, row.as_ref()?)));
     rows.into_iter().try_for_each(|(key, row): (_, &Row)| {
-        is_read_again(Format::ROW, row, ROW_BYTES_MAX).map_err(|what| format!("{key:?}: {what}"))
+        is_read_again(Format::ROW, row, ROW_BYTES_MAX).map_err(|error| format!("{key:?}: {error}"))
     })
 }
 

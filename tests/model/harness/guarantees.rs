@@ -303,9 +303,10 @@ impl Guarantees {
     fn p10_leases_last(&mut self, entry: &QueueEntry, live: &BTreeMap<JobId, &Job>) -> Verdict {
         let canceled = named(entry, |command| if let Command::Cancel { ids, .. } = command { Some(ids) } else { None });
         let now = entry.clocks.cluster;
-        let held = |id: LeaseId, job: JobId| live.get(&job).is_some_and(|job| leases(job).any(|lease| lease.id == id));
+        let is_leased =
+            |id: LeaseId, job: JobId| live.get(&job).is_some_and(|job| leases(job).any(|lease| lease.id == id));
         let ended: Vec<LeaseId> =
-            self.grants.iter().filter(|(id, grant)| !held(**id, grant.job)).map(|(id, _)| *id).collect();
+            self.grants.iter().filter(|(id, grant)| !is_leased(**id, grant.job)).map(|(id, _)| *id).collect();
         for id in ended {
             let grant = self.grants.remove(&id).expect("the lease was listed above");
             let over = grant.until.is_some_and(|until| until <= now);

@@ -30,7 +30,7 @@ impl Log {
         let wall = WallMs(1_700_000_000_000 + self.cluster_ms);
         let clocks = EntryClocks { cluster: ClusterMs(self.cluster_ms), wall };
         let entry = QueueEntry { clocks, leader_term: self.leader_term, requests };
-        self.pair.apply(&entry).unwrap_or_else(|what| panic!("{what}")).answers
+        self.pair.apply(&entry).unwrap_or_else(|error| panic!("{error}")).answers
     }
 
     pub fn run(&mut self, command: Command) -> CommandResponse {

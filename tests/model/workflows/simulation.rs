@@ -65,8 +65,8 @@ impl Simulation {
     fn work(&mut self, failure_rate: f64) -> bool {
         let wanted = ClaimTarget::Queues(QUEUES.map(Into::into).into());
         self.replica.claim(Claim { wanted, max: 1, steps: true, ..claim(true) });
-        let held = self.replica.live_jobs().filter(|job| job.lease().is_some()).map(|job| job.id);
-        let Some(id) = held.choose(&mut self.random) else { return false };
+        let leased = self.replica.live_jobs().filter(|job| job.lease().is_some()).map(|job| job.id);
+        let Some(id) = leased.choose(&mut self.random) else { return false };
         let fails = self.random.random_bool(failure_rate);
         let action = self.next_call(id, fails);
         self.replica.call(id, action);
@@ -127,7 +127,10 @@ impl Simulation {
             let has_succeeded = steps.get(1).is_some_and(|step| step.status == StepStatus::Success);
             for (index, (child, outcome)) in self.replica.children(*id).into_iter().enumerate() {
                 let earlier = self.children.insert((*id, index), child).filter(|earlier| *earlier != child);
-                assert!(earlier.is_none_or(|it| !existing.contains(&it)), "job {id} submitted child {index} twice");
+                assert!(
+                    earlier.is_none_or(|child_id| !existing.contains(&child_id)),
+                    "job {id} submitted child {index} twice"
+                );
                 assert!(!has_succeeded || outcome.is_some_and(|outcome| outcome.status == Status::Success));
             }
         }

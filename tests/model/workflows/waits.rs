@@ -105,7 +105,7 @@ fn end_wait_during_run_follows_steps_of_that_run() {
     let visible = |replica: &Replica| {
         orders
             .iter()
-            .map(|order| replica.job(id).workflow().is_some_and(|it| it.is_visible(*order)))
+            .map(|order| replica.job(id).workflow().is_some_and(|workflow| workflow.is_visible(*order)))
             .collect::<Vec<_>>()
     };
     assert!(orders[0] > orders[1]);

@@ -287,8 +287,9 @@ fn any_at_path(value: &Value, path: &[String], test: &dyn Fn(&Value) -> bool) ->
 /// a cell of text also stands for the number or the truth value that it spells.
 fn any_parameter(params: &Value, path: &[String], test: &dyn Fn(&Value) -> bool) -> bool {
     let spelled = |text: &str| parse_number(text).or_else(|| text.to_ascii_lowercase().parse().ok().map(Value::Bool));
-    let test =
-        |found: &Value| test(found) || found.as_str().and_then(|text| spelled(text.trim())).is_some_and(|it| test(&it));
+    let test = |found: &Value| {
+        test(found) || found.as_str().and_then(|text| spelled(text.trim())).is_some_and(|spelling| test(&spelling))
+    };
     match params.get(path.join(".")) {
         Some(cell) => any_at_path(cell, &[], &test),
         None => any_at_path(params, path, &test),

@@ -20,8 +20,8 @@ use crate::spec::exec_args::{ExecArgs, SUBMIT_DIR};
 /// Returns a key that identifies a command and its directory. `directory` replaces the spec's `cwd`, which may be a
 /// link to it.
 pub fn command_key(spec: &Spec, directory: Option<&str>) -> String {
-    let what = (&spec.argv, &spec.shell, directory, &spec.sleep, &spec.kind, &spec.args, &spec.body);
-    let text = serde_json::to_vec(&what).expect("strings and JSON always encode");
+    let identity = (&spec.argv, &spec.shell, directory, &spec.sleep, &spec.kind, &spec.args, &spec.body);
+    let text = serde_json::to_vec(&identity).expect("strings and JSON always encode");
     format!("{COMMAND_PREFIX}{:032x}", xxh3_128(&text))
 }
 
@@ -288,11 +288,11 @@ mod tests {
     #[test]
     fn legacy_job_matches_equivalent_command() {
         let same = |new: &str, old: &str| does_the_same((&stored(new), None), (&stored(old), None));
-        let one = r#"{"shell": "x", "env": {"SEED": "1", "RAFTQ_SUBMIT_DIR": "/a"}}"#;
-        assert!(same(one, r#"{"shell": "x", "env": {"SEED": "1", "RAFTQ_SUBMIT_DIR": "/a"}, "timeout_s": 3}"#));
-        assert!(same(one, r#"{"shell": "x", "env": {"SEED": "1"}}"#));
-        assert!(!same(one, r#"{"shell": "x", "env": {"SEED": "1", "RAFTQ_SUBMIT_DIR": "/b"}}"#));
-        assert!(!same(one, r#"{"shell": "x", "env": {"RAFTQ_SUBMIT_DIR": "/a"}}"#));
+        let baseline = r#"{"shell": "x", "env": {"SEED": "1", "RAFTQ_SUBMIT_DIR": "/a"}}"#;
+        assert!(same(baseline, r#"{"shell": "x", "env": {"SEED": "1", "RAFTQ_SUBMIT_DIR": "/a"}, "timeout_s": 3}"#));
+        assert!(same(baseline, r#"{"shell": "x", "env": {"SEED": "1"}}"#));
+        assert!(!same(baseline, r#"{"shell": "x", "env": {"SEED": "1", "RAFTQ_SUBMIT_DIR": "/b"}}"#));
+        assert!(!same(baseline, r#"{"shell": "x", "env": {"RAFTQ_SUBMIT_DIR": "/a"}}"#));
     }
 
     #[test]

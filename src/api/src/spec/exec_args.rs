@@ -328,16 +328,17 @@ mod tests {
 
     #[test]
     fn string_length_limit_matches_linux() {
-        let of = |bytes: usize| "x".repeat(bytes);
-        let argument = |bytes| ExecArgs { argv: Some(vec!["echo".into(), of(bytes)]), ..ExecArgs::default() };
-        let env = |bytes| Some([("A".to_owned(), of(bytes))].into());
+        let text_of_length = |bytes: usize| "x".repeat(bytes);
+        let argument =
+            |bytes| ExecArgs { argv: Some(vec!["echo".into(), text_of_length(bytes)]), ..ExecArgs::default() };
+        let env = |bytes| Some([("A".to_owned(), text_of_length(bytes))].into());
         let variable = |bytes| ExecArgs { shell: Some("true".into()), env: env(bytes), ..ExecArgs::default() };
         let longest = STRING_BYTES_MAX - 1;
         assert_eq!(argument(longest).check(), Ok(()));
         assert_eq!(variable(longest - 2).check(), Ok(()));
         assert_eq!(argument(longest + 1).check().map_err(|(field, _)| field), Err("argv"));
         assert_eq!(variable(longest - 1).check().map_err(|(field, _)| field), Err("env"));
-        let script = ExecArgs { shell: Some(of(4 * longest)), ..ExecArgs::default() };
+        let script = ExecArgs { shell: Some(text_of_length(4 * longest)), ..ExecArgs::default() };
         assert_eq!(script.check(), Ok(()));
     }
 

@@ -171,7 +171,7 @@ mod tests {
     async fn reservation_expires_after_ttr() {
         let mut holdings = Reservations::default();
         for (session, id, ttr_s) in [(1, 7, 60), (1, 8, 90), (1, 9, 80), (2, 10, 50)] {
-            holdings.insert(session, held(id, ttr_s));
+            holdings.insert(session, reservation(id, ttr_s));
         }
         assert!(holdings.find(JobId(7)).is_none() && holdings.get(1, JobId(7)).is_none());
         assert!(holdings.find(JobId(8)).is_some() && holdings.get(2, JobId(8)).is_none());
@@ -179,7 +179,10 @@ mod tests {
         assert_eq!(soonest, Duration::from_secs(20));
         holdings.expire_all();
         assert_eq!(holdings.timeouts, 2);
-        assert_eq!(holdings.remove_all(1).iter().map(|held| held.id).collect::<Vec<_>>(), [JobId(8), JobId(9)]);
+        assert_eq!(
+            holdings.remove_all(1).iter().map(|reservation| reservation.id).collect::<Vec<_>>(),
+            [JobId(8), JobId(9)]
+        );
         assert!(holdings.holders.is_empty() && holdings.by_session.is_empty());
     }
 }

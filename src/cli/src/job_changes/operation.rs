@@ -43,7 +43,7 @@ pub struct OperationResult {
     pub changed: Option<bool>,
     /// The other jobs that a cancel also ended.
     pub dependents: Vec<JobId>,
-    /// The job as which a deleted job's workflow goes on.
+    /// The job as which a deleted job's workflow continues.
     pub latest_continuation: Option<JobId>,
 }
 

@@ -382,7 +382,7 @@ async fn running_children(
     };
     let mut children = context.read_job_page::<JobRecord>(&query).await?.jobs;
     if !children.is_empty() && legacy::cluster_rules(context).await?.reliable_compensation {
-        // A workflow stops by itself before its next step.
+        // A workflow stops automatically before its next step.
         children.retain(|child| child.step_count == 0);
     }
 

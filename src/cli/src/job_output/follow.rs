@@ -266,18 +266,19 @@ impl<'a> OutputFollower<'a> {
             attempts.map(|(index, report)| AttemptOutput::from_record(index, report)).collect();
 
         for stored in outputs {
-            let of = stored.attempt_ref();
-            if context.output.is_json() || self.ended.contains(&of.lease) {
+            let selected_attempt = stored.attempt_ref();
+            if context.output.is_json() || self.ended.contains(&selected_attempt.lease) {
                 continue;
             }
 
             // Without output files, only the leader can have the part that the report omits.
             let asks_leader = stored.is_truncated() && self.is_without_files;
             let more = if asks_leader { self.fetch_output(context, job.id()).await? } else { None };
-            let output =
-                more.filter(|more| more.0.complete && more.attempt_ref().sort_key(&of).is_eq()).unwrap_or(stored);
-            self.print(context, job.id(), of, &output).await?;
-            self.finish_attempt(context, of.lease)?;
+            let output = more
+                .filter(|more| more.0.complete && more.attempt_ref().sort_key(&selected_attempt).is_eq())
+                .unwrap_or(stored);
+            self.print(context, job.id(), selected_attempt, &output).await?;
+            self.finish_attempt(context, selected_attempt.lease)?;
         }
         Ok(())
     }

@@ -219,14 +219,14 @@ impl<'a> LoadLoop<'a> {
 
     /// Sends two requests per round: submit, and a combined finish and claim.
     async fn repeat_lifecycle_combined(&mut self) -> Result<(), LoadError> {
-        let mut held = Vec::new();
+        let mut grants = Vec::new();
         while !self.run.is_over() {
             let began = Instant::now();
             self.submit(0).await?;
-            held = self.finish(&held, true).await?;
+            grants = self.finish(&grants, true).await?;
             self.samples.record_round(self.run.window, began);
         }
-        self.finish(&held, false).await.map(drop)
+        self.finish(&grants, false).await.map(drop)
     }
 
     async fn repeat_read(&mut self) -> Result<(), LoadError> {
@@ -276,10 +276,10 @@ impl<'a> LoadLoop<'a> {
     }
 
     /// Finishes jobs with success. With `take_next`, claims in the same request and returns the claimed jobs.
-    async fn finish(&mut self, held: &[ClaimedJob], take_next: bool) -> Result<Vec<ClaimedJob>, LoadError> {
-        let items: Vec<_> = held
+    async fn finish(&mut self, grant: &[ClaimedJob], take_next: bool) -> Result<Vec<ClaimedJob>, LoadError> {
+        let items: Vec<_> = grant
             .iter()
-            .filter_map(|held| Some((held.job.id, held.lease?)))
+            .filter_map(|grant| Some((grant.job.id, grant.lease?)))
             .map(|(job, lease)| {
                 json!({ "job": job, "lease": lease, "do": "finish", "outcome": LeaseItem::SUCCESS, "exit_code": 0 })
             })
@@ -296,13 +296,13 @@ impl<'a> LoadLoop<'a> {
         let started_at = self.now();
         let response = self.post::<UpdateLeases>(request.to_string().as_bytes(), finished).await?;
 
-        for (held, result) in held.iter().zip(response.results) {
+        for (grant, result) in grant.iter().zip(response.results) {
             if let Some(error) = result.error {
                 return Err(LoadError::Rejected(error));
             }
-            self.samples.finished.push(held.job.id.0);
-            if let Some(lease) = held.lease {
-                self.record(held.job.id, started_at, Operation::End(lease, FinishKind::Success));
+            self.samples.finished.push(grant.job.id.0);
+            if let Some(lease) = grant.lease {
+                self.record(grant.job.id, started_at, Operation::End(lease, FinishKind::Success));
             }
         }
         self.samples.granted.extend(response.jobs.iter().map(|granted| granted.job.id.0));

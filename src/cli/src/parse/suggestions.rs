@@ -109,9 +109,9 @@ fn missing_verb_hint(words: &[OsString]) -> Option<String> {
 
 /// Returns the arguments after `word` if `word` is the top-level command, unlike `stop` in `raftq cluster stop`.
 fn args_after_command<'w>(word: &str, words: &'w [OsString]) -> Option<&'w [OsString]> {
-    let at = words.iter().position(|one| one.to_str() == Some(word))?;
+    let at = words.iter().position(|candidate| candidate.to_str() == Some(word))?;
     let tree = Cli::command();
-    let is_first = words[..at].iter().all(|one| tree.find_subcommand(one).is_none());
+    let is_first = words[..at].iter().all(|candidate| tree.find_subcommand(candidate).is_none());
     is_first.then(|| &words[at + 1..])
 }
 

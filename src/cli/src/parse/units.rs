@@ -249,8 +249,8 @@ pub fn parse_wall_time(text: &str) -> Result<u64, String> {
     };
     let time = text.parse::<Timestamp>().ok().or_else(local);
     let milliseconds = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
-    let coming = || reference_time().parse_span(text, Direction::Future).map(|span| span.start);
-    milliseconds.or_else(coming).ok_or_else(|| {
+    let future_span = || reference_time().parse_span(text, Direction::Future).map(|span| span.start);
+    milliseconds.or_else(future_span).ok_or_else(|| {
         format!("invalid time '{text}': expected a time such as 18:00, tomorrow 6:00 or 2026-11-21T18:00")
     })
 }

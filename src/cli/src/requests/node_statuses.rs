@@ -248,10 +248,10 @@ mod tests {
     fn warnings_identify_differing_nodes_and_cause() {
         let leader = view("a:1", 1, "leader", 5, Some(1));
         let status = &leader.response.as_ref().expect("it answered").typed;
-        let gone = NodeResponse { server: "c:3".into(), response: Err("Connection refused".into()) };
+        let unreachable = NodeResponse { server: "c:3".into(), response: Err("Connection refused".into()) };
         for (node, expect) in [
             (&leader, None),
-            (&gone, Some("node 3 at c:3 is not responding: Connection refused")),
+            (&unreachable, Some("node 3 at c:3 is not responding: Connection refused")),
             (&NodeResponse { server: SERVERS[2].into(), response: Err("Connection refused".into()) }, None),
             (&view("b:2", 2, "pristine", 0, None), Some("node 2 at b:2 belongs to no cluster")),
             (&view("b:2", 2, "follower", 5, None), Some("node 2 at b:2 has no known leader")),

@@ -1,6 +1,6 @@
 //! Finds out whether a join would let jobs read the CA keys, because a worker runs as a node's user or as root.
 //!
-//! The packaged worker has a user of its own. A worker with `--dir` runs as whoever joined it.
+//! The packaged worker has a dedicated user. A worker with `--dir` runs as the user who joined it.
 
 use std::{
     ffi::OsStr,

@@ -129,7 +129,7 @@ impl SpecArgs {
         Ok(SpecTemplate::new(self.into_spec()?, key_directory))
     }
 
-    /// Hints for the user, which are printed beside the job's id.
+    /// Hints for the user, which are printed next to the job's ID.
     pub fn warnings(&self) -> Vec<String> {
         let left_out = if self.env_inherit { inherited_environment().1 } else { Vec::new() };
         let left_out = left_out.into_iter().map(|name| format!("skipped the variable {name}, which is not UTF-8"));

@@ -164,10 +164,15 @@ mod tests {
 
     #[test]
     fn jobs_with_same_blocker_are_reported_together() {
-        let held = |id: u64, reasons: &[&str]| -> JobJson {
+        let waiting_job = |id: u64, reasons: &[&str]| -> JobJson {
             sample(json!({ "id": id, "status": "queued", "held_by": reasons }))
         };
-        let jobs = [held(3, &["no worker"]), held(4, &[]), held(5, &["paused", "full"]), held(6, &["no worker"])];
+        let jobs = [
+            waiting_job(3, &["no worker"]),
+            waiting_job(4, &[]),
+            waiting_job(5, &["paused", "full"]),
+            waiting_job(6, &["no worker"]),
+        ];
         let reported: Vec<String> = wait_reason_messages(&jobs).into_values().collect();
         assert_eq!(reported, ["job 3 and 1 more are waiting: no worker", "job 5 is waiting: paused; full"]);
     }

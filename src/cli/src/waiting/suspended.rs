@@ -39,7 +39,7 @@ fn describe_own_wait(id: u64, reason: &WaitReasonView) -> Option<String> {
     })
 }
 
-/// Describes a job that does not continue by itself.
+/// Describes a job that does not continue without intervention.
 fn describe_root(root: &RootCauseView) -> Option<String> {
     root.wait_reasons.iter().find_map(|reason| match reason.cause {
         WaitCause::Signal { .. } => describe_own_wait(root.id, reason),

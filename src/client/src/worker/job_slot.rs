@@ -1,7 +1,7 @@
 //! The slot of one running job, which a waiting workflow can lend to other jobs.
 //!
 //! A slot consists of two permits, because an open offer holds the claim permits of all free slots. A lender therefore
-//! continues as soon as it has a handler permit, and a job that the offer then delivers in vain returns to the cluster.
+//! continues as soon as it has a handler permit, and a surplus job that the offer then delivers returns to the cluster.
 
 use std::{convert::Infallible, future::pending, sync::Arc};
 

@@ -189,7 +189,7 @@ impl Lease {
                 Some(ErrorCode::Forbidden | ErrorCode::Canceling) if call.has_steps => {
                     return Err(LeaseError::Rejected(error));
                 }
-                // Parents that waited for room could fill the cluster.
+                // Parents that waited for capacity could fill the cluster.
                 Some(ErrorCode::QueueFull | ErrorCode::Busy) if call.has_children => {
                     return Err(LeaseError::Rejected(error));
                 }

@@ -90,7 +90,7 @@ impl fmt::Display for LocalUsers {
     }
 }
 
-/// Nothing is cached, so a change of the group applies to the next connection. A failed lookup admits nobody.
+/// Nothing is cached, so a change of the group applies to the next connection. A failed lookup denies access.
 async fn is_member(uid: Uid, group: Arc<str>) -> bool {
     let Ok(permit) = DATABASE_LOOKUPS.acquire().await else { return false };
     let lookup = tokio::task::spawn_blocking(move || {

@@ -164,8 +164,8 @@ fn enclosing_data_directory(path: &Path) -> Option<PathBuf> {
 }
 
 fn create_directory(directory: &Path) -> Result<(), TlsError> {
-    let made = DirBuilder::new().recursive(true).mode(0o700).create(directory);
-    made.map_err(|error| TlsError::unwritable(directory, error))
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    created.map_err(|error| TlsError::unwritable(directory, error))
 }
 
 fn read(path: &Path) -> Result<String, TlsError> {

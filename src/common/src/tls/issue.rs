@@ -58,7 +58,7 @@ impl Keyring {
         Ok(Self { version: now_ms.max(self.version + 1), lifetime_s: self.lifetime_s, signer, rotation })
     }
 
-    /// Checks that these CAs signed the certificates that both ports use, so that nobody notices the change of issuer.
+    /// Checks that these CAs signed the certificates that both ports use, so that no peer notices the change of issuer.
     pub fn check_signed(&self, ports: &TlsPorts, now: u64) -> Result<(), TlsError> {
         for (name, port, ca) in [("peer", &ports.peer, &self.signer.peer), ("client", &ports.api, &self.signer.api)] {
             let roots = files::build_root_store(parse_der_chain(ca)?);

@@ -79,24 +79,24 @@ mod tests {
     #[test]
     fn plaintext_address_is_listed_while_open_and_briefly_after() {
         const HOUR: Duration = Duration::from_secs(3_600);
-        let seen = Arc::new(PlaintextTracker::default());
+        let tracker = Arc::new(PlaintextTracker::default());
         let address = IpAddr::from([10, 0, 0, 1]);
-        let open = seen.track(address);
-        drop(seen.track(address));
-        assert_eq!(seen.recent(Duration::ZERO), [address], "one is still open");
+        let open = tracker.track(address);
+        drop(tracker.track(address));
+        assert_eq!(tracker.recent(Duration::ZERO), [address], "one is still open");
         drop(open);
-        assert_eq!(seen.recent(HOUR), [address]);
-        assert!(seen.recent(Duration::ZERO).is_empty());
+        assert_eq!(tracker.recent(HOUR), [address]);
+        assert!(tracker.recent(Duration::ZERO).is_empty());
     }
 
     #[test]
     fn new_address_evicts_earliest_closed_address() {
         const HOUR: Duration = Duration::from_secs(3_600);
         let address = |number: usize| IpAddr::from(u32::try_from(number).expect("small").to_be_bytes());
-        let seen = Arc::new(PlaintextTracker::default());
-        let open = seen.track(address(0));
-        (1..=ADDRESSES_MAX).for_each(|number| drop(seen.track(address(number))));
-        let listed = seen.recent(HOUR);
+        let tracker = Arc::new(PlaintextTracker::default());
+        let open = tracker.track(address(0));
+        (1..=ADDRESSES_MAX).for_each(|number| drop(tracker.track(address(number))));
+        let listed = tracker.recent(HOUR);
         assert_eq!(listed.len(), ADDRESSES_MAX);
         assert!(listed.contains(&address(0)) && listed.contains(&address(ADDRESSES_MAX)));
         assert!(!listed.contains(&address(1)));

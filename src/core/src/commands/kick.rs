@@ -226,7 +226,7 @@ fn requeue(context: &mut ApplyContext, target: AuthorizedJob, deps: Option<Box<[
     context.rejoin_batches_if_superseded(id);
 
     context.change(target, |job, writer| {
-        // Only a retry asks for the work anew. Lifting a hold must not run a job that has gone stale.
+        // Only a retry requests the work again. Lifting a hold must not run a job that has gone stale.
         if job.awaits_retry() {
             job.restart_deadlines(writer.clocks.wall);
         }

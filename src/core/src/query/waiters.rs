@@ -79,8 +79,8 @@ impl State {
             for activity in [Activity::Stalled, Activity::Delayed] {
                 let waiting = self.dependencies.batches.ranked_before(batch, activity, LAST_JOB);
                 let blocked = waiting.filter(|id| *id > callback && self.dependencies.has_pending(*id));
-                let room = limit - members.len();
-                members.extend(blocked.take(room).map(|id| (group.clone(), id)));
+                let remaining_capacity = limit - members.len();
+                members.extend(blocked.take(remaining_capacity).map(|id| (group.clone(), id)));
             }
         }
         members

@@ -256,7 +256,7 @@ fn is_held_indefinitely(state: &State, limit: &str, waiting: &Job) -> bool {
     let running = state.indexes.running(limit);
     running > 0
         && max.is_some_and(|max| running >= max)
-        && !holders(state, limit).any(|held| state.is_expected_to_end(held, waiting))
+        && !holders(state, limit).any(|holder| state.is_expected_to_end(holder, waiting))
 }
 
 /// Returns when a full group is expected to have a slot, if that is known.

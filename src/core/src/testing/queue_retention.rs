@@ -115,8 +115,8 @@ fn failed_jobs_finish_by_count_and_age_with_one_hook_each() {
     configure(&mut leader, "q", change);
 
     let other = failed_job(&mut leader, "retries=0");
-    let held = leader.submit(&["queue=q"])[0];
-    leader.run(Command::Bury { ids: vec![held], reason: None });
+    let on_hold = leader.submit(&["queue=q"])[0];
+    leader.run(Command::Bury { ids: vec![on_hold], reason: None });
     let ids = [(); 3].map(|()| {
         let id = failed_job(&mut leader, "queue=q retries=0");
         pass(&mut leader, MINUTE_MS);
@@ -127,7 +127,7 @@ fn failed_jobs_finish_by_count_and_age_with_one_hook_each() {
     leader.replica.restart();
     pass(&mut leader, 8 * MINUTE_MS + 1_000);
     assert_eq!(ids.map(|id| leader.status(id)), [Status::Error, Status::Error, Status::Buried]);
-    assert_eq!([other, held].map(|id| leader.status(id)), [Status::Buried; 2]);
+    assert_eq!([other, on_hold].map(|id| leader.status(id)), [Status::Buried; 2]);
     assert_eq!(leader.replica.state.notices().len(), 4);
 
     leader.run(Command::Kick { ids: vec![ids[0]] });

@@ -118,8 +118,8 @@ fn spec_of_more_than_a_mebibyte_is_too_large() {
 #[test]
 fn batch_of_more_than_ten_thousand_is_rejected() {
     let mut replica = TestReplica::default();
-    let one = Arc::new(spec(""));
-    let jobs = vec![Ok(one); limits::JOBS_PER_REQUEST_MAX + 1];
+    let shared_spec = Arc::new(spec(""));
+    let jobs = vec![Ok(shared_spec); limits::JOBS_PER_REQUEST_MAX + 1];
     let answer = replica.apply("t", None, Command::Submit { jobs, atomic: false }).answers.remove(0);
     assert!(matches!(answer, CommandResponse::Refused(Refusal::Field { field, .. }) if &*field == "jobs"));
     let ids = vec![JobId(1); limits::JOBS_PER_REQUEST_MAX + 1];

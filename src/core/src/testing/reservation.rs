@@ -45,15 +45,16 @@ impl WorkerSimulation {
         let finished: Vec<_> = self.held.extract_if(.., |(until, _)| *until <= now_s).collect();
         let success =
             || LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report: Box::default() };
-        let items = finished.iter().map(|(_, held)| LeaseItem { job: held.job, lease: held.lease, action: success() });
+        let items =
+            finished.iter().map(|(_, grant)| LeaseItem { job: grant.job, lease: grant.lease, action: success() });
         let items = items.collect();
         self.replica.apply("leader", None, Command::Tick { hold_wall: false });
 
-        let needs = |held: &ClaimGrant| {
-            let job = self.replica.state.job(held.job).expect("it is held");
+        let needs = |grant: &ClaimGrant| {
+            let job = self.replica.state.job(grant.job).expect("it is held");
             self.replica.state.needs(job).ram_mb
         };
-        let used: u64 = self.held.iter().map(|(_, held)| needs(held)).sum();
+        let used: u64 = self.held.iter().map(|(_, grant)| needs(grant)).sum();
 
         let claim = ["max=9", "start=true", "lease=80000000", &format!("ram={}", 24_000 - used)].map(str::to_owned);
         let claim = Some(script_args::claim(&claim).expect("a claim of the test"));

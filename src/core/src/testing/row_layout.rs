@@ -93,9 +93,9 @@ fn load_succeeds_for_sparse_and_dense_spans() {
     for retained in [1, 2, 20, 47, 48, 63] {
         let mut replica = TestReplica::default();
         submit(&mut replica, (0..200).map(|_| spec(|_| ())));
-        let gone = (64..128).filter(|id| id % 64 >= retained).map(JobId).collect();
+        let removed = (64..128).filter(|id| id % 64 >= retained).map(JobId).collect();
         // After each entry, the harness reloads the state from its rows and compares the two states.
-        replica.apply("", None, Command::Delete { ids: gone });
+        replica.apply("", None, Command::Delete { ids: removed });
         assert_eq!(fresh_rows(&replica)[1].1.count_ones(), retained as u32);
     }
 }
@@ -106,11 +106,11 @@ fn claim(replica: &mut TestReplica, ids: impl IntoIterator<Item = u64>, start: b
     let CommandResponse::Claimed(claimed) = applied.answers.into_iter().next().expect("one answer") else {
         panic!("claimed")
     };
-    claimed.into_iter().map(|one| one.expect("granted")).collect()
+    claimed.into_iter().map(|grant| grant.expect("granted")).collect()
 }
 
 fn call(replica: &mut TestReplica, claimed: &[ClaimGrant], action: &LeaseAction) {
-    let item = |one: &ClaimGrant| LeaseItem { job: one.job, lease: one.lease, action: action.clone() };
+    let item = |grant: &ClaimGrant| LeaseItem { job: grant.job, lease: grant.lease, action: action.clone() };
     replica.apply("", None, Command::Leases { items: claimed.iter().map(item).collect(), claim: None });
 }
 

@@ -59,7 +59,8 @@ fn put(name: Arc<str>, args: &mut ScriptArgs) -> ParseResult<ScheduleChange> {
 /// position, unless `from` or `version` overrides it.
 fn advance(args: &mut ScriptArgs, known: &Schedules) -> ParseResult<ScheduleAdvance> {
     let name = subject(args)?;
-    let (version, from) = known.all().get(&name).map_or((Index(0), NextSlot::Unplanned), |it| (it.version, it.next));
+    let (version, from) =
+        known.all().get(&name).map_or((Index(0), NextSlot::Unplanned), |schedule| (schedule.version, schedule.next));
     let next = |ms: Option<u64>| ms.map_or(NextSlot::Never, |ms| NextSlot::Slot(WallMs(ms)));
     let missed = args.lookup_parse("missed")?.unwrap_or(false);
     let slot = args.lookup_parse("slot")?.map(|at| DueSlot { at: WallMs(at), text: at.to_string().into(), missed });

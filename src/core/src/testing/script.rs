@@ -163,9 +163,13 @@ impl Script {
             "jobs" => self.jobs(&self.replica.state.ids(LiveJobFilter::default(), JobId(0), 100)),
             "list" => self.list(args)?,
             "rows" => self.rows(JobId(number(args)?)),
-            "why" => {
-                self.replica.state.wait_reasons(JobId(number(args)?)).iter().map(|held| format!("{held}\n")).collect()
-            }
+            "why" => self
+                .replica
+                .state
+                .wait_reasons(JobId(number(args)?))
+                .iter()
+                .map(|reason| format!("{reason}\n"))
+                .collect(),
             "stops" => {
                 let stops = self.replica.state.stop_requests(&text(args)?, None);
                 format!("{:?}\n", stops.iter().map(|(job, _, request)| (job.0, request)).collect::<Vec<_>>())
@@ -211,7 +215,7 @@ impl Script {
     fn list(&self, args: &mut ScriptArgs) -> ParseResult<String> {
         let queue = args.lookup("queue").map(|queue| queue.value.clone());
         let status = args.lookup("status").map(|status| status.value.clone());
-        let status = status.and_then(|name| Status::ALL.into_iter().find(|it| it.name() == name));
+        let status = status.and_then(|name| Status::ALL.into_iter().find(|candidate| candidate.name() == name));
         let after = JobId(args.lookup_parse("after")?.unwrap_or(0));
         let limit = args.lookup_parse("limit")?.unwrap_or(100);
         let ids = self.replica.state.ids(LiveJobFilter { queue: queue.as_deref(), status }, after, limit);

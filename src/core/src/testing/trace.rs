@@ -18,8 +18,8 @@ use crate::{
 
 pub fn format_applied(applied: &ApplyResult) -> String {
     let mut text = String::new();
-    for one in &applied.answers {
-        answer(&mut text, one);
+    for response in &applied.answers {
+        answer(&mut text, response);
     }
     let is_traced = |effect: &&Effect| !matches!(effect, Effect::Changed { .. } | Effect::GivenUp { .. });
     for effect in applied.effects.iter().filter(is_traced) {
@@ -194,8 +194,8 @@ pub fn format_row(key: &RowKey, row: &Row) -> Option<String> {
         (RowKey::Checkpoint(_), Row::Json(json)) => format!("checkpoint {}", json.0),
         (RowKey::Progress(_), Row::Json(json)) => format!("progress {}", json.0),
         (RowKey::Dependencies(_), Row::Dependencies(deps)) => {
-            let one = |dep: &Dependency| format!("op {} on {} {:?}", dep.op, dep.on, dep.outcome);
-            format!("waits {}", deps.iter().map(one).collect::<Vec<_>>().join(", "))
+            let format_dependency = |dep: &Dependency| format!("op {} on {} {:?}", dep.op, dep.on, dep.outcome);
+            format!("waits {}", deps.iter().map(format_dependency).collect::<Vec<_>>().join(", "))
         }
         (RowKey::Spec(_), Row::Born(spec, _)) => format!(
             "spec groups {:?} comment {:?} priority {:?} reasons {} parent {:?} by {:?}",

@@ -49,7 +49,7 @@ const PRE_VOTE_HOLDOFF_MS: u64 = 100;
 
 /// Watches the current leader until the task is dropped.
 pub async fn watch_leader(core: Arc<NodeCore>) {
-    // Each leader gets one campaign. If that elects nobody, the ordinary election timeouts take over.
+    // Each leader gets one campaign. If no leader is elected, the ordinary election timeouts take over.
     let mut campaigned_against = None;
     loop {
         let vote = core.with_metrics(|metrics| metrics.vote);
@@ -153,7 +153,7 @@ async fn campaign(core: &NodeCore, leader: &KnownLeader, vote: Vote) {
     for delay in election_delays(own_id, leader.id, &voters).take_while(|delay| *delay < election_timeout) {
         sleep_until(started_at + delay).await;
         if core.with_metrics(|metrics| metrics.vote) != vote {
-            // An election is already under way, or over.
+            // An election is already in progress or complete.
             return;
         }
         if has_granted_pre_vote(core) || is_behind(core) {

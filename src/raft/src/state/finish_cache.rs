@@ -52,7 +52,7 @@ impl FinishCache {
             self.last_finish_time = last_written.cloned();
         }
 
-        // Names sort first. They are left out, so that a submission does not evict the rows of finishes.
+        // Names sort first. They are excluded, so that a submission does not evict the rows of finishes.
         let after_names = changes.rows.range(RowKey::Search(SearchTerm::Queue(Arc::default()), 0)..);
         let mut written = after_names.take_while(|(key, _)| matches!(key, RowKey::Search(..))).peekable();
         if written.peek().is_some() {

@@ -80,14 +80,14 @@ mod tests {
 
     /// All keys of a job's own rows, with several of each kind that allows it.
     fn of_one_job(job: JobId) -> Vec<RowKey> {
-        let one = [RowKey::Live, RowKey::Ended, RowKey::Archived, RowKey::Spec];
+        let per_job = [RowKey::Live, RowKey::Ended, RowKey::Archived, RowKey::Spec];
         let rare = [RowKey::Checkpoint, RowKey::Progress, RowKey::Dependencies, RowKey::Counts];
         let many = (0..3).flat_map(|n| {
             let result = RowKey::Result(job, n);
             let attempt = RowKey::Attempt(job, n, n);
             [result, attempt, RowKey::Log(job, n.into()), RowKey::Reason(job, n), RowKey::WasHeldBy(job, n.into())]
         });
-        one.into_iter().chain(rare).map(|kind| kind(job)).chain(many).collect()
+        per_job.into_iter().chain(rare).map(|kind| kind(job)).chain(many).collect()
     }
 
     #[test]

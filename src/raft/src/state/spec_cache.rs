@@ -88,9 +88,9 @@ mod tests {
         recent.update(&born(1, &"x".repeat(SPEC_BYTES_MAX)));
         assert_eq!(comment(&recent, 1), None);
         recent.update(&born(2, "there"));
-        let mut gone = RowChanges::default();
-        gone.delete(RowKey::Spec(JobId(2)));
-        recent.update(&gone);
+        let mut removals = RowChanges::default();
+        removals.delete(RowKey::Spec(JobId(2)));
+        recent.update(&removals);
         assert_eq!(comment(&recent, 2), None);
     }
 

@@ -24,11 +24,11 @@ pub struct StateView {
     at_least: u64,
     is_counted: bool,
     authorizer: Option<Authorizer>,
-    /// Dangles once nobody waits for the result.
+    /// Dangles once no caller waits for the result.
     interest: Option<Weak<()>>,
 }
 
-/// The payload with which a read unwinds once nobody waits for its result.
+/// The payload with which a read unwinds once no caller waits for its result.
 #[derive(Debug)]
 pub struct ReadAbandoned;
 

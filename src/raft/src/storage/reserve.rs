@@ -58,7 +58,7 @@ impl DiskReserve {
 }
 
 /// The free space that a compaction with this much output needs. The log and the flushes continue meanwhile, and the
-/// node exits if they find no room.
+/// node exits if they run out of space.
 pub(super) fn space_for_compaction(output_bytes: u64, unflushed_bytes: u64) -> u64 {
     match output_bytes {
         0 => 0,

@@ -27,7 +27,7 @@ use super::{
 const READ_ONLY_FILES_MAX: i32 = 16;
 /// The size of the key and the spec of a small job.
 const TYPICAL_CHANGE_BYTES: usize = 320;
-/// A batch with very many changes mostly deletes, which needs little room.
+/// A batch with very many changes mostly deletes, which needs little space.
 const RESERVED_BYTES_MAX: usize = 1 << 20;
 
 /// Shared by all calls, because RocksDB allocates each set of options.
@@ -58,7 +58,7 @@ pub struct Store {
     directory: FileId,
     pub(super) families: &'static [ColumnFamilySpec],
     pub(super) reserve: DiskReserve,
-    /// The families in which RocksDB starts no compaction by itself. See [`Store::limit_compactions`].
+    /// The families in which RocksDB starts no automatic compaction. See [`Store::limit_compactions`].
     pub(super) paused: Mutex<BTreeSet<ColumnFamilySpec>>,
     // Declared after `db`: fields drop in this order, and the files may be removed only once the database is closed.
     superseded: RemoveOnDrop,
@@ -432,7 +432,7 @@ impl Batch {
         Self::default()
     }
 
-    /// Creates a batch with room for this many changes of a typical size.
+    /// Creates a batch with capacity for this many changes of a typical size.
     pub(crate) fn with_capacity(changes: usize) -> Self {
         let bytes = (changes * TYPICAL_CHANGE_BYTES).min(RESERVED_BYTES_MAX);
         Self { changes: Vec::with_capacity(changes), bytes: Vec::with_capacity(bytes) }

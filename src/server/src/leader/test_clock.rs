@@ -58,7 +58,7 @@ impl TestClock {
         result
     }
 
-    /// Performs the requested skips. The caller must not propose a tick meanwhile.
+    /// Performs the requested skips. The caller must not propose a tick concurrently.
     pub(super) async fn perform_skips<Q: QueueHandle>(&self, queue: &Q, clock: &Clock) {
         while let Some(skip) = self.next_skip() {
             // A schedule that was just defined must get its first occurrence from the time before the skip.

@@ -160,8 +160,8 @@ mod tests {
 
         let samples = sample_queues(queue.state(), 0);
         let queued = |name: &str| {
-            let of = samples.iter().find(|sample| sample.name == name);
-            of.map(|sample| sample.counts[Status::Queued as usize])
+            let matching = samples.iter().find(|sample| sample.name == name);
+            matching.map(|sample| sample.counts[Status::Queued as usize])
         };
 
         assert_eq!(samples.len(), 101, "{samples:?}");

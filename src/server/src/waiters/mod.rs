@@ -94,7 +94,7 @@ impl Waiters {
     }
 }
 
-/// Returns whether a job with this status makes no further progress by itself.
+/// Returns whether a job with this status makes no further progress without intervention.
 pub fn is_settled(status: Status) -> bool {
     status.is_final() || status == Status::Buried
 }

@@ -39,7 +39,7 @@ pub enum BackgroundTask {
 /// Describes the work that is skipped while the task is suspended.
 impl fmt::Display for BackgroundTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = match self {
+        let description = match self {
             Self::Job(id) => return write!(f, "job {id}"),
             Self::Schedule(name) => return write!(f, "schedule {name}"),
             Self::DropNames => "the removal of unused idempotency keys",
@@ -54,7 +54,7 @@ impl fmt::Display for BackgroundTask {
             Self::IndexOldJobs => "the indexing of jobs that were submitted before the upgrade",
             Self::EndRests => "the rests of workers that could not start jobs",
         };
-        f.write_str(what)
+        f.write_str(description)
     }
 }
 

@@ -188,7 +188,9 @@ impl Job {
 
     /// Returns whether only a worker that supports step outcomes can run the job.
     pub fn needs_outcome_worker(&self) -> bool {
-        self.final_run().is_some() || self.is_compensating() || self.step_state().is_some_and(|it| it.has_closed_steps)
+        self.final_run().is_some()
+            || self.is_compensating()
+            || self.step_state().is_some_and(|steps| steps.has_closed_steps)
     }
 
     /// Notes which kind of worker runs a workflow now.

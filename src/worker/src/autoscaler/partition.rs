@@ -252,7 +252,7 @@ mod tests {
             ("c1m1024t0", Some(("day", 43_200))),
         ] {
             let chosen = choose_for(&all, size, None);
-            let chosen = chosen.as_ref().map(|it| (it.partition.as_str(), it.time_s));
+            let chosen = chosen.as_ref().map(|allocation| (allocation.partition.as_str(), allocation.time_s));
             assert_eq!(chosen, expected, "{size}");
         }
         let short = choose_for(&all[..1], "c1m1024t0", None).expect("the longest there is");

@@ -217,10 +217,15 @@ mod tests {
 
     #[test]
     fn partition_that_rejects_user_falls_back_to_next() {
-        let one = |name: &str, is_default| Partition { name: name.into(), is_default, ..Partition::default() };
+        let named_partition =
+            |name: &str, is_default| Partition { name: name.into(), is_default, ..Partition::default() };
         let mut state = ControllerState::default();
         let size = WorkerSize::default();
-        state.set_partitions(vec![one("open", false), one("closed", true), one("closed", true)]);
+        state.set_partitions(vec![
+            named_partition("open", false),
+            named_partition("closed", true),
+            named_partition("closed", true),
+        ]);
         let place = |state: &ControllerState| state.allocation_for(size, &request()).map(|chosen| chosen.partition);
         assert_eq!(place(&state).as_deref(), Some("closed"));
         state.restrict(size, ("closed", 60), Obstacle::Partition, "AccountNotAllowed");

@@ -95,7 +95,7 @@ mod tests {
         assert_eq!(renewals.take_due(at(21_000)), vec![lease]);
         assert_eq!(renewals.next_due(), Some(at(41_000)));
         assert_eq!(renewals.record_renewal(lease, at(21_000)), Some(at(79_500)));
-        renewals.retain(|held| held != lease);
+        renewals.retain(|other| other != lease);
         assert_eq!(renewals.next_due(), None);
         assert_eq!(renewals.record_renewal(lease, at(0)), None);
     }

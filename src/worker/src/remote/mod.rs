@@ -142,7 +142,7 @@ struct RemoteWorker<'a> {
     forced_at: Option<Instant>,
     /// When a command of this worker last exited.
     last_exit_at: Instant,
-    /// Whether the last claim waited in vain while the worker held no job.
+    /// Whether the last claim timed out empty while the worker held no job.
     is_idle: bool,
 }
 

@@ -215,8 +215,8 @@ mod tests {
             path
         };
         let living = ScratchRoot::create_in(all.path()).expect("makes one");
-        let gone = left_behind(all.path());
-        fs::create_dir(gone.join("slot-0")).expect("new");
+        let abandoned = left_behind(all.path());
+        fs::create_dir(abandoned.join("slot-0")).expect("new");
         let unlocked = make("raftq-worker-17");
         let others = make("somebody-else");
         fs::write(others.join(LOCK), "").expect("writes");
@@ -224,7 +224,7 @@ mod tests {
         std::os::unix::fs::symlink(elsewhere.path(), &link).expect("new");
 
         let next = ScratchRoot::create_in(all.path()).expect("makes a third");
-        assert!(!gone.exists(), "its owner has gone");
+        assert!(!abandoned.exists(), "its owner has gone");
         for path in [living.path(), next.path(), &unlocked, &others, &link, elsewhere.path()] {
             assert!(path.exists(), "{}", path.display());
         }

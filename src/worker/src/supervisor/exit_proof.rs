@@ -1,6 +1,6 @@
 //! Lets a later worker prove that none of a supervisor's commands is alive, within one boot of the machine.
 //!
-//! The exit of a supervisor is no proof by itself, because SIGKILL leaves its commands running. A supervisor therefore
+//! The exit of a supervisor is not sufficient proof, because SIGKILL leaves its commands running. A supervisor therefore
 //! records its state in a file, and one of two facts must hold:
 //!
 //! | State | Proof | Typical cause |

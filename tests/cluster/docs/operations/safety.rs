@@ -31,8 +31,9 @@ fn backup_timer_works_with_required_tokens() {
     traffic.wait_for_progress();
     let before = traffic.acknowledged();
     site.run(1, &enable);
-    let made = backup(&site);
-    let (code, holds) = Process::output(&site.cluster, &["--json", "cluster", "verify", made.to_str().expect("text")]);
+    let created = backup(&site);
+    let (code, holds) =
+        Process::output(&site.cluster, &["--json", "cluster", "verify", created.to_str().expect("text")]);
     assert_eq!(code, Some(0), "{holds}");
     let holds: Value = serde_json::from_str(&holds).expect("JSON");
     assert!(holds["last_job"].as_u64() >= before.last().copied(), "{holds}");
@@ -40,7 +41,7 @@ fn backup_timer_works_with_required_tokens() {
 
     site.export("RAFTQ_TOKEN_FILE", &ops);
     site.run(1, "raftq auth require --same-user");
-    fs::remove_file(made).expect("it can be removed");
+    fs::remove_file(created).expect("it can be removed");
     site.run(1, &first);
     backup(&site);
     // These commands are for a machine without a node.

@@ -23,7 +23,8 @@ fn rerun_member_of_any_status_repeatedly_leaves_one_current_job() {
     for progress in stages {
         let mut replica = Replica::new();
         let [original, other] = [(); 2].map(|()| replica.submit(in_group(GROUP)));
-        let callbacks = [callback(Status::Success), after(JobRef::Group(GROUP.into()))].map(|it| replica.submit(it));
+        let callbacks = [callback(Status::Success), after(JobRef::Group(GROUP.into()))]
+            .map(|callback_spec| replica.submit(callback_spec));
         progress(&mut replica, original);
 
         let first = replica.rerun(original, in_group(GROUP));

@@ -73,7 +73,7 @@ pub fn same_jobs(model: &Model, store: &MemoryRows) -> Result<(), String> {
     for mine in model.jobs.values() {
         let (place, theirs) =
             theirs.remove(&mine.id).ok_or_else(|| format!("job {} is gone from the core", mine.id))?;
-        same_job(mine, place, &theirs).map_err(|what| format!("job {}: {what}", mine.id))?;
+        same_job(mine, place, &theirs).map_err(|difference| format!("job {}: {difference}", mine.id))?;
     }
     match theirs.keys().next() {
         Some(id) => Err(format!("job {id} is in the core and should not be")),
@@ -87,7 +87,7 @@ fn same_job(mine: &Job, place: Place, theirs: &job::Job) -> Result<(), String> {
     same("archived", &mine.archived, &theirs.archived)?;
     same("number of ops", &mine.ops.len(), &theirs.ops.len())?;
     for (number, (mine, theirs)) in mine.ops.iter().zip(&theirs.ops).enumerate() {
-        same_op(mine, theirs).map_err(|what| format!("op {number}: {what}"))?;
+        same_op(mine, theirs).map_err(|difference| format!("op {number}: {difference}"))?;
     }
 
     same("start time", &mine.wait.start, &theirs.wait.not_before)?;
@@ -170,7 +170,10 @@ fn lease_of(lease: &job::Lease) -> Lease {
 pub fn same_stop_requests(model: &Model, core: &State) -> Result<(), String> {
     let mut by_worker: BTreeMap<&str, Vec<_>> = BTreeMap::new();
     for (job, (_, lease)) in model.jobs.values().filter_map(|job| Some((job, job.held()?))) {
-        by_worker.entry(&lease.worker).or_default().extend(model.stop_request(job).map(|it| (job.id, lease.id, it)));
+        by_worker
+            .entry(&lease.worker)
+            .or_default()
+            .extend(model.stop_request(job).map(|request| (job.id, lease.id, request)));
     }
     by_worker.into_iter().try_for_each(|(worker, mine)| {
         let mut theirs = core.stop_requests(worker, None);

@@ -71,8 +71,8 @@ impl Pair {
                 report: Box::<FinishReport>::default(),
             },
         };
-        let held = self.model.jobs.values().filter_map(|job| job.held().map(|(_, lease)| (job.id, lease.id)));
-        Command::Leases { items: held.map(item).collect(), claim: None }
+        let leased = self.model.jobs.values().filter_map(|job| job.held().map(|(_, lease)| (job.id, lease.id)));
+        Command::Leases { items: leased.map(item).collect(), claim: None }
     }
 
     fn ids(&self, status: Status) -> Vec<JobId> {

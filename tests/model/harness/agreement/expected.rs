@@ -290,10 +290,10 @@ fn expect_schedules(rows: &mut Expected<'_>, model: &Model) {
 
 fn counters(model: &Model) -> Counters {
     let mut ends = Ends::default();
-    for of in model.totals.values().map(as_ends) {
-        ends.success += of.success;
-        ends.error += of.error;
-        ends.canceled += of.canceled;
+    for queue_ends in model.totals.values().map(as_ends) {
+        ends.success += queue_ends.success;
+        ends.error += queue_ends.error;
+        ends.canceled += queue_ends.canceled;
     }
     Counters {
         last_job: model.last_job,

@@ -66,7 +66,7 @@ impl Pair {
         let restore_point = self.restore_point(seed);
         if let Some(restore_point) = &restore_point {
             self.model.restore(restore_point);
-            self.restore(restore_point).map_err(|what| self.with_trace(&what))?;
+            self.restore(restore_point).map_err(|error| self.with_trace(&error))?;
         }
         let before = self.model.clone();
         let (requests, mine) = self.requests(seed);
@@ -121,7 +121,7 @@ impl Pair {
     pub fn restart(&mut self) -> Result<(), String> {
         self.trace.push("a restart".to_owned());
         self.core.restart();
-        self.agree().map_err(|what| self.with_trace(&what))
+        self.agree().map_err(|error| self.with_trace(&error))
     }
 
     fn with_trace(&self, what: &str) -> String {
@@ -132,7 +132,7 @@ impl Pair {
     pub fn check_memory(&self) -> Result<(), String> {
         let same =
             same_memory(&self.core.state, &self.core.rows).and_then(|()| same_histories(&self.model, &self.core.rows));
-        same.map_err(|what| self.with_trace(&what))
+        same.map_err(|error| self.with_trace(&error))
     }
 
     /// Applies an entry to both sides and compares.
@@ -149,7 +149,7 @@ impl Pair {
         before: Model,
         mut mine: Vec<CommandResponse>,
     ) -> Result<ApplyResult, String> {
-        let applied = self.apply_to_core(entry).map_err(|what| self.with_trace(&what))?;
+        let applied = self.apply_to_core(entry).map_err(|error| self.with_trace(&error))?;
 
         // The model has no batches, so it repeats the entry if a resubmitted key has repaired a member of one.
         let repairs = self.repairs_in_batches();
@@ -159,7 +159,7 @@ impl Pair {
             mine = self.model.apply(self.index, entry);
         }
 
-        self.differ(entry, &mine, &applied).map_err(|what| self.with_trace(&what))?;
+        self.differ(entry, &mine, &applied).map_err(|error| self.with_trace(&error))?;
         Ok(applied)
     }
 

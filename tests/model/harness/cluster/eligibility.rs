@@ -122,8 +122,8 @@ impl Cluster {
         let state = &self.replica.state;
         let losses = |job: &Job| job.current_op().runs().lost;
         let is_at_limit = |job: &Job| losses(job) >= job.policy.lost_limit;
-        let mut held = state.jobs_leased_by(worker.name()).filter_map(|id| state.job(id));
-        losses(job) > 0 && held.any(|held| losses(held) > 0 && (is_at_limit(held) || is_at_limit(job)))
+        let mut leased = state.jobs_leased_by(worker.name()).filter_map(|id| state.job(id));
+        losses(job) > 0 && leased.any(|leased| losses(leased) > 0 && (is_at_limit(leased) || is_at_limit(job)))
     }
 
     fn limits_allow(&self, task: &Task) -> bool {
@@ -142,7 +142,8 @@ impl Cluster {
         let is_protected =
             |other: &Job| has_waited(other) || other.priority() < job.priority() || other.reservation().is_some();
         ready.iter().filter(|other| other.id != job.id && is_protected(other)).any(|other| {
-            let has_reserved = other.reservation().is_some_and(|it| it.worker.as_deref() == Some(worker.name()));
+            let has_reserved =
+                other.reservation().is_some_and(|reserved| reserved.worker.as_deref() == Some(worker.name()));
             let is_earlier = (other.priority(), other.id) < (job.priority(), job.id)
                 || (other.priority() == job.priority()
                     && (has_reserved || self.replica.state.is_fair(&job.shape.queue)));

@@ -92,7 +92,9 @@ impl Worker {
                 match claim.named_resources.0.get_mut(name).expect("the worker has the resources of its runs") {
                     Supply::Label => {}
                     Supply::Amount(free) => *free -= milli,
-                    Supply::Devices(free) => run.devices[name].iter().for_each(|it| free[it.device] -= it.milli),
+                    Supply::Devices(free) => {
+                        run.devices[name].iter().for_each(|share| free[share.device] -= share.milli)
+                    }
                 }
             }
         }

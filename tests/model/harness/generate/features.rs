@@ -56,7 +56,7 @@ pub fn remove_batches(command: &mut Command) {
         let spec = Arc::make_mut(spec);
         // A limit that is never reached still keeps a job from being prefetched.
         spec.policy.max_fails = spec.policy.max_fails.map(|_| 10_000);
-        spec.ops.iter_mut().for_each(|op| op.depends.retain(|it| !matches!(it.on, JobRef::Group(_))));
+        spec.ops.iter_mut().for_each(|op| op.depends.retain(|dependency| !matches!(dependency.on, JobRef::Group(_))));
         spec.origin.take_if(|origin| matches!(origin, Origin::Rerun(_)));
     });
 }
@@ -68,9 +68,11 @@ fn for_each_spec(command: &mut Command, each: &mut dyn FnMut(&mut Arc<Spec>)) {
         }
         Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => edit.spec.iter_mut().flatten().for_each(each),
         Command::Schedule(ScheduleChange::Put { definition, .. }) => each(&mut definition.spec),
-        Command::Leases { items, .. } => items.iter_mut().flat_map(|it| it.action.jobs_mut()).flatten().for_each(each),
+        Command::Leases { items, .. } => {
+            items.iter_mut().flat_map(|item| item.action.jobs_mut()).flatten().for_each(each)
+        }
         Command::IfVersion { command, .. } => for_each_spec(command, each),
-        Command::Tell(notifications) => notifications.iter_mut().filter_map(|it| it.job.as_mut()).for_each(each),
+        Command::Tell(notifications) => notifications.iter_mut().filter_map(|item| item.job.as_mut()).for_each(each),
         _ => {}
     }
 }

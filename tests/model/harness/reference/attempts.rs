@@ -101,15 +101,15 @@ impl Model {
     pub(super) fn record_attempt(&mut self, id: JobId, op: usize, reason: Option<&str>, report: &FinishReport) {
         let wall = self.now.wall;
         let job = self.job_mut(id);
-        let of = &job.ops[op];
-        let lease = of.lease().expect("its lease was found");
+        let op_state = &job.ops[op];
+        let lease = op_state.lease().expect("its lease was found");
         let attempt = Attempt {
-            number: of.exec_at.map_or(0, |_| of.attempts),
+            number: op_state.exec_at.map_or(0, |_| op_state.attempts),
             lease: lease.id,
             worker: lease.worker.clone(),
             host: lease.host.clone(),
             pid: lease.pid,
-            started_at: of.exec_at,
+            started_at: op_state.exec_at,
             ended_at: Some(wall),
             exit_code: report.exit_code,
             fail_reason: reason.map(Into::into),

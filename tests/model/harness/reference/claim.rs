@@ -124,7 +124,11 @@ impl Model {
             let needs = self.needs(job);
             let free = capacity.free;
             if is_gpus {
-                return job.spec.resources.get(GPU).is_some_and(|it| *it > capacity.named.largest_request(GPU) / share);
+                return job
+                    .spec
+                    .resources
+                    .get(GPU)
+                    .is_some_and(|milli| *milli > capacity.named.largest_request(GPU) / share);
             }
             free.cores_milli.is_some_and(|free| u64::from(needs.cores_milli) > free / share)
                 || free.ram_mb.is_some_and(|free| needs.ram_mb > free / share)

@@ -339,7 +339,7 @@ impl Model {
         let job = self.job_mut(id);
         let policy = &job.spec.policy;
         let op = &mut job.ops[op];
-        let too_long = policy.no_retry_after_ms.is_some_and(|most| ran > most);
+        let too_long = policy.no_retry_after_ms.is_some_and(|limit_ms| ran > limit_ms);
         if !matches!(rule.retry, Retry::StartFailure) {
             op.start_failures = 0;
         }

@@ -20,7 +20,7 @@ impl Job {
 impl Model {
     /// Two jobs that have both been lost do not share a worker if either is on its last chance.
     pub(super) fn must_avoid(&self, job: &Job, worker: &str) -> bool {
-        let conflicts = |held: &Job| held.was_lost() && (held.is_on_last_chance() || job.is_on_last_chance());
+        let conflicts = |leased: &Job| leased.was_lost() && (leased.is_on_last_chance() || job.is_on_last_chance());
         job.was_lost() && self.leased_by(worker).any(conflicts)
     }
 }

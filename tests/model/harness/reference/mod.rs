@@ -252,12 +252,12 @@ impl Model {
         ids: &[JobId],
         mut verb: impl FnMut(&mut Model, JobId) -> Result<JobBrief, Refusal>,
     ) -> CommandResponse {
-        let one = |id: &JobId| {
+        let apply_to_job = |id: &JobId| {
             let brief = verb(self, *id)?;
             self.check_changed_jobs();
             Ok(self.jobs.get(id).map_or(brief, |job| job.brief(brief.changed)))
         };
-        CommandResponse::Jobs(ids.iter().map(one).collect())
+        CommandResponse::Jobs(ids.iter().map(apply_to_job).collect())
     }
 
     /// Applies the command to each job that is unchanged since it was selected.

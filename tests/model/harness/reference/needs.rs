@@ -146,7 +146,8 @@ impl Model {
                 let more = if peak <= 8192 { 2 * peak } else { (13 * peak).div_ceil(10) };
                 raised.ram_mb = more.max(peak + 1000).next_multiple_of(RAM_STEP_MB).max(before.ram_mb).min(RAM_MB);
                 // No worker could claim a job that requests more.
-                raised.ram_mb = largest.map_or(raised.ram_mb, |most| raised.ram_mb.min(most.max(before.ram_mb)));
+                raised.ram_mb =
+                    largest.map_or(raised.ram_mb, |largest_mb| raised.ram_mb.min(largest_mb.max(before.ram_mb)));
             }
             // No worker runs for that long.
             "time" if longest_s.is_some_and(|longest_s| longer_s > longest_s) => {

@@ -40,8 +40,8 @@ impl Model {
     pub(super) fn note_job(&mut self, id: JobId) {
         let status = self.jobs[&id].status();
         let rule = self.jobs[&id].spec.policy.on_failure.clone();
-        let was = self.failures.statuses.insert(id, status);
-        if was != Some(status) && matches!(status, Status::Buried | Status::Error) {
+        let old_status = self.failures.statuses.insert(id, status);
+        if old_status != Some(status) && matches!(status, Status::Buried | Status::Error) {
             // A job that an operator put on hold has not failed.
             if !self.jobs[&id].is_suspended(Suspension::OnHold) {
                 self.note(&rule, FailureNotice::Job(id));

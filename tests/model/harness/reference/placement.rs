@@ -76,9 +76,9 @@ impl Model {
     /// such worker, or if one of them does not report the resource.
     pub(super) fn largest(&self, job: &Job, among: &[Presence], resource: fn(Free) -> Option<u64>) -> Option<u64> {
         let mut workers = self.candidates(job, &job.wait.placement.excluded);
-        workers.retain(|it| among.contains(&it.presence) && !it.is_excluded);
-        workers.retain(|it| it.capacity.named.fits(&job.spec.resources));
-        let amounts: Option<Vec<u64>> = workers.iter().map(|it| resource(it.capacity.free)).collect();
+        workers.retain(|candidate| among.contains(&candidate.presence) && !candidate.is_excluded);
+        workers.retain(|candidate| candidate.capacity.named.fits(&job.spec.resources));
+        let amounts: Option<Vec<u64>> = workers.iter().map(|candidate| resource(candidate.capacity.free)).collect();
         amounts?.into_iter().max()
     }
 
@@ -88,8 +88,12 @@ impl Model {
     }
 
     fn can_take_over(&self, job: &Job, excluded: &ExcludedWorkers, among: &[Presence]) -> bool {
-        let is_suitable = |it: &Candidate| it.lists_queues && !it.is_excluded && self.fits(&it.capacity, job);
-        self.candidates(job, excluded).iter().any(|it| among.contains(&it.presence) && is_suitable(it))
+        let is_suitable = |candidate: &Candidate| {
+            candidate.lists_queues && !candidate.is_excluded && self.fits(&candidate.capacity, job)
+        };
+        self.candidates(job, excluded)
+            .iter()
+            .any(|candidate| among.contains(&candidate.presence) && is_suitable(candidate))
     }
 
     fn is_stranded(&self, job: &Job) -> bool {
@@ -102,13 +106,13 @@ impl Model {
     /// A job is never too large unless a worker that is still registered serves it.
     fn is_too_large(&self, job: &Job) -> bool {
         let workers = self.candidates(job, &ExcludedWorkers::new());
-        workers.iter().any(|it| it.presence != Presence::Departed)
-            && !workers.iter().any(|it| self.fits(&it.capacity, job))
+        workers.iter().any(|candidate| candidate.presence != Presence::Departed)
+            && !workers.iter().any(|candidate| self.fits(&candidate.capacity, job))
     }
 
     fn is_schedulable(&self, job: &Job) -> bool {
         let workers = self.candidates(job, &ExcludedWorkers::new());
-        workers.iter().any(|it| it.presence != Presence::Departed && self.fits(&it.capacity, job))
+        workers.iter().any(|candidate| candidate.presence != Presence::Departed && self.fits(&candidate.capacity, job))
     }
 
     /// Suspends the jobs that have just become ready, if they are too large. A tick checks all other jobs.

@@ -144,7 +144,7 @@ impl Model {
         let Some(worker) = self.workers.remove(name) else { return false };
         self.record_departure(worker);
         for job in self.jobs.values_mut() {
-            job.wait.placement.reservation.take_if(|it| it.worker.as_deref() == Some(name));
+            job.wait.placement.reservation.take_if(|reserved| reserved.worker.as_deref() == Some(name));
         }
         self.effects.settings = true;
         true

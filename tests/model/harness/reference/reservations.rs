@@ -46,7 +46,8 @@ impl Job {
 impl Model {
     pub(super) fn active_reservation<'a>(&self, job: &'a Job) -> Option<&'a CapacityReservation> {
         let is_paused = |worker: &str| self.paused_workers.contains(worker);
-        job.reservation().filter(|it| !self.is_paused(&job.spec.queue) && !it.worker.as_deref().is_some_and(is_paused))
+        job.reservation()
+            .filter(|reserved| !self.is_paused(&job.spec.queue) && !reserved.worker.as_deref().is_some_and(is_paused))
     }
 
     fn reserved_in<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Job> {
@@ -61,7 +62,8 @@ impl Model {
         let Some(free) = self.free_slots(name) else { return true };
         let group = &self.limits[name];
         let holds_back = |other: &&Job| {
-            let ready_at = other.reservation().filter(|it| it.worker.is_none()).and_then(|it| it.ready_at);
+            let ready_at =
+                other.reservation().filter(|reserved| reserved.worker.is_none()).and_then(|reserved| reserved.ready_at);
             let is_returned = group.rate.is_none_or(|rate| rate.per_ms <= self.ms_until(ready_at))
                 && (group.max.is_none() || self.ends_by(job, ready_at));
             let is_ahead = match self.active_reservation(job) {
@@ -76,8 +78,10 @@ impl Model {
     /// Returns the worker's first reservation whose job waits only for this claim's capacity.
     pub(super) fn drain(&self, claimant: &Claimant, promised: &[JobId]) -> Option<Drain> {
         let worker = Some(&*claimant.claim.worker);
-        let mut jobs: Vec<&Job> =
-            self.live().filter(|job| job.reservation().is_some_and(|it| it.worker.as_deref() == worker)).collect();
+        let mut jobs: Vec<&Job> = self
+            .live()
+            .filter(|job| job.reservation().is_some_and(|reserved| reserved.worker.as_deref() == worker))
+            .collect();
         jobs.retain(|job| self.is_open_to(job, claimant.claim.wanted.queues()) && self.is_left(job, promised));
         jobs.sort_by_key(|job| job.urgency());
         jobs.into_iter().find_map(|job| self.plan_drain(claimant, job))
@@ -86,7 +90,9 @@ impl Model {
     pub(super) fn drain_admits(&self, drain: &Drain, capacity: &Capacity, job: &Job) -> bool {
         let shares = capacity.named.clone().take(&job.spec.resources).unwrap_or_default();
         let has_spare_shares = shares.iter().all(|(name, shares)| match &drain.spare.named.0[name] {
-            Supply::Devices(spare) => spare.contains(&1_000) || shares.iter().all(|it| it.milli <= spare[it.device]),
+            Supply::Devices(spare) => {
+                spare.contains(&1_000) || shares.iter().all(|share| share.milli <= spare[share.device])
+            }
             Supply::Label | Supply::Amount(_) => true,
         });
         job.priority() < self.jobs[&drain.job].priority()
@@ -119,31 +125,33 @@ impl Model {
 
     pub(super) fn idle_capacity(&self, claim: &Claim) -> Capacity {
         let mut capacity = Claimant::new(claim).capacity;
-        self.leased_by(&claim.worker).for_each(|held| capacity.give(&self.needs(held), &held.spec.resources));
+        self.leased_by(&claim.worker).for_each(|leased| capacity.give(&self.needs(leased), &leased.spec.resources));
         capacity
     }
 
     fn plan_drain(&self, claimant: &Claimant, job: &Job) -> Option<Drain> {
         let worker = &*claimant.claim.worker;
         let registered = self.workers.get(worker).filter(|worker| self.serves(worker, job));
-        let mut held: Vec<&Job> = self.leased_by(worker).collect();
-        held.sort_by_key(|held| (self.end(held).is_none(), self.end(held), held.held().map(|(_, lease)| lease.id)));
+        let mut leased: Vec<&Job> = self.leased_by(worker).collect();
+        leased.sort_by_key(|leased| {
+            (self.end(leased).is_none(), self.end(leased), leased.held().map(|(_, lease)| lease.id))
+        });
 
         let mut drain = Drain { job: job.id, blockers: 0, ready_at: None, spare: claimant.capacity.clone() };
-        for held in held {
+        for leased in leased {
             let needs = self.needs(job);
-            let used = self.needs(held);
+            let used = self.needs(leased);
             let spare = &drain.spare;
             let lacks = |free: Option<u64>, need| free.is_some_and(|free| free < need);
-            let mut shared = job.spec.resources.iter().filter(|(name, _)| held.spec.resources.contains_key(*name));
+            let mut shared = job.spec.resources.iter().filter(|(name, _)| leased.spec.resources.contains_key(*name));
             if (used.cores_milli > 0 && lacks(spare.free.cores_milli, needs.cores_milli.into()))
                 || (used.ram_mb > 0 && lacks(spare.free.ram_mb, needs.ram_mb))
                 || (used.disk_mb > 0 && lacks(spare.free.disk_mb, needs.disk_mb))
                 || shared.any(|(name, milli)| spare.named.largest_request(name) < *milli)
             {
-                drain.spare.give(&used, &held.spec.resources);
+                drain.spare.give(&used, &leased.spec.resources);
                 drain.blockers += 1;
-                drain.ready_at = self.end(held);
+                drain.ready_at = self.end(leased);
             }
         }
 
@@ -219,7 +227,7 @@ impl Model {
         let has_worker = |job: &Job| {
             let mut leased = self.live().filter(|leased| matches!(leased.status(), Status::Running | Status::Reserved));
             leased.any(|leased| self.has_passed_over(leased, job))
-                || claims().map(|it| &it.claim).any(|claim| {
+                || claims().map(|entry| &entry.claim).any(|claim| {
                     claim.wanted.queues().contains(&job.spec.queue)
                         && self.is_placeable(claim, &self.idle_capacity(claim), job)
                 })
@@ -232,7 +240,11 @@ impl Model {
                 heads.iter().filter(|other| other.limit_set() == job.limit_set()).map(|other| other.urgency()).min()
             };
             let first_of_part = |job: &Job| {
-                heads.iter().filter(|other| contested_part(other) == contested_part(job)).map(|it| it.urgency()).min()
+                heads
+                    .iter()
+                    .filter(|other| contested_part(other) == contested_part(job))
+                    .map(|entry| entry.urgency())
+                    .min()
             };
             let starving = heads.iter().filter(|job| could_starve(job) && self.precedes(job, next));
             let protected = starving.filter(|job| self.can_reserve_slots(job, name) && has_worker(job));

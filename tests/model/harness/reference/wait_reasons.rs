@@ -36,7 +36,9 @@ impl Model {
         let is_pool = |name: &str| self.workers.get(name).is_some_and(Worker::is_pool);
         let workers = excluded.keys().filter(|name| self.is_excluded(excluded, name, is_pool(name)));
         let mut obstacles: Vec<_> = workers.cloned().map(WaitReason::StartFailed).collect();
-        obstacles.extend(self.active_reservation(job).and_then(|it| it.worker.clone()).map(WaitReason::WorkerReserved));
+        obstacles.extend(
+            self.active_reservation(job).and_then(|reserved| reserved.worker.clone()).map(WaitReason::WorkerReserved),
+        );
         if self.paused.contains_key("") {
             obstacles.push(WaitReason::AllPaused);
         } else if self.is_paused(&job.spec.queue) {

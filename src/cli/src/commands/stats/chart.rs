@@ -116,26 +116,26 @@ fn resample(values: &[Option<u64>], width: usize) -> Vec<Option<u64>> {
 
 fn heading(since: u64, range: HistoryRange, context: RenderContext) -> String {
     let is_whole = since + range.milliseconds() <= context.now;
-    let seen = match relative_time(since, context.now).strip_suffix(" ago") {
+    let observed_period = match relative_time(since, context.now).strip_suffix(" ago") {
         Some(time) if !is_whole => format!("; data covers the last {time}"),
         _ => String::new(),
     };
-    format!("The last {}{seen}\n", range.name())
+    format!("The last {}{observed_period}\n", range.name())
 }
 
 /// Returns the start time of the charts, which cover the part of the range that the node has data for.
 fn start_time(history: &HistoryResponse, range: HistoryRange, width: usize, now: u64) -> u64 {
-    let seen = now.saturating_sub(history.since.unwrap_or(now));
+    let observed_ms = now.saturating_sub(history.since.unwrap_or(now));
     // Each column needs at least one point, or the chart would have gaps.
     let least = width as u64 * history.step_ms * 5 / 4;
-    now.saturating_sub(seen.max(least).min(range.milliseconds()))
+    now.saturating_sub(observed_ms.max(least).min(range.milliseconds()))
 }
 
 /// Returns the peak count per minute. A point that spans more than a minute is treated as evenly distributed.
 fn peak_per_minute(values: &[u64], step_ms: u64) -> u64 {
     let points = (60_000 / step_ms.max(1)).max(1) as usize;
-    let most = values.windows(points.min(values.len())).map(|minute| minute.iter().sum::<u64>()).max().unwrap_or(0);
-    (most * 60_000).div_ceil(step_ms.max(60_000))
+    let peak = values.windows(points.min(values.len())).map(|minute| minute.iter().sum::<u64>()).max().unwrap_or(0);
+    (peak * 60_000).div_ceil(step_ms.max(60_000))
 }
 
 /// Returns one value per chart column, or `None` where the node has no data.

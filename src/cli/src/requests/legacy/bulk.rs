@@ -29,7 +29,7 @@ pub fn is_unknown_action(failure: &CliError) -> bool {
     super::rejects_field(failure, "do.verb")
 }
 
-/// Resolves a selection on the client, because a released node's kick decides by itself whether to lift holds.
+/// Resolves a selection on the client, because a released node's kick makes its own decision whether to lift holds.
 pub async fn select_for_kick(
     context: &CliContext,
     selection: &SelectorArgs,

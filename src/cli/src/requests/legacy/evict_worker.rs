@@ -65,7 +65,7 @@ fn remaining_liveness_ms(entry: Option<&WorkerView>, heard_at: Option<u64>, now:
 }
 
 async fn fetch_worker_leases(context: &CliContext, worker: &str) -> Result<WorkerLeases, CliError> {
-    let mut held = WorkerLeases::default();
+    let mut leases = WorkerLeases::default();
     // Ops can contain output, so use small pages.
     let query = JobListQuery {
         worker: Some(worker.to_owned()),
@@ -75,11 +75,11 @@ async fn fetch_worker_leases(context: &CliContext, worker: &str) -> Result<Worke
     };
     let mut pages = pin!(context.list_jobs::<JobRecord>(query));
     while let Some(jobs) = pages.try_next().await? {
-        held.items.extend(jobs.iter().filter_map(|job| lost_lease_item(worker, job)));
+        leases.items.extend(jobs.iter().filter_map(|job| lost_lease_item(worker, job)));
         let ops = jobs.iter().flat_map(|job| &job.ops).filter(|op| op.worker.as_deref() == Some(worker));
-        held.heard_at = held.heard_at.max(ops.filter_map(|op| op.heard_at).max());
+        leases.heard_at = leases.heard_at.max(ops.filter_map(|op| op.heard_at).max());
     }
-    Ok(held)
+    Ok(leases)
 }
 
 /// Builds the call that revokes one lease. A reserved job has not run, so its release is not a lost attempt.

@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn earlier_fields_steps_back_one_release_at_a_time() {
-        let steps = std::iter::successors(Some("id,state,index,wait_reasons".to_owned()), |it| earlier_fields(it));
+        let steps = std::iter::successors(Some("id,state,index,wait_reasons".to_owned()), |list| earlier_fields(list));
         assert_eq!(steps.skip(1).collect::<Vec<_>>(), ["id,status,suspended,wait_reasons", "id,status,held_by"]);
         assert_eq!(earlier_fields("index").as_deref(), Some("id"));
         assert_eq!(earlier_fields("id,bogus"), None);

@@ -84,7 +84,7 @@ pub fn apply(job: &mut Job, rules: &Rules, report: &RunReport, planned: &[Planne
     }
 }
 
-/// Returns whether a step has failed with the cause of the final run. A step that a deploy has added can fail by itself.
+/// Returns whether a step has failed with the cause of the final run. A step that a deploy has added can fail on its own.
 fn has_cause(rules: &Rules, action: &StepAction, cause: &FinalRun) -> bool {
     let reason = if let StepAction::Close(closed) = action { closed.cause.reason.as_ref() } else { None };
     action.is_failure() && (!rules.final_runs_follow_work || reason.is_none_or(|reason| *reason == cause.reason))

@@ -103,7 +103,9 @@ fn cancel(replica: &mut TestReplica, name: &str, id: JobId) -> Result<(), Refusa
 fn claim(replica: &mut TestReplica, name: &str, queue: &str) -> Result<Option<(JobId, LeaseId)>, Refusal> {
     let wanted = ClaimTarget::Queues(vec![queue.into()]);
     match by(replica, name, Command::Claim(Claim { start: true, ..Claim::of(name, wanted) })) {
-        CommandResponse::Claimed(claimed) => Ok(claimed.into_iter().flatten().next().map(|one| (one.job, one.lease))),
+        CommandResponse::Claimed(claimed) => {
+            Ok(claimed.into_iter().flatten().next().map(|grant| (grant.job, grant.lease)))
+        }
         CommandResponse::Refused(refusal) => Err(refusal),
         other => panic!("{other:?}"),
     }
@@ -151,9 +153,9 @@ fn worker_reports_only_on_own_leases() {
     submit(&mut replica, "aaaaaaaa", "build").expect("submitted");
     assert_eq!(claim(&mut replica, "aaaaaaaa", "build"), Err(role_missing(Role::Work, &[Role::Submit])));
     assert!(matches!(claim(&mut replica, "wwwwwwww", "prod"), Err(Refusal::Denied(Denial::Queue { .. }))));
-    let held = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
-    assert_eq!(touch(&mut replica, "vvvvvvvv", held), Err(Refusal::Denied(Denial::OtherHolder)));
-    assert_eq!(touch(&mut replica, "wwwwwwww", held), Ok(()));
+    let grant = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
+    assert_eq!(touch(&mut replica, "vvvvvvvv", grant), Err(Refusal::Denied(Denial::OtherHolder)));
+    assert_eq!(touch(&mut replica, "wwwwwwww", grant), Ok(()));
     assert_eq!(submit(&mut replica, "wwwwwwww", "build"), Err(role_missing(Role::Submit, &[Role::Work])));
 }
 
@@ -162,10 +164,10 @@ fn expired_token_finishes_work_but_starts_none() {
     let mut replica = replica();
     token(&mut replica, "wwwwwwww", &[Role::Work, Role::Submit], &[]);
     submit(&mut replica, "wwwwwwww", "q").expect("submitted");
-    let held = claim(&mut replica, "wwwwwwww", "q").expect("in reach").expect("a job");
+    let grant = claim(&mut replica, "wwwwwwww", "q").expect("in reach").expect("a job");
 
     replica.clocks.wall = END;
-    assert_eq!(touch(&mut replica, "wwwwwwww", held), Ok(()));
+    assert_eq!(touch(&mut replica, "wwwwwwww", grant), Ok(()));
     let ended = Refusal::Denied(Denial::Expired { at: END });
     assert_eq!(claim(&mut replica, "wwwwwwww", "q"), Err(ended.clone()));
     assert_eq!(submit(&mut replica, "wwwwwwww", "q"), Err(ended));
@@ -174,13 +176,13 @@ fn expired_token_finishes_work_but_starts_none() {
         apply_command(&mut replica, Command::Token(TokenChange::Revoke { id: "wwwwwwww".into() })),
         CommandResponse::Done
     );
-    assert_eq!(touch(&mut replica, "wwwwwwww", held), Err(Refusal::Denied(Denial::Revoked { at: END })));
+    assert_eq!(touch(&mut replica, "wwwwwwww", grant), Err(Refusal::Denied(Denial::Revoked { at: END })));
 
     assert_eq!(
         apply_command(&mut replica, Command::Token(TokenChange::Forget { id: "wwwwwwww".into() })),
         CommandResponse::Done
     );
-    assert_eq!(touch(&mut replica, "wwwwwwww", held), Err(Refusal::Denied(Denial::Unknown)));
+    assert_eq!(touch(&mut replica, "wwwwwwww", grant), Err(Refusal::Denied(Denial::Unknown)));
 }
 
 #[test]
@@ -427,8 +429,8 @@ fn jobs_predating_tokens_submit_as_before() {
     let mut replica = replica();
     token(&mut replica, "wwwwwwww", &[Role::Work], &["build"]);
     apply_command(&mut replica, submission("build"));
-    let held = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
-    let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), held, "prod") else {
+    let grant = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
+    let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), grant, "prod") else {
         panic!("judged")
     };
     assert!(results[0].is_ok(), "{results:?}");
@@ -473,16 +475,16 @@ fn older_levels_authorize_as_before() {
     }
 
     submit(&mut replica, "vvvvvvvv", "build").expect("in reach");
-    let held = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
-    let wrong = (held.0, LeaseId(held.1.0 + 1));
+    let grant = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
+    let wrong = (grant.0, LeaseId(grant.1.0 + 1));
     assert!(matches!(touch(&mut replica, "vvvvvvvv", wrong), Err(Refusal::StaleLease { owner: Some(_), .. })));
 
-    let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), held, "prod") else {
+    let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), grant, "prod") else {
         panic!("judged")
     };
     assert!(matches!(results[..], [Err(Refusal::Denied(Denial::Queue { .. }))]), "{results:?}");
 
-    let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), held, "build") else {
+    let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), grant, "build") else {
         panic!("judged")
     };
     assert!(results[0].is_ok(), "{results:?}");

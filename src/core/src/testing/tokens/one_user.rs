@@ -52,9 +52,9 @@ fn tokens_of_one_user_share_jobs_leases_and_keys() {
     let first = by_ann(&mut replica, "aaaaaaaa", key(), submission("build"));
     assert_eq!(by_ann(&mut replica, "bbbbbbbb", key(), submission("build")), first);
     let job = submitted(first);
-    let held = claim(&mut replica, "aaaaaaaa", "build").expect("in reach").expect("a job");
-    assert_eq!(held.0, job);
-    assert_eq!(touch(&mut replica, "bbbbbbbb", held), Ok(()));
+    let grant = claim(&mut replica, "aaaaaaaa", "build").expect("in reach").expect("a job");
+    assert_eq!(grant.0, job);
+    assert_eq!(touch(&mut replica, "bbbbbbbb", grant), Ok(()));
 
     let next = submitted(by_ann(&mut replica, "aaaaaaaa", None, submission("build")));
     let far = submitted(by_ann(&mut replica, "aaaaaaaa", None, submission("prod")));
@@ -71,19 +71,19 @@ fn worker_loses_jobs_when_queue_leaves_token_scope() {
     let mut replica = replica();
     token(&mut replica, "wwwwwwww", &[Role::Work], &["build"]);
     apply_command(&mut replica, submission("build"));
-    let held = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
-    for (queue, answer) in [("test", Err(Refusal::NotFound { id: held.0 })), ("build", Ok(()))] {
+    let grant = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
+    for (queue, answer) in [("test", Err(Refusal::NotFound { id: grant.0 })), ("build", Ok(()))] {
         let edit = TokenEdit { queues: Some(vec![queue.into()]), ..TokenEdit::default() };
         let edit = TokenChange::Edit { id: "wwwwwwww".into(), edit: Box::new(edit) };
         assert_eq!(apply_command(&mut replica, Command::Token(edit)), CommandResponse::Done);
-        assert_eq!(touch(&mut replica, "wwwwwwww", held), answer, "{queue}");
+        assert_eq!(touch(&mut replica, "wwwwwwww", grant), answer, "{queue}");
     }
 }
 
 /// Finishes a job that `ann` submitted with a child in `queue`, and returns the outcome.
 fn child(replica: &mut TestReplica, queue: &str) -> Result<(), Refusal> {
-    let held = claim(replica, "wwwwwwww", "build").expect("in reach").expect("a job");
-    let CommandResponse::Leases { mut results, .. } = finish_with(replica, Some("wwwwwwww"), held, queue) else {
+    let grant = claim(replica, "wwwwwwww", "build").expect("in reach").expect("a job");
+    let CommandResponse::Leases { mut results, .. } = finish_with(replica, Some("wwwwwwww"), grant, queue) else {
         panic!("it is judged")
     };
     results.remove(0).map(drop)
@@ -186,14 +186,14 @@ fn pattern_matches_prefix_and_name_matches_exactly() {
 
 /// Claims and releases a job `count` times. Returns the rows that record which user held each lease.
 fn release_often(replica: &mut TestReplica, job: JobId, count: usize) -> Vec<(RowKey, Row)> {
-    let mut held = Vec::new();
+    let mut leases = Vec::new();
     for worker in ["wwwwwwww", "vvvvvvvv"].into_iter().cycle().take(count) {
         let (_, lease) = claim(replica, worker, "build").expect("in reach").expect("a job");
         let action = LeaseAction::Release { delay_ms: 0, reason: None };
         by(replica, worker, Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None });
-        held.push((RowKey::WasHeldBy(job, lease.0), Row::User(worker.into())));
+        leases.push((RowKey::WasHeldBy(job, lease.0), Row::User(worker.into())));
     }
-    held
+    leases
 }
 
 fn stored_holders(replica: &TestReplica) -> Vec<(RowKey, Row)> {

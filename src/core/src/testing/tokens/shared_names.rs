@@ -58,11 +58,11 @@ fn fail_as_known(replica: &mut TestReplica, name: &str) {
     let wanted = ClaimTarget::Queues(vec!["build".into()]);
     let claimed = by(replica, name, Command::Claim(Claim { start: true, ..Claim::of("known", wanted) }));
     let CommandResponse::Claimed(claimed) = claimed else { panic!("{claimed:?}") };
-    let held = claimed[0].as_ref().expect("granted");
+    let grant = claimed[0].as_ref().expect("granted");
     let fail_reason = CWD_MISSING.into();
     let report = Box::default();
     let action = LeaseAction::Failure { fail_reason, retryable: None, delay_ms: None, report };
-    let items = vec![LeaseItem { job: held.job, lease: held.lease, action }];
+    let items = vec![LeaseItem { job: grant.job, lease: grant.lease, action }];
     by(replica, name, Command::Leases { items, claim: None });
 }
 

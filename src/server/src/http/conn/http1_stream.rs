@@ -56,7 +56,7 @@ impl PeekableStream {
         }
 
         Poll::Ready(match ready!(Pin::new(&mut self.stream).poll_read(context, buffer)) {
-            // Many clients close TLS without a notification. HTTP detects a truncated request by itself.
+            // Many clients close TLS without a notification. HTTP's own framing detects a truncated request.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
             result => result,
         })

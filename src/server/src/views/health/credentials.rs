@@ -123,7 +123,7 @@ pub fn unattended_tokens<'a>(
     let unrenewed =
         issued.filter(|&(_, token)| last_ends[&(&*token.user, &*token.name)] <= end_ms(token).max(warning_end));
 
-    // A token for one build or one session is meant to expire, and a running worker renews its token by itself.
+    // A token for one build or one session is meant to expire, and a running worker renews its own token.
     let long_lived = unrenewed.filter(|(_, token)| lifetime_ms(token) > window_ms);
     let overdue = joined_workers::newest_tokens(access, now)
         .filter(|(id, _)| !departed.contains(id))

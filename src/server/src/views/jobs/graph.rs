@@ -171,7 +171,7 @@ impl GraphSearch<'_> {
         let from = JobId(span * SPAN_IDS);
         let to = JobId((span + 1) * SPAN_IDS);
         let dependent = |job: &Job| job.extras().waits.then_some((job.id, job.spec_bytes));
-        // Live and finished jobs are read at one index, so that a job that finishes meanwhile is not missed.
+        // Live and finished jobs are read at one index, so that a job that finishes in between is not missed.
         let read::WithRows { rows, value: mut dependents, .. } = read::query_and_pin(self.view, |state| {
             let live = state.jobs_after(JobId(from.0.saturating_sub(1))).take_while(|job| job.id < to);
             live.filter_map(dependent).collect::<Vec<_>>()

@@ -26,7 +26,7 @@ pub fn read_events(rows: &dyn RowReader, job: &Job, after: u64, limit: usize) ->
     page
 }
 
-/// Retention keeps the first job of a chain, but not the jobs after it. The reader goes on with the latest job instead,
+/// Retention keeps the first job of a chain, but not the jobs after it. The reader continues with the latest job instead,
 /// and learns that it has missed events.
 fn skip_deleted_continuations(rows: &dyn RowReader, job: &Job, limit: usize, page: &mut StreamPage) {
     let is_deleted = |id| read_stored_job(rows, id).is_none();

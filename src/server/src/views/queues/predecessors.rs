@@ -1,6 +1,6 @@
 //! Leases of a dead worker process whose name a new process has taken, as after a machine is replaced.
 //!
-//! The new registration makes the name look alive, but nobody renews those leases.
+//! The new registration makes the name look alive, but no process renews those leases.
 
 use std::collections::BTreeSet;
 

@@ -332,7 +332,7 @@ mod tests {
         let mut options = BatchOptions::default();
         options.add_slurm(&launch.options);
         let words = arguments(&launch, &options, size, 3, &known);
-        let position = |word: &str| words.iter().position(|it| it == word);
+        let position = |word: &str| words.iter().position(|candidate| candidate == word);
         assert!(position("--time=10") < position("--time=5"), "{words:?}");
         assert!(position("--job-name=mine") < position("--job-name=raftq-1-c1m1024t5"), "{words:?}");
         assert!(words.contains(&"--mem=1124M".to_owned()));

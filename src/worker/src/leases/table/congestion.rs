@@ -74,7 +74,7 @@ impl LeaseTable {
         count
     }
 
-    /// Records that a request was accepted. The congestion is over unless the request left out the rejected calls.
+    /// Records that a request was accepted. The congestion is over unless the request omitted the rejected calls.
     pub(super) fn record_accepted_request(&mut self) {
         self.is_congested = self.rejected_class.take().is_some();
     }

@@ -22,12 +22,12 @@ use crate::harness::generate::{
 
 impl RequestBuilder {
     pub(super) fn item(&mut self, state: &dyn StateView, seed: &ItemSeed) -> LeaseItem {
-        let held: Vec<(JobId, LeaseId)> = state.jobs().filter_map(|job| Some((job.id, job.lease?))).collect();
+        let leased: Vec<(JobId, LeaseId)> = state.jobs().filter_map(|job| Some((job.id, job.lease?))).collect();
         let (job, lease) = match seed.lease {
             LeaseChoice::Again(pick) if !self.calls.is_empty() => {
                 return recent(&self.calls, pick).expect("there are some").clone();
             }
-            LeaseChoice::Held(pick) | LeaseChoice::Again(pick) if !held.is_empty() => held[pick % held.len()],
+            LeaseChoice::Held(pick) | LeaseChoice::Again(pick) if !leased.is_empty() => leased[pick % leased.len()],
             LeaseChoice::Granted(pick) if !self.granted.is_empty() => {
                 *recent(&self.granted, pick).expect("there are some")
             }

@@ -32,8 +32,8 @@ pub fn id(state: &dyn StateView, pick: Pick) -> JobId {
     match pick {
         Pick::Live(pick) => chosen(matching(state, |job| job.is_live), pick),
         Pick::Held(pick) => {
-            let held = matching(state, |job| job.lease.is_some());
-            nth(&held, pick).copied().unwrap_or_else(|| id(state, Pick::Live(pick)))
+            let leased = matching(state, |job| job.lease.is_some());
+            nth(&leased, pick).copied().unwrap_or_else(|| id(state, Pick::Live(pick)))
         }
         Pick::Failed(pick) => {
             let failed = matching(state, |job| job.awaits_retry);

@@ -21,7 +21,7 @@ pub(super) struct Backoffs {
     pub pending: BTreeMap<Arc<str>, Instant>,
     /// The steps whose errors have ended this attempt.
     retrying: Vec<Arc<str>>,
-    /// Another branch could go on without those steps.
+    /// Another branch could continue without those steps.
     can_continue: bool,
 }
 

@@ -411,7 +411,7 @@ impl Run {
             (Phase::Decided(..), _) if self.offered.as_ref() == Some(name) => {
                 if let Phase::Decided(order, outcome) = mem::replace(&mut step.phase, Phase::Halted) {
                     if let Err(error) = &outcome {
-                        // A wait can fail by itself before the cluster receives the final run's failure for it.
+                        // A wait can fail on its own before the cluster receives the final run's failure for it.
                         let cause = self.settings.final_run.as_ref().map(|cause| &*cause.reason);
                         self.has_received_final_failure |= step.is_final_failure && error.reason() == cause;
                         self.catch_up.note_failure(error.reason());

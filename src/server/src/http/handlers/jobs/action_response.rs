@@ -22,7 +22,7 @@ pub async fn add_state(call: &ApiRequest, job: &mut JobBrief) {
     };
 }
 
-/// Returns the live jobs of the workflows that go on although the entry at `index` has deleted one of these first jobs.
+/// Returns the live jobs of the workflows that continue although the entry at `index` has deleted one of these first jobs.
 pub async fn continued_workflows(call: &ApiRequest, ids: Vec<JobId>, index: u64) -> Vec<JobId> {
     // The action has been applied, so a failed read must not fail the request.
     let Ok(view) = call.command_view(Consistency::Local, index, call.context.deadline).await else { return Vec::new() };

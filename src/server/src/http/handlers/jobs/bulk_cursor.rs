@@ -126,9 +126,9 @@ impl BulkCursor {
         if format != StoredCursorFormat::Flagged {
             return self.last_id();
         }
-        let held = if self.lifts_holds { HELD_BIT } else { 0 };
+        let hold_flag = if self.lifts_holds { HELD_BIT } else { 0 };
         let descending = if self.is_descending() { DESCENDING_BIT } else { 0 };
-        JobId(self.last_id().0 | held | descending)
+        JobId(self.last_id().0 | hold_flag | descending)
     }
 
     /// Decodes the stored cursor of a call that started at `self`. With flags, the direction comes from the stored

@@ -79,7 +79,7 @@ impl Forecast {
         Ok(())
     }
 
-    /// Counts the workflows that would go on although their first job is deleted.
+    /// Counts the workflows that would continue although their first job is deleted.
     async fn count_continued(&self, call: &ApiRequest) -> Result<u64, ApiError> {
         let view = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
         let deleted = self.chain_starts.iter().copied().filter(|id| self.dry_run.changes(*id));
