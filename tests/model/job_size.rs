@@ -112,10 +112,12 @@ fn record_reason_without_attempt_frees_evicted_attempt_space() {
     let mut log = with_job(1);
     (0..10).for_each(|_| assert!(is_ok(&run(&mut log, interrupted(OUTPUT)))));
     let full = job(&log).free_bytes();
+
     let needs = Some(Needs { ram_mb: 200, ..Needs::default() });
     let needy = Spec { needs, ..spec_of(&log) };
     edit(&mut log, needy);
     let grown = full - job(&log).free_bytes();
+
     let resources = Some(Free { ram_mb: Some(100), ..Free::default() });
     let worker = WorkerChange::Put { id: "w".into(), info: Json("{}".into()), ttl_ms: 10_000, resources };
     let policy = PolicyChange { bury_impossible: Some(true), ..PolicyChange::default() };
@@ -123,6 +125,7 @@ fn record_reason_without_attempt_frees_evicted_attempt_space() {
     for command in [Command::Pool(pool), Command::Policy(policy), Command::Worker(worker)] {
         log.run(command);
     }
+
     log.run(Command::Tick { hold_wall: false });
     assert_eq!(log.status(1), Status::Buried);
     assert_eq!(job(&log).free_bytes() + grown, full + OUTPUT);

@@ -81,11 +81,13 @@ impl Run<'_> {
             if let Command::Claim(_) = request.command {
                 self.check_idle_claim(&request);
             }
+
             let leased = self.replica.live_jobs().filter(|job| job.lease().is_some());
             let before: Leased = leased.map(|job| (job.id, job.clone())).collect();
             let is_retry = self.replica.state.may_have_response(&self.replica.rows, &request);
             let response = self.replica.send(request.clone());
             self.builder.answered(&response);
+
             match (&request.command, &response) {
                 _ if is_retry => {}
                 (Command::Claim(claim), CommandResponse::Claimed(_)) => self.check_isolation(claim, &before),

@@ -123,6 +123,7 @@ fn released_program_compiles_and_works() {
                 {"ops": [{"kind": "mail", "body": "to ann"}]}], "atomic": true}),
             "a node of that version refuses fields that it does not know"
         );
+
         assert_eq!(program.work().await.expect("worked"), 2);
         assert_eq!(program.operate().await.expect("operated"), "(true, 3, true, 4, 1)");
         assert_eq!(program.schedule().await.expect("scheduled").every_ms, Some(5000));

@@ -38,7 +38,7 @@ fn version_supports_the_newest_level() {
 
 #[test]
 fn upgrade_page_lists_the_level_of_each_version() {
-    let page = fs::read_to_string(root().join("docs/operations/upgrades.md")).expect("it is there");
+    let page = fs::read_to_string(root().join("docs/operations/upgrades.md")).expect("the file exists");
     let releases = fs::read_dir(root().join("tests/fixtures/released")).expect("there are releases");
     let files = releases.map(|release| release.expect("a folder").path().join("version"));
     let versions = files.map(|file| fs::read_to_string(file).expect("each release has a number"));
@@ -52,7 +52,7 @@ fn upgrade_page_lists_the_level_of_each_version() {
 /// The crates share types that are not stable, so Cargo must never combine two versions of them.
 #[test]
 fn internal_crates_require_exactly_this_version() {
-    let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("it is there");
+    let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("the file exists");
     let pattern = Regex::new(r#"(?m)^raftq-.*version = "([^"]*)""#).expect("a valid pattern");
     let required: BTreeSet<&str> = pattern.captures_iter(&manifest).map(|found| found.extract::<1>().1[0]).collect();
     assert_eq!(required, BTreeSet::from([concat!("=", env!("CARGO_PKG_VERSION"))]));
@@ -72,14 +72,14 @@ fn version_is_newer_than_each_release() {
 fn python_client_has_the_same_version() {
     let expected = concat!("version = \"", env!("CARGO_PKG_VERSION"), "\"");
     for file in ["pyproject.toml", "src/raftq/__init__.py"] {
-        let text = fs::read_to_string(root().join("clients/python").join(file)).expect("it is there");
+        let text = fs::read_to_string(root().join("clients/python").join(file)).expect("the file exists");
         assert!(text.replace("__", "").lines().any(|line| line == expected), "{file} has another version");
     }
 }
 
 #[test]
 fn helm_chart_has_the_same_version() {
-    let chart = fs::read_to_string(root().join("packaging/helm/Chart.yaml")).expect("it is there");
+    let chart = fs::read_to_string(root().join("packaging/helm/Chart.yaml")).expect("the file exists");
     for key in ["version", "appVersion"] {
         let expected = format!("{key}: {}", env!("CARGO_PKG_VERSION"));
         assert!(chart.lines().any(|line| line == expected), "Chart.yaml lacks `{expected}`");
@@ -89,7 +89,7 @@ fn helm_chart_has_the_same_version() {
 /// tests/system/chart runs the commands on this page, and builds the image only for the current version.
 #[test]
 fn kubernetes_page_uses_the_current_image_tag() {
-    let page = fs::read_to_string(root().join("docs/operations/kubernetes.md")).expect("it is there");
+    let page = fs::read_to_string(root().join("docs/operations/kubernetes.md")).expect("the file exists");
     let pattern = Regex::new(r"(?:image\.tag=|/raftq:)([\d.]+\d)").expect("a valid pattern");
     let tags: BTreeSet<&str> = pattern.captures_iter(&page).map(|found| found.extract::<1>().1[0]).collect();
     assert_eq!(tags, BTreeSet::from([env!("CARGO_PKG_VERSION")]), "update docs/operations/kubernetes.md");

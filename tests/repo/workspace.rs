@@ -49,12 +49,14 @@ fn client_enables_no_feature_of_common() {
         declarations.extend(section(&manifest, "features"));
     }
     declarations.retain(|line| !line.starts_with('#'));
+
     assert!(declarations.iter().any(|line| line == "raftq-common.workspace = true"), "{declarations:?}");
     let enables_feature = |line: &String| {
         line.contains("raftq-common/") || (line.starts_with("raftq-common") && line.contains("features"))
     };
     declarations.retain(enables_feature);
     assert!(declarations.is_empty(), "raftq-client would require Linux: {declarations:?}");
+
     let features = section("src/common/Cargo.toml", "features");
     assert!(!features.iter().any(|line| line.starts_with("default")), "raftq-common has default features");
 }

@@ -162,6 +162,7 @@ mod tests {
         let [expression, zone, from, expect] = line.split('\t').collect::<Vec<_>>()[..] else {
             return Err("want four columns, with tabs in between".into());
         };
+
         let from = at(&format!("{from}Z"));
         let read = definition::to_stored_form(expression).and_then(|stored| {
             let timing = Timing::Cron { expression: stored.into(), time_zone: zone.into() };
@@ -175,6 +176,7 @@ mod tests {
                 slots.take(expect.split(' ').count()).map(text).collect::<Vec<_>>().join(" ")
             }
         };
+
         let is_right = match expect.strip_prefix("refused: ") {
             Some(part) => found.starts_with("refused: ") && found.contains(part),
             None => found == expect,

@@ -137,7 +137,7 @@ fn output_is_private_and_deleted_with_its_job() {
     let (_directory, outputs) = outputs(OutputLimits::default());
     outputs.put(RUN, Stream::Stdout, 0, b"secret").expect("kept");
     let file = outputs.root().join("12/12345/678.stdout.0");
-    let mode = |path: &Path| fs::metadata(path).expect("there").permissions().mode() & 0o777;
+    let mode = |path: &Path| fs::metadata(path).expect("the file exists").permissions().mode() & 0o777;
     assert_eq!(mode(&file), 0o600);
     assert_eq!(mode(file.parent().expect("a directory")), 0o700);
     for _ in 0..2 {
@@ -383,6 +383,7 @@ fn hung_writes_leave_threads_for_reads_and_other_work() {
     let disk = Arc::new(RwLock::new(()));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().max_blocking_threads(4).build();
     let runtime = runtime.expect("a runtime");
+
     let frozen = disk.write().expect("not poisoned");
     let is_read = runtime.block_on(async {
         for _ in 0..40 {
@@ -394,6 +395,7 @@ fn hung_writes_leave_threads_for_reads_and_other_work() {
         let reading = outputs.run_blocking(IoClass::Read, |_| Ok(()));
         tokio::time::timeout(std::time::Duration::from_secs(30), reading).await.is_ok()
     });
+
     drop(frozen);
     assert!(is_read);
 }
@@ -446,6 +448,7 @@ fn audit_retries_during_a_slow_scan_use_one_thread() {
     fs::create_dir_all(outputs.root().join("0/1")).expect("created");
     fs::write(outputs.root().join("0/1/1.stdout.0"), "text").expect("written");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+
     let frozen = outputs.write_lock();
     let is_thread_free = runtime.block_on(async {
         for _ in 0..10 {
@@ -454,6 +457,7 @@ fn audit_retries_during_a_slow_scan_use_one_thread() {
         let other = outputs.run_blocking(IoClass::Background, |_| Ok(()));
         tokio::time::timeout(std::time::Duration::from_secs(30), other).await.is_ok()
     });
+
     drop(frozen);
     assert!(is_thread_free);
     runtime.block_on(outputs.begin_audit(3, 0)).expect("readable");

@@ -103,6 +103,7 @@ fn promise_05_and_07_hold_from_the_index_of_the_backup() {
     let keyed = Call::post("/v1/jobs", &session.task(1)).header("idempotency-key", "mine/4");
     let first = session.call(keyed.clone()).ok();
     session.put("/v1/drain", &json!({"drained": true, "reason": "moving"})).ok();
+
     let file = old.directory().join("queue.raftq");
     raftq_ok(&old, &["cluster", "backup", "--out", text(&file)]);
     let twice = raftq(&old, &["cluster", "backup", "--out", text(&file)]);
@@ -113,6 +114,7 @@ fn promise_05_and_07_hold_from_the_index_of_the_backup() {
     let below = raftq(&new, &["cluster", "restore", text(&file), "--after-job", "2"]);
     assert_eq!(below.code, 2);
     assert_says(&below, &["after_job 2", "3"]);
+
     raftq_ok(&new, &["cluster", "restore", text(&file), "--after-job", "40", "--resume"]);
     new.settle();
     let session = Session::new(&new, "q");
@@ -121,6 +123,7 @@ fn promise_05_and_07_hold_from_the_index_of_the_backup() {
     assert_eq!(drained["reason"], "moving");
     assert_eq!(session.call(keyed).ok(), first, "what was acknowledged before the backup is not done again");
     session.call(Call::post("/v1/jobs", &session.task(1))).assert_error(503, "drained");
+
     session.put("/v1/drain", &json!({"drained": false})).ok();
     assert_eq!(session.submit(&session.task(1)), 41);
     assert_eq!(session.claim().expect("nothing is paused").job, 1);
@@ -157,13 +160,16 @@ fn backup_from_minority_requires_local_flag() {
     raftq_ok(&cluster, &["cluster", "verify"]);
     let alone = cluster.followers()[0];
     cluster.nodes.iter().filter(|node| node.id != alone.id).for_each(Node::kill);
+
     let file = cluster.directory().join("queue.raftq");
     let strict = raftq(&cluster, &["cluster", "backup", "--out", text(&file), "--timeout", "2s"]);
     assert_ne!(strict.code, 0, "a minority cannot know what was acknowledged");
     assert!(!file.exists(), "a minority cannot know what was acknowledged");
     assert!(!file.with_extension("raftq.partial").exists(), "nothing half-written is left");
+
     raftq_ok(&cluster, &["--local", "cluster", "backup", "--out", text(&file)]);
     assert_eq!(verified(&cluster, &file)["live_jobs"], 1);
+
     let unequal = raftq(&cluster, &["cluster", "verify", "--timeout", "3s"]);
     assert_eq!(unequal.code, 6, "members that do not answer are not compared");
 }
@@ -175,15 +181,18 @@ fn crash_during_restore_leaves_node_uninitialized_or_restored() {
     for _ in 0..4 {
         session.submit_each(&vec![session.task(1); 1000]);
     }
+
     let file = old.directory().join("queue.raftq");
     raftq_ok(&old, &["cluster", "backup", "--out", text(&file)]);
     old.kill_all();
+
     // The stages of a restore are: the file is received, the rows are being copied, and the new state is active.
     let received =
         |node: &Node| fs::read_dir(node.data_dir().join("snapshot")).is_ok_and(|mut files| files.next().is_some());
     let copied = |node: &Node| node.data_dir().join("state/00000002").exists();
     let decided =
         |node: &Node| fs::read_to_string(node.data_dir().join("state/CURRENT")).is_ok_and(|name| name.contains('2'));
+
     killed_when(&file, received);
     killed_when(&file, copied);
     killed_when(&file, decided);
@@ -218,7 +227,7 @@ fn restore_with_interrupted_upload_changes_nothing() {
         node.api
     );
     wire.write_all(head.as_bytes()).and_then(|()| wire.write_all(&[7; 100])).expect("it reads");
-    let files = || fs::read_dir(node.data_dir().join("snapshot")).expect("it is there").count();
+    let files = || fs::read_dir(node.data_dir().join("snapshot")).expect("the file exists").count();
     eventually("the file is begun", SOON, || (files() > 0).then_some(()));
     drop(wire);
     eventually("the file is gone", SOON, || (files() == 0).then_some(()));
@@ -246,7 +255,7 @@ fn backup_is_recorded_only_after_copy_succeeds() {
     fs::write(old.with_file_name("mine.raftq"), "mine").expect("writable");
     let created = raftq_ok(&cluster, &[&["--json"], &into[..], &["cp \"$RAFTQ_BACKUP\" copy.raftq"]].concat());
     assert_eq!(created.json()["deleted"].as_array().map(Vec::len), Some(2), "{created:?}");
-    assert_eq!(fs::read_dir(old.parent().expect("kept")).expect("there").count(), 2, "the new one, and mine");
+    assert_eq!(fs::read_dir(old.parent().expect("kept")).expect("the file exists").count(), 2, "the new one, and mine");
     verified(&cluster, &cluster.directory().join("copy.raftq"));
     let confirmed = progress();
     assert!(confirmed.is_some());
@@ -321,6 +330,7 @@ fn damaged_files_are_refused(cluster: &Cluster, file: &Path) {
     let whole = fs::read(file).expect("readable");
     let mut flipped = whole.clone();
     flipped[whole.len() / 2] ^= 4;
+
     for (name, bytes) in [("flipped", flipped), ("cut", whole[..whole.len() - 9].to_vec()), ("empty", Vec::new())] {
         let damaged: PathBuf = cluster.directory().join(name);
         fs::write(&damaged, &bytes).expect("writable");
@@ -329,11 +339,13 @@ fn damaged_files_are_refused(cluster: &Cluster, file: &Path) {
             assert_eq!(refused.code, 1, "{command} {name}");
             assert_says(&refused, &[name, "invalid snapshot"]);
         }
+
         // The API also rejects the file, because other clients may not verify it first.
         let call = Call::post("/v1/cluster/restore", &json!({})).raw(bytes);
         let call = call.replacing("content-type", "application/octet-stream");
         cluster.client().call(call).assert_error(400, "invalid");
     }
+
     for node in &cluster.nodes {
         assert_eq!(cluster.status(node)["role"], "pristine");
     }

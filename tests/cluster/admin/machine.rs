@@ -29,7 +29,7 @@ fn node_with_unwritable_log_leads_and_runs_commands() {
     let (full, piped) = cluster.nodes.split_first().expect("three nodes");
     symlink("/dev/full", full.log_path()).expect("linked");
     let open = |node: &Node| {
-        mkfifo(&node.log_path(), Mode::S_IRUSR | Mode::S_IWUSR).expect("made");
+        mkfifo(&node.log_path(), Mode::S_IRUSR | Mode::S_IWUSR).expect("created");
         File::options().read(true).write(true).open(node.log_path()).expect("opens")
     };
     let mut pipes: Vec<File> = piped.iter().map(open).collect();
@@ -125,6 +125,7 @@ fn connection_limit_evicts_idle_keep_alive_connection_but_not_stream() {
     const IDLE: usize = 150;
     /// Less than the 30 seconds after which a node closes an idle connection anyway.
     const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+
     let cluster = with_few_files();
     let node = cluster.leader();
     let get = |path: &str| {
@@ -135,6 +136,7 @@ fn connection_limit_evicts_idle_keep_alive_connection_but_not_stream() {
         stream.read_exact(&mut [0]).expect("the node responds");
         stream
     };
+
     let mut events = get("/v1/events");
     let idle: Vec<TcpStream> = (0..IDLE).map(|_| get("/healthz")).collect();
 

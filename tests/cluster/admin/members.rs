@@ -78,12 +78,14 @@ fn bootstrap_in_old_directory_discards_history_and_backup_time() {
     let point = json!({
         "at": 1_000, "submitted": 7, "succeeded": 7, "failed": 0, "waiting": 0, "oldest_ms": 0, "last_job": 7
     });
-    fs::create_dir_all(node.data_dir()).expect("made");
+    fs::create_dir_all(node.data_dir()).expect("created");
     let charts = json!({"since": 1_000, "year": [point], "day": [point]});
     fs::write(node.data_dir().join("history.json"), charts.to_string()).expect("written");
     fs::write(node.data_dir().join("last-backup"), "1000\n").expect("written");
+
     cluster.start_all();
     cluster.settle();
+
     let client = cluster.client_of(node);
     let history = client.get("/v1/stats/history?range=year").ok();
     assert!(!history["at"].as_array().expect("a list").contains(&json!(1_000)), "{history}");
@@ -120,6 +122,7 @@ fn remove_member_needed_for_majority_is_rejected() {
     let other = cluster.followers()[1].id;
     let leader = cluster.leader().id;
     cluster.node(down).kill();
+
     for id in [other, leader] {
         let (code, message) = run_without_timeout(&cluster, &["cluster", "remove", &id.to_string()]);
         let expect = format!("without node {id}, only node {} of the remaining two responds", leader + other - id);
@@ -127,6 +130,7 @@ fn remove_member_needed_for_majority_is_rejected() {
         assert!(message.contains(&expect), "{message}");
         session.submit(&session.task(1));
     }
+
     let (code, message) = Process::stderr(&cluster, &["cluster", "remove", &down.to_string()]);
     assert_eq!(code, Some(0), "{message}");
     session.submit(&session.task(1));
@@ -215,6 +219,7 @@ fn stop_all_nodes_lets_running_jobs_finish() {
     let session = Session::new(&cluster, "q");
     let id = session.submit(&json!({"sleep": 4, "rerun_on_loss": false}));
     session.wait_status(id, "running");
+
     thread::scope(|scope| {
         for node in &cluster.nodes {
             scope.spawn(|| assert!(node.terminate(SOON).success(), "{}", node.log()));
@@ -223,6 +228,7 @@ fn stop_all_nodes_lets_running_jobs_finish() {
     for node in &cluster.nodes {
         assert!(!node.log().contains("without the leader's permission"), "{}", node.log());
     }
+
     cluster.heal();
     let job = session.job(id);
     assert_eq!(job["status"], "success", "{job}");
@@ -309,16 +315,19 @@ fn add_moved_member_updates_its_address() {
     let mut cluster = Cluster::start();
     let moved = cluster.followers()[0].id;
     let other = cluster.followers()[1].id;
+
     cluster.node(moved).kill();
     cluster.relocate(moved);
     cluster.node(moved).start();
     let node = cluster.node(moved);
     eventually("it is told where it is", SOON, || (add(&cluster, node, &[]).0 == Some(0)).then_some(()));
+
     let members = cluster.status(cluster.leader())["members"].clone();
     let known = members.as_array().expect("a list").iter().find(|member| member["id"] == moved).expect("a member");
     assert_eq!(known["api"], json!(node.api));
     assert_eq!(known["peer"], json!(node.peer));
     cluster.wait_ready(node);
+
     // The leader can't commit anything without the moved node.
     cluster.node(other).kill();
     Session::new(&cluster, "q").submit(&json!({"body": "on"}));
@@ -377,11 +386,13 @@ fn interrupted_membership_change_completes_automatically() {
     let cluster = Cluster::start();
     let leader = cluster.leader().id;
     let removed = cluster.followers()[0].id;
+
     let removal = Process::start(&cluster, "remove", &["cluster", "remove", &removed.to_string()]);
     thread::sleep(Duration::from_millis(30));
     cluster.node(leader).kill();
     drop(removal);
     cluster.node(leader).start();
+
     eventually("one list of voters is in force", SOON, || {
         let running = cluster.nodes.iter().filter(|node| node.exited().is_none());
         let settled = running.into_iter().all(|node| {

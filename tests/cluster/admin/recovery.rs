@@ -94,12 +94,14 @@ fn recover_with_live_worker_runs_each_job_once() {
         format!("echo started >> {}; until test -e {}; do sleep 0.05; done; echo done", starts.display(), go.display());
     let jobs =
         [true, false].map(|rerun| session.submit(&json!({"queue": "remote", "shell": line, "rerun_on_loss": rerun})));
+
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "4"]);
     let start_count = || fs::read_to_string(&starts).unwrap_or_default().lines().count();
     eventually("both jobs run", SETTLE, || (start_count() == 2).then_some(()));
+
     let other = Session::new(&cluster, "scripted");
     other.submit_each(&vec![other.task(1); 2]);
-    let remaining_node = other.take();
+    let old_grant = other.take();
     let survivor = cluster.followers()[0];
     // The read waits until the survivor knows the leases.
     cluster.client_of(survivor).get("/v1/stats").ok();
@@ -111,8 +113,8 @@ fn recover_with_live_worker_runs_each_job_once() {
     session.wait_status(session.submit(&json!({"queue": "remote", "shell": "true"})), "success");
     jobs.iter().for_each(|id| assert_eq!(session.status(*id), "running"));
     let new = other.take();
-    assert!(new.job != remaining_node.job && new.lease > remaining_node.lease + 1_000_000_000, "{new:?}");
-    other.succeed(&remaining_node, json!(null));
+    assert!(new.job != old_grant.job && new.lease > old_grant.lease + 1_000_000_000, "{new:?}");
+    other.succeed(&old_grant, json!(null));
 
     fs::write(go, "").expect("written");
     for id in jobs {

@@ -99,10 +99,10 @@ fn sighup_reloads_config_unless_terminal_is_closed() {
     let terminal = Process::start_version(Path::new("script"), &cluster, "terminal", &["-qfc", &command, "/dev/null"]);
     let log = cluster.directory().join("terminal.log");
     let says = |what: &str| {
-        eventually(what, SETTLE, || fs::read_to_string(&log).expect("there").contains(what).then_some(()));
+        eventually(what, SETTLE, || fs::read_to_string(&log).expect("the file exists").contains(what).then_some(()));
     };
     says("node serves");
-    let pid: i32 = fs::read_to_string(&pid).expect("there").trim().parse().expect("a number");
+    let pid: i32 = fs::read_to_string(&pid).expect("the file exists").trim().parse().expect("a number");
     kill(Pid::from_raw(pid), Signal::SIGHUP).expect("it runs");
     says("configuration reloaded");
 

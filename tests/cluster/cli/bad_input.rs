@@ -33,16 +33,19 @@ fn bootstrap_with_missing_member_fails_and_reports_it() {
     let cluster = Cluster::builder().configure();
     let first = cluster.node(1);
     let missing = cluster.node(3);
+
     first.start();
     cluster.node(2).start();
     eventually("readiness names who is missing", SOON, || {
         let ready = cluster.client_of(first).once(&first.api, &Call::get("/readyz")).ok()?;
         (ready.status == 503 && ready.body["problem"].as_str()?.contains(&missing.peer)).then_some(())
     });
+
     let init = Cli::new(&["cluster", "init", "--server", &cluster.node(2).api]).run();
     assert_ne!(init.code, 0, "{}", init.combined());
     assert_says(&init.combined(), &["cannot reach", &missing.peer]);
     assert!(cluster.status(first)["cluster"].is_null(), "something was formed");
+
     missing.start();
     cluster.settle();
 }
@@ -167,9 +170,11 @@ fn unreadable_store_stops_its_node_and_nothing_is_deleted() {
             flipped = whole.iter().map(|byte| byte ^ 0x55).collect();
             fs::write(damaged, &flipped).expect("writable");
         });
+
         assert_says(&node.log(), &[store, "cluster replace"]);
         let damaged = vital_file(&node.data_dir(), store);
         assert_eq!(fs::read(&damaged).expect("still there"), flipped, "what could not be read was changed");
+
         fs::write(damaged, whole).expect("writable");
         cluster.heal();
     }
@@ -182,16 +187,18 @@ fn start_with_newer_store_format_fails_and_changes_nothing() {
     let id = session.submit(&session.task(1));
     let node = cluster.followers()[0];
     node.kill();
+
     for (store, change_format) in [("log", change_log_format as ChangeFormat), ("state/00000001", change_state_format)]
     {
         let path = node.data_dir().join(store);
-        let today = change_format(&path, &|format| format + 8);
+        let current_format = change_format(&path, &|format| format + 8);
         node.start();
         assert_eq!(node.wait_exit(SOON).code(), Some(2), "it started with a {store} store from the future");
         assert_says(&node.log(), &[store, "newer version", "Run that version"]);
-        let original = change_format(&path, &|_| today);
-        assert_eq!(original, today + 8, "what is not of this version was changed");
+        let original = change_format(&path, &|_| current_format);
+        assert_eq!(original, current_format + 8, "what is not of this version was changed");
     }
+
     cluster.heal();
     assert_eq!(session.status(id), "queued");
 }

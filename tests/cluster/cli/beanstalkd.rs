@@ -293,13 +293,16 @@ fn jobs_survive_restart_and_sigusr1_starts_drain() {
     let mut client = server.connect();
     assert_eq!(client.request("put 0 0 3600 1\r\nx"), "INSERTED 1");
     assert_eq!(client.request("reserve"), "RESERVED 1 1\r\nx");
+
     server.restart(Signal::SIGTERM);
     assert!(client.receive().is_none(), "the connection has ended");
     let mut client = server.connect();
     assert_eq!(client.request("reserve-with-timeout 20"), "RESERVED 1 1\r\nx");
+
     server.restart(Signal::SIGKILL);
     let mut client = server.connect();
     assert_eq!(client.request("reserve-with-timeout 20"), "RESERVED 1 1\r\nx");
+
     server.signal(Signal::SIGUSR1);
     eventually("new jobs are refused", SETTLE, || (client.request("put 0 0 9 1\r\nx") == "DRAINING").then_some(()));
     assert!(client.request("stats").contains("\ndraining: true\n"));

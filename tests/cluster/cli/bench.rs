@@ -122,6 +122,7 @@ fn bench_waits_for_a_leader() {
     let node = cluster.node(1);
     node.start_with(&[]);
     let client = cluster.client_of(node);
+
     let request_count = || {
         let metrics = client.once(&node.api, &Call::get("/metrics")).ok()?.text;
         metrics
@@ -129,6 +130,7 @@ fn bench_waits_for_a_leader() {
             .any(|line| line.starts_with("raftq_http_requests_total") && line.contains("/v1/cluster\""))
             .then_some(())
     };
+
     std::thread::scope(|scope| {
         let running =
             scope.spawn(|| bench(&cluster, &["submit", "--total", "5", "--in-flight", "1", "--warm-up", "0s"]));

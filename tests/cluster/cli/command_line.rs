@@ -176,6 +176,7 @@ fn kick_reports_skipped_jobs() {
     session.fail(&session.take(), "invalid_exit");
     session.verb(ids[1], "cancel", json!({}));
     session.verb(ids[2], "cancel", json!({}));
+
     let output = raftq(&cluster, &["kick", "-g", "night"]);
     assert_eq!(output.code, 0, "{}", output.stdout);
     assert!(output.stdout.starts_with("matched\t1\n"), "{}", output.stdout);
@@ -183,6 +184,7 @@ fn kick_reports_skipped_jobs() {
         &output,
         "skipped 2 jobs that finished as failed or canceled; to retry them too, add --state failed,canceled",
     );
+
     let kicked = raftq(&cluster, &["kick", "-g", "night", "--status", "error,canceled"]);
     assert_eq!(kicked.stdout.lines().next(), Some("matched\t2"));
     assert_eq!(kicked.stderr, "");

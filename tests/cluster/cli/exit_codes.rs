@@ -28,19 +28,22 @@ fn submit_with_wait_returns_exit_code_of_command() {
 fn empty_list_on_terminal_mentions_archived_jobs() {
     let cluster = Cluster::of_one();
     assert_eq!(bash(&cluster, "raftq submit --wait --name nightly -- true").code, 0);
+
     let hint = "older jobs match: add --archived to see them";
-    let tells = |flags: &str| {
+    let shows_hint = |flags: &str| {
         let result = bash(&cluster, &format!("script -qec 'raftq list {flags}' /dev/null"));
         assert_eq!(result.code, 0, "{flags}: {}", result.stdout);
         result.stdout.contains(hint)
     };
-    assert!(!tells("--name nightly"), "it is in the current list");
+    assert!(!shows_hint("--name nightly"), "it is in the current list");
+
     assert_eq!(bash(&cluster, "raftq archive --status success").code, 0);
     for (flags, expected) in
         [("", true), ("--name nightly", true), ("--error", false), ("-o id", true), ("--archived", false)]
     {
-        assert_eq!(tells(flags), expected, "{flags}");
+        assert_eq!(shows_hint(flags), expected, "{flags}");
     }
+
     let piped = bash(&cluster, "raftq list --name nightly");
     assert_eq!(piped.code, 0);
     assert_eq!(piped.stdout, "");

@@ -125,8 +125,8 @@ fn submit_records_working_directory() {
     let directory = tempfile::tempdir().expect("a directory");
     let release = directory.path().join("release-1");
     let current = directory.path().join("current");
-    fs::create_dir(&release).expect("made");
-    std::os::unix::fs::symlink(&release, &current).expect("made");
+    fs::create_dir(&release).expect("created");
+    std::os::unix::fs::symlink(&release, &current).expect("created");
     fs::write(release.join("jobs.json"), r#"{"queue": "hold", "argv": ["./work"]}"#).expect("written");
 
     let line = "cd current && raftq submit --file jobs.json && raftq submit -q hold --unique-command -- ./work";

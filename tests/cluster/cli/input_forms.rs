@@ -18,6 +18,7 @@ fn user_json_numbers_preserve_all_digits() {
     let meta = format!(r#"{{"build":{DIGITS}}}"#);
     let id = printed(&cluster, &["submit", "-q", "hold", "--kind", "x", "--args", "{}", "--meta", &meta]);
     printed(&cluster, &["edit", &id, "--set", &format!(r#"args={{"b":{DIGITS},"c":0.10}}"#)]);
+
     // A complete job repeats its arguments in the title.
     let complete = ["show", &id, "--json"];
     let list = ["list", &id, "--json", "-o", "meta,ops"];
@@ -26,6 +27,7 @@ fn user_json_numbers_preserve_all_digits() {
         assert_eq!(shown.matches(DIGITS).count(), count, "{arguments:?}: {shown}");
         assert!(shown.contains(r#""c":0.10"#), "{arguments:?}: {shown}");
     }
+
     let args = format!(r#"{{"b":{DIGITS}}}"#);
     let define = ["schedule", "add", "s", "--every", "1h", "-q", "hold", "--kind", "x", "--args", &args];
     printed(&cluster, &define);

@@ -37,7 +37,7 @@ fn restored() -> Cluster {
 }
 
 fn files(directory: &Path, beginning_or_end: &str) -> BTreeSet<PathBuf> {
-    let paths = fs::read_dir(directory).expect("there").map(|entry| entry.expect("readable").path());
+    let paths = fs::read_dir(directory).expect("the file exists").map(|entry| entry.expect("readable").path());
     let is_meant =
         |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().contains(beginning_or_end));
     paths.filter(is_meant).collect()
@@ -48,17 +48,19 @@ fn start_with_corrupt_state_fails_permanently_and_deletes_no_file() {
     let cluster = restored();
     let node = cluster.node(1);
     assert!(node.terminate(SOON).success());
+
     let state = node.data_dir().join("state/00000002");
     let manifest = files(&state, "MANIFEST").pop_last().expect("there is one");
     let tables = files(&state, ".sst");
     let whole: Vec<_> =
         tables.iter().chain([&manifest]).map(|path| (path, fs::read(path).expect("readable"))).collect();
-    let ends_for_good = |says: &[&str]| {
+
+    let assert_start_fails = |expected_parts: &[&str]| {
         node.start_with(&[]);
         assert_eq!(node.wait_exit(SOON).code(), Some(2), "{}", node.log());
         let log = node.log();
         let last = log.lines().last().expect("it says why");
-        for part in says.iter().chain(&["nothing was deleted", "`A file is corrupt`"]) {
+        for part in expected_parts.iter().chain(&["nothing was deleted", "`A file is corrupt`"]) {
             assert!(last.contains(part), "{part}: {last}");
         }
     };
@@ -66,7 +68,7 @@ fn start_with_corrupt_state_fails_permanently_and_deletes_no_file() {
     for bytes in MANIFEST_BYTES {
         let file = fs::File::options().write(true).open(&manifest).expect("writable");
         file.set_len(bytes).expect("shortened");
-        ends_for_good(&[manifest.to_str().expect("text"), "it is truncated"]);
+        assert_start_fails(&[manifest.to_str().expect("text"), "it is truncated"]);
         assert_eq!(files(&state, ".sst"), tables, "RocksDB has deleted what the MANIFEST no longer names");
     }
 
@@ -76,7 +78,7 @@ fn start_with_corrupt_state_fails_permanently_and_deletes_no_file() {
         bytes[10] ^= 0x55;
         fs::write(path, bytes).expect("written");
     }
-    ends_for_good(&[".sst"]);
+    assert_start_fails(&[".sst"]);
 }
 
 #[test]

@@ -107,12 +107,13 @@ fn promise_04_canceled_jobs_never_start() {
     let canceled: Vec<u64> = thread::scope(|scope| {
         scope.spawn(|| {
             let session = Session::new(&cluster, "q");
-            while let Some(held) = session.claim() {
-                if session.lease(held.item("start", json!({})))["ok"] == true {
-                    started.lock().expect("only this thread adds").insert(held.job);
+            while let Some(grant) = session.claim() {
+                if session.lease(grant.item("start", json!({})))["ok"] == true {
+                    started.lock().expect("only this thread adds").insert(grant.job);
                 }
             }
         });
+
         let canceler = scope.spawn(|| {
             let client = cluster.client();
             let cancel = |id: &&u64| {
@@ -120,6 +121,7 @@ fn promise_04_canceled_jobs_never_start() {
             };
             ids.iter().rev().filter(cancel).copied().collect()
         });
+
         cluster.kill_leader();
         canceler.join().expect("every cancel was answered")
     });
@@ -140,18 +142,21 @@ fn promise_05_drain_persists_across_failovers() {
     let cluster = Cluster::builder().runtime_threads(4).start();
     let client = cluster.client();
     client.put("/v1/drain", &json!({"drained": true})).ok();
-    let refused = || {
+
+    let assert_drained = || {
         for node in cluster.nodes.iter().filter(|node| node.is_running()) {
             cluster.client_of(node).post("/v1/jobs", &json!({"queue": "q", "body": "x"})).assert_error(503, "drained");
         }
     };
-    refused();
+    assert_drained();
+
     for _ in 0..2 {
         cluster.kill_leader();
-        refused();
+        assert_drained();
         cluster.heal();
-        refused();
+        assert_drained();
     }
+
     client.put("/v1/drain", &json!({"drained": false})).ok();
     client.post("/v1/jobs", &json!({"queue": "q", "ops": [{"kind": "task"}]})).ok();
 }
@@ -184,14 +189,17 @@ fn promise_07_retry_with_same_key_is_applied_once() {
     let session = Session::new(&cluster, "q");
     let submit = Call::post("/v1/jobs", &session.task(1)).header("idempotency-key", "mine/0");
     let refused = Call::post("/v1/jobs", &json!({"queue": "q", "ops": []})).header("idempotency-key", "mine/1");
+
     let first = session.client.call(submit.clone()).ok();
     let refusal = session.client.call(refused.clone()).body;
     for node in &cluster.nodes {
         assert_eq!(cluster.client_of(node).call(submit.clone()).ok(), first);
     }
+
     cluster.kill_leader();
     assert_eq!(session.client.call(submit).ok(), first);
     assert_eq!(session.client.call(refused).body, refusal);
+
     let other = Call::post("/v1/jobs", &session.task(2)).header("idempotency-key", "mine/0");
     session.client.call(other).assert_error(409, "conflict");
     assert_eq!(session.client.list("queue=q").len(), 1);
@@ -205,10 +213,12 @@ fn promise_08_finished_jobs_stay_readable() {
     let ids = session.submit_each(&vec![session.task(1); 4]);
     ids.iter().for_each(|id| session.succeed(&session.take(), json!({"of": id})));
     ids[..2].iter().for_each(|id| drop(session.verb(*id, "archive", json!({}))));
+
     let read = || ids.iter().map(|id| session.job(*id)).collect::<Vec<_>>();
     let before = read();
     cluster.kill_leader();
     assert_eq!(read(), before);
+
     cluster.kill_all();
     cluster.heal();
     assert_eq!(read(), before);
@@ -308,6 +318,7 @@ fn promise_12_jobs_of_crashed_leader_are_rerun() {
     for id in &ids {
         session.wait_status(*id, "running");
     }
+
     let dead = cluster.kill_leader();
     let client = cluster.client_without(dead);
     for id in ids {

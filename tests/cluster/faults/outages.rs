@@ -53,16 +53,18 @@ fn partition_between_leader_and_one_follower_causes_no_election() {
     let session = Session::new(&cluster, "q");
     let leader = cluster.leader();
     let term = cluster.status(leader)["term"].clone();
-    let deaf = cluster.followers()[0];
-    cluster.wires.cut(leader.id, deaf.id);
+
+    let isolated = cluster.followers()[0];
+    cluster.wires.cut(leader.id, isolated.id);
     let client = cluster.client_of(leader);
     stays("the leader leads on", Duration::from_secs(4), || {
         client.post("/v1/jobs", &session.task(1)).ok();
         cluster.leader().id == leader.id
     });
     assert_eq!(cluster.status(leader)["term"], term, "somebody was elected");
+
     cluster.wires.heal();
-    cluster.wait_ready(deaf);
+    cluster.wait_ready(isolated);
     cluster.wait_for_equal_hashes(SOON);
 }
 

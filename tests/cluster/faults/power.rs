@@ -67,11 +67,13 @@ fn restart_after_power_failure_during_first_start_succeeds() {
     cluster.enable_faults();
     let node = &cluster.nodes[0];
     let is_ready = || cluster.client().once(&node.api, &Call::get("/readyz")).is_ok_and(|answer| answer.status == 200);
+
     for (round, synced) in (0..).zip([1, 2, 4, 7, 11, 16]) {
         node.forget_unsynced();
         node.start();
         eventually("so much is synced", SOON, || (node.synced() >= synced || is_ready()).then_some(()));
         node.lose_power(surviving_writes(round));
+
         cluster.heal();
         let session = Session::new(&cluster, "q");
         assert_eq!(session.submit(&session.task(1)), 1, "after {synced} syncs");

@@ -158,12 +158,14 @@ fn activity_on_node_with_a_gap_is_filled_from_other_members() {
     let node = cluster.followers()[0];
     let client = cluster.client_of(node);
     await_counts(&client, "mail", &json!([["send", 3, 0]]));
+
     client.post("/v1/cluster/snapshot", &json!({})).ok();
     assert!(node.terminate(SETTLE).success());
     std::fs::remove_file(node.data_dir().join("activity.bin")).expect("the node has saved its record");
     node.start();
     cluster.settle();
     await_counts(&client, "mail", &json!([]));
+
     eventually("another member responds", SETTLE, || {
         let activity = client.get("/v1/stats/activity?queue=mail").ok();
         (activity["names"][0]["summary"]["succeeded"] == 3).then_some(())

@@ -181,21 +181,24 @@ fn command_that_kills_leader_is_buried_and_others_finish() {
 fn command_that_kills_its_remote_worker_each_time_is_buried() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "remote");
-    let deadly =
+    let crashing =
         session.submit(&json!({"queue": "remote", "shell": format!("{KILL_THE_WORKER}; sleep 300"), "lost_limit": 3}));
-    let innocent = session.submit(&json!({"queue": "remote", "shell": "true", "priority": 1}));
+    let bystander = session.submit(&json!({"queue": "remote", "shell": "true", "priority": 1}));
+
     for lost in 1..=4 {
         let arguments = ["worker", "--queue", "remote", "--slots", "1", "--lease", "1s"];
         let _worker = Process::start(&cluster, &format!("worker{lost}"), &arguments);
         eventually("the loss is noticed", Duration::from_secs(20), || {
-            (session.job(deadly)["lost"] == lost).then_some(())
+            (session.job(crashing)["lost"] == lost).then_some(())
         });
     }
-    let job = session.wait_status(deadly, "buried");
+
+    let job = session.wait_status(crashing, "buried");
     assert_eq!(job["attempts"], 4);
     assert!(job.to_string().contains("lost_contact"), "{job}");
+
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
-    session.wait_status(innocent, "success");
+    session.wait_status(bystander, "success");
 }
 
 #[test]
@@ -224,6 +227,7 @@ fn job_without_rerun_starts_once_despite_leader_crash() {
         eventually("the command runs", Duration::from_secs(10), || {
             (!fs::read_to_string(&starts).expect("readable").is_empty()).then_some(())
         });
+
         cluster.kill_leader();
         let job = session.wait_status(id, ends);
         assert!(job.to_string().contains("lost_contact"), "{job}");

@@ -94,11 +94,13 @@ fn timed_pause_expires_automatically() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     session.submit(&session.task(1));
+
     assert_eq!(Process::output(&cluster, &["pause", &session.queue, "--for", "1h"]).0, Some(0));
     assert!(session.claim().is_none());
     let listed = session.get("/v1/queues").ok();
     let queue = listed["queues"].as_array().expect("a list").iter().find(|queue| queue["name"] == *session.queue);
     assert!(queue.is_some_and(|queue| queue["paused"] == true && queue["until"].is_u64()), "{listed}");
+
     // A second pause would not shorten the first, so the queue is resumed in between.
     session.put(&format!("/v1/queues/{}", session.queue), &json!({"paused": false})).ok();
     let before_pause = Instant::now();

@@ -24,14 +24,18 @@ fn claim_across_failover_respects_limit_groups() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
     session.submit_each(&vec![session.task_with(1, json!({"limits": ["a:3", "b:2"]})); 5]);
+
     let mut grants = vec![session.take(), session.take()];
     assert!(session.claim().is_none(), "b admits two");
+
     session.succeed(&grants.remove(0), json!(null));
     grants.push(session.take());
     assert!(session.claim().is_none());
+
     session.put("/v1/limits/b", &json!({"max": 4})).ok();
     grants.push(session.take());
     assert!(session.claim().is_none(), "a admits three");
+
     cluster.kill_leader();
     assert!(session.claim().is_none(), "a new leader forgot what runs");
     session.succeed(&grants.remove(0), json!(null));

@@ -11,16 +11,20 @@ fn resubmit_list_runs_only_unsuccessful_jobs() {
     let cluster = Cluster::of_one();
     let file = |name: &str| cluster.directory().join(name);
     fs::write(file("list"), "echo one >> ran\ntest -e mended && echo two >> ran\n").expect("a file");
-    let give = || Process::output(&cluster, &["submit", "--once", "--commands", "list", "--wait"]).0;
+    let submit = || Process::output(&cluster, &["submit", "--once", "--commands", "list", "--wait"]).0;
     let ran = || fs::read_to_string(file("ran")).expect("text");
-    assert_ne!(give(), Some(0), "the second command fails");
+
+    assert_ne!(submit(), Some(0), "the second command fails");
     assert_eq!(ran(), "one\n");
+
     fs::write(file("mended"), "").expect("a file");
-    assert_eq!(give(), Some(0));
+    assert_eq!(submit(), Some(0));
     assert_eq!(ran(), "one\ntwo\n");
+
     assert_eq!(Process::output(&cluster, &["archive", "--status", "success"]).0, Some(0));
-    assert_eq!(give(), Some(0));
+    assert_eq!(submit(), Some(0));
     assert_eq!(ran(), "one\ntwo\n", "nothing ran again");
+
     let alone = ["submit", "--once", "--shell", "echo one >> ran"];
     assert_eq!(Process::output(&cluster, &alone).1, "1\n", "the same command alone is the same job");
 }

@@ -191,6 +191,7 @@ fn command_receives_results_of_previous_ops() {
         {"shell": format!("echo '{child}' > $RAFTQ_JOBS_FILE")},
         {"shell": "cp $RAFTQ_RESULTS_FILE $RAFTQ_RESULT_FILE"},
     ]);
+
     for queue in ["default", "remote"] {
         let id = session.submit(&json!({"queue": queue, "ops": ops}));
         let mut results = results(&session.wait_status(id, "success"));

@@ -55,13 +55,16 @@ fn drain_and_pause_wait_for_jobs_until_timeout() {
     let drain = |timeout| Process::output(&cluster, &["drain", "on", "--wait", "--timeout", timeout]).0;
     let running = session.submit(&json!({"queue": "default", "shell": "sleep 300"}));
     session.wait_status(running, "running");
+
     let pause = |timeout| Process::output(&cluster, &["pause", "default", "--wait", "--timeout", timeout]).0;
     assert_eq!(pause("1s"), Some(6), "a pause waits for what runs");
     let held = session.submit(&session.task(1));
     assert_eq!(drain("1s"), Some(6), "a job waits, and that is told in time");
+
     session.verb(running, "cancel", json!({"kill": true}));
     session.wait_status(running, "canceled");
     assert_eq!(pause("20s"), Some(0));
+
     session.verb(held, "bury", json!({}));
     assert_eq!(drain("20s"), Some(0), "a buried one is waited for by nobody");
     session.client.post("/v1/jobs", &session.task(1)).assert_error(503, "drained");

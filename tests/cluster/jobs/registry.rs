@@ -23,11 +23,13 @@ fn forget_worker_removes_it_from_registry() {
     for id in ["gone", "stays"] {
         session.put(&format!("/v1/workers/{id}"), &entry).ok();
     }
+
     let forget = || Process::output(&cluster, &["workers", "--forget", "gone", "--json"]);
     let (code, printed) = forget();
     let printed: Value = serde_json::from_str(&printed).expect("JSON");
     assert_eq!(code, Some(0));
     assert_eq!(printed, json!({"id": "gone", "removed": true}));
+
     let names = known(&session);
     assert!(!names.contains(&"gone".to_owned()), "{names:?}");
     assert!(names.contains(&"stays".to_owned()), "{names:?}");

@@ -33,12 +33,15 @@ fn resubmit_list_applies_new_limits() {
             .code,
         0
     );
+
     assert_ne!(bash(&cluster, &format!("raftq {list} --time-limit 100ms")).code, 0);
     assert_eq!(bash(&cluster, &format!("raftq {list} --time-limit 20s")).code, 0);
     assert_eq!(bash(&cluster, "cat done; raftq list -o id,status").stdout, "2\n1\tsuccess\n");
+
     // Resubmitting also updates a job that no worker can run.
     bash(&cluster, "echo 'echo big' > list; raftq submit --once --commands list --ram 900T -q nowhere");
     assert_eq!(bash(&cluster, &format!("raftq {list} --ram 1M -r 2")).code, 0);
+
     // A running job retains its settings.
     bash(&cluster, "raftq submit --once --shell 'sleep 600'; raftq list --wait --running");
     let printed = bash(&cluster, "raftq submit --once -r 3 --time-limit 5s --shell 'sleep 600' 2>&1").stdout;
@@ -430,17 +433,20 @@ fn resubmit_at_job_limit_changes_nothing_and_excludes_replaced_jobs() {
             "printf '%s\\n' '{first}' '{behind}' | raftq submit --once {flags} --file - >&2; raftq list -o id,status,retries"
         )
     };
+
     let before = "1\tqueued\t0\n2\tblocked\t0\n";
     assert_eq!(bash(&cluster, &format!("raftq policy --live-jobs-max 2 >&2; {}", list("false", 0, ""))).stdout, before);
     assert_eq!(bash(&cluster, &list("true", 1, "--atomic")).stdout, before);
     assert_eq!(bash(&cluster, &list("true", 0, "")).stdout, before);
+
     let printed = bash(&cluster, &format!("({}) 2>&1", list("true", 0, "--batch 1"))).stdout;
     assert!(
         printed.contains("line 2: depends: a line that this job depends on was rejected") && printed.ends_with(before),
         "{printed}"
     );
-    let mended = bash(&cluster, &format!("raftq policy --live-jobs-max 3 >&2; {}", list("true", 1, "")));
-    assert_eq!(mended.stdout, "1\tqueued\t0\n2\tcanceled\t0\n3\tqueued\t0\n4\tblocked\t1\n");
+
+    let corrected = bash(&cluster, &format!("raftq policy --live-jobs-max 3 >&2; {}", list("true", 1, "")));
+    assert_eq!(corrected.stdout, "1\tqueued\t0\n2\tcanceled\t0\n3\tqueued\t0\n4\tblocked\t1\n");
 }
 
 #[test]

@@ -128,12 +128,14 @@ fn claim_scheduled_job_reports_its_slot_even_after_an_edit() {
         let status = cluster.status(cluster.leader());
         (status["feature_level"] == status["feature_level_known"]).then_some(())
     });
+
     let definition = json!({"every_ms": 1_000, "overlap": "allow", "spec": {"queue": "reports", "sleep": 0}});
     session.put("/v1/schedules/report", &definition).ok();
     eventually("the schedule has submitted a job", SOON, || (session.get("/v1/jobs/1").status == 200).then_some(()));
     session.post("/v1/schedules/report/pause", &json!({})).ok();
     let schedule = session.get("/v1/schedules/report").ok();
     let id = schedule["last"]["job"].as_u64().unwrap_or_else(|| panic!("no last job in {schedule}"));
+
     session.call(Call::new(Method::PATCH, &format!("/v1/jobs/{id}")).json(&json!({"name": "edited"}))).ok();
     let claimed = session.post("/v1/claim", &json!({"worker": {"id": "tester"}, "ids": [id]})).ok();
     assert_eq!(claimed["jobs"][0]["job"]["scheduled_at"], schedule["last"]["slot_at"]);

@@ -284,12 +284,14 @@ fn bulk_edit_repeated_after_failover_changes_each_job_once() {
     let user = User { session: &session, token: None };
     let running = user.create(json!({"queue": "before"}), &json!({}), "start");
     let ids = session.submit_each(&vec![json!({"queue": "before", "kind": "task", "args": {"keep": 1}}); 300]);
+
     let body = r#"{"do": "edit", "set": {"queue": "after", "args": {"n": 123456789012345678901234567890}},
                    "select": {"queue": "before"}, "limit": 201}"#;
     let call = Call::post("/v1/jobs/bulk", &json!({})).raw(body.into());
     let call = session.client.keyed(call);
     let first = session.call(call.clone()).ok();
     assert_eq!(json!([first["changed"], first["refused"], first["refusals"][0]["id"]]), json!([200, 1, running]));
+
     cluster.kill_leader();
     assert_eq!(session.call(call).ok(), first);
     let edited = session.get("/v1/jobs?queue=after&limit=1000&fields=id,version,title").ok()["jobs"].clone();

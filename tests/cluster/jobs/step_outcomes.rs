@@ -46,15 +46,18 @@ fn read_changes(session: &Session) {
     let signal = json!({"unique": session.task(1)["queue"], "name": "a", "value": 7});
     let recipient = json!({"id": id, "created": false, "changed": true, "state": "waiting", "stream_after": 0});
     assert_eq!(session.post("/v1/signals", &signal).ok(), recipient);
+
     let grant = claim_with_outcomes(session);
     let granted = &grant.raw["job"]["steps"];
     assert_eq!(granted["steps"], json!([]));
     let changes = session.get(&replay_path(&grant, &format!("since={}", text(&page["version"])))).ok();
     assert_eq!(column(&changes["steps"], "result"), json!([7]));
     assert_eq!(changes["reset"], Value::Null);
+
     let whole = session.get(&replay_path(&grant, &format!("after={}", text(&granted["next"])))).ok();
     assert_eq!(column(&whole["steps"], "name"), json!(["big", "a"]));
     assert_eq!(whole["version"], changes["version"]);
+
     let foreign = session.get(&replay_path(&grant, "since=0-0-1")).ok();
     assert_eq!(column(&foreign["steps"], "name"), json!(["big", "a"]));
     assert_eq!(foreign["reset"], true);

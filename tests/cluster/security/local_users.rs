@@ -152,7 +152,7 @@ fn token_admits_other_user_only_while_required_and_never_to_peer_port() {
     }
     let mut cluster = cluster_admitting("owner");
     let ops = create_admin_token(&cluster, cluster.node(1));
-    let token = fs::read_to_string(&ops).expect("there");
+    let token = fs::read_to_string(&ops).expect("the file exists");
     let request = format!("GET /v1/jobs HTTP/1.0\r\nauthorization: Bearer {}\r\n\r\n", token.trim());
     let api = cluster.node(1).api.clone();
     assert_eq!(status_code(&exchange(connect_as("nobody", &api), &request)), "403");
@@ -214,10 +214,12 @@ fn existing_cluster_stays_open_and_warns_without_affecting_health() {
     let cluster = Cluster::of_one();
     let node = cluster.node(1);
     assert!(node.log().contains(OPEN_NOTE), "{}", node.log());
+
     // The data directory is now the same as one that an earlier release created without a configuration file.
     node.terminate(SETTLE);
     let (_node, greeting) = start_without_file(&cluster, "upgraded");
     assert!(greeting.contains(OPEN_NOTE), "{greeting}");
+
     let client = cluster.client_of(node);
     let health = client.get("/v1/health").ok();
     assert_eq!(health["level"], "ok");
@@ -236,6 +238,7 @@ fn existing_cluster_stays_open_and_warns_without_affecting_health() {
         printed.contains("tokens are not required")
     };
     assert!(revoke("ann"));
+
     assert_eq!(with_token(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));
     assert!(!revoke("bob"));
     let (_, status) = with_token(&cluster, &ops, &["status"]);

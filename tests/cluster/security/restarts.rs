@@ -121,6 +121,7 @@ fn read_from_lagging_follower_is_authorized_against_the_current_state() {
     cluster.nodes.iter().filter(|node| node.id != follower.id).for_each(|node| cluster.wires.cut(node.id, follower.id));
     administer(&cluster, leader, &["auth", "require", "--same-user"]);
     administer(&cluster, leader, &["token", "revoke", &revoked.id]);
+
     let reads = ["/v1/jobs", "/v1/jobs/1", "/v1/cluster/backup"].into_iter().flat_map(|path| {
         let read = || Call::get(path).within(Duration::from_secs(30));
         [(read(), 401), (revoked.sign(read()), 401)]

@@ -65,7 +65,7 @@ fn commands_of_a_worker_get_no_token() {
         fixture.run(&["token", "create", "builder", "--role", "work", "--expires", "10d"]),
     );
 
-    let token = fs::read_to_string(&worker_token).expect("there");
+    let token = fs::read_to_string(&worker_token).expect("the file exists");
     let environment = [
         ("RAFTQ_CA", fixture.ca.to_str().expect("text")),
         ("RAFTQ_TOKEN_FILE", worker_token.to_str().expect("text")),

@@ -54,7 +54,7 @@ fn login_stores_token_and_errors_report_its_source() {
     assert_eq!(raftq(&["submit", "--", "true"], Stdio::null()).0, Some(0));
 
     // `RAFTQ_TOKEN` overrides the stored token, and `RAFTQ_TOKEN_FILE` overrides both.
-    let administrator = fs::read_to_string(&ops).expect("there");
+    let administrator = fs::read_to_string(&ops).expect("the file exists");
     for (user, variables) in [
         ("ci", &[][..]),
         ("ops", &[("RAFTQ_TOKEN", administrator.trim())][..]),
@@ -70,7 +70,7 @@ fn login_stores_token_and_errors_report_its_source() {
     assert_ne!(code, Some(0), "{printed}");
     assert!(printed.contains("ci is a user; pass a token's ID"), "{printed}");
 
-    let id = fs::read_to_string(&ci).expect("there")[6..14].to_owned();
+    let id = fs::read_to_string(&ci).expect("the file exists")[6..14].to_owned();
     assert_eq!(with_token(&cluster, &ops, &["token", "revoke", &id]).0, Some(0));
     let (code, printed) = raftq(&["submit", "--", "true"], Stdio::null());
     assert_eq!(code, Some(4), "{printed}");
@@ -82,7 +82,7 @@ fn login_stores_token_and_errors_report_its_source() {
 fn worker_continues_with_renewed_token() {
     let (cluster, ops) = start_cluster_with_tokens();
     let file = save_token(&cluster, "w", with_token(&cluster, &ops, &["token", "create", "w", "--role", "work"]));
-    let old = fs::read_to_string(&file).expect("there")[6..14].to_owned();
+    let old = fs::read_to_string(&file).expect("the file exists")[6..14].to_owned();
     let worker = ["worker", "-q", "remote", "--slots", "1"];
     let worker = Process::start_with(&cluster, "worker", &[("RAFTQ_TOKEN_FILE", text(&file))], &worker);
     let submit = ["submit", "-q", "remote", "--wait", "--timeout", "60s", "--", "true"];
@@ -120,7 +120,7 @@ fn worker_without_claim_permission_finishes_running_jobs() {
             eventually("the worker runs the job", SETTLE, || has_status(id, "running"));
         }
 
-        let id = &fs::read_to_string(&file).expect("there")[6..14];
+        let id = &fs::read_to_string(&file).expect("the file exists")[6..14];
         assert_eq!(with_token(&cluster, &ops, &[&["token"][..], change, &[id]].concat()).0, Some(0));
         for (id, end) in &jobs {
             fs::write(end, "").expect("written");
@@ -140,22 +140,25 @@ fn revoke_with_flags_releases_or_cancels_jobs() {
     };
     let ci = create("ci", "submit");
     let worker_token = create("builder", "work");
-    let id = |file: &Path| fs::read_to_string(file).expect("there")[6..14].to_owned();
+    let id = |file: &Path| fs::read_to_string(file).expect("the file exists")[6..14].to_owned();
+
     let environment = [("RAFTQ_TOKEN_FILE", text(&worker_token))];
     let worker = ["worker", "-q", "remote", "--slots", "1", "--lease", "10m"];
     let _worker = Process::start_with(&cluster, "worker", &environment, &worker);
+
     let mark = unique_marker();
     // The command writes continuously, so its worker contacts the cluster soon.
     let command = format!("while echo {mark}; do sleep 1; done");
-    let (_, held) = with_token(&cluster, &ci, &["submit", "-q", "remote", "--shell", &command]);
-    let held = held.trim();
-    eventually("the worker runs it", SETTLE, || (job(&cluster, &ops, held)["status"] == "running").then_some(()));
+    let (_, job_id) = with_token(&cluster, &ci, &["submit", "-q", "remote", "--shell", &command]);
+    let job_id = job_id.trim();
+    eventually("the worker runs it", SETTLE, || (job(&cluster, &ops, job_id)["status"] == "running").then_some(()));
 
     assert_eq!(with_token(&cluster, &ops, &["token", "revoke", "--release", &id(&worker_token)]).0, Some(0));
-    assert_eq!(job(&cluster, &ops, held)["status"], "queued", "long before its lease would have ended");
+    assert_eq!(job(&cluster, &ops, job_id)["status"], "queued", "long before its lease would have ended");
     eventually("the worker kills the command", SETTLE, || processes_with(&mark).is_empty().then_some(()));
+
     assert_eq!(with_token(&cluster, &ops, &["token", "revoke", "--cancel-jobs", &id(&ci)]).0, Some(0));
-    assert_eq!(job(&cluster, &ops, held)["status"], "canceled");
+    assert_eq!(job(&cluster, &ops, job_id)["status"], "canceled");
 }
 
 /// In an emergency, an operator revokes the token first and cleans up later.
@@ -170,7 +173,7 @@ fn revoke_user_after_token_releases_leases() {
     let status = || job(&cluster, &ops, held.trim())["status"].clone();
     eventually("the worker runs it", SETTLE, || (status() == "running").then_some(()));
     worker.pause();
-    let id = &fs::read_to_string(&worker_token).expect("there")[6..14];
+    let id = &fs::read_to_string(&worker_token).expect("the file exists")[6..14];
     assert_eq!(with_token(&cluster, &ops, &["token", "revoke", id]).0, Some(0));
     assert_eq!(status(), "running");
     assert_eq!(with_token(&cluster, &ops, &["token", "revoke", "--user", "builder"]).0, Some(0));
@@ -235,7 +238,7 @@ fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
 fn token_edit_changes_roles_and_revoke_user_stops_all_work() {
     let (cluster, ops) = start_cluster_with_tokens();
     let op = save_token(&cluster, "op", with_token(&cluster, &ops, &["token", "create", "op", "--role", "read"]));
-    let id = fs::read_to_string(&op).expect("there")[6..14].to_owned();
+    let id = fs::read_to_string(&op).expect("the file exists")[6..14].to_owned();
     let schedule = ["schedule", "add", "hourly", "--every", "1h", "--cwd", "/", "--", "true"];
     assert_ne!(with_token(&cluster, &op, &schedule).0, Some(0), "he may only look");
     assert_eq!(with_token(&cluster, &ops, &["token", "edit", &id, "--role", "operate"]).0, Some(0));
@@ -256,7 +259,7 @@ fn token_edit_changes_roles_and_revoke_user_stops_all_work() {
         save_token(&cluster, "gone", with_token(&cluster, &ops, &["token", "create", "gone", "--role", "operate"]));
     let nightly = ["schedule", "add", "nightly", "--every", "1h", "--cwd", "/", "--", "true"];
     assert_eq!(with_token(&cluster, &gone, &nightly).0, Some(0));
-    let id = &fs::read_to_string(&gone).expect("there")[6..14];
+    let id = &fs::read_to_string(&gone).expect("the file exists")[6..14];
     let (code, printed) = Process::stderr(&cluster, &["--token-file", text(&ops), "token", "revoke", id]);
     assert_eq!(code, Some(0), "{printed}");
     assert!(printed.contains("schedules of gone stay active: nightly"), "{printed}");

@@ -70,7 +70,7 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
         for follower in &followers {
             let output = Command::new(program)
                 .args(["-c", script])
-                .env("TOKEN", fs::read_to_string(&ci).expect("there").trim())
+                .env("TOKEN", fs::read_to_string(&ci).expect("the file exists").trim())
                 .env("JOB", &job)
                 .env("URL", format!("http://{follower}/v1/jobs"))
                 .output()
@@ -85,9 +85,9 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
     let response = cluster.client().get(&format!("/v1/jobs?name={query}"));
     response.assert_error(401, "unauthorized");
 
-    let secret = fs::read_to_string(&ci).expect("there")[15..40].to_owned();
+    let secret = fs::read_to_string(&ci).expect("the file exists")[15..40].to_owned();
     let canaries = [&env, &query, &secret];
-    let token = format!("Bearer {}", fs::read_to_string(&ops).expect("there").trim());
+    let token = format!("Bearer {}", fs::read_to_string(&ops).expect("the file exists").trim());
     for path in ["/metrics", "/v1/jobs", "/v1/failures", "/v1/stats", "/v1/auth", "/v1/tokens", "/v1/workers"] {
         let shown = cluster.client().call(Call::get(path).header("authorization", &token));
         assert_eq!(shown.status, 200, "{path}");
@@ -105,7 +105,7 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
     let path = backup.to_str().expect("text");
     assert_eq!(with_token(&cluster, &ops, &["cluster", "backup", "--out", path]).0, Some(0));
     is_stored_nowhere(&cluster, &secret, &backup);
-    assert!(has(&fs::read(&backup).expect("there"), &env), "jobs are not encrypted");
+    assert!(has(&fs::read(&backup).expect("the file exists"), &env), "jobs are not encrypted");
 
     let arguments = ["--token-file", ci.to_str().expect("text"), "cluster", "backup", "--out", "refused"];
     let (code, stderr) = Process::stderr(&cluster, &arguments);
@@ -151,7 +151,7 @@ fn partitioned_node_uses_last_known_tokens() {
     let created = with_token(&cluster, &ops, &["token", "create", "reader", "--role", "read"]);
     let reader = save_token(&cluster, "reader", created);
     assert_eq!(with_token(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));
-    let [ops, reader] = [ops, reader].map(|file| fs::read_to_string(file).expect("there").trim().to_owned());
+    let [ops, reader] = [ops, reader].map(|file| fs::read_to_string(file).expect("the file exists").trim().to_owned());
 
     let read = || {
         let call = Call::get("/v1/stats").header("raftq-consistency", "local");
@@ -183,7 +183,7 @@ fn is_stored_nowhere(cluster: &Cluster, secret: &str, backup: &Path) {
     let mut files = vec![backup.to_owned()];
     let mut directories: Vec<_> = cluster.nodes.iter().map(Node::data_dir).collect();
     while let Some(directory) = directories.pop() {
-        for entry in fs::read_dir(directory).expect("there") {
+        for entry in fs::read_dir(directory).expect("the file exists") {
             let path = entry.expect("there").path();
             if path.is_dir() {
                 directories.push(path);

@@ -190,6 +190,7 @@ fn resume_workflow(release: &Release, session: &Session) {
         json!([{"name": "address", "type": "signal"}, {"name": "again", "type": "signal", "signal": "address"}]);
     report(session, &claim(session, "flow"), json!({"do": "suspend", "steps": waits}));
     let grant = claim(session, "flow");
+
     let expected = json!({
         "steps": [
             {"name": "list", "status": "success", "result": ["a", "b"]},
@@ -202,6 +203,7 @@ fn resume_workflow(release: &Release, session: &Session) {
         ],
         "children": [{"result": "first"}, {"result": "second"}],
     });
+
     let mut differences = Vec::new();
     compare_responses("replay", &expected, &grant["job"]["steps"], &mut differences);
     assert!(differences.is_empty(), "{}: {differences:#?}", release.name);

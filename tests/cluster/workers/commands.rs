@@ -51,12 +51,14 @@ fn redirect_output_writes_to_specified_files() {
             "shell": "echo attempt $RAFTQ_ATTEMPT; echo oops >&2; test $RAFTQ_ATTEMPT = 2",
             "stdout_file": "out-%j.txt", "stderr_file": directory.join("100%%.err"),
         });
+
         let id = session.submit(&spec);
         let job = session.wait_status(id, "success");
         assert_eq!(job["ops"][0]["history"][0]["stdout"], Value::Null, "{queue}: {job}");
         let read = |name: &str| std::fs::read_to_string(directory.join(name)).expect(name);
         assert_eq!(read(&format!("out-{id}.txt")), "attempt 1\nattempt 2\n");
         assert_eq!(read("100%.err"), "oops\noops\n");
+
         let nowhere = session.submit(&json!({"queue": queue, "shell": "true", "stdout_file": "/dev/null/directory/x"}));
         let error = session.wait_status(nowhere, "buried")["ops"][0]["history"][0]["error"].to_string();
         assert!(error.contains("stdout_file /dev/null/directory/x: Not a directory"), "{queue}: {error}");

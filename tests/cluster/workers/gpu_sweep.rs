@@ -21,6 +21,7 @@ fn gpu_sweep_with_failover_never_oversubscribes_a_device() {
     eventually("the cluster has the newest feature level", SETTLE, || {
         (cluster.status(cluster.leader())["feature_level"] == FeatureLevel::NEWEST.0).then_some(())
     });
+
     let journal = cluster.directory().join("journal");
     let gate = cluster.directory().join("gate");
     fs::write(&gate, "").expect("the gate can be created");
@@ -31,6 +32,7 @@ fn gpu_sweep_with_failover_never_oversubscribes_a_device() {
         let (code, errors) = Process::stderr(&cluster, &submit);
         assert_eq!(code, Some(0), "{errors}");
     }
+
     // The workers have more slots than half devices, so only the GPUs limit concurrency.
     let _workers = [("left", "0,1"), ("right", "2,3")].map(|(name, gpus)| {
         Process::start(&cluster, name, &["worker", "--name", name, "--queue", "sweep", "--slots", "6", "--gpus", gpus])

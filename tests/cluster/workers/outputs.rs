@@ -23,9 +23,11 @@ fn follow_fast_command_prints_and_stores_every_line() {
     let (code, followed) = Process::output(&cluster, &["submit", "--follow", "--shell", "seq 200000"]);
     assert_eq!(code, Some(0));
     assert_same_text(&followed, &expected, "submit --follow");
+
     for node in &cluster.nodes {
         assert_same_text(&Process::output(&cluster, &["logs", "1", "--server", &node.api]).1, &expected, "logs");
     }
+
     for (flags, text) in [
         (&["--tail", "2"][..], "199999\n200000\n"),
         (&["--head", "2"], "1\n2\n"),
@@ -34,6 +36,7 @@ fn follow_fast_command_prints_and_stores_every_line() {
     ] {
         assert_eq!(Process::output(&cluster, &[&["logs", "1"], flags].concat()).1, text, "{flags:?}");
     }
+
     wait_for_output_copy(&cluster);
     cluster.kill_leader();
     assert_same_text(&Process::output(&cluster, &["logs", "1"]).1, &expected, "logs without the node that ran it");
@@ -141,6 +144,7 @@ fn worker_output_during_failover_is_complete() {
     let line = "for part in $(seq 0 19); do seq $((part * 5000 + 1)) $((part * 5000 + 5000)); sleep 0.2; done";
     let id = session.submit(&json!({ "queue": "remote", "shell": line })).to_string();
     let expected = seq_output(100_000);
+
     let followed = std::thread::scope(|scope| {
         let following = scope.spawn(|| Process::output(&cluster, &["watch", &id]));
         eventually("it has begun", SOON, || (session.job(1)["status"] == "running").then_some(()));
@@ -148,6 +152,7 @@ fn worker_output_during_failover_is_complete() {
         cluster.node(old).start();
         following.join().expect("no panic")
     });
+
     assert_eq!(followed.0, Some(0));
     assert_same_text(&followed.1, &expected, "watch");
     assert_same_text(&Process::output(&cluster, &["logs", &id]).1, &expected, "logs");
@@ -285,8 +290,8 @@ fn remove_member_waits_for_output_copies_and_resumes_on_retry() {
     for job in [1, 2] {
         Session::new(&cluster, "q").submit(&json!({ "body": "x" }));
         let directory = removed.data_dir().join(format!("output/0/{job}"));
-        fs::create_dir_all(&directory).expect("made");
-        File::create(directory.join("1.stdout.0")).and_then(|file| file.set_len(60_000_000)).expect("made");
+        fs::create_dir_all(&directory).expect("created");
+        File::create(directory.join("1.stdout.0")).and_then(|file| file.set_len(60_000_000)).expect("created");
     }
 
     let remove = ["cluster", "remove", &removed.id.to_string()];
@@ -391,7 +396,7 @@ fn worker_that_loses_output_is_counted() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "far");
     let scratch = cluster.directory().join("scratch-of-worker");
-    fs::create_dir(&scratch).expect("made");
+    fs::create_dir(&scratch).expect("created");
     let _worker =
         Process::start(&cluster, "worker", &["worker", "-q", "far", "--scratch-dir", scratch.to_str().expect("text")]);
     let line = r#"for own in */; do touch "$own/output"; done; seq 100000"#;

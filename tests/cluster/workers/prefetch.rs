@@ -34,6 +34,7 @@ fn worker_releases_prefetched_job_that_waits_behind_long_job() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let _worker = start_worker(&cluster);
+
     let released = eventually("a job is prefetched and released", SETTLE, || {
         let long = json!({"queue": "remote", "sleep": 300});
         let ids = session.submit_each(&[vec![short_job(); 60], vec![long, short_job()]].concat());
@@ -45,6 +46,7 @@ fn worker_releases_prefetched_job_that_waits_behind_long_job() {
         session.wait_status(next, "success");
         (!job["ops"][0]["started_at"].is_null()).then_some(job)
     });
+
     assert_eq!(released["attempts"], 0, "{released}");
     assert_eq!(released["lost"], 0, "{released}");
 }

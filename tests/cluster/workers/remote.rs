@@ -45,11 +45,13 @@ fn worker_reports_pid_of_each_command() {
     let file = cluster.directory().join("pid");
     let long =
         command(&session, &format!("echo $$ > {0}; while test -f {0}; do sleep 0.05; done", file.display()), json!({}));
+
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
     let running = eventually("the job says which process it is", Duration::from_secs(20), || {
         let pid: u64 = fs::read_to_string(&file).ok()?.trim().parse().ok()?;
         (session.job(long)["ops"][0]["pid"] == pid).then_some(pid)
     });
+
     let short = command(&session, "echo $$", json!({"keep_output": true}));
     fs::remove_file(&file).expect("it was read");
     let job = session.wait_status(long, "success");
@@ -75,6 +77,7 @@ fn worker_batches_reports_despite_one_expired_lease() {
     let running: Vec<u64> = (0..3).map(|_| command(&session, &line, json!({"lease_ms": 60_000}))).collect();
     let line = format!("test -e {0} && exit 0; touch {0}; sleep 300", again.display());
     let lost = command(&session, &line, json!({"lease_ms": 4000}));
+
     let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "4"]);
     for id in &running {
         eventually("its line is in the log", Duration::from_secs(20), || {
@@ -90,12 +93,14 @@ fn worker_batches_reports_despite_one_expired_lease() {
     fs::write(&go, "").expect("writable");
     session.wait_status(lost, "queued");
     worker.resume();
+
     let versions = running.iter().map(|id| session.wait_status(*id, "success")["version"].to_string());
     let entries: BTreeSet<String> = versions.collect();
     assert!(entries.len() < running.len(), "each end was told by itself: {entries:?}");
     let job = session.wait_status(lost, "success");
     assert_eq!(job["attempts"], 2, "{job}");
     assert_eq!(job["lost"], 1, "{job}");
+
     for id in running {
         let job = session.job(id);
         assert_eq!(job["attempts"], 1, "{job}");
@@ -168,6 +173,7 @@ fn worker_never_exceeds_its_resources() {
     let second = needs(json!({"cores": 0.6}));
     let small = needs(json!({"cores": 0.4}));
     let large = needs(json!({"ram_mb": 1001}));
+
     let arguments = ["worker", "--queue", "remote", "--slots", "4", "--cores", "1", "--ram", "1000M"];
     let _worker = Process::start(&cluster, "worker", &arguments);
     session.wait_status(first, "running");
@@ -175,6 +181,7 @@ fn worker_never_exceeds_its_resources() {
     stays("there is no room for more", Duration::from_secs(1), || {
         [second, large].iter().all(|id| session.status(*id) == "queued")
     });
+
     session.verb(first, "cancel", json!({"kill": true}));
     session.wait_status(second, "running");
     assert_eq!(session.status(large), "queued");
@@ -251,11 +258,13 @@ fn stop_worker_without_leader_kills_commands_and_reports_lost_results() {
     let pid = eventually("the command runs", Duration::from_secs(20), || {
         fs::read_to_string(&file).ok()?.trim().parse::<u32>().ok()
     });
+
     leave_a_minority(&cluster);
     assert_eq!(worker.end_with(Signal::SIGTERM, END_UNSERVED), Some(6), "the cluster was not told");
     assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists(), "its command goes with it");
     let worker_log = fs::read_to_string(cluster.directory().join("worker.log")).expect("readable");
     assert!(worker_log.contains("cannot report the results of some jobs"), "{worker_log}");
+
     cluster.heal();
     assert_eq!(session.job(id)["lost"], json!(0), "the lease goes on until it lapses");
 }
@@ -285,6 +294,7 @@ fn wait_for_unserved_job_prints_reason_once() {
     let id = session.submit(&json!({"queue": "unserved", "shell": "true"}));
     let commands = ["wait", "watch"];
     let waiting = commands.map(|command| Process::start(&cluster, command, &[command, &id.to_string()]));
+
     let logged = |command: &str| {
         let worker_log = fs::read_to_string(cluster.directory().join(format!("{command}.log"))).expect("readable");
         worker_log.matches(&format!("job {id} is waiting: ")).count()
@@ -292,6 +302,7 @@ fn wait_for_unserved_job_prints_reason_once() {
     eventually("both say why", Duration::from_secs(30), || {
         commands.iter().all(|command| logged(command) > 0).then_some(())
     });
+
     let served = Process::output(&cluster, &["worker", "--queue", "unserved", "--slots", "1", "--exit-when-idle"]);
     assert_eq!(served.0, Some(0));
     for (command, process) in commands.into_iter().zip(waiting) {
@@ -314,11 +325,13 @@ fn first_signal_to_stopping_worker_preserves_grace_period() {
         signal_file.display(),
         checkpoint_file.display()
     );
+
     let id = command(&session, &script, json!({"lease_ms": 60_000}));
     let arguments = ["worker", "--queue", "remote", "--slots", "1", "--max-time", "9s"];
     let worker = Process::start(&cluster, "worker", &arguments);
     session.wait_status(id, "running");
     eventually("its command is asked to end", Duration::from_secs(20), || signal_file.exists().then_some(()));
+
     worker.end_with(Signal::SIGTERM, Duration::from_secs(20));
     assert!(checkpoint_file.exists(), "it had its time to keep what it had done");
 }

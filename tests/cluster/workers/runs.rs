@@ -88,14 +88,17 @@ fn sigterm_to_node_and_commands_reruns_jobs() {
     let ids = session.submit_each(&specs(&cluster, "default"));
     let groups: Vec<Pid> = ids.iter().map(|id| group(&session, *id)).collect();
     until_all_run(&cluster);
+
     let leader = cluster.leader();
     let node = pid(leader.pid().expect("it runs"));
     let commands: Vec<Pid> = groups.iter().map(|group| Pid::from_raw(-group.as_raw())).collect();
+
     // Signal the node first, because a busy machine can handle simultaneous signals in any order.
     term(&[node]);
     eventually("the node has heard it", SOON, || leader.log().contains("stopping gracefully").then_some(()));
     term(&commands);
     fs::write(cluster.directory().join("told"), "").expect("writable");
+
     leader.wait_exit(SOON);
     check_ends(&cluster, &session, &ids);
 }
@@ -192,11 +195,13 @@ fn commands_reach_cluster_after_configured_node_crashes() {
     let own = |line: &str| session.submit(&json!({"queue": "remote", "shell": line, "keep_output": true}));
     let before = own("true");
     session.wait_status(before, "success");
+
     eventually("the worker knows the members", SOON, || {
         let job = session.wait_status(own("echo $RAFTQ_SERVER"), "success");
         let known = job["ops"][0]["history"][0]["stdout"].to_string();
         cluster.nodes.iter().all(|node| known.contains(&node.api)).then_some(())
     });
+
     given.kill();
     let id = own(&format!("{BINARY} show $RAFTQ_JOB_ID"));
     let job = session.wait_status(id, "success");

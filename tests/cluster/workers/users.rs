@@ -95,6 +95,7 @@ fn token_run_as_determines_command_user() {
             (code == Some(0)).then(|| fs::write(&file, token).map(|()| file).expect("written"))
         })
     };
+
     let ops = create(&["ops", "--role", "admin"]);
     let ci = create(&["ci", "--role", "submit", "--role", "read", "--run-as", "nobody"]);
     let ops_token = [("RAFTQ_TOKEN_FILE", ops.to_str().expect("text"))];

@@ -50,12 +50,14 @@ fn slot_is_not_left_for_an_urgent_job_whose_worker_is_busy_paused_or_dead() {
             cluster.replica.accept(Command::PauseWorker { id: "w1".into(), paused: true });
         },
     ];
+
     for make_unavailable in make_unavailable {
         let mut cluster = Cluster::new(FeatureLevel::NEWEST, [Worker::new(&["lo"], 1), Worker::new(&["hi"], 1)]);
         cluster.define_limit("db", "1");
         make_unavailable(&mut cluster);
         cluster.submit(50, &Task::new("lo", 1).tenant("bulk").limit("db"));
         cluster.submit(1, &Task::new("hi", 1).priority(-1).limit("db"));
+
         cluster.run_for_s(20);
         assert_eq!(cluster.count("bulk", |_| true), 21);
     }

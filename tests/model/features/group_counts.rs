@@ -52,13 +52,16 @@ fn upgrade_with_more_finished_jobs_than_one_tick_counts_each_job_once() {
     replica.checks_every_entry = false;
     let ids: Vec<JobId> = replica.submit_all(vec![in_group("a"); JOBS as usize]).iter().map(|job| job.id).collect();
     replica.accept(Command::Cancel { ids, how: CancelHow::Waiting, reason: None });
+
     replica.state.set_level(GROUP_TOTALS_LEVEL);
     replica.run(Command::Tick { hold_wall: false });
+
     // Change jobs on both sides of the position that the first tick has reached.
     replica.accept(Command::Kick { ids: vec![JobId(1), JobId(JOBS)] });
     replica.accept(Command::Delete { ids: vec![JobId(2), JobId(JOBS - 1)] });
     replica.accept(Command::Archive { ids: vec![JobId(3)] });
     replica.run_to_success(JobId(JOBS));
+
     replica.reload();
     replica.advance(0);
     check_counts(&replica);

@@ -108,12 +108,15 @@ fn restart_worker_with_orphaned_lease_reserves_nothing_for_job_that_cannot_fit()
         task.spec.needs = Some(Needs { ram_mb, ..Needs::default() });
         task
     };
+
     let mut cluster = Cluster::at(FeatureLevel::NEWEST);
     cluster.submit(1, &with_ram(1_500));
     assert_eq!(cluster.run_for(5 * MINUTE_MS), Ok(()));
+
     cluster.start_worker(Worker::named("idle", &["q"], 2, 1_000));
     cluster.submit(1, &with_ram(800));
     assert_eq!(cluster.run_for(1_000), Ok(()));
+
     cluster.crash_worker("idle");
     cluster.start_worker(Worker::named("idle", &["q"], 2, 1_000));
     let job = cluster.submit(1, &with_ram(100));

@@ -153,14 +153,17 @@ fn change_steps_from_previous_level_lists_only_the_changes_and_keeps_the_order()
     replica.call(id, Record(wait_for("early", "early", None)));
     replica.accept(signal(id, "early", "1", None));
     replica.call(id, Suspend(wait_for("late", "late", None)));
+
     replica.state.set_level(FeatureLevel::NEWEST);
     replica.resume_with_outcomes(id);
     assert!(changed_after(&replica, id, 0).is_empty());
+
     replica.call(id, Record(wait_for("new", "new", None)));
     replica.accept(signal(id, "late", "1", None));
     replica.accept(signal(id, "new", "1", None));
     assert_eq!(changed_after(&replica, id, 0), [2, 3]);
     assert_eq!(changed_after(&replica, id, 2), [3]);
+
     let orders: Vec<_> = replica.steps(id).into_iter().map(|step| step.order.expect("an outcome")).collect();
     assert!(orders.is_sorted_by(|a, b| a < b), "{orders:?}");
 }

@@ -51,6 +51,7 @@ fn run_out_of_attempts_grants_one_final_run_for_each_progress() {
     let mut replica = Replica::new();
     let id = replica.begin_with_outcomes(with_retries(1));
     replica.call(id, reaching(1, run("charge", "1")));
+
     for (step, reached) in [("ship", 2), ("refund", 3)] {
         replica.call(id, fail());
         assert_eq!(final_run(&replica, id), None, "{step} has a retry");
@@ -58,11 +59,13 @@ fn run_out_of_attempts_grants_one_final_run_for_each_progress() {
         replica.call(id, fail());
         assert_eq!(final_run(&replica, id), Some("exception"));
         assert_eq!(replica.claim(Claim { steps: true, ..claim(true) }), []);
+
         replica.reload();
         replica.resume_with_outcomes(id);
         replica.call(id, reaching(reached, fail_step(step, StepType::Run)));
         assert_eq!(final_run(&replica, id), None);
     }
+
     replica.call(id, succeed("1"));
     assert_eq!(replica.status(id), Status::Success);
 }
@@ -136,14 +139,17 @@ fn lose_or_interrupt_step_with_own_limit_uses_its_retries() {
     replica.call(id, announce("charge", Some(2)));
     // An earlier call that arrives again must not lift the limit.
     replica.call(id, reaching(0, NewSteps::default()));
+
     replica.advance(LEASE_MS_DEFAULT);
     replica.resume_with_outcomes(id);
     replica.call(id, interrupt());
     assert_eq!(final_run(&replica, id), None);
     assert_eq!(replica.job(id).current_op().runs().retries_used, 2);
+
     replica.resume_with_outcomes(id);
     replica.advance(LEASE_MS_DEFAULT);
     assert_eq!(final_run(&replica, id), Some(fail_reason::LOST_CONTACT));
+
     replica.resume_with_outcomes(id);
     replica.call(id, reaching(1, fail_step("charge", StepType::Run)));
     assert_eq!(replica.job(id).retry_limit(), 9);

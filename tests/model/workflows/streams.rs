@@ -32,15 +32,18 @@ fn emit_stores_each_value_once_and_marks_retries_but_not_resumptions() {
     let mut retried = spec();
     retried.policy.retries = 2;
     let id = replica.begin(retried);
+
     replica.call(id, fail());
     replica.resume(id);
     replica.call(id, emit(0, &["1"]));
     replica.call(id, emit(0, &["1"]));
     replica.call(id, LeaseAction::Suspend(NewSteps::default()));
+
     replica.resume(id);
     replica.call(id, emit(0, &["2"]));
     replica.call(id, fail());
     replica.resume(id);
+
     let value = |text| StreamContent::Value { value: json(text), step: None };
     assert_eq!(events(&replica, id), [value("1"), value("2"), StreamContent::Retry { attempt: 4 }]);
 }

@@ -28,13 +28,16 @@ fn suspend_for_days_frees_limit_and_spares_job_that_must_not_run_twice() {
     let mut once = Spec { limits: vec![("db".into(), Some(1))], ..spec() };
     once.policy.rerun_on_loss = false;
     let id = replica.begin(once);
+
     replica.call(id, Suspend(sleep("nap", 3 * DAY_MS)));
     assert_eq!(replica.status(id), Status::Blocked);
     assert_eq!(replica.state.limit("db").running, 0);
+
     replica.reload();
     replica.advance(3 * DAY_MS - 1);
     replica.accept(Command::Kick { ids: vec![id] });
     assert_eq!(replica.status(id), Status::Blocked);
+
     replica.advance(1);
     assert_eq!(replica.status(id), Status::Queued);
     assert_eq!(replica.statuses(id), vec![StepStatus::Success]);
@@ -101,6 +104,7 @@ fn end_wait_during_run_follows_steps_of_that_run() {
     replica.call(id, Record(sleep("deadline", 10)));
     replica.advance(10);
     replica.call(id, Record(run("work", "1")));
+
     let orders: Vec<u64> = replica.steps(id).iter().filter_map(|step| step.order).collect();
     let visible = |replica: &Replica| {
         orders
@@ -110,6 +114,7 @@ fn end_wait_during_run_follows_steps_of_that_run() {
     };
     assert!(orders[0] > orders[1]);
     assert_eq!(visible(&replica), [false, true]);
+
     replica.call(id, Suspend(wait_for("never", "never", None)));
     replica.resume(id);
     assert_eq!(visible(&replica), [true, true]);
@@ -122,15 +127,18 @@ fn send_signals_early_and_twice_delivers_each_once_in_order() {
     for (value, key) in [("1", "a"), ("1", "a"), ("2", "b")] {
         replica.accept(signal(id, "go", value, Some(key)));
     }
+
     replica.reload();
     for name in ["first", "second", "third"] {
         replica.end(id, Suspend(wait_for(name, "go", Some(DAY_MS))));
     }
     assert_eq!(replica.status(id), Status::Blocked);
+
     replica.advance(DAY_MS);
     let outcomes: Vec<_> = replica.steps(id).into_iter().map(|step| (step.status, step.result)).collect();
     let received = |value| (StepStatus::Success, Some(json(value)));
     assert_eq!(outcomes, [received("1"), received("2"), (StepStatus::Timeout, None)]);
+
     replica.end(id, succeed("0"));
     replica.accept(signal(id, "go", "2", Some("b")));
     let late = replica.run(signal(id, "go", "3", Some("c")));

@@ -344,6 +344,7 @@ mod tests {
         };
         let whole = |text: &str| crate::whole_key(&job::Spec { unique: Some(key(text).into()), ..stored(text) }, None);
         let whole = |text: &str| whole(text).expect("it has variables");
+
         let command = r#"{"argv": ["a"], "cwd": "/a"}"#;
         let old = stored(&format!(r#"{{"unique": "{}", "argv": ["a"], "cwd": "/a"}}"#, key(command)));
         for (patch, unique) in [
@@ -356,6 +357,7 @@ mod tests {
         ] {
             assert_eq!(patched(&old, patch).unwrap().unique.as_deref(), Some(&*unique), "{patch}");
         }
+
         let own = stored(r#"{"unique": "mine", "argv": ["a"]}"#);
         assert_eq!(patched(&own, r#"{"argv": ["b"]}"#).unwrap().unique.as_deref(), Some("mine"));
     }

@@ -254,6 +254,7 @@ fn unreadable_json_is_rejected_on_input() {
             let field = if nested && !bad.ends_with(']') { "body" } else { field };
             assert_eq!(refused_field(&text), field, "{text}");
         }
+
         for (field, verb) in [
             ("result", r#""do":"finish","outcome":"success""#),
             ("checkpoint", r#""do":"touch""#),

@@ -86,16 +86,17 @@ fn print_cli_surface() {
 
 #[test]
 fn released_flags_keep_their_meaning() {
-    let today = cli_surface();
+    let current = cli_surface();
     let mut broken = Vec::new();
     for line in RELEASED.iter().flat_map(|release| release.lines()).filter(|line| !line.starts_with('$')) {
         let (name, released) = line.split_once(':').expect("a name and its facts");
         let released: BTreeSet<String> =
             released.trim().split("; ").filter(|fact| !fact.is_empty()).map(str::to_owned).collect();
-        let Some(facts) = today.get(name) else {
+        let Some(facts) = current.get(name) else {
             broken.push(format!("{name} is gone"));
             continue;
         };
+
         broken.extend(
             released
                 .difference(facts)
@@ -106,6 +107,7 @@ fn released_flags_keep_their_meaning() {
             broken.push(format!("{name} has become required"));
         }
     }
+
     assert!(broken.is_empty(), "a released command line means something else:\n{}", broken.join("\n"));
 }
 

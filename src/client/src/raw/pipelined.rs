@@ -284,6 +284,7 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         };
+
         let exchange =
             async { tokio::join!(connection.exchange(request(b"first")), connection.exchange(request(b"second"))) };
         let ((first, second), ()) =

@@ -95,6 +95,7 @@ async fn cancel_once_gives_handler_grace_period_of_job() {
             Err(interrupt.into())
         }
     });
+
     let job = cluster.client().submit(Double(0)).grace(HOUR).await.unwrap();
     drain(&cluster, &worker).await;
     assert_eq!(job.log().await.unwrap().len(), 2);
@@ -146,9 +147,11 @@ async fn offer_starts_only_rerunnable_job_and_unstarted_release_uses_no_attempt(
     let client = cluster.client();
     client.submit(Double(0)).await.unwrap();
     client.submit(Double(1)).at_most_once().await.unwrap();
+
     let claim = json!({ "worker": { "id": "w" }, "queues": ["math"], "max": 2, "start_rerunnable": true });
     let response: Value = client.request(Method::POST, "/v1/claim", &claim).await.unwrap();
     assert_eq!(statuses(&cluster), [JobStatus::Running, JobStatus::Reserved]);
+
     let calls = response["jobs"].as_array().unwrap().iter().flat_map(|grant| {
         let job = &grant["job"]["id"];
         let lease = &grant["lease"];

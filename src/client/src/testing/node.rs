@@ -23,6 +23,7 @@ use raftq_api::{
     },
     status_of,
 };
+use raftq_types::error_code::ErrorCode;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::{
@@ -65,7 +66,7 @@ impl MemoryNode {
         let (head, body) = request.into_parts();
         let response = match body.collect().await {
             Ok(body) => self.route(&head, body.to_bytes()).await,
-            Err(error) => Err(ErrorBody::new("invalid", format!("cannot read the request: {error}"))),
+            Err(error) => Err(ErrorBody::new(ErrorCode::Invalid.as_str(), format!("cannot read the request: {error}"))),
         };
         let (status, body) = match response {
             Ok(body) => (StatusCode::OK, body),
@@ -185,7 +186,9 @@ impl MemoryNode {
             self.wait_until(|queue| queue.group(name).is_settled()).await;
         }
         match self.inspect(|queue| queue.group(name)) {
-            group if group.total == 0 => Err(ErrorBody::new("not_found", format!("group '{name}' does not exist"))),
+            group if group.total == 0 => {
+                Err(ErrorBody::new(ErrorCode::NotFound.as_str(), format!("group '{name}' does not exist")))
+            }
             group => Ok(encode(&group.view(name))),
         }
     }
@@ -210,7 +213,7 @@ impl MemoryNode {
         if *original == body {
             response.clone()
         } else {
-            Err(ErrorBody::new("conflict", "the idempotency key was used for a different request"))
+            Err(ErrorBody::new(ErrorCode::Conflict.as_str(), "the idempotency key was used for a different request"))
         }
     }
 
@@ -280,7 +283,8 @@ fn add_schedule(queue: &mut Queue, name: String, request: ScheduleSpec) -> Respo
 
 fn route_schedule(queue: &mut Queue, route: Route, name: String) -> Response {
     let Some(schedule) = queue.schedules.get_mut(&name) else {
-        return Err(ErrorBody::new("not_found", format!("schedule '{name}' does not exist")).with("name", name));
+        return Err(ErrorBody::new(ErrorCode::NotFound.as_str(), format!("schedule '{name}' does not exist"))
+            .with("name", name));
     };
     match route {
         RemoveSchedule::ROUTE => drop(queue.schedules.remove(&name)),
@@ -392,5 +396,5 @@ fn decode_segment(segment: &str) -> String {
 fn unsupported(head: &Parts) -> ErrorBody {
     let message =
         format!("cannot serve {} {}: the test cluster lacks this route; use a TestNode", head.method, head.uri.path());
-    ErrorBody::new("not_found", message)
+    ErrorBody::new(ErrorCode::NotFound.as_str(), message)
 }

@@ -8,6 +8,7 @@ use raftq_api::{
     OnConflict, OnFailure, ReleaseCause, ScheduleRequest, Spec, StepType, StopCause, SubmitOutcome, SubmitRequest,
     UniqueUntil, WallMs,
 };
+use raftq_types::error_code::ErrorCode;
 use serde_json::{Number, value::RawValue};
 
 use super::{group::Group, warnings::Warnings, workflow::Workflow};
@@ -82,7 +83,9 @@ impl Default for Queue {
 impl Queue {
     pub fn job(&mut self, id: JobId) -> Result<&mut Job, ErrorBody> {
         let job = id.0.checked_sub(1).and_then(|index| self.jobs.get_mut(index as usize));
-        job.ok_or_else(|| ErrorBody::new("not_found", format!("job {id} does not exist")).with("id", id.0))
+        job.ok_or_else(|| {
+            ErrorBody::new(ErrorCode::NotFound.as_str(), format!("job {id} does not exist")).with("id", id.0)
+        })
     }
 
     pub fn submit(&mut self, request: &SubmitRequest) -> Vec<Submitted> {
@@ -93,7 +96,7 @@ impl Queue {
         }
         if let Some(original) = original.filter(|_| results.iter().any(Result::is_err)) {
             self.jobs = original;
-            let aborted = ErrorBody::new("aborted", "another job in the batch was rejected");
+            let aborted = ErrorBody::new(ErrorCode::Aborted.as_str(), "another job in the batch was rejected");
             return results.into_iter().map(|result| result.and(Err(aborted.clone()))).collect();
         }
         results
@@ -137,14 +140,13 @@ impl Queue {
         let now_ms = self.now_ms;
         let job = self.job(call.job)?;
         if job.lease != Some(call.lease) {
-            return Err(ErrorBody::new("not_claimed", "the worker does not hold the job"));
+            return Err(ErrorBody::new(ErrorCode::NotClaimed.as_str(), "the worker does not hold the job"));
         }
         if let Some(name) = call.delay_limit.as_ref().and_then(|delay| delay.name.as_deref())
             && !job.spec.limits.iter().any(|limit| limit.rsplit_once(':').map_or(&**limit, |(group, _)| group) == name)
         {
-            return Err(
-                ErrorBody::new("invalid", "expected a limit group of this job").with("field", "delay_limit.name")
-            );
+            return Err(ErrorBody::new(ErrorCode::Invalid.as_str(), "expected a limit group of this job")
+                .with("field", "delay_limit.name"));
         }
 
         let stop = job.stop_cause(now_ms);
@@ -242,7 +244,8 @@ impl Queue {
         let mut dependencies = Vec::new();
         for depends in &spec.depends {
             let ids = self.resolve(&depends.on, request, earlier).ok_or_else(|| {
-                ErrorBody::new("invalid", "a dependency must refer to an earlier job").with("field", "depends")
+                ErrorBody::new(ErrorCode::Invalid.as_str(), "a dependency must refer to an earlier job")
+                    .with("field", "depends")
             })?;
             dependencies.push(match depends.on {
                 JobRef::Group(_) => Dependency::Group(ids, depends.accept),
@@ -327,7 +330,7 @@ impl Job {
 
     pub fn cancel(&mut self) -> Result<(), ErrorBody> {
         if self.is_finished() {
-            return Err(ErrorBody::new("finished", "the job has already finished"));
+            return Err(ErrorBody::new(ErrorCode::Finished.as_str(), "the job has already finished"));
         }
         self.is_killed = self.status == JobStatus::Canceling;
         self.status = if self.lease.is_some() { JobStatus::Canceling } else { JobStatus::Canceled };

@@ -117,11 +117,13 @@ async fn handler_with_each_failure_sets_matching_status() {
         3 => panic!("bug"),
         _ => Ok(number),
     });
+
     let mut jobs = Vec::new();
     for (number, retries) in [(0, 1), (1, 1), (2, 0), (3, 0), (4, 0)] {
         jobs.push(client.submit(Double(number)).retries(retries).await.unwrap());
     }
     cluster.drain(&worker).await.unwrap();
+
     let delayed = JobStatus::Delayed;
     let buried = JobStatus::Buried;
     assert_eq!(statuses(&cluster), [delayed, buried, delayed, buried, JobStatus::Success]);
@@ -150,6 +152,7 @@ async fn retry_after_updates_sees_checkpoint_and_keeps_log() {
         task.save_checkpoint(7)?;
         Err(Failure::retry_after(Duration::ZERO, "interrupted"))
     });
+
     let job = cluster.client().submit(Double(0)).retries(1).await.unwrap();
     cluster.drain(&worker).await.unwrap();
     assert_eq!(job.wait().await.unwrap(), 7);

@@ -10,6 +10,7 @@ use raftq_api::{
     ChildRecord, ErrorBody, JobId, OnFailure, SignalRequest, Spec, StepPage, StepRecord, StepSpec, StepStatus,
     StepType, SubmitOutcome, SubmitRequest, WallMs, decode,
 };
+use raftq_types::error_code::ErrorCode;
 
 use super::queue::{Job, Queue};
 use crate::JobStatus;
@@ -131,7 +132,7 @@ impl Queue {
             return Ok(());
         }
         if job.is_finished() {
-            return Err(ErrorBody::new("finished", "the job has already finished"));
+            return Err(ErrorBody::new(ErrorCode::Finished.as_str(), "the job has already finished"));
         }
         job.workflow.signal_keys.extend(signal.key.clone());
         job.workflow.signals.push_back(signal);
@@ -143,10 +144,13 @@ impl Queue {
         let has_children = steps.iter().any(|step| !step.jobs.is_empty());
         let job = self.job(id)?;
         if has_children && job.is_ending() {
-            return Err(ErrorBody::new("canceling", "the job is being canceled"));
+            return Err(ErrorBody::new(ErrorCode::Canceling.as_str(), "the job is being canceled"));
         }
         if job.workflow.steps.len() + steps.len() > STEPS_MAX {
-            return Err(ErrorBody::new("too_large", format!("a job can have at most {STEPS_MAX} steps")));
+            return Err(ErrorBody::new(
+                ErrorCode::TooLarge.as_str(),
+                format!("a job can have at most {STEPS_MAX} steps"),
+            ));
         }
         let original = has_children.then(|| self.jobs.clone());
         let result = steps.into_iter().try_for_each(|step| self.record_step(id, step));
@@ -205,7 +209,10 @@ impl Queue {
         let old = steps.get(position).cloned();
         match &old {
             Some(Step { record, .. }) if (record.step_type, record.children) != (spec.step_type, count) => {
-                return Err(ErrorBody::new("conflict", "the step's type or number of children has changed"));
+                return Err(ErrorBody::new(
+                    ErrorCode::Conflict.as_str(),
+                    "the step's type or number of children has changed",
+                ));
             }
             Some(Step { record, .. }) if !record.status.is_void() => return Ok(()),
             _ => {}
@@ -247,11 +254,12 @@ impl Queue {
             (spec.tenant, spec.priority) = (spec.tenant.or_else(|| tenant.clone()), spec.priority.or(*priority));
             request.jobs.push(spec);
         }
+
         let mut children = Vec::new();
         for (index, submitted) in (0..).zip(self.submit(&request)) {
             let (id, outcome) = submitted?;
             if self.waits_for(id, parent) {
-                return Err(ErrorBody::new("invalid", "a child cannot wait for its parent"));
+                return Err(ErrorBody::new(ErrorCode::Invalid.as_str(), "a child cannot wait for its parent"));
             }
             let is_owned = outcome == SubmitOutcome::Created;
             let record = ChildRecord { step: Arc::clone(&step.name), index, id, ..ChildRecord::default() };

@@ -162,6 +162,7 @@ async fn select_with_dropped_losers_suspends_and_does_not_restart_them() {
         Ok(json!(winner))
     })
     .await;
+
     assert_eq!(fixture.advance().await, JobStatus::Success);
     assert_eq!(fixture.result().await, "first");
     assert_eq!(fixture.effects.list(), ["hang", "first", "second"]);
@@ -182,6 +183,7 @@ async fn loser_that_is_kept_but_not_polled_neither_blocks_nor_causes_suspension(
         Ok(json!([has_won, signal.await?]))
     })
     .await;
+
     assert_eq!(fixture.effects.list(), ["quick", "next"]);
     fixture.job.send_signal("go", 7).await.unwrap();
     fixture.drain().await;
@@ -244,6 +246,7 @@ async fn step_error_with_retries_left_lets_concurrent_code_finish_but_starts_not
         Ok(json!([slow?, flaky?, task.attempt()]))
     })
     .await;
+
     assert_eq!(fixture.result().await, json!([1, null, 2]));
     assert_eq!(fixture.effects.list(), ["flaky", "slow", "next", "flaky"]);
 }
@@ -366,6 +369,7 @@ async fn suspension_waits_for_timer_but_not_for_interrupt_and_replay_repeats_no_
         Ok(Value::Null)
     })
     .await;
+
     assert_eq!(fixture.effects.list(), ["ask"]);
     fixture.job.send_signal("answer", ()).await.unwrap();
     assert_eq!(fixture.drain().await, JobStatus::Success);

@@ -34,7 +34,7 @@ mod tests {
         let root = tempfile::TempDir::new().expect("a directory");
         for length in [1, 200] {
             let directory = root.path().join("d".repeat(length));
-            std::fs::create_dir(&directory).expect("made");
+            std::fs::create_dir(&directory).expect("created");
             let opened = File::open(&directory).expect("there");
             let short = Path::new("/proc/self/fd").join(opened.as_raw_fd().to_string()).join("s");
             let _listener = UnixListener::bind(short).expect("bound");

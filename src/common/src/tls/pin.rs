@@ -145,6 +145,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let files = PortFiles::in_directory(directory.path(), "api");
         keyring().issue(directory.path(), 1, &[], now()).expect("written");
+
         // Anyone can append the public CA certificate to an unrelated chain.
         let chain = std::fs::read_to_string(&files.certificate).expect("text") + &genuine.api_bundle();
         std::fs::write(&files.certificate, chain).expect("written");
@@ -158,6 +159,7 @@ mod tests {
                 assert!(accept(Arc::clone(&config), socket).await.is_err());
             }
         };
+
         let client = async {
             let absent = CaFingerprint::all_in(&keyring().api_bundle()).remove(0);
             assert!(matches!(fetch_pinned_ca(&address, &absent).await, Err(PinError::OtherCa)));

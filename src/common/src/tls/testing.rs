@@ -20,7 +20,7 @@ impl Certificates {
     /// Creates certificates for `nodes`, signed by new CAs at time `at`.
     pub fn new(nodes: &[u64], at: u64) -> Self {
         let place = Self(tempfile::tempdir().expect("a directory"));
-        let authorities = ClusterCas::generate("prod", None, at).expect("made");
+        let authorities = ClusterCas::generate("prod", None, at).expect("created");
         cert_dir::write_authorities(&place.path("ca"), &authorities).expect("written");
         for &id in nodes {
             let pairs = authorities.sign_node(id, &["n.example".to_owned()], at).expect("signed");

@@ -43,20 +43,20 @@ fn mismatched_files_are_rejected_by_name() {
     let other = fixture.path("node2");
     let load_error_with = |name: &str, bytes: &[u8]| {
         let path = node.join(name);
-        let original = fs::read(&path).expect("there");
+        let original = fs::read(&path).expect("the file exists");
         fs::write(&path, bytes).expect("written");
         let error = load(&node, "peer").expect_err(name);
         fs::write(&path, original).expect("written");
         error.to_string()
     };
 
-    let key = fs::read(other.join("peer.key")).expect("there");
+    let key = fs::read(other.join("peer.key")).expect("the file exists");
     assert!(load_error_with("peer.key", &key).contains("does not match the certificate"));
     assert!(load_error_with("peer.key", b"half").contains("peer.key"));
     let unsupported = b"-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
     assert!(load_error_with("peer.key", unsupported).contains("an unsupported key"));
     assert!(load_error_with("peer.pem", b"").contains("no certificate in PEM format"));
-    let ca = fs::read(node.join("api-ca.pem")).expect("there");
+    let ca = fs::read(node.join("api-ca.pem")).expect("the file exists");
     assert!(load_error_with("peer-ca.pem", &ca).contains("not signed by any CA"));
     load(&node, "peer").expect("as before");
 }
@@ -78,12 +78,12 @@ fn expiring_certificates_are_rejected_and_renewed() {
     assert!(cert_dir::renew_node(&node, &authorities, ExpiringSoon, now()).expect("nothing to do").is_empty());
 
     // Other nodes would not trust another CA's certificate.
-    let other = ClusterCas::generate("prod", None, now()).expect("made");
+    let other = ClusterCas::generate("prod", None, now()).expect("created");
     let refused = cert_dir::renew_node(&node, &other, All, now()).expect_err("unknown here");
     assert!(refused.to_string().contains("Append that certificate to the file on every node first"), "{refused}");
 
     // Trusting that CA would not help, because the cluster name is part of each node's name.
-    let renamed = ClusterCas::generate("test", None, now()).expect("made");
+    let renamed = ClusterCas::generate("test", None, now()).expect("created");
     let refused = cert_dir::renew_node(&node, &renamed, All, now()).expect_err("another name");
     assert!(refused.to_string().contains("with the --name of the old CA"), "{refused}");
 }
@@ -115,12 +115,12 @@ fn moved_node_warns_until_certificate_covers_new_host() {
 #[test]
 fn cas_are_written_once_and_outside_node_data() {
     let place = Certificates::new(&[1], now());
-    let authorities = ClusterCas::generate("prod", None, now()).expect("made");
+    let authorities = ClusterCas::generate("prod", None, now()).expect("created");
     let again = cert_dir::write_authorities(&place.path("ca"), &authorities).expect_err("there");
     assert!(matches!(again, TlsError::Exists { .. }));
     let data = place.path("data");
-    fs::create_dir_all(data.join("state")).expect("made");
-    fs::create_dir_all(data.join("log")).expect("made");
+    fs::create_dir_all(data.join("state")).expect("created");
+    fs::create_dir_all(data.join("log")).expect("created");
     fs::write(data.join("state/CURRENT"), "1").expect("written");
     let inside = cert_dir::write_authorities(&data.join("tls/ca"), &authorities).expect_err("inside");
     assert!(inside.to_string().contains("a node's data"), "{inside}");
@@ -131,7 +131,7 @@ fn cas_are_written_once_and_outside_node_data() {
 
 #[test]
 fn domain_ca_signs_only_its_domain() {
-    let authorities = ClusterCas::generate("prod", Some("example.org"), now()).expect("made");
+    let authorities = ClusterCas::generate("prod", Some("example.org"), now()).expect("created");
     let sign = |hosts: [&str; 2]| authorities.sign_node(1, &hosts.map(str::to_owned), now());
     sign(["n1.example.org", "10.0.0.1"]).expect("signed");
     let refused = sign(["n1.example.org", "n1.example.com"]).expect_err("another domain").to_string();
@@ -140,7 +140,7 @@ fn domain_ca_signs_only_its_domain() {
 
 #[test]
 fn hosts_are_signed_without_port_and_scheme() {
-    let authorities = ClusterCas::generate("prod", None, now()).expect("made");
+    let authorities = ClusterCas::generate("prod", None, now()).expect("created");
     let sign = |host: &str| authorities.sign_node(1, &[host.to_owned()], now());
     for host in ["n1.example.org", "*.example.org", "n1", "10.0.0.1", "fd00::1", "[fd00::1]"] {
         sign(host).expect(host);
@@ -283,7 +283,7 @@ fn reload_uses_new_files_once_they_match() {
     let in_use = || ports.certificates();
     let before = in_use();
     let key = place.path("node1/peer.key");
-    let own_key = fs::read(&key).expect("there");
+    let own_key = fs::read(&key).expect("the file exists");
 
     // A partial copy that later completes.
     fs::copy(other.path("node1/peer.key"), &key).expect("copied");
@@ -314,7 +314,7 @@ fn invalid_files_never_replace_valid_files() {
     let (ports, mut reloader) = CertReloader::open(fixture.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
 
     let certificate = fixture.path("node1");
-    let read = |name: &str| fs::read(fixture.path(name)).expect("there");
+    let read = |name: &str| fs::read(fixture.path(name)).expect("the file exists");
     let half = |name: &str| read(name)[..100].to_owned();
     for (fault, files) in [
         ("half a key", vec![("peer.key", half("node1/peer.key"))]),

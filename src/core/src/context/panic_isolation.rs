@@ -147,6 +147,7 @@ mod tests {
         let entry = QueueEntry { clocks: replica.clocks, leader_term: replica.leader_term, requests };
         let mut skipped_units = BTreeSet::new();
         let mut times = 0;
+
         loop {
             let units = ApplyUnits::skipping(skipped_units.clone(), true);
             let apply = AssertUnwindSafe(|| replica.state.apply_units(&replica.rows, replica.index, &entry, units));
@@ -154,6 +155,7 @@ mod tests {
                 replica.store();
                 return (applied, times);
             }
+
             assert!(replica.state.skip_panicked_unit(&mut skipped_units), "no piece is to blame");
             let level = replica.state.level();
             replica.state = State::load(&replica.rows);
@@ -257,16 +259,20 @@ mod tests {
     fn tick_holds_panicking_job_and_continues() {
         let mut replica = TestReplica::default();
         let [bad, good] = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut replica, queue, StartTime::Delay(5)));
+
         replica.advance(5);
         let tick = || vec![request(Command::Tick { hold_wall: false })];
         assert_eq!(apply(&mut replica, tick()).1, 1);
         assert_eq!([bad, good].map(|id| status(&replica, id)), [Some(Status::Delayed), Some(Status::Queued)]);
+
         replica.advance(1_000);
         assert_eq!(apply(&mut replica, tick()).1, 0, "it is held");
         let next = replica.state.next_deadline();
         assert_eq!(next.cluster, Some(replica.clocks.cluster.after(1_000)), "the leader does not hurry");
+
         replica.advance(SUSPENSION_MS);
         assert_eq!(apply(&mut replica, tick()).1, 0, "the members' versions may differ");
+
         replica.state.set_version(Some("1".into()));
         replica.store();
         assert_eq!(apply(&mut replica, tick()).1, 1, "it is tried again");
@@ -295,11 +301,13 @@ mod tests {
     fn panicking_lease_call_does_not_affect_other_calls() {
         let mut replica = TestReplica::default();
         let ids = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut replica, queue, StartTime::Now));
+
         // Claim without the injected panic, as the pool of another version would have done.
         let claim = Command::Claim(Claim { max: 5, ..Claim::of("w", ClaimTarget::Ids(ids.into())) });
         let CommandResponse::Claimed(claimed) = replica.apply("ann", None, claim).answers.remove(0) else {
             panic!("a claim")
         };
+
         let items = claimed.into_iter().flatten().map(|claimed| LeaseItem {
             job: claimed.job,
             lease: claimed.lease,
@@ -311,6 +319,7 @@ mod tests {
         else {
             panic!("lease calls")
         };
+
         assert_eq!(results[0], Err(panic_rejection()));
         assert!(results[1].is_ok(), "{results:?}");
         assert_eq!(ids.map(|id| status(&replica, id)), [Some(Status::Reserved), Some(Status::Queued)]);

@@ -290,6 +290,7 @@ mod tests {
             rows.rows.insert(ended(at), Row::Mark);
         }
         rows.rows.insert(RowKey::ArchivedAt(WallMs(9), 1), Row::Mark);
+
         let mut changes = RowChanges::default();
         for at in [1, 3, 4, 7, 8] {
             changes.set_row(ended(at), Some(Row::Mark));
@@ -297,6 +298,7 @@ mod tests {
         changes.delete(ended(6));
         changes.delete(ended(7));
         changes.set_row(RowKey::ArchivedAt(WallMs(3), 1), Some(Row::Mark));
+
         assert_eq!(scanned(&changes, &rows, 0, 99), [1, 2, 3, 4, 8]);
         assert_eq!(scanned(&changes, &rows, 3, 99), [3, 4, 8]);
         for max in 1..5 {

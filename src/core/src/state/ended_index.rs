@@ -284,11 +284,13 @@ mod tests {
             ended_index.add_finished(&mut changes, &rows, WallMs(at), JobId(id));
         }
         rows.rows.store(changes);
+
         let before = |cutoff| ended_index.count_finished_before(&RowChanges::default(), &rows, WallMs(cutoff));
         assert_eq!(before(0), 0);
         assert_eq!(before(MINUTE_MS), JOBS);
         assert_eq!(before(late), JOBS);
         assert_eq!(before(late + 1), JOBS + 1);
+
         rows.read.set(0);
         assert_eq!(before(late + 9), JOBS + 2);
         assert_eq!(before(late + 10), JOBS + 3);

@@ -258,6 +258,7 @@ mod tests {
                     Some(IdempotencyKey { name: "o".into(), ..key(start + 3 * LAG_MAX) }),
                     Command::Submit { jobs: Vec::new(), atomic: false },
                 );
+
                 let loaded = State::load(&replica.rows);
                 let highest = loaded.keys.get("p", "n").map(|name_state| name_state.highest);
                 assert_eq!(highest, Some(start + 2 * LAG_MAX + ahead), "from {start}");

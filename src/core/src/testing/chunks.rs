@@ -40,13 +40,16 @@ fn cancel_with_many_dependents_continues_across_ticks() {
     let dependents = 10_000;
     submit(&mut replica, &vec!["depends=0:1"; dependents / 2]);
     submit(&mut replica, &vec!["depends=0:1"; dependents - dependents / 2]);
+
     replica.apply("tester", None, Command::Cancel { ids: vec![JobId(1)], how: CancelHow::Waiting, reason: None });
     assert!((1..dependents).contains(&replica.state.live_count()), "one entry wakes a bounded number");
     assert_eq!(replica.state.next_deadline().cluster, Some(ClusterMs(0)), "the rest is due at once");
+
     let kicked = replica.apply("tester", None, Command::Kick { ids: vec![JobId(1)] }).answers.remove(0);
     assert!(
         matches!(kicked, CommandResponse::Jobs(results) if results[0].as_ref().is_err_and(|why| why.code() == "busy"))
     );
+
     replica.apply("tester", None, Command::Delete { ids: vec![JobId(1)] });
     finish_due_work(&mut replica);
     assert_eq!(replica.state.live_count(), 0);
@@ -133,15 +136,17 @@ fn oversized_log_drops_and_counts_oldest_lines() {
     submit(&mut replica, &["lease=60000"]);
     let claim = script_args::claim(&["start=true".to_owned()]).expect("a claim of the test");
     replica.apply("tester", None, Command::Claim(claim));
+
     let line = "x".repeat(limits::LOG_LINE_BYTES_MAX);
     for _ in 0..6 {
         touch(&mut replica, vec![("m".into(), line.as_str().into()); 100]);
     }
-    let more = replica.state.job(JobId(1)).expect("the job is live").extras();
-    assert_eq!(more.log_serial, 600);
-    assert!(more.log_dropped > 80 && more.log_dropped < 110, "{} were dropped", more.log_dropped);
-    let first = more.log_dropped + 1;
-    let last = more.log_serial;
+
+    let extras = replica.state.job(JobId(1)).expect("the job is live").extras();
+    assert_eq!(extras.log_serial, 600);
+    assert!(extras.log_dropped > 80 && extras.log_dropped < 110, "{} were dropped", extras.log_dropped);
+    let first = extras.log_dropped + 1;
+    let last = extras.log_serial;
     assert!(replica.rows.get(&RowKey::Log(JobId(1), first - 1)).is_none());
     assert!(matches!(replica.rows.get(&RowKey::Log(JobId(1), first)), Some(Row::Log(_))));
     assert!(matches!(replica.rows.get(&RowKey::Log(JobId(1), last)), Some(Row::Log(_))));
@@ -160,6 +165,7 @@ fn touch(replica: &mut TestReplica, log: Vec<(Box<str>, Box<str>)>) {
 fn only_last_ten_attempts_are_retained() {
     let mut replica = TestReplica::default();
     submit(&mut replica, &["lost_limit=100"]);
+
     for _ in 0..13 {
         let claim =
             script_args::claim(&["start=true".to_owned(), "lease=100".to_owned()]).expect("a claim of the test");
@@ -167,6 +173,7 @@ fn only_last_ten_attempts_are_retained() {
         replica.advance(100);
         tick(&mut replica);
     }
+
     let mut numbers = Vec::new();
     replica.rows.scan(&RowKey::Attempt(JobId(1), 0, 0), None, &mut |_, row| {
         let Row::Attempt(attempt) = row else { panic!("an attempt's row holds one") };

@@ -324,10 +324,12 @@ fn new_schedule_at_limit_is_rejected() {
         let definition = Box::new(definition);
         Command::Schedule(ScheduleChange::Put { name: name.into(), definition, if_absent: false })
     };
+
     let answers = filled.apply((0..limits::SCHEDULES_MAX).map(|n| request(None, put(n.to_string()))).collect());
     assert!(answers.iter().all(|answer| *answer == CommandResponse::Done));
     assert!(matches!(filled.run(put("more".to_owned())), CommandResponse::Refused(why) if why.code() == "busy"));
     assert_eq!(filled.run(put("7".to_owned())), CommandResponse::Done, "one that is there may be defined anew");
+
     filled.run(Command::Schedule(ScheduleChange::Remove { name: "7".into() }));
     assert_eq!(filled.run(put("more".to_owned())), CommandResponse::Done, "one that is removed makes room");
 }
@@ -359,10 +361,12 @@ fn new_key_name_at_limit_is_rejected_without_eviction() {
     let mut filled = BulkReplica { state: State::load(&FullKeyStore), ..BulkReplica::default() };
     let key = |number: usize| IdempotencyKey { name: format!("{number:06x}").into(), number: 1, digest: 0 };
     let undrain = |number| request(Some(key(number)), Command::Drain { drained: false, reason: None });
+
     let refused = filled.apply(vec![undrain(limits::KEY_NAMES_MAX)]).remove(0);
     assert!(matches!(refused, CommandResponse::Refused(why) if why.code() == "busy"));
     assert!(matches!(filled.apply(vec![undrain(0)]).remove(0), CommandResponse::Drain(_)), "a known name has room");
     assert_eq!(filled.state.idempotency_name_count(), limits::KEY_NAMES_MAX);
+
     filled.state.set_level(FeatureLevel::NEWEST);
     let single = |number| {
         let key = IdempotencyKey { number, ..key(limits::KEY_NAMES_MAX) };

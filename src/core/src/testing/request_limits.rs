@@ -307,11 +307,13 @@ fn job_at_two_mebibytes_cannot_grow() {
 fn reasons_beyond_hundred_evict_oldest() {
     let mut replica = TestReplica::default();
     replica.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(spec("")))], atomic: false });
+
     for number in 0..limits::REASONS_KEPT + 5 {
         let reason = Some(number.to_string().into());
         replica.apply("t", None, Command::Bury { ids: vec![JobId(1)], reason });
         replica.apply("t", None, Command::Kick { ids: vec![JobId(1)] });
     }
+
     let mut texts = Vec::new();
     replica.rows.scan(&RowKey::Reason(JobId(1), 0), None, &mut |_, row| {
         let Row::Reason(reason) = row else { panic!("a reason's row holds one") };

@@ -122,17 +122,18 @@ fn large_job_starts_although_others_run_over_an_hour() {
 /// Since feature level 12, a reservation waits for running jobs however long they take.
 #[test]
 fn worker_continues_if_blocking_job_never_finishes_before_level_12() {
-    let mut day = WorkerSimulation::new();
-    day.replica.state.set_level(FeatureLevel(11));
-    day.submit("ram=1000");
-    day.work(|_| RUN_S);
-    let large = day.submit("ram=24000");
-    let endless = day.submit("ram=1000");
+    let mut simulation = WorkerSimulation::new();
+    simulation.replica.state.set_level(FeatureLevel(11));
+    simulation.submit("ram=1000");
+    simulation.work(|_| RUN_S);
+    let large = simulation.submit("ram=24000");
+    let endless = simulation.submit("ram=1000");
     let run_s = |job| if job == endless { u64::MAX / 2 } else { RUN_S };
+
     let mut started = 0;
     for _ in 0..240 {
-        day.submit("ram=6000");
-        let now = day.work(run_s);
+        simulation.submit("ram=6000");
+        let now = simulation.work(run_s);
         assert!(!now.contains(&large));
         started += now.len();
     }

@@ -91,13 +91,16 @@ fn delete_mixed_span_reports_each_job_in_its_own_queue() {
         let plain = (0..6).map(|number| Spec { queue: format!("queue-{number}").into(), ..spec() });
         let others = [Spec { name: Some("report".into()), ..spec() }, Spec { unique: Some("key".into()), ..spec() }];
         let specs: Vec<Spec> = plain.chain(others).cycle().take(80).collect();
+
         for spec in &specs {
             replica.run_jobs(spec, 1);
             replica.replica.advance(1);
         }
+
         replica.apply_retention_after(101);
         replica.replica.advance(1_000);
         let effects = replica.replica.apply("", None, Command::Tick { hold_wall: false }).effects;
+
         assert_eq!(effects.len(), specs.len());
         for (id, spec) in (1..).zip(specs) {
             assert!(effects.contains(&Effect::Removed { job: JobId(id), queue: spec.queue }), "job {id}");
@@ -207,6 +210,7 @@ impl MeteredReplica {
         let result = Some(Json("1".into()));
         let report = Box::default();
         let success = LeaseAction::Success { result, jobs: Vec::new(), atomic_children: false, report };
+
         let mut items = Vec::new();
         while items.len() < count {
             let CommandResponse::Claimed(grants) = self.apply(Command::Claim(claim.clone())) else {

@@ -142,6 +142,7 @@ mod tests {
         let near = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
         let far = listener.accept().await.expect("accepted").0;
         let frames = [Bytes::from_static(b"head"), Bytes::from(vec![7; 32 << 20]), Bytes::new()];
+
         let exchange = async |stream: TcpStream| {
             let mut connection = FramedConnection::new(stream).expect("open").into_pipelined();
             connection.queue_request(frames[0].clone(), frames[1].clone());
@@ -153,6 +154,7 @@ mod tests {
             connection.flush().await.expect("written");
             (received, connection)
         };
+
         let (near, far) = tokio::join!(exchange(near), exchange(far));
         assert!(near.0 == frames && far.0 == frames);
     }

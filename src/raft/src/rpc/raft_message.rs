@@ -232,6 +232,7 @@ mod tests {
             request,
             "010702010107020402070205000702060102010101070203",
         );
+
         let previous = Some(log_id(4));
         let last = Some(log_id(6));
         let convert =

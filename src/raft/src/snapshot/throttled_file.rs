@@ -70,7 +70,7 @@ mod tests {
     async fn throttled_file_contains_written_data() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("file");
-        let mut file = ThrottledFile::new(File::create(&path).expect("made"), CancellationToken::new());
+        let mut file = ThrottledFile::new(File::create(&path).expect("created"), CancellationToken::new());
         let chunk: Vec<u8> = (0..=255).cycle().take(300_000).collect();
         for _ in 0..11 {
             file = file.write_chunk(chunk.clone().into()).await.expect("written");

@@ -118,6 +118,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let open = || Store::open(directory.path(), &[ONE, OTHER]).expect("opens");
         let store = open();
+
         let mut loader = store.loader();
         loader.has_links = has_links;
         for family in [ONE, OTHER] {
@@ -126,6 +127,7 @@ mod tests {
             }
         }
         loader.finish().expect("takes over");
+
         let mut batch = Batch::new();
         batch.put(ONE, 7_u32.to_be_bytes(), b"newer");
         batch.delete(OTHER, 0_u32.to_be_bytes());
@@ -144,10 +146,12 @@ mod tests {
                 .expect("reads");
             rows
         };
+
         assert_eq!(count(ONE), ROWS);
         assert_eq!(count(OTHER), ROWS - 1);
         assert_eq!(store.get(ONE, &7_u32.to_be_bytes()).expect("reads").as_deref(), Some(&b"newer"[..]));
         assert_eq!(store.get(OTHER, &(ROWS - 1).to_be_bytes()).expect("reads").as_deref(), Some(&VALUE[..]));
+
         let left: Vec<_> =
             std::fs::read_dir(directory.path()).expect("reads").flatten().map(|file| file.file_name()).collect();
         assert!(left.iter().all(|name| !name.to_string_lossy().starts_with("loading")), "{left:?}");

@@ -139,7 +139,7 @@ mod tests {
         assert!(matches!(refused(&path), StorageError::Locked { .. }), "{}", refused(&path));
         drop(store);
         fs::remove_file(path.join("LOCK")).expect("removed");
-        fs::create_dir(path.join("LOCK")).expect("made");
+        fs::create_dir(path.join("LOCK")).expect("created");
         assert!(matches!(refused(&path), StorageError::Io { .. }), "{}", refused(&path));
     }
 }

@@ -39,14 +39,14 @@ mod tests {
     fn make_private_preserves_owner_permissions() {
         let directory = tempfile::tempdir().expect("a directory");
         let inner = directory.path().join("inner");
-        fs::create_dir(&inner).expect("made");
+        fs::create_dir(&inner).expect("created");
         let file = inner.join("file");
         fs::write(&file, "secret").expect("written");
         for (path, mode) in [(&inner, 0o755), (&file, 0o644)] {
             fs::set_permissions(path, Permissions::from_mode(mode)).expect("set");
         }
         make_private(directory.path()).expect("ours");
-        let mode = |path: &Path| fs::metadata(path).expect("there").permissions().mode() & 0o777;
+        let mode = |path: &Path| fs::metadata(path).expect("the file exists").permissions().mode() & 0o777;
         assert_eq!(mode(&inner), 0o700);
         assert_eq!(mode(&file), 0o600);
     }

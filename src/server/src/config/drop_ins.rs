@@ -80,7 +80,7 @@ mod tests {
         assert_eq!(load(Overrides::default()).expect("there need be none").feature_level_max, None);
 
         let drop_ins = directory.path().join("node.toml.d");
-        fs::create_dir(&drop_ins).expect("made");
+        fs::create_dir(&drop_ins).expect("created");
         let write = |name: &str, text: &str| fs::write(drop_ins.join(name), text).expect("written");
         write("10.toml", "feature_level_max = 2\nshell = \"/bin/dash\"\n[raft]\nheartbeat_ms = 300\n");
         write("20.toml", "feature_level_max = 3\n");

@@ -69,7 +69,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("data");
         let first = DataDirLock::acquire(&path).expect("free");
-        let mode = path.metadata().expect("made").permissions().mode();
+        let mode = path.metadata().expect("created").permissions().mode();
         assert_eq!(mode & 0o777, 0o700, "nobody else can look into it");
         let error = DataDirLock::acquire(&path).err().expect("in use");
         assert!(matches!(error, ServerError::DataDirInUse { .. }), "{error}");
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn lock_is_rejected_while_only_file_is_locked() {
         let directory = tempfile::tempdir().expect("a directory");
-        let file = File::create(directory.path().join(FILE)).expect("made");
+        let file = File::create(directory.path().join(FILE)).expect("created");
         let _theirs = Flock::lock(file, FlockArg::LockExclusive).expect("free");
         let error = DataDirLock::acquire(directory.path()).err().expect("in use");
         assert!(matches!(error, ServerError::DataDirInUse { .. }), "{error}");

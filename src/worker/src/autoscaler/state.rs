@@ -226,13 +226,17 @@ mod tests {
             named_partition("closed", true),
             named_partition("closed", true),
         ]);
+
         let place = |state: &ControllerState| state.allocation_for(size, &request()).map(|chosen| chosen.partition);
         assert_eq!(place(&state).as_deref(), Some("closed"));
+
         state.restrict(size, ("closed", 60), Obstacle::Partition, "AccountNotAllowed");
         assert_eq!(place(&state).as_deref(), Some("open"));
         assert_eq!(state.restrictions(size).collect::<Vec<_>>(), ["skipping partition closed (AccountNotAllowed)"]);
+
         state.restrict(size, ("open", 60), Obstacle::Partition, "AccountNotAllowed");
         assert_eq!(place(&state), None);
+
         state.lift_restrictions(size);
         assert_eq!(place(&state).as_deref(), Some("closed"));
     }

@@ -97,10 +97,12 @@ mod tests {
         let stopped =
             workers_by_size(&launch(), &[entry(BatchJobState::Suspended), entry(BatchJobState::Running)], &[]);
         assert_eq!(stopped, BTreeMap::from([(size, WorkerCounts { waiting: 0, running: 2, busy: 1 })]));
+
         let limited = BatchJob { reason: Some("QOSGrpCpuLimit".into()), ..entry(BatchJobState::Pending) };
         let entries = [limited, entry(BatchJobState::Running)];
         let current = workers_by_size(&launch(), &entries, &busy);
         assert_eq!(current, BTreeMap::from([(size, WorkerCounts { waiting: 1, running: 1, busy: 1 })]));
+
         assert_eq!(format_status(&current, &entries, 3, &[]), "1 running, 1 waiting for a machine (QOSGrpCpuLimit)");
         assert_eq!(
             format_status(&current, &[], 2, &["no partition".to_owned()]),

@@ -220,6 +220,7 @@ mod tests {
             let touch = touch(updates, 1);
             assert_eq!(touch.check(), Ok(()), "{chunk:?}");
             assert_eq!(touch.check_checkpoint(FeatureLevel(2)), Ok(()), "{chunk:?}");
+
             let output = CapturedOutput { text: chunk.repeat(100_000), total: 0 };
             let failure = AttemptReport {
                 stdout: output.clone(),

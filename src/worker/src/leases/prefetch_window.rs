@@ -105,16 +105,20 @@ mod tests {
     fn prefetch_requires_short_commands_and_slot_turnover() {
         let mut window = PrefetchWindow::default();
         assert_eq!(window.target_count(2), 0, "at the beginning nobody knows how long commands take");
+
         (0..40).for_each(|_| window.record_duration(Duration::from_millis(2)));
         assert_eq!(window.target_count(2), 42);
         (0..40).for_each(|_| window.record_duration(Duration::ZERO));
         assert_eq!(window.target_count(2), 2 * PER_SLOT_MAX);
+
         let long_ago = Instant::now().checked_sub(2 * STALL_TIMEOUT).expect("the machine has run for longer");
         window.started_at.insert(LeaseId(1), long_ago);
         assert_eq!(window.target_count(2), PER_SLOT_MAX, "one slot has a long command");
+
         window.record_finish(LeaseId(1));
         (0..10).for_each(|_| window.record_duration(Duration::from_secs(1)));
         assert_eq!(window.target_count(2), 0);
+
         window.mean_duration = SHORT_JOB_THRESHOLD;
         assert_eq!(window.target_count(2), 6);
         window.record_duration(2 * SHORT_JOB_THRESHOLD);

@@ -214,6 +214,7 @@ mod tests {
             fs::create_dir(&path).expect("new");
             path
         };
+
         let living = ScratchRoot::create_in(all.path()).expect("makes one");
         let abandoned = left_behind(all.path());
         fs::create_dir(abandoned.join("slot-0")).expect("new");
@@ -228,6 +229,7 @@ mod tests {
         for path in [living.path(), next.path(), &unlocked, &others, &link, elsewhere.path()] {
             assert!(path.exists(), "{}", path.display());
         }
+
         living.remove().expect("removes its own");
         assert!(!living.path().exists());
         living.remove().expect("it is gone already");

@@ -385,6 +385,7 @@ mod tests {
             (own, of_node)
         };
         let ((node, _of_node), (outputs, mut files)) = (pair(), pair());
+
         let meminfo = "/proc/meminfo".into();
         let args = SupervisorArgs {
             marker: String::new(),
@@ -394,11 +395,12 @@ mod tests {
             umask: None,
             open_files: 1024,
         };
+
         let dev_null = File::open("/dev/null").expect("it is there").into();
         let signals = SignalFd::with_flags(&SigSet::empty(), SfdFlags::SFD_NONBLOCK).expect("a descriptor");
         let mut event_loop =
             EventLoop::new(args, dev_null, NodeSockets { control: node, outputs: Some(outputs) }, signals)
-                .expect("made");
+                .expect("created");
 
         let bytes = vec![b'x'; 1 << 20];
         event_loop.outputs.send(AttemptId { job: JobId(1), lease: LeaseId(2) }, Stream::Stdout, 0, &bytes);

@@ -106,10 +106,12 @@ mod tests {
             fs::write(&program, text).unwrap();
             describe_interpreter_error(&program)
         };
+
         assert_eq!(fault(b"#!/bin/sh\necho"), None);
         assert_eq!(fault(b"#! /bin/sh -e\necho"), None);
         assert_eq!(fault(b"echo"), None);
         assert_eq!(fault(b"#!\n"), None);
+
         assert_eq!(fault(b"#!/no/python3 -u\n").as_deref(), Some("its interpreter /no/python3 is not there"));
         assert_eq!(fault(b"#!/etc/passwd\n").as_deref(), Some("its interpreter /etc/passwd is not executable"));
         let windows = fault(b"#!/bin/sh\r\necho\r\n").unwrap();

@@ -73,9 +73,11 @@ fn recover_after_losing_two_of_three_nodes_resumes_traffic() {
     traffic.wait_for_progress();
     eventually("jobs have ended", SETTLE, || (!ended_at(&site, 1).is_empty()).then_some(()));
     let ended = ended_at(&site, 1);
+
     lose_two_and_recover(&site, &recover);
     site.run(1, &list);
     assert!(ended_at(&site, 1).is_superset(&ended));
+
     site.run(1, &resume);
     // The existing clients and the worker continue without a restart.
     traffic.wait_for_progress();
@@ -161,11 +163,13 @@ fn corrupt_file_procedure_replaces_node_without_loss() {
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
     traffic.wait_for_progress();
+
     let node = site.node(3);
     node.kill();
     let file = node.data_dir().join("log/00000001.log");
     let damaged: Vec<u8> = fs::read(&file).expect("readable").iter().map(|byte| byte ^ 0x55).collect();
     fs::write(&file, &damaged).expect("writable");
+
     node.start_with(&[]);
     assert!(!node.wait_exit(Duration::from_secs(30)).success(), "it started");
     for part in [file.to_str().expect("text"), "docs/operations/runbooks.md, `A file is corrupt`"] {
@@ -189,12 +193,14 @@ fn start_moved_node_while_old_copy_runs_fails_with_hint() {
     let mut site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
     traffic.wait_for_progress();
+
     site.stop(3, "raftq");
     let directory = site.cluster.directory().to_owned();
     let config = directory.join("old.toml");
     let data = directory.join("old");
     fs::copy(site.node(3).config_path(), &config).expect("copied");
     run_example(&site.cluster, &format!("cp -a '{}' '{}'", site.node(3).data_dir().display(), data.display()));
+
     let [config, data] = [&config, &data].map(|path| path.to_str().expect("text"));
     let copy = Process::start(&site.cluster, "old", &["node", "--config", config, "--data-dir", data]);
     let old = site.node(3).api.clone();
@@ -211,6 +217,7 @@ fn start_moved_node_while_old_copy_runs_fails_with_hint() {
     for part in [&*add, "docs/operations/runbooks.md, `A duplicate node is running`"] {
         assert!(node.log().contains(part), "{part}: {}", node.log());
     }
+
     assert_eq!(copy.end_with(Signal::SIGTERM, SETTLE), Some(0));
     fs::remove_dir_all(data).expect("it can be deleted");
     site.start(33);

@@ -33,14 +33,17 @@ fn autoscale_locally_starts_workers_and_survives_failover() {
     let runners = local(&cluster, "runners");
     wait_for_log(&cluster, "runners", "starting workers on demand");
     assert_eq!(started_workers(&session), BTreeSet::new());
+
     for id in session.submit_each(&jobs("sleep 0.1", 5)) {
         session.wait_status(id, "success");
     }
+
     cluster.kill_leader();
     let ids = session.submit_each(&jobs("sleep 300", 4));
     let running = || ids.iter().filter(|id| session.status(**id) == "running").count();
     eventually("a job runs under the next leader", SOON, || (running() > 0).then_some(()));
     assert!(started_workers(&session).len() <= 2, "{:?}", started_workers(&session));
+
     assert_eq!(runners.end_with(Signal::SIGTERM, SOON), Some(0));
     assert_eq!(running(), 0, "its workers have given their jobs back");
     assert_eq!(started_workers(&session), BTreeSet::new(), "its workers have given their jobs back");

@@ -150,6 +150,7 @@ async fn command_gets_clean_environment_plus_job_variables() {
                     RAFTQ_JOB_ID RAFTQ_LEASE RAFTQ_OP RAFTQ_RESULTS_FILE RAFTQ_RESULT_FILE RAFTQ_SERVER \
                     RAFTQ_SUPERVISOR USER";
     assert_eq!(names.join(" "), expected);
+
     let line =
         "echo $RAFTQ_SERVER $RAFTQ_JOB_ID $RAFTQ_OP $RAFTQ_ATTEMPT $RAFTQ_LEASE; pwd; cat; ls /proc/self/fd | wc -l";
     let report = rig.run(json!({"shell": line, "cwd": "/usr", "env": {"RAFTQ_JOB_ID": "forged"}})).await;

@@ -131,6 +131,7 @@ async fn killed_supervisor_loses_its_commands_and_is_replaced() {
     let token = unique_marker();
     let bystander = rig.start(json!({"shell": format!("(setsid sleep {token} &) ; sleep {token} | sleep {token}")}));
     until_async("it runs", || processes_with(&token).len() >= 3).await;
+
     let killer = rig.start(json!({"shell": "kill -9 $PPID; sleep 1000"}));
     for handle in [bystander, killer] {
         let report = report_of(&handle).await;
@@ -138,9 +139,10 @@ async fn killed_supervisor_loses_its_commands_and_is_replaced() {
         assert!(report.started);
     }
     assert_no_process_with(&token, "");
-    let give_up = Instant::now() + DEADLINE;
+
+    let deadline = Instant::now() + DEADLINE;
     while rig.shell("true").await.outcome != AttemptOutcome::Success {
-        assert!(Instant::now() < give_up, "no new supervisor");
+        assert!(Instant::now() < deadline, "no new supervisor");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     rig.end().await;

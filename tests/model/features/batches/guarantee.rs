@@ -68,10 +68,12 @@ fn success_callback_after_random_commands_runs_only_if_awaited_jobs_succeeded() 
         let batches = [(0, false); 2];
         let mut run = Run { replica, users: [ann, bob], random, jobs, callbacks, batches, succeeded_callbacks: 0 };
         (0..2).for_each(|user| run.submit_member(user));
+
         for _ in 0..STEPS {
             run.step();
             run.check();
         }
+
         for user in [0, 1, 0, 1] {
             run.finish_batch(user);
         }

@@ -69,6 +69,7 @@ fn resubmit_succeeded_job_under_dated_names_lists_it_in_every_run() {
         on_conflict: Some(OnConflict::SkipSucceeded),
         ..keyed()
     };
+
     let id = replica.submit(daily(0));
     replica.run_to_success(id);
     for day in 1..=INHERITED_BATCHES_MAX {
@@ -78,6 +79,7 @@ fn resubmit_succeeded_job_under_dated_names_lists_it_in_every_run() {
         assert_eq!(counts.succeeded, 1, "{group}");
         assert_eq!(results(&replica, &group, None), vec![id], "{group}");
     }
+
     let deleted = |group: &str| replica.state.group_members(&replica.rows, &group.into(), None).deleted;
     assert_eq!([deleted("day-0"), deleted("day-1")], [1, 0]);
 

@@ -30,8 +30,9 @@ struct Reported<'a> {
 pub fn same_effects(model: &Model, effects: &[Effect]) -> Result<(), String> {
     let expected = &model.effects;
     let reported = read(expected, effects)?;
-    let stand = model.jobs.values().map(|job| (job.id, job.status())).collect();
-    same("job statuses after all effects", &stand, &reported.statuses)?;
+
+    let statuses = model.jobs.values().map(|job| (job.id, job.status())).collect();
+    same("job statuses after all effects", &statuses, &reported.statuses)?;
     let posted: Vec<JobId> = (expected.last_job.0 + 1..=model.last_job.0).map(JobId).collect();
     same("posted", &posted, &reported.posted)?;
     same("changed jobs", &expected.news, &reported.news)?;

@@ -186,11 +186,13 @@ impl Pair {
             "entry {}: cluster {cluster}, wall {wall}, node {node}, term {}",
             self.index, leader_term.term
         ));
+
         let apply = AssertUnwindSafe(|| self.core.apply_entry(entry));
         let applied = catch_unwind(apply).map_err(|panic| {
             self.trace.extend(requests.iter().map(describe));
             format!("the core panicked: {}", panic_message(&*panic))
         })?;
+
         let changes = self.core.state.take_changes();
         encoded_sizes::check(entry, &applied, &changes)?;
         self.core.rows.store(changes);

@@ -120,6 +120,7 @@ impl Model {
         let drain = self.drain(claimant, promised);
         let mut jobs = self.eligible(&claimant.claim, capacity, promised);
         jobs.retain(|job| drain.as_ref().is_none_or(|drain| self.drain_admits(drain, capacity, job)));
+
         let exceeds = |job: &Job, (is_gpus, share): (bool, u64)| {
             let needs = self.needs(job);
             let free = capacity.free;
@@ -133,11 +134,13 @@ impl Model {
             free.cores_milli.is_some_and(|free| u64::from(needs.cores_milli) > free / share)
                 || free.ram_mb.is_some_and(|free| needs.ram_mb > free / share)
         };
+
         let shares = [true, false].into_iter().flat_map(|is_gpus| [2, 4, 8, 16].map(|share| (is_gpus, share)));
         let large = shares
             .filter(|_| claimant.claim.largest_first)
             .find_map(|share| self.first(&jobs.iter().copied().filter(|job| exceeds(job, share)).collect::<Vec<_>>()));
         let first = large.or_else(|| self.first(&jobs));
+
         let reserved = drain.filter(|drain| drain.blockers == 0).map(|drain| &self.jobs[&drain.job]);
         reserved.filter(|reserved| first.is_none_or(|first| reserved.priority() <= first.priority())).or(first)
     }

@@ -59,6 +59,7 @@ impl Model {
             is_excluded,
             lists_queues: worker.is_pool() || !worker.queues.is_empty(),
         };
+
         // Until the leader's pool registers, it counts as a pool that does not report its resources.
         let leader = pool_name(self.leader_term.node);
         let unknown_pool = Worker::unregistered_pool();
@@ -68,6 +69,7 @@ impl Model {
             let presence = if worker.is_pool() && *name != leader { Presence::Standby } else { Presence::Present };
             candidate(worker, presence, self.is_excluded(excluded, name, worker.is_pool()))
         });
+
         let departed = self.departed.iter().filter(|(worker, _)| is_for(worker));
         known.chain(departed.map(|(worker, _)| candidate(worker, Presence::Departed, false))).collect()
     }
@@ -127,17 +129,20 @@ impl Model {
     pub(super) fn recheck_placements(&mut self) -> usize {
         let now = self.now.cluster;
         self.departed.retain(|(_, until)| *until > now);
+
         let resumed = self.live_ids(|job| job.is_suspended(Suspension::Unschedulable) && self.is_schedulable(job));
         for id in &resumed {
             self.job_mut(*id).wait.suspension = None;
             self.changed(*id);
             self.settle(*id);
         }
+
         let stranded = self.live_ids(|job| job.status() == Status::Queued && self.is_stranded(job));
         for id in &stranded {
             self.job_mut(*id).wait.clear_exclusions();
             self.changed(*id);
         }
+
         let suspended = self.live_ids(|_| true).into_iter().filter(|id| self.suspend_if_too_large(*id)).count();
         self.found_impossible[1] += suspended as u32;
         self.unchecked.clear();

@@ -128,11 +128,13 @@ impl Model {
         if ttl_ms.is_some() && before.as_ref().is_some_and(Worker::is_pool) {
             return Err(conflict());
         }
+
         let same_process = before.as_ref().filter(|before| before.capabilities.instance == capabilities.instance);
         let failure_streak = same_process.and_then(|before| before.failure_streak.clone());
         let expires = ttl_ms.map(|ms| self.now.cluster.after(ms));
         let seen_at = self.now.wall;
         let worker = Worker { expires, resources, capabilities, info, seen_at, queues, failure_streak };
+
         if let Some(before) = before.filter(|before| !before.offers_same_as(&worker)) {
             self.record_departure(before);
         }

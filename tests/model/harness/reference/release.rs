@@ -74,6 +74,7 @@ impl Model {
         if self.ends_canceled(id, op, lease, back.how) {
             return;
         }
+
         let start = self.start_time(StartTime::Delay(back.delay_ms));
         let job = self.end_lease(id, op, lease, back.how);
         if lease.cancel_after {
@@ -82,6 +83,7 @@ impl Model {
         if is_lost {
             return self.lose_once(id, op);
         }
+
         job.ops[op].status = OpStatus::Queued;
         job.wait.set_start(start);
         self.changed(id);

@@ -39,11 +39,13 @@ impl Model {
         obstacles.extend(
             self.active_reservation(job).and_then(|reserved| reserved.worker.clone()).map(WaitReason::WorkerReserved),
         );
+
         if self.paused.contains_key("") {
             obstacles.push(WaitReason::AllPaused);
         } else if self.is_paused(&job.spec.queue) {
             obstacles.push(WaitReason::QueuePaused);
         }
+
         for name in job.limit_groups().into_iter().filter(|name| !self.has_slot(name, job)).cloned() {
             let group = &self.limits[&name];
             obstacles.push(match (group.max, group.blocked_until()) {

@@ -246,7 +246,7 @@ mod tests {
         for name in others.iter().chain([&old, &"raftq-2026-12-02T000000Z.raftq.partial"]) {
             fs::write(root.path().join(name), "").expect("written");
         }
-        fs::create_dir(root.path().join("raftq-2026-12-01T000001Z.raftq")).expect("made");
+        fs::create_dir(root.path().join("raftq-2026-12-01T000001Z.raftq")).expect("created");
 
         let mut directory = directory(root.path(), 1, 0, "2026-12-23T20:00:00");
         directory.delete_abandoned().expect("deletes");

@@ -155,7 +155,7 @@ mod tests {
         let CommandResponse::Submitted(results) = apply_shortened(&mut replica, submit()) else {
             panic!("a submission")
         };
-        for refusal in results.iter().map(|result| result.as_ref().expect_err("out of reach")) {
+        for refusal in results.iter().map(|result| result.as_ref().expect_err("the queue is out of scope")) {
             assert!(refusal.code() == "forbidden" && refusal.to_string().len() < 1_000, "{refusal}");
         }
 

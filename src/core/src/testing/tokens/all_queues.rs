@@ -14,6 +14,7 @@ fn global_operations_require_token_for_all_queues() {
     token(&mut replica, "oooooooo", &[Role::Operate], &["build"]);
     token(&mut replica, "aaaaaaaa", &[Role::Admin], &["build"]);
     token(&mut replica, "pppppppp", &[Role::Operate], &["*"]);
+
     let pause = |queue: Option<&str>| Command::Pause { queue: queue.map(Into::into), paused: true };
     let limit = || Command::Limit { name: "db".into(), max: Some(0) };
     let forget = || Command::Forget { resource_group: "big".into() };
@@ -39,15 +40,18 @@ fn token_edit_applies_in_place_without_hidden_escalation() {
     token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
     let edit = |edit: TokenEdit| Command::Token(TokenChange::Edit { id: "aaaaaaaa".into(), edit: Box::new(edit) });
     assert!(submit(&mut replica, "aaaaaaaa", "prod").is_err());
+
     let both = TokenEdit { queues: Some(vec!["build".into(), "prod".into()]), ..TokenEdit::default() };
     assert_eq!(apply_command(&mut replica, edit(both)), CommandResponse::Done);
     submit(&mut replica, "aaaaaaaa", "prod").expect("in reach now");
+
     let admin = TokenEdit { roles: Some(Roles::from_roles([Role::Admin])), ..TokenEdit::default() };
     let refused = apply_command(&mut replica, edit(admin));
     assert!(
         matches!(&refused, CommandResponse::Refused(Refusal::Field { field, .. }) if &**field == "queues"),
         "{refused:?}"
     );
+
     apply_command(&mut replica, Command::Token(TokenChange::Revoke { id: "aaaaaaaa".into() }));
     let refused = apply_command(&mut replica, edit(TokenEdit::default()));
     assert!(matches!(refused, CommandResponse::Refused(Refusal::State(_))), "{refused:?}");
@@ -63,7 +67,7 @@ fn observe_mode_records_lease_and_child_job_denials() {
     }
     apply_command(&mut replica, Command::AuthMode(AuthMode::Observe));
     submit(&mut replica, "aaaaaaaa", "build").expect("submitted");
-    let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
+    let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job");
 
     let jobs = vec![Ok(spec("prod").into())];
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: Box::default() };

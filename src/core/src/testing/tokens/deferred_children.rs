@@ -12,8 +12,8 @@ use crate::rows::{Row, RowKey};
 fn held(replica: &mut TestReplica) -> (JobId, LeaseId) {
     token(replica, "aaaaaaaa", &[Role::Submit], &["build"]);
     token(replica, "wwwwwwww", &[Role::Work], &["build"]);
-    submit(replica, "aaaaaaaa", "build").expect("in reach");
-    claim(replica, "wwwwwwww", "build").expect("in reach").expect("a job")
+    submit(replica, "aaaaaaaa", "build").expect("the queue is in scope");
+    claim(replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job")
 }
 
 /// Finishes the job, calls `open` to make the queue accept submissions, and lets the deferred jobs be submitted.

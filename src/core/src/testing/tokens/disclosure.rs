@@ -26,7 +26,7 @@ fn submit_sample_jobs(replica: &mut TestReplica) -> [JobId; 3] {
     token(replica, "vvvvvvvv", &[Role::Work, Role::Read], &[]);
     let ended = submitted(by(replica, "aaaaaaaa", submission_of(keyed("build"))));
     assert_eq!(cancel(replica, "aaaaaaaa", ended), Ok(()));
-    let queued = submit(replica, "aaaaaaaa", "build").expect("in reach");
+    let queued = submit(replica, "aaaaaaaa", "build").expect("the queue is in scope");
     apply_command(replica, submission_of(keyed("build")));
     let far = submitted(apply_command(replica, submission("prod")));
     let mut waiting = spec("build");

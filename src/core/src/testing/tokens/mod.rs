@@ -130,12 +130,15 @@ fn submitter_accesses_own_jobs_in_own_queues() {
     token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build", "test-*"]);
     token(&mut replica, "bbbbbbbb", &[Role::Submit], &[]);
     token(&mut replica, "cccccccc", &[Role::Operate], &["build"]);
-    let own = submit(&mut replica, "aaaaaaaa", "build").expect("in reach");
-    submit(&mut replica, "aaaaaaaa", "test-7").expect("in reach");
-    let far = submit(&mut replica, "aaaaaaaa", "prod").expect_err("out of reach");
+
+    let own = submit(&mut replica, "aaaaaaaa", "build").expect("the queue is in scope");
+    submit(&mut replica, "aaaaaaaa", "test-7").expect("the queue is in scope");
+    let far = submit(&mut replica, "aaaaaaaa", "prod").expect_err("the queue is out of scope");
     assert!(matches!(far, Refusal::Denied(Denial::Queue { .. })), "{far:?}");
+
     let other = submit(&mut replica, "bbbbbbbb", "build").expect("everywhere");
     let elsewhere = submit(&mut replica, "bbbbbbbb", "prod").expect("everywhere");
+
     assert_eq!(cancel(&mut replica, "aaaaaaaa", other), Err(Refusal::NotFound { id: other }));
     assert_eq!(cancel(&mut replica, "aaaaaaaa", elsewhere), Err(Refusal::NotFound { id: elsewhere }));
     assert_eq!(cancel(&mut replica, "aaaaaaaa", own), Ok(()));
@@ -153,7 +156,7 @@ fn worker_reports_only_on_own_leases() {
     submit(&mut replica, "aaaaaaaa", "build").expect("submitted");
     assert_eq!(claim(&mut replica, "aaaaaaaa", "build"), Err(role_missing(Role::Work, &[Role::Submit])));
     assert!(matches!(claim(&mut replica, "wwwwwwww", "prod"), Err(Refusal::Denied(Denial::Queue { .. }))));
-    let grant = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
+    let grant = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job");
     assert_eq!(touch(&mut replica, "vvvvvvvv", grant), Err(Refusal::Denied(Denial::OtherHolder)));
     assert_eq!(touch(&mut replica, "wwwwwwww", grant), Ok(()));
     assert_eq!(submit(&mut replica, "wwwwwwww", "build"), Err(role_missing(Role::Submit, &[Role::Work])));
@@ -164,7 +167,7 @@ fn expired_token_finishes_work_but_starts_none() {
     let mut replica = replica();
     token(&mut replica, "wwwwwwww", &[Role::Work, Role::Submit], &[]);
     submit(&mut replica, "wwwwwwww", "q").expect("submitted");
-    let grant = claim(&mut replica, "wwwwwwww", "q").expect("in reach").expect("a job");
+    let grant = claim(&mut replica, "wwwwwwww", "q").expect("the queue is in scope").expect("a job");
 
     replica.clocks.wall = END;
     assert_eq!(touch(&mut replica, "wwwwwwww", grant), Ok(()));
@@ -251,14 +254,16 @@ fn key_of_out_of_scope_job_conflicts_for_every_command() {
     let mut replica = replica();
     token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
     let taken = Refusal::State(StateCause::UniqueKeyTaken);
+
     // An edit.
     let far = submitted(apply_command(&mut replica, submission_of(keyed("prod"))));
-    let own = submit(&mut replica, "aaaaaaaa", "build").expect("in reach");
+    let own = submit(&mut replica, "aaaaaaaa", "build").expect("the queue is in scope");
     let edit = JobEdit { spec: Ok(Some(keyed("build").into())), read_at: None };
     assert_eq!(
         by(&mut replica, "aaaaaaaa", Command::Edit { id: own, edit: edit.into() }),
         CommandResponse::Jobs(vec![Err(taken.clone())])
     );
+
     // A job that finished while it held the key, and is now kicked.
     apply_command(&mut replica, Command::Cancel { ids: vec![far], how: CancelHow::Waiting, reason: None });
     let ended = submitted(by(&mut replica, "aaaaaaaa", submission_of(keyed("build"))));
@@ -361,8 +366,8 @@ fn queue_operator_cannot_access_other_schedules_or_history() {
 fn worker_cannot_defer_child_to_out_of_scope_queue() {
     let mut replica = replica();
     token(&mut replica, "wwwwwwww", &[Role::Work, Role::Submit], &["build"]);
-    submit(&mut replica, "wwwwwwww", "build").expect("in reach");
-    let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
+    submit(&mut replica, "wwwwwwww", "build").expect("the queue is in scope");
+    let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job");
     apply_command(&mut replica, Command::Drain { drained: true, reason: None });
     let jobs = vec![Ok(spec("prod").into())];
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: Box::default() };
@@ -398,9 +403,9 @@ fn child_jobs_are_authorized_as_parent_submitter() {
     token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build", "test-*"]);
     token(&mut replica, "wwwwwwww", &[Role::Work], &["build"]);
     for worker in [None, Some("wwwwwwww")] {
-        submit(&mut replica, "aaaaaaaa", "build").expect("in reach");
+        submit(&mut replica, "aaaaaaaa", "build").expect("the queue is in scope");
         let lease = match worker {
-            Some(worker) => claim(&mut replica, worker, "build").expect("in reach").expect("a job"),
+            Some(worker) => claim(&mut replica, worker, "build").expect("the queue is in scope").expect("a job"),
             None => {
                 let claim = Claim { start: true, ..Claim::of("pool", ClaimTarget::Queues(vec!["build".into()])) };
                 let CommandResponse::Claimed(claimed) = apply_command(&mut replica, Command::Claim(claim)) else {
@@ -411,12 +416,12 @@ fn child_jobs_are_authorized_as_parent_submitter() {
         };
 
         let CommandResponse::Leases { results, .. } = finish_with(&mut replica, worker, lease, "prod") else {
-            panic!("judged")
+            panic!("expected lease results")
         };
         assert!(matches!(results[..], [Err(Refusal::Field { .. })]), "{results:?}");
 
         let CommandResponse::Leases { results, .. } = finish_with(&mut replica, worker, lease, "test-7") else {
-            panic!("judged")
+            panic!("expected lease results")
         };
         assert!(results[0].is_ok(), "{results:?}");
         let child = replica.state.counters().last_job;
@@ -429,9 +434,9 @@ fn jobs_predating_tokens_submit_as_before() {
     let mut replica = replica();
     token(&mut replica, "wwwwwwww", &[Role::Work], &["build"]);
     apply_command(&mut replica, submission("build"));
-    let grant = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
+    let grant = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job");
     let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), grant, "prod") else {
-        panic!("judged")
+        panic!("expected lease results")
     };
     assert!(results[0].is_ok(), "{results:?}");
 }
@@ -444,7 +449,7 @@ fn other_users_cannot_inspect_leases_or_modify_workers() {
     }
     token(&mut replica, "aaaaaaaa", &[Role::Admin], &[]);
     apply_command(&mut replica, submission("build"));
-    let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
+    let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job");
     let wrong = (job, LeaseId(lease.0 + 1));
     assert_eq!(touch(&mut replica, "vvvvvvvv", wrong), Err(Refusal::Denied(Denial::OtherHolder)));
     assert!(matches!(touch(&mut replica, "wwwwwwww", wrong), Err(Refusal::StaleLease { owner: Some(_), .. })));
@@ -474,18 +479,18 @@ fn older_levels_authorize_as_before() {
         token(&mut replica, worker, &[Role::Work, Role::Submit], &["build"]);
     }
 
-    submit(&mut replica, "vvvvvvvv", "build").expect("in reach");
-    let grant = claim(&mut replica, "wwwwwwww", "build").expect("in reach").expect("a job");
+    submit(&mut replica, "vvvvvvvv", "build").expect("the queue is in scope");
+    let grant = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job");
     let wrong = (grant.0, LeaseId(grant.1.0 + 1));
     assert!(matches!(touch(&mut replica, "vvvvvvvv", wrong), Err(Refusal::StaleLease { owner: Some(_), .. })));
 
     let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), grant, "prod") else {
-        panic!("judged")
+        panic!("expected lease results")
     };
     assert!(matches!(results[..], [Err(Refusal::Denied(Denial::Queue { .. }))]), "{results:?}");
 
     let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), grant, "build") else {
-        panic!("judged")
+        panic!("expected lease results")
     };
     assert!(results[0].is_ok(), "{results:?}");
     let child = replica.state.counters().last_job;
@@ -499,6 +504,7 @@ fn observe_mode_allows_requests_and_records_denials() {
     token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
     let far = submitted(apply_command(&mut replica, submission("prod")));
     apply_command(&mut replica, Command::AuthMode(AuthMode::Observe));
+
     let cancel = |id| Command::Cancel { ids: vec![id], how: CancelHow::Waiting, reason: None };
     for (command, message) in [
         (submission("build"), None),

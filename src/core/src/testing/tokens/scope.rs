@@ -21,7 +21,7 @@ fn verbs(id: JobId) -> Vec<Command> {
 
 /// A queued, a buried, a canceled and an archived job.
 fn jobs_of_each_kind(replica: &mut TestReplica, name: &str, queue: &str) -> Vec<JobId> {
-    let ids: Vec<JobId> = (0..4).map(|_| submit(replica, name, queue).expect("in reach")).collect();
+    let ids: Vec<JobId> = (0..4).map(|_| submit(replica, name, queue).expect("the queue is in scope")).collect();
     let bury = Command::Bury { ids: vec![ids[1]], reason: None };
     let cancel = Command::Cancel { ids: ids[2..].to_vec(), how: CancelHow::Waiting, reason: None };
     for command in [bury, cancel, Command::Archive { ids: ids[3..].to_vec() }] {
@@ -87,11 +87,13 @@ fn out_of_scope_archive_is_unchanged_at_older_levels() {
     token(&mut replica, "bbbbbbbb", &[Role::Submit], &[]);
     let ids = jobs_of_each_kind(&mut replica, "aaaaaaaa", "prod");
     let before = rows(&replica);
+
     let [queued, buried, canceled, archived] =
         &results(by(&mut replica, "bbbbbbbb", Command::Archive { ids: ids.clone() }))[..]
     else {
         panic!("one result for each job")
     };
+
     assert_eq!(*queued, Err(Refusal::NotFinal { status: Status::Queued }));
     assert_eq!(*buried, Err(Refusal::NotFinal { status: Status::Buried }));
     assert_eq!(*canceled, Err(Refusal::Denied(Denial::OtherSubmitter { id: ids[2] })));
@@ -102,12 +104,13 @@ fn out_of_scope_archive_is_unchanged_at_older_levels() {
 /// The job's children are authorized as the job's user.
 #[test]
 fn operator_cannot_edit_command_of_user_with_wider_scope() {
-    for (reach, may) in [(&[][..], false), (&["build", "prod"], false), (&["build"], true)] {
+    for (reach, is_allowed) in [(&[][..], false), (&["build", "prod"], false), (&["build"], true)] {
         let mut replica = replica();
         token(&mut replica, "aaaaaaaa", &[Role::Submit], reach);
         token(&mut replica, "cccccccc", &[Role::Operate], &["build"]);
-        let hers = Spec { submitted_by: Some("aaaaaaaa".into()), ..spec("build") };
-        let id = submitted(by(&mut replica, "aaaaaaaa", submission_of(hers)));
+        let original = Spec { submitted_by: Some("aaaaaaaa".into()), ..spec("build") };
+        let id = submitted(by(&mut replica, "aaaaaaaa", submission_of(original)));
+
         let mut edits = |spec: Spec| {
             let edit = Box::new(JobEdit { spec: Ok(Some(spec.into())), read_at: None });
             let CommandResponse::Jobs(results) = by(&mut replica, "cccccccc", Command::Edit { id, edit }) else {
@@ -116,8 +119,9 @@ fn operator_cannot_edit_command_of_user_with_wider_scope() {
             assert!(matches!(results[0], Ok(_) | Err(Refusal::Denied(_))), "{results:?}");
             results[0].is_ok()
         };
+
         assert!(edits(Spec { comment: Some("seen".into()), ..spec("build") }), "{reach:?}");
         let ops = vec![OpSpec::new("x", Payload::Text("something else".into()))];
-        assert_eq!(edits(Spec { ops, ..spec("build") }), may, "{reach:?}");
+        assert_eq!(edits(Spec { ops, ..spec("build") }), is_allowed, "{reach:?}");
     }
 }

@@ -22,7 +22,7 @@ fn submission_creates_global_limit_but_changes_none() {
         submitted(by(&mut replica, "aaaaaaaa", submission_of(Spec { limits, ..spec("build") })));
         assert_eq!(replica.state.limit("db").max, Some(1));
     }
-    assert!(claim(&mut replica, "wwwwwwww", "build").expect("in reach").is_some());
+    assert!(claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").is_some());
     assert_eq!(claim(&mut replica, "wwwwwwww", "prod"), Ok(None), "the limit is full");
 }
 

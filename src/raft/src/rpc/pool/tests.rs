@@ -43,32 +43,34 @@ async fn wait_for_idle_connection(line: &PeerLink) {
 #[tokio::test]
 async fn timeout_keeps_connection_and_discards_late_response() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
-    let line =
+    let link =
         PeerPool::default().link(&listener.local_addr().expect("an address").to_string(), ConnectionKind::Service);
+
     let mut first = tokio::select! {
-        outcome = call_peer(&line, SOON) => panic!("{outcome:?}"),
-        wire = async {
-            let mut wire = accepted(&listener).await;
-            question(&mut wire).await;
-            wire
-        } => wire,
+        outcome = call_peer(&link, SOON) => panic!("{outcome:?}"),
+        connection = async {
+            let mut connection = accepted(&listener).await;
+            question(&mut connection).await;
+            connection
+        } => connection,
     };
+
     first.send_response(number(1)).await.expect("answered");
-    wait_for_idle_connection(&line).await;
-    let (second, ()) = tokio::join!(call_peer(&line, SOON), async {
+    wait_for_idle_connection(&link).await;
+    let (second, ()) = tokio::join!(call_peer(&link, SOON), async {
         question(&mut first).await;
         first.send_response(number(2)).await.expect("answered");
     });
     assert_eq!(second.expect("on the same connection"), 2);
 
     drop(first);
-    let hung_up = line.take_idle().expect("kept");
+    let hung_up = link.take_idle().expect("kept");
     hung_up.wait_for_hangup().await;
-    line.release_connection(hung_up);
-    let (third, ()) = tokio::join!(call_peer(&line, SOON), async {
-        let mut wire = accepted(&listener).await;
-        question(&mut wire).await;
-        wire.send_response(number(3)).await.expect("answered");
+    link.release_connection(hung_up);
+    let (third, ()) = tokio::join!(call_peer(&link, SOON), async {
+        let mut connection = accepted(&listener).await;
+        question(&mut connection).await;
+        connection.send_response(number(3)).await.expect("answered");
     });
     assert_eq!(third.expect("on a new connection, because the peer closed the first"), 3);
 }
@@ -101,8 +103,9 @@ async fn handshake_that_outlasts_a_call_serves_the_next_call() {
 #[tokio::test]
 async fn connection_to_wrong_node_is_not_reused() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
-    let line =
+    let link =
         PeerPool::default().link(&listener.local_addr().expect("an address").to_string(), ConnectionKind::Service);
+
     let peer = tokio::spawn(async move {
         let mut other = accepted(&listener).await;
         question(&mut other).await;
@@ -113,8 +116,9 @@ async fn connection_to_wrong_node_is_not_reused() {
         right.send_response(number(4)).await.expect("answered");
         drop(other);
     });
-    assert!(matches!(call_peer(&line, SOON).await, Err(CallError::Rejected { .. })));
-    assert_eq!(call_peer(&line, SOON).await.expect("of the right node"), 4);
+
+    assert!(matches!(call_peer(&link, SOON).await, Err(CallError::Rejected { .. })));
+    assert_eq!(call_peer(&link, SOON).await.expect("of the right node"), 4);
     peer.await.expect("no panic");
 }
 
@@ -152,18 +156,21 @@ async fn moved_member_uses_new_address_until_unreachable() {
 
 #[tokio::test]
 async fn wrong_node_receives_only_request_header() {
-    let place = Certificates::new(&[1, 3], now());
-    let [own, other] = [1, 3].map(|node| place.ports(node, PortTlsMode::Require).peer);
+    let fixture = Certificates::new(&[1, 3], now());
+    let [own, other] = [1, 3].map(|node| fixture.ports(node, PortTlsMode::Require).peer);
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
     let address = listener.local_addr().expect("an address").to_string();
+
     let peer = tokio::spawn(async move {
         let socket = listener.accept().await.expect("accepted").0;
-        let mut wire = FramedConnection::new(other.accept_peer(socket).await.expect("of this cluster")).expect("open");
-        let head = wire.read_header().await.expect("a question").expect("a head");
-        assert_eq!(wire.next_frame().await.expect("a frame"), Some(Bytes::new()), "no body");
-        wire.send_response(number(1)).await.expect("answered");
+        let mut connection =
+            FramedConnection::new(other.accept_peer(socket).await.expect("of this cluster")).expect("open");
+        let head = connection.read_header().await.expect("a question").expect("a head");
+        assert_eq!(connection.next_frame().await.expect("a frame"), Some(Bytes::new()), "no body");
+        connection.send_response(number(1)).await.expect("answered");
         codec::decode::<RpcHeader>(Format::PEER, &head).expect("a head")
     });
+
     let error = call_peer(&PeerPool::new(SOON, own).link(&address, ConnectionKind::Service), SOON)
         .await
         .expect_err("not node 2");

@@ -266,6 +266,7 @@ mod tests {
         let mut intervals = Intervals::default();
         let regular = [key("a", "zz-regular"), key("b", "rare")];
         (0..3).for_each(|_| succeed(&mut intervals, START, &regular[0]));
+
         for minute in 1..=3 {
             let at = START + minute * MINUTE_MS;
             for number in 0..2_000 {
@@ -275,6 +276,7 @@ mod tests {
                 }
             }
         }
+
         intervals.finish_minute();
         for range in ActivityRange::ALL {
             assert_eq!(regular.each_ref().map(|wanted| successes(&intervals, range, |key| key == wanted)), [6, 3]);

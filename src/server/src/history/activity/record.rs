@@ -113,9 +113,11 @@ mod tests {
             outcome: AttemptOutcome::Failed,
             run_ms: 1,
         };
+
         let activity = vec![ended(old), ended(new), Activity::Named { job: new, name: "reported".into() }];
         let clocks = EntryClocks { wall: WallMs(1), ..EntryClocks::default() };
         let entry = AppliedEntry { index: 5, clocks, effects: Vec::new(), activity };
+
         let mut record = ActivityRecord { names: JobNames::starting_at(new), ..ActivityRecord::default() };
         (0..2).for_each(|_| record.add(&entry, &mut StoredNames::new(queue.rows()), 1));
         let failed = record.counters.series().iter().map(|(key, counters)| (key.name.as_deref(), counters.failed));

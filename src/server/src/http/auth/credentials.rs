@@ -87,6 +87,7 @@ mod tests {
             let credentials = Credentials::from_header(format!("{value}{token} ").as_bytes());
             assert_eq!(credentials.secret().is_some(), found, "{value}");
         }
+
         let other = Secret::draw();
         let other = other.reveal();
         for (cookies, found) in [

@@ -199,6 +199,7 @@ async fn many_waiters_are_cheap_and_all_are_notified() {
         let response = client.request(request).await.expect("the node responds");
         response.into_body().collect().await.expect("the body is complete").to_bytes()
     };
+
     let change_jobs = async {
         cluster.wait_for_metric(0, &format!("raftq_waiting_for_jobs {WAITERS}")).await;
         for _ in 0..20 {
@@ -206,6 +207,7 @@ async fn many_waiters_are_cheap_and_all_are_notified() {
         }
         cluster.job_action(id, "cancel").await.ok();
     };
+
     let waits = join_all((0..WAITERS).map(|_| wait()));
     let (bodies, ()) = tokio::join!(waits, change_jobs);
 

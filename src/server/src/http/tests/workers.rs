@@ -41,6 +41,7 @@ async fn submit_with_idle_workers_and_blocked_jobs_costs_at_most_five_log_reques
             finish(&cluster, &grant, success()).await;
         }
     };
+
     let measure = async {
         cluster.wait_for_metric(0, &format!("raftq_waiting_claims {WORKERS}")).await;
         let before = proposed_requests(&cluster);
@@ -50,6 +51,7 @@ async fn submit_with_idle_workers_and_blocked_jobs_costs_at_most_five_log_reques
         }
         proposed_requests(&cluster) - before
     };
+
     let requests = tokio::select! {
         requests = measure => requests,
         _ = join_all((0..WORKERS).map(work_forever)) => unreachable!("the workers never stop"),

@@ -81,14 +81,17 @@ async fn pool_seeds_its_settings_once_and_runs_jobs() {
     for job in jobs {
         fixture.queue.wait_for_status(job, Status::Success).await;
     }
+
     let archive_after_ms = || fixture.queue.with_state(|state, _| state.settings().archive_after_ms);
     poll(|| archive_after_ms() == Some(7 * 86_400_000), "ended jobs are listed for a week").await;
+
     fixture.queue.apply(pool(PoolChange { size: Some(1), ..PoolChange::default() }));
     fixture.queue.apply(Command::Policy(PolicyChange { archive_after_ms: Some(None), ..PolicyChange::default() }));
     fixture.queue.set_leader(false);
     fixture.queue.set_leader(true);
     let job = fixture.queue.submit_sleep(0.01);
     fixture.queue.wait_for_status(job, Status::Success).await;
+
     assert_eq!(fixture.queue.with_state(|state, _| state.pool().size), 1, "the file is not asked again");
     assert_eq!(archive_after_ms(), None, "nor are the first settings given again");
     fixture.duties.stop().await;
@@ -203,11 +206,13 @@ async fn pool_registers_on_becoming_leader() {
     let known =
         || fixture.queue.with_state(|state, _| state.workers().get("pool-1").and_then(|worker| worker.resources));
     poll(|| known().is_some_and(|free| free.cores_milli == Some(2_000)), "the pool is in the registry").await;
+
     let too_large = fixture.queue.submit_sleep_with(0.0, Needs { cores_milli: 2_001, ..Needs::default() }, None);
     let why = fixture.queue.with_state(|state, _| state.wait_reasons(too_large));
     assert_eq!(why, [WaitReason::NoFittingWorker]);
     let first = fixture.queue.submit_sleep(0.0);
     fixture.queue.wait_for_status(first, Status::Success).await;
+
     fixture.queue.apply(Command::Policy(PolicyChange { bury_impossible: Some(true), ..PolicyChange::default() }));
     fixture.queue.wait_for_status(too_large, Status::Buried).await;
     assert!(
@@ -323,6 +328,7 @@ async fn at_most_once_job_is_not_rerun_by_same_leader() {
         let fixture = PoolFixture::new(1);
         let job = fixture.queue.submit_sleep_once(30.0);
         fixture.queue.wait_for_status(job, Status::Running).await;
+
         fixture.queue.lose_quorum();
         poll(|| fixture.queue.was_proposed_without_leader(), "the command is dead, and the pool tries to report it")
             .await;
@@ -330,6 +336,7 @@ async fn at_most_once_job_is_not_rerun_by_same_leader() {
             fixture.queue.elect_other_node();
             fixture.queue.lose_quorum();
         }
+
         fixture.queue.set_leader(true);
         fixture.queue.wait_for_status(job, Status::Buried).await;
         let runs = fixture.queue.job(job).ops[0].runs().clone();
@@ -467,8 +474,10 @@ async fn failure_notification_truncates_large_jobs() {
     let long = OpSpec::new(KIND_EXEC, Payload::Args(Json(args.to_string().into())));
     let jobs = vec![Ok(Arc::new(Spec { name: Some("n".repeat(200).into()), ..Spec::of_ops(vec![long]) })); 12];
     fixture.queue.apply(Command::Submit { jobs, atomic: false });
+
     fail(&fixture.queue, (1..=12).map(JobId).collect(), Some("r".repeat(limits::TEXT_BYTES_MAX).into()));
     poll(|| fixture.queue.with_state(|state, _| state.notices().is_empty()), "the failures are told").await;
+
     let read_notifications = |state: &State, rows: &dyn RowReader| {
         let specs = state.jobs_after(JobId(12)).filter_map(|job| rows.get(&RowKey::Spec(job.id))?.into_spec());
         specs.map(|(spec, _)| spec.bytes()).collect::<Vec<_>>()

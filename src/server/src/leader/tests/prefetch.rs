@@ -23,6 +23,7 @@ impl PoolFixture {
             }
             let long = self.queue.submit_sleep(30.0);
             let next = self.queue.submit_sleep(0.0);
+
             poll(|| waits(long).is_some(), "the long job is granted").await;
             while waits(long) == Some(true) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -30,6 +31,7 @@ impl PoolFixture {
             if waits(next) == Some(true) {
                 return (long, next);
             }
+
             self.queue.apply(Command::Cancel { ids: vec![long], how: CancelHow::Kill, reason: None });
             self.queue.wait_for_status(long, Status::Canceled).await;
         }

@@ -149,6 +149,7 @@ mod tests {
         let ids = queue.submit_all(&["resize", "digest", "digest", "zip"].map(job));
         queue.register("a", &json!({ "queues": ["media"], "kinds": ["resize"] }));
         queue.register("b", &json!({ "queues": ["mail"], "kinds": ["digest", "zip"] }));
+
         let found = problems(&queue);
         let text = "3 jobs are waiting in queue media, but no worker runs digest or zip. Start the application's worker \
                     for this queue, or cancel the jobs.";
@@ -158,6 +159,7 @@ mod tests {
         assert_eq!(found[0].kinds, ["digest", "zip"]);
         let reasons = queue.job(ids[1], &[Field::WaitReasons]).wait_reasons;
         assert_eq!(reasons[0].message, "no known worker serves digest in queue media");
+
         queue.register("b", &json!({ "queues": ["media"] }));
         assert!(problems(&queue).is_empty(), "a worker without kinds claims every kind");
     }

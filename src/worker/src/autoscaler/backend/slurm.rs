@@ -249,12 +249,14 @@ mod tests {
             ..Partition::default()
         };
         assert_eq!(parse_partition("short*|10:00|4|8000|up"), Some(short));
+
         let long = parse_partition("long|infinite|4+|8000+|up").expect("it is up");
         assert!(!long.is_default);
         assert_eq!(long.cores, Some(4));
         assert_eq!(long.time_s, None);
         assert_eq!(parse_partition("plain|infinite|4|1|up").expect("it is up").ram_mb, None);
         assert_eq!(parse_partition("old|1:00|4|8000|down"), None);
+
         for (text, expected) in
             [("1-02:03:04", Some(93_784)), ("02:03:04", Some(7384)), ("30:00", Some(1800)), ("n/a", None)]
         {

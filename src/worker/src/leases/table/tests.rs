@@ -276,13 +276,16 @@ fn reserved_job_runs_when_its_start_is_confirmed() {
     assert_eq!(table.occupied_slots(), 3);
     assert_eq!(table.running().count(), 0);
     assert_eq!(leases(&table.take_request()), [1, 2, 3]);
+
     let run = HolderInstruction::Run(grant(1));
     assert_eq!(table.handle_response(&[OK, stale(), Err(no_space())], &[]), [run, HolderInstruction::Pause]);
     assert_eq!(table.occupied_slots(), 2);
     assert_eq!(leases(&table.take_request()), vec![3]);
+
     table.release(grant(4), LeaseAction::Release { delay_ms: 0, reason: None });
     table.handle_response(&[stale()], &[]);
     assert_eq!(leases(&table.take_request()), [4]);
+
     table.handle_response(&[OK], &[]);
     assert_eq!(table.occupied_slots(), 1);
     assert!(!table.has_pending_calls());
@@ -393,9 +396,11 @@ fn decline_all_during_lost_claim_lets_no_recovered_job_overtake() {
 fn stopped_or_lost_prefetched_job_never_runs() {
     let mut table = running(&[1, 2, 3]);
     [1, 2, 3].into_iter().for_each(|lease| table.wait_for_slot(LeaseId(lease)));
+
     assert_eq!(table.stop(LeaseId(1), CancelSignal::Term), None);
     let canceled = GrantState { stop: Some(CancelSignal::Term), ..state(2) };
     assert_eq!(table.reconcile(&[state(1), canceled]), [], "the state has no third lease");
+
     table.mark_running(LeaseId(1), 7);
     let calls = table.take_request();
     let never_ran = |action: &LeaseAction| match action {
@@ -405,6 +410,7 @@ fn stopped_or_lost_prefetched_job_never_runs() {
     assert!(calls.iter().all(|call| never_ran(&call.action)), "{calls:?}");
     assert_eq!(leases(&calls), vec![1, 2]);
     assert_eq!(table.waiting().count(), 0);
+
     table.handle_response(&[OK, OK], &[]);
     assert!(table.is_idle());
 }

@@ -126,6 +126,19 @@ fn is_live(rows: &dyn RowReader, id: JobId) -> bool {
     read::read_finished_job(rows, id).is_none() && stored_spec(rows, id).is_some()
 }
 
+/// Returns whether job `id` lacks a requested dependency, or still waits for a job that was not requested.
+fn dependencies_differ(
+    rows: &dyn RowReader,
+    id: JobId,
+    requested: &BTreeSet<JobId>,
+    awaited: &BTreeSet<JobId>,
+) -> bool {
+    // A script can specify the job as its own dependency, because that was the last job the script submitted.
+    let misses_dependency = requested.difference(awaited).any(|on| *on != id);
+    let waits_for_others = !requested.contains(&id) && awaited.difference(requested).any(|on| is_live(rows, *on));
+    misses_dependency || waits_for_others
+}
+
 fn awaited_groups(spec: &Spec) -> BTreeSet<&str> {
     spec.awaited().filter_map(|on| if let JobRef::Group(group) = on { Some(&**group) } else { None }).collect()
 }
@@ -234,12 +247,9 @@ pub async fn report_differences(
             let mut differs = differences(&new, &old);
             let [requested, awaited] =
                 [&new, &old].map(|spec| spec.awaited().filter_map(|on| id_of(at, on)).collect::<BTreeSet<_>>());
-            // A script can specify the job as its own dependency, because that was the last job the script submitted.
-            let misses_dependency = requested.difference(&awaited).any(|on| *on != id);
-            let waits_for_others =
-                !requested.contains(&id) && awaited.difference(&requested).any(|on| is_live(rows, *on));
+            let differs_in_jobs = dependencies_differ(rows, id, &requested, &awaited);
             let differs_in_groups = awaited_groups(&new) != awaited_groups(&old);
-            differs.extend((misses_dependency || waits_for_others || differs_in_groups).then(|| "depends".into()));
+            differs.extend((differs_in_jobs || differs_in_groups).then(|| "depends".into()));
             Some((at, differs))
         });
         Ok(compared.collect::<Vec<_>>())
