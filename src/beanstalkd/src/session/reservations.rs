@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     /// A job that was reserved a minute ago.
-    fn held(id: u64, ttr_s: u64) -> Reservation {
+    fn reservation(id: u64, ttr_s: u64) -> Reservation {
         let since = Instant::now() - Duration::from_secs(60);
         let ttr = Duration::from_secs(ttr_s);
         Reservation { id: JobId(id), lease: LeaseId(id), tube: "t".into(), ttr, since, renewed: since, reserves: 1 }

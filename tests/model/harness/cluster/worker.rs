@@ -93,7 +93,7 @@ impl Worker {
                     Supply::Label => {}
                     Supply::Amount(free) => *free -= milli,
                     Supply::Devices(free) => {
-                        run.devices[name].iter().for_each(|share| free[share.device] -= share.milli)
+                        run.devices[name].iter().for_each(|share| free[share.device] -= share.milli);
                     }
                 }
             }

@@ -69,7 +69,7 @@ fn for_each_spec(command: &mut Command, each: &mut dyn FnMut(&mut Arc<Spec>)) {
         Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => edit.spec.iter_mut().flatten().for_each(each),
         Command::Schedule(ScheduleChange::Put { definition, .. }) => each(&mut definition.spec),
         Command::Leases { items, .. } => {
-            items.iter_mut().flat_map(|item| item.action.jobs_mut()).flatten().for_each(each)
+            items.iter_mut().flat_map(|item| item.action.jobs_mut()).flatten().for_each(each);
         }
         Command::IfVersion { command, .. } => for_each_spec(command, each),
         Command::Tell(notifications) => notifications.iter_mut().filter_map(|item| item.job.as_mut()).for_each(each),

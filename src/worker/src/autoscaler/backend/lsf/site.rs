@@ -162,7 +162,7 @@ mod tests {
             SiteConfig::default(),
         ] {
             assert_eq!(site.run_limit(43_200).as_str(), "720");
-            assert_eq!(site.limit_on_fastest_host(60.0, Some("hostA")), 60.0);
+            assert_eq!(site.limit_on_fastest_host(60.0, Some("hostA")).to_bits(), 60.0_f64.to_bits());
         }
     }
 }
