@@ -56,13 +56,15 @@ async fn backlog_of_large_entries_stays_on_disk_until_it_is_applied() {
     const ENTRY_BYTES: usize = 1 << 20;
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let behind = cluster.follower().await;
+
     let (release, held) = std::sync::mpsc::channel::<()>();
     let stuck = behind.clone();
     let reader = std::thread::spawn(move || {
         let current = stuck.core().replica.current();
-        held.recv().expect_err("dropped when it is time");
+        held.recv().expect_err("the test drops the sender");
         drop(current);
     });
+
     // These entries exceed the log's cache.
     for _ in 0..24 {
         wait_until("an entry commits", async || {

@@ -100,7 +100,8 @@ async fn timestamps_continue_from_log_when_clocks_start_in_past() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_does_not_deadlock_with_clock_comparison() {
     let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
-    let (telling, comparing) = (cluster.leader().await, cluster.leader().await);
+    let telling = cluster.leader().await;
+    let comparing = cluster.leader().await;
     // Use dedicated threads, because the runtime could not shut down if one of its threads hung.
     let reader = std::thread::spawn(move || (0..20_000).for_each(|_| drop(telling.status())));
     let compared =

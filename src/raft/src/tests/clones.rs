@@ -10,7 +10,8 @@ fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("made");
     for entry in fs::read_dir(from).expect("there") {
         let entry = entry.expect("readable");
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        let from = entry.path();
+        let to = to.join(entry.file_name());
         if from.is_dir() {
             copy(&from, &to);
         } else {
@@ -56,7 +57,7 @@ async fn cloned_node_yields_to_reachable_original() {
 
     let own = cluster.start_again(3).await;
     wait_until("the copy stops", async || copy.watch_fatal_error().borrow().is_some()).await;
-    let reason = copy.watch_fatal_error().borrow().clone().expect("just seen");
+    let reason = copy.watch_fatal_error().borrow().clone().expect("checked above");
     assert!(matches!(&reason, FatalError::Cloned { node: 3, at, .. } if *at == own.peer_address()), "{reason}");
     let at = cluster
         .nodes
@@ -83,7 +84,7 @@ async fn moved_node_is_followed_and_its_address_recorded() {
     let (listener, peer) = new_listener().await;
     let options = NodeOptions { peer: peer.clone(), api: "new".to_owned(), ..cluster.options(moved) };
     cluster.start_at(listener, options).await;
-    wait_until("all know the new address", async || {
+    wait_until("all nodes know the new address", async || {
         cluster
             .running()
             .all(|node| node.member(moved).is_some_and(|member| member.peer == peer && member.api == "new"))

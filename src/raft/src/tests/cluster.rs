@@ -34,7 +34,8 @@ async fn propose_after_failover_commits_and_old_leader_catches_up() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn propose_on_follower_returns_leader() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let error = follower.propose(tick(), test_deadline()).await.expect_err("does not lead");
     let ProposeError::NotLeader { leader: Some(named) } = error else { panic!("{error}") };
     assert_eq!(named.id, leader.id());
@@ -45,7 +46,8 @@ async fn propose_on_follower_returns_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_hint_clears_after_majority_is_lost() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
-    let (leader, alone) = (cluster.leader().await.id(), cluster.follower().await);
+    let leader = cluster.leader().await.id();
+    let alone = cluster.follower().await;
     // The leader is stopped last, because the other two nodes would elect a successor.
     let other = (1..=3).find(|id| ![leader, alone.id()].contains(id)).expect("there are three");
     for id in [other, leader] {
@@ -97,25 +99,29 @@ async fn propose_during_failovers_loses_and_duplicates_nothing() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let stop = tokio_util::sync::CancellationToken::new();
     let clients: Vec<_> = (0..4).map(|_| tokio::spawn(client(cluster.nodes.clone(), stop.clone()))).collect();
+
     for _ in 0..5 {
         let leader = cluster.leader().await;
         // Under load, the leadership transfer may need a retry.
         drop(leader.transfer_leadership(None, Instant::now() + Duration::from_secs(2)).await);
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
+
     stop.cancel();
-    let (mut acknowledged, mut unknown) = (Vec::new(), 0);
+    let mut acknowledged = Vec::new();
+    let mut unknown = 0;
     for client in clients {
-        let (jobs, lost) = client.await.expect("client ends");
-        assert!(jobs.is_sorted(), "ids rise for each client");
+        let (jobs, lost) = client.await.expect("the client finishes");
+        assert!(jobs.is_sorted(), "IDs increase for each client");
         acknowledged.extend(jobs);
         unknown += lost;
     }
+
     let distinct: BTreeSet<_> = acknowledged.iter().copied().collect();
-    assert_eq!(distinct.len(), acknowledged.len(), "no id is given twice");
+    assert_eq!(distinct.len(), acknowledged.len(), "no ID is assigned twice");
     let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
     let jobs = view.with_state(|reading| live_jobs(reading.rows()));
-    assert!(jobs.is_superset(&distinct), "every acknowledged job is there");
+    assert!(jobs.is_superset(&distinct), "every acknowledged job exists");
     assert!(
         jobs.len() <= distinct.len() + unknown,
         "{} jobs, {} acknowledged, {unknown} unknown",
@@ -129,7 +135,8 @@ async fn propose_during_failovers_loses_and_duplicates_nothing() {
 
 /// Submits jobs to the leader sequentially. Returns the acknowledged IDs and the number of unknown outcomes.
 async fn client(nodes: Vec<Option<Node>>, stop: tokio_util::sync::CancellationToken) -> (Vec<JobId>, usize) {
-    let (mut jobs, mut unknown) = (Vec::new(), 0);
+    let mut jobs = Vec::new();
+    let mut unknown = 0;
     while !stop.is_cancelled() {
         let Some(leader) = nodes.iter().flatten().find(|node| node.status().role == RaftRole::Leader) else {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -151,6 +158,7 @@ async fn abandoned_request_is_not_proposed() {
     for id in (1..=3).filter(|&id| id != leader.id()) {
         cluster.halt(id).await;
     }
+
     // Nothing can commit now. These requests fill the entry in flight and the next entry.
     let short = Instant::now() + Duration::from_millis(300);
     let mut stuck = Vec::new();
@@ -159,17 +167,19 @@ async fn abandoned_request_is_not_proposed() {
         stuck.push(tokio::spawn(async move { leader.propose(submit(1), short).await }));
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
+
     let mut outcomes = Vec::new();
     for stuck in stuck {
         outcomes.push(stuck.await.expect("ends").expect_err("no majority"));
     }
     let unknown = outcomes.iter().filter(|error| **error == ProposeError::OutcomeUnknown).count();
+
     for id in (1..=3).filter(|&id| id != leader.id()) {
         cluster.restart(id).await;
     }
     let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
     let jobs = view.with_state(|reading| live_jobs(reading.rows())).len();
-    assert!(jobs <= unknown, "{jobs} jobs came of {unknown} unknown ones: {outcomes:?}");
+    assert!(jobs <= unknown, "{jobs} jobs from {unknown} unknown outcomes: {outcomes:?}");
     cluster.shutdown().await;
 }
 
@@ -191,7 +201,7 @@ async fn full_restart_preserves_state_and_clocks() {
     let view = leader.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
     assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
     let after = clocks(&leader);
-    assert!(after.cluster >= before.cluster, "the cluster clock never falls");
+    assert!(after.cluster >= before.cluster, "the cluster clock never decreases");
     cluster.shutdown().await;
 }
 
@@ -212,16 +222,17 @@ async fn hashes_are_compared_through_the_log() {
 async fn diverged_node_stops_and_others_continue() {
     let raft = RaftOptions { hash_interval: Duration::from_millis(200), ..RaftOptions::for_tests() };
     let cluster = TestCluster::bootstrapped(3, raft).await;
-    let (leader, odd) = (cluster.leader().await, cluster.follower().await);
-    odd.core().replica.current_mut().applied.hash ^= 1;
-    wait_until("the odd one stops", async || {
+    let leader = cluster.leader().await;
+    let diverged = cluster.follower().await;
+    diverged.core().replica.current_mut().applied.hash ^= 1;
+    wait_until("the diverged node stops", async || {
         leader.propose(submit(10), test_deadline()).await.expect("commits");
-        matches!(*odd.watch_fatal_error().borrow(), Some(FatalError::Diverged { .. }))
+        matches!(*diverged.watch_fatal_error().borrow(), Some(FatalError::Diverged { .. }))
     })
     .await;
-    let right = cluster.running().filter(|node| node.id() != odd.id());
+    let right = cluster.running().filter(|node| node.id() != diverged.id());
     assert!(right.into_iter().all(|node| node.watch_fatal_error().borrow().is_none()));
-    assert!(cluster.directory(odd.id()).join("log").exists(), "its data is kept");
+    assert!(cluster.directory(diverged.id()).join("log").exists(), "its data is kept");
     cluster.shutdown().await;
 }
 
@@ -230,22 +241,26 @@ async fn leader_with_stuck_apply_transfers_leadership() {
     let raft = RaftOptions { stall_ms: 400, ..RaftOptions::for_tests() };
     let cluster = TestCluster::bootstrapped(3, raft).await;
     let leader = cluster.leader().await;
+
     let (release, held) = std::sync::mpsc::channel::<()>();
     let stuck = leader.clone();
     // A reader that never drops the read lock keeps entries from being applied.
-    let looking = std::thread::spawn(move || {
+    let reader = std::thread::spawn(move || {
         let current = stuck.core().replica.current();
-        held.recv().expect_err("dropped when it is time");
+        held.recv().expect_err("the test drops the sender");
         drop(current);
     });
+
     let pending = leader.clone();
     let pending = tokio::spawn(async move { pending.propose(tick(), test_deadline()).await });
     let others = || cluster.running().filter(|node| node.id() != leader.id());
-    wait_until("another leads", async || others().any(|node| node.status().role == RaftRole::Leader)).await;
+    wait_until("another node becomes the leader", async || others().any(|node| node.status().role == RaftRole::Leader))
+        .await;
+
     drop(release);
-    looking.join().expect("ends");
+    reader.join().expect("ends");
     // The request was committed, and only its response was delayed.
-    pending.await.expect("ends").expect("applied in the end");
+    pending.await.expect("ends").expect("the request is eventually applied");
     cluster.wait_for_convergence().await;
     cluster.shutdown().await;
 }
@@ -259,36 +274,39 @@ async fn leader_remains_while_entry_is_slow_on_all_members() {
             TestCluster::bootstrapped(size, RaftOptions { stall_ms: STALL_MS, ..RaftOptions::for_tests() }).await;
         let leader = cluster.leader().await;
         cluster.wait_for_convergence().await;
+
         // Each node gets a reader that keeps holding the read lock.
         let hold = |node: &Node| {
             let (release, held) = std::sync::mpsc::channel::<()>();
             let (begin, begun) = std::sync::mpsc::channel();
             let stuck = node.clone();
-            let looking = std::thread::spawn(move || {
+            let reader = std::thread::spawn(move || {
                 let current = stuck.core().replica.current();
-                begin.send(current.applied.index()).expect("the test waits for it");
-                held.recv().expect_err("dropped when it is time");
+                begin.send(current.applied.index()).expect("the test is waiting");
+                held.recv().expect_err("the test drops the sender");
                 drop(current);
             });
-            (begun.recv().expect("it has the lock"), release, looking)
+            (begun.recv().expect("the reader holds the lock"), release, reader)
         };
+
         let term = leader.status().term;
         // The leader also appends entries of its own. A follower that applied one more would be a valid successor.
         let mut held: Vec<_> = cluster.running().filter(|node| node.id() != leader.id()).map(hold).collect();
         let furthest = held.iter().map(|(applied, ..)| *applied).max().unwrap_or(0);
         wait_until("no follower is ahead", async || leader.core().replica.summary().index >= furthest).await;
         held.push(hold(&leader));
+
         let pending = leader.clone();
         let pending = tokio::spawn(async move { pending.propose(tick(), test_deadline()).await });
-        wait_until("the entry takes long", async || leader.core().applier.stall_meter().stalled_ms() > STALL_MS * 12)
-            .await;
+        wait_until("the entry stalls", async || leader.core().applier.stall_meter().stalled_ms() > STALL_MS * 12).await;
         assert_eq!(leader.core().metrics().current_term, term);
         assert_eq!(leader.watch_fatal_error().borrow().clone(), None);
-        for (_, release, looking) in held {
+
+        for (_, release, reader) in held {
             drop(release);
-            looking.join().expect("ends");
+            reader.join().expect("ends");
         }
-        pending.await.expect("ends").expect("applied in the end");
+        pending.await.expect("ends").expect("the request is eventually applied");
         drop(leader);
         cluster.shutdown().await;
     }
@@ -319,13 +337,15 @@ async fn lagging_follower_votes_for_next_leader() {
     let mut cluster = cluster_without_election_timeouts().await;
     let leader = cluster.leader().await;
     let behind = cluster.running().find(|node| node.id() != leader.id()).expect("a follower").clone();
+
     let (release, held) = std::sync::mpsc::channel::<()>();
     let stuck = behind.clone();
-    let looking = std::thread::spawn(move || {
+    let reader = std::thread::spawn(move || {
         let current = stuck.core().replica.current();
-        held.recv().expect_err("dropped when it is time");
+        held.recv().expect_err("the test drops the sender");
         drop(current);
     });
+
     for _ in 0..1_200 {
         leader.propose(tick(), test_deadline()).await.expect("commits");
     }
@@ -334,11 +354,13 @@ async fn lagging_follower_votes_for_next_leader() {
         cluster.running().all(|node| node.core().metrics().last_log_index == leader.core().metrics().last_log_index)
     })
     .await;
+
     cluster.halt(leader.id()).await;
     let next = cluster.leader().await;
-    assert_ne!(next.id(), behind.id(), "it would have to apply 1 200 entries first");
+    assert_ne!(next.id(), behind.id(), "the lagging node must apply 1,200 entries first");
+
     drop(release);
-    looking.join().expect("ends");
+    reader.join().expect("ends");
     next.propose(tick(), test_deadline()).await.expect("commits");
     cluster.shutdown().await;
 }
@@ -362,21 +384,23 @@ async fn node_with_diverged_row_stops_and_others_continue() {
     cluster.wait_for_convergence().await;
     wait_until("rows were compared", async || cluster.running().all(|node| node.status().rows.is_some())).await;
     assert!(cluster.running().all(|node| node.watch_fatal_error().borrow().is_none()));
-    let odd = cluster.follower().await;
-    let store = odd.core().replica.store();
+
+    let diverged = cluster.follower().await;
+    let store = diverged.core().replica.store();
     let (family, key) = rows::encode_key(&raftq_core::rows::RowKey::Spec(job));
     let mut row = store.get(family, &key).expect("reads").expect("each job has a spec");
-    *row.iter_mut().rfind(|byte| **byte == b'c').expect("it has a comment") = b'd';
+    *row.iter_mut().rfind(|byte| **byte == b'c').expect("the spec has a comment") = b'd';
     let mut batch = crate::storage::Batch::new();
     batch.put(family, &key, &row);
     store.write(batch).expect("writes");
-    wait_until("the odd one stops", async || {
+
+    wait_until("the diverged node stops", async || {
         leader.propose(tick(), test_deadline()).await.expect("commits");
-        matches!(*odd.watch_fatal_error().borrow(), Some(FatalError::Diverged { .. }))
+        matches!(*diverged.watch_fatal_error().borrow(), Some(FatalError::Diverged { .. }))
     })
     .await;
-    let right = cluster.running().filter(|node| node.id() != odd.id());
+    let right = cluster.running().filter(|node| node.id() != diverged.id());
     assert!(right.into_iter().all(|node| node.watch_fatal_error().borrow().is_none()));
-    drop((store, odd));
+    drop((store, diverged));
     cluster.shutdown().await;
 }

@@ -20,6 +20,7 @@ async fn linearizable_reads_under_load_see_acknowledged_writes() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (stop, nodes): (_, Vec<_>) = (CancellationToken::new(), cluster.running().cloned().collect());
     let clients: Vec<_> = (0..4).map(|_| tokio::spawn(load(nodes.clone(), stop.clone()))).collect();
+
     for round in 0..60 {
         let leader = cluster.leader().await;
         let Ok(committed) = leader.propose(submit(10), test_deadline()).await else { continue };
@@ -33,6 +34,7 @@ async fn linearizable_reads_under_load_see_acknowledged_writes() {
             assert!(view.with_state(|reading| reading.state().job(job).is_some()), "node {}", node.id());
         }
     }
+
     stop.cancel();
     for client in clients {
         client.await.expect("ends");

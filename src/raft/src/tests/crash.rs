@@ -22,7 +22,9 @@ fn options(directory: PathBuf, peer: String) -> NodeOptions {
     let founders = vec![InitialMember { id: 1, api: "api1".to_owned(), peer: peer.clone() }];
     // Small enough that snapshots, flushes and purges are among the writes.
     let raft = RaftOptions { snapshot_bytes: 8 << 10, log_keep_bytes: 1, ..RaftOptions::for_tests() };
-    let (api, exposure, clock) = ("api1".to_owned(), Exposure::default(), Clock::system());
+    let api = "api1".to_owned();
+    let exposure = Exposure::default();
+    let clock = Clock::system();
     let tls = TlsPorts::default();
     let level_max = LevelLimit::default();
     let outputs = Arc::new(OutputStore::new(directory.join("output"), OutputLimits::default()));
@@ -37,7 +39,7 @@ async fn start(directory: PathBuf) -> Node {
     if node.status().role == RaftRole::Pristine {
         node.bootstrap(InsecurePolicy::Reject).await.expect("forms");
     }
-    wait_until("it leads", async || node.propose(tick(), test_deadline()).await.is_ok()).await;
+    wait_until("the node is the leader", async || node.propose(tick(), test_deadline()).await.is_ok()).await;
     node
 }
 
@@ -94,7 +96,7 @@ async fn start_restored(directory: PathBuf, backup: &[u8]) -> Node {
         let incoming = sent_to(&node, backup).await;
         node.restore(incoming, AT_ONCE).await.expect("restored");
     }
-    wait_until("it leads", async || node.propose(tick(), test_deadline()).await.is_ok()).await;
+    wait_until("the node is the leader", async || node.propose(tick(), test_deadline()).await.is_ok()).await;
     node
 }
 
@@ -111,6 +113,7 @@ fn crash_at_each_write_of_restore_is_atomic() {
     });
     let file = old.path().join("backup");
     std::fs::write(&file, &backup).expect("writes");
+
     let mut last = BTreeSet::new();
     for abort_at in (1..30).chain([40]) {
         let directory = TempDir::new().expect("temporary directory");
@@ -121,6 +124,7 @@ fn crash_at_each_write_of_restore_is_atomic() {
             let jobs = view.with_state(|reading| live_jobs(reading.rows()));
             assert!(jobs.contains(&job), "aborted at write {abort_at}: {job} was in the backup");
             assert!(acknowledged.is_subset(&jobs), "aborted at write {abort_at}: {acknowledged:?} {jobs:?}");
+
             let next = submitted_id(&node.propose(submit(10), test_deadline()).await.expect("commits"));
             assert!(
                 next.0 > job.0 + 1_000_000_000,
@@ -131,7 +135,7 @@ fn crash_at_each_write_of_restore_is_atomic() {
         });
         last = acknowledged;
     }
-    assert!(!last.is_empty(), "the last of them come after the restore");
+    assert!(!last.is_empty(), "the last crash happens after the restore");
 }
 
 fn run_child(child: &str, directory: &Path, abort_at: u64, backup: &Path) -> BTreeSet<JobId> {

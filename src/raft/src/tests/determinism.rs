@@ -47,7 +47,8 @@ async fn applied(log: &[LogEntry], sizes: &[usize]) -> Vec<(&'static str, Vec<u8
     let (applier, thread) =
         Applier::start(Arc::clone(&replica), None, 1, RecoveryPolicy::default(), FatalErrorSlot::new())
             .expect("starts");
-    let (mut rest, mut sizes) = (log, sizes.iter().cycle());
+    let mut rest = log;
+    let mut sizes = sizes.iter().cycle();
     while !rest.is_empty() {
         let size = sizes.next().expect("cycles").min(&rest.len()).to_owned();
         let (chunk, after) = rest.split_at(size);

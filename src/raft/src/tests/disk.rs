@@ -41,12 +41,13 @@ async fn open_log_with_a_flipped_bit_is_rejected_and_nothing_is_deleted() {
         let at = end * part / 12;
         let file = fs::OpenOptions::new().write(true).open(&path).expect("opens");
         file.write_all_at(&[whole[at] ^ 0x04], at as u64).expect("writes");
-        let error = cluster.open(1).await.err().unwrap_or_else(|| panic!("the flip at {at} of {end} went unseen"));
+        let error =
+            cluster.open(1).await.err().unwrap_or_else(|| panic!("the bit flip at {at} of {end} was not detected"));
         assert!(matches!(error, OpenError::Storage(StorageError::Corrupt { .. })), "{error}");
         assert!(error.to_string().contains("cluster replace"), "{error}");
         fs::write(&path, &whole).expect("restored");
     }
-    cluster.open(1).await.expect("opens once it is whole again").halt().await;
+    cluster.open(1).await.expect("opens after the repair").halt().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -72,9 +73,12 @@ async fn follower_with_truncated_log_recovers_from_same_leader() {
     for _ in 0..5 {
         leader.propose(submit(300), test_deadline()).await.expect("commits");
     }
-    wait_until("the follower has it all", async || cluster.node(follower).status().applied == leader.status().applied)
-        .await;
+    wait_until("the follower has caught up", async || {
+        cluster.node(follower).status().applied == leader.status().applied
+    })
+    .await;
     let term = leader.status().term;
+
     cluster.halt(follower).await;
     let journal = Journal::open(&cluster.directory(follower).join("log")).expect("opens");
     let mut newest = 0;
@@ -83,13 +87,16 @@ async fn follower_with_truncated_log_recovers_from_same_leader() {
         true
     });
     read.expect("reads");
+
     let mut frame = Frame::default();
     frame.truncate(newest - 2);
     journal.write(frame).expect("writes");
     drop(journal);
+
     cluster.restart(follower).await;
     leader.propose(submit(300), test_deadline()).await.expect("commits");
-    wait_until("it has caught up", async || cluster.node(follower).status().applied == leader.status().applied).await;
+    wait_until("the node has caught up", async || cluster.node(follower).status().applied == leader.status().applied)
+        .await;
     assert_eq!(leader.status().term, term);
     drop(leader);
     cluster.shutdown().await;
@@ -117,9 +124,9 @@ async fn raft_panic_is_fatal_but_shutdown_is_not() {
     let node = cluster.leader().await;
     let mut stopped = node.watch_fatal_error();
     let failed = node.core().raft.with_raft_state::<_, ()>(|_| panic!("a test wants it")).await;
-    failed.expect_err("nobody answers");
+    failed.expect_err("no node responds");
     let reason = tokio::time::timeout(TEST_TIMEOUT, stopped.wait_for(Option::is_some)).await.expect("in time");
-    assert_eq!(*reason.expect("the node is there"), Some(FatalError::RaftPanicked));
+    assert_eq!(*reason.expect("the node exists"), Some(FatalError::RaftPanicked));
     drop(node);
     cluster.shutdown().await;
 
@@ -136,7 +143,9 @@ async fn one_slow_disk_of_three_delays_no_write_and_deposes_no_leader() {
     let slow = Duration::from_secs(1);
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
-    let (term, follower) = (leader.status().term, cluster.follower().await);
+    let term = leader.status().term;
+    let follower = cluster.follower().await;
+
     for node in [&leader, &follower] {
         let log = cluster.directory(node.id()).join("log");
         set_disk_fault(&log, Some(DiskFault::Slow(slow)));
@@ -151,6 +160,7 @@ async fn one_slow_disk_of_three_delays_no_write_and_deposes_no_leader() {
         }
         set_disk_fault(&log, None);
     }
+
     assert_eq!(leader.status().term, term);
     drop((leader, follower));
     cluster.shutdown().await;
@@ -190,18 +200,21 @@ async fn open_log_with_an_entry_of_a_newer_format_is_rejected_and_kept() {
         journal.write(frame).expect("writes");
         entry
     };
+
     let newer = change_last(&|value| value[0] += 1);
-    let error = cluster.open(1).await.err().expect("not of this version");
+    let error = cluster.open(1).await.err().expect("the format is too new");
     assert!(matches!(error, OpenError::Storage(StorageError::NewerFormat { .. })), "{error}");
     assert!(error.to_string().contains("Run that version"), "{error}");
-    assert_eq!(change_last(&|_| {}), newer, "what could not be read was changed");
+    assert_eq!(change_last(&|_| {}), newer, "the unreadable entry was modified");
+
     change_last(&|value| value[0] -= 1);
-    cluster.open(1).await.expect("opens with what it knows").halt().await;
+    cluster.open(1).await.expect("opens with a supported format").halt().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn open_stores_from_different_disks_is_rejected() {
-    let (first, second) = (one_node_with_jobs(1).await, one_node_with_jobs(1).await);
+    let first = one_node_with_jobs(1).await;
+    let second = one_node_with_jobs(1).await;
     fs::remove_dir_all(first.directory(1).join("state")).expect("removed");
     fs::rename(second.directory(1).join("state"), first.directory(1).join("state")).expect("swapped");
     let error = first.open(1).await.err().expect("not one disk");

@@ -57,7 +57,8 @@ async fn panicking_request_is_rejected_everywhere_and_never_applied() {
     let mut cluster = TestCluster::bootstrapped(3, version("1+panics")).await;
     until_all_run(&cluster, "1+panics").await;
     let leader = cluster.leader().await;
-    let (bad, good) = (submit_to(&leader, PANIC_TEST_QUEUE).await, submit_to(&leader, "a").await);
+    let bad = submit_to(&leader, PANIC_TEST_QUEUE).await;
+    let good = submit_to(&leader, "a").await;
     let away = cluster.follower().await.id();
     cluster.halt(away).await;
 
@@ -75,6 +76,7 @@ async fn panicking_request_is_rejected_everywhere_and_never_applied() {
         cluster.running().all(|node| node.status().purged.is_some_and(|purged| purged >= index))
     })
     .await;
+
     cluster.raft = version("2");
     cluster.restart(away).await;
     let others: Vec<u64> = cluster.running().map(Node::id).filter(|id| *id != away).collect();
@@ -84,11 +86,13 @@ async fn panicking_request_is_rejected_everywhere_and_never_applied() {
         cluster.restart(id).await;
         cluster.leader().await;
     }
+
     cluster.wait_for_convergence().await;
-    assert!(cluster.running().all(|node| status(node, bad) == Some(Status::Queued)), "nobody has canceled it");
+    assert!(cluster.running().all(|node| status(node, bad) == Some(Status::Queued)), "no node has canceled the job");
+
     until_all_run(&cluster, "2").await;
     let CommandResponse::Jobs(results) = cancel(&cluster.leader().await, vec![bad]).await.answer else {
-        panic!("of jobs")
+        panic!("expected job results")
     };
     assert!(results[0].is_ok(), "the new version can do it: {results:?}");
     cluster.shutdown().await;
@@ -110,7 +114,8 @@ impl RetryableApply for SingleEntry {
     fn apply(&self, current: &mut CurrentState, skipped: &SkippedUnits) -> Vec<CommandResponse> {
         current.applied.log_id = Some(LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index: INDEX });
         assert!(!self.is_unwell.take(), "a bit has flipped");
-        let (entry, store) = (self.on_panic(INDEX).expect("there is one"), Arc::clone(&current.store));
+        let entry = self.on_panic(INDEX).expect("there is one");
+        let store = Arc::clone(&current.store);
         let units = self.program.units_for_entry(skipped, INDEX);
         let applied = with_rows(&store, |rows| current.state.apply_units(rows, Index(INDEX), &entry, units));
         applied.expect("rows can be read").answers

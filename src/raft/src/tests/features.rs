@@ -45,25 +45,29 @@ async fn level_rises_once_all_members_support_it_and_never_falls() {
         upgrade(&mut cluster, id, 3).await;
         cluster.leader().await;
     }
+
     let marked = cluster.leader().await.status().mark;
     wait_until("the members were asked", async || cluster.leader().await.status().mark > marked).await;
     assert!(
         cluster.running().all(|node| node.status().feature_level == FeatureLevel(1)),
         "one member knows only the first"
     );
+
     upgrade(&mut cluster, 3, 2).await;
     let at_two = async || cluster.running().all(|node| node.status().feature_level == FeatureLevel(2));
-    wait_until("the newest level that all know is in force", at_two).await;
+    wait_until("the newest common level is active", at_two).await;
     cluster.wait_for_convergence().await;
+
     // A node of an old version reads the entry in the log.
     cluster.raft = knowing(1);
     let old = cluster.join(4).await;
     cluster.leader().await.add_member(None, &old.peer_address()).await.expect("invited");
     let stopped = || old.watch_fatal_error().borrow().clone();
-    wait_until("it stops", async || stopped().is_some()).await;
-    let reason = stopped().expect("just seen");
+    wait_until("the node stops", async || stopped().is_some()).await;
+    let reason = stopped().expect("checked above");
     assert_eq!(reason, FatalError::NewerLevel { level: FeatureLevel(2), knows: FeatureLevel(1) });
     assert!(reason.to_string().contains("feature level 2"), "{reason}");
+
     // A node of an old version opens the state that a newer one left.
     cluster.node(3).snapshot_now(test_deadline()).await.expect("flushed");
     cluster.halt(3).await;
@@ -87,8 +91,10 @@ async fn snapshot_with_unknown_level_stops_receiver() {
     cluster.raft = knowing(1);
     let old = cluster.join(2).await;
     leader.add_member(None, &old.peer_address()).await.expect("invited");
-    wait_until("it stops", async || matches!(*old.watch_fatal_error().borrow(), Some(FatalError::NewerLevel { .. })))
-        .await;
+    wait_until("the node stops", async || {
+        matches!(*old.watch_fatal_error().borrow(), Some(FatalError::NewerLevel { .. }))
+    })
+    .await;
     cluster.shutdown().await;
 }
 
@@ -149,10 +155,12 @@ async fn data_unreadable_by_old_member_never_enters_log() {
         cluster.leader().await;
     }
     cluster.transfer_leadership_to(1).await;
+
     let depends = vec![Depends { on: JobRef::Group("night".into()), accept: FinalStatuses::default() }];
     let op = OpSpec { depends, ..OpSpec::new("task", Payload::Text("x".into())) };
     let job = || request(Command::Submit { jobs: vec![Ok(Arc::new(Spec::of_ops(vec![op.clone()])))], atomic: false });
     let pause = || request(Command::PauseFor { queue: None, for_ms: 1_000 });
+
     for node in [cluster.node(1), cluster.node(2), cluster.node(3)] {
         let answer = propose_through(node, job).await;
         assert!(
@@ -163,6 +171,7 @@ async fn data_unreadable_by_old_member_never_enters_log() {
         let answer = propose_through(node, pause).await;
         assert!(matches!(&answer, CommandResponse::Refused(_)), "through node {}: {answer:?}", node.id());
     }
+
     cluster.wait_for_convergence().await;
     assert!(cluster.running().all(|node| node.watch_fatal_error().borrow().is_none()));
     cluster.shutdown().await;
@@ -185,6 +194,7 @@ async fn child_jobs_stay_small_while_old_level_is_pinned() {
     let jobs = vec![Ok(Arc::new(Spec::of_ops(vec![op()]))); JOBS];
     let action = LeaseAction::Success { result: None, jobs, atomic_children: false, report: Box::default() };
     let items = vec![LeaseItem { job: JobId(1), lease: LeaseId(1), action }];
+
     for command in [
         Command::Submit { jobs: vec![Ok(Arc::new(parent))], atomic: false },
         Command::Claim(claim),
@@ -192,9 +202,10 @@ async fn child_jobs_stay_small_while_old_level_is_pinned() {
     ] {
         leader.propose(request(command), test_deadline()).await.expect("commits");
     }
+
     assert_eq!(leader.status().feature_level, FeatureLevel(5));
     let last = leader.with_state(|reading| reading.get(&RowKey::Spec(JobId(1 + JOBS as u64))).and_then(Row::into_spec));
-    let (spec, _) = last.expect("it was submitted");
+    let (spec, _) = last.expect("the job was submitted");
     let bytes: usize = spec.reasons.iter().map(|reason| reason.text.len()).sum();
     assert!((1..=1_024).contains(&bytes), "{bytes} bytes for each job");
     drop(leader);
@@ -219,17 +230,20 @@ async fn first_request_of_a_new_cluster_is_applied_at_the_newest_level() {
         let cluster = TestCluster::started(size, RaftOptions::for_tests()).await;
         let mut batches = cluster.node(1).subscribe_batches();
         cluster.node(1).bootstrap(InsecurePolicy::Reject).await.expect("forms");
+
         let submitting = async {
             while cluster.node(1).propose_or_forward(submit(10), test_deadline()).await.is_err() {
                 tokio::task::yield_now().await;
             }
         };
         tokio::time::timeout(TEST_TIMEOUT, submitting).await.expect("commits");
+
         let first = loop {
             if let Some(entry) = batches.recv().await.expect("no batch is missed").entries.first() {
                 break entry.index;
             }
         };
+
         let mut log = cluster.node(1).core().log.clone();
         let earlier = log.try_get_log_entries(0..first).await.expect("reads");
         let raises_level = |entry: &LogEntry| match &entry.payload {

@@ -36,7 +36,8 @@ async fn write_unchecked(leader: &Node, request: CommandRequest) -> CommandRespo
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn oversized_request_is_rejected_before_append() {
     let cluster = TestCluster::bootstrapped(2, RaftOptions::for_tests()).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     assert_eq!(leader.propose(large(), test_deadline()).await, Err(ProposeError::TooLarge));
     assert_eq!(follower.propose_or_forward(large(), test_deadline()).await, Err(ProposeError::TooLarge));
     assert!(leader.log_bytes() < 1 << 20, "nothing of it is in the log");

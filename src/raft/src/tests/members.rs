@@ -73,6 +73,7 @@ async fn add_promote_remove_change_the_voters_and_never_reuse_an_id() {
     let leader = cluster.leader().await;
     let old = cluster.follower().await.id();
     let new = cluster.join(4).await;
+
     assert_eq!(leader.add_member(None, &new.peer_address()).await, Ok(4));
     assert_eq!(leader.add_member(None, &new.peer_address()).await, Ok(4), "a repeated request changes nothing");
     let wrong_id = leader.add_member(Some(5), &new.peer_address()).await;
@@ -81,10 +82,12 @@ async fn add_promote_remove_change_the_voters_and_never_reuse_an_id() {
         let present = leader.replace_member(old, None, &cluster.node(voter).peer_address(), test_deadline()).await;
         assert_eq!(present, Err(MembershipError::NotPristine { id: voter, peer: cluster.node(voter).peer_address() }));
     }
+
     leader.promote_learner(4, test_deadline()).await.expect("promoted");
     leader.remove_member(old, test_deadline()).await.expect("removed");
     let voters: BTreeSet<_> = leader.status().members.iter().filter(|m| m.voter).map(|m| m.id).collect();
     assert_eq!(voters, (1..=4).filter(|&id| id != old).collect());
+
     let removed = cluster.node(old).clone();
     wait_until("the removed node stops", async || *removed.watch_fatal_error().borrow() == Some(FatalError::Removed))
         .await;
@@ -92,6 +95,7 @@ async fn add_promote_remove_change_the_voters_and_never_reuse_an_id() {
     cluster.halt(old).await;
     let error = cluster.open(old).await.err().expect("a removed node does not start again");
     assert!(matches!(error, OpenError::Removed { .. }), "{error}");
+
     std::fs::remove_dir_all(cluster.directory(old)).expect("wiped");
     let again = cluster.join(old).await;
     assert_eq!(leader.add_member(None, &again.peer_address()).await, Err(MembershipError::IdRetired { id: old }));
@@ -177,7 +181,12 @@ async fn promote_while_jobs_are_submitted_succeeds() {
 async fn transfer_right_after_an_election_succeeds() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     for _ in 0..10 {
-        cluster.leader().await.transfer_leadership(None, test_deadline()).await.expect("another leads");
+        cluster
+            .leader()
+            .await
+            .transfer_leadership(None, test_deadline())
+            .await
+            .expect("another node becomes the leader");
     }
     cluster.shutdown().await;
     let alone = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
@@ -203,8 +212,8 @@ async fn transfer_to_ineligible_node_is_rejected_and_writes_continue() {
     ] {
         let term = leader.status().term;
         assert_eq!(leader.transfer_leadership(Some(to), test_deadline()).await, Err(refusal));
-        leader.propose(tick(), Instant::now() + Duration::from_secs(2)).await.expect("it leads on");
-        leader.view(Consistency::Linearizable, 0, test_deadline()).await.expect("it leads on");
+        leader.propose(tick(), Instant::now() + Duration::from_secs(2)).await.expect("the node remains the leader");
+        leader.view(Consistency::Linearizable, 0, test_deadline()).await.expect("the node remains the leader");
         assert_eq!(leader.status().term, term);
     }
     assert_eq!(leader.transfer_leadership(Some(leader.id()), test_deadline()).await, Ok(leader.id()));
@@ -214,13 +223,14 @@ async fn transfer_to_ineligible_node_is_rejected_and_writes_continue() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_remains_after_failed_transfer() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let term = leader.status().term;
     // The follower responds to heartbeats, but the transfer request carries the vote of an earlier term.
     let response =
         leader.core().trigger_election_on(follower.id(), openraft::Vote::new_committed(term - 1, leader.id())).await;
     assert_eq!(response, Ok(None));
-    leader.propose(tick(), test_deadline()).await.expect("it leads on");
+    leader.propose(tick(), test_deadline()).await.expect("the node remains the leader");
     assert_eq!(leader.status().term, term);
     cluster.shutdown().await;
 }
@@ -235,7 +245,7 @@ async fn transfer_during_submissions_loses_no_jobs() {
             let leader = leader.clone();
             submitting.push(tokio::spawn(async move { leader.propose(submit(10), test_deadline()).await }));
         }
-        leader.transfer_leadership(None, test_deadline()).await.expect("another leads");
+        leader.transfer_leadership(None, test_deadline()).await.expect("another node becomes the leader");
     }
     for outcome in submitting {
         let outcome = outcome.await.expect("ends");
@@ -250,27 +260,31 @@ async fn wiped_node_stops_and_is_replaced_under_a_new_id() {
     let leader = cluster.leader().await;
     let wiped = cluster.follower().await.id();
     let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
+
     cluster.halt(wiped).await;
     std::fs::remove_dir_all(cluster.directory(wiped)).expect("wiped");
     cluster.restart(wiped).await;
     let empty = cluster.node(wiped).clone();
     empty.start_cluster_discovery(true);
+
     wait_until("the wiped node stops", async || {
         matches!(*empty.watch_fatal_error().borrow(), Some(FatalError::Wiped(_)))
     })
     .await;
-    let FatalError::Wiped(message) = empty.watch_fatal_error().borrow().clone().expect("just seen") else {
-        panic!("just seen")
+    let FatalError::Wiped(message) = empty.watch_fatal_error().borrow().clone().expect("checked above") else {
+        panic!("checked above")
     };
     let command = format!("raftq cluster replace {wiped} NEW_ID --peer {} --api ", empty.peer_address());
     assert!(message.contains(&command), "{message}");
     drop(empty);
     cluster.halt(wiped).await;
+
     // The first start has left a data directory under the old id, which never belonged to a cluster.
     std::fs::rename(cluster.directory(wiped), cluster.directory(4)).expect("renamed");
     let new = cluster.join(4).await;
     let replaced = leader.replace_member(wiped, None, &new.peer_address(), test_deadline()).await;
     assert!(matches!(replaced, Ok((4, Some(_)))), "{replaced:?}");
+
     let view = new.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
     assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
     let members: BTreeSet<_> = leader.status().members.iter().map(|member| member.id).collect();
@@ -285,21 +299,24 @@ async fn replace_retried_after_interruption_completes() {
     let old = cluster.follower().await.id();
     let peer = cluster.join(4).await.peer_address();
     assert_eq!(leader.add_member(None, &peer).await, Ok(4));
+
     let voters: BTreeSet<_> = (1..=4).filter(|&id| id != old).collect();
     let raft = &leader.core().raft;
     let change = raft.change_membership(crate::types::ChangeMembers::ReplaceAllVoters(voters.clone()), false);
-    assert!(change.now_or_never().is_none(), "it was done at once");
+    assert!(change.now_or_never().is_none(), "the change completed immediately");
     let is_half_done = || {
         let metrics = leader.core().metrics();
         metrics.committed_membership_config.membership().get_joint_config().len() == 2
     };
     // The leader finishes the change automatically, in its next maintenance round at the latest.
     wait_until("the first half is done", async || is_half_done() || leader.core().voters() == voters).await;
+
     for _ in 0..2 {
         assert_eq!(leader.replace_member(old, Some(4), &peer, test_deadline()).await, Ok((4, None)));
         assert_eq!(leader.core().voters(), voters);
         assert!(!is_half_done());
     }
+
     // If the new node is only a learner, the old member was not replaced before, and is unknown.
     let peer = cluster.join(5).await.peer_address();
     assert_eq!(leader.add_member(None, &peer).await, Ok(5));
@@ -312,7 +329,8 @@ async fn replace_retried_after_interruption_completes() {
 async fn replaced_leader_defers_next_change_to_successor() {
     let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let old = cluster.leader().await;
-    let (successor, next) = (cluster.join(2).await, cluster.join(3).await.peer_address());
+    let successor = cluster.join(2).await;
+    let next = cluster.join(3).await.peer_address();
     assert_eq!(old.replace_member(1, None, &successor.peer_address(), test_deadline()).await, Ok((2, None)));
     let refused = old.add_member(None, &next).await;
     assert!(matches!(refused, Err(MembershipError::NotLeader { .. })), "{refused:?}");
@@ -328,30 +346,34 @@ async fn change_blocked_by_a_dead_voter_is_reported_and_completes_when_it_is_bac
     let down = cluster.follower().await.id();
     let removed = 6 - down - leader.id();
     cluster.halt(down).await;
+
     let refused = leader.remove_member(removed, test_deadline()).await;
     assert!(matches!(refused, Err(MembershipError::NoMajority(_))), "{refused:?}");
+
     let raft = &leader.core().raft;
     let members: std::collections::BTreeMap<_, _> =
         leader.core().membership().nodes().map(|(&id, member)| (id, member.clone())).collect();
     let voter_sets = vec![leader.core().voters(), BTreeSet::from([leader.id(), down])];
     let joint = crate::types::Membership::new(voter_sets, members).expect("every voter is a member");
     let change = raft.append_membership(joint, openraft::EntryPayload::Blank, []);
-    assert!(change.now_or_never().is_none(), "it was done without a majority");
+    assert!(change.now_or_never().is_none(), "the change completed without a majority");
     leader.start_cluster_discovery(false);
+
     for id in [leader.id(), removed] {
         let node = cluster.node(id).clone();
         let waits = async || {
             let change = node.core().probe_voter_change().await;
             change.is_some_and(|change| change.waits_for == BTreeSet::from([down]))
         };
-        wait_until("the node names the voter that it waits for", waits).await;
+        wait_until("the node reports the missing voter", waits).await;
     }
     let advice = format!("Restart node {down}");
-    wait_until("the problem says what to do", async || {
+    wait_until("the problem includes advice", async || {
         leader.problem().is_some_and(|problem| problem.contains(&advice))
     })
     .await;
-    assert_eq!(leader.status().leader, None, "it can't lead without a majority");
+    assert_eq!(leader.status().leader, None, "a leader needs a majority");
+
     cluster.restart(down).await;
     let node = cluster.node(removed).clone();
     wait_until("the removed node stops", async || *node.watch_fatal_error().borrow() == Some(FatalError::Removed))
@@ -375,7 +397,8 @@ async fn elects_the_newest_after(replacements: u64) {
     for new in 4..4 + replacements {
         let leader = cluster.transfer_leadership_to(cluster.running().map(Node::id).max().expect("two run")).await;
         let other = leader.core().voters().into_iter().find(|id| ![away, leader.id()].contains(id));
-        let (old, peer) = (other.expect("there are three"), cluster.join(new).await.peer_address());
+        let old = other.expect("there are three");
+        let peer = cluster.join(new).await.peer_address();
         assert_eq!(leader.replace_member(old, None, &peer, test_deadline()).await, Ok((new, None)));
         cluster.halt(old).await;
     }
@@ -420,20 +443,24 @@ async fn follower_needed_for_quorum_is_denied_stop_permission() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let others: Vec<Node> = cluster.running().filter(|node| node.id() != leader.id()).cloned().collect();
+
     assert!(leader.request_stop_permission().await, "a leader may always stop");
     assert!(others[0].request_stop_permission().await, "the other two are a majority");
     assert!(
         !others[1].request_stop_permission().await,
         "the first one has permission to stop, so the leader needs this one"
     );
+
     let without_jobs = leader.clone();
     let permitting = tokio::spawn(async move {
         without_jobs.wait_for_denied_stop_request().await;
         without_jobs.permit_member_stops().await;
     });
     wait_until("the leader has no jobs to lose", async || others[1].request_stop_permission().await).await;
-    permitting.await.expect("it ends when no member asks any more");
-    let (leading, permitted) = (leader.id(), others[0].id());
+    permitting.await.expect("the task finishes after the last stop request");
+
+    let leading = leader.id();
+    let permitted = others[0].id();
     drop(leader);
     let last = others[1].clone();
     drop(others);
@@ -467,6 +494,7 @@ async fn request_for_another_node_disk_or_cluster_is_rejected() {
     let of = |to: u64, cluster, disk| Envelope { protocol: PROTOCOL_VERSION, cluster, from: 2, to, disk: Some(disk) };
     let wrong = DiskId(7);
     let at = &cluster.founders[0].peer;
+
     assert_eq!(refusal(at, &of(2, id, disk)).await, PeerRejection::OtherNode { id: 1 });
     assert_eq!(refusal(at, &of(1, id, wrong)).await, PeerRejection::OtherDisk);
     assert_eq!(refusal(at, &of(1, None, disk)).await, PeerRejection::OtherCluster);

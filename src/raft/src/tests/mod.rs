@@ -128,7 +128,8 @@ impl TestCluster {
     async fn started(size: u64, raft: RaftOptions) -> Self {
         let directory = TempDir::new().expect("temporary directory");
         let level_max = LevelLimit::default();
-        let (founders, nodes) = (Vec::new(), Vec::new());
+        let founders = Vec::new();
+        let nodes = Vec::new();
         let mut cluster = Self { directory, founders, nodes, raft, level_max, wall_offset_ms: 0 };
         let mut listeners = Vec::new();
         for id in 1..=size {
@@ -189,7 +190,7 @@ impl TestCluster {
     /// Stops a node without a leadership transfer, so that its peers must detect the failure.
     async fn halt(&mut self, id: u64) {
         let slot = self.nodes.iter_mut().find(|slot| slot.as_ref().is_some_and(|node| node.id() == id)).expect("runs");
-        let node = slot.take().expect("just seen");
+        let node = slot.take().expect("checked above");
         node.halt().await;
     }
 
@@ -212,14 +213,14 @@ impl TestCluster {
                     return node.clone();
                 }
             }
-            assert!(Instant::now() < deadline, "nobody leads");
+            assert!(Instant::now() < deadline, "there is no leader");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
     /// Transfers leadership to node `id`.
     async fn transfer_leadership_to(&self, id: u64) -> Node {
-        wait_until("the wanted node leads", async || {
+        wait_until("the target node is the leader", async || {
             drop(self.leader().await.transfer_leadership(Some(id), Instant::now() + Duration::from_secs(2)).await);
             self.leader().await.id() == id
         })

@@ -54,13 +54,14 @@ fn corrupt(node: &Node) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removal_after_second_copy_was_deleted_copies_it_again() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
-    let (leader, gone) = (cluster.leader().await, cluster.follower().await);
-    written(&gone, run(1), b"text");
-    let holder = replicated(&cluster, &gone, run(1)).await;
+    let leader = cluster.leader().await;
+    let departing = cluster.follower().await;
+    written(&departing, run(1), b"text");
+    let holder = replicated(&cluster, &departing, run(1)).await;
     std::fs::remove_dir_all(holder.outputs().local_store().root()).expect("removed");
-    assert_eq!(leader.remove_member(gone.id(), test_deadline()).await, Ok(None));
-    assert!(cluster.running().any(|node| node.id() != gone.id() && own(node, run(1)) == b"text"));
-    drop((leader, gone, holder));
+    assert_eq!(leader.remove_member(departing.id(), test_deadline()).await, Ok(None));
+    assert!(cluster.running().any(|node| node.id() != departing.id() && own(node, run(1)) == b"text"));
+    drop((leader, departing, holder));
     cluster.shutdown().await;
 }
 
@@ -100,17 +101,21 @@ async fn lookup_of_open_local_output_queries_no_member() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_member_evacuates_outputs_to_remaining_members() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
-    let (leader, gone) = (cluster.leader().await, cluster.follower().await);
-    let other = cluster.node(6 - leader.id() - gone.id()).clone();
-    let (alone, shared) = (run(1), run(2));
-    written(&gone, alone, b"only there");
-    for node in [&gone, &other] {
+    let leader = cluster.leader().await;
+    let departing = cluster.follower().await;
+    let other = cluster.node(6 - leader.id() - departing.id()).clone();
+    let alone = run(1);
+    let shared = run(2);
+    written(&departing, alone, b"only there");
+    for node in [&departing, &other] {
         written(node, shared, b"on two members");
     }
-    assert_eq!(leader.remove_member(gone.id(), test_deadline()).await, Ok(None));
+
+    assert_eq!(leader.remove_member(departing.id(), test_deadline()).await, Ok(None));
     let has_alone = [&leader, &other].map(|node| own(node, alone) == b"only there");
     assert!(has_alone.contains(&true), "it has gone");
     assert_eq!(own(&other, shared), b"on two members");
+
     // The member may not have copied this run before the removal, but it continues afterward.
     wait_until("there is a second copy", async || {
         other.outputs().local_store().recheck_unreplicated(&other.outputs().other_members());
@@ -118,7 +123,7 @@ async fn removed_member_evacuates_outputs_to_remaining_members() {
         own(&leader, shared) == b"on two members"
     })
     .await;
-    drop((leader, gone, other));
+    drop((leader, departing, other));
     cluster.shutdown().await;
 }
 
@@ -126,15 +131,16 @@ async fn removed_member_evacuates_outputs_to_remaining_members() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_member_waits_for_its_own_outputs_only() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
-    let (leader, gone) = (cluster.leader().await, cluster.follower().await);
-    let other = cluster.node(6 - leader.id() - gone.id()).clone();
-    for node in [&gone, &other] {
+    let leader = cluster.leader().await;
+    let departing = cluster.follower().await;
+    let other = cluster.node(6 - leader.id() - departing.id()).clone();
+    for node in [&departing, &other] {
         written(node, run(1), b"on two members");
     }
     std::fs::write(leader.outputs().local_store().root(), "in the way").expect("written");
-    let removing = leader.remove_member(gone.id(), Instant::now() + TEST_TIMEOUT * 10);
+    let removing = leader.remove_member(departing.id(), Instant::now() + TEST_TIMEOUT * 10);
     assert_eq!(tokio::time::timeout(TEST_TIMEOUT, removing).await.expect("it does not wait for the other"), Ok(None));
-    drop((leader, gone, other));
+    drop((leader, departing, other));
     cluster.shutdown().await;
 }
 
@@ -142,29 +148,30 @@ async fn removed_member_waits_for_its_own_outputs_only() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaced_member_evacuates_outputs_to_replacement() {
     let mut cluster = TestCluster::bootstrapped(2, RaftOptions::for_tests()).await;
-    let (leader, gone) = (cluster.leader().await, cluster.follower().await);
-    written(&gone, run(1), b"only there");
+    let leader = cluster.leader().await;
+    let departing = cluster.follower().await;
+    written(&departing, run(1), b"only there");
     // Make the leader's output directory unwritable.
     std::fs::write(leader.outputs().local_store().root(), "in the way").expect("written");
     let new = cluster.join(3).await;
-    assert_eq!(leader.replace_member(gone.id(), None, &new.peer_address(), test_deadline()).await, Ok((3, None)));
+    assert_eq!(leader.replace_member(departing.id(), None, &new.peer_address(), test_deadline()).await, Ok((3, None)));
     assert_eq!(own(&new, run(1)), b"only there");
-    drop((leader, gone, new));
+    drop((leader, departing, new));
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_leader_evacuates_outputs() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
-    let gone = cluster.leader().await;
-    written(&gone, run(1), b"only there");
+    let departing = cluster.leader().await;
+    written(&departing, run(1), b"only there");
     wait_until("it is removed", async || {
-        cluster.leader().await.remove_member(gone.id(), test_deadline()).await == Ok(None)
+        cluster.leader().await.remove_member(departing.id(), test_deadline()).await == Ok(None)
     })
     .await;
-    let others = cluster.running().filter(|node| node.id() != gone.id());
+    let others = cluster.running().filter(|node| node.id() != departing.id());
     assert_eq!(others.filter(|node| own(node, run(1)) == b"only there").count(), 1);
-    drop(gone);
+    drop(departing);
     cluster.shutdown().await;
 }
 
@@ -172,16 +179,17 @@ async fn removed_leader_evacuates_outputs() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_stays_until_its_outputs_are_copied() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
-    let (leader, gone) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let departing = cluster.follower().await;
     let text: Vec<u8> = (0..6_000_000_u32).flat_map(u32::to_le_bytes).collect();
-    written(&gone, run(1), &text);
-    let early = leader.remove_member(gone.id(), Instant::now() + Duration::from_millis(500)).await;
-    assert_eq!(early, Err(MembershipError::UnreplicatedOutputs { id: gone.id(), mb: 23 }));
+    written(&departing, run(1), &text);
+    let early = leader.remove_member(departing.id(), Instant::now() + Duration::from_millis(500)).await;
+    assert_eq!(early, Err(MembershipError::UnreplicatedOutputs { id: departing.id(), mb: 23 }));
     assert_eq!(leader.status().members.len(), 3);
-    assert_eq!(leader.remove_member(gone.id(), test_deadline()).await, Ok(None));
-    let others = cluster.running().filter(|node| node.id() != gone.id());
+    assert_eq!(leader.remove_member(departing.id(), test_deadline()).await, Ok(None));
+    let others = cluster.running().filter(|node| node.id() != departing.id());
     assert_eq!(others.filter(|node| own(node, run(1)) == text).count(), 1);
-    drop((leader, gone));
+    drop((leader, departing));
     cluster.shutdown().await;
 }
 
@@ -208,12 +216,13 @@ async fn evacuation_does_not_wait_for_frozen_member() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn uncopyable_outputs_do_not_block_removal() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
-    let (leader, gone) = (cluster.leader().await, cluster.follower().await);
-    written(&gone, run(1), b"only there");
-    for node in cluster.running().filter(|node| node.id() != gone.id()) {
+    let leader = cluster.leader().await;
+    let departing = cluster.follower().await;
+    written(&departing, run(1), b"only there");
+    for node in cluster.running().filter(|node| node.id() != departing.id()) {
         std::fs::write(node.outputs().local_store().root(), "in the way").expect("written");
     }
-    let removal = leader.remove_member(gone.id(), Instant::now() + Duration::from_secs(3)).await.expect("removed");
+    let removal = leader.remove_member(departing.id(), Instant::now() + Duration::from_secs(3)).await.expect("removed");
     assert!(removal.as_ref().is_some_and(|removal| removal.contains("found no other node")), "{removal:?}");
 
     // A stopped member cannot report its output.
@@ -228,7 +237,7 @@ async fn uncopyable_outputs_do_not_block_removal() {
         ),
         "{removal:?}"
     );
-    drop((leader, gone));
+    drop((leader, departing));
     cluster.shutdown().await;
 }
 
@@ -236,7 +245,8 @@ async fn uncopyable_outputs_do_not_block_removal() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copy_in_a_later_batch_avoids_a_member_that_failed() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
-    let (node, obstacle) = (cluster.node(1).clone(), cluster.node(2).outputs().local_store().root().to_owned());
+    let node = cluster.node(1).clone();
+    let obstacle = cluster.node(2).outputs().local_store().root().to_owned();
     std::fs::write(&obstacle, "in the way").expect("written");
     written(&node, run(1), b"text");
     assert_eq!(replicated(&cluster, &node, run(1)).await.id(), 3);
@@ -260,6 +270,7 @@ async fn copy_to_a_full_member_evicts_only_older_output() {
     let full = Node::open(NodeOptions { outputs: files, ..options }).await.expect("opens");
     full.serve_peers(listener);
     cluster.nodes.push(Some(full.clone()));
+
     let node = cluster.node(1).clone();
     let now_ms = node.clock().wall_ms();
     // A higher number is newer. Run 2 would need the space of run 3.
@@ -269,12 +280,14 @@ async fn copy_to_a_full_member_evicts_only_older_output() {
         written(owner, run(number), &noise);
         owner.outputs().local_store().set_written_time(run(number), now_ms - 10_000 + number * 1000).expect("dated");
     }
+
     wait_until("the newest output has a second copy", async || {
         node.outputs().local_store().recheck_all();
         while node.outputs().replicate().await {}
         node.outputs().local_store().unreplicated_count() < 2
     })
     .await;
+
     assert_eq!([1, 2, 3, 4].map(|number| own(&full, run(number)).len()), [0, 0, 600_000, 200_000]);
     drop((node, full));
     cluster.shutdown().await;
@@ -283,19 +296,21 @@ async fn copy_to_a_full_member_evicts_only_older_output() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removal_during_a_slow_scan_reports_unfinished_copying() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
-    let (leader, gone) = (cluster.leader().await, cluster.follower().await);
-    written(&gone, run(1), b"only there");
+    let leader = cluster.leader().await;
+    let departing = cluster.follower().await;
+    written(&departing, run(1), b"only there");
     // Occupies every thread that could scan, until the senders are dropped.
-    let (files, mut senders) = (Arc::clone(gone.outputs().local_store()), Vec::new());
+    let files = Arc::clone(departing.outputs().local_store());
+    let mut senders = Vec::new();
     for _ in 0..8 {
         let (sender, receiver) = std::sync::mpsc::channel::<()>();
         assert!(files.run_blocking(IoClass::Background, move |_| Ok(receiver.recv().is_ok())).now_or_never().is_none());
         senders.push(sender);
     }
-    let early = leader.remove_member(gone.id(), Instant::now() + Duration::from_secs(2)).await;
-    assert_eq!(early, Err(MembershipError::UnreplicatedOutputs { id: gone.id(), mb: 1 }));
+    let early = leader.remove_member(departing.id(), Instant::now() + Duration::from_secs(2)).await;
+    assert_eq!(early, Err(MembershipError::UnreplicatedOutputs { id: departing.id(), mb: 1 }));
     drop(senders);
-    assert_eq!(leader.remove_member(gone.id(), test_deadline()).await, Ok(None));
-    drop((leader, gone));
+    assert_eq!(leader.remove_member(departing.id(), test_deadline()).await, Ok(None));
+    drop((leader, departing));
     cluster.shutdown().await;
 }

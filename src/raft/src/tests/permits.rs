@@ -17,7 +17,7 @@ async fn extension(leader: &Node) -> (PermitExtension, u64) {
         found.is_some()
     })
     .await;
-    let (lease_end_ms, extension) = found.expect("just seen");
+    let (lease_end_ms, extension) = found.expect("checked above");
     let beyond_lease_ms = extension.until_ms.expect("there are other voters") - lease_end_ms;
     (extension, beyond_lease_ms)
 }

@@ -95,17 +95,20 @@ async fn recover_with_crash_before_the_log_has_the_new_id_completes_on_restart()
         &cluster.transfer_leadership_to(1).await.propose(submit(10), test_deadline()).await.expect("commits"),
     );
     let old = cluster.node(1).cluster();
+
     lose_all_but(&mut cluster, 1).await;
     let recovered = cluster.node(1).recover(CONFIRMED).await.expect("recovers");
     cluster.halt(1).await;
     {
         // Writes the old ID to the log store only, by pairing it with the state store of another directory.
-        let (data, spare) = (DataDir::new(&cluster.directory(1)), DataDir::new(&cluster.directory(9)));
+        let data = DataDir::new(&cluster.directory(1));
+        let spare = DataDir::new(&cluster.directory(9));
         let stores = data.open(1, rows::FAMILIES, replica::AppliedPosition::stored_index).expect("opens");
         let spare = spare.open(9, rows::FAMILIES, replica::AppliedPosition::stored_index).expect("opens");
         let identity = DiskIdentity { cluster: old, ..stores.identity.clone() };
         data.write_identity(&stores.log, &spare.state, &identity).expect("written");
     }
+
     cluster.restart(1).await;
     let leader = cluster.leader().await;
     assert_eq!(leader.cluster(), Some(recovered.cluster));

@@ -58,7 +58,8 @@ async fn restored_cluster_continues_from_backup() {
         claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("there is one");
     let follower = old.follower().await;
     let backup = backup_of(&follower).await;
-    let (clock, index) = (leader.inner_clocks().cluster, leader.status().applied);
+    let clock = leader.inner_clocks().cluster;
+    let index = leader.status().applied;
     old.shutdown().await;
 
     let mut new = TestCluster::started(3, RaftOptions::for_tests()).await;
@@ -67,19 +68,25 @@ async fn restored_cluster_continues_from_backup() {
     assert!(restored.led && restored.leases_ended == 1, "{restored:?}");
     assert_ne!(restored.cluster, restored.backup.cluster);
     assert!(restored.index >= index + 1_000_000_000);
+
     let leader = new.leader().await;
-    wait_until("all belong to it", async || new.running().all(|node| node.cluster() == Some(restored.cluster))).await;
+    wait_until("all nodes join the cluster", async || {
+        new.running().all(|node| node.cluster() == Some(restored.cluster))
+    })
+    .await;
     let refused = leader.propose(touch(held, lease), test_deadline()).await.expect("commits").answer;
     assert!(matches!(&refused, CommandResponse::Leases { results, .. } if results[0].is_err()), "{refused:?}");
     let (again, newer) =
-        claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("it is queued again");
+        claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("the job is requeued");
     assert_eq!(again, job);
     assert!(newer > restored.last_lease && restored.last_lease.0 >= lease.0 + 1_000_000_000);
+
     let next = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
     assert_eq!(next.0, restored.last_job.0 + 1);
     assert!(leader.inner_clocks().cluster >= clock, "the cluster clock never goes back");
     new.wait_for_convergence().await;
     drop(leader);
+
     for id in 1..=3 {
         new.halt(id).await;
         new.restart(id).await;
@@ -103,7 +110,8 @@ async fn second_restore_reuses_no_numbers_from_first() {
     let backup = backup_of(&leader).await;
     drop(leader);
     old.shutdown().await;
-    let mut given = Vec::new();
+
+    let mut issued = Vec::new();
     for _ in 0..3 {
         let new = TestCluster::started(1, RaftOptions::for_tests()).await;
         let incoming = sent_to(new.node(1), &backup).await;
@@ -112,17 +120,20 @@ async fn second_restore_reuses_no_numbers_from_first() {
         let next = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
         let (job, lease) =
             claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("there is one");
-        for (_, _, stale) in &given {
+
+        for (_, _, stale) in &issued {
             let answer = leader.propose(touch(job, *stale), test_deadline()).await.expect("commits").answer;
             assert!(matches!(&answer, CommandResponse::Leases { results, .. } if results[0].is_err()), "{answer:?}");
         }
-        given.push((restored.index, next, lease));
+
+        issued.push((restored.index, next, lease));
         drop(leader);
         new.shutdown().await;
     }
-    let rises =
+
+    let increases =
         |pair: &[(u64, JobId, LeaseId)]| pair[0].0 < pair[1].0 && pair[0].1 < pair[1].1 && pair[0].2 < pair[1].2;
-    assert!(given.windows(2).all(rises), "{given:?}");
+    assert!(issued.windows(2).all(increases), "{issued:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -196,16 +207,19 @@ async fn restore_requires_all_initial_members_present_and_pristine() {
     let incoming = sent_to(new.node(1), &newer).await;
     let below = new.node(1).restore(incoming, low).await.expect_err("refused");
     assert!(matches!(below, RestoreError::AfterJob { .. }), "{below}");
+
     new.halt(3).await;
     let missing = refused(new.node(1), &backup).await;
     assert!(matches!(missing, RestoreError::Members(MembershipError::Unreachable { .. })), "{missing}");
+
     for cut in [0, 7, 100, backup.len() - 1] {
         let damaged = refused(new.node(1), &backup[..cut]).await;
         assert!(matches!(damaged, RestoreError::Backup(_)), "{damaged}");
     }
     assert!(new.running().all(|node| node.cluster().is_none()), "nothing was changed");
     let files = new.directory(1).join("snapshot");
-    wait_until("what was received is gone", async || std::fs::read_dir(&files).expect("reads").count() == 0).await;
+    wait_until("the received files are deleted", async || std::fs::read_dir(&files).expect("reads").count() == 0).await;
+
     new.restart(3).await;
     new.node(2).bootstrap(InsecurePolicy::Reject).await.expect("the same nodes form a cluster");
     new.leader().await;

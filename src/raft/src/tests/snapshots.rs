@@ -21,7 +21,7 @@ pub(super) fn small_logs() -> RaftOptions {
 
 /// Writes until the entry at `seen` is purged, which happens quickly with small log limits.
 pub(super) async fn write_until_cut(leader: &Node, seen: u64) {
-    wait_until("the log is cut", async || {
+    wait_until("the log is purged", async || {
         for _ in 0..16 {
             leader.propose(submit(20_000), test_deadline()).await.expect("commits");
         }
@@ -70,7 +70,8 @@ async fn deleted_range_of_jobs_stays_deleted_after_snapshot_transfer_and_restart
         leader.propose(request(command), test_deadline()).await.expect("commits");
     }
     write_until_cut(&leader, seen + 2).await;
-    let (index, leader_id) = (leader.status().applied, leader.id());
+    let index = leader.status().applied;
+    let leader_id = leader.id();
     drop(leader);
 
     cluster.restart(away).await;
@@ -154,6 +155,7 @@ async fn log_is_not_purged_beyond_flushed_state() {
         leader.propose(submit(20_000), test_deadline()).await.expect("commits");
     }
     let written = leader.status().applied;
+
     let directory = cluster.directory(1);
     let image = image_of(&directory);
     drop(leader);
@@ -161,16 +163,19 @@ async fn log_is_not_purged_beyond_flushed_state() {
     std::fs::remove_dir_all(&directory).expect("removes");
     std::fs::create_dir(&directory).expect("makes");
     copy_all(image.path(), &directory);
+
     cluster.restart(1).await;
     let leader = cluster.leader().await;
-    wait_until("all of it is applied anew", async || leader.status().applied >= written).await;
+    wait_until("the whole log is reapplied", async || leader.status().applied >= written).await;
+
     let core = leader.core();
     // Nothing has been flushed since the feature level was raised.
     let flushed = core.snapshots.last_flushed().map(|log_id| log_id.index);
-    assert!(core.log.purge_point(1).is_some_and(|point| point > 1), "otherwise all of it would go");
+    assert!(core.log.purge_point(1).is_some_and(|point| point > 1), "the size limit alone would purge the log");
     assert!(flushed < Some(10) && core.purge_limit() == flushed, "{flushed:?}");
+
     leader.snapshot_now(test_deadline()).await.expect("flushed");
-    wait_until("the log is cut", async || leader.status().purged > flushed).await;
+    wait_until("the log is purged", async || leader.status().purged > flushed).await;
     cluster.shutdown().await;
 }
 
@@ -182,19 +187,22 @@ async fn log_is_retained_for_snapshot_receiver() {
     )
     .await;
     let leader = cluster.leader().await;
+
     let taken = leader.core().snapshots.current().expect("something was applied");
     let index = taken.meta.last_log_id.expect("there is one").index;
     let retention = taken.snapshot.retain_log(&taken.meta);
     let sent = taken.snapshot.chunks().count().await;
-    assert!(sent > 0, "it has left, and is not installed yet");
-    wait_until("the log is longer than what is kept", async || {
+    assert!(sent > 0, "the snapshot was sent but is not installed yet");
+
+    wait_until("the log exceeds its retention limit", async || {
         leader.propose(submit(20_000), test_deadline()).await.expect("commits");
         leader.log_bytes() > 3 << 20
     })
     .await;
-    assert!(leader.status().purged.is_none_or(|purged| purged <= index), "the entries behind it are there");
+    assert!(leader.status().purged.is_none_or(|purged| purged <= index), "the entries after the snapshot are retained");
+
     drop(retention);
-    wait_until("the log is cut", async || leader.status().purged.is_some_and(|purged| purged > index)).await;
+    wait_until("the log is purged", async || leader.status().purged.is_some_and(|purged| purged > index)).await;
     cluster.shutdown().await;
 }
 
@@ -213,16 +221,19 @@ async fn snapshot_in_progress_at_shutdown_is_cleaned_up() {
     for _ in 0..48 {
         job = submitted_id(&leader.propose(bulky(1_000_000), test_deadline()).await.expect("commits"));
     }
+
     let taken = leader.core().snapshots.current().expect("something was applied");
     drop(leader);
     let writing = tokio::spawn(taken.snapshot.into_file());
     let directory = cluster.directory(1).join("snapshot");
     let files = || std::fs::read_dir(&directory).expect("reads").flatten();
     wait_until("it is written", async || files().any(|file| file.metadata().is_ok_and(|file| file.len() > 0))).await;
+
     cluster.halt(1).await;
     let given_up = writing.await.expect("no panic").expect_err("the node stopped");
     assert_eq!(given_up.to_string(), "the node is stopping");
     wait_until("nothing is left of it", async || files().count() == 0).await;
+
     cluster.restart(1).await;
     let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
     assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));

@@ -19,8 +19,9 @@ async fn members_with_skewed_clocks_agree_on_token_expiry() {
         let other = cluster.join(cluster.nodes.len() as u64 + 1).await;
         leader.add_member(None, &other.peer_address()).await.expect("invited");
     }
-    wait_until("tokens are known", async || leader.status().feature_level == FeatureLevel::NEWEST).await;
+    wait_until("tokens are supported", async || leader.status().feature_level == FeatureLevel::NEWEST).await;
     leader.propose(tick(), test_deadline()).await.expect("commits");
+
     let token = NewToken {
         name: "n".into(),
         user: "u".into(),
@@ -35,6 +36,7 @@ async fn members_with_skewed_clocks_agree_on_token_expiry() {
     for command in [Command::Token(create), Command::AuthMode(AuthMode::RequireApart)] {
         leader.propose(request(command), test_deadline()).await.expect("commits");
     }
+
     let submits = async || {
         let command = Command::As("aaaaaaaa".into(), Box::new(submit(10).command));
         matches!(
@@ -43,7 +45,8 @@ async fn members_with_skewed_clocks_agree_on_token_expiry() {
         )
     };
     assert!(submits().await, "the token is valid");
-    wait_until("the token's end", async || !submits().await).await;
+    wait_until("the token expires", async || !submits().await).await;
+
     cluster.wait_for_convergence().await;
     let jobs = |node: &Node| live_jobs(node.core().replica.read().rows()).len();
     assert!(cluster.running().all(|node| jobs(node) == jobs(&leader)));

@@ -98,13 +98,15 @@ fn jobs() -> Command {
 async fn schedules(leader: &Node) {
     let put = |name: &str, paused| {
         let timing = Timing::Cron { expression: "@daily".into(), time_zone: "UTC".into() };
-        let (missed, overlap) = (Missed::Once, Overlap::Skip);
+        let missed = Missed::Once;
+        let overlap = Overlap::Skip;
         let definition = Definition { timing, missed, overlap, whole_run: false, paused, spec: spec(|_| {}) };
         Command::Schedule(ScheduleChange::Put { name: name.into(), definition: Box::new(definition), if_absent: true })
     };
     propose_ok(leader, put("resting", Some(true))).await;
     let version = leader.propose(request(put("s", None)), test_deadline()).await.expect("commits").index;
-    let (first, second) = (NextSlot::Slot(WallMs(1)), NextSlot::Slot(WallMs(2)));
+    let first = NextSlot::Slot(WallMs(1));
+    let second = NextSlot::Slot(WallMs(2));
     let slot = |at, missed| Some(DueSlot { at: WallMs(at), text: "then".into(), missed });
     let steps =
         [(NextSlot::Unplanned, first, None), (first, second, slot(1, true)), (second, NextSlot::Never, slot(2, false))];
@@ -129,7 +131,7 @@ async fn call(leader: &Node, job: JobId, lease: LeaseId, action: LeaseAction) {
 async fn claim(leader: &Node, job: JobId, pool: bool) -> LeaseId {
     let claim = Claim { pid: 1, pool, start: true, ..Claim::of("w", ClaimTarget::Ids(vec![job])) };
     let CommandResponse::Claimed(claimed) = propose_ok(leader, Command::Claim(claim)).await else {
-        panic!("a claim is answered so")
+        panic!("expected grants")
     };
     claimed[0].as_ref().expect("granted").lease
 }
@@ -173,7 +175,8 @@ async fn work_through(leader: &Node, job: JobId) {
 
 async fn fail(leader: &Node, job: JobId, reason: &str) {
     let lease = hold(leader, job, false).await;
-    let (retryable, delay_ms) = (Some(true), Some(0));
+    let retryable = Some(true);
+    let delay_ms = Some(0);
     let action = LeaseAction::Failure { fail_reason: reason.into(), retryable, delay_ms, report: report() };
     call(leader, job, lease, action).await;
 }
@@ -189,7 +192,8 @@ async fn succeed(leader: &Node, job: JobId, result: &str, jobs: Vec<Result<Arc<S
 async fn left_to_others(leader: &Node) -> Vec<(JobId, LeaseId)> {
     let resources = Free { cores_milli: Some(1), ram_mb: Some(1), disk_mb: Some(1), time_s: Some(1) };
     for id in ["w", "other"] {
-        let (queues, resources) = (vec!["far".into()], Some(resources));
+        let queues = vec!["far".into()];
+        let resources = Some(resources);
         let serving = WorkerChange::Serving { id: id.into(), info: json(), ttl_ms: 600_000, resources, queues };
         propose_ok(leader, Command::Worker(serving)).await;
     }
@@ -197,7 +201,7 @@ async fn left_to_others(leader: &Node) -> Vec<(JobId, LeaseId)> {
     let answer = propose_ok(leader, Command::Submit { jobs: vec![Ok(job); 3], atomic: false }).await;
     let CommandResponse::Submitted(submitted) = answer else { panic!("{answer:?}") };
     let mut held = Vec::new();
-    for job in submitted.iter().map(|job| job.as_ref().expect("there is room").id) {
+    for job in submitted.iter().map(|job| job.as_ref().expect("the job is accepted").id) {
         held.push((job, claim(leader, job, false).await));
     }
     held
@@ -209,7 +213,7 @@ async fn removed(leader: &Node) {
     let jobs = vec![Ok(spec(|_| {})), Ok(spec(|spec| spec.ops[0].depends.push(input)))];
     let answer = propose_ok(leader, Command::Submit { jobs, atomic: true }).await;
     let CommandResponse::Submitted(submitted) = answer else { panic!("{answer:?}") };
-    let job = submitted[0].as_ref().expect("there is room").id;
+    let job = submitted[0].as_ref().expect("the job is accepted").id;
     let lease = claim(leader, job, false).await;
     let success = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report: report() };
     call(leader, job, lease, LeaseAction::With(Box::new(success), LeaseActionModifier::Remove)).await;
@@ -230,10 +234,12 @@ async fn take_turns(leader: &Node) {
         spec.needs = Some(Needs { cores_milli: 1000, ram_mb: 1024, ..Needs::default() });
     });
     let other_tenant = Arc::new(Spec { tenant: Some("u".into()), ..Spec::clone(&job) });
+
     let named_resources = Supplies([(GPU.into(), Supply::Devices(vec![1000]))].into());
     let capabilities =
         WorkerCapabilities { named_resources: named_resources.clone(), instance: 7, exposes_the_node: true };
-    let (id, ttl_ms) = (Arc::<str>::from("gpu"), Some(9_000_000));
+    let id = Arc::<str>::from("gpu");
+    let ttl_ms = Some(9_000_000);
     let worker = WorkerRegistration {
         id: id.clone(),
         info: json(),
@@ -247,11 +253,13 @@ async fn take_turns(leader: &Node) {
     };
     propose_ok(leader, Command::Worker(WorkerChange::Register(Box::new(worker)))).await;
     propose_ok(leader, Command::Fair { queue: "fair".into(), fair: true }).await;
+
     propose_ok(
         leader,
         Command::Submit { jobs: [job.clone(), job, other_kind, other_tenant].map(Ok).into(), atomic: true },
     )
     .await;
+
     let claim = Claim::of(&id, ClaimTarget::Queues(vec!["fair".into()]));
     let claim = Claim { start: true, named_resources, kinds: Some(vec!["x".into()]), ..claim };
     let CommandResponse::Claimed(claimed) = propose_ok(leader, Command::Claim(claim)).await else {
@@ -260,6 +268,7 @@ async fn take_turns(leader: &Node) {
     let grant = claimed[0].as_ref().expect("granted");
     let success = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report: report() };
     call(leader, grant.job, grant.lease, success).await;
+
     let change = LimitChange { delay_ms: Some(9_000_000), ..LimitChange::default() };
     propose_ok(leader, Command::EditLimit { name: "rated".into(), change }).await;
     propose_ok(leader, Command::PauseWorker { id, paused: true }).await;
@@ -269,7 +278,7 @@ async fn take_turns(leader: &Node) {
 async fn workflow(leader: &Node) {
     let submitted = propose_ok(leader, Command::Submit { jobs: vec![Ok(spec(|_| {}))], atomic: true }).await;
     let CommandResponse::Submitted(submitted) = submitted else { panic!("{submitted:?}") };
-    let id = submitted[0].as_ref().expect("there is room").id;
+    let id = submitted[0].as_ref().expect("the job is accepted").id;
     let signal = Signal { name: "unread".into(), value: Some(json()), key: Some("key".into()) };
     propose_ok(leader, Command::Signal { id, signal }).await;
     let lease = claim(leader, id, false).await;
@@ -293,7 +302,7 @@ async fn batches(leader: &Node) {
     let submit = async |job: Arc<Spec>| {
         let answer = propose_ok(leader, Command::Submit { jobs: vec![Ok(job)], atomic: true }).await;
         let CommandResponse::Submitted(submitted) = answer else { panic!("{answer:?}") };
-        submitted[0].as_ref().expect("there is room").id
+        submitted[0].as_ref().expect("the job is accepted").id
     };
     let member = |on: Option<JobRef>, origin: Option<Origin>| {
         spec(|spec| {
@@ -304,9 +313,11 @@ async fn batches(leader: &Node) {
             );
         })
     };
+
     let deleted = submit(member(None, None)).await;
     propose_ok(leader, Command::Delete { ids: vec![deleted] }).await;
     propose_ok(leader, Command::EndBatch { group: "night".into() }).await;
+
     let parent = submit(member(None, None)).await;
     let callback = submit(member(Some(JobRef::Group("night".into())), None)).await;
     let lease = claim(leader, parent, false).await;
@@ -314,6 +325,7 @@ async fn batches(leader: &Node) {
     let descendant = submit(member(Some(JobRef::Id(callback)), origin)).await;
     propose_ok(leader, Command::Cancel { ids: vec![descendant], how: CancelHow::Waiting, reason: None }).await;
     call(leader, parent, lease, LeaseAction::Release { delay_ms: 0, reason: None }).await;
+
     // A job that has the maximum number of groups joins another batch as a guest.
     let keyed = |groups| spec(|spec| (spec.groups, spec.unique) = (groups, Some("guest".into())));
     submit(keyed((0..raftq_types::limits::GROUPS_MAX).map(|number| number.to_string().into()).collect())).await;
@@ -325,7 +337,9 @@ async fn devices(leader: &Node) {
     let named_resources = Supplies([(GPU.into(), Supply::Devices(vec![1_000; 2]))].into());
     let gpu_ids: Vec<Arc<str>> = vec!["a".into(), "b".into()];
     let capabilities = WorkerCapabilities { named_resources: named_resources.clone(), ..WorkerCapabilities::default() };
-    let (id, ttl_ms, queues) = ("gpus".into(), Some(600_000), Vec::new());
+    let id = "gpus".into();
+    let ttl_ms = Some(600_000);
+    let queues = Vec::new();
     let registration = WorkerRegistration {
         id,
         info: json(),
@@ -337,12 +351,14 @@ async fn devices(leader: &Node) {
         claims: None,
         gpu_host: None,
     };
+
     let gpu_host = raftq_types::command::GpuHost::of_worker("node7", &gpu_ids, vec!["GPU-a".into(), "GPU-b".into()]);
     let on_host =
         WorkerRegistration { id: "hosted".into(), queues: vec!["other".into()], gpu_host, ..registration.clone() };
     propose_ok(leader, Command::Worker(WorkerChange::Register(Box::new(on_host)))).await;
     propose_ok(leader, Command::PauseDevices { worker: "hosted".into(), gpus: vec!["a".into()], paused: true }).await;
     propose_ok(leader, Command::Worker(WorkerChange::Register(Box::new(registration)))).await;
+
     let job = spec(|spec| {
         (spec.queue, spec.resources) = ("gpus".into(), [(GPU.into(), 1_000)].into());
         (spec.unique, spec.on_conflict, spec.policy.retries) = (Some("gpu".into()), Some(OnConflict::Replace), 1);
@@ -354,9 +370,11 @@ async fn devices(leader: &Node) {
         CommandResponse::Claimed(mut claimed) => claimed.remove(0).expect("granted"),
         answer => panic!("{answer:?}"),
     };
+
     for succeeds in [true, false] {
         propose_ok(leader, submit()).await;
-        let (grant, fail_reason) = (claim().await, "exception".into());
+        let grant = claim().await;
+        let fail_reason = "exception".into();
         let failure = LeaseAction::Failure { fail_reason, retryable: None, delay_ms: Some(0), report: report() };
         call(leader, grant.job, grant.lease, failure).await;
         let retry = claim().await;
@@ -366,6 +384,7 @@ async fn devices(leader: &Node) {
             call(leader, retry.job, retry.lease, success).await;
         }
     }
+
     propose_ok(leader, submit()).await;
     propose_ok(leader, Command::PauseDevices { worker: "gpus".into(), gpus: vec!["a".into()], paused: true }).await;
 }
@@ -381,6 +400,7 @@ async fn fill(leader: &Node) {
     claim(leader, JobId(10), false).await;
     claim(leader, JobId(11), true).await;
     schedules(leader).await;
+
     let resources = Free { cores_milli: Some(1), ram_mb: Some(1), disk_mb: Some(1), time_s: Some(1) };
     let worker = WorkerChange::Put { id: "w".into(), info: json(), ttl_ms: 60_000, resources: Some(resources) };
     let settings = [
@@ -407,11 +427,13 @@ async fn fill(leader: &Node) {
     for command in settings {
         propose_ok(leader, command).await;
     }
+
     for (name, number) in [("busy", 3), ("busy", 4), ("once", 3), ("single", 0)] {
         let key = Some(IdempotencyKey { name: name.into(), number, digest: 4 });
         let again = Command::Policy(PolicyChange::default());
         leader.propose(CommandRequest { key, ..request(again) }, test_deadline()).await.expect("commits");
     }
+
     take_turns(leader).await;
     workflow(leader).await;
     step_outcomes::final_run(leader).await;
@@ -422,14 +444,16 @@ async fn fill(leader: &Node) {
     devices(leader).await;
     applications(leader).await;
     tokens(leader).await;
+
     let parent = spec(|spec| spec.unique = Some("done".into()));
     let parent = propose_ok(leader, Command::Submit { jobs: vec![Ok(parent)], atomic: false }).await;
     let CommandResponse::Submitted(submitted) = parent else { panic!("{parent:?}") };
-    let parent = submitted[0].as_ref().expect("there is room").id;
+    let parent = submitted[0].as_ref().expect("the job is accepted").id;
     let lease = claim(leader, parent, false).await;
     call(leader, parent, lease, LeaseAction::Release { delay_ms: 0, reason: None }).await;
     let lease = claim(leader, parent, false).await;
     removed(leader).await;
+
     // This claim causes a panic, so the node puts the job on hold.
     propose_ok(
         leader,
@@ -438,15 +462,18 @@ async fn fill(leader: &Node) {
     .await;
     propose_ok(leader, Command::Claim(Claim::of("w", ClaimTarget::Queues(vec![PANIC_TEST_QUEUE.into()])))).await;
     let held = left_to_others(leader).await;
+
     // These are the last state changes. Later submissions are rejected and only grow the log.
     propose_ok(leader, Command::Drain { drained: true, reason: Some("enough".into()) }).await;
     let jobs = vec![Ok(spec(|_| {}))];
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: report() };
     call(leader, parent, lease, action).await;
     for (job, lease) in held.iter().copied() {
-        let (fail_reason, report) = ("cwd_missing".into(), report());
+        let fail_reason = "cwd_missing".into();
+        let report = report();
         call(leader, job, lease, LeaseAction::Failure { fail_reason, retryable: None, delay_ms: None, report }).await;
     }
+
     // The first worker becomes unhealthy when another worker runs one of these jobs.
     let (job, _) = held[0];
     let other = Claim { start: true, ..Claim::of("other", ClaimTarget::Ids(vec![job])) };
@@ -470,11 +497,13 @@ async fn tokens(leader: &Node) {
         expires_at: Some(WallMs(u64::MAX >> 11)),
     };
     let make = |id: &str| Command::Token(TokenChange::Create { id: id.into(), token: Box::new(token.clone()) });
+
     let job =
         propose_ok(leader, Command::Submit { jobs: vec![Ok(spec(|spec| spec.policy.retries = 1))], atomic: false })
             .await;
     let CommandResponse::Submitted(submitted) = job else { panic!("{job:?}") };
-    let job = submitted[0].as_ref().expect("there is room").id;
+    let job = submitted[0].as_ref().expect("the job is accepted").id;
+
     for command in [
         make("aaaaaaaa"),
         make("bbbbbbbb"),
@@ -491,13 +520,16 @@ async fn tokens(leader: &Node) {
     ] {
         propose_ok(leader, command).await;
     }
+
     let with_token = |command| Command::As("bbbbbbbb".into(), Box::new(command));
     let claim = || Command::Claim(Claim { pid: 1, start: true, ..Claim::of("w", ClaimTarget::Ids(vec![job])) });
     let CommandResponse::Claimed(claimed) = propose_ok(leader, with_token(claim())).await else {
-        panic!("a claim is answered so")
+        panic!("expected grants")
     };
     let lease = claimed[0].as_ref().expect("granted").lease;
-    let (fail_reason, retryable, delay_ms) = ("lost_contact".into(), Some(true), Some(0));
+    let fail_reason = "lost_contact".into();
+    let retryable = Some(true);
+    let delay_ms = Some(0);
     let action = LeaseAction::Failure { fail_reason, retryable, delay_ms, report: report() };
     propose_ok(leader, with_token(Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None }))
         .await;
@@ -514,10 +546,12 @@ async fn snapshot_of_every_row_and_field_matches_live_state() {
     // Failure notices require level 3, and the level cannot rise while a member is down.
     wait_until("all rows may be written", async || leader.status().feature_level == FeatureLevel::NEWEST).await;
     wait_until("the members know their version", async || leader.core().replica.common_version().is_some()).await;
-    let away = cluster.follower().await.id();
+
+    let follower_id = cluster.follower().await.id();
     let seen = leader.propose(tick(), test_deadline()).await.expect("commits").index;
-    cluster.halt(away).await;
+    cluster.halt(follower_id).await;
     fill(&leader).await;
+
     let found = kinds(&leader);
     let missing: Vec<_> = rows::every_kind()
         .iter()
@@ -525,23 +559,28 @@ async fn snapshot_of_every_row_and_field_matches_live_state() {
         .filter(|kind| !UNWRITTEN_KINDS.contains(&kind.as_str()) && !found.contains(kind))
         .collect();
     assert!(missing.is_empty(), "no row of {missing:?} among {found:?}");
+
     let unset = fields(&leader).into_iter().filter(|(_, has_value)| !has_value).map(|(path, _)| path);
     let unused: Vec<_> = unset.filter(|path| !UNSET_FIELDS.contains(&path.as_str())).collect();
     assert!(unused.is_empty(), "no row has a value at {unused:#?}");
+
     snapshots::write_until_cut(&leader, seen).await;
-    cluster.restart(away).await;
+    cluster.restart(follower_id).await;
     for _ in 0..2 {
-        let (back, index) = (cluster.node(away), leader.status().applied);
-        back.view(Consistency::Local, index, test_deadline()).await.expect("catches up");
+        let restarted = cluster.node(follower_id);
+        let index = leader.status().applied;
+        restarted.view(Consistency::Local, index, test_deadline()).await.expect("catches up");
         cluster.wait_for_convergence().await;
-        assert_eq!(back.local_rows(), leader.local_rows());
-        let (here, there) = (back.core().replica.read(), leader.core().replica.read());
-        assert!(here.state().is_same(there.state()), "memory differs");
-        assert!(State::load(here.rows().as_ref()).is_same(there.state()), "what is loaded differs");
-        drop((here, there));
+        assert_eq!(restarted.local_rows(), leader.local_rows());
+        let follower_state = restarted.core().replica.read();
+        let leader_state = leader.core().replica.read();
+        assert!(follower_state.state().is_same(leader_state.state()), "the in-memory states differ");
+        assert!(State::load(follower_state.rows().as_ref()).is_same(leader_state.state()), "the loaded state differs");
+        drop((follower_state, leader_state));
+
         // A restart reads the same rows that were installed.
-        cluster.halt(away).await;
-        cluster.restart(away).await;
+        cluster.halt(follower_id).await;
+        cluster.restart(follower_id).await;
     }
     cluster.shutdown().await;
 }

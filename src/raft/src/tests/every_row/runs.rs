@@ -7,8 +7,9 @@ pub async fn submit_from_run(leader: &Node) {
     let submit = async |command: Command| {
         let answer = propose_ok(leader, command).await;
         let CommandResponse::Submitted(submitted) = answer else { panic!("{answer:?}") };
-        submitted[0].as_ref().expect("there is room").id
+        submitted[0].as_ref().expect("the job is accepted").id
     };
+
     let timing = Timing::Every { ms: 3_600_000 };
     let job = spec(|_| {});
     let definition = Definition {
@@ -23,6 +24,7 @@ pub async fn submit_from_run(leader: &Node) {
     propose_ok(leader, Command::Schedule(put)).await;
     let run = submit(Command::Schedule(ScheduleChange::Run { name: "runs".into() })).await;
     let lease = claim(leader, run, false).await;
+
     let job = |origin: Origin, on: Option<JobRef>| {
         let job = spec(|spec| {
             spec.groups = [Arc::from("run")].into();
@@ -32,6 +34,7 @@ pub async fn submit_from_run(leader: &Node) {
         });
         Command::Submit { jobs: vec![Ok(job)], atomic: true }
     };
+
     let member = submit(job(Origin::RunningJob(run), None)).await;
     submit(job(Origin::Rerun(member), None)).await;
     submit(job(Origin::RunningJob(run), Some(JobRef::Group("run".into())))).await;

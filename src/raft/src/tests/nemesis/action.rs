@@ -71,7 +71,8 @@ const SLOW_MS: [u64; 4] = [5, 50, 400, 1_000];
 
 impl NemesisAction {
     pub fn random(rng: &mut StdRng) -> Self {
-        let (one, other) = (rng.random_range(0..12), rng.random_range(0..12));
+        let one = rng.random_range(0..12);
+        let other = rng.random_range(0..12);
         match rng.random_range(0..134) {
             0..12 => Self::Halt(one),
             12..14 => Self::HaltAll,

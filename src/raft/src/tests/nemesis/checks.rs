@@ -33,14 +33,15 @@ impl NemesisCluster {
     /// Sets retention periods of days. No finished job may expire during a test, whatever the clocks show.
     pub async fn set_retention(&mut self) -> Result<(), String> {
         const DAY_MS: u64 = 24 * 3_600_000;
-        let (archive_after_ms, delete_after_ms) = (Some(Some(DAY_MS)), Some(Some(2 * DAY_MS)));
+        let archive_after_ms = Some(Some(DAY_MS));
+        let delete_after_ms = Some(Some(2 * DAY_MS));
         let rules = PolicyChange { archive_after_ms, delete_after_ms, ..PolicyChange::default() };
         let mut budget = TimeBudget::new();
         loop {
             match self.write(Command::Policy(rules.clone())).await? {
                 Some(CommandResponse::Done) => return Ok(()),
                 _ if budget.pause().await => {}
-                answer => return Err(format!("the rules for ended jobs are not set: {answer:?}")),
+                answer => return Err(format!("cannot set the retention policy: {answer:?}")),
             }
         }
     }
@@ -50,12 +51,12 @@ impl NemesisCluster {
         let reason = |node: &Node| node.watch_fatal_error().borrow().clone();
         let stopped: Vec<_> = self.running().filter_map(|(id, node)| Some((id, reason(node)?))).collect();
         for (id, reason) in stopped {
-            let is_right = match &reason {
+            let is_expected = match &reason {
                 FatalError::Removed => self.voters().iter().all(|voters| !voters.contains(&id)),
                 FatalError::Disk(why) => why.contains(BROKEN),
                 _ => false,
             };
-            if !is_right {
+            if !is_expected {
                 return Err(format!("node {id} stopped: {reason}"));
             }
             self.halt(id).await;
@@ -66,31 +67,34 @@ impl NemesisCluster {
 
     /// A majority of running voters that can reach each other, if there is one.
     fn majority(&mut self) -> Option<Vec<u64>> {
-        let lists = self.voters();
+        let voter_sets = self.voters();
         let is_fast = |id: &u64| match self.hosts[id].disk_fault {
             None => true,
-            Some(DiskFault::Slow(by)) => by <= SLOW_DISK_THRESHOLD,
+            Some(DiskFault::Slow(delay)) => delay <= SLOW_DISK_THRESHOLD,
             Some(DiskFault::Broken) => false,
         };
-        let up: Vec<u64> = self.running().map(|(id, _)| id).filter(is_fast).collect();
-        let groups = (0..1_usize << up.len()).map(|bits| {
-            let chosen = up.iter().enumerate().filter(|(at, _)| bits >> at & 1 == 1);
+        let healthy: Vec<u64> = self.running().map(|(id, _)| id).filter(is_fast).collect();
+        let groups = (0..1_usize << healthy.len()).map(|bits| {
+            let chosen = healthy.iter().enumerate().filter(|(at, _)| bits >> at & 1 == 1);
             chosen.map(|(_, id)| *id).collect::<Vec<u64>>()
         });
+
         let reach_each_other =
             |group: &[u64]| self.cuts.iter().all(|(from, to)| !(group.contains(from) && group.contains(to)));
-        let outvotes = |group: &[u64], voters: &BTreeSet<u64>| {
+        let has_quorum = |group: &[u64], voters: &BTreeSet<u64>| {
             voters.iter().filter(|id| group.contains(id)).count() > voters.len() / 2
         };
+
         // The final entry of a change may exist only on a node that is down. Both voter sets then still apply.
-        let own_lists = |group: &[u64]| {
+        let local_voter_sets = |group: &[u64]| {
             let known = group.iter().filter_map(|id| Some(self.node(*id)?.core().membership()));
             let newest = known.max_by_key(|known| known.log_id().map(|id| id.index));
             newest.map(|known| known.membership().get_joint_config().clone()).unwrap_or_default()
         };
+
         let is_majority = |group: &Vec<u64>| {
-            let has_votes = lists.iter().chain(&own_lists(group)).all(|voters| outvotes(group, voters));
-            !lists.is_empty() && has_votes && reach_each_other(group)
+            let has_votes = voter_sets.iter().chain(&local_voter_sets(group)).all(|voters| has_quorum(group, voters));
+            !voter_sets.is_empty() && has_votes && reach_each_other(group)
         };
         groups.filter(is_majority).max_by_key(Vec::len)
     }
@@ -98,18 +102,19 @@ impl NemesisCluster {
     /// Writes through any node of a majority. `None` if there is no majority.
     async fn write(&mut self, command: Command) -> Result<Option<CommandResponse>, String> {
         self.shut_down_stopped_nodes().await?;
-        let Some(through) = self.majority() else { return Ok(None) };
+        let Some(majority_ids) = self.majority() else { return Ok(None) };
+
         let mut budget = TimeBudget::of(COMMIT_TIMEOUT);
-        for id in through.iter().cycle() {
+        for id in majority_ids.iter().cycle() {
             let Some(node) = self.node(*id) else { continue };
             let attempt = node.propose_or_forward(request(command.clone()), Instant::now() + ATTEMPT_TIMEOUT);
             match within(HANG_TIMEOUT, attempt).await {
                 (Some(Ok(committed)), _) => return Ok(Some(committed.answer)),
-                (_, took) if budget.pause_after(took).await => {}
+                (_, elapsed) if budget.pause_after(elapsed).await => {}
                 (outcome, _) => {
                     let known = self.shared.progress();
                     return Err(format!(
-                        "nodes {through:?} are a majority, and no write commits: {outcome:?}; {known}"
+                        "nodes {majority_ids:?} are a majority, and no write commits: {outcome:?}; {known}"
                     ));
                 }
             }
@@ -133,14 +138,15 @@ impl NemesisCluster {
     /// Waits until no member has a job that is leased to a dead worker.
     async fn wait_for_dead_worker_leases(&mut self) -> Result<(), String> {
         let abandoned_jobs = self.shared.history.observations().abandoned_jobs.clone();
-        let (mut budget, held) = (TimeBudget::new(), Some(Status::Running));
+        let mut budget = TimeBudget::new();
+        let held = Some(Status::Running);
         let is_held =
             |node: &Node| node.with_state(|reading| abandoned_jobs.iter().any(|id| status(reading, *id) == held));
         loop {
             self.check_invariants().await?;
             // A node that has not learned of its removal keeps its stale state.
-            let holding = self.members().into_iter().find(|id| self.node(*id).is_some_and(is_held));
-            match holding {
+            let node_with_lease = self.members().into_iter().find(|id| self.node(*id).is_some_and(is_held));
+            match node_with_lease {
                 None => return Ok(()),
                 Some(_) if budget.pause().await => {}
                 Some(id) => {
@@ -158,6 +164,7 @@ impl NemesisCluster {
         self.wait_for_dead_worker_leases().await?;
         let history = Arc::clone(&self.shared.history);
         let mut budget = TimeBudget::new();
+
         // The leader may still finish a change that an operator abandoned, which can remove a voter.
         while self.voters().len() > 1 {
             if !budget.pause().await {
@@ -168,16 +175,17 @@ impl NemesisCluster {
             }
         }
         self.check_invariants().await?;
+
         let members: BTreeSet<u64> = self.voters().into_iter().flatten().collect();
         for id in &members {
             let Some(node) = self.node(*id) else { continue };
-            let (begun, view) = loop {
-                let begun = history.now();
+            let (started_at, view) = loop {
+                let started_at = history.now();
                 match within(HANG_TIMEOUT, node.view(Consistency::Linearizable, 0, Instant::now() + ATTEMPT_TIMEOUT))
                     .await
                 {
-                    (Some(Ok(view)), _) => break (begun, view),
-                    (_, took) if budget.pause_after(took).await => {}
+                    (Some(Ok(view)), _) => break (started_at, view),
+                    (_, elapsed) if budget.pause_after(elapsed).await => {}
                     (Some(Err(error)), _) => {
                         return Err(format!(
                             "all nodes are up, and node {id} does not read: {error}; {}",
@@ -187,17 +195,19 @@ impl NemesisCluster {
                     (None, _) => return Err(format!("all nodes are up, and a read at node {id} does not end")),
                 }
             };
+
             let statuses: Vec<_> = view.with_state(|reading| {
                 invariants::check(reading.state());
                 let jobs = (1..=reading.state().counters().last_job.0).map(JobId);
                 jobs.map(|job| (job, status(reading, job))).collect()
             });
-            let span = (begun, history.now());
+            let span = (started_at, history.now());
             let mut observations = history.observations();
             for (job, status) in statuses {
                 observations.record_job_call(job, span, Operation::Read, Some(CallOutcome::Is(status)));
             }
         }
+
         loop {
             let nodes = members.iter().filter_map(|id| Some((*id, self.node(*id)?)));
             let held: BTreeMap<u64, u64> = nodes.map(|(id, node)| (id, hash(&node.local_rows()))).collect();

@@ -197,13 +197,15 @@ impl RandomClient {
             2 | 3 => Some(self.rng.random_range(100..2_000)),
             _ => None,
         };
-        let is_mortal = wait_ms.is_none() && self.rng.random_ratio(1, 10);
+        let worker_crashes = wait_ms.is_none() && self.rng.random_ratio(1, 10);
         let count = if self.rng.random_ratio(1, 200) { BATCH_SIZE } else { self.rng.random_range(1..4) };
-        let queue = if is_mortal { CRASHING_WORKER_QUEUE } else { "default" };
+        let queue = if worker_crashes { CRASHING_WORKER_QUEUE } else { "default" };
         let jobs: Vec<_> = (0..count).map(|_| Ok(Arc::new(self.spec(queue, wait_ms)))).collect();
+
         let Some((answer, span)) = self.send_with_retries(Command::Submit { jobs, atomic: false }).await else {
             return;
         };
+
         let mut observations = self.shared.history.observations();
         match answer {
             CommandResponse::Submitted(jobs) => {
@@ -213,7 +215,7 @@ impl RandomClient {
                         Ok(job) => {
                             observations.record_job_call(job.id, span, Operation::Submit, Some(CallOutcome::Done));
                             observations.due.extend(wait_ms.map(|ms| (job.id, span.0 + (ms - CLOCK_MS) * 1_000)));
-                            observations.abandoned_jobs.extend(is_mortal.then_some(job.id));
+                            observations.abandoned_jobs.extend(worker_crashes.then_some(job.id));
                         }
                         // A member's version is too old for this job.
                         Err(refusal) if refusal.code() == "busy" => {}
@@ -288,14 +290,18 @@ impl RandomClient {
             1 => (Operation::End(lease, FinishKind::Release), LeaseAction::Release { delay_ms: 0, reason: None }),
             2 => (Operation::End(lease, FinishKind::Bury), LeaseAction::Bury { reason: None }),
             _ => {
-                let (result, jobs, report) = (None, Vec::new(), Box::default());
+                let result = None;
+                let jobs = Vec::new();
+                let report = Box::default();
                 let action = LeaseAction::Success { result, jobs, atomic_children: false, report };
                 (Operation::End(lease, FinishKind::Success), action)
             }
         };
+
         let items = vec![LeaseItem { job, lease, action }];
         let attempt = self.send_or_give_up(Command::Leases { items, claim: None }).await;
         let Some((answer, span)) = attempt else { return };
+
         let outcome = answer.map(|answer| match answer {
             CommandResponse::Leases { results, .. } if results[0].is_ok() => CallOutcome::Done,
             _ => CallOutcome::Refused,

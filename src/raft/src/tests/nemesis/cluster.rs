@@ -82,21 +82,24 @@ impl NemesisCluster {
             insists: false,
             membership: ObservedMembership::default(),
         };
+
         let founder = |id| InitialMember { id, api: format!("api{id}"), peer: cluster.peer(id) };
         let founders: Vec<_> = (1..=size).map(founder).collect();
         for id in 1..=size {
             cluster.add_host(id, founders.clone(), level);
             cluster.start(id).await.expect("a new node starts");
         }
-        let first = cluster.node(1).expect("it was started").clone();
+
+        let first = cluster.node(1).expect("the node was started").clone();
         let mut budget = TimeBudget::new();
         // On a busy machine, a member may respond too late.
         while let Err(error) = first.bootstrap(InsecurePolicy::Reject).await {
             assert!(budget.pause().await, "no cluster is formed: {error}");
         }
+
         // A member that crashes before it learns of the cluster would restart as a new node.
         while !cluster.running().all(|(_, node)| node.core().is_bootstrapped()) {
-            assert!(budget.pause().await, "a founder does not hear of its cluster");
+            assert!(budget.pause().await, "an initial member did not learn of its cluster");
         }
         cluster
     }
@@ -130,6 +133,7 @@ impl NemesisCluster {
             clock: Clock::with_skew(0),
         };
         storage::lose_unflushed_on_close(&options.data_dir);
+
         let host = Host {
             options,
             node: None,
@@ -160,9 +164,12 @@ impl NemesisCluster {
             // An operator would repair the disk before starting the node.
             self.set_disk_fault(id, None);
         }
-        let host = self.hosts.get_mut(&id).expect("it is there");
+
+        let host = self.hosts.get_mut(&id).expect("the host exists");
         host.options.clock = Clock::with_skew(host.clock_minutes * 60_000);
-        let (options, mut budget) = (host.options.clone(), TimeBudget::new());
+        let options = host.options.clone();
+        let mut budget = TimeBudget::new();
+
         // A real process has closed its store before the next one starts. RocksDB rotates its log files before it takes
         // its lock, so an overlapping open can fail on a file that the other instance has just deleted.
         while host.last_store.as_ref().is_some_and(|store| Arc::strong_count(store) > 1) {
@@ -171,6 +178,7 @@ impl NemesisCluster {
             }
         }
         (host.last_store, host.has_broken) = (None, false);
+
         let (listener, node) = loop {
             let listener = TcpListener::bind(&options.peer).await;
             // A client may still hold a part of the node that ran here.
@@ -188,11 +196,12 @@ impl NemesisCluster {
                 return Err(format!("node {id} does not start: its data or its port is in use"));
             }
         };
+
         let restarted = self.hosts[&id].served.as_ref().map_or(Ok(()), |served| served.check_restarted(&node));
         node.serve_peers(listener);
         node.start_cluster_discovery(false);
         self.shared.running.lock().expect("no holder of this lock panics").insert(id, node.clone());
-        self.hosts.get_mut(&id).expect("it is there").node = Some(node);
+        self.hosts.get_mut(&id).expect("the host exists").node = Some(node);
         self.apply_partitions();
         restarted
     }
@@ -210,17 +219,17 @@ impl NemesisCluster {
 
     /// Upgrades a host to the newest version at its next start.
     pub fn upgrade(&mut self, id: u64) {
-        self.hosts.get_mut(&id).expect("it is there").options.raft.feature_level = FeatureLevel::NEWEST;
+        self.hosts.get_mut(&id).expect("the host exists").options.raft.feature_level = FeatureLevel::NEWEST;
     }
 
     pub fn set_clock(&mut self, id: u64, minutes: i64) {
-        let host = self.hosts.get_mut(&id).expect("it is there");
+        let host = self.hosts.get_mut(&id).expect("the host exists");
         host.clock_minutes = minutes;
         host.options.clock.set_skew(minutes * 60_000);
     }
 
     pub fn set_disk_fault(&mut self, id: u64, fault: Option<DiskFault>) {
-        let host = self.hosts.get_mut(&id).expect("it is there");
+        let host = self.hosts.get_mut(&id).expect("the host exists");
         host.disk_fault = fault;
         host.has_broken |= fault == Some(DiskFault::Broken);
         storage::set_disk_fault(&host.options.data_dir.join("log"), fault);

@@ -11,14 +11,14 @@
 //! that every node can restart. At the end, [`check_guarantees`] validates the responses that the clients received.
 //!
 //! A seed determines the actions and the client requests, but not the timing between nodes. Bugs that the test has
-//! found are kept as action lists in [`found`]. [`known`] verifies that the test detects bugs that were already fixed.
+//! found are kept as action lists in [`regressions`]. [`known`] verifies that the test detects previously fixed bugs.
 //!
 //! Clusters are mostly idle, so one process runs several seeds concurrently. It starts another seed only while the
 //! machine is not overloaded.
 //!
 //! ```console
-//! $ RAFTQ_SEED=17 cargo test --lib nemesis_finds_no_fault            # one again
-//! $ RAFTQ_MINUTES=600 cargo test --lib nemesis_finds_no_fault        # new ones for so long; the last line sums up
+//! $ RAFTQ_SEED=17 cargo test --lib nemesis_finds_no_fault            # repeat one seed
+//! $ RAFTQ_MINUTES=600 cargo test --lib nemesis_finds_no_fault        # run random seeds, then print a summary
 //! ```
 
 mod action;
@@ -90,7 +90,7 @@ impl RunConfig {
     }
 }
 
-/// The acts of a seed.
+/// Generates the actions for a seed.
 fn actions(seed: u64) -> Vec<NemesisAction> {
     let mut rng = StdRng::seed_from_u64(seed);
     (0..rng.random_range(5..16)).map(|_| NemesisAction::random(&mut rng)).collect()
@@ -100,14 +100,17 @@ fn actions(seed: u64) -> Vec<NemesisAction> {
 ///
 /// # Errors
 /// A description of the failure and the actions that preceded it.
-async fn run(setting: RunConfig, acts: &[NemesisAction]) -> Result<usize, String> {
-    let RunConfig { seed, size, level, ends_dark, insists } = setting;
-    let done = RefCell::new(format!("{size} nodes of feature level {level}"));
-    let note = |what: &str| *done.borrow_mut() += &format!("\n{what}");
-    let (mut cluster, mut clients) = (NemesisCluster::bootstrapped(seed, size, level).await, JoinSet::new());
+async fn run(config: RunConfig, acts: &[NemesisAction]) -> Result<usize, String> {
+    let RunConfig { seed, size, level, ends_dark, insists } = config;
+    let transcript = RefCell::new(format!("{size} nodes of feature level {level}"));
+    let note = |line: &str| *transcript.borrow_mut() += &format!("\n{line}");
+
+    let mut cluster = NemesisCluster::bootstrapped(seed, size, level).await;
+    let mut clients = JoinSet::new();
     cluster.insists = insists;
     let shared = cluster.shared.clone();
-    let life = async {
+
+    let body = async {
         cluster.check_invariants().await?;
         cluster.set_retention().await?;
         clients.spawn(propose_ticks(cluster.shared.clone()));
@@ -115,45 +118,52 @@ async fn run(setting: RunConfig, acts: &[NemesisAction]) -> Result<usize, String
         for number in 0..CLIENTS {
             clients.spawn(RandomClient::new(seed, number, cluster.shared.clone()).run());
         }
+
         for act in acts {
             note(&format!("{act:?}"));
-            let came_of_it = cluster.perform(*act).await?;
-            note(&format!("    {came_of_it}"));
+            let result = cluster.perform(*act).await?;
+            note(&format!("    {result}"));
             cluster.check_invariants().await?;
         }
+
         if ends_dark {
             cluster.halt_all().await;
         }
         note("all nodes start");
         cluster.recover().await?;
-        note("the clients end");
+
+        note("the clients finish");
         cluster.shared.is_over.store(true, Ordering::SeqCst);
-        while let Some(ended) = clients.join_next().await {
-            ended.map_err(|error| format!("a client failed: {error}"))?;
+        while let Some(joined) = clients.join_next().await {
+            joined.map_err(|error| format!("a client failed: {error}"))?;
         }
+
         note("all nodes are read");
         cluster.record_final_state().await?;
         cluster.check_outputs().await?;
         let observations = cluster.shared.history.observations();
         raftq_checker::check_guarantees(&observations).map(|()| observations.waits.len())
     };
+
     // On a permanently overloaded machine, no timeout ever expires, so report where the run hangs.
-    let is_overdue = || eprintln!("{}\nseed {seed} is still there: {}", done.borrow(), shared.progress());
+    let is_overdue = || eprintln!("{}\nseed {seed} is still there: {}", transcript.borrow(), shared.progress());
     let outcome =
-        match within_unless_overloaded(RUN_MAX, AssertUnwindSafe(Box::pin(life)).catch_unwind(), is_overdue).await {
+        match within_unless_overloaded(RUN_MAX, AssertUnwindSafe(Box::pin(body)).catch_unwind(), is_overdue).await {
             Some(Ok(outcome)) => outcome,
-            Some(Err(_)) => Err("something has panicked, as said above".to_owned()),
-            None => Err("something blocks for ever".to_owned()),
+            Some(Err(_)) => Err("the run panicked; see the output above".to_owned()),
+            None => Err("the run hangs".to_owned()),
         };
+
     clients.shutdown().await;
     // If a node hangs here, the failure is already known.
     within(RUN_MAX, cluster.halt_all()).await;
-    let done = done.into_inner();
+
+    let transcript = transcript.into_inner();
     if known::reverted_fix().is_some() {
         // This output helps to explain why an expected failure was not found.
-        eprintln!("{done}");
+        eprintln!("{transcript}");
     }
-    outcome.map_err(|fault| format!("{done}\n{fault}"))
+    outcome.map_err(|fault| format!("{transcript}\n{fault}"))
 }
 
 /// Proposes ticks to advance the queue's time, as the leader's background task does.
@@ -172,9 +182,11 @@ async fn run_seed(seed: u64, tally: &Mutex<RunSummary>) {
     let tally = || tally.lock().expect("no holder of this lock panics");
     wait_for_capacity().await;
     tally().begin(seed);
-    let begun = Instant::now();
+
+    let started_at = Instant::now();
     let outcome = run(RunConfig::from_seed(seed), &actions(seed)).await;
-    let lived = begun.elapsed();
+    let elapsed = started_at.elapsed();
+
     if let Err(fault) = &outcome {
         eprintln!("{fault}\nseed {seed} found this");
         let is_new = tally().is_new(fault);
@@ -183,19 +195,19 @@ async fn run_seed(seed: u64, tally: &Mutex<RunSummary>) {
             tally().report(format!("{fault}\nagain: RAFTQ_SEED={seed}, or in regressions.rs: ({seed}, &{acts:?})"));
         }
     }
-    tally().end(seed, lived, outcome);
+    tally().end(seed, elapsed, outcome);
 }
 
 /// Removes actions as long as the failure still reproduces.
 async fn shrink(seed: u64, mut acts: Vec<NemesisAction>, mut fault: String) -> (Vec<NemesisAction>, String) {
     for at in (0..acts.len()).rev() {
-        let mut fewer = acts.clone();
-        fewer.remove(at);
+        let mut candidate = acts.clone();
+        candidate.remove(at);
         for _ in 0..TRIES {
-            if let Err(again) = run(RunConfig::from_seed(seed), &fewer).await
-                && summary::kind(&again) == summary::kind(&fault)
+            if let Err(new_fault) = run(RunConfig::from_seed(seed), &candidate).await
+                && summary::kind(&new_fault) == summary::kind(&fault)
             {
-                (acts, fault) = (fewer, again);
+                (acts, fault) = (candidate, new_fault);
                 break;
             }
         }
@@ -208,22 +220,25 @@ async fn nemesis_finds_no_fault() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     // Each node uses about 40 file descriptors.
     rlimit::raise_limit();
+
     let minutes = number("RAFTQ_MINUTES").map(|minutes| Duration::from_secs(minutes * 60));
     let seeds = match (number("RAFTQ_SEED"), minutes) {
         (first, Some(_)) => first.unwrap_or_else(|| rand::random::<u32>().into())..u64::MAX,
         (Some(seed), None) => seed..seed + number("RAFTQ_SEEDS").unwrap_or(1),
         (None, None) => 0..number("RAFTQ_SEEDS").unwrap_or(SEEDS),
     };
+
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let at_once = number("RAFTQ_AT_ONCE").map_or(SEEDS_PER_CPU * cores, |lives| lives as usize);
-    let begun = Instant::now();
+    let concurrency = number("RAFTQ_AT_ONCE").map_or(SEEDS_PER_CPU * cores, |count| count as usize);
+    let started_at = Instant::now();
     let is_watched = minutes.is_some() || number("RAFTQ_SEED").or(number("RAFTQ_SEEDS")).is_some();
     let tally = Mutex::new(RunSummary::new(is_watched));
-    let seeds = Mutex::new(seeds.take_while(|_| minutes.is_none_or(|minutes| begun.elapsed() < minutes)));
+    let seeds = Mutex::new(seeds.take_while(|_| minutes.is_none_or(|minutes| started_at.elapsed() < minutes)));
     let next = || seeds.lock().expect("no holder of this lock panics").next();
+
     let runtime = Handle::current();
     // Each run has a thread, so that checking one run's history does not delay the operators of other runs.
-    let play_on = || iter::from_fn(next).for_each(|seed| runtime.block_on(run_seed(seed, &tally)));
-    thread::scope(|scope| (0..at_once).for_each(|_| drop(scope.spawn(play_on))));
+    let run_seeds = || iter::from_fn(next).for_each(|seed| runtime.block_on(run_seed(seed, &tally)));
+    thread::scope(|scope| (0..concurrency).for_each(|_| drop(scope.spawn(run_seeds))));
     tally.into_inner().expect("no holder of this lock panics").conclude();
 }

@@ -80,7 +80,8 @@ impl NemesisCluster {
     /// # Errors
     /// The action revealed a bug.
     pub async fn perform(&mut self, act: NemesisAction) -> Result<String, String> {
-        let Some(id) = self.target(act) else { return Ok("nobody is there for it".to_owned()) };
+        let Some(id) = self.target(act) else { return Ok("no eligible node".to_owned()) };
+
         let mut outcome = Ok(());
         match act {
             NemesisAction::Halt(_) => self.halt(id).await,
@@ -89,7 +90,7 @@ impl NemesisCluster {
             NemesisAction::DamageBlock(_, position) => self.damage_last_write(id, position).await?,
             NemesisAction::Revoke(_) => self.revoke_before_power_failure(id).await?,
             NemesisAction::Stop(_) => {
-                let node = self.take(id).expect("it runs");
+                let node = self.take(id).expect("the node is running");
                 node.shutdown().await;
             }
             NemesisAction::Start(_) => self.start(id).await?,
@@ -130,7 +131,7 @@ impl NemesisCluster {
                     self.at_leader(async |leader| leader.transfer_leadership(Some(id), soon()).await.map(drop)).await;
             }
             NemesisAction::Snapshot(_) => {
-                outcome = self.node(id).expect("it runs").snapshot_now(soon()).await.map(drop);
+                outcome = self.node(id).expect("the node is running").snapshot_now(soon()).await.map(drop);
             }
             NemesisAction::Backup(_) => self.back_up(id).await,
             NemesisAction::Restore(n) => self.rehearse_restore(id, n).await?,
@@ -159,11 +160,15 @@ impl NemesisCluster {
             NemesisAction::Large(mib) => {
                 let value = Json(format!("\"{}\"", "x".repeat(mib * MIB)).into());
                 let large = request(Command::Environment { digest: 1, value });
-                let attempt = self.node(id).expect("it runs").propose_or_forward(large, Instant::now() + HANG_TIMEOUT);
+                let attempt = self
+                    .node(id)
+                    .expect("the node is running")
+                    .propose_or_forward(large, Instant::now() + HANG_TIMEOUT);
                 drop(within(LARGE_REQUEST_TIMEOUT, attempt).await);
             }
             NemesisAction::Rest(ms) => drop(within(Duration::from_millis(ms), pending::<()>()).await),
         }
+
         self.apply_partitions();
         Ok(outcome.map_or_else(|error| format!("node {id}: {error}"), |()| format!("node {id}")))
     }
@@ -212,7 +217,8 @@ impl NemesisCluster {
         &self,
         change: impl AsyncFn(&Node) -> Result<(), MembershipError>,
     ) -> Result<(), MembershipError> {
-        let (deadline, mut budget) = (soon(), TimeBudget::new());
+        let deadline = soon();
+        let mut budget = TimeBudget::new();
         loop {
             let leader =
                 self.running().find(|(_, node)| node.status().role == RaftRole::Leader && !node.has_lost_quorum());
@@ -244,7 +250,7 @@ impl NemesisCluster {
 
     async fn back_up(&mut self, id: u64) {
         let is_voter = self.voters().iter().any(|voters| voters.contains(&id));
-        let node = self.node(id).expect("it runs");
+        let node = self.node(id).expect("the node is running");
         let mut backup = node.backup(Consistency::Linearizable, soon()).await;
         if backup.is_err() && is_voter {
             // Without a majority, fall back to the node's local state.

@@ -28,7 +28,8 @@ impl WrittenOutput {
 
     /// Reads the output through `node`, up to the first missing byte.
     async fn read(self, node: &Node, length: usize) -> Vec<u8> {
-        let (outputs, mut read) = (node.outputs(), Vec::new());
+        let outputs = node.outputs();
+        let mut read = Vec::new();
         while read.len() < length {
             let from = read.len() as u64;
             let Some(holder) = outputs.find(self.run, Stream::Stdout, from, Some(length as u64)).await.node else {
@@ -48,7 +49,7 @@ impl NemesisCluster {
     pub async fn write_output(&mut self, writer: u64, mib: usize) -> Result<(), String> {
         let number = self.outputs.len() as u64 + 1;
         let output = WrittenOutput { writer, run: AttemptId { job: JobId(number), lease: LeaseId(number) }, mib };
-        let outputs = self.node(writer).expect("it runs").outputs();
+        let outputs = self.node(writer).expect("the node is running").outputs();
         let stored = outputs.local_store().put(output.run, Stream::Stdout, 0, &output.content());
         stored.map_err(|error| format!("output is not stored: {error:?}"))?;
         outputs.local_store().close_attempt(output.run);
@@ -59,10 +60,13 @@ impl NemesisCluster {
 
     /// Checks that no voter serves a wrong byte, and that every voter serves all output whose writer is still a member.
     pub async fn check_outputs(&mut self) -> Result<(), String> {
-        let (members, voters) = (self.members(), self.voters().into_iter().flatten().collect::<BTreeSet<u64>>());
+        let members = self.members();
+        let voters = self.voters().into_iter().flatten().collect::<BTreeSet<u64>>();
+
         for (id, node) in self.running().filter(|(id, _)| voters.contains(id)) {
             for output in &self.outputs {
-                let (expected, mut budget) = (output.content(), TimeBudget::new());
+                let expected = output.content();
+                let mut budget = TimeBudget::new();
                 let must_be_complete = members.contains(&output.writer) && self.node(output.writer).is_some();
                 loop {
                     let read = output.read(node, expected.len()).await;

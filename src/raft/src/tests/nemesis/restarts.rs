@@ -32,7 +32,8 @@ impl ServedState {
 
     /// Compares this state with that of the restarted node, which has not heard from any peer yet.
     pub fn check_restarted(&self, node: &Node) -> Result<(), String> {
-        let (id, now) = (node.id(), Self::of(node));
+        let id = node.id();
+        let now = Self::of(node);
         if let Some(token) = self.rejected.difference(&now.rejected).next() {
             return Err(format!("node {id} accepts a token that it rejected before its restart: {token:?}"));
         }
@@ -57,7 +58,7 @@ impl NemesisCluster {
     /// Without a majority, the token is not revoked, and only the power fails.
     pub async fn revoke_before_power_failure(&mut self, id: u64) -> Result<(), String> {
         if let Some(revoked_at) = roles::revoke_new_token(&self.shared).await {
-            let node = self.node(id).expect("it runs");
+            let node = self.node(id).expect("the node is running");
             drop(node.view(Consistency::Local, revoked_at, Instant::now() + CATCH_UP_TIMEOUT).await);
         }
         self.restart_after_power_failure(id, 0).await

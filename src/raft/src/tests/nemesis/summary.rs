@@ -79,7 +79,8 @@ fn print_uncaptured(what: &impl Display) {
 impl Display for RunSummary {
     fn fmt(&self, to: &mut Formatter) -> Written {
         let Self { seeds, requests, findings, playing, .. } = self;
-        let (hours, minutes) = (self.lived.as_secs_f64() / 3600.0, self.begun.elapsed().as_secs_f64() / 60.0);
+        let hours = self.lived.as_secs_f64() / 3600.0;
+        let minutes = self.begun.elapsed().as_secs_f64() / 60.0;
         write!(
             to,
             "the search: {seeds} seeds, {hours:.2} cluster hours in {minutes:.1} min, {requests} requests, {findings} faults found"

@@ -65,16 +65,17 @@ impl TimeBudget {
 
 /// Returns the result of the attempt, or `None` if it exceeds `limit`, and the time that it took.
 pub async fn within<T>(limit: Duration, attempt: impl Future<Output = T>) -> (Option<T>, Duration) {
-    let (mut attempt, mut took) = (pin!(attempt), Duration::ZERO);
-    while took < limit {
+    let mut attempt = pin!(attempt);
+    let mut elapsed = Duration::ZERO;
+    while elapsed < limit {
         let begun = Instant::now();
         match tokio::time::timeout(PAUSE, attempt.as_mut()).await {
-            Ok(outcome) => return (Some(outcome), took),
-            Err(_) => took += PAUSE,
+            Ok(outcome) => return (Some(outcome), elapsed),
+            Err(_) => elapsed += PAUSE,
         }
         note(begun);
     }
-    (None, took)
+    (None, elapsed)
 }
 
 /// Returns the result of the attempt, or `None` if it exceeds `limit` while the machine is not overloaded. After an
