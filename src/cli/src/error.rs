@@ -277,6 +277,7 @@ mod tests {
     fn exit_codes_match_documentation() {
         let servers = || "a:1".to_string();
         let cause = || "refused".to_string();
+
         for (failure, code) in [
             (CliError::usage("what"), 2),
             (ClientError::Unreachable { servers: servers(), cause: cause() }.into(), 3),

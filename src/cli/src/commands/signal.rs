@@ -137,7 +137,7 @@ fn describe_delivery(name: &str, id: u64, state: Option<&MaybeKnown<JobState>>) 
     }
 }
 
-/// Warns if nobody reads the signal until an operator intervenes.
+/// Warns if the signal stays unread until an operator intervenes.
 fn warn_if_stopped(context: &CliContext, id: u64, state: Option<&MaybeKnown<JobState>>) {
     let problem = match state.and_then(MaybeKnown::known) {
         Some(JobState::Failed) => "has failed, and reads no signal until it is retried",

@@ -273,6 +273,7 @@ pub async fn apply_individually(context: &CliContext, ids: &[u64], action: &JobA
     let mut results = Vec::new();
     let mut dependents = Vec::new();
     let mut failed = false;
+
     while let Some((id, outcome)) = responses.next().await {
         progress.inc(1);
         match outcome {
@@ -284,6 +285,7 @@ pub async fn apply_individually(context: &CliContext, ids: &[u64], action: &JobA
                 let Some(error) = failure.rejection().filter(|error| is_job_error(&error.code)) else {
                     return Err(failure);
                 };
+
                 failed = true;
                 progress
                     .suspend(|| context.output.report_rejection("job", id, &error_messages::with_field_flags(error)));

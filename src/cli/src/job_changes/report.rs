@@ -107,16 +107,19 @@ fn describe_pending_stop(id: u64, operation: &Operation, response: &OperationRes
             "job {id} runs its compensation before it finishes; to skip that, use `raftq cancel --force {id}`"
         ));
     }
+
     if is_cancel && response.changed == Some(false) && (is_workflow || recall_outcome.is_some()) {
         // The response does not tell a recall from a compensation.
         return Some(format!("job {id} is already being canceled; `raftq why {id}` explains what remains"));
     }
+
     if is_workflow {
         return Some(format!(
             "job {id} finishes its running steps first, and can still succeed; to interrupt them, use `raftq cancel \
              --kill {id}`"
         ));
     }
+
     recall_outcome.map(|outcome| {
         format!(
             "job {id} was prefetched by a worker and is being recalled; it will be {outcome} unless it has already \

@@ -163,7 +163,7 @@ impl SelectorArgs {
         self.flags().count()
     }
 
-    /// Returns whether the selection says which states or statuses it wants, so that no default applies.
+    /// Returns whether the selection specifies states or statuses, so that no default applies.
     pub fn restricts_state(&self) -> bool {
         !self.state.is_empty() || self.status.is_some()
     }

@@ -55,7 +55,7 @@ pub async fn resolve_for(
     }
 }
 
-/// Like [`resolve_for`], but says so if no job matches.
+/// Like [`resolve_for`], but tells the user if no job matches.
 pub async fn resolve_for_printing(
     context: &CliContext,
     selection: &SelectorArgs,
@@ -78,6 +78,7 @@ pub async fn select_in_cluster(
     if !selection.ids.is_empty() {
         return Ok(None);
     }
+
     let JobListQuery {
         state, status, queue, group, name, tenant, index, worker, unique, words, filter, archived, ..
     } = selection.properties();

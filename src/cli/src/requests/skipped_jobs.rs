@@ -29,6 +29,7 @@ pub fn describe(skipped: SkippedJobs, verb: &str) -> Vec<String> {
         (skipped.finished, at_least, "job", &finished),
         (skipped.archived, at_least, "archived job", "; to include them, add --archived"),
     ];
+
     let counted = reasons.into_iter().filter(|(count, ..)| *count > 0);
     let mut notes: Vec<String> =
         counted.map(|(count, bound, noun, rest)| format!("skipped {bound}{}{rest}", pluralize(count, noun))).collect();

@@ -136,7 +136,7 @@ fn comments_of(member: &Table) -> String {
     text.lines().filter_map(|line| line.split_once('#')).map(|(_, comment)| format!("#{comment}\n")).collect()
 }
 
-/// Sets a key, and keeps the comments above it and beside it.
+/// Sets a key, and keeps its leading and trailing comments.
 fn set(table: &mut dyn TableLike, key: &str, value: impl Into<Value>) {
     let mut value: Value = value.into();
     match table.get_mut(key).and_then(Item::as_value_mut) {

@@ -113,6 +113,7 @@ impl QuoteTracker {
         let is_unquoted = matches!(innermost, None | Some(Parentheses));
         let follows_dollar = self.previous == Some('$');
         let starts_word = self.previous.is_none_or(|previous| previous.is_whitespace() || ";&|(".contains(previous));
+
         match (innermost, char) {
             (Some(SingleQuotes), '\'')
             | (Some(DoubleQuotes), '"')

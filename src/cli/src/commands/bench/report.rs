@@ -72,6 +72,7 @@ impl RunConditions {
             (None, total) => format!("{} jobs", total.unwrap_or(0)),
         };
         let connections = self.connections.map(|number| format!("{number} connections, ")).unwrap_or_default();
+
         format!(
             "{}: {} jobs a request, {} bytes each, {until}, {connections}{} claims and {} requests for jobs waiting beside, \
              {} other live jobs, keys {}{}; {} nodes, {} cores, {}; raftq {}",

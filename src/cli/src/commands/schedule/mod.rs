@@ -145,6 +145,7 @@ impl AddArgs {
     fn into_request(self) -> Result<ScheduleSpec, CliError> {
         let mut spec = self.spec.into_spec()?;
         spec.on_conflict = self.on_conflict.map(Into::into);
+
         let settings = ScheduleRequest {
             cron: self.cron.map(Into::into),
             time_zone: self.time_zone.map(Into::into),
@@ -162,6 +163,7 @@ impl AddArgs {
             unless_deployed: false,
             spec: None,
         };
+
         let mut request = ScheduleSpec::with_job(settings, spec);
         request.extra.whole_run = matches!(self.overlap, OverlapArg::SkipRun).then_some(true);
         Ok(request)

@@ -120,8 +120,10 @@ mod tests {
             "ops": [{ "index": 0, "kind": "exec", "args": { "argv": ["ls", "/my x"], "cwd": "/", "stdout_file": "o-%j" }, "status": "queued", "retries_left": 0,
                       "history": [{ "exit_code": 2, "wall_ms": 1234, "stderr": "no such file\n", "stdout": "" }] }]
         }));
+
         let record: Vec<String> =
             record(&job, DetailMode::Brief).into_iter().map(|(name, value)| format!("{name}={value}")).collect();
+
         assert_eq!(
             record,
             [

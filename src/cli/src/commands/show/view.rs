@@ -261,6 +261,7 @@ mod tests {
             "peak_ram_mb": 20, "buries": 1, "tenant": "acme", "resources": { "gpu": 0.5 },
             "ops": [{ "kind": "exec", "args": { "shell": "make" }, "status": "queued", "history": [attempt] }]
         });
+
         let expected = [
             "Job 17",
             "State failed: exit code 3",

@@ -174,6 +174,7 @@ mod tests {
                 run_ms: percentiles,
             },
         };
+
         let named = ActivitySeries { name: Some("send_mail".to_owned()), ..total.clone() };
         let at = (0..60).map(|step| NOW - (60 - step) * 60_000).collect();
         ActivityResponse { step_ms: 60_000, at, total, names: vec![named, ActivitySeries::default()] }

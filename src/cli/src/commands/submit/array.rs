@@ -18,6 +18,7 @@ impl FromStr for ArrayIndexes {
         if text.contains('%') {
             return Err(invalid("only indexes; to limit how many jobs run concurrently, use --limit NAME:MAX"));
         }
+
         let mut indexes = Vec::new();
         for part in text.split(',') {
             if part.contains(':') && !part.contains('-') {
@@ -30,6 +31,7 @@ impl FromStr for ArrayIndexes {
             }
             indexes.extend((0..=(last - first) / step).map(|position| first + position * step));
         }
+
         indexes.sort_unstable();
         indexes.dedup();
         Ok(Self(indexes))
@@ -40,7 +42,9 @@ impl FromStr for ArrayIndexes {
 fn parse_range(text: &str) -> Option<(u64, u64, u64)> {
     let (range, step) = text.split_once(':').unwrap_or((text, "1"));
     let (first, last) = range.split_once('-').unwrap_or((range, range));
-    let (first, last, step) = (first.trim().parse().ok()?, last.trim().parse().ok()?, step.trim().parse().ok()?);
+    let first = first.trim().parse().ok()?;
+    let last = last.trim().parse().ok()?;
+    let step = step.trim().parse().ok()?;
     (first <= last && step > 0).then_some((first, last, step))
 }
 

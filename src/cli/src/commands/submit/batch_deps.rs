@@ -63,6 +63,7 @@ impl DependencyResolver {
             {
                 self.behind_refused.push(at);
             }
+
             let awaited = depends(spec).map(|depends| match &depends.on {
                 JobRef::Group(group) => self.newest.get(group).copied(),
                 on => self.id_of(on, at),

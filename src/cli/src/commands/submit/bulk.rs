@@ -141,6 +141,7 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     let progress = context.output.progress(prepared.job_count, "submitted");
     let mut tally = SubmitProgress::default();
     let mut started = BTreeSet::new();
+
     while let Some(batch) = batches.next().map_err(|failure| tally.add_progress(failure, None))? {
         if options.new_batch {
             let starting = start_new_batches(context, &batches.groups.joined, &mut started);
@@ -170,6 +171,7 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
         progress.inc(lines.len() as u64);
     }
     progress.finish_and_clear();
+
     if tally.ids.is_empty() && tally.refused == 0 {
         start_empty_batches(context, &options).await?;
     }
@@ -180,6 +182,7 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     if let Some(first) = tally.ids.first().filter(|_| tally.existed == 0) {
         batches.references.warn(context, *first).await;
     }
+
     if batches.once {
         repair_batches(context, &options, &batches.groups, prepared, &tally).await.map_err(
             |failure| match failure {
@@ -192,6 +195,7 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     if let Some((first, _)) = tally.created.filter(|_| !batches.once && tally.existed == 0) {
         warn_if_joined(context, &batches.groups, first, tally.ids.len() as u64).await;
     }
+
     let exit = match options.waiting {
         Waiting::ForOutcome if !tally.ids.is_empty() => waiting::wait_for_jobs(context, &tally.ids).await?,
         Waiting::WithOutput if !tally.ids.is_empty() => {
@@ -295,6 +299,7 @@ fn validate_file(context: &CliContext, options: &BulkOptions) -> Result<u64, Cli
         };
         faults.extend(checked.err().map(|fault| (job.line, fault)));
     }
+
     match &*faults {
         [] => Ok(count),
         [(line, fault)] => Err(note_nothing_submitted(CliError::Rejected(at_line(*line, fault.clone())))),
@@ -402,6 +407,7 @@ impl<'p> BatchReader<'p> {
             );
             return Err(CliError::usage(message));
         }
+
         let (mut lines, mut list) = (Vec::new(), String::new());
         let mut revisions = Vec::new();
         while let Some(job) = self.next_job(!lines.is_empty())? {
@@ -417,6 +423,7 @@ impl<'p> BatchReader<'p> {
                         linked.index = None;
                         linked.params = None;
                     }
+
                     self.options.conflict.apply(&mut linked);
                     if let Some((unique, _)) = self.keys.get(self.count) {
                         linked.unique = Some(unique.clone());
@@ -426,11 +433,14 @@ impl<'p> BatchReader<'p> {
                     serialize_spec(&linked)
                 }
             };
+
             let is_full = lines.len() >= self.options.batch || list.len() + text.len() > BATCH_BYTES_MAX;
             if !lines.is_empty() && !self.atomic && (is_full || self.request_starts.contains(&self.count)) {
+                // The job was already read, so it must become the first job of the next request.
                 self.held = Some(job);
                 break;
             }
+
             list.push_str(if lines.is_empty() { "" } else { "," });
             list.push_str(&text);
             lines.push(job.line);
@@ -442,14 +452,17 @@ impl<'p> BatchReader<'p> {
                 (None, _) => {}
             }
             self.links.add(&job.what);
+
             if self.atomic && list.len() > ATOMIC_BYTES_MAX {
                 let message = "cannot submit these jobs atomically: they exceed 16 MiB; split them into smaller lists";
                 return Err(CliError::Rejected(at_line(job.line, ErrorBody::new("too_large", message))));
             }
         }
+
         if lines.is_empty() {
             return Ok(None);
         }
+
         let environment = self.options.jobs.template().and_then(|template| template.environment.as_ref());
         let environment = environment.map(|environment| format!(r#""environment":{},"#, json!(environment)));
         let environment = environment.unwrap_or_default();
@@ -459,6 +472,7 @@ impl<'p> BatchReader<'p> {
             if revisions.is_empty() { String::new() } else { format!(r#""revisions":{},"#, json!(revisions)) };
         let table = self.options.jobs.table().and_then(|jobs| jobs.source.as_ref());
         let table = table.map(|name| format!(r#""table":"{name}","#)).unwrap_or_default();
+
         let fields = format!(r#""atomic":{},{once}{revisions}{table}{environment}"jobs":[{list}]"#, self.atomic);
         Ok(Some(Batch { lines, fields, earlier: self.links.earlier.filter(|_| self.once) }))
     }
@@ -509,11 +523,13 @@ impl SubmitProgress {
                 }
                 self.ignored_settings.add(&result);
             }
+
             if let Some(error) = &result.error {
                 self.refused += 1;
                 self.code = Some(error.code.to_string());
                 context.output.report_rejection(options.jobs.position_name(), *line, error);
             }
+
             if context.output.is_json() {
                 let mut value = json!(result);
                 value[options.jobs.position_name()] = Value::from(*line);
@@ -542,9 +558,11 @@ impl SubmitProgress {
             context.output.note(&format!("the other jobs were submitted; {advice}"));
         }
         self.ignored_settings.warnings().for_each(|remark| context.output.note(&remark));
+
         if !context.output.is_terminal() {
             return Ok(());
         }
+
         let range = match self.created {
             Some((first, last)) if first != last => format!(", {first} to {last}"),
             Some((only, _)) => format!(", job {only}"),

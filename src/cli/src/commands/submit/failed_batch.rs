@@ -47,9 +47,11 @@ async fn earlier_failures(context: &CliContext, group: &str, first: u64, count: 
     if counts.failed == 0 || counts.waiting + counts.running > count {
         return None;
     }
+
     // New jobs may have failed already. They are counted second, so that a race cannot cause a false warning. The
     // difference is too low if one fails between the two reads, so the reads are repeated until the total is stable.
-    let (mut failed, mut earlier) = (counts.failed, 0);
+    let mut failed = counts.failed;
+    let mut earlier = 0;
     for _ in 0..COUNT_ATTEMPTS_MAX {
         earlier = failed.saturating_sub(failures_since(context, group, first).await?);
         let latest = read_counts().await?.failed;

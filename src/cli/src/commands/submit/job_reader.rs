@@ -198,6 +198,7 @@ impl CommandLineReader {
                 let Some(more) = self.read(SPEC_BYTES_MAX.saturating_sub(command.len() as u64))? else { break };
                 command.push_str(&more);
             }
+
             let begin = command.trim_start();
             if !begin.is_empty() && !begin.starts_with('#') {
                 if has_json_options(&command) {
@@ -238,6 +239,8 @@ impl CommandLineReader {
             if buffer.is_empty() {
                 return Ok((!line.is_empty()).then_some(line));
             }
+
+            // The previous line ended at its CR, so the LF of a CRLF must not count as an empty line.
             let start = usize::from(std::mem::take(&mut self.after_carriage_return) && buffer[0] == b'\n');
             let end = buffer[start..].iter().position(|byte| matches!(byte, b'\n' | b'\r')).map(|at| start + at);
             line.extend_from_slice(&buffer[start..end.unwrap_or(buffer.len())]);

@@ -121,6 +121,7 @@ impl JsonSplitter {
             let start = line.len();
             let read = (&mut self.source).take(READ_BYTES).read_until(b'\n', &mut line);
             let count = read.map_err(|error| failed(error.to_string()))?;
+
             if self.spec_size.add(&line[start..]) > SPEC_TEXT_BYTES_MAX {
                 return Err(failed(
                     "the spec is larger than 1 MiB, the limit of a job; put its data in a file".to_owned(),
@@ -132,16 +133,19 @@ impl JsonSplitter {
                     "the list is larger than {mebibytes} MiB; put each spec on its own line, without `[` and `]`"
                 )));
             }
+
             if count == 0 || line.ends_with(b"\n") {
                 break;
             }
         }
+
         if line.is_empty() {
             return Ok(false);
         }
         let line = String::from_utf8(line).map_err(|error| {
             failed(encoding::utf8_error_message(error.as_bytes()).unwrap_or_else(|| error.to_string()))
         })?;
+
         self.line += 1;
         self.open_lines += 1;
         // Files that were concatenated may have a byte order mark before each part.
@@ -162,6 +166,7 @@ impl JsonSplitter {
         let mut at = LineTracker { text: &text, offset: 0, line: self.line + 1 - self.open_lines };
         let mut values = serde_json::Deserializer::from_str(&text).into_iter::<&RawValue>();
         let mut whole = 0;
+
         while let Some(value) = values.next() {
             let taken = match value {
                 Ok(value) => self.take_value(value, &mut at),
@@ -174,11 +179,13 @@ impl JsonSplitter {
             }
             whole = values.byte_offset();
         }
+
         let rest = text[whole..].trim_start();
         if rest.is_empty() {
             (self.open_lines, self.enough_lines) = (0, 1);
         } else {
             self.open_lines = rest.split_inclusive('\n').count() as u64;
+            // Every attempt parses the incomplete value from its start, so doubling avoids quadratic work.
             self.enough_lines = 2 * self.open_lines;
             self.open = rest.to_owned();
         }
@@ -192,14 +199,17 @@ impl JsonSplitter {
             self.push_specs(list, at, None, None);
             return Ok(());
         }
+
         if !text.starts_with('{') {
             return Err(SyntaxError { line, what: format!("a spec must be a JSON object, not `{}`", excerpt(text)) });
         }
+
         // `jobs` is not a spec field, so it identifies a batch.
         if !text.contains("\"jobs\"") || !has_jobs(text) {
             self.ready.push_back(RawSpec { line, text: text.to_owned(), environment: None, on_conflict: None });
             return Ok(());
         }
+
         let batch: RawBatch<'_> = serde_json::from_str(text).map_err(|error| {
             let message = decode::<SubmitRequest>(text.as_bytes()).err().map(|refusal| refusal.to_string());
             SyntaxError { line, what: message.unwrap_or_else(|| error.to_string()) }
@@ -241,6 +251,7 @@ impl JsonSplitter {
                 return SyntaxError { line, what: format!("this is not JSON: {}", mistake.what) };
             }
         };
+
         let before = text.len() - rest.len();
         let line = begin + text[..before].matches('\n').count() as u64;
         SyntaxError { line, what: what.to_owned() }

@@ -130,14 +130,17 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
     if !args.wait && !args.follow {
         context.warn_about_timeout();
     }
+
     let SubmitArgs { mut conflict, keys, atomic, wait, follow, new_batch, dry_run, .. } = args;
     conflict.once |= keys.is_keyed();
     if keys.is_keyed() && args.file.is_none() && !args.spec.has_group() {
         return Err(CliError::usage("cannot use --key: keys belong to a group; add --group NAME"));
     }
+
     let mut references = args.spec.references();
     references.is_keyed = keys.is_keyed();
     references.check_if_strict(context).await?;
+
     let queue = args.spec.queue();
     let spec_args = args.spec.with_command_key(conflict.needs_key());
     let jobs = match (args.file, args.commands, args.array, args.table) {
@@ -165,6 +168,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
             let mut groups = SubmittedGroups::default();
             groups.add(&spec);
             conflict.apply(&mut spec);
+
             if new_batch && spec.groups.is_empty() {
                 return Err(CliError::usage(NO_GROUP));
             }
@@ -176,6 +180,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
                 let list = KeyedList::of_job(&spec, &keys.key, purpose)?;
                 plan = Some(Box::pin(KeyedPlan::read(context, list, &keys, new_batch)).await?);
             }
+
             if dry_run {
                 return Box::pin(dry_run::print_job(context, spec, conflict, plan)).await;
             }
@@ -195,6 +200,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
             let (id, existed) = submitted.map_err(CliError::with_flag_names)?;
             print_job_id(context, id, existed, follow)
                 .map_err(|failure| failure.with_progress(format!("job {id} was submitted")))?;
+
             if !existed {
                 references.warn(context, id).await;
                 if !keys.is_keyed() {
@@ -205,10 +211,12 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
             return await_job(context, id, Waiting::from_flags(wait, follow)).await;
         }
     };
+
     let waiting = Waiting::from_flags(wait, follow);
     if new_batch && jobs.template().is_some_and(|template| template.spec.groups.is_empty()) {
         return Err(CliError::usage(NO_GROUP));
     }
+
     let batch = args.batch as usize;
     let options = bulk::BulkOptions { jobs, keys, atomic, new_batch, conflict, batch, waiting, references };
     if dry_run {
@@ -316,9 +324,11 @@ async fn send(context: &CliContext, mut spec: JobSpec, once: bool) -> Result<Sub
         }
         spec.on_conflict = Some(OnConflict::RetryFailed);
     }
+
     let request = JobBatch { jobs: vec![spec], once, ..JobBatch::default() };
     let response: SubmitAnswer =
         context.request(SubmitJobs).map_call(from_running_job).extended_body(&request).send_as().await?;
+
     let mut ignored = IgnoredSettings::default();
     ignored.add_warnings(&response);
     ignored.warnings().for_each(|warning| context.output.note(&warning));

@@ -31,6 +31,7 @@ fn unserved_warning(queue: &str, job: &JobRecord, pool: &PoolView) -> Option<Str
     if let Some(function) = job.ops.first().and_then(|op| raftq_api::function_name(&op.kind)) {
         return Some(format!("no worker runs {function} in queue `{queue}`: start the application's worker"));
     }
+
     let served: Vec<&str> = pool.queues.iter().map(|name| &**name).collect();
     let then = match near(queue, &served) {
         Some(meant) => format!("did you mean {meant}?"),

@@ -131,6 +131,7 @@ impl Repair {
         let mut entries = vec![entry(first, successor)];
         entries.extend(self.added.iter().map(|line| entry(first, Some(*line))));
         entries.extend(self.replaced[1..].iter().map(|(old, line)| entry(*old, *line)));
+
         let mut replaced = Vec::new();
         for jobs in entries.chunks(REPLACEMENTS_PER_REQUEST_MAX) {
             let request = ReplaceMembersRequest { jobs: jobs.to_vec() };

@@ -116,7 +116,7 @@ impl KeyedPlan {
         Some(Takeover { ids, directories, project, warning })
     }
 
-    /// Warns of a takeover, and returns whether to go on. The other project's waiting jobs would receive this project's
+    /// Warns of a takeover. Returns whether to proceed. The other project's waiting jobs would receive this project's
     /// results, so they are canceled.
     pub(super) async fn take_over(&self, context: &CliContext) -> Result<bool, CliError> {
         let Some(takeover) = self.takeover() else { return Ok(true) };

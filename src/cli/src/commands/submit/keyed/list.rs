@@ -84,6 +84,7 @@ impl KeyedList {
         let mut list = Self { kind: KeyKind::Pipeline, purpose, ..Self::default() };
         let mut lines = HashMap::new();
         let mut reader = JobReader::open(jobs)?;
+
         while let Some((line, spec)) = reader.next_spec()? {
             let invalid = |cause: &str| CliError::usage(format!("line {line}: {cause}; nothing was submitted"));
             let (Some(name), Some(group), None) = (&spec.batch_name, spec.groups.first(), &spec.unique) else {

@@ -32,6 +32,7 @@ struct Header {
 /// Parses a table whose first record names the columns. Its delimiter is one of `candidates`, unless it declares one.
 pub fn parse(text: &str, candidates: &[u8]) -> Result<Table, SyntaxError> {
     let (delimiter, text) = declared_delimiter(text).unwrap_or_else(|| (detect_delimiter(text, candidates), text));
+
     let mut table = Table::default();
     let mut records = records(text, delimiter).peekable();
     let Some(names) = records.next().transpose()? else {
@@ -41,10 +42,13 @@ pub fn parse(text: &str, candidates: &[u8]) -> Result<Table, SyntaxError> {
         non_data::check_title(names.line, &names.texts(), &next.texts())?;
     }
     let header = Header::parse(&names, &mut table)?;
-    let (mut short_line, mut unnamed) = (None, BTreeSet::new());
+
+    let mut short_line = None;
+    let mut unnamed = BTreeSet::new();
     let mut commented_line = None;
     for record in records {
         let record = record?;
+
         if record.fields.first().is_some_and(|field| !field.is_quoted && field.text.trim_start().starts_with('#')) {
             commented_line.get_or_insert(record.line);
         }
@@ -54,8 +58,10 @@ pub fn parse(text: &str, candidates: &[u8]) -> Result<Table, SyntaxError> {
         let fields = (1_usize..).zip(&record.fields).zip(&header.columns);
         unnamed
             .extend(fields.filter(|((_, field), column)| column.is_none() && !field.is_blank()).map(|((at, _), _)| at));
+
         table.add_row(header.parse_row(&record)?)?;
     }
+
     non_data::check_rows(&table)?;
     table.warnings.extend(unnamed.into_iter().map(|at| format!("ignored column {at}, which has no name")));
     table.warnings.extend(
@@ -88,6 +94,7 @@ impl Header {
         let line = record.line;
         let is_padded = record.fields.iter().any(|field| !field.is_blank() && field.text.starts_with(' '));
         let mut header = Self { columns: Vec::new(), is_padded };
+
         for field in &record.fields {
             let name = formulas::restore(header.value(field, line)?.trim());
             if table.columns.contains(&name) {
@@ -95,6 +102,7 @@ impl Header {
             }
             header.columns.push((!name.is_empty()).then(|| table.add_column(name, line)).transpose()?);
         }
+
         if table.columns.iter().all(|name| name.parse::<f64>().is_ok_and(f64::is_finite)) {
             table.warnings.push(format!("line {line} has only numbers, but it names the columns and gets no job"));
         }
@@ -111,6 +119,7 @@ impl Header {
             );
             return Err(SyntaxError { line: *line, what });
         }
+
         let mut cells = Vec::new();
         for (at, column) in self.columns.iter().enumerate() {
             let Some(column) = *column else { continue };

@@ -121,12 +121,15 @@ impl TableJobs {
         let mut members: Vec<&JobJson> = members.iter().filter(is_row).collect();
         // Identical rows are counted in the order of their indexes, which a rerun keeps.
         members.sort_by_key(|job| job.index);
+
         let lines: Vec<String> = members.iter().map(|job| job.raw["params"].to_string()).collect();
         // Parameters that no table can have come from an application.
         let Ok(stored) = json_rows::parse(&big_numbers::restore_numbers(lines.join("\n"))) else { return Vec::new() };
+
         let rows = self.table.rows.iter().zip(&self.identities).enumerate();
         let positions: HashMap<_, usize> =
             rows.map(|(position, (row, identity))| ((self.table.values(row), identity.repetition), position)).collect();
+
         let mut repetitions = HashMap::new();
         let mut earlier = Vec::new();
         for (job, row) in members.into_iter().zip(&stored.rows) {
@@ -137,6 +140,7 @@ impl TableJobs {
             if ![key.as_deref(), self.legacy_key(&stored, row, identity).as_deref()].contains(&job.unique.as_deref()) {
                 continue;
             }
+
             let position = positions.get(&(stored.values(row), *repetition)).copied();
             *repetition += 1;
             earlier.push(EarlierRow {

@@ -181,9 +181,11 @@ impl TableJobs {
         let index = identity.index;
         let shared = &self.template.spec;
         let fill = |text: &str| table.substitute(text, row, str::to_owned, str::to_owned);
+        // Output paths expand `%` patterns, which must not apply to a value from the table.
         let fill_output = |path: &str| {
             table.substitute(path, row, |text| expand_index(text, index), |value| value.replace('%', "%%"))
         };
+
         let mut spec = Spec {
             index: i64::try_from(index).ok(),
             params: Some(table.params(row)),
@@ -194,9 +196,11 @@ impl TableJobs {
             stderr_file: shared.stderr_file.as_deref().map(fill_output).transpose()?,
             ..shared.clone()
         };
+
         for request in &self.requests {
             request.parse(&fill(&request.template)?)?.apply(&mut spec);
         }
+
         let env = spec.env.get_or_insert_default();
         for value in env.values_mut() {
             *value = fill(value)?;
@@ -212,6 +216,7 @@ impl TableJobs {
         if let Some(directory) = &directory {
             spec.cwd = Some(directory.path.clone());
         }
+
         if let Some(argv) = &shared.argv {
             let shell_text = shell_text_position(argv);
             let fill_argument =
@@ -222,6 +227,7 @@ impl TableJobs {
             let cwd = spec.cwd.as_deref().unwrap_or_default();
             spec.argv = Some(if is_same_program { filled } else { resolve_program(filled, cwd) });
         }
+
         if let Some(keys) = self.keys.as_ref().filter(|_| self.keyed.is_empty()) {
             let resolved = directory.as_ref().map_or(&keys.directory, |directory| &directory.resolved);
             spec.unique = Some(row_key(&spec, identity.repetition, resolved, inherited).into());
@@ -258,6 +264,7 @@ impl TableJobs {
             || self.filled_texts().chain(self.shell_text()).any(|text| text.contains(VARIABLE_PREFIX));
         let unknown = self.filled_texts().flat_map(|text| placeholders::unknown_names(text, columns)).next();
         let Some(name) = unknown.filter(|_| !uses_table && !columns.is_empty()) else { return Ok(()) };
+
         let listed: Vec<String> = columns.iter().take(COLUMNS_LISTED_MAX).map(|name| format!("`{name}`")).collect();
         let more = if columns.len() > COLUMNS_LISTED_MAX { " and more" } else { "" };
         let hint = match placeholders::suggestion(name, columns) {

@@ -23,18 +23,24 @@ pub fn parse(text: &str) -> Result<Table, SyntaxError> {
         line: error.line() as u64,
         what: format!("invalid JSON: {}", explain_json(&text, &error).what),
     };
+
     let objects: serde_json::Result<Vec<&RawValue>> = if text.trim_start().starts_with('[') {
         serde_json::from_str(&text)
     } else {
         serde_json::Deserializer::from_str(&text).into_iter().collect()
     };
     let objects = objects.map_err(invalid)?;
-    let (mut table, mut columns, mut lines) = (Table::default(), HashMap::new(), LineCounter::new(text.as_bytes()));
+
+    let mut table = Table::default();
+    let mut columns = HashMap::new();
+    let mut lines = LineCounter::new(text.as_bytes());
     for object in objects {
+        // Each raw value borrows from `text`, so its address gives its offset.
         let line = lines.line_at(object.get().as_ptr().addr() - text.as_ptr().addr());
         let error = |what: String| SyntaxError { line, what };
         let Members(members) = serde_json::from_str(object.get())
             .map_err(|_| error(r#"expected an object of parameters, such as {"lr": 0.1}"#.to_owned()))?;
+
         let mut cells: Vec<Cell> = Vec::new();
         for (name, json) in members {
             let column = match columns.get(&name) {
@@ -45,6 +51,7 @@ pub fn parse(text: &str) -> Result<Table, SyntaxError> {
             if cells.iter().any(|cell| cell.column == column) {
                 return Err(error(format!("two parameters are named `{name}`; rename one of them")));
             }
+
             let value =
                 parse_value(json).ok_or_else(|| error(format!("the value of `{name}` is not valid Unicode")))?;
             cells.push(Cell { column, value });

@@ -50,6 +50,7 @@ fn read_table_in_any_dialect_yields_the_same_rows() {
         "{\"lr\": 1e-3, \"who\": \"\\u00e9\"}\r\n\r\n\u{feff}{\"lr\": \"007\", \"who\": \"b\"}",
         "[\r {\"lr\": 1e-3,\r \"who\": \"é\"},\r {\"lr\": \"007\", \"who\": \"b\"}\r]",
     ];
+
     for text in texts {
         let with_bom = format!("\u{feff}{text}").into_bytes();
         for bytes in [text.as_bytes().to_vec(), with_bom, utf16(text, u16::to_le_bytes), utf16(text, u16::to_be_bytes)]
@@ -139,7 +140,8 @@ fn derive_keys_ignores_order_and_separates_identical_rows() {
     let keys = |text: &str| -> Vec<Value> {
         specs(text, "--unique-command --shell ./run").iter().map(|spec| spec["unique"].clone()).collect()
     };
-    let (first, second) = (keys("a,b\n1,x\n2,x\n1,x\n"), keys("b;a\nx;3\nx;2\nx;1\n"));
+    let first = keys("a,b\n1,x\n2,x\n1,x\n");
+    let second = keys("b;a\nx;3\nx;2\nx;1\n");
     assert_eq!((&first[0], &first[1]), (&second[2], &second[1]));
     assert!(first[0] != first[1] && first[0] != first[2] && !first.contains(&second[0]));
     assert!(!raftq_api::is_first_part(first[0].as_str().expect("a key")), "a node would add the index");
@@ -213,6 +215,7 @@ fn resubmit_table_keeps_indexes_and_replaces_corrected_rows() {
     };
     let submitted = specs("x\na\nb\nc\n", FLAGS).into_iter().chain(specs("x\nb\n", "--unique-command -- ./other {x}"));
     let members: Vec<_> = (1..).zip(submitted).map(member).collect();
+
     for (rows, indexes, replaced) in [
         ("a new b c", vec![1, 4, 2, 3], vec![]),
         ("c fixed a", vec![3, 2, 1], vec![(2, Some(1))]),
