@@ -48,6 +48,7 @@ pub fn run_authorized(
         AuthMode::Observe => true,
         AuthMode::Require | AuthMode::RequireApart | AuthMode::RequireSameUser => false,
     };
+
     match token_permissions(context.state, context.wall(), id, command) {
         Ok(rights) => {
             context.rights = Some(if is_observed { rights.observe_only() } else { rights });

@@ -244,6 +244,7 @@ impl State {
         if batches.len() < 2 {
             return;
         }
+
         let guests = batches.iter().flat_map(|batch| read_guests(&self.changes, rows, batch.id, JobId(0), usize::MAX));
         for id in guests.collect::<BTreeSet<JobId>>() {
             let Some((job, memberships)) = self.read_member(rows, id) else { continue };

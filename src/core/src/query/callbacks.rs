@@ -87,6 +87,7 @@ impl State {
         let any_own = index.failure_callbacks(batch, false, JobId(0)..=last).next();
         let first = any_own.and_then(|_| self.first_failure_rank(rows, batch));
         let own = first.into_iter().flat_map(|first| index.failure_callbacks(batch, false, first..=last));
+
         let is_due = |(id, position): &(JobId, u32)| {
             let mut batches = index.wait(*id, *position).into_iter().flat_map(|wait| &wait.batches);
             batches.clone().all(|batch| self.first_awaited(*batch, *id, &ABLE_TO_RUN).is_none())

@@ -69,6 +69,7 @@ pub fn merged_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
             _ => new.clone_from(old),
         }
     }
+
     // The submission adds the new groups separately.
     spec.groups = old.groups.clone();
     spec.reasons = old.reasons.clone();
@@ -96,16 +97,19 @@ pub fn outdated_jobs(
     if (0..lines.len()).all(|position| live(position).is_none()) {
         return BTreeSet::new();
     }
+
     let list = ResubmittedList::of(jobs, lines);
     // Only a job at its first op is replaceable, because a new job would rerun the ops that have succeeded.
     let replaceable =
         |position: usize| live(position).filter(|job| is_updatable(job) && job.current() == 0 && may_change(job.id));
     let places = |line: LineOutcome| (0..lines.len()).filter(move |position| lines[*position] == line);
+
     let mut found: Vec<usize> = places(LineOutcome::New).collect();
     // For each group, the highest ID among the live jobs of the preceding lines.
     let mut newest: BTreeMap<&str, JobId> = BTreeMap::new();
     for (position, spec) in list.specs() {
         let Some(job) = live(position) else { continue };
+
         let mut awaited: BTreeSet<JobId> = BTreeSet::new();
         awaited.extend(state.dependencies(job.id).iter().map(|dep| dep.on));
         let follows_ids = tracks_external_ids(state, job, &awaited);
@@ -120,6 +124,7 @@ pub fn outdated_jobs(
                 matches!(place.map(|place| lines[place]), Some(LineOutcome::Job(id)) if id != job.id && !awaited.contains(&id))
             }
         };
+
         let job_of = |on: &JobRef| match lines[list.resolve_position(position, on)?] {
             LineOutcome::Job(id) => Some(id),
             LineOutcome::New | LineOutcome::Rejected => None,
@@ -129,11 +134,13 @@ pub fn outdated_jobs(
             (spec.awaited().any(misses) || has_stale_failed_dependency(state, job, depends, job_of))
                 .then_some(position),
         );
+
         for group in &spec.groups {
             let member = newest.entry(group).or_default();
             *member = job.id.max(*member);
         }
     }
+
     let mut links = list.links();
     let staying = list.with_transitive_dependents(places(LineOutcome::Rejected).collect(), &links, false, |_| true);
     // Regardless of its new line, a job would be canceled together with a replaced job that it still waits for.
@@ -143,6 +150,7 @@ pub fn outdated_jobs(
         let open = state.dependencies(*id).iter().filter(|dep| dep.is_pending());
         links.extend(open.filter_map(|dep| Some((*lines_of.get(&dep.on)?, *position))));
     }
+
     let gets_new_job = |position: usize| {
         !staying.contains(&position) && (lines[position] == LineOutcome::New || replaceable(position).is_some())
     };
@@ -184,6 +192,7 @@ fn has_stale_failed_dependency<'a>(
         on => (job_of(on), None, statuses(declared.accept)),
     });
     let declared: BTreeSet<_> = declared.collect();
+
     state.dependencies(job.id).iter().filter(|dep| dep.is_pending()).any(|dep| {
         let group = dep.group_position().and_then(|position| state.dependencies.awaited_group(job.id, position));
         let awaited = group.and_then(|group| groups.next_member(group, JobId(0))).unwrap_or(dep.on);
@@ -256,6 +265,7 @@ impl<'a> ResubmittedList<'a> {
                 waiters.entry(group).or_default().insert(position);
             }
         }
+
         let mut places = BTreeSet::new();
         while let Some(position) = next.pop() {
             if self.first_positions[position] != position || !counts(position) || !places.insert(position) {

@@ -23,7 +23,7 @@ pub struct RunSummary {
     pub slot: Option<WallMs>,
     pub submitted_at: WallMs,
     pub state: JobState,
-    /// Whether some of the work goes on without a user's help, which is possible after a failure.
+    /// Whether some of the work continues without user intervention, which is possible after a failure.
     pub is_in_progress: bool,
     pub batches: BatchTotals,
 }
@@ -87,6 +87,7 @@ impl State {
         let mut live = GroupCounts::default();
         let mut has_live_member = false;
         let mut can_run = live_job.is_some_and(|job| job.status() != Status::Buried || job.is_unschedulable());
+
         let counted = self.changes.scan_prefix(rows, keys::CountedRunBatch(job, 0));
         for (id, last_older_job) in counted.map_all(|keys::CountedRunBatch(_, id), last| (id, JobId(last))) {
             self.add_run_batch(rows, &mut batches, &self.batch(rows, id), last_older_job);

@@ -44,6 +44,7 @@ fn spec_beyond_a_limit_is_rejected_by_name() {
     let many = |count: usize, text: &str| vec![text; count].join(",");
     let numbered = |count: usize| (0..count).map(|number| number.to_string()).collect::<Vec<_>>().join(",");
     let name = text(limits::NAME_BYTES_MAX + 1);
+
     let cases = [
         (format!("ops={}", many(limits::OPS_MAX + 1, "exec")), "ops"),
         (format!("ops={name}"), "ops[0].kind"),

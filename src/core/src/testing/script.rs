@@ -286,6 +286,7 @@ impl Script {
 
         let reason = if name == "batch" || name == "submit" { None } else { args.lookup("reason") };
         let reason: Option<Box<str>> = reason.map(|reason| reason.value.as_str().into());
+
         Ok(match name {
             "tick" => Command::Tick { hold_wall: args.lookup_parse("hold_wall")?.unwrap_or(false) },
             "submit" => Command::Submit { jobs: vec![Ok(Arc::new(script_args::spec(&rest(args))?))], atomic: false },
@@ -516,6 +517,7 @@ fn worker(args: &mut ScriptArgs) -> ParseResult<WorkerChange> {
 
     let info = Json("{}".into());
     let resources = (!resources.is_empty()).then_some(free);
+
     Ok(match ttl_ms {
         Some(_) if instance.is_some() => {
             let capabilities = WorkerCapabilities { instance: instance.unwrap_or_default(), ..Default::default() };

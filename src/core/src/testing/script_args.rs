@@ -132,6 +132,7 @@ fn depend(spec: &mut Spec, text: &str) -> ParseResult<()> {
 pub fn claim(words: &[String]) -> ParseResult<Claim> {
     let wanted = ClaimTarget::Queues(vec![QUEUE_DEFAULT.into()]);
     let mut claim = Claim { host: "h".into(), pid: 1, ..Claim::of("w", wanted) };
+
     for word in words {
         let (key, value) = word.split_once('=').ok_or_else(|| format!("no value: {word}"))?;
         let names = || value.split(',').map(Arc::from).collect();

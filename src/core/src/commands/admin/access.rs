@@ -58,6 +58,7 @@ fn create(context: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<()
     let NewToken { name, user, roles, queues, speaks_for_others, run_as, digest, expires_at } = new.clone();
     let created_at = context.wall();
     let created_by = Arc::clone(&context.principal);
+
     let token = Token {
         name,
         user,

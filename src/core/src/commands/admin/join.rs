@@ -33,6 +33,7 @@ pub fn change(context: &mut ApplyContext, change: &JoinChange) -> Result<(), Ref
         JoinChange::AddWorker { by: issuer, token, host, ca_version } => {
             let join_token = valid_token(context, issuer, |purpose| purpose == TokenPurpose::JoinWorker)?;
             let queues = if context.state.rules().replaceable_workers { join_token.queues } else { Vec::new() };
+
             let user = format!("worker-{}", token.id);
             // Renewals delete a worker's first token, whose ID must not let another machine become the same user.
             let tokens = &context.state.access.tokens;

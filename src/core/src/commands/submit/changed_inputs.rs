@@ -51,6 +51,7 @@ fn extend_outdated(
     let list = ResubmittedList::of(jobs, lines);
     let mut changed = Vec::new();
     let mut retried_groups = BTreeSet::new();
+
     for (position, spec) in list.specs() {
         let is_changed = match job_of(position) {
             Some(id) => {

@@ -88,6 +88,7 @@ fn create(context: &mut ApplyContext, new_job: NewJob, submission_ids: &[Option<
     if new_job.is_replacement && spec.revision.is_none() {
         dependencies = Predecessors::still_running(context, &spec).add_waits(context, dependencies);
     }
+
     context.restart_idle_groups(&spec.groups);
     context.bind_batches(id, &spec, &dependencies);
     context.join_batches(id, &spec, origin, memberships);

@@ -88,6 +88,7 @@ pub fn submit(
             replacements = replace_outdated(context, &plans, &lines, outdated);
         }
     }
+
     if atomicity.aborts(&plans) {
         return CommandResponse::Submitted(abort(plans));
     }

@@ -51,6 +51,7 @@ pub fn submit(
     let mut jobs = Vec::new();
     let mut child_slots = Vec::new();
     let mut retried = Vec::new();
+
     for (step_index, planned) in planned.iter().enumerate() {
         for (index, job) in (0..).zip(planned.jobs) {
             match plan_child(context, planned, index, job) {

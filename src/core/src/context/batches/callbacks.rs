@@ -24,6 +24,7 @@ impl ApplyContext<'_> {
         if !self.state.rules().batches || deps.iter().all(|dep| dep.group_position().is_none()) {
             return;
         }
+
         let mut groups: BTreeMap<u32, Arc<str>> = BTreeMap::new();
         groups.extend(group_dependencies(spec));
         let mut bindings = self.state.bindings(self.rows, id);
@@ -35,12 +36,14 @@ impl ApplyContext<'_> {
                     self.save_batch(Batch { references: batch.references + 1, ..batch });
                 }
             }
+
             if !dep.is_pending() && dep.group_position().is_some_and(|position| lists_statuses(spec, position)) {
                 let batches: Vec<BatchId> =
                     bindings.iter().filter(|(bound_group, _)| bound_group == group).map(|(_, id)| *id).collect();
                 self.end_by_callback(&batches, id, spec.submitted_by.as_deref());
             }
         }
+
         self.start_reading_batches(id, &bindings);
         self.watch_batches(spec, &bindings);
         if !bindings.is_empty() {

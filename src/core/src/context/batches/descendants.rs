@@ -156,6 +156,7 @@ impl ApplyContext<'_> {
 
         let is_shared = self.read(workflow::shared_descendant_key(id)).is_some()
             || self.state.lineage(self.rows, self.first_of_chain(id)?).sharing.is_some();
+
         let mut has_left = false;
         for place in self.places_of(parent) {
             let own_places = self.places_of(id);

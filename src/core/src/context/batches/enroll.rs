@@ -26,6 +26,7 @@ impl ApplyContext<'_> {
         if !self.state.rules().batches || submitted.groups.is_empty() {
             return;
         }
+
         self.enter_run(submitted, submitted.origin);
         let stored = self.spec(id).expect("each job has a spec");
         let user = submitted.submitted_by.as_deref().unwrap_or(&self.principal);
@@ -33,6 +34,7 @@ impl ApplyContext<'_> {
         let exempt =
             self.inherit_from_parent(submitted, None).into_iter().filter(|membership| !membership.is_counted());
         let exempt: Vec<Arc<str>> = exempt.map(|membership| self.batch(membership.batch).group).collect();
+
         for group in submitted.groups.iter().filter(|group| !exempt.contains(group)) {
             if self.state.rules().membership_defines_batches {
                 self.repair_failures(id, &stored, group);
@@ -126,6 +128,7 @@ impl ApplyContext<'_> {
             .iter()
             .position(|membership| membership.batch == place.batch)
             .map(|position| others.remove(position));
+
         let role = match old {
             Some(old) if old.is_in_group() => old.role,
             _ if place.is_in_group() => self.member_role(spec, &group, &owner, &others),
@@ -136,6 +139,7 @@ impl ApplyContext<'_> {
         if old == Some(new) {
             return;
         }
+
         self.edit_batch(place.batch, |batch| {
             batch.first_member = batch.first_member.min(id);
             batch.is_outdated &= batch.is_replaced;
@@ -179,6 +183,7 @@ impl ApplyContext<'_> {
             let is_still_current = self.state.rules().lists_own_batches && !batch.is_replaced;
             is_older_run && !is_still_current && self.first_reader(batch.id, JobId(0)).is_none()
         };
+
         memberships.sort_unstable();
         let recent = memberships.len().saturating_sub(RECENT_BATCHES);
         let mut left: Vec<Membership> =

@@ -54,6 +54,7 @@ impl ApplyContext<'_> {
             if is_due && !self.delete_failures(&mut batch, &mut budget) {
                 return self.save_batch(batch);
             }
+
             self.state.changes.delete(keys::BatchExpiry(at, id));
             if is_due {
                 self.state.changes.delete(keys::Batch(id));

@@ -47,10 +47,12 @@ impl ApplyContext<'_> {
         if memberships.is_empty() {
             return;
         }
+
         if status == Status::Error {
             self.state.dependencies.batches.on_failure(job.id);
             self.report_failed_runs(job.id);
         }
+
         memberships.iter().for_each(|membership| self.state.dependencies.batches.remove(job.id, *membership));
         if let Some(successor) = job.extras().replaced_by.filter(|_| !self.state.rules().successors_take_places) {
             return self.bequeath(job.id, memberships, successor);
@@ -221,6 +223,7 @@ impl ApplyContext<'_> {
             if id != job && deps.iter().any(|dep| dep.group_position().is_some()) {
                 causes.callbacks.push(id);
             }
+
             let is_unmet = |dep: &&Dependency| dep.outcome.is_none_or(|outcome| !dep.accepts(outcome));
             for dep in deps.iter().filter(is_unmet) {
                 let has_ended_job = has_ended_job && !dep.is_pending();

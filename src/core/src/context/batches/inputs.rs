@@ -61,6 +61,7 @@ impl ApplyContext<'_> {
         if inputs.len() < limit {
             self.state.dependencies.batches.ended_readers.pending.remove(&reader);
         }
+
         for &id in &inputs {
             self.state.changes.delete(keys::RetainedInput(JobId(reader), id));
             // A user may have deleted or retried the job in the meantime.

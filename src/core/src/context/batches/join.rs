@@ -49,6 +49,7 @@ impl ApplyContext<'_> {
         if !self.state.rules().membership_defines_batches {
             return self.join_batches_by_spec(id, spec, origin);
         }
+
         let mut inherited = self.inherit_from_parent(spec, origin);
         for membership in
             inherited.iter_mut().filter(|membership| !spec.groups.contains(&self.batch(membership.batch).group))
@@ -58,6 +59,7 @@ impl ApplyContext<'_> {
         if !inherited.is_empty() {
             self.record_descendant(id, origin);
         }
+
         inherited.extend(places);
         inherited.extend(self.place_in_run(spec, origin));
         self.record_lineage(id, origin);
@@ -71,6 +73,7 @@ impl ApplyContext<'_> {
                 inherited.extend(places.into_iter().map(|place| Membership { role: BatchRole::Guest, ..place }));
             }
         }
+
         if is_repair {
             self.add_places_in_next_batches(id, spec, origin, &mut inherited);
         }
@@ -167,12 +170,14 @@ impl ApplyContext<'_> {
             }
             places.push((membership, batch));
         }
+
         for group in &missing {
             self.switch_to_next_batch(spec, group, &owner);
             let batch = self.open_batch(id, group, &owner, arrival(spec, group));
             self.note_added_member(batch, spec);
             places.push((Membership::new(batch, BatchRole::Member), self.batch(batch)));
         }
+
         // In each group, only one current batch can count the job as a `Member`. The submitter's batch is preferred.
         places.sort_by_key(|(_, batch)| batch.owner != owner);
         let mut groups = BTreeSet::new();
@@ -185,6 +190,7 @@ impl ApplyContext<'_> {
             };
             memberships.push(Membership { role, ..membership });
         }
+
         memberships.sort_unstable();
         self.set_memberships(id, &memberships);
     }

@@ -53,6 +53,7 @@ impl ApplyContext<'_> {
         }
         let Some(run) = self.sending_run(origin) else { return };
         let owner = self.owner_of(spec);
+
         // In a group to which the run's own job belongs, the new job is a descendant of that job.
         let inherited: Vec<Arc<str>> = self
             .inherit_from_parent(spec, origin)
@@ -124,6 +125,7 @@ impl ApplyContext<'_> {
             return;
         }
         let Some(run) = self.sending_run(origin) else { return };
+
         let owner = self.owner_of(spec);
         let mut bindings: Vec<(Arc<str>, BatchId)> = Vec::new();
         for (_, group) in group_dependencies(spec) {

@@ -115,6 +115,7 @@ impl ApplyContext<'_> {
         if new == Some(old) {
             return Ok(false);
         }
+
         if membership.is_counted() {
             // The next batch could otherwise bring the old job back.
             self.discard_next_batch(batch);

@@ -230,6 +230,7 @@ fn invalid_tokens_are_rejected_by_field() {
         digest: [0; 32],
         expires_at: None,
     };
+
     for (id, token, field) in [
         ("short", good(), "id"),
         ("UPPERCAS", good(), "id"),
@@ -245,6 +246,7 @@ fn invalid_tokens_are_rejected_by_field() {
             "{answer:?}"
         );
     }
+
     let taken = TokenChange::Create { id: "aaaaaaaa".into(), token: Box::new(good()) };
     assert!(matches!(apply_command(&mut replica, Command::Token(taken)), CommandResponse::Refused(Refusal::State(_))));
 }

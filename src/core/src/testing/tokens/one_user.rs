@@ -170,6 +170,7 @@ fn pattern_matches_prefix_and_name_matches_exactly() {
     ] {
         assert_eq!(matches_queue_pattern(reach, queue), is_covered, "{reach} {queue}");
     }
+
     // A `*` is a wildcard only as the last character, and queue names cannot contain it.
     let mut replica = replica();
     token(&mut replica, "aaaaaaaa", &[Role::Read], &["*"]);
