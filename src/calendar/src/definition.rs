@@ -238,6 +238,7 @@ fn malformed_expression_message(fields: &[&str]) -> String {
         [_, _, _, _, _, _, ..] => "; put the command after `--`",
         _ => "",
     };
+
     format!(
         "expected five fields (minute, hour, day of the month, month, day of the week), found {}{other}; or use one \
          of {}",

@@ -211,6 +211,7 @@ mod tests {
         let day = |day: &str| (format!("{day} 00:00:00"), format!("{day} 23:59:59"));
         let at = |at: &str| (at.to_owned(), at.to_owned());
         let minute = |at: &str| (format!("{at}:00"), format!("{at}:59"));
+
         for (text, expected) in [
             ("today", day("2026-12-24")),
             (" Yesterday ", day("2026-12-23")),
@@ -238,6 +239,7 @@ mod tests {
         ] {
             assert_eq!(span(text, Direction::Past), Some(expected), "{text}");
         }
+
         for (text, expected) in [
             ("06:10", minute("2026-12-25 06:10")),
             ("18:00", minute("2026-12-24 18:00")),
@@ -248,6 +250,7 @@ mod tests {
         ] {
             assert_eq!(span(text, Direction::Future), Some(expected), "{text}");
         }
+
         for text in
             ["", "soon", "25:00", "06:10:99", "2", "h", "2 lightyears", "2026-13-01", "31 feb", "ü", "1798092900003"]
         {

@@ -228,6 +228,7 @@ mod tests {
                 let mut slot = calendar.next_after(at(begin)).expect("a slot");
                 let end = WallMs(at(begin).0 + 3 * 86_400_000);
                 let first = slot;
+
                 while slot < end {
                     let next = calendar.next_after(slot).expect("a slot");
                     for moment in [slot.0, slot.0 + 1, next.0 - 1] {

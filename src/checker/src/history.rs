@@ -213,6 +213,7 @@ impl JobModel {
         use JobPhase::{Absent, Buried, Canceled, Deleted, Held, Success, Waiting};
         let to = |phase| Some((Self { phase, ..*self }, CallOutcome::Done));
         let same = |outcome| Some((*self, outcome));
+
         match (operation, self.phase) {
             (Operation::Read, phase) => same(CallOutcome::Is(phase.status())),
             (Operation::Submit, Absent) => to(Waiting),

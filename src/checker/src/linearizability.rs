@@ -56,10 +56,12 @@ mod tests {
             Read(u8),
         }
         use Call::{Read, Write};
+
         let step = |state: &u8, call: &Call| match call {
             Write(value) => Some(*value),
             Read(value) => (state == value).then_some(*state),
         };
+
         for (calls, expect) in [
             (vec![(1, 2, Write(1)), (3, 4, Read(1))], true),
             (vec![(1, 2, Write(1)), (3, 4, Read(0))], false),

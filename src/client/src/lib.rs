@@ -439,6 +439,7 @@ impl Client {
                 }
                 RetryDecision::Rejected(rejection) => {
                     self.shared.nodes.mark_served(&node);
+
                     if retry_state.should_try_another_node(&rejection) {
                         self.shared.nodes.avoid(&node, true);
                     } else if rejection.code != ErrorCode::Unauthorized
@@ -454,6 +455,7 @@ impl Client {
                     if !retry_state.forwards {
                         self.shared.nodes.prefer(leader.clone());
                     }
+
                     retry_state.led_to = Some(leader);
                     retry_state.record_redirect().await?;
                 }

@@ -360,12 +360,14 @@ async fn node_rejection_does_not_resolve_earlier_write() {
         ])
         .await;
         let client = client(&[&node]);
+
         let error = client.call(write(LATER)).await.expect_err("refused");
         if is_settled {
             assert_eq!(error.code(), Some(code));
         } else {
             assert!(matches!(error, ClientError::OutcomeUnknown { .. }), "{code}: {error:?}");
         }
+
         let again = client.call(write(LATER)).await.expect_err("refused");
         assert_eq!(again.code(), Some(code), "nothing was sent before this one");
     }

@@ -33,6 +33,7 @@ impl SubmittedAt {
             let priority = op.priority.or(spec.priority).unwrap_or_default();
             Op::new(op.kind.clone(), priority)
         });
+
         Job {
             id,
             shape: Arc::clone(&template.shape),

@@ -89,6 +89,7 @@ impl CauseDetails {
             self.outcome = Some(status.name().to_owned());
             self.required = Some(required.names().into_iter().map(str::to_owned).collect());
         }
+
         match cause {
             StateCause::VersionMismatch { id, version, .. } => (self.id, self.version) = (Some(id.0), Some(*version)),
             StateCause::NewKeyTaken { id }

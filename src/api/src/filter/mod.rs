@@ -254,10 +254,12 @@ impl Comparison {
             }
             path => (job, path),
         };
+
         let any = |test: &dyn Fn(&Value) -> bool| match path {
             [field, name @ ..] if field == Field::Params.name() => any_parameter(&job[field], name, test),
             _ => any_at_path(job, path, test),
         };
+
         match &self.test {
             Predicate::Is(value) => any(&|found| values_equal(found, value)),
             Predicate::IsNot(value) => !any(&|found| values_equal(found, value)),
@@ -341,6 +343,7 @@ mod tests {
             "meta": { "team": "a", "build": "7", "tags": ["x", "y"] }, "exit_code": 3, "comment": "007",
             "ops": [{ "kind": "exec", "history": [{ "exit_code": 1 }, { "exit_code": 3 }] }, { "kind": "mail", "history": [] }],
         });
+
         for text in [
             "status = queued",
             "status == \"queued\"",
@@ -374,6 +377,7 @@ mod tests {
         ] {
             assert!(Filter::parse(text).unwrap_or_else(|error| panic!("{text}: {error}")).fits(&job), "{text}");
         }
+
         for text in [
             "status = running",
             "queue = x and id = 17 or id = 18",
@@ -396,6 +400,7 @@ mod tests {
             ("06:10", true) => Some(900..910),
             _ => None,
         };
+
         for (at, text, fits) in [
             (150, "ended_at = yesterday", true),
             (200, "ended_at = yesterday", false),
@@ -414,6 +419,7 @@ mod tests {
             let filter = Filter::parse_at(text, &times).unwrap_or_else(|error| panic!("{text}: {error}"));
             assert_eq!(filter.fits(&job), fits, "{text} at {at}");
         }
+
         assert!(!Filter::parse_at("ended_at > yesterday", &times).unwrap().fits(&json!({ "ended_at": null })));
         for text in ["ended_at > soon", "ended_at =~ yesterday", "attempts > yesterday"] {
             assert!(Filter::parse_at(text, &times).is_err(), "{text}");
@@ -463,6 +469,7 @@ mod tests {
             "ops": [{ "args": { "order": 7 } }],
         });
         let fits = |text: &str| Filter::parse(text).unwrap_or_else(|error| panic!("{text}: {error}")).fits(&job);
+
         for text in [
             "state = on_hold and state = on-hold and state in (failed, 'on hold') and state != failed",
             "index >= 3 and title =~ \"^mail\" and args.order = 7",
@@ -472,6 +479,7 @@ mod tests {
         ] {
             assert!(fits(text), "{text}");
         }
+
         for text in [
             "state = failed",
             "params.id = '7'",
@@ -521,6 +529,7 @@ mod tests {
             assert_eq!(error.matches("expected").count(), message.matches("expected").count(), "{text}: {error}");
             assert!(error.contains(message), "{text}: {error}");
         }
+
         assert!(Filter::parse(&"(".repeat(100)).is_err());
         assert!(Filter::parse(&format!("{} id = 1", "NOT ".repeat(100))).is_err_and(|error| error.contains("deep")));
         assert!(Filter::parse(&format!("name = {}", "x".repeat(5000))).is_err());

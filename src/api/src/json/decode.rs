@@ -53,7 +53,7 @@ fn invalid_field(error: serde_path_to_error::Error<serde_json::Error>) -> Refusa
     Refusal::invalid(field, message)
 }
 
-/// GPUs are a named resource, but users look for them beside cores and memory.
+/// GPUs are a named resource, but users look for them next to cores and memory.
 fn is_gpu_in_needs(field: &str) -> bool {
     field.ends_with("needs.gpus") || field.ends_with("needs.gpu")
 }
@@ -220,6 +220,7 @@ mod tests {
         for text in [r#"{"worker": ["w", "", 1]}"#, r#"{"worker": {"id": "w"}, "free": []}"#] {
             assert!(refused::<ClaimRequest>(text).ends_with("expected an object, not a list"), "{text}");
         }
+
         for (text, refusal) in [
             (r#"{"items": [[1, 2, "start"]]}"#, "items[0]: expected an object, not a list"),
             (
@@ -231,6 +232,7 @@ mod tests {
         ] {
             assert_eq!(refused::<LeasesRequest>(text), refusal);
         }
+
         assert_eq!(refused::<WorkerRequest>(r#"{"resources": []}"#), "resources: expected an object, not a list");
         assert_eq!(refused::<ScheduleRequest>(r#"{"spec": []}"#), "spec: expected an object, not a list");
         assert_eq!(refused::<SubmitRequest>(r#"{"jobs": [["q"]]}"#), "jobs[0]: expected an object, not a list");

@@ -76,6 +76,7 @@ impl<'t> ErrorLocation<'t> {
         if message.contains("escape") {
             return "write a `\\` in a string as `\\\\`".to_owned();
         }
+
         match found {
             Some('\'' | '`') => "strings and field names require double quotes (`\"`)".to_owned(),
             Some(quote @ '\u{2018}'..='\u{201f}') => format!("write `\"` in place of the quotation mark `{quote}`"),
@@ -101,6 +102,7 @@ impl<'t> ErrorLocation<'t> {
             "None" | "NULL" | "Null" | "nil" | "undefined" | "NaN" => Some("null"),
             _ => None,
         };
+
         match keyword {
             Some(keyword) => format!("write `{keyword}` in place of `{word}`"),
             None if message.starts_with("key must be a string") => {

@@ -158,6 +158,7 @@ mod tests {
         ] {
             assert_eq!(serde_json::from_str::<Priority>(text).unwrap(), Priority(number), "{text}");
         }
+
         assert!(
             serde_json::from_str::<Priority>("\"urgent\"")
                 .unwrap_err()

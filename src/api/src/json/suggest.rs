@@ -100,6 +100,7 @@ mod tests {
             "max_ram_mb",
         ];
         let of_needs = ["cores", "ram_mb", "disk_mb", "time_s"];
+
         for (name, known, meant) in [
             ("run_at", &of_job[..], Some("`run_at_ms`")),
             ("runAt", &of_job, Some("`run_at_ms`")),

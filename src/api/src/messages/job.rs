@@ -134,7 +134,7 @@ impl<'a> JobDoc<'a> {
             return Field::ADDED;
         }
 
-        // Whoever reads a status must learn that the work goes on elsewhere.
+        // A client that reads the status must learn that another job continues the work.
         let has_continued = self.parts.job.continued_as().is_some();
         if has_continued && self.fields.contains(&Field::Status) {
             &[Field::ContinuedAs, Field::LatestContinuation]

@@ -407,6 +407,7 @@ impl LeaseItem {
                 ));
             }
         };
+
         let action = modifiers.fold(action, |action, modifier| LeaseAction::With(Box::new(action), modifier));
         Ok(command::LeaseItem { job: self.job, lease: self.lease, action })
     }
@@ -427,10 +428,12 @@ impl LeaseItem {
         for text in [&mut self.error, &mut self.reason].into_iter().flatten() {
             lossy_text::keep_start(text, limits::TEXT_BYTES_MAX);
         }
+
         self.summary = self.summary.as_deref().and_then(to_single_line);
         if let Some(summary) = &mut self.summary {
             lossy_text::keep_start(summary, limits::SUMMARY_BYTES_MAX);
         }
+
         for text in [&mut self.stdout, &mut self.stderr].into_iter().flatten() {
             lossy_text::keep_end(text, limits::OUTPUT_BYTES_MAX);
         }
@@ -542,6 +545,7 @@ impl LeaseItem {
         let check = |field: &str, is_present: bool, is_allowed: bool| {
             if is_present && !is_allowed { Err(unaccepted_field(verb, field)) } else { Ok(()) }
         };
+
         check("host", self.host.is_some(), start)?;
         check("pid", self.pid.is_some(), start)?;
         check("log", !self.log.is_empty() || !self.log_with_values.is_empty(), touch || finish)?;

@@ -177,6 +177,7 @@ impl Serialize for HistoryDoc<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut list = serializer.serialize_seq(Some(self.attempts.len()))?;
         let evicted = self.recorded.saturating_sub(self.attempts.len() as u32);
+
         for (position, attempt) in (1..).zip(self.attempts) {
             list.serialize_element(&AttemptDoc {
                 attempt: attempt.number,

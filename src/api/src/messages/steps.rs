@@ -195,6 +195,7 @@ impl StepSpec {
         if self.result.is_some() && self.error.is_some() {
             return Err(Refusal::invalid("error", "expected a result or an error, not both"));
         }
+
         let is_closed = self.abandoned || self.error.is_some();
         let is_open = |step_type| self.step_type == step_type && !is_closed;
         // For each field: its name, whether it is present, and whether the step allows it.
@@ -211,6 +212,7 @@ impl StepSpec {
             ("reason", self.reason.is_some(), is_closed),
             ("data", self.data.is_some(), self.error.is_some()),
         ];
+
         match fields.into_iter().find(|(_, is_present, is_allowed)| *is_present && !is_allowed) {
             Some((field, ..)) if is_closed => {
                 Err(Refusal::invalid(field, format!("a step that ends in this way does not accept {field}")))

@@ -132,6 +132,7 @@ pub fn decode_submission(body: &[u8], submitter: &str) -> Result<Submission, Ref
     if !is_object(body) {
         return Err(Refusal::invalid("body", "expected a JSON object: a spec, or {\"jobs\": [specs]}"));
     }
+
     let lone =
         |spec: BoxedJobSpec| Submission { lone: true, ..Submission::of(std::iter::once(Ok(spec)), None, submitter) };
     // The first field usually tells which form it is. A batch may also begin with another field.
@@ -143,6 +144,7 @@ pub fn decode_submission(body: &[u8], submitter: &str) -> Result<Submission, Ref
     if let Some(batch) = decode_exact::<DecodedBatch<BoxedJobSpec>>(body) {
         return Ok(Submission::from_batch(batch, Ok, submitter));
     }
+
     match serde_json::from_slice::<BatchProbe<'_>>(body) {
         Ok(BatchProbe { jobs: Some(_) }) => decode_batch(body, submitter),
         // The text is not JSON. The decoder of a spec would stop at the field `jobs` before it reached the error.

@@ -60,6 +60,7 @@ fn document() -> Value {
     for operation in endpoints::operations(&mut components) {
         operation.add_to(&mut paths);
     }
+
     // Only the event stream contains this type, and OpenAPI cannot describe the data of server-sent events.
     components.responses.subschema_for::<EventDoc<'_>>();
     json!({

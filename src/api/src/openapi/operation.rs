@@ -100,6 +100,7 @@ impl Components {
             schema.insert("default".into(), default.into());
             schema.to_value()
         };
+
         json!({
             "timeout": header_parameter(
                 "raftq-timeout-ms",

@@ -291,6 +291,7 @@ mod tests {
             let read: ExecArgs = serde_json::from_str(args).expect(args);
             assert_eq!(read.check().map_err(|(field, _)| field), Err(field), "{args}");
         }
+
         let sleep = |seconds: &str| SleepArgs { seconds: seconds.parse().expect("a number") };
         for wrong in ["-1", "31536001", "1e300"] {
             assert!(sleep(wrong).check().is_err(), "{wrong}");

@@ -214,10 +214,12 @@ impl From<&job::Spec> for Spec {
             StartTime::Delay(delay) => (Some(delay), None),
             StartTime::RunAt(at) => (None, Some(at.0)),
         };
+
         let with_time_limit = |(index, op): (u32, &job::OpSpec)| match policy.time_limits_ms.get(&index) {
             Some(limit_ms) if !is_command(&op.kind) => OpSpec { timeout_s: to_seconds(*limit_ms), ..op.into() },
             _ => op.into(),
         };
+
         Self {
             queue: Some(spec.queue.clone()),
             name: spec.name.clone(),

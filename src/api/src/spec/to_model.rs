@@ -191,6 +191,7 @@ impl Spec {
         let default = RunPolicy::for_ops(ops);
         let backoff = self.backoff.unwrap_or_default();
         let grace_ms = self.grace_s.as_ref().map(|seconds| to_millis("grace_s", seconds, 0.0, GRACE_S_MAX));
+
         Ok(RunPolicy {
             on_failure: FailureRule::new(
                 self.on_failure.unwrap_or(default.on_failure.action()),

@@ -35,6 +35,7 @@ impl Schemas {
         if let Some(item) = schema.get("items").or(schema["prefixItems"].get(0)) {
             return self.leaves(item).into_iter().map(|leaf| Leaf { job: json!([leaf.job]), ..leaf }).collect();
         }
+
         if let Some(properties) = schema["properties"].as_object() {
             let fields =
                 properties.iter().filter(|(_, field)| field["x-list-marker"] != true || field["x-selectable"] == true);
@@ -44,6 +45,7 @@ impl Schemas {
         if has_type(schema, "object") || schema["type"].is_null() {
             return self.property_leaves("any_key", &json!({ "type": "integer" }));
         }
+
         let values = examples(schema).into_iter();
         let is_nullable = has_type(schema, "null");
         values.map(|job| Leaf { path: String::new(), literal: job.to_string(), job, is_nullable }).collect()

@@ -206,6 +206,7 @@ fn lease_items_become_actions() {
     let items = |text: &str| {
         decode::<LeasesRequest>(text.as_bytes()).and_then(|request| LeasesRequest::items_into_queue(request.items))
     };
+
     let finish = items(
         r#"{"items": [{"job": 1, "lease": 2, "do": "finish", "outcome": "success", "result": {"a":1}, "jobs": [{"sleep": 1}, {"slep": 1}]}]}"#,
     )
@@ -218,6 +219,7 @@ fn lease_items_become_actions() {
         }
         other => panic!("{other:?}"),
     }
+
     for (item, field) in [
         (r#"{"job": 1, "lease": 2}"#, "items[0].do"),
         (r#"{"job": 1, "lease": 2, "do": "leap"}"#, "items[0].do"),

@@ -82,6 +82,7 @@ fn example(document: &Value, name: &str, schema: &Value) -> Value {
     if let Some(variant) = schema["oneOf"].get(0).or(schema["anyOf"].get(0)) {
         return example(document, name, variant);
     }
+
     if let Some(values) = schema["enum"].as_array().or(schema["x-extensible-enum"].as_array()) {
         // The first value is often a default, which the encoder omits.
         return values.iter().rfind(|value| !value.is_null()).unwrap().clone();
@@ -89,6 +90,7 @@ fn example(document: &Value, name: &str, schema: &Value) -> Value {
     if let Some(items) = schema["prefixItems"].as_array() {
         return items.iter().map(|item| example(document, name, item)).collect();
     }
+
     if let Some(properties) = schema["properties"].as_object() {
         // An op cannot have both `sleep` and its alias.
         let fields = properties.iter().filter(|(name, _)| *name != "seconds");

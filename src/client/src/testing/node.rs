@@ -197,6 +197,7 @@ impl MemoryNode {
         let JobBatch { jobs, atomic, once, environment } = decode(&body)?;
         let jobs = self.change(|queue| jobs.into_iter().map(|job| queue.warnings.drop_extras(job)).collect());
         let request = SubmitRequest { jobs, atomic, once, environment };
+
         let apply = || {
             let results = self.change(|queue| queue.submit(&request)).into_iter().map(|result| match result {
                 Ok((id, outcome)) => {
@@ -206,6 +207,7 @@ impl MemoryNode {
             });
             Ok(encode(&SubmitAnswer { results: results.collect(), error: None }))
         };
+
         let Some(key) = head.headers.get("idempotency-key") else { return apply() };
         let mut submissions = self.submissions.lock().expect("no holder of this lock panics");
         let (original, response) =
@@ -320,6 +322,7 @@ fn claimed_job(job: Job) -> ClaimedJob {
     let queue = job.queue().into();
     let timeout_ms = job.timeout_ms();
     let grace_ms = job.grace_ms();
+
     let summary = ClaimedSummary {
         id: job.id,
         queue: Some(queue),
@@ -333,6 +336,7 @@ fn claimed_job(job: Job) -> ClaimedJob {
         steps: job.workflow.replay(),
         ..ClaimedSummary::default()
     };
+
     let op = ClaimedOp { kind, args: job.spec.args, attempts: job.attempts, timeout_ms, ..ClaimedOp::default() };
     ClaimedJob {
         ok: true,

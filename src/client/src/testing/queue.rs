@@ -427,6 +427,7 @@ impl Job {
     fn give_up_lease(&mut self, call: LeaseItem, now_ms: u64) {
         self.lease = None;
         self.ready_at_ms = now_ms.saturating_add(call.delay_ms.unwrap_or(0));
+
         self.status = match (&*call.verb, call.outcome.as_deref()) {
             _ if self.status == JobStatus::Canceling => {
                 if call.cause == Some(ReleaseCause::Interrupted) {

@@ -196,6 +196,7 @@ impl Failure {
         let delay_ms = |delay| Some(millis(delay).min(DELAY_MS_MAX));
         let has_timed_out = interrupt == Some(Interrupt::TimedOut);
         let reason = if has_timed_out { "time" } else { self.reason() };
+
         let failure = LeaseItem {
             outcome: Some("failure".into()),
             fail_reason: Some(reason.into()),
@@ -203,6 +204,7 @@ impl Failure {
             summary: Some(self.details.summary.clone()).filter(|summary| !summary.is_empty()),
             ..lease::call("finish")
         };
+
         match self.action.clone() {
             // Libraries rarely preserve the cause, so any ordinary error after an interrupt counts as its consequence.
             Action::Retry | Action::RetryAfter(_) if interrupt.is_some() && !has_timed_out => {

@@ -86,6 +86,7 @@ impl Session {
         let chains =
             worker.handlers.iter().map(|(kind, handler)| (Arc::clone(kind), Next::new(handler, &worker.middleware)));
         let permits = (worker.slots as usize).min(Semaphore::MAX_PERMITS);
+
         Ok(Arc::new(Self {
             client: worker.client.with_own_connections()?,
             chains: chains.collect(),

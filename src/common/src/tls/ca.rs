@@ -123,8 +123,10 @@ impl ClusterCas {
                 names.push(local.to_owned());
             }
         }
+
         let first = names[0].clone();
         let signed = self.api.sign(names, &[ExtendedKeyUsagePurpose::ServerAuth], self.lifetime, now)?;
+
         // Verify the certificate now, so that an error does not first appear when the node loads it.
         files::verify(
             &parse_der_chain(&signed)?,

@@ -222,6 +222,7 @@ impl RowCounts {
             RowKey::SingleKey(..) => return false,
             _ => {}
         }
+
         State::loads(key)
     }
 }

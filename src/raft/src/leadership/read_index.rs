@@ -86,7 +86,7 @@ impl ReadIndexClient {
                 return outcome;
             }
 
-            // An election may be under way. If a retry times out, the missing leader is the more useful explanation.
+            // An election may be in progress. If a retry times out, the missing leader is the more useful explanation.
             timeout_error = ReadError::NoLeader;
             tokio::time::sleep(RETRY_DELAY).await;
         }

@@ -191,6 +191,7 @@ mod tests {
         let set = compared(&known, &[Some(-HOUR)], 0);
         let last = 900_000;
         let settled = SETTLING_TIME;
+
         for (now, uptime, expect) in [
             (900_007, Duration::ZERO, 900_007),
             (880_000, settled, 900_000),
@@ -203,6 +204,7 @@ mod tests {
                 "{now} after {uptime:?}"
             );
         }
+
         assert_eq!(
             set.next_timestamp(100_000, PreviousTimestamp { wall_ms: last, age_ms: 7 }, Duration::ZERO),
             100_000

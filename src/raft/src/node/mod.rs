@@ -249,6 +249,7 @@ impl Node {
             reachability: super::leadership::reachability::Reachability::default(),
             incarnation: rand::random(),
         });
+
         core.publish_leadership();
         Ok(Self::start(core, threads))
     }

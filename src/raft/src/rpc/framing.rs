@@ -286,6 +286,7 @@ mod tests {
                     far.write_all(&[byte]).await.expect("written");
                 }
             };
+
             let (frame, ()) = tokio::join!(near.next_frame_with_idle_timeout(TIMEOUT), slow);
             if let Ok(frame) = frame {
                 assert_eq!(frame.expect("a complete frame").len(), 10);

@@ -114,6 +114,7 @@ impl RaftClientFactory {
     fn client(&self, target: u64, member: &Member, purpose: ConnectionKind) -> RaftClient {
         let cluster = (self.cluster)();
         let link = self.peers.link(&member.peer, purpose);
+
         RaftClient {
             envelope: Envelope {
                 protocol: PROTOCOL_VERSION,

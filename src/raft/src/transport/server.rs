@@ -164,14 +164,17 @@ async fn serve_requests(
             has_ended: false,
             after_response: AfterResponse::NextRequest,
         };
+
         #[cfg(test)]
         if drop_injection::should_drop(&head, core, DropKind::Request) {
             body.discard().await?;
             drop_injection::stay_silent(body.connection, &head, core, DropKind::Request).await;
             return Ok(());
         }
+
         let response = handle_request(&head, &mut body, server).await;
         body.discard().await?;
+
         #[cfg(test)]
         if drop_injection::should_drop(&head, core, DropKind::Response) {
             drop_injection::stay_silent(body.connection, &head, core, DropKind::Response).await;

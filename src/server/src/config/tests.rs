@@ -239,6 +239,7 @@ fn override_flag_beats_variable_beats_file() {
 #[test]
 fn override_variable_exists_for_every_key() {
     let before = load(FILE).expect("valid");
+
     for (name, value) in [
         ("RAFTQ_NODE_ID", "2"),
         ("RAFTQ_DATA_DIR", "elsewhere"),

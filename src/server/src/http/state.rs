@@ -98,6 +98,7 @@ impl HttpState {
         let leadership = config.node.leadership();
         let applied = config.node.watch_applied();
         let history = History::open(config.node.data_dir(), config.node.clock().wall_ms());
+
         Self {
             forwarder: Forwarder::new(config.node.id(), Arc::clone(&config.tls.api)),
             activity: Arc::new(ActivityRecorder::open(config.node.data_dir())),

@@ -119,6 +119,7 @@ fn describe(state: &NodeState, config: &Config) -> Option<String> {
             } else {
                 ("The queue is ready.", "submit --follow echo hello")
             };
+
             let scheme = if config.tls.is_some() { "https" } else { "http" };
             format!(
                 "{membership}{queue} In another terminal:\n\n  {raftq} {command}\n  {raftq} status\n\n\

@@ -52,6 +52,7 @@ impl GroupReader<'_> {
         let run_summary = self.sender.and_then(|run| state.group_of_run(rows, name, run, self.user, in_scope));
         let summary = run_summary.or_else(|| state.group_for(rows, name, self.user, in_scope))?;
         let counts = Some(summary.counts).filter(|counts| has_enough_live_jobs(counts.live()))?;
+
         let view = GroupCountsView {
             waiting: counts.ready + counts.delayed + counts.blocked + counts.unschedulable,
             running: counts.running,
@@ -60,6 +61,7 @@ impl GroupReader<'_> {
             on_hold: counts.on_hold,
             canceled: counts.canceled,
         };
+
         Some(GroupView {
             name: name.to_owned(),
             total: counts.total(),

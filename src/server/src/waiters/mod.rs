@@ -6,7 +6,7 @@
 //!
 //! A wakeup is only a hint, and a woken request reads the state again. If batches were missed, all waiters are woken.
 //!
-//! The apply thread itself examines each batch, so an entry for which nobody waits wakes no other thread.
+//! The apply thread itself examines each batch, so an entry without waiters wakes no other thread.
 //!
 //! ```text
 //!   applied batches ─┬─► ApplyHook, called first so that no request continues with a revoked permission
@@ -200,6 +200,7 @@ fn wake_affected(waiters: &Waiters, batch: &AppliedBatch) {
 
     let mut have_settings_changed = false;
     let mut has_stops = false;
+
     for effect in batch.entries.iter().flat_map(|entry| &entry.effects) {
         match effect {
             Effect::Changed { job, status, .. } if !is_settled(*status) => waiters.jobs.wake(job),

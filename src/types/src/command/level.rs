@@ -93,6 +93,7 @@ impl Command {
         if let Some(rule) = self.facts().rule {
             require((rule.is_active)(rules), rule.feature)?;
         }
+
         match self {
             Self::Claim(claim) => claim.check_level(rules),
             Self::Leases { items, claim } => {

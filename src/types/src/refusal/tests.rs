@@ -17,6 +17,7 @@ fn name(name: &str) -> BatchLabel {
 fn for_level_before_12_produces_old_text_that_upgrades_to_the_same_cause() {
     let conflict = |message: &str| Refusal::Conflict { message: message.into() };
     let required = FinalStatuses { success: true, error: false, canceled: true };
+
     for (typed, old) in [
         (
             FieldCause::OutOfRange { min: Bound::Integer(-5), max: Bound::Integer(5) }.at("priority"),

@@ -200,9 +200,11 @@ mod tests {
             ..WorkerTemplate::default()
         };
         let size = "c2m4096t60".parse().expect("a size");
+
         let expected = "#!/bin/sh\nexec '/opt/it'\"'\"'s/raftq' worker --server n1:7401,n2:7401 --queue 'etl,x$y' --ca /etc/ca.pem --token-file /etc/token \
                         --slots 1 --cores 2 --ram 4096 --start-with-largest --max-time 5400s --extend-with-allocation --exit-when-idle --idle-time 30s --name \"raftq-12ab-c2m4096t60-$ID\"\n";
         assert_eq!(launch.script(size, 5520, "$ID"), expected);
+
         for (name, expected) in [
             ("raftq-12ab-c2m4096t60", Some(size)),
             ("raftq-12ab-c2m4096t60-17_3", Some(size)),

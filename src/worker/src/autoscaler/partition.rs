@@ -234,6 +234,7 @@ mod tests {
             partition("long", 8, 8, None),
             partition("big", 64, 512, Some(48)),
         ];
+
         for (size, expected) in [
             // The worker wants 30 min for the job, 30 min for more jobs and 3 min of overhead. The default partition
             // caps this at one hour.
@@ -255,6 +256,7 @@ mod tests {
             let chosen = chosen.as_ref().map(|allocation| (allocation.partition.as_str(), allocation.time_s));
             assert_eq!(chosen, expected, "{size}");
         }
+
         let short = choose_for(&all[..1], "c1m1024t0", None).expect("the longest there is");
         assert_eq!(short.time_s, 3600);
         assert_eq!(short.ram_mb, 1124);

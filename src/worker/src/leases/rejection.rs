@@ -299,6 +299,7 @@ mod tests {
         let Some(call) = call else { return "nothing".into() };
         let mut parts = Vec::new();
         let mut log = |lines: &LogLines| parts.extend(lines.iter().map(|(_, text)| text.to_string()));
+
         match &call.action {
             LeaseAction::Touch { log: lines, progress, checkpoint, .. } => {
                 log(lines);

@@ -169,6 +169,7 @@ pub async fn run(
     let disk = &ReportedDiskSpace::new(capacity.disk_mb);
     let loss = OutputLoss::for_outputs(runner.outputs());
     let instance = rand::random_range(1..NUMBER_LIMIT);
+
     let registration = Registration {
         context,
         name: name.clone(),
@@ -227,6 +228,7 @@ impl<'a> RemoteWorker<'a> {
     ) -> Self {
         let Registration { context, capacity, disk, active_at, .. } = *registration;
         let now = Instant::now();
+
         Self {
             context,
             config,

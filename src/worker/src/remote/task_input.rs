@@ -31,6 +31,7 @@ pub fn to_task(claimed: ClaimedJob, grant: LeaseGrant, cluster: ClusterAccess, u
         // No kind that this worker runs has binary arguments. The runner reports the error.
         (None, Some(Body::Binary(_)) | None) => String::new(),
     };
+
     Task {
         job: grant.job,
         op: grant.op,

@@ -95,6 +95,7 @@ impl AttemptReport {
             started: !never_ran || exit_code.is_some(),
             ..Self::empty_success()
         };
+
         if failure.is_some() {
             return report;
         }

@@ -130,6 +130,7 @@ mod tests {
     fn broadcast_signal_marks_command_as_interrupted() {
         let at = |ms: u64| Some(Boottime::from_ms(ms));
         let term = || ExitKind::Signaled(SIGTERM);
+
         for (end, handled_term, node, supervisor, is_interrupted) in [
             (term(), Some(false), None, None, false),
             (term(), Some(false), at(9_990), None, true),

@@ -128,6 +128,7 @@ impl RunningCommand {
 
         let child = spawn(settings, start, method)?;
         let now = Boottime::now();
+
         Ok(Self {
             attempt,
             lease,

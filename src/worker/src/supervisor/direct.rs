@@ -195,6 +195,7 @@ unsafe fn syscall(number: c_long, [first, second, third, fourth]: [usize; 4]) ->
             options(nostack),
         );
     }
+
     #[cfg(target_arch = "aarch64")]
     // SAFETY: this is the kernel's calling convention, and the caller vouches for the arguments.
     unsafe {
@@ -206,10 +207,12 @@ unsafe fn syscall(number: c_long, [first, second, third, fourth]: [usize; 4]) ->
             options(nostack),
         );
     }
+
     #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
     {
         _ = (number, first, second, third, fourth);
         result = -1;
     }
+
     (result >= 0).then_some(())
 }

@@ -10,7 +10,7 @@ use crate::{JobOutcome, JobStatus};
 
 pub(super) const REASON_CANCELED: &str = "canceled";
 
-/// A step has failed for good, and fails in the same way in every replay.
+/// A step has failed permanently, and fails in the same way in every replay.
 ///
 /// If the handler returns this error, even as the source of another error, the job fails without a retry.
 #[derive(Clone, Debug, thiserror::Error)]

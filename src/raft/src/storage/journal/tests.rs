@@ -360,7 +360,7 @@ fn rocksdb_log_is_rejected_as_older_format() {
     let fixture = JournalFixture::new(1);
     fs::write(fixture.directory.path().join("CURRENT"), "MANIFEST-000004").expect("writes");
     fs::write(fixture.directory.path().join("000005.log"), [7; 9000]).expect("writes");
-    let error = fixture.open().err().expect("not of this version");
+    let error = fixture.open().err().expect("the format is unsupported");
     assert!(matches!(error, StorageError::OlderFormat { .. }), "{error}");
 }
 
@@ -400,7 +400,7 @@ fn log_is_rejected_as_newer_format() {
     fixture.written(3);
     let path = &fixture.files()[0];
     File::options().write(true).open(path).and_then(|file| file.write_all_at(&[9], 4)).expect("writes");
-    let error = fixture.open().err().expect("not of this version");
+    let error = fixture.open().err().expect("the format is unsupported");
     assert!(matches!(error, StorageError::NewerFormat { .. }), "{error}");
 }
 

@@ -319,6 +319,7 @@ impl AuthError {
     fn from_denial(denial: Denial, id: &str, token: &Token) -> Self {
         let name = &token.name;
         let day = |at: WallMs| format_date(at.0 / 1000);
+
         let message = match &denial {
             Denial::Expired { at } if token.purpose != TokenPurpose::General => {
                 let flag = if matches!(token.purpose, TokenPurpose::JoinNode { .. }) { "" } else { " --worker" };

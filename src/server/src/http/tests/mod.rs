@@ -134,6 +134,7 @@ impl TestCluster {
                 level_max: level_max.clone(),
                 clock: Clock::with_skew(0),
             };
+
             let node = Node::open(options).await.expect("opens");
             node.serve_peers(peer);
 

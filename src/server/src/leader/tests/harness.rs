@@ -83,6 +83,7 @@ impl QueueHandle for LeaderHarness {
             Command::Leases { .. } => self.core().faults.pop_front(),
             _ => None,
         };
+
         match fault {
             None => self.apply(command),
             Some(InjectedFault::NotProposed) => ProposalOutcome::NotApplied,
@@ -195,6 +196,7 @@ impl LeaderHarness {
             gpus: None,
             free_disk_mb: Arc::new(|| 1_000),
         };
+
         let change = PoolChange { active: Some(true), size: Some(size), queues: None };
         let seed = InitialSettings { pool: change, pool_timeout_ms: 2_000, requires_tokens: false };
         LeaderTasks::start(self.clone(), LeaderConfig { clock: Clock::system(), runner, pool, seed, first_token: None })

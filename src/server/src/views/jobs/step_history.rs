@@ -69,7 +69,7 @@ impl HistoryReader {
         })
     }
 
-    /// Returns what a grant says about the earlier runs, or `None` if the cluster does not track that yet.
+    /// Returns a grant's information about earlier runs, or `None` if the cluster does not track that yet.
     pub fn replay_state(&self, rows: &dyn RowReader, job: &Job) -> Option<ReplayState> {
         let mut replay = self.rules.receipts.then(ReplayState::default)?;
         replay.places = self.rules.values_have_places;

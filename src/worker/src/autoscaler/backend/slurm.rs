@@ -293,6 +293,7 @@ mod tests {
     #[test]
     fn unschedulable_entries_are_held() {
         let launch = WorkerTemplate { prefix: "raftq-1-".into(), ..WorkerTemplate::default() };
+
         for (state, reason, expected) in [
             ("PD", "Resources", BatchJobState::Pending),
             ("PD", "ReqNodeNotAvail, UnavailableNodes:n1", BatchJobState::Pending),
@@ -313,6 +314,7 @@ mod tests {
         ] {
             let line = format!("17_3|{state}|raftq-1-c1m1024t30|{reason}|lab|1:03:00");
             let entry = parse_batch_job(&launch, &line).expect("ours");
+
             assert_eq!(entry.id.as_str(), "17_3", "{reason}");
             assert_eq!(entry.size.time_s, 1800, "{reason}");
             assert_eq!(entry.state, expected, "{reason}");

@@ -424,6 +424,7 @@ impl Run {
             (Phase::Decided(order, _), _) => drop(self.ready.insert(*order, Arc::clone(name))),
             (Phase::Queued | Phase::Abandoned(_) | Phase::Halted, _) => {}
         }
+
         Turn::Wait
     }
 

@@ -64,6 +64,7 @@ pub async fn adopt(WithBody(call, request): WithBody<CaAdoption>) -> JsonResult<
             if !waiting_for_nodes.is_empty() {
                 return Ok(progress(&known, waiting_for_nodes));
             }
+
             keyring.version = keyring.version.max(known.version + 1);
             slot.offer_successor(Some(known.version), keyring.clone());
         }

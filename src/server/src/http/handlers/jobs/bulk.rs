@@ -446,6 +446,7 @@ fn tally_results(
                 }
             }
         }
+
         answer.matched += 1;
     }
     changed

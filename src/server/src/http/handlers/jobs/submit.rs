@@ -31,7 +31,7 @@ pub async fn submit(call: ApiRequest) -> JsonResult<SubmitAnswer> {
     Ok(submitted.into_response(&call).await)
 }
 
-/// Decodes the jobs, and adds what the request says about their sender.
+/// Decodes the jobs, and adds the request's information about their sender.
 async fn decode(call: &ApiRequest) -> Result<Submission, ApiError> {
     params::reject_any(&call.context.path)?;
     let submitter = Arc::clone(&call.context.principal);

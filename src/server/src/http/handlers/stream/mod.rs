@@ -199,6 +199,7 @@ async fn attempt_response(
     // The output of a running attempt still changes, so it has no validator.
     let mut etag = chosen.record.is_some().then(|| format!("\"{}\"", chosen.run.lease));
     let range = ByteRange::requested(call.context.method(), &call.headers, etag.as_deref());
+
     let mut response = match range.filter(|_| !params.follow && params.from == 0) {
         Some(range) => partial_response(call, chosen, reading, extent, range).await?,
         None => {
@@ -206,6 +207,7 @@ async fn attempt_response(
                 // The line that marks a gap shifts all later bytes, so a download must not resume from this body.
                 etag = etag.map(|etag| format!("W/{etag}"));
             }
+
             let length = (is_complete && !params.follow).then_some(extent.end.saturating_sub(params.from));
             // The line that marks a gap could push the end of the output beyond an announced length.
             let on_gap = if length.is_some() { OnGap::Abort } else { OnGap::Mark };

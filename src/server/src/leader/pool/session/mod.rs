@@ -281,6 +281,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
 
         let queues = self.settings.queues.clone();
         let prefetches = size.total > size.slots;
+
         Claim {
             worker: self.options.worker.as_ref().into(),
             host: self.options.host.as_ref().into(),
@@ -313,6 +314,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
 
     fn handle_response(&mut self, outcome: ProposalOutcome) {
         let size = self.in_flight.take().map(|request| request.claim_size).unwrap_or_default();
+
         match outcome {
             ProposalOutcome::Applied { index, answer: CommandResponse::Leases { results, claimed } } => {
                 let claimed: Vec<ClaimGrant> = claimed.into_iter().filter_map(accepted_claim).collect();

@@ -54,6 +54,7 @@ impl SelectorParams {
                 ));
             };
         }
+
         Ok(JobSelector {
             states: self.state.as_deref().map(parse_states).transpose()?.unwrap_or_default(),
             statuses,
