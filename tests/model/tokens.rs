@@ -159,6 +159,7 @@ fn note(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
         Command::Claim(_) => "claim",
         _ => return,
     };
+
     let code = |refusal: Option<&Refusal>| refusal.map_or("ok", Refusal::code);
     let codes: Vec<&'static str> = match answer {
         CommandResponse::Jobs(results) => results.iter().map(|result| code(result.as_ref().err())).collect(),

@@ -51,6 +51,7 @@ fn problem_in(path: &str, line: &str) -> Option<&'static str> {
     if path.starts_with(HARNESS) {
         return None;
     }
+
     if line.contains("Command::new(") && (line.contains("CARGO_BIN_EXE_") || line.contains("BINARY")) {
         return Some("run the CLI through `harness::Cli`");
     }

@@ -17,6 +17,7 @@ mod program;
 fn answer(request: &str) -> (u16, Value) {
     let job = || json!({"job": {"id": 1, "status": "canceled", "version": 7}, "changed": true});
     let state = json!({"ok": true, "cancel": "none", "lease_ms": 60000});
+
     let ok = match request {
         "POST /v1/jobs" => {
             json!({"results": [{"ok": true, "id": 1, "existed": false}, {"ok": true, "id": 2, "existed": false}]})

@@ -75,6 +75,7 @@ fn compare_openapi_reports_only_breaking_changes() {
     let released = r#"{"paths": {"/a": {"post": {"operationId": "a", "requestBody": {"required": ["a"],
         "type": "object", "properties": {"a": {"type": "integer", "maximum": 9}, "b": {"enum": ["x", "y"]}}}}}}}"#;
     let broken = |from: &str, to: &str| differences("", &parse(released), &parse(&released.replace(from, to)));
+
     for (from, to) in [
         ("integer", "string"),
         (r#""a": {"type": "i"#, r#""c": {"type": "i"#),
@@ -85,6 +86,7 @@ fn compare_openapi_reports_only_breaking_changes() {
     ] {
         assert_eq!(broken(from, to).len(), 1, "{from} to {to}");
     }
+
     for (from, to) in [
         (r#""y"]"#, r#""y", "z"]"#),
         (r#""b": {"#, r#""c": {}, "b": {"#),

@@ -131,6 +131,7 @@ fn production_code_after_test_items_is_read() {
         "}",
         "use crate::g;",
     ];
+
     let file = Source { path: "src/example/src/lib.rs".to_owned(), text: lines.join("\n") };
     assert_eq!(file.production(), "use crate::b;\nimpl C {\n}\nuse crate::g;\n");
 }

@@ -46,6 +46,7 @@ async fn main() -> Result<()> {
         warm_up: parse_seconds(warm_up)?,
         duration: parse_seconds(duration)?,
     };
+
     let measurement = async {
         match system.as_str() {
             "raftq" => raftq::measure(&config).await,
@@ -56,6 +57,7 @@ async fn main() -> Result<()> {
     let summary = tokio::time::timeout(config.warm_up + config.duration + OVERHEAD_MAX, measurement)
         .await
         .with_context(|| format!("cannot finish the measurement: {system} did not respond in time"))??;
+
     println!("{}", serde_json::to_string(&summary)?);
     Ok(())
 }

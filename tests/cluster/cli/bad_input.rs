@@ -173,7 +173,7 @@ fn unreadable_store_stops_its_node_and_nothing_is_deleted() {
 
         assert_says(&node.log(), &[store, "cluster replace"]);
         let damaged = vital_file(&node.data_dir(), store);
-        assert_eq!(fs::read(&damaged).expect("still there"), flipped, "what could not be read was changed");
+        assert_eq!(fs::read(&damaged).expect("still there"), flipped, "the unreadable data was modified");
 
         fs::write(damaged, whole).expect("writable");
         cluster.heal();
@@ -196,7 +196,7 @@ fn start_with_newer_store_format_fails_and_changes_nothing() {
         assert_eq!(node.wait_exit(SOON).code(), Some(2), "it started with a {store} store from the future");
         assert_says(&node.log(), &[store, "newer version", "Run that version"]);
         let original = change_format(&path, &|_| current_format);
-        assert_eq!(original, current_format + 8, "what is not of this version was changed");
+        assert_eq!(original, current_format + 8, "data in a newer format was modified");
     }
 
     cluster.heal();
@@ -300,6 +300,7 @@ fn errors_with_json_flag_are_json() {
         (&["node", "--config", "no-such-file.toml"], 2, "usage", "no-such-file.toml"),
     ] {
         let output = Cli::new(&[&["--json"], arguments].concat()).servers(&servers).run();
+
         assert_eq!(output.code, exit, "{arguments:?}: {}", output.combined());
         assert_eq!(output.stdout.len(), 0, "{arguments:?}: {}", output.combined());
         let [line] = &json_lines(&output)[..] else { panic!("{arguments:?}: not one line: {}", output.combined()) };

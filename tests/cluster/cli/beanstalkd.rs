@@ -30,7 +30,7 @@ struct Server {
 
 impl Server {
     fn start() -> Self {
-        let directory = tempfile::tempdir().expect("a directory can be made");
+        let directory = tempfile::tempdir().expect("a directory can be created");
         let socket = directory.path().join("socket");
         Self { process: Self::spawn(directory.path(), &socket), socket, directory }
     }
@@ -46,7 +46,7 @@ impl Server {
     }
 
     fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.process.id() as i32), signal).expect("a child that was not reaped can be signalled");
+        kill(Pid::from_raw(self.process.id() as i32), signal).expect("an unreaped child can be signaled");
     }
 
     fn restart(&mut self, signal: Signal) {

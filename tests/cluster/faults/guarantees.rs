@@ -78,6 +78,7 @@ fn promise_03_concurrent_claims_never_share_an_op() {
                 }
             });
         }
+
         cluster.kill_leader();
     });
 

@@ -93,7 +93,7 @@ impl Builder {
     pub fn configure(&self) -> Cluster {
         reserve_slot();
 
-        let directory = tempfile::Builder::new().prefix("raftq-").tempdir().expect("a directory can be made");
+        let directory = tempfile::Builder::new().prefix("raftq-").tempdir().expect("a directory can be created");
         let node = |id| match self.host {
             Some(host) => {
                 Node::at(id, format!("{host}:{}", 7400 + id), format!("{host}:{}", 7500 + id), directory.path())
@@ -217,7 +217,7 @@ impl Cluster {
     pub fn wait_ready(&self, node: &Node) {
         eventually(&format!("node {} is ready", node.id), SETTLE, || {
             if let Some(code) = node.exited() {
-                panic!("node {} ended by itself with {code}", node.id);
+                panic!("node {} exited unexpectedly with {code}", node.id);
             }
             is_ready(node).then_some(())
         });

@@ -99,7 +99,7 @@ impl Node {
         // Rename the file into place, so that the node never reads a partial file.
         let written = self.faults().join("written");
         let path = self.faults().join(name);
-        fs::create_dir_all(self.faults()).expect("a directory can be made");
+        fs::create_dir_all(self.faults()).expect("a directory can be created");
         fs::write(&written, text).expect("a file can be written");
         fs::rename(written, path).expect("a file can be renamed");
     }
@@ -123,5 +123,5 @@ pub fn compile_library(name: &str, code: &str, directory: &Path) -> PathBuf {
 #[test]
 #[should_panic(expected = "cannot compile broken.c")]
 fn compile_library_with_syntax_error_fails_the_test() {
-    compile_library("broken", "this is not C", tempfile::tempdir().expect("a directory can be made").path());
+    compile_library("broken", "this is not C", tempfile::tempdir().expect("a directory can be created").path());
 }

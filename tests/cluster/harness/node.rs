@@ -123,7 +123,7 @@ impl Node {
 
     pub fn start_with(&self, arguments: &[&str]) {
         let mut child = self.child.lock().expect("no test panics while it holds this");
-        assert!(child.is_none(), "node {} is running already", self.id);
+        assert!(child.is_none(), "node {} is already running", self.id);
         let process = self.spawn(arguments);
         if let Some((wires, _)) = &self.wires {
             wires.register_process(process.id(), self.id);
@@ -138,6 +138,7 @@ impl Node {
         let log = append(&self.log_path());
         let offset = *self.wall_offset_ms.lock().expect("no test panics while it holds this");
         let program = self.program.lock().expect("no test panics while it holds this").clone();
+
         Command::new(program.unwrap_or_else(|| BINARY.into()))
             .arg("node")
             .arg("--config")
@@ -206,7 +207,7 @@ impl Node {
     }
 
     fn signal(&self, signal: Signal) {
-        kill(self.running_pid(), signal).expect("a child that was not reaped can be signalled");
+        kill(self.running_pid(), signal).expect("an unreaped child can be signaled");
     }
 
     fn running_pid(&self) -> Pid {

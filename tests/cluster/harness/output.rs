@@ -39,6 +39,6 @@ pub fn wait_for_output_copy(cluster: &Cluster) -> &Node {
     let holder = eventually("another member has a copy", SETTLE, has_copy);
     let is_verified = || metric(cluster, leader, "raftq_output_unreplicated") == Some(0);
     let is_whole = || stored_bytes(holder, 1) == stored_bytes(leader, 1);
-    eventually("the copy is whole", SETTLE, || (is_whole() && is_verified()).then_some(()));
+    eventually("the copy is complete", SETTLE, || (is_whole() && is_verified()).then_some(()));
     holder
 }

@@ -25,7 +25,7 @@ pub enum SurvivingWrites {
 impl Node {
     /// Tracks syncs from the next start on. Existing files are treated as durable.
     pub fn forget_unsynced(&self) {
-        fs::create_dir_all(self.data_dir()).expect("a directory can be made");
+        fs::create_dir_all(self.data_dir()).expect("a directory can be created");
         self.keep_all();
         self.fail(Fault::VolatileWrites);
     }
@@ -55,14 +55,14 @@ impl Node {
     /// Marks the current contents of all files as durable.
     fn keep_all(&self) {
         _ = fs::remove_dir_all(self.durable());
-        fs::create_dir_all(self.durable()).expect("a directory can be made");
+        fs::create_dir_all(self.durable()).expect("a directory can be created");
         keep(&self.durable(), &self.data_dir());
     }
 }
 
 /// Must agree with the naming scheme in `faults.c`.
 fn durable_name(path: &Path) -> String {
-    let is = fs::symlink_metadata(path).expect("the file is there");
+    let is = fs::symlink_metadata(path).expect("the file exists");
     let born = is.created().expect("the file system knows it").duration_since(UNIX_EPOCH).expect("after 1970");
     let kind = match is.file_type() {
         kind if kind.is_dir() => 'd',
@@ -124,6 +124,7 @@ impl Disk {
         if name.starts_with('s') {
             return;
         }
+
         // A file that was never synced is empty.
         let synced = fs::read(self.durable.join(name)).unwrap_or_default();
         let last = self.last.get(name);
@@ -135,10 +136,11 @@ impl Disk {
             };
             return fs::write(to, bytes).expect("a file can be written");
         }
+
         let synced = String::from_utf8(synced).expect("names are text");
         let is_newer = self.chance.as_mut().is_some_and(|chance| chance.random());
         let names = last.filter(|_| is_newer).map_or(synced, |last| names(last));
-        fs::create_dir(to).expect("a directory can be made");
+        fs::create_dir(to).expect("a directory can be created");
         for line in names.lines() {
             let (name, file) = line.split_once(' ').expect("two names");
             self.restore(name, &to.join(file));

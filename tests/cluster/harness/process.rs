@@ -128,7 +128,7 @@ impl Process {
     }
 
     fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.0.id() as i32), signal).expect("a child that was not reaped can be signalled");
+        kill(Pid::from_raw(self.0.id() as i32), signal).expect("an unreaped child can be signaled");
     }
 }
 

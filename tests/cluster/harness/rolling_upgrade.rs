@@ -32,10 +32,12 @@ pub fn rolling_upgrade(release: &str) {
     let rounds = AtomicU64::new(0);
     // Taking the write lock pauses the load, so that all members reach the same log index.
     let pause = RwLock::new(());
+
     let _workers = [
         Process::start_version(&released, &cluster, "old-worker", &["worker", "--queue", "run", "--slots", "2"]),
         Process::start(&cluster, "new-worker", &["worker", "--queue", "run", "--slots", "2"]),
     ];
+
     thread::scope(|scope| {
         // Stop the load if an assertion fails, because the scope would otherwise block forever.
         let _stops = StopOnDrop(&stop);
@@ -54,26 +56,30 @@ pub fn rolling_upgrade(release: &str) {
                 }
             });
         }
+
         let replicas_agree = || {
             let enough = rounds.load(Ordering::Relaxed) + ROUNDS;
-            eventually("the load goes on", SETTLE, || (rounds.load(Ordering::Relaxed) >= enough).then_some(()));
+            eventually("the load makes progress", SETTLE, || (rounds.load(Ordering::Relaxed) >= enough).then_some(()));
             let _paused = pause.write().expect("no comparison has failed");
             cluster.wait_for_equal_hashes(SETTLE);
         };
         replicas_agree();
+
         let last = cluster.leader().id;
         let others = cluster.nodes.iter().filter(|node| node.id != last);
         for node in others.chain([cluster.node(last)]) {
             restart_with(&cluster, node, None);
             replicas_agree();
         }
+
         let newest = |node| {
             let status = cluster.status(node);
             status["feature_level"] == status["feature_level_known"]
         };
-        eventually("the newest feature level is in force", SETTLE, || cluster.nodes.iter().all(newest).then_some(()));
+        eventually("the newest feature level is active", SETTLE, || cluster.nodes.iter().all(newest).then_some(()));
         replicas_agree();
     });
+
     assert!(rounds.load(Ordering::Relaxed) > 20, "there was no load");
     assert_all_jobs_finish(&cluster);
     let (code, stdout) = Process::output(&cluster, &["cluster", "verify"]);
@@ -101,26 +107,29 @@ fn send_every_request(session: &Session, name: &str) {
         json!({"queue": "run", "shell": "echo ::raftq log one; echo '::raftq progress 0.5 half'; echo '{}' > $RAFTQ_RESULT_FILE"}),
         json!({"queue": "run", "shell": "echo '{\"sleep\": 0}' > $RAFTQ_JOBS_FILE; kill -15 $$", "on_failure": "error"}),
     ]);
+
     // Two threads share the queue, so the other thread may have finished these jobs. Rejections are therefore
     // acceptable.
     let call = |path: &str, body: Value| session.call(Call::post(path, &body)).body;
-    for held in session.claim_with(json!({"max": 3, "start": true})) {
+    for grant in session.claim_with(json!({"max": 3, "start": true})) {
         let long = "x".repeat(4096);
         let touch = json!({"log": [{"type": "message", "text": long}], "log_seq": 1, "progress": {"fraction": 0.5},
                            "checkpoint": "half"});
-        call("/v1/leases", json!({"items": [held.item("touch", touch)]}));
-        let finish = match held.job % 4 {
+        call("/v1/leases", json!({"items": [grant.item("touch", touch)]}));
+        let finish = match grant.job % 4 {
             0 => json!({"outcome": "success", "result": [1], "jobs": [session.task(1), {"nonsense": 1}]}),
             1 => json!({"outcome": "failure", "fail_reason": "start_failed", "retryable": true}),
             2 => json!({"outcome": "failure", "fail_reason": "lost_contact", "error": long}),
             _ => json!({"outcome": "success", "jobs": []}),
         };
-        call("/v1/leases", json!({"items": [held.item("finish", finish)]}));
+        call("/v1/leases", json!({"items": [grant.item("finish", finish)]}));
     }
+
     call(&format!("/v1/jobs/{}/cancel", ids[2]), json!({"reason": "as the test wants it"}));
     call(&format!("/v1/jobs/{}/bury", ids[4]), json!({"reason": "for a moment"}));
     call(&format!("/v1/jobs/{}/kick", ids[4]), json!({}));
     call(&format!("/v1/jobs/{}/archive", ids[2]), json!({}));
+
     session.put("/v1/schedules/often", &json!({"every_ms": 1_000, "spec": session.task(1)}));
     session.put("/v1/schedules/cron", &json!({"cron": "* * * * *", "spec": session.task(1), "overlap": "skip"}));
 }
@@ -130,11 +139,12 @@ fn assert_all_jobs_finish(cluster: &Cluster) {
     let session = Session::new(cluster, "load");
     session.client.delete("/v1/schedules/often");
     session.client.delete("/v1/schedules/cron");
-    eventually("all jobs of the load have ended", LEASE + SETTLE, || {
+    eventually("all jobs of the load have finished", LEASE + SETTLE, || {
         // Skip the 30-second retry backoff.
         Process::output(cluster, &["kick", "--queue", "load", "--status", "delayed"]);
         let claimed = session.claim_with(json!({"max": 500, "start": true}));
-        let items: Vec<Value> = claimed.iter().map(|held| held.item("finish", json!({"outcome": "success"}))).collect();
+        let items: Vec<Value> =
+            claimed.iter().map(|grant| grant.item("finish", json!({"outcome": "success"}))).collect();
         if !items.is_empty() {
             session.post("/v1/leases", &json!({"items": items})).ok();
         }

@@ -40,7 +40,7 @@ impl SmallDisk {
     /// Gives a node that has never started a 1 GiB disk, on which it runs `program`.
     pub fn attach(node: &Node, program: &Path) -> Self {
         let mount_point = node.data_dir();
-        fs::create_dir_all(&mount_point).expect("a directory can be made");
+        fs::create_dir_all(&mount_point).expect("a directory can be created");
         let mut holder = Command::new("unshare")
             .args(NAMESPACES)
             .args(["sh", "-c", r#"mount -t tmpfs -o size=1g tmpfs "$0" && echo mounted && exec cat"#])

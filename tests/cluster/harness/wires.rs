@@ -40,7 +40,7 @@ impl Wires {
     /// Starts a proxy for `node`, which listens at `target`. Returns the proxy's address.
     pub fn start_proxy(&self, node: u64, target: &str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        listener.set_nonblocking(true).expect("a listener can be told not to block");
+        listener.set_nonblocking(true).expect("a listener can be made nonblocking");
         let address = listener.local_addr().expect("bound").to_string();
         let wires = self.clone();
         let target = target.to_owned();
@@ -97,7 +97,7 @@ impl Wires {
     }
 
     fn connect(&self, near: TcpStream, to: u64, target: &str) {
-        near.set_nonblocking(false).expect("a stream can be told to block");
+        near.set_nonblocking(false).expect("a stream can be made blocking");
         // Only nodes connect here, so an unknown sender is a node that has exited.
         let Some(from) = self.connecting_node(&near) else { return };
         self.wait_while_cut(from, to);
@@ -126,8 +126,8 @@ impl Wires {
     }
 
     fn forward(&self, mut near: TcpStream, mut far: TcpStream, from: u64, to: u64) {
-        near.set_nodelay(true).expect("a stream can be told not to gather");
-        near.set_read_timeout(Some(POLL_INTERVAL)).expect("a stream can have a time-out");
+        near.set_nodelay(true).expect("TCP_NODELAY can be set");
+        near.set_read_timeout(Some(POLL_INTERVAL)).expect("a stream's timeout can be set");
         let mut bytes = vec![0; 64 << 10];
         while !self.is_stopped() {
             let read = near.read(&mut bytes);

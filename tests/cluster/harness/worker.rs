@@ -23,7 +23,7 @@ pub struct Held {
 impl Held {
     #[track_caller]
     pub fn read(claimed: &Value) -> Self {
-        let number = |value: &Value| value.as_u64().unwrap_or_else(|| panic!("not as the contract has it: {claimed}"));
+        let number = |value: &Value| value.as_u64().unwrap_or_else(|| panic!("malformed grant: {claimed}"));
         Self {
             job: number(&claimed["job"]["id"]),
             op: number(&claimed["op"]["index"]),
@@ -51,7 +51,7 @@ impl Session<'_> {
         let body = self.claim_body(more);
         let wait = Duration::from_millis(body["wait_ms"].as_u64().unwrap_or(0));
         let answer = self.call(Call::post("/v1/claim", &body).within(ATTEMPT + wait)).ok();
-        answer["jobs"].as_array().expect("a claim gives a list").iter().map(Held::read).collect()
+        answer["jobs"].as_array().expect("a claim returns a list").iter().map(Held::read).collect()
     }
 
     /// Claims one job, if available.

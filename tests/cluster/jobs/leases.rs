@@ -40,6 +40,7 @@ fn lease_batch_returns_result_for_each_item() {
         let ids = session.submit_each(&vec![session.task(1); 4]);
         let grants = session.claim_with(json!({"max": 4}));
         let [first, second, third, fourth] = &grants[..] else { panic!("four were there: {grants:?}") };
+
         let line = json!({"log": [{"text": "half"}], "log_seq": 1, "progress": 0.5});
         let success = json!({"outcome": "success", "result": 3});
         let calls = [

@@ -75,6 +75,7 @@ async fn run_flow(flow: Flow, task: Task) -> Result<Value, Failure> {
                 Flow::ChangedRace if task.attempt() > 1 => json!(card.await.expect_err("abandoned").reason()),
                 _ => json!(tokio::time::timeout(SHORT, card).await.is_ok_and(|paid| paid.is_ok())),
             };
+
             task.step("invoice", async || Ok(())).await?;
             if task.attempt() == 1 {
                 return Err(Failure::snooze(Duration::ZERO));

@@ -67,6 +67,7 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
             skip(Tier::All, &format!("{} is missing", program.display()));
             continue;
         }
+
         for follower in &followers {
             let output = Command::new(program)
                 .args(["-c", script])
@@ -75,6 +76,7 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
                 .env("URL", format!("http://{follower}/v1/jobs"))
                 .output()
                 .expect("it starts");
+
             let printed = String::from_utf8_lossy(&output.stdout);
             assert!(output.status.success(), "{script}: {printed}{output:?}");
             assert!(printed.contains(r#""id":"#), "{script}: {printed}{output:?}");

@@ -31,7 +31,7 @@ impl Release {
     fn unpack(release: &Path, into: &Path) -> Self {
         let name = release.file_name().expect("a directory").to_string_lossy().into_owned();
         let directory = into.join(format!("released-{name}"));
-        fs::create_dir(&directory).expect("a directory can be made");
+        fs::create_dir(&directory).expect("a directory can be created");
         let unpacked =
             Command::new("tar").arg("-xzf").arg(release.join("stored.tar.gz")).arg("-C").arg(&directory).status();
         assert!(unpacked.expect("tar is there").success(), "{} does not unpack", release.display());
@@ -60,6 +60,7 @@ impl Release {
     fn differences(&self, session: &Session) -> Vec<String> {
         let answers = self.answers.as_object().expect("by name");
         let mut found = Vec::new();
+
         for (name, then) in answers {
             match name.as_str() {
                 "jobs" => {
@@ -112,7 +113,7 @@ fn open_data_of_each_release_preserves_state() {
         let cluster = Cluster::builder().on_host(HOST).configure();
         let release = Release::unpack(&archive, cluster.directory());
         for node in &cluster.nodes {
-            fs::create_dir_all(node.data_dir().parent().expect("it has one")).expect("a directory can be made");
+            fs::create_dir_all(node.data_dir().parent().expect("it has one")).expect("a directory can be created");
             let stored = release.directory.join(format!("data{}", node.id));
             fs::rename(stored, node.data_dir()).expect("on one file system");
             node.set_wall_clock_offset(release.wall_offset_ms());

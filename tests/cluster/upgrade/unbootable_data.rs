@@ -19,7 +19,7 @@ fn start_with_data_that_crashed_a_release_succeeds() {
     let cluster = Cluster::builder().nodes(1).on_host(HOST).configure();
     let node = cluster.node(1);
     for archive in archives {
-        fs::create_dir_all(node.data_dir()).expect("a directory can be made");
+        fs::create_dir_all(node.data_dir()).expect("a directory can be created");
         let mut unpack = Command::new("sh");
         unpack.arg("-c").arg("gzip -dc \"$1\" | tar -xz --strip-components=1 -C \"$2\"").arg("sh");
         let unpacked = unpack.arg(archive.path()).arg(node.data_dir()).status();

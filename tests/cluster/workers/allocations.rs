@@ -13,6 +13,7 @@ fn worker_at_its_deadline_interrupts_job_unless_allocation_was_extended() {
 
     let directory = cluster.directory();
     let server = &cluster.node(1).api.clone();
+
     thread::scope(|scope| {
         for (queue, time_left, flags, is_saved) in [
             ("extended", "2:00:00", "--max-time 2h", true),

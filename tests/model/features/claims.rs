@@ -129,6 +129,7 @@ impl Run {
     fn step(&mut self) {
         let name = pick(&mut self.random, &LIMIT_GROUPS);
         let now = self.replica.now();
+
         match self.random.random_range(0..24) {
             0..6 => {
                 let specs: Vec<Spec> = (0..2).map(|_| self.spec()).collect();

@@ -99,6 +99,7 @@ fn scan(replica: &Replica, group: &str, queues: &[&str]) -> GroupCounts {
         if job.extras().replaced_by.is_some() || !replica.spec(job.id).expect("the job exists").groups.contains(group) {
             continue;
         }
+
         counts.scheduled += u64::from(job.state() == JobState::Scheduled);
         counts.retrying += u64::from(job.state() == JobState::Retrying);
         *match job.status() {
@@ -121,6 +122,7 @@ fn scan(replica: &Replica, group: &str, queues: &[&str]) -> GroupCounts {
 fn step(replica: &mut Replica, random: &mut StdRng) {
     let id = JobId(replica.last_job().0.saturating_sub(random.random_range(0..15)));
     let ids = vec![id];
+
     let command = match random.random_range(0..20) {
         0..3 => Command::Submit { jobs: vec![Ok(random_spec(replica, random))], atomic: false },
         3 => Command::SubmitOnce { jobs: vec![Ok(random_spec(replica, random))], atomic: false },

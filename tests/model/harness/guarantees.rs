@@ -336,6 +336,7 @@ impl Guarantees {
                 _ => false,
             })
         };
+
         for (id, start) in self.start_times.iter().filter(|(id, _)| !is_rescheduled(id)) {
             let due = match start {
                 NotBefore::Cluster(until) => *until <= entry.clocks.cluster,

@@ -55,6 +55,7 @@ fn event(cluster: &mut Cluster, machines: &[Worker], random: &mut StdRng) {
     let machine = pick(random, machines);
     let name = &*machine.claim.worker.clone();
     let is_up = cluster.worker(name).is_some_and(|worker| worker.left_at.is_none());
+
     match random.random_range(0..20) {
         0..4 => cluster.start_worker(machine),
         4 | 5 if is_up => cluster.stop_worker(name),

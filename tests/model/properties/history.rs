@@ -98,6 +98,7 @@ impl History {
                     self.jobs.values_mut().for_each(|job| job.was_stopped |= job.place_taken_by == Some(submitted.id));
                 }
             }
+
             if let Command::ReplaceMembers { replacements, .. } = exchange.command {
                 for replacement in replacements {
                     self.jobs.entry(replacement.old).and_modify(|job| job.was_stopped = true);

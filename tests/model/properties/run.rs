@@ -55,11 +55,13 @@ impl Run {
             violations: Vec::new(),
             violated_at: Vec::new(),
         };
+
         actions::set_up(&mut run);
         for seed in seeds {
             run.random = StdRng::seed_from_u64(*seed);
             actions::perform_any(&mut run);
         }
+
         let violation = completion::finish_all_jobs(&mut run);
         run.report(violation);
         run.replica.reload();

@@ -77,6 +77,7 @@ impl Simulation {
         let job = self.replica.job(id);
         let stored = self.replica.steps(id);
         let depth = QUEUES.iter().position(|queue| **queue == *job.shape.queue).expect("a known queue");
+
         for name in &STEPS[..if depth == 2 { 1 } else { STEPS.len() }] {
             let Some(step) = stored.iter().find(|step| *step.name == **name && !step.status.is_void()) else {
                 return match *name {
@@ -124,6 +125,7 @@ impl Simulation {
                     None => {}
                 }
             }
+
             let has_succeeded = steps.get(1).is_some_and(|step| step.status == StepStatus::Success);
             for (index, (child, outcome)) in self.replica.children(*id).into_iter().enumerate() {
                 let earlier = self.children.insert((*id, index), child).filter(|earlier| *earlier != child);

@@ -52,5 +52,5 @@ fn in_text(text: &str) -> impl Iterator<Item = String> {
 }
 
 pub fn read_page(path: &str) -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect("the page is there")
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect("the page exists")
 }

@@ -42,7 +42,7 @@ impl Step {
 /// Returns the steps in the section `heading`.
 pub fn steps(heading: &str) -> Vec<Step> {
     let page = PAGES.map(super::operations::read_page).concat();
-    let (_, below) = page.split_once(heading).expect("the heading is there");
+    let (_, below) = page.split_once(heading).expect("the heading exists");
     let mut steps = Vec::<Step>::new();
     let mut is_code = false;
     for line in below.split("\n## ").next().expect("a part").lines() {

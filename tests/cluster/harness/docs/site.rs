@@ -108,12 +108,13 @@ impl Site {
     pub fn stop(&self, machine: u64, unit: &str) {
         match unit {
             "raftq" => {
-                let (node, ended) = (self.node(machine), self.node(machine).terminate(SETTLE));
+                let node = self.node(machine);
+                let ended = self.node(machine).terminate(SETTLE);
                 assert!(ended.success(), "node {} ended with {ended}", node.id);
             }
             "raftq-worker" if machine == 1 => {
                 let ended = self.worker.take().map(|worker| worker.end_with(Signal::SIGTERM, SETTLE));
-                assert_eq!(ended, Some(Some(0)), "the worker did not end in order");
+                assert_eq!(ended, Some(Some(0)), "the worker did not exit cleanly");
             }
             "raftq-worker" => {}
             _ => panic!("there is no unit {unit}"),
@@ -142,12 +143,12 @@ impl Site {
     /// Runs the command of `raftq-backup.service` with the unit's environment.
     fn back_up(&self) {
         let unit = Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/raftq-backup.service");
-        let unit = fs::read_to_string(unit).expect("the unit is there");
+        let unit = fs::read_to_string(unit).expect("the unit exists");
         let setting = |name: &str| {
             let line = unit.lines().find_map(|line| line.strip_prefix(name)).expect("the unit says so");
             self.translated(1, line)
         };
-        fs::create_dir_all(self.backups()).expect("a directory can be made");
+        fs::create_dir_all(self.backups()).expect("a directory can be created");
         run_example(&self.cluster, &format!("export {}; {}", setting("Environment="), setting("ExecStart=")));
     }
 

@@ -87,6 +87,7 @@ impl Run {
         let live = self.choose(|job| job.status == Status::Queued);
         let running = self.choose(|job| job.status == Status::Running);
         let failed = self.choose(|job| matches!(job.status, Status::Buried | Status::Error | Status::Canceled));
+
         match (self.random.random_range(0..32), live, running, failed) {
             (0..2, ..) => self.submit_member(user),
             (2..4, ..) => self.submit_callback(user),

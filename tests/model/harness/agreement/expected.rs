@@ -238,6 +238,7 @@ fn expect_workers(rows: &mut Expected<'_>, model: &Model) {
     rows.extend(
         model.paused_workers.iter().map(|name| (RowKey::PausedWorker(name.clone()), ExpectedRow::Exactly(Row::Mark))),
     );
+
     for (name, worker) in model.workers.clone() {
         let reference::Worker { expires, resources, capabilities, info, seen_at, queues, failure_streak } = worker;
         let record = Box::new(WorkerRecord {
@@ -256,6 +257,7 @@ fn expect_workers(rows: &mut Expected<'_>, model: &Model) {
             claims: None,
             gpu_host: None,
         };
+
         let row = if capabilities != WorkerCapabilities::default() {
             Row::CapableWorker(record, None, details, Box::new(capabilities))
         } else if details != WorkerDetails::default() {

@@ -101,6 +101,7 @@ fn may_be_left(model: &Model, key: &RowKey, row: &Row) -> bool {
         | RowKey::LastBatch => return true,
         _ => {}
     }
+
     let (RowKey::KeySlot(principal, name, _), Row::KeySlot(slot)) = (key, row) else { return false };
     model.keys.get(&(principal.clone(), name.clone())).is_some_and(|name| slot.number < name.oldest())
 }

@@ -170,6 +170,7 @@ fn extend_action(action: &mut LeaseAction, random: &mut StdRng) {
             worker_expired: random.random_bool(0.1),
         };
     }
+
     let can_delay_limit = matches!(action, LeaseAction::Failure { .. } | LeaseAction::Release { .. });
     state_cause(action, random);
     if can_delay_limit && random.random_bool(0.15) {
@@ -177,6 +178,7 @@ fn extend_action(action: &mut LeaseAction, random: &mut StdRng) {
         let modifier = LeaseActionModifier::DelayLimit { name, delay_ms: pick(random, &[0, 300, 300, u64::MAX]) };
         *action = LeaseAction::With(Box::new(action.clone()), modifier);
     }
+
     for spec in action.jobs_mut().iter_mut().flatten() {
         extend_spec(spec, random);
         // Only the rerun route sets this origin, and it proposes a submission. A worker cannot state an origin.
@@ -207,6 +209,7 @@ fn extend_registration(change: &mut WorkerChange, random: &mut StdRng) {
         | WorkerChange::Evict { .. }
         | WorkerChange::EvictInstance { .. } => return,
     };
+
     let instance = random.random_range(0..2);
     let capabilities = WorkerCapabilities { named_resources: supplies(random), instance, exposes_the_node: false };
     *change = WorkerChange::Register(Box::new(WorkerRegistration {

@@ -195,6 +195,7 @@ fn action() -> BoxedStrategy<ActionSeed> {
     let value = || option::weighted(0.3, any::<u8>());
     let oversized = select(vec![Oversized::Line, Oversized::Progress, Oversized::Checkpoint]);
     let touch = (0..3usize, line_bytes(), option::of(0..6u64), value(), value(), option::weighted(0.02, oversized));
+
     prop_oneof![
         6 => option::weighted(0.3, 100..105u32).prop_map(|pid| ActionSeed::Start { pid }),
         4 => touch.prop_map(|(lines, line_bytes, seq, progress, checkpoint, oversized)| {
@@ -226,6 +227,7 @@ fn result() -> impl Strategy<Value = ResultSeed> {
 fn report() -> BoxedStrategy<ReportSeed> {
     let oversized = select(vec![Oversized::Error, Oversized::Stdout, Oversized::Stderr, Oversized::Line]);
     let lines = (0..3usize, line_bytes(), option::of(0..6u64));
+
     (
         lines,
         option::of(prop_oneof![1 => Just(0), 3 => 0..4000u64]),

@@ -102,6 +102,7 @@ pub fn starvation() -> BoxedStrategy<[Requests; 2]> {
             ..spec
         })
     };
+
     (job(-20, WHOLE), job(20, 1), 0..3usize)
         .prop_map(|(large, small, worker)| {
             let come = |spec| {

@@ -103,6 +103,7 @@ impl Model {
         let job = self.job_mut(id);
         let op_state = &job.ops[op];
         let lease = op_state.lease().expect("its lease was found");
+
         let attempt = Attempt {
             number: op_state.exec_at.map_or(0, |_| op_state.attempts),
             lease: lease.id,

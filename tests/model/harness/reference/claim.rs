@@ -76,6 +76,7 @@ impl Model {
     pub(super) fn claim(&mut self, claim: &Claim) -> Result<Vec<Result<ClaimGrant, Refusal>>, Refusal> {
         allow(wrong_claim(claim))?;
         let claimant = &mut Claimant::new(claim);
+
         let grants = match &claim.wanted {
             ClaimTarget::Ids(ids) | ClaimTarget::AnyState(ids) => {
                 return Ok(ids.iter().map(|id| self.claim_by_id(claimant, *id)).collect());

@@ -207,6 +207,7 @@ impl Model {
             };
             Some(Dependency { outcome, ..dependency.clone() })
         };
+
         let renew = |(op, dependencies): (usize, &Vec<Dependency>)| {
             if op < next {
                 dependencies.clone()

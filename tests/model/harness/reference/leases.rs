@@ -53,6 +53,7 @@ impl Model {
         if removes && self.removed.get(&item.lease) == Some(&item.job) {
             return Ok(LeaseState::default());
         }
+
         let id = item.job;
         let job = self.job(item.job)?;
         match job.held() {
@@ -93,6 +94,7 @@ impl Model {
                 if started_at.is_some_and(|at| self.now.wall.0 > at.0 + STARTUP_MS) {
                     self.blame_suspects(id);
                 }
+
                 self.touch(id, op, log, *log_seq);
                 let job = self.job_mut(id);
                 job.progress = progress.clone().or(job.progress.take());

@@ -176,6 +176,7 @@ impl Model {
         if let Err(refusal) = allow(wrong_request(command)) {
             return CommandResponse::Refused(refusal);
         }
+
         match command {
             Command::Tick { hold_wall } => self.tick(*hold_wall),
             Command::Submit { jobs, atomic } => self.submit(jobs, *atomic, OnConflict::Keep),

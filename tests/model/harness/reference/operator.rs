@@ -311,6 +311,7 @@ impl Model {
         if let Some(refusal) = check_size(new, job.output_bytes()) {
             return Err(refusal);
         }
+
         if new.ops.len() != job.ops.len() {
             return Err(invalid("ops"));
         }
@@ -322,6 +323,7 @@ impl Model {
                 return Err(invalid(format!("ops[{at}].depends")));
             }
         }
+
         match self.holder_of(new.unique.as_ref()).filter(|_| new.unique != job.spec.unique) {
             Some(holder) if holder != id => Err(conflict()),
             _ => Ok(()),

@@ -226,6 +226,7 @@ impl List<'_> {
         let stay = self.staying();
         let mut new: Vec<usize> =
             self.lines().map(|(at, _)| at).filter(|at| self.job(*at).is_none() && !stay.contains(at)).collect();
+
         let goes = |at: usize, spec: &Spec, new: &[usize]| {
             let job = self.job(at).filter(|job| is_updatable(job) && job.current() == 0 && (self.replaceable)(job));
             let is_canceled = |dependency: &Dependency| {
@@ -239,6 +240,7 @@ impl List<'_> {
                     })
             })
         };
+
         while let Some((at, _)) =
             self.lines().find(|(at, spec)| !stay.contains(at) && !new.contains(at) && goes(*at, spec, &new))
         {
@@ -269,6 +271,7 @@ impl List<'_> {
         let awaited: Vec<JobId> = job.depends.iter().flatten().map(|dependency| dependency.on).collect();
         let is_other = |id: JobId| id != job.id && !awaited.contains(&id);
         let is_later = |other: &Job| !other.status().is_final() && other.id > job.id;
+
         match on {
             JobRef::Id(id) if *id <= self.earlier => is_other(*id),
             JobRef::Id(id) if job.has_failed() => is_other(*id) && self.model.waits_for(job.id, &[]).is_none(),

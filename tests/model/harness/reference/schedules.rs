@@ -158,6 +158,7 @@ impl Model {
                 status => !status.is_final(),
             })
         };
+
         let outcome = match schedule.last_job.filter(busy) {
             _ if slot.missed => SlotOutcome::Missed,
             Some(job) if schedule.definition.overlap == Overlap::Skip => SlotOutcome::Overlapped(job),
@@ -169,6 +170,7 @@ impl Model {
                 }
             }
         };
+
         let notice = match &outcome {
             SlotOutcome::Missed => {
                 let why = format!("slot {} was missed", slot.text).into();
@@ -185,6 +187,7 @@ impl Model {
         if let Some(notice) = notice {
             self.note(&schedule.definition.spec.policy.on_failure, notice);
         }
+
         Taken { slot: slot.at, at: self.now.wall, outcome }
     }
 

@@ -249,6 +249,7 @@ impl Model {
             result: Arc::new(OpResult::default()),
             last: None,
         };
+
         Job {
             submitted_at: self.now.cluster,
             id: self.last_job,

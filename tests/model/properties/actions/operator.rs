@@ -23,6 +23,7 @@ pub fn require_tokens(run: &mut Run) {
         ("ops", &[Role::Admin]),
         (WORKER_USER, &[Role::Work]),
     ];
+
     for (user, roles) in users {
         let token = NewToken {
             name: user.into(),
@@ -81,6 +82,7 @@ pub fn deploy(run: &mut Run) {
         paused: Some(true),
         spec,
     };
+
     let deploy = Deploy {
         application: pick(&mut run.random, &["shop", "blog"]).into(),
         schedules: [(pick(&mut run.random, &["digest", "backup"]).into(), definition)].into(),
@@ -88,6 +90,7 @@ pub fn deploy(run: &mut Run) {
         prune: run.random.random(),
         dry_run: run.random.random_bool(0.2),
     };
+
     if run.replica.state.rules().declared_queues && deploy.prune {
         let retention = RetentionChange { failed_jobs_max: Some(Some(2)), ..RetentionChange::default() };
         let queues = [("default".into(), DeclaredQueue { fair: Some(&*deploy.application == "shop"), retention })];

@@ -76,6 +76,7 @@ impl SubmittedJobsAreMembers {
                 batch.is_open |= spec.unique.is_none() && spec.awaited().next().is_none();
             }
         }
+
         match exchange.command {
             Command::EndBatch { group } => self.close(group),
             Command::StartBatch { group, .. } => drop(self.batches.remove(&(group.clone(), owner))),
@@ -89,6 +90,7 @@ impl SubmittedJobsAreMembers {
             Command::Edit { id, .. } | Command::EditNeeds { id, .. } => self.forget_edited(entry.history, *id),
             _ => {}
         }
+
         // A run of a schedule can start a batch with any job that it submits.
         for event in entry.events {
             let Effect::Posted { job, .. } = event else { continue };
@@ -97,6 +99,7 @@ impl SubmittedJobsAreMembers {
                 self.batches.retain(|(group, _), _| !spec.groups.contains(group) && !spec.names_a_group());
             }
         }
+
         // Any callback can end the batch, including one that a job submitted or that a user retried.
         for event in entry.events {
             let Effect::Changed { job, .. } = event else { continue };
@@ -158,6 +161,7 @@ fn check_views(entry: &Observation, name: &BatchName, members: &BTreeSet<JobId>,
     if counts.outcome() == Some(Status::Success) {
         violations.extend(check_success(entry.history, members, &format!("{name:?} has succeeded")));
     }
+
     let results = entry.api.results(group, user);
     for id in members.iter().filter(|id| !results.jobs.contains(id) && entry.api.job(**id).is_some()) {
         let job = &entry.history.jobs[id];
@@ -165,6 +169,7 @@ fn check_views(entry: &Observation, name: &BatchName, members: &BTreeSet<JobId>,
             violations.push(Fault::MemberNotListed.because(format!("the results of {name:?} lack job {id}")));
         }
     }
+
     // The counts also include deleted members, and the callbacks in the group.
     let is_callback = |spec: &Spec| spec.awaited().any(|on| *on == JobRef::Group(group.clone()));
     let callbacks = entry.history.jobs.values().filter(|job| is_callback(&job.spec)).count() as u64;

@@ -12,6 +12,7 @@ impl Property for NewMembersAreHeld {
         if entry.requires_tokens {
             return;
         }
+
         for exchange in entry.exchanges {
             for (spec, submitted) in exchange.submitted() {
                 let Some(limit) = spec.policy.max_fails.filter(|_| !submitted.existed()) else { continue };

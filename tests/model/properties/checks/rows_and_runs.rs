@@ -55,6 +55,7 @@ impl Property for RunsOwnBatches {
                 (Command::Edit { id, .. } | Command::EditNeeds { id, .. }, _) => drop(self.runs.remove(id)),
                 _ => {}
             }
+
             for (spec, submitted) in exchange.submitted().into_iter().filter(|(spec, _)| spec.unique.is_none()) {
                 let Some(Origin::RunningJob(run)) = spec.origin.filter(|_| is_run(entry, spec.origin)) else {
                     continue;

@@ -42,12 +42,14 @@ impl Property for OrphansDoNotStart {
         for child in now.values().flatten().filter(|child| child.is_awaited()) {
             self.orphans.remove(&child.id);
         }
+
         for grant in entry.exchanges.iter().flat_map(|exchange| exchange.grants()) {
             let compensates = entry.api.job(grant.job).is_some_and(|job| job.is_compensating());
             if self.orphans.remove(&grant.job) && !compensates {
                 violations.push(Fault::OrphanGranted.because(format!("job {} was granted", grant.job)));
             }
         }
+
         // Once an orphan has ended, a user can retry it.
         self.orphans.retain(|id| entry.api.job(*id).is_some_and(|job| !job.status().is_final() && !job.has_failed()));
         self.before = now;

@@ -108,10 +108,12 @@ pub fn claim(state: &dyn StateView, seed: &ClaimSeed) -> Claim {
         }
         None => ClaimTarget::Queues(queues(seed)),
     };
+
     let rival = (state.rules().backfilling && seed.max % 2 == 1).then(|| {
         let queues = ClaimTarget::Queues(QUEUES.map(Into::into).into());
         Claim { max: 2, ..Claim::of(&format!("worker{}", seed.worker + 1), queues) }
     });
+
     Claim {
         free: seed.free.as_ref().map(|seed| match seed {
             FreeSeed::Amounts(amounts) => free(amounts),
@@ -174,6 +176,7 @@ fn report(seed: &ReportSeed) -> FinishReport {
         log_seq: seed.seq,
         ..FinishReport::default()
     };
+
     match seed.oversized {
         Some(Oversized::Error) => report.error = Some(text(4_097)),
         Some(Oversized::Stdout) => report.stdout = Some(text(65_537)),

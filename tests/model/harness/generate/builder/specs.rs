@@ -81,6 +81,7 @@ impl RequestBuilder {
             ops: seed.ops.iter().map(|op| op_spec(state, op)).collect(),
             ..Spec::of_ops(Vec::new())
         };
+
         if let Some(bytes) = seed.payload_bytes {
             spec.ops[0].payload = Payload::Args(Json(text(bytes)));
         }
