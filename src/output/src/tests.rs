@@ -63,7 +63,7 @@ fn three_segments() -> (TempDir, OutputStore, Vec<u8>) {
 
 fn segment_path(outputs: &OutputStore, offset: u64) -> PathBuf {
     let segments = outputs.segments(RUN).expect("readable");
-    segments.into_iter().find(|segment| segment.name.offset == offset).expect("it exists").path
+    segments.into_iter().find(|segment| segment.name.offset == offset).expect("the segment exists").path
 }
 
 fn flip_byte(path: &Path, position: u64) {
@@ -89,9 +89,9 @@ fn duplicate_and_overlapping_chunks_are_idempotent() {
     outputs.put(RUN, Stream::Stderr, 0, b"other").expect("kept");
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "one two three ");
     assert_eq!(text(&outputs, RUN, Stream::Stderr), "other");
-    assert!(outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable").expect("there").is_open);
+    assert!(outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable").expect("the output exists").is_open);
     outputs.close_attempt(RUN);
-    assert!(!outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable").expect("there").is_open);
+    assert!(!outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable").expect("the output exists").is_open);
     // After a restart of the process.
     outputs.put(RUN, Stream::Stdout, 8, b"three four").expect("kept");
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "one two three four");
@@ -103,7 +103,7 @@ fn missing_chunk_leaves_gap_of_same_size() {
     outputs.put(RUN, Stream::Stdout, 3, b"begin").expect("kept");
     outputs.put(RUN, Stream::Stdout, 18, b"end").expect("kept");
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "[3]begin[10]end");
-    let chunk = outputs.read(RUN, Stream::Stdout, 0, 100).expect("readable").expect("there");
+    let chunk = outputs.read(RUN, Stream::Stdout, 0, 100).expect("readable").expect("the output exists");
     assert_eq!(chunk.begins, 3);
     assert_eq!(chunk.whole_to, 8);
     assert_eq!(chunk.end, 21);
@@ -122,12 +122,12 @@ fn long_stream_retains_head_and_tail() {
         at += length;
     }
 
-    let first = outputs.read(RUN, Stream::Stdout, 0, 3).expect("readable").expect("there");
+    let first = outputs.read(RUN, Stream::Stdout, 0, 3).expect("readable").expect("the output exists");
     assert_eq!(&first.bytes[..], &[0, 1, 2][..]);
     assert_eq!(first.whole_to, 8 * SEGMENT_BYTES);
     assert_eq!(first.end, total);
 
-    let next = outputs.read(RUN, Stream::Stdout, first.whole_to, 1).expect("readable").expect("there");
+    let next = outputs.read(RUN, Stream::Stdout, first.whole_to, 1).expect("readable").expect("the output exists");
     assert_eq!(next.begins, 93 * SEGMENT_BYTES);
     assert_eq!(next.whole_to, total);
 }
@@ -156,7 +156,7 @@ fn growing_streams_keep_no_file_open() {
             outputs.put(run(number), Stream::Stdout, offset, part.as_bytes()).expect("kept");
         }
     }
-    let root = outputs.root().canonicalize().expect("there");
+    let root = outputs.root().canonicalize().expect("the directory exists");
     let open = fs::read_dir("/proc/self/fd").expect("readable").flatten();
     let open = open.filter_map(|file| fs::read_link(file.path()).ok()).filter(|path| path.starts_with(&root));
     assert_eq!(open.count(), 0);
@@ -306,7 +306,7 @@ fn usage_counts_blocks_and_deletion_leaves_nothing() {
     let (_directory, outputs) = outputs(OutputLimits::default());
     finish(&outputs, RUN, b"ab");
     let paths = [segment_path(&outputs, 0), outputs.root().join("12/12345")];
-    let blocks: u64 = paths.iter().map(|path| fs::metadata(path).expect("it exists").blocks()).sum();
+    let blocks: u64 = paths.iter().map(|path| fs::metadata(path).expect("the file exists").blocks()).sum();
     assert_eq!(outputs.disk_bytes(), blocks * 512);
     finish(&outputs, numbered(1), b"ab");
     outputs.schedule_job_cleanup(RUN.job);

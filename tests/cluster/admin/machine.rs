@@ -86,7 +86,7 @@ fn data_directory_is_private_and_commands_inherit_umask() {
 
     node.terminate(SETTLE);
     for path in [node.data_dir(), node.data_dir().join("log"), node.data_dir().join("state")] {
-        fs::set_permissions(path, Permissions::from_mode(0o755)).expect("ours");
+        fs::set_permissions(path, Permissions::from_mode(0o755)).expect("the test owns the file");
     }
     cluster.heal();
     assert_eq!(open_to_others(&node.data_dir()), Vec::<PathBuf>::new(), "as an older version left it");

@@ -50,7 +50,7 @@ fn start_with_corrupt_state_fails_permanently_and_deletes_no_file() {
     assert!(node.terminate(SOON).success());
 
     let state = node.data_dir().join("state/00000002");
-    let manifest = files(&state, "MANIFEST").pop_last().expect("there is one");
+    let manifest = files(&state, "MANIFEST").pop_last().expect("a manifest exists");
     let tables = files(&state, ".sst");
     let whole: Vec<_> =
         tables.iter().chain([&manifest]).map(|path| (path, fs::read(path).expect("readable"))).collect();

@@ -25,7 +25,8 @@ impl LogTail {
     fn of(node: &Node) -> Self {
         let path: PathBuf = node.data_dir().join("log/00000001.log");
         let bytes = fs::read(&path).expect("the log is readable");
-        let last = |magic: &[u8]| bytes.chunks(BLOCK).rposition(|block| block.starts_with(magic)).expect("it exists");
+        let last =
+            |magic: &[u8]| bytes.chunks(BLOCK).rposition(|block| block.starts_with(magic)).expect("the block exists");
         let file = File::options().read(true).write(true).open(path).expect("the log is writable");
         Self { file, last_record: (last(b"rqlg") * BLOCK) as u64, marker: (last(b"rqmk") * BLOCK) as u64 }
     }

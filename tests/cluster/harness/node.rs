@@ -72,7 +72,7 @@ impl Node {
 
     /// Selects the binary for subsequent starts. `None` selects the binary under test.
     pub fn set_program(&self, program: Option<&Path>) {
-        *self.program.lock().expect("no test panics while it holds this") = program.map(Path::to_owned);
+        *self.program.lock().expect("no holder of this lock panics") = program.map(Path::to_owned);
     }
 
     /// On subsequent starts, runs a shell command and then executes the binary under test in the same process.
@@ -86,7 +86,7 @@ impl Node {
 
     /// Offsets the node's wall clock by `ms` on subsequent starts.
     pub fn set_wall_clock_offset(&self, ms: i64) {
-        *self.wall_offset_ms.lock().expect("no test panics while it holds this") = Some(ms);
+        *self.wall_offset_ms.lock().expect("no holder of this lock panics") = Some(ms);
     }
 
     /// Places a proxy in front of the peer listener.
@@ -122,7 +122,7 @@ impl Node {
     }
 
     pub fn start_with(&self, arguments: &[&str]) {
-        let mut child = self.child.lock().expect("no test panics while it holds this");
+        let mut child = self.child.lock().expect("no holder of this lock panics");
         assert!(child.is_none(), "node {} is already running", self.id);
         let process = self.spawn(arguments);
         if let Some((wires, _)) = &self.wires {
@@ -136,8 +136,8 @@ impl Node {
         // first start, when no peers can exist.
         let is_unknown = !self.log_path().exists();
         let log = append(&self.log_path());
-        let offset = *self.wall_offset_ms.lock().expect("no test panics while it holds this");
-        let program = self.program.lock().expect("no test panics while it holds this").clone();
+        let offset = *self.wall_offset_ms.lock().expect("no holder of this lock panics");
+        let program = self.program.lock().expect("no holder of this lock panics").clone();
 
         Command::new(program.unwrap_or_else(|| BINARY.into()))
             .arg("node")
@@ -159,16 +159,16 @@ impl Node {
     }
 
     pub fn is_running(&self) -> bool {
-        self.child.lock().expect("no test panics while it holds this").is_some()
+        self.child.lock().expect("no holder of this lock panics").is_some()
     }
 
     pub fn pid(&self) -> Option<u32> {
-        self.child.lock().expect("no test panics while it holds this").as_ref().map(Child::id)
+        self.child.lock().expect("no holder of this lock panics").as_ref().map(Child::id)
     }
 
     /// Kills the process with SIGKILL and reaps it. Does nothing if the node is down.
     pub fn kill(&self) {
-        if let Some(mut child) = self.child.lock().expect("no test panics while it holds this").take() {
+        if let Some(mut child) = self.child.lock().expect("no holder of this lock panics").take() {
             end(&mut child);
         }
     }
@@ -192,16 +192,16 @@ impl Node {
     /// Waits for the process to exit.
     pub fn wait_exit(&self, limit: Duration) -> ExitStatus {
         let status = eventually(&format!("node {} ends", self.id), limit, || {
-            let mut child = self.child.lock().expect("no test panics while it holds this");
+            let mut child = self.child.lock().expect("no holder of this lock panics");
             child.as_mut().expect("the node was started").try_wait().expect("a child can be waited for")
         });
-        self.child.lock().expect("no test panics while it holds this").take();
+        self.child.lock().expect("no holder of this lock panics").take();
         status
     }
 
     /// Returns the exit code, or the negated signal number, if the process has exited.
     pub fn exited(&self) -> Option<i32> {
-        let mut child = self.child.lock().expect("no test panics while it holds this");
+        let mut child = self.child.lock().expect("no holder of this lock panics");
         let status = child.as_mut()?.try_wait().expect("a child can be waited for")?;
         Some(status.code().unwrap_or_else(|| -status.signal().unwrap_or(0)))
     }

@@ -72,7 +72,7 @@ impl Wires {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("no test panics while it holds this")
+        self.0.lock().expect("no holder of this lock panics")
     }
 
     fn is_cut(&self, from: u64, to: u64) -> bool {

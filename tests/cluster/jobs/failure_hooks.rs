@@ -11,7 +11,7 @@ const SOON: Duration = Duration::from_secs(20);
 #[test]
 fn failure_hook_receives_job_and_cause() {
     let cluster = Cluster::of_one();
-    let report = cluster.directory().canonicalize().expect("it is there").join("report");
+    let report = cluster.directory().canonicalize().expect("the directory exists").join("report");
     let command = format!("cat > {0}.new; mv {0}.new {0}", report.display());
     eventually("the cluster supports failure hooks", SOON, || {
         (Process::output(&cluster, &["policy", "--on-failure", &command]).0 == Some(0)).then_some(())

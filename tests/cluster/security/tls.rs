@@ -61,18 +61,18 @@ impl User {
         let servers = cluster.servers();
         let acknowledged = Arc::clone(acknowledged);
         let work = Load::start(move || {
-            let environment = known.lock().expect("nobody panics with it").clone();
+            let environment = known.lock().expect("no holder of this lock panics").clone();
             let arguments =
                 [&["--timeout", "60s", "submit", "-q", "build", "--cwd", "/"], flags, &["--", "true"]].concat();
             let printed = Cli::new(&arguments).servers(&servers.join(",")).envs(&environment).run_ok().stdout;
             let id = printed.lines().next().and_then(|line| line.parse().ok()).expect("the id comes first");
-            acknowledged.lock().expect("nobody panics with it").insert(id);
+            acknowledged.lock().expect("no holder of this lock panics").insert(id);
         });
         Self { environment, work }
     }
 
     fn gets(&self, name: &'static str, file: PathBuf) {
-        self.environment.lock().expect("nobody panics with it").push((name, file.display().to_string()));
+        self.environment.lock().expect("no holder of this lock panics").push((name, file.display().to_string()));
         self.work.wait_for_progress();
     }
 }
@@ -99,7 +99,7 @@ impl Crowd {
         // The script waits for each job, because a backlog of its jobs would delay the other clients.
         let script = Load::start(move || {
             let id = client.post("/v1/jobs", &job).ok()["results"][0]["id"].as_u64().expect("accepted");
-            ids.lock().expect("nobody panics with it").insert(id);
+            ids.lock().expect("no holder of this lock panics").insert(id);
             let mut job = client.get(&format!("/v1/jobs/{id}")).ok();
             while job["status"] != "success" {
                 let change = format!("/v1/jobs/{id}/wait?since={}&timeout_ms=5000", job["version"]);
@@ -234,7 +234,7 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
     wait_until_plain_requests_get(200, &cluster);
     users.iter().for_each(|user| user.work.wait_for_progress());
     users.into_iter().for_each(|user| user.work.end());
-    all_are_done(&operator, &acknowledged.lock().expect("nobody panics with it"));
+    all_are_done(&operator, &acknowledged.lock().expect("no holder of this lock panics"));
 }
 
 fn wait_until_plain_requests_get(status: u16, cluster: &Cluster) {

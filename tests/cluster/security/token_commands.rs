@@ -48,7 +48,7 @@ fn login_stores_token_and_errors_report_its_source() {
         (Some(output.code), output.stderr)
     };
 
-    let (code, printed) = raftq(&["login"], File::open(&ci).expect("there").into());
+    let (code, printed) = raftq(&["login"], File::open(&ci).expect("the file exists").into());
     assert_eq!(code, Some(0), "{printed}");
     assert!(printed.contains("logged in as ci"), "{printed}");
     assert_eq!(raftq(&["submit", "--", "true"], Stdio::null()).0, Some(0));

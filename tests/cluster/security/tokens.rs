@@ -186,7 +186,7 @@ fn is_stored_nowhere(cluster: &Cluster, secret: &str, backup: &Path) {
     let mut directories: Vec<_> = cluster.nodes.iter().map(Node::data_dir).collect();
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory).expect("the file exists") {
-            let path = entry.expect("there").path();
+            let path = entry.expect("the entry is readable").path();
             if path.is_dir() {
                 directories.push(path);
             } else if path.is_file() {

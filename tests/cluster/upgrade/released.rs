@@ -113,7 +113,8 @@ fn open_data_of_each_release_preserves_state() {
         let cluster = Cluster::builder().on_host(HOST).configure();
         let release = Release::unpack(&archive, cluster.directory());
         for node in &cluster.nodes {
-            fs::create_dir_all(node.data_dir().parent().expect("it has one")).expect("a directory can be created");
+            fs::create_dir_all(node.data_dir().parent().expect("the path has a parent"))
+                .expect("a directory can be created");
             let stored = release.directory.join(format!("data{}", node.id));
             fs::rename(stored, node.data_dir()).expect("on one file system");
             node.set_wall_clock_offset(release.wall_offset_ms());

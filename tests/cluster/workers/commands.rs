@@ -44,7 +44,7 @@ fn binary_logs_and_checkpoints_are_delivered_without_failure() {
 #[test]
 fn redirect_output_writes_to_specified_files() {
     everywhere(|session, queue| {
-        let directory = session.cluster.directory().canonicalize().expect("it is there").join(queue);
+        let directory = session.cluster.directory().canonicalize().expect("the directory exists").join(queue);
         std::fs::create_dir(&directory).expect("a new directory");
         let spec = json!({
             "queue": queue, "cwd": directory, "retries": 1, "backoff": {"base_ms": 1},
@@ -80,7 +80,7 @@ fn jobs_file_with_multiline_json_is_accepted() {
 #[test]
 fn child_jobs_run_in_parent_directory() {
     everywhere(|session, queue| {
-        let directory = session.cluster.directory().canonicalize().expect("it is there");
+        let directory = session.cluster.directory().canonicalize().expect("the directory exists");
         let line = r#"echo '{"queue": "QUEUE", "name": "part", "shell": "printf \\\"$PWD\\\" > $RAFTQ_RESULT_FILE"}' > $RAFTQ_JOBS_FILE"#;
         let id = session.submit(&json!({"queue": queue, "shell": line.replace("QUEUE", queue), "cwd": directory}));
         let parent = session.wait_status(id, "success");

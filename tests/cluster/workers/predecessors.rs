@@ -84,7 +84,7 @@ fn worker_does_not_report_jobs_without_proof_that_commands_exited() {
     let cluster = Cluster::of_one();
     let scratch = cluster.directory().join("scratch");
     let (worker, id, root) = start_busy_worker(&cluster, &scratch);
-    fs::remove_file(root.join("supervisor")).expect("it exists");
+    fs::remove_file(root.join("supervisor")).expect("the file exists");
     worker.end_with(Signal::SIGKILL, SETTLE);
     check_not_reported(&cluster, &scratch, id);
 }
@@ -107,7 +107,7 @@ fn restarted_worker_reports_jobs_from_before_reboot() {
     // The cluster's directory can be in memory, and only a local disk is evidence of a reboot.
     let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let (worker, id, root) = start_busy_worker(&cluster, scratch.path());
-    fs::remove_file(root.join("supervisor")).expect("it exists");
+    fs::remove_file(root.join("supervisor")).expect("the file exists");
     worker.end_with(Signal::SIGKILL, SETTLE);
     fs::write(root.join("lock"), "another boot").expect("writable");
     let _second = start_worker(&cluster, scratch.path(), "second");

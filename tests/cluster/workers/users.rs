@@ -20,7 +20,7 @@ fn cluster() -> Option<Cluster> {
         return None;
     }
     let cluster = Cluster::builder().nodes(1).configure();
-    fs::set_permissions(cluster.directory(), Permissions::from_mode(0o711)).expect("ours");
+    fs::set_permissions(cluster.directory(), Permissions::from_mode(0o711)).expect("the test owns the file");
     let config = OpenOptions::new().append(true).open(cluster.node(1).config_path());
     config.and_then(|mut file| file.write_all(SETTINGS.as_bytes())).expect("written");
     cluster.start_all();
@@ -39,7 +39,7 @@ fn shell(cluster: &Cluster, token: &Path, flags: &[&str], line: &str) -> (bool, 
 
 fn owned_by(user: &str, path: PathBuf, text: &str) -> PathBuf {
     fs::write(&path, text).expect("written");
-    fs::set_permissions(&path, Permissions::from_mode(0o400)).expect("ours");
+    fs::set_permissions(&path, Permissions::from_mode(0o400)).expect("the test owns the file");
     let user = User::from_name(user).expect("looked up").expect("known everywhere");
     chown(&path, Some(user.uid.as_raw()), None).expect("we are root");
     path

@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn search_finds_parameter_by_its_label() {
         let spec = Spec { params: Some(Json(r#"{"lr": 1e-3, "model": "small"}"#.into())), ..Spec::of_ops(Vec::new()) };
-        let fit = |text: &str| Words::parse(text).expect("words").fit(&spec);
+        let fit = |text: &str| Words::parse(text).expect("the search is valid").fit(&spec);
         assert!(fit("lr=1e-3 model=small"));
         assert!(!fit("lr=small"));
     }
@@ -192,9 +192,9 @@ mod tests {
             depends: Vec::new(),
         };
         let spec = Spec { name: Some("Nightly".into()), queue: "etl".into(), ..Spec::of_ops(vec![op]) };
-        let fit = |text: &str| Words::parse(text).expect("words").fit(&spec);
+        let fit = |text: &str| Words::parse(text).expect("the search is valid").fit(&spec);
         assert!(fit("nightly LOAD") && fit("a\"b etl") && fit("./load") && fit("exec"));
-        let words = Words::parse("nightly refused").expect("words");
+        let words = Words::parse("nightly refused").expect("the search is valid");
         assert!(!words.fit(&spec) && words.fit_with(&spec, "Connection refused"));
         assert!(!fit("nightly mail") && !fit("argv") && !fit("SECRET") && !fit("l.ad"));
         assert!(Words::parse("  ").is_err() && Words::parse(&"a ".repeat(11)).is_err());

@@ -180,7 +180,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("jobs");
         fs::write(&path, "one\ntwo\n").expect("written");
-        let file = InputFile::open(&path).expect("it is there");
+        let file = InputFile::open(&path).expect("the file exists");
         assert!(!file.is_stream());
         assert_eq!(file.length(), Some(8));
         assert_eq!(&*read(&file), "one\ntwo\n");
@@ -190,7 +190,7 @@ mod tests {
         write_end.write_all(b"one\n").expect("it has room");
         drop(write_end);
         let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&read_end));
-        let stream = InputFile::open(Path::new(&path)).expect("it is there");
+        let stream = InputFile::open(Path::new(&path)).expect("the file exists");
         assert!(stream.is_stream());
         assert_eq!(stream.length(), None);
         assert_eq!(&*read(&stream), "one\n");

@@ -201,7 +201,7 @@ fn unknown_flag_hint(flag: &str, error: &clap::Error, words: &[OsString]) -> Opt
 /// Returns whether the flag is only an alias in `raftq submit`. Aliases resemble many unrelated flags.
 fn is_alias(flag: &str) -> bool {
     let tree = Cli::command();
-    let submit = tree.find_subcommand("submit").expect("it exists");
+    let submit = tree.find_subcommand("submit").expect("the command exists");
     let mut aliases = submit.get_arguments().filter_map(|argument| argument.get_all_aliases()).flatten();
     aliases.any(|alias| flag.strip_prefix("--") == Some(alias))
 }
@@ -312,7 +312,7 @@ const NEWER_FLAGS: &[&str] = &[
 /// Splits the words of a job's command into long `raftq submit` flags with their values, and the remaining command.
 pub fn trailing_flags(words: &[OsString], at: usize) -> (Vec<String>, Vec<String>) {
     let tree = Cli::command();
-    let submit = tree.find_subcommand("submit").expect("it exists");
+    let submit = tree.find_subcommand("submit").expect("the command exists");
     let find_flag = |word: &str| {
         let name = word.strip_prefix("--")?.split('=').next().filter(|name| !NEWER_FLAGS.contains(name))?;
         submit.get_arguments().chain(tree.get_arguments()).find(|flag| flag.get_long() == Some(name))

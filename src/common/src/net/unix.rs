@@ -35,7 +35,7 @@ mod tests {
         for length in [1, 200] {
             let directory = root.path().join("d".repeat(length));
             std::fs::create_dir(&directory).expect("created");
-            let opened = File::open(&directory).expect("there");
+            let opened = File::open(&directory).expect("the directory exists");
             let short = Path::new("/proc/self/fd").join(opened.as_raw_fd().to_string()).join("s");
             let _listener = UnixListener::bind(short).expect("bound");
             connect_to_socket(&directory.join("s")).await.expect("connected");

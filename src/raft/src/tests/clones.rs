@@ -8,7 +8,7 @@ use crate::storage::{DataDir, DiskId};
 /// Copies a data directory, as a clone of the machine does.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("made");
-    for entry in fs::read_dir(from).expect("there") {
+    for entry in fs::read_dir(from).expect("the directory exists") {
         let entry = entry.expect("readable");
         let from = entry.path();
         let to = to.join(entry.file_name());
@@ -63,7 +63,7 @@ async fn cloned_node_yields_to_reachable_original() {
         .nodes
         .iter()
         .position(|node| node.as_ref().is_some_and(|node| node.watch_fatal_error().borrow().is_some()));
-    cluster.nodes.remove(at.expect("it is there"));
+    cluster.nodes.remove(at.expect("the node is running"));
     copy.halt().await;
 
     let leader = cluster.leader().await;

@@ -47,7 +47,7 @@ async fn start(directory: PathBuf) -> Node {
 #[test]
 fn crash_child() {
     let Some(directory) = std::env::var_os(DIRECTORY) else { return };
-    let abort_at: u64 = std::env::var(ABORT_AT).expect("set beside it").parse().expect("a number");
+    let abort_at: u64 = std::env::var(ABORT_AT).expect("the parent sets it").parse().expect("a number");
     abort_at_write(abort_at);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("runtime");
     runtime.block_on(async {
@@ -64,8 +64,8 @@ fn crash_child() {
 #[test]
 fn restore_child() {
     let Some(backup) = std::env::var_os(BACKUP) else { return };
-    let directory = std::env::var_os(DIRECTORY).expect("set beside it");
-    let abort_at: u64 = std::env::var(ABORT_AT).expect("set beside it").parse().expect("a number");
+    let directory = std::env::var_os(DIRECTORY).expect("the parent sets it");
+    let abort_at: u64 = std::env::var(ABORT_AT).expect("the parent sets it").parse().expect("a number");
     abort_at_write(abort_at);
     let backup = std::fs::read(backup).expect("reads");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("runtime");

@@ -27,7 +27,7 @@ fn newest_log(directory: &Path) -> PathBuf {
     let files = fs::read_dir(directory.join("log")).expect("lists").map(|entry| entry.expect("lists").path());
     let mut logs: Vec<_> = files.filter(|path| path.extension().is_some_and(|extension| extension == "log")).collect();
     logs.sort();
-    logs.pop().expect("there is one")
+    logs.pop().expect("a log file exists")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -114,7 +114,7 @@ impl RetryableApply for SingleEntry {
     fn apply(&self, current: &mut CurrentState, skipped: &SkippedUnits) -> Vec<CommandResponse> {
         current.applied.log_id = Some(LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index: INDEX });
         assert!(!self.is_unwell.take(), "a bit has flipped");
-        let entry = self.on_panic(INDEX).expect("there is one");
+        let entry = self.on_panic(INDEX).expect("an entry is being applied");
         let store = Arc::clone(&current.store);
         let units = self.program.units_for_entry(skipped, INDEX);
         let applied = with_rows(&store, |rows| current.state.apply_units(rows, Index(INDEX), &entry, units));

@@ -55,7 +55,7 @@ async fn restored_cluster_continues_from_backup() {
     let leader = old.leader().await;
     let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
     let (held, lease) =
-        claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("there is one");
+        claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("a job is ready");
     let follower = old.follower().await;
     let backup = backup_of(&follower).await;
     let clock = leader.inner_clocks().cluster;
@@ -119,7 +119,7 @@ async fn second_restore_reuses_no_numbers_from_first() {
         let leader = new.leader().await;
         let next = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
         let (job, lease) =
-            claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("there is one");
+            claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("a job is ready");
 
         for (_, _, stale) in &issued {
             let answer = leader.propose(touch(job, *stale), test_deadline()).await.expect("commits").answer;
@@ -295,7 +295,7 @@ async fn small_backup() -> Vec<u8> {
         leader.propose(submit(10), test_deadline()).await.expect("commits");
     }
     let (job, lease) =
-        claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("there is one");
+        claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("a job is ready");
     let report = Box::default();
     let action = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report };
     let finish = Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None };
@@ -325,7 +325,7 @@ async fn backup_is_complete_while_job_waits_for_group() {
         );
     }
     let backup = backup_of(&leader).await;
-    let summary = verify_backup_stream(backup.as_slice(), &mut |_| {}).expect("whole");
+    let summary = verify_backup_stream(backup.as_slice(), &mut |_| {}).expect("the backup is intact");
     assert_eq!(summary.live_jobs, 2);
     old.shutdown().await;
 

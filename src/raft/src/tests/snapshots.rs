@@ -138,7 +138,7 @@ fn copy_all(from: &Path, to: &Path) {
     for entry in std::fs::read_dir(from).expect("reads").flatten() {
         let target = to.join(entry.file_name());
         if entry.file_type().expect("known").is_dir() {
-            std::fs::create_dir(&target).expect("makes");
+            std::fs::create_dir(&target).expect("a directory can be created");
             copy_all(&entry.path(), &target);
         } else {
             std::fs::copy(entry.path(), target).expect("copies");
@@ -161,7 +161,7 @@ async fn log_is_not_purged_beyond_flushed_state() {
     drop(leader);
     cluster.halt(1).await;
     std::fs::remove_dir_all(&directory).expect("removes");
-    std::fs::create_dir(&directory).expect("makes");
+    std::fs::create_dir(&directory).expect("a directory can be created");
     copy_all(image.path(), &directory);
 
     cluster.restart(1).await;
@@ -189,7 +189,7 @@ async fn log_is_retained_for_snapshot_receiver() {
     let leader = cluster.leader().await;
 
     let taken = leader.core().snapshots.current().expect("something was applied");
-    let index = taken.meta.last_log_id.expect("there is one").index;
+    let index = taken.meta.last_log_id.expect("the snapshot has entries").index;
     let retention = taken.snapshot.retain_log(&taken.meta);
     let sent = taken.snapshot.chunks().count().await;
     assert!(sent > 0, "the snapshot was sent but is not installed yet");
@@ -302,7 +302,7 @@ fn snapshot_of_some_rows(directory: &TempDir) -> (PathBuf, Vec<Row>) {
     stores.state.write(batch).expect("writes");
     let pinned: StoreSnapshot = stores.state.pin();
     let path = directory.path().join("snapshot").join("some.snapshot");
-    let file = std::fs::File::create(&path).expect("makes");
+    let file = std::fs::File::create(&path).expect("a file can be created");
     file::write(file, ClusterId(7), &pinned).expect("writes");
     (path, rows)
 }

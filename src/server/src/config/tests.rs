@@ -339,7 +339,7 @@ fn non_loopback_addresses_are_detected() {
 #[test]
 fn tls_section_specifies_files_for_both_ports() {
     let tls =
-        |section: &str| load(&format!("{FILE}\n[tls]\n{section}")).map(|config| config.tls.expect("there is one"));
+        |section: &str| load(&format!("{FILE}\n[tls]\n{section}")).map(|config| config.tls.expect("TLS is configured"));
     let certs = tls("dir = \"/c\"\napi_mode = \"optional\"").expect("valid");
     assert_eq!(certs.api.mode, PortTlsMode::Optional);
     assert_eq!(certs.peer.mode, PortTlsMode::Require);

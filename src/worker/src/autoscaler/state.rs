@@ -184,7 +184,7 @@ mod tests {
         (1..FAILED_SUBMISSIONS_MAX).for_each(|_| state.record_submission(size, 0, Ok(1)));
         assert!(!state.is_backing_off(size));
         state.record_submission(size, 0, Ok(1));
-        let problem = state.problem(size).expect("there is one");
+        let problem = state.problem(size).expect("a problem is reported");
         assert!(problem.ends_with("use --log to see why (retrying in 15 s)"), "{problem}");
         assert!(state.is_backing_off(size));
         state.record_existing(&existing(size, 0, 1));

@@ -198,7 +198,7 @@ mod tests {
 
     /// The directory of a process that was killed.
     fn left_behind(all: &Path) -> PathBuf {
-        let own = ScratchRoot::create_in(all).expect("makes one");
+        let own = ScratchRoot::create_in(all).expect("a directory can be created");
         let path = all.join(format!("{NAME_PREFIX}killed"));
         fs::rename(own.path(), &path).expect("moved out of its owner's reach");
         path
@@ -215,7 +215,7 @@ mod tests {
             path
         };
 
-        let living = ScratchRoot::create_in(all.path()).expect("makes one");
+        let living = ScratchRoot::create_in(all.path()).expect("a directory can be created");
         let abandoned = left_behind(all.path());
         fs::create_dir(abandoned.join("slot-0")).expect("new");
         let unlocked = make("raftq-worker-17");
@@ -243,7 +243,7 @@ mod tests {
         fs::write(foreign_root.join(LOCK), "another machine").expect("writes");
         ScratchRoot::create_in(all.path()).expect("makes another");
         assert!(foreign_root.exists(), "it may be in use");
-        let lock = File::options().write(true).open(foreign_root.join(LOCK)).expect("there");
+        let lock = File::options().write(true).open(foreign_root.join(LOCK)).expect("the file exists");
         lock.set_modified(SystemTime::now() - STALE_AFTER - HEARTBEAT_INTERVAL).expect("set");
         ScratchRoot::create_in(all.path()).expect("makes a third");
         assert!(!foreign_root.exists());
@@ -256,9 +256,9 @@ mod tests {
         let other = all.path().join("other");
         fs::create_dir_all(&slot).expect("new");
         fs::write(&other, "").expect("writes");
-        let running = File::open(all.path()).expect("there");
+        let running = File::open(all.path()).expect("the directory exists");
         running.lock_shared().expect("free");
-        ScratchRoot::create_in(all.path()).expect("makes one");
+        ScratchRoot::create_in(all.path()).expect("a directory can be created");
         assert!(slot.exists());
         drop(running);
         ScratchRoot::create_in(all.path()).expect("makes another");
@@ -268,8 +268,8 @@ mod tests {
     #[test]
     fn directory_is_locked_while_in_use() {
         let all = tempfile::tempdir().expect("a directory");
-        let own = ScratchRoot::create_in(all.path()).expect("makes one");
-        let cleaner = File::open(own.path()).expect("there");
+        let own = ScratchRoot::create_in(all.path()).expect("a directory can be created");
+        let cleaner = File::open(own.path()).expect("the directory exists");
         assert!(cleaner.try_lock().is_err());
         drop(own);
         cleaner.try_lock().expect("free");

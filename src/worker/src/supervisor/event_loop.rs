@@ -396,7 +396,7 @@ mod tests {
             open_files: 1024,
         };
 
-        let dev_null = File::open("/dev/null").expect("it is there").into();
+        let dev_null = File::open("/dev/null").expect("the file exists").into();
         let signals = SignalFd::with_flags(&SigSet::empty(), SfdFlags::SFD_NONBLOCK).expect("a descriptor");
         let mut event_loop =
             EventLoop::new(args, dev_null, NodeSockets { control: node, outputs: Some(outputs) }, signals)

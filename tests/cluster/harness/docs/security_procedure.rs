@@ -215,7 +215,7 @@ fn change_settings(node: &Node, changes: &str) {
 }
 
 fn change(node: &Node, from: &str, to: &str) {
-    let text = fs::read_to_string(node.config_path()).expect("there");
+    let text = fs::read_to_string(node.config_path()).expect("the file exists");
     assert!(text.contains(from), "{text}");
     fs::write(node.config_path(), text.replace(from, to)).expect("written");
 }

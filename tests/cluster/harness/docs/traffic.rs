@@ -57,7 +57,7 @@ impl Traffic {
             let script = format!("sleep 0.1; echo $RAFTQ_JOB_ID $RAFTQ_LEASE >> '{}'", file.display());
             let spec = json!({"name": "traffic", "queue": queue, "argv": ["sh", "-c", script]});
             let answer = retry_until_definite(&client, &client.keyed(Call::post("/v1/jobs", &spec)));
-            known.lock().expect("no holder panics").note(queue, &answer);
+            known.lock().expect("no holder of this lock panics").note(queue, &answer);
         });
         let traffic = Self { load, answers, runs };
         traffic.wait_for_acknowledged(MIN_ACKNOWLEDGED);
@@ -76,12 +76,12 @@ impl Traffic {
 
     /// Returns the jobs that have been acknowledged so far.
     pub fn acknowledged(&self) -> Vec<u64> {
-        self.answers.lock().expect("no holder panics").acknowledged.keys().copied().collect()
+        self.answers.lock().expect("no holder of this lock panics").acknowledged.keys().copied().collect()
     }
 
     /// Waits until a submission is rejected with `code`.
     pub fn wait_for_rejection(&self, code: &str) {
-        let refused = || self.answers.lock().expect("no holder panics").refused.contains(code);
+        let refused = || self.answers.lock().expect("no holder of this lock panics").refused.contains(code);
         eventually(&format!("submissions are refused as {code}"), SETTLE, || refused().then_some(()));
     }
 
@@ -101,7 +101,7 @@ impl Traffic {
             runs.entry(job.parse().expect("an id")).or_default().push(lease.to_owned());
         }
         let jobs = jobs.into_iter().map(|job| (job["id"].as_u64().expect("an id"), job)).collect();
-        let answers = std::mem::take(&mut *self.answers.lock().expect("no holder panics"));
+        let answers = std::mem::take(&mut *self.answers.lock().expect("no holder of this lock panics"));
         TrafficReport { answers, jobs, runs }
     }
 }

@@ -129,7 +129,8 @@ fn autoscale_on_lsf_adapts_to_site_units_and_limits() {
     let before = op();
     let entry = lsf.entries().pop().expect("a worker runs");
     let pid = fs::read_to_string(entry.join("pid")).expect("it runs").trim().parse().expect("a number");
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGUSR2).expect("it is there");
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGUSR2)
+        .expect("the process exists");
     let op = eventually("the job runs in the next allocation", SOON, || {
         Some(op()).filter(|op| op["status"] == "running" && op["worker"] != before["worker"])
     });
@@ -152,7 +153,7 @@ fn autoscale_with_lsf_rejection_reports_the_cause() {
         wait_explanation(&session, large).contains("the largest worker has 7.9 GB").then_some(())
     });
     stays("it does not try all the time", Duration::from_secs(5), || lsf.read("submitted").lines().count() == 1);
-    fs::remove_file(lsf.directory.join("refuses")).expect("it is there");
+    fs::remove_file(lsf.directory.join("refuses")).expect("the file exists");
     session.wait_status(id, "success");
 }
 

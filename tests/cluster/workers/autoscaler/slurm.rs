@@ -72,7 +72,7 @@ impl Slurm {
         fs::write(self.run.join("slurm.conf"), site(text)).expect("writable");
         let key = self.run.join("munge.key");
         fs::write(&key, rand::random::<[u8; 32]>().repeat(4)).expect("writable");
-        fs::set_permissions(key, fs::Permissions::from_mode(0o600)).expect("ours");
+        fs::set_permissions(key, fs::Permissions::from_mode(0o600)).expect("the test owns the file");
     }
 
     fn start_daemons(&mut self) {

@@ -331,7 +331,7 @@ fn truncated_file_is_rejected_unless_no_data_is_lost() {
         let files = fixture.files();
         let file = File::options().write(true).open(&files[fixture.rng.random_range(0..files.len())]).expect("opens");
         // Truncation cannot be detected if the file was never longer than its first frame.
-        let bytes = file.metadata().expect("there").len();
+        let bytes = file.metadata().expect("the file exists").len();
         file.set_len(fixture.rng.random_range(2 * BLOCK as u64..=bytes)).expect("cut");
         match fixture.open() {
             Ok(journal) => assert_eq!(Model::of(&journal), model, "seed {seed}"),
@@ -381,7 +381,7 @@ fn version_1_frame_decodes() {
         FrameHeader { journal: 7, segment: 3, number: 0, file_bytes: 8192, kind: FrameKind::Changes, body_bytes: 95 }
     );
 
-    let frame = SealedFrame::verify(header, blocks).expect("whole");
+    let frame = SealedFrame::verify(header, blocks).expect("the frame is intact");
     let part = RecordRange { segment: 2, records: 3..5, offset: 4096 };
     let changes = [
         FrameChange::Release(3),
@@ -431,8 +431,8 @@ fn file_being_read_is_not_overwritten() {
         journal.write(frame).expect("writes");
     };
     (0..4).for_each(|number| write(number, 0));
-    let place = journal.index().locations(2..3).pop().expect("there");
+    let place = journal.index().locations(2..3).pop().expect("the entry is indexed");
     (4..100).for_each(|number| write(number, number));
-    let frame = place.segment.read(place.offset).expect("reads").expect("whole");
+    let frame = place.segment.read(place.offset).expect("reads").expect("the frame is intact");
     assert!(format!("{:?}", frame.changes()).contains("Record(2"));
 }

@@ -38,7 +38,7 @@ pub enum NemesisAction {
     /// Drops messages in both directions between one node and all other nodes.
     CutOff(usize),
     /// Repairs the network and the disks.
-    Mend,
+    Heal,
     /// Offsets a machine's wall clock by this many minutes.
     SetClock(usize, i64),
     /// Delays each log write by this many milliseconds.
@@ -55,7 +55,7 @@ pub enum NemesisAction {
     /// A command on this node writes this many MiB of output.
     LargeOutput(usize, usize),
     /// Does nothing for this many milliseconds.
-    Rest(u64),
+    Idle(u64),
 }
 
 const HOUR: i64 = 60;
@@ -89,17 +89,17 @@ impl NemesisAction {
             68..74 => Self::Restore(one),
             74..79 => Self::Cut(one, other),
             79..81 => Self::CutOff(one),
-            81..85 => Self::Mend,
-            85..92 => Self::SetClock(one, *CLOCKS.choose(rng).expect("there are some")),
-            92..94 => Self::SlowDisk(one, *SLOW_MS.choose(rng).expect("there are some")),
+            81..85 => Self::Heal,
+            85..92 => Self::SetClock(one, *CLOCKS.choose(rng).expect("the list is not empty")),
+            92..94 => Self::SlowDisk(one, *SLOW_MS.choose(rng).expect("the list is not empty")),
             94..95 => Self::BreakDisk(one),
             95..96 => Self::FillDisks,
             96..98 => Self::Upgrade(one),
-            98..100 => Self::Large(*LARGE_MIB.choose(rng).expect("there are some")),
-            100..104 => Self::Rest(rng.random_range(100..3_000)),
-            104..109 => Self::StallMajority(one, *STALL_MS.choose(rng).expect("there are some")),
-            109..114 => Self::LargeOutput(one, *OUTPUT_MIB.choose(rng).expect("there are some")),
-            114..121 => Self::LosePower(one, *TORN_BYTES.choose(rng).expect("there are some")),
+            98..100 => Self::Large(*LARGE_MIB.choose(rng).expect("the list is not empty")),
+            100..104 => Self::Idle(rng.random_range(100..3_000)),
+            104..109 => Self::StallMajority(one, *STALL_MS.choose(rng).expect("the list is not empty")),
+            109..114 => Self::LargeOutput(one, *OUTPUT_MIB.choose(rng).expect("the list is not empty")),
+            114..121 => Self::LosePower(one, *TORN_BYTES.choose(rng).expect("the list is not empty")),
             121..125 => Self::DamageBlock(one, rng.random_range(0..8_192)),
             125..132 => Self::Revoke(one),
             _ => Self::ReplaceBy(one, other),

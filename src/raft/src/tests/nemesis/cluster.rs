@@ -21,7 +21,7 @@ pub struct NemesisCluster {
     pub backups: Vec<Vec<u8>>,
     pub outputs: Vec<WrittenOutput>,
     /// Whether operators retry until their requests succeed.
-    pub insists: bool,
+    pub retries_actions: bool,
     /// The newest membership that any node has known.
     membership: ObservedMembership,
     /// Declared last, so that the stores are closed before their files are deleted.
@@ -79,7 +79,7 @@ impl NemesisCluster {
             cuts: BTreeSet::new(),
             backups: Vec::new(),
             outputs: Vec::new(),
-            insists: false,
+            retries_actions: false,
             membership: ObservedMembership::default(),
         };
 

@@ -12,7 +12,7 @@ struct KnownBug {
     patch: &'static str,
     /// The initial number of nodes.
     size: u64,
-    acts: &'static [NemesisAction],
+    actions: &'static [NemesisAction],
     /// The failure message must contain one of these strings.
     signs: &'static [&'static str],
 }
@@ -24,32 +24,32 @@ static KNOWN_BUGS: [KnownBug; 5] = [
     KnownBug {
         patch: "request-size-limit",
         size: 3,
-        acts: &[NemesisAction::Large(70), NemesisAction::Restart(0)],
+        actions: &[NemesisAction::Large(70), NemesisAction::Restart(0)],
         signs: &["stopped", "does not start", "no write commits"],
     },
     // Node 4 joins while node 2 is down. Node 1 then crashes, and node 2 denies its vote to the unknown node.
     KnownBug {
         patch: "votes-for-new-members",
         size: 3,
-        acts: &[NemesisAction::Halt(1), NemesisAction::Replace(2), NemesisAction::Halt(0), NemesisAction::Start(1)],
+        actions: &[NemesisAction::Halt(1), NemesisAction::Replace(2), NemesisAction::Halt(0), NemesisAction::Start(1)],
         signs: &["no write commits"],
     },
     // Two restores of a backup issued the same job ID and lease ID.
     KnownBug {
         patch: "unique-ids-after-restore",
         size: 3,
-        acts: &[NemesisAction::Restore(0), NemesisAction::Restore(0)],
+        actions: &[NemesisAction::Restore(0), NemesisAction::Restore(0)],
         signs: &["was given twice"],
     },
     // Of two clocks, the one that was ahead was trusted, so jobs ran early.
     KnownBug {
         patch: "clocks-of-silent-members",
         size: 3,
-        acts: &[
+        actions: &[
             NemesisAction::Transfer(0),
             NemesisAction::SetClock(0, HOUR),
             NemesisAction::Halt(1),
-            NemesisAction::Rest(5_000),
+            NemesisAction::Idle(5_000),
         ],
         signs: &["P10"],
     },
@@ -57,12 +57,12 @@ static KNOWN_BUGS: [KnownBug; 5] = [
     KnownBug {
         patch: "agreed-timestamps",
         size: 3,
-        acts: &[
+        actions: &[
             NemesisAction::Transfer(0),
             NemesisAction::SetClock(0, -THREE_DAYS),
-            NemesisAction::Rest(2_000),
+            NemesisAction::Idle(2_000),
             NemesisAction::Transfer(1),
-            NemesisAction::Rest(3_000),
+            NemesisAction::Idle(3_000),
         ],
         signs: &["is gone"],
     },
@@ -75,7 +75,8 @@ impl KnownBug {
     /// Other tests use lower seeds, so the addresses do not collide.
     async fn reproduce(&self, seed: u64) -> Result<usize, String> {
         let level = FeatureLevel::NEWEST;
-        run(RunConfig { seed, size: self.size, level, ends_dark: false, insists: true }, self.acts).await
+        run(RunConfig { seed, size: self.size, level, ends_with_outage: false, retries_actions: true }, self.actions)
+            .await
     }
 
     async fn assert_detected(&self) {

@@ -2,7 +2,7 @@
 //! all nodes.
 //!
 //! ```text
-//!   seed ──► acts ──► operator ──► cluster: nodes, disks, links, clocks ◄── clients ──► history
+//!  seed ─► actions ─► operator ──► cluster: nodes, disks, links, clocks ◄── clients ──► history
 //!                        │                     ▲                                          │
 //!                        └──► checks ──────────┘                            judge ◄───────┘
 //! ```
@@ -74,10 +74,10 @@ struct RunConfig {
     size: u64,
     level: FeatureLevel,
     /// Whether all nodes stop before the end.
-    ends_dark: bool,
+    ends_with_outage: bool,
     /// Whether operators retry until their requests succeed. On a busy machine, their actions would otherwise often
     /// time out and have no effect.
-    insists: bool,
+    retries_actions: bool,
 }
 
 impl RunConfig {
@@ -86,12 +86,12 @@ impl RunConfig {
         let size = if rng.random_ratio(1, 4) { 1 } else { 3 };
         let newest = FeatureLevel::NEWEST.0;
         let level = FeatureLevel(if rng.random_ratio(1, 4) { rng.random_range(1..=newest) } else { newest });
-        Self { seed, size, level, ends_dark: rng.random_ratio(1, 3), insists: false }
+        Self { seed, size, level, ends_with_outage: rng.random_ratio(1, 3), retries_actions: false }
     }
 }
 
 /// Generates the actions for a seed.
-fn actions(seed: u64) -> Vec<NemesisAction> {
+fn random_actions(seed: u64) -> Vec<NemesisAction> {
     let mut rng = StdRng::seed_from_u64(seed);
     (0..rng.random_range(5..16)).map(|_| NemesisAction::random(&mut rng)).collect()
 }
@@ -100,14 +100,14 @@ fn actions(seed: u64) -> Vec<NemesisAction> {
 ///
 /// # Errors
 /// A description of the failure and the actions that preceded it.
-async fn run(config: RunConfig, acts: &[NemesisAction]) -> Result<usize, String> {
-    let RunConfig { seed, size, level, ends_dark, insists } = config;
+async fn run(config: RunConfig, actions: &[NemesisAction]) -> Result<usize, String> {
+    let RunConfig { seed, size, level, ends_with_outage, retries_actions } = config;
     let transcript = RefCell::new(format!("{size} nodes of feature level {level}"));
     let note = |line: &str| *transcript.borrow_mut() += &format!("\n{line}");
 
     let mut cluster = NemesisCluster::bootstrapped(seed, size, level).await;
     let mut clients = JoinSet::new();
-    cluster.insists = insists;
+    cluster.retries_actions = retries_actions;
     let shared = cluster.shared.clone();
 
     let body = async {
@@ -119,14 +119,14 @@ async fn run(config: RunConfig, acts: &[NemesisAction]) -> Result<usize, String>
             clients.spawn(RandomClient::new(seed, number, cluster.shared.clone()).run());
         }
 
-        for act in acts {
-            note(&format!("{act:?}"));
-            let result = cluster.perform(*act).await?;
+        for action in actions {
+            note(&format!("{action:?}"));
+            let result = cluster.perform(*action).await?;
             note(&format!("    {result}"));
             cluster.check_invariants().await?;
         }
 
-        if ends_dark {
+        if ends_with_outage {
             cluster.halt_all().await;
         }
         note("all nodes start");
@@ -184,35 +184,35 @@ async fn run_seed(seed: u64, tally: &Mutex<RunSummary>) {
     tally().begin(seed);
 
     let started_at = Instant::now();
-    let outcome = run(RunConfig::from_seed(seed), &actions(seed)).await;
+    let outcome = run(RunConfig::from_seed(seed), &random_actions(seed)).await;
     let elapsed = started_at.elapsed();
 
     if let Err(fault) = &outcome {
         eprintln!("{fault}\nseed {seed} found this");
         let is_new = tally().is_new(fault);
         if is_new {
-            let (acts, fault) = shrink(seed, actions(seed), fault.clone()).await;
-            tally().report(format!("{fault}\nagain: RAFTQ_SEED={seed}, or in regressions.rs: ({seed}, &{acts:?})"));
+            let (actions, fault) = shrink(seed, random_actions(seed), fault.clone()).await;
+            tally().report(format!("{fault}\nagain: RAFTQ_SEED={seed}, or in regressions.rs: ({seed}, &{actions:?})"));
         }
     }
     tally().end(seed, elapsed, outcome);
 }
 
 /// Removes actions as long as the failure still reproduces.
-async fn shrink(seed: u64, mut acts: Vec<NemesisAction>, mut fault: String) -> (Vec<NemesisAction>, String) {
-    for at in (0..acts.len()).rev() {
-        let mut candidate = acts.clone();
+async fn shrink(seed: u64, mut actions: Vec<NemesisAction>, mut fault: String) -> (Vec<NemesisAction>, String) {
+    for at in (0..actions.len()).rev() {
+        let mut candidate = actions.clone();
         candidate.remove(at);
         for _ in 0..TRIES {
             if let Err(new_fault) = run(RunConfig::from_seed(seed), &candidate).await
                 && summary::kind(&new_fault) == summary::kind(&fault)
             {
-                (acts, fault) = (candidate, new_fault);
+                (actions, fault) = (candidate, new_fault);
                 break;
             }
         }
     }
-    (acts, fault)
+    (actions, fault)
 }
 
 #[tokio::test(flavor = "multi_thread")]

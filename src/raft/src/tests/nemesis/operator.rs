@@ -40,9 +40,9 @@ fn nth(ids: impl Iterator<Item = u64>, n: usize) -> Option<u64> {
 
 impl NemesisCluster {
     /// The node that an action targets, or `None` if no node qualifies.
-    fn target(&self, act: NemesisAction) -> Option<u64> {
+    fn target(&self, action: NemesisAction) -> Option<u64> {
         let stopped = self.hosts.iter().filter(|(_, host)| host.node.is_none()).map(|(id, _)| *id);
-        match act {
+        match action {
             NemesisAction::Start(n) => nth(stopped, n),
             NemesisAction::Promote(n)
             | NemesisAction::Remove(n)
@@ -68,10 +68,10 @@ impl NemesisCluster {
             NemesisAction::HaltAll
             | NemesisAction::Add
             | NemesisAction::Restore(_)
-            | NemesisAction::Mend
+            | NemesisAction::Heal
             | NemesisAction::FillDisks
             | NemesisAction::Large(_)
-            | NemesisAction::Rest(_) => nth(self.running().map(|(id, _)| id), 0),
+            | NemesisAction::Idle(_) => nth(self.running().map(|(id, _)| id), 0),
         }
     }
 
@@ -79,11 +79,11 @@ impl NemesisCluster {
     ///
     /// # Errors
     /// The action revealed a bug.
-    pub async fn perform(&mut self, act: NemesisAction) -> Result<String, String> {
-        let Some(id) = self.target(act) else { return Ok("no eligible node".to_owned()) };
+    pub async fn perform(&mut self, action: NemesisAction) -> Result<String, String> {
+        let Some(id) = self.target(action) else { return Ok("no eligible node".to_owned()) };
 
         let mut outcome = Ok(());
-        match act {
+        match action {
             NemesisAction::Halt(_) => self.halt(id).await,
             NemesisAction::HaltAll => self.halt_all().await,
             NemesisAction::LosePower(_, torn_bytes) => self.restart_after_power_failure(id, torn_bytes).await?,
@@ -143,7 +143,7 @@ impl NemesisCluster {
                 let others = self.hosts.keys().filter(|other| **other != id);
                 self.cuts.extend(others.flat_map(|other| [(id, *other), (*other, id)]));
             }
-            NemesisAction::Mend => self.heal(),
+            NemesisAction::Heal => self.heal(),
             NemesisAction::SetClock(_, minutes) => {
                 self.correct_clocks();
                 if self.voters().iter().all(|voters| voters.len() >= CLOCK_VOTERS_MIN) {
@@ -166,7 +166,7 @@ impl NemesisCluster {
                     .propose_or_forward(large, Instant::now() + HANG_TIMEOUT);
                 drop(within(LARGE_REQUEST_TIMEOUT, attempt).await);
             }
-            NemesisAction::Rest(ms) => drop(within(Duration::from_millis(ms), pending::<()>()).await),
+            NemesisAction::Idle(ms) => drop(within(Duration::from_millis(ms), pending::<()>()).await),
         }
 
         self.apply_partitions();
@@ -230,7 +230,7 @@ impl NemesisCluster {
                 Err(MembershipError::NotLeader { .. }) if Instant::now() < deadline => {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
-                Err(error) if self.insists && !is_final(&error) && budget.pause().await => {}
+                Err(error) if self.retries_actions && !is_final(&error) && budget.pause().await => {}
                 outcome => return outcome,
             }
         }

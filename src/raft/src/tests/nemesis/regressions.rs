@@ -26,7 +26,7 @@ const REGRESSIONS: &[(u64, &[NemesisAction])] = &[
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nemesis_regressions_pass() {
-    for (seed, acts) in REGRESSIONS {
-        run(RunConfig::from_seed(*seed), acts).await.unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
+    for (seed, actions) in REGRESSIONS {
+        run(RunConfig::from_seed(*seed), actions).await.unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
     }
 }

@@ -313,7 +313,7 @@ mod tests {
             ("S", "None", BatchJobState::Suspended),
         ] {
             let line = format!("17_3|{state}|raftq-1-c1m1024t30|{reason}|lab|1:03:00");
-            let entry = parse_batch_job(&launch, &line).expect("ours");
+            let entry = parse_batch_job(&launch, &line).expect("the name matches");
 
             assert_eq!(entry.id.as_str(), "17_3", "{reason}");
             assert_eq!(entry.size.time_s, 1800, "{reason}");

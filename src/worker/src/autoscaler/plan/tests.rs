@@ -152,7 +152,7 @@ proptest! {
             prop_assert!(round < 4 || (new == 0 && plan.withdraw.is_empty()), "no rest: {plan:?}");
 
             for (size, count) in &plan.withdraw {
-                let waits = &mut current.get_mut(size).expect("it exists").waiting;
+                let waits = &mut current.get_mut(size).expect("the size has demand").waiting;
                 prop_assert!(count <= waits, "more than wait");
                 *waits -= count;
             }

@@ -25,11 +25,11 @@ impl RequestBuilder {
         let leased: Vec<(JobId, LeaseId)> = state.jobs().filter_map(|job| Some((job.id, job.lease?))).collect();
         let (job, lease) = match seed.lease {
             LeaseChoice::Again(pick) if !self.calls.is_empty() => {
-                return recent(&self.calls, pick).expect("there are some").clone();
+                return recent(&self.calls, pick).expect("the list is not empty").clone();
             }
             LeaseChoice::Held(pick) | LeaseChoice::Again(pick) if !leased.is_empty() => leased[pick % leased.len()],
             LeaseChoice::Granted(pick) if !self.granted.is_empty() => {
-                *recent(&self.granted, pick).expect("there are some")
+                *recent(&self.granted, pick).expect("the list is not empty")
             }
             LeaseChoice::Latest => self.granted.last().copied().unwrap_or((JobId(1), LeaseId(1))),
             LeaseChoice::MadeUp(pick) => (id(state, pick), LeaseId(state.last_lease().0 + 7)),

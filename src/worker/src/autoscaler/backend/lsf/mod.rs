@@ -229,7 +229,7 @@ SCHEDULING PARAMETERS
             let entry = parse_batch_job(&launch, line);
             assert_eq!(entry.as_ref().map(|entry| (entry.id.as_str(), entry.state)), expected, "{line}");
         }
-        let held = parse_batch_job(&launch, "17|PSUSP|raftq-1-c1m1024t30-ab12[3]").expect("ours");
+        let held = parse_batch_job(&launch, "17|PSUSP|raftq-1-c1m1024t30-ab12[3]").expect("the name matches");
         assert_eq!(held.state, BatchJobState::Held);
     }
 }
