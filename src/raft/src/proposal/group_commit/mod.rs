@@ -12,11 +12,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A wait lasts at most three quarters as long as the last entry took, and never longer than this.
+/// A wait lasts only a part of the time that the last entry took, and never longer than this.
 const WAIT_MAX: Duration = Duration::from_millis(5);
 /// A larger group spends more time on its calls than on the sync. It is faster in two halves, because the cluster
 /// commits one half while the other half's callers prepare their requests.
 const GROUP_MAX: usize = 128;
+/// A caller that comes only once counts toward three groups: while it waits, in its own entry, and as absent afterward.
+/// The smallest of four groups therefore has only the regular callers.
+const RECENT_GROUPS: usize = 4;
 
 /// The percentage of the absent calls below which waiting for them does not pay. Random arrivals alone would reach 75
 /// by the deadline.
@@ -34,6 +37,8 @@ pub struct GroupCommit {
     in_flight: Option<Commit>,
     /// The calls that were in flight or waiting when the previous entry ended.
     previous_group: usize,
+    /// The calls that were expected after each of the last entries.
+    recent_groups: [usize; RECENT_GROUPS],
     prediction: Option<Prediction>,
     /// The two situations are learned separately. A job's result and the next submission, for example, arrive together
     /// only after an entry that has left nothing waiting.
@@ -53,6 +58,7 @@ struct Prediction {
     /// How many of these calls are present so far.
     present: usize,
     deadline: Instant,
+    entry_duration: Duration,
     was_idle: bool,
 }
 
@@ -65,7 +71,11 @@ impl GroupCommit {
     pub fn arrive(&mut self, now: Instant, calls: usize) {
         self.waiting += calls;
 
-        let Some(prediction) = self.prediction.take() else { return };
+        let Some(mut prediction) = self.prediction.take() else { return };
+        if prediction.present == 0 {
+            prediction.extend_for_first_call(now);
+        }
+
         let present = prediction.present + calls;
         if now > prediction.deadline {
             self.learn(prediction, false);
@@ -94,19 +104,23 @@ impl GroupCommit {
         let group = commit.calls + self.waiting;
         let previous_group = std::mem::replace(&mut self.previous_group, group);
         let expected = if was_idle { group.max(previous_group) } else { group };
+        self.recent_groups.rotate_right(1);
+        self.recent_groups[0] = expected;
         if expected > GROUP_MAX {
             return;
         }
 
         let calls = self.waiting + self.share(was_idle).of(expected - self.waiting);
-        let deadline = now + ((now - commit.began_at) * 3 / 4).min(WAIT_MAX);
-        self.prediction = Some(Prediction { calls, present: self.waiting, deadline, was_idle });
+        let entry_duration = now - commit.began_at;
+        let deadline = now + (entry_duration * 3 / 4).min(WAIT_MAX);
+        self.prediction = Some(Prediction { calls, present: self.waiting, deadline, entry_duration, was_idle });
     }
 
     /// Returns until when the waiting requests should wait for more, or `None` if their entry should begin now.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         let prediction = self.prediction.filter(|prediction| now < prediction.deadline)?;
-        self.share(prediction.was_idle).is_worth_waiting().then_some(prediction.deadline)
+        let lacks_regular_callers = self.recent_groups.iter().all(|&group| prediction.present < group);
+        (lacks_regular_callers && self.share(prediction.was_idle).is_worth_waiting()).then_some(prediction.deadline)
     }
 
     fn learn(&mut self, prediction: Prediction, came_true: bool) {
@@ -121,6 +135,17 @@ impl GroupCommit {
 
     fn share(&self, was_idle: bool) -> Share {
         if was_idle { self.share_when_idle } else { self.share_when_busy }
+    }
+}
+
+impl Prediction {
+    /// On a fast disk, callers return late but still together, and the time before the first call has delayed nobody.
+    fn extend_for_first_call(&mut self, now: Instant) {
+        let is_new_load = now > self.deadline + (2 * self.entry_duration).min(WAIT_MAX);
+        if !is_new_load {
+            // After half an entry, the first of two callers has lost as much as the second can gain.
+            self.deadline = self.deadline.max(now + (self.entry_duration / 2).min(WAIT_MAX));
+        }
     }
 }
 

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 use super::GroupCommit;
 
 const RUN_MICROS: u64 = 2_000_000;
-/// Tokio's timers fire only at whole milliseconds.
-const TIMER_TICK_MICROS: u64 = 1000;
+/// How late the proposer wakes up after a deadline.
+const TIMER_DELAY_MICROS: u64 = 30;
 const APPLY_MICROS_PER_CALL: u64 = 15;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +41,8 @@ pub struct Outcome {
     pub entries: u64,
     /// The entries that began later because of the policy.
     pub delayed_entries: u64,
+    /// The delayed entries that waited until their deadline.
+    pub expired_waits: u64,
     latency_sum_micros: u64,
 }
 
@@ -111,7 +113,8 @@ impl Simulation {
         let ready_at = self.now;
         while let Some(deadline) = self.policy.deadline(self.instant()) {
             let deadline_micros = (deadline - self.origin).as_nanos().div_ceil(1000) as u64;
-            self.receive_next(deadline_micros.next_multiple_of(TIMER_TICK_MICROS));
+            let has_arrived = self.receive_next(deadline_micros + TIMER_DELAY_MICROS);
+            self.outcome.expired_waits += u64::from(!has_arrived);
         }
         self.outcome.delayed_entries += u64::from(self.now > ready_at);
     }

@@ -2,9 +2,11 @@
 
 use super::simulation::{Caller, Simulation};
 
+/// An entry takes hardly longer than its callers need to return.
+const FAST_DISK_MICROS: u64 = 300;
 const LOCAL_DISK_MICROS: u64 = 1000;
 const NETWORK_DISK_MICROS: u64 = 4000;
-const DISKS_MICROS: [u64; 3] = [LOCAL_DISK_MICROS, NETWORK_DISK_MICROS, 20_000];
+const DISKS_MICROS: [u64; 4] = [FAST_DISK_MICROS, LOCAL_DISK_MICROS, NETWORK_DISK_MICROS, 20_000];
 
 fn loops(count: usize, think_micros: u64) -> Vec<Caller> {
     vec![Caller::Loop { think_micros, calls_max: 1 }; count]
@@ -47,6 +49,35 @@ fn result_and_next_submission_share_an_entry() {
 }
 
 #[test]
+fn callers_that_return_late_but_together_share_an_entry() {
+    let outcome = Simulation::new(FAST_DISK_MICROS, &[Caller::JobLoop, Caller::Worker]).run(true);
+    let requests_per_entry = outcome.requests as f64 / outcome.entries as f64;
+    assert!(requests_per_entry > 1.6, "{outcome:?}");
+}
+
+#[test]
+fn occasional_caller_beside_one_loop_does_not_wait() {
+    for commit_micros in [LOCAL_DISK_MICROS, NETWORK_DISK_MICROS] {
+        // An earlier load has taught the policy to wait.
+        let mut simulation = Simulation::new(commit_micros, &loops(2, 200));
+        simulation.run(true);
+
+        simulation.switch_to(&[loops(1, 200), loops(1, 20 * commit_micros)].concat());
+        let outcome = simulation.run(true);
+        assert!(outcome.delayed_entries <= 3, "{commit_micros} µs: {outcome:?}");
+    }
+}
+
+#[test]
+fn loops_do_not_wait_for_an_occasional_caller_to_return() {
+    for count in [2, 4, 16] {
+        let callers = [loops(count, 200), loops(1, 20 * LOCAL_DISK_MICROS)].concat();
+        let outcome = Simulation::new(LOCAL_DISK_MICROS, &callers).run(true);
+        assert!(outcome.expired_waits * 100 < outcome.entries, "{count} loops: {outcome:?}");
+    }
+}
+
+#[test]
 fn lone_caller_never_waits() {
     let callers = [
         Caller::Loop { think_micros: 100, calls_max: 1 },
@@ -61,6 +92,15 @@ fn lone_caller_never_waits() {
             assert_eq!(outcome.delayed_entries, 0, "{caller:?}, {commit_micros} µs");
         }
     }
+}
+
+#[test]
+fn lone_caller_after_a_pause_does_not_wait_for_an_earlier_load() {
+    let mut simulation = Simulation::new(NETWORK_DISK_MICROS, &loops(16, 300));
+    simulation.run(true);
+
+    simulation.switch_to(&loops(1, 100_000));
+    assert_eq!(simulation.run(true).delayed_entries, 0);
 }
 
 #[test]
@@ -82,11 +122,10 @@ fn no_load_becomes_much_slower() {
         loads.push(vec![Caller::Loop { think_micros: 300, calls_max: 8 }; count]);
     }
 
-    // On a local disk, the timer's resolution can double the length of a wait that fails.
     for callers in loads {
-        for (commit_micros, latency_max) in [(LOCAL_DISK_MICROS, 1.12), (NETWORK_DISK_MICROS, 1.06)] {
+        for commit_micros in [LOCAL_DISK_MICROS, NETWORK_DISK_MICROS] {
             let latency = relative_latency(commit_micros, &callers);
-            assert!(latency < latency_max, "{} × {:?}, {commit_micros} µs: {latency}", callers.len(), callers[0]);
+            assert!(latency < 1.05, "{} × {:?}, {commit_micros} µs: {latency}", callers.len(), callers[0]);
         }
     }
 }
