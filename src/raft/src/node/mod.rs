@@ -51,6 +51,7 @@ use crate::{
         admission::DiskState,
         batcher::Proposer,
         handle::{self, CommittedResponse, Companion, ProposeError},
+        timer::PreciseTimer,
         window::EntryWindow,
     },
     rpc::{follower_links::FollowerLinks, pool::PeerPool},
@@ -143,10 +144,13 @@ impl Node {
     /// Fails without changing anything if the data directory belongs to another node, is incomplete, or is unreadable.
     pub fn open(options: NodeOptions) -> BoxFuture<'static, Result<Self, OpenError>> {
         // An `async fn` is compiled in each crate that awaits it, and this one instantiates all of openraft.
-        Box::pin(Self::open_components(options))
+        Box::pin(async {
+            let timer = PreciseTimer::new().map_err(|error| OpenError::Raft(error.to_string()))?;
+            Self::open_components(options, timer).await
+        })
     }
 
-    async fn open_components(options: NodeOptions) -> Result<Self, OpenError> {
+    async fn open_components(options: NodeOptions, timer: PreciseTimer) -> Result<Self, OpenError> {
         let data = DataDir::new(&options.data_dir);
         let fatal_error = FatalErrorSlot::new();
         let storage = OpenedStorage::open_on_blocking_thread(data.clone(), &options, fatal_error.clone()).await?;
@@ -251,12 +255,12 @@ impl Node {
         });
 
         core.publish_leadership();
-        Ok(Self::start(core, threads))
+        Ok(Self::start(core, threads, timer))
     }
 
-    fn start(core: Arc<NodeCore>, threads: NodeThreads) -> Self {
+    fn start(core: Arc<NodeCore>, threads: NodeThreads, timer: PreciseTimer) -> Self {
         let proposals = handle::ProposalSender::default();
-        let proposer = Proposer::new(Arc::clone(&core), Arc::clone(&proposals.queue));
+        let proposer = Proposer::new(Arc::clone(&core), Arc::clone(&proposals.queue), timer);
         let (read_indexes, read_index_task) = read_index::channel(Arc::clone(&core));
         let tasks = TaskTracker::new();
         let cancel = CancellationToken::new();

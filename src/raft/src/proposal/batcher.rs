@@ -24,6 +24,7 @@ use crate::{
         caller::Caller,
         handle::Proposal,
         queue::{Postponed, ProposalQueue},
+        timer::PreciseTimer,
         window::WindowSlots,
     },
     status::KnownLeader,
@@ -38,6 +39,7 @@ const COMPARISON_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Proposer {
     core: Arc<NodeCore>,
     queue: Arc<ProposalQueue>,
+    timer: PreciseTimer,
     term_clock: Option<TermClock>,
 }
 
@@ -62,8 +64,8 @@ struct TermClock {
 }
 
 impl Proposer {
-    pub fn new(core: Arc<NodeCore>, queue: Arc<ProposalQueue>) -> Self {
-        Self { core, queue, term_clock: None }
+    pub fn new(core: Arc<NodeCore>, queue: Arc<ProposalQueue>, timer: PreciseTimer) -> Self {
+        Self { core, queue, timer, term_clock: None }
     }
 
     /// Runs until it is canceled.
@@ -78,7 +80,7 @@ impl Proposer {
             let window = &self.core.in_flight;
             let slots = if overlaps { window.reserve_one().await } else { window.reserve_all().await };
             if !overlaps {
-                self.queue.wait_for_group().await;
+                self.queue.wait_for_group(&mut self.timer).await;
             }
 
             let Some(term_clock) = self.term_clock().await else {

@@ -8,4 +8,5 @@ pub mod handle;
 pub mod queue;
 pub mod renewal;
 mod stage;
+pub mod timer;
 pub mod window;

@@ -14,16 +14,14 @@ use std::{
 };
 
 use raftq_types::command::CommandRequest;
-use tokio::{
-    sync::Notify,
-    time::{Instant, timeout_at},
-};
+use tokio::{sync::Notify, time::Instant};
 
 use self::turns::SubmissionTurns;
 use crate::proposal::{
     admission::Lane,
     group_commit::GroupCommit,
     handle::{Proposal, ProposeError},
+    timer::PreciseTimer,
 };
 
 /// The maximum number of waiting requests in each lane.
@@ -170,9 +168,9 @@ impl ProposalQueue {
     }
 
     /// Waits for the callers that the last entry has answered, if that pays. Only the proposer may call this.
-    pub async fn wait_for_group(&self) {
+    pub async fn wait_for_group(&self, timer: &mut PreciseTimer) {
         while let Some(deadline) = self.group_deadline() {
-            if timeout_at(deadline, self.arrival.notified()).await.is_err() {
+            if timer.wait_for(self.arrival.notified(), deadline).await.is_err() {
                 return;
             }
         }
