@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -99,6 +100,49 @@ def test_concurrent_submits_share_request_and_get_own_outcomes(node: Node, submi
     assert (first, type(rejected), last) == (1, raftq.Invalid, 3)
     assert node.batches == [[1, -1, 3]]
     assert list(node.requests[0].body) == ["jobs"]
+
+
+def test_task_in_loop_joins_the_batch_that_waited_for_it(node: Node) -> None:
+    has_queued_call = threading.Event()
+    node.respond = lambda request: accept(request) if has_queued_call.wait(120) else None
+
+    async def submit_each(client: raftq.aio.Client, *numbers: int) -> None:
+        for number in numbers:
+            await client.submit(args=number)
+
+    async def main() -> None:
+        async with raftq.aio.Client(node.mock.address, timeout=120) as client:
+            loops = asyncio.gather(submit_each(client, 0), submit_each(client, 1, 3))
+            await asyncio.to_thread(eventually, lambda: node.requests)
+            asyncio.get_running_loop().call_soon(has_queued_call.set)
+            await client.submit(args=2)
+            await loops
+
+    node.gate.set()
+    asyncio.run(main())
+    assert node.batches == [[1], [2, 3]]
+
+
+def test_threads_in_loops_join_one_batch(node: Node, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> None:
+    # A stall must neither end the sender's wait nor take the interpreter lock from a caller.
+    monkeypatch.setattr("raftq._batching.threads.WAKEUP_MAX_S", 120)
+    switch_interval = sys.getswitchinterval()
+    request.addfinalizer(lambda: sys.setswitchinterval(switch_interval))
+    sys.setswitchinterval(120)
+    client = raftq.Client(node.mock.address, timeout=120)
+
+    def submit_each(*numbers: int) -> None:
+        for number in numbers:
+            client.submit(args=number)
+
+    with ThreadPoolExecutor(3) as pool:
+        pool.submit(submit_each, 0)
+        eventually(lambda: node.mock.requests)
+        pool.submit(submit_each, 1, 3)
+        pool.submit(submit_each, 2, 4)
+        eventually(lambda: len(client._batcher._queue._waiting) == 2)
+        node.gate.set()
+    assert [sorted(batch) for batch in node.batches] == [[1, 2], [3, 4]]
 
 
 @BOTH

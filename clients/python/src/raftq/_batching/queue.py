@@ -127,6 +127,10 @@ class SubmitQueue:
     def is_empty(self) -> bool:
         return all(submission.reply.done() for submission in self._waiting)
 
+    def has_concurrent_callers(self, answered: Batch) -> bool:
+        """Returns whether the next batch can gain from the callers of `answered`. A lone caller sends its own requests."""
+        return len(answered.members) > 1 or not self.is_empty
+
     def next_batch(self) -> Batch | None:
         """Removes as many calls as fit in one request. Returns `None` if no caller is waiting."""
         members: list[Submission] = []

@@ -54,6 +54,9 @@ class TaskBatcher:
                 batch.abort()
                 raise
 
+            if self._queue.has_concurrent_callers(batch):
+                await asyncio.sleep(0)
+
     def _on_drained(self, task: asyncio.Future[None]) -> None:
         # Only a shutdown that cancels all tasks cancels this task, and a successor would outlive the loop.
         while task.cancelled() and (batch := self._queue.next_batch()) is not None:

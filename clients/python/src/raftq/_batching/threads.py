@@ -11,6 +11,9 @@ from .._endpoints import Submitted
 from .._wire.request import Request
 from .queue import Batch, Submission, SubmitQueue
 
+#: Limits the wait for callers that cannot run, for example because another thread holds the interpreter lock.
+WAKEUP_MAX_S = 0.005
+
 
 class ThreadBatcher:
     """Sends a lone call in the caller's thread, and batches in a background thread.
@@ -24,6 +27,9 @@ class ThreadBatcher:
         self._lock = threading.Lock()
         self._is_sending = False
         self._local = threading.local()
+        #: The calls of the background thread's batch whose callers are still in `submit`.
+        self._sleeping: set[Submission] = set()
+        self._all_awake = threading.Condition(self._lock)
 
     @property
     def is_reentered(self) -> bool:
@@ -51,7 +57,15 @@ class ThreadBatcher:
         finally:
             # After an interrupt, this withdraws a call that has not been sent.
             reply.cancel()
+            self._record_wakeup(submission)
             self._local.is_active = False
+
+    def _record_wakeup(self, submission: Submission) -> None:
+        # A thread keeps the interpreter lock until it blocks, so a loop queues its next call before the sender continues.
+        with self._lock:
+            self._sleeping.discard(submission)
+            if not self._sleeping:
+                self._all_awake.notify()
 
     def _continue_in_background(self) -> None:
         batch = self._next_batch()
@@ -64,8 +78,18 @@ class ThreadBatcher:
     def _drain(self, batch: Batch | None) -> None:
         self._local.is_active = True
         while batch is not None:
+            with self._lock:
+                self._sleeping = {member for member in batch.members if not member.reply.done()}
             self._send_batch(batch)
+            self._wait_for_wakeups(batch)
             batch = self._next_batch()
+
+    def _wait_for_wakeups(self, batch: Batch) -> None:
+        with self._lock:
+            # A call that was queued again has no reply, so its caller stays asleep.
+            self._sleeping = {member for member in self._sleeping if member.reply.done()}
+            if self._sleeping and self._queue.has_concurrent_callers(batch):
+                self._all_awake.wait(WAKEUP_MAX_S)
 
     def _next_batch(self) -> Batch | None:
         with self._lock:
