@@ -3,6 +3,7 @@ package raftq
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync"
 )
@@ -12,6 +13,8 @@ const (
 	maxBatchesInFlight = 8
 	maxBatchItems      = 1000
 	maxBatchBytes      = 8 << 20
+	// maxYields bounds the delay of a call while other calls keep arriving.
+	maxYields = 8
 )
 
 // A batcher merges concurrent calls to one route. It has no timer: an item is sent immediately if fewer than
@@ -142,11 +145,28 @@ func (b *batcher) startSender() {
 func (b *batcher) sendQueued() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for items := b.take(); len(items) > 0; items = b.take() {
+	for items := b.gather(); len(items) > 0; items = b.gather() {
 		b.startSender()
 		b.send(items)
 	}
 	b.senders--
+}
+
+// gather lets the ready goroutines run until they add no more items, and then takes a batch. One log entry wakes many
+// callers. If the first of them occupied all senders, the others would miss the entry for which the leader is waiting.
+func (b *batcher) gather() []*batchItem {
+	// In a busy process, yielding would delay a lone call.
+	if b.senders == 1 {
+		return b.take()
+	}
+
+	for yields, queued := 0, 0; yields < maxYields && len(b.queue) > queued; yields++ {
+		queued = len(b.queue)
+		b.mu.Unlock()
+		runtime.Gosched()
+		b.mu.Lock()
+	}
+	return b.take()
 }
 
 // take removes the items of the next batch from the queue.
