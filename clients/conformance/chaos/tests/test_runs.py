@@ -192,6 +192,31 @@ def test_backfill_of_failed_night_runs_its_callback_once(node, terminal, verdict
     verdict.compare(Promise.RUN_OUTCOMES, outcomes, terminal.take_transcript())
 
 
+def test_backfills_with_prune_run_the_same_rows_as_a_terminal(node, terminal, verdict, seed, repetitions):
+    add_schedule(node, terminal, "--cron", "@daily", "--paused")
+    table = ["--group", terminal.name, "--queue", terminal.name, "--key", "id", "--prune", "--table", "-", "--", "true"]
+    choices = random.Random(seed)
+    earlier = set()
+
+    for _ in range(6 * repetitions):
+        rows = set(choices.sample("abcd", 2))
+        backfill(node, terminal, 1, 2)
+        runs = claim(terminal, "run")
+        for run in runs:
+            terminal.run("submit", *table, stdin="\n".join(["id", *sorted(rows)]), in_job=run["job"]["id"])
+        end(terminal, runs)
+
+        waiting = terminal.api.pages("/v1/jobs", "jobs", group=terminal.name, status="queued", fields="id,params")
+        outcomes = {"expected": sorted([*(rows - earlier)] * 2), "waiting": sorted(job["params"]["id"] for job in waiting)}
+        verdict.compare(Promise.CONVERGENT_TABLES, outcomes, terminal.take_transcript())
+
+        # Rows that have not run must be stopped when the next table lacks them.
+        earlier &= rows
+        if waiting and choices.random() < 0.6:
+            end(terminal, claim(terminal, "exec"))
+            earlier = rows
+
+
 def test_prune_in_older_run_recommends_only_a_backfill(node, terminal):
     add_schedule(node, terminal, "--cron", "@daily", "--paused")
     table = ["--group", terminal.name, "--queue", terminal.name, "--key", "id", "--prune", "--table", "-", "--", "true"]

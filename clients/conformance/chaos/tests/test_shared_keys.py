@@ -26,6 +26,21 @@ def succeed(terminal, grants):
     terminal.worker_api.call("POST", "/v1/leases", {"items": [finish(grant, outcome="success") for grant in grants]})
 
 
+def submit_merge(terminal, group):
+    flags = ["--group", f"{terminal.name}.merge", "--key", "merge", "--depends", f"group:{group}:succeeded"]
+    terminal.run("submit", *flags, "--queue", terminal.name, "--", "true")
+
+
+def fan_out(terminal, samples, group, *options):
+    """Runs the new samples, each of which submits an array of two jobs."""
+    submit_table(terminal, terminal.name, samples, "--prune")
+    for grant in claim(terminal):
+        sample = grant["job"]["id"]
+        flags = ["--group", group, "--queue", terminal.name, "--array", "1-2", *options]
+        terminal.run("submit", *flags, "--", "echo", str(sample), in_job=sample)
+        succeed(terminal, [grant])
+
+
 def keys_in(terminal, group):
     terminal.echo_queued_jobs()
     lines = terminal.run("results", "--params", "--group", group).splitlines()
@@ -62,14 +77,15 @@ def test_row_submitted_by_hand_and_by_a_job_runs_once_and_stays(terminal):
     group = f"{terminal.name}.references"
     [sample] = submit_table(terminal, terminal.name, {"a": 1})
     grants = claim(terminal)
-    by_job = submit_table(terminal, group, {"human": 1}, in_job=sample)
+    by_job = submit_table(terminal, group, dict.fromkeys(REFERENCES, 1), in_job=sample)
     succeed(terminal, grants)
+    terminal.echo_queued_jobs()
 
-    by_hand = submit_table(terminal, group, {"human": 1})
+    by_hand = submit_table(terminal, group, dict.fromkeys(REFERENCES, 1))
     submit_table(terminal, terminal.name, {"b": 1}, "--prune")
 
     assert by_hand == by_job
-    assert keys_in(terminal, group) == ["human"]
+    assert keys_in(terminal, group) == list(REFERENCES)
 
 
 def test_successor_of_the_only_owner_repeats_a_row_that_was_also_submitted_by_hand(terminal):
@@ -111,9 +127,60 @@ def test_merge_warns_until_samples_stop_displacing_each_others_rows(terminal, ke
             submit_table(terminal, group, {pattern.format(name): name}, *flags, in_job=sample)
         succeed(terminal, grants)
 
-        merge = ["--group", f"{terminal.name}.merge", "--key", "merge", "--depends", f"group:{group}:succeeded"]
-        terminal.run("submit", *merge, "--", "true")
+        submit_merge(terminal, group)
         warnings.append("does not receive everything" in terminal.last_notes)
 
     assert warnings == [True, False]
     assert keys_in(terminal, group) == ["parta", "partb"]
+
+
+def test_merge_receives_the_arrays_of_kept_and_new_samples(lifetime, verdict, repetitions):
+    user = lifetime.user
+    choices = lifetime.choices
+    group = f"{user.name}.parts"
+    samples = dict.fromkeys("abc", 0)
+
+    for round_number in range(ROUNDS // 2 * repetitions):
+        fan_out(user, samples, group)
+        submit_merge(user, group)
+        user.echo_queued_jobs()
+
+        outcomes = {"expected": 2 * len(samples), "merged": len(user.results("--group", group))}
+        verdict.compare(Promise.CONVERGENT_PIPELINES, outcomes, user.take_transcript())
+
+        del samples[choices.choice(list(samples))]
+        samples[choices.choice("abcdefgh")] = round_number + 1
+        if round_number % ROUNDS == 1:
+            lifetime.age()
+
+
+def test_merge_warns_if_a_new_batch_lacks_the_jobs_of_a_kept_sample(terminal):
+    group = f"{terminal.name}.parts"
+
+    for names in ("ab", "abc", "bc"):
+        fan_out(terminal, dict.fromkeys(names, 1), group, "--once")
+        submit_merge(terminal, group)
+        terminal.echo_queued_jobs()
+
+    assert "does not receive everything" in terminal.last_notes
+
+
+def test_merge_names_both_projects_whose_jobs_fill_its_group(terminal):
+    group = f"{terminal.name}.parts"
+    first = terminal.directory
+    fan_out(terminal, {"a": 1}, group)
+
+    terminal.start_over()
+    fan_out(terminal, {"b": 1}, group)
+    submit_merge(terminal, group)
+
+    assert f"both {first} and {terminal.directory}" in terminal.last_notes
+
+
+def test_plan_counts_the_jobs_that_leave_with_a_sample(terminal):
+    fan_out(terminal, {"a": 1}, f"{terminal.name}.parts")
+    terminal.worker_api.call("POST", "/v1/claim", terminal.claim(1))
+
+    submit_table(terminal, terminal.name, {"a": 2})
+
+    assert "discarding 2 jobs that the replaced or removed jobs have submitted (1 running)" in terminal.last_notes

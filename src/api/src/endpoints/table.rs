@@ -181,6 +181,7 @@ endpoints! {
         /// Replaces or removes members of a group's current batch.
         ///
         /// An old job is canceled unless something else waits for it, or it is running and has no revision.
+        #[openapi(request_header("raftq-parent-job", "The ID of a running backfill, which can prune the run that it repeats."))]
         ReplaceMembers(String) = Post "/groups/{name}/replace", ChangeJobs,
             body: api::ReplaceMembersRequest => api::ReplaceMembersResponse;
 

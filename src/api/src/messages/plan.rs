@@ -21,7 +21,7 @@ super::messages! {
         pub kind: Option<KeyKind>,
         /// The groups that will gain a member or a new batch before these rows are submitted.
         pub changed_groups: Vec<Arc<str>>,
-        /// The groups that will lose members.
+        /// The groups that will lose members. For these, `listed` includes the jobs of the runs that a backfill repeats.
         pub pruned_groups: Vec<Arc<str>>,
         /// Requests a page of `listed`, after this ID.
         pub list_after: Option<JobId>,
@@ -68,6 +68,8 @@ super::messages! {
     } adds {
         /// Whether that batch belongs to the run of a schedule that sends the request. Omitted if false.
         pub in_run: Option<bool>,
+        /// Whether keyed jobs have submitted members of that batch. Omitted if false.
+        pub has_owners: Option<bool>,
         /// The members of that batch that are of the requested `kind`, without their descendants.
         pub listed: Vec<ExistingJob>,
         /// The `list_after` of the next page. Omitted after the last page.
@@ -100,7 +102,7 @@ super::messages! {
         pub shared: Option<bool>,
         /// Why that job would be replaced.
         pub reason: Option<ReplaceReason>,
-        /// That job, if it is running or its row has changed.
+        /// That job, if it is running, its row has changed, or other jobs might leave with it.
         pub job: Option<Box<ExistingJob>>,
         /// The groups that still count that job, although the row no longer names them.
         pub former_groups: Vec<Arc<str>>,
@@ -120,6 +122,10 @@ pub struct ExistingJob {
     pub index: Option<i64>,
     pub groups: Vec<Arc<str>>,
     pub running: bool,
+    /// How many of the jobs that this job has submitted would leave with it, up to 100,000.
+    pub owned: u64,
+    /// How many of those jobs are running.
+    pub owned_running: u64,
     /// Whether the job has failed or was canceled.
     pub unsuccessful: bool,
     /// The directory of the job's command. Null for another user's job.

@@ -150,7 +150,10 @@ fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::StartBatch { group, sender, only_for_run } => {
             commands::batch::start(context, group, *sender, *only_for_run)
         }
-        Command::ReplaceMembers { group, replacements } => commands::batch::replace(context, group, replacements),
+        Command::ReplaceMembers { group, replacements } => commands::batch::replace(context, group, None, replacements),
+        Command::ReplaceMembersFromJob { group, sender, replacements } => {
+            commands::batch::replace(context, group, Some(*sender), replacements)
+        }
         Command::Drain { drained, reason } => commands::admin::drain::drain(context, *drained, reason.as_deref()),
         Command::Pause { queue, paused } => commands::admin::pause::pause(context, queue.as_ref(), *paused),
         Command::PauseFor { queue, for_ms } => commands::admin::pause::pause_for(context, queue.as_ref(), *for_ms),

@@ -47,7 +47,12 @@ pub fn end(context: &mut ApplyContext, group: &Arc<str>) -> CommandResponse {
 }
 
 /// Applies all replacements in one entry, so that no callback sees only some of them.
-pub fn replace(context: &mut ApplyContext, group: &Arc<str>, replacements: &[MemberReplacement]) -> CommandResponse {
+pub fn replace(
+    context: &mut ApplyContext,
+    group: &Arc<str>,
+    sender: Option<JobId>,
+    replacements: &[MemberReplacement],
+) -> CommandResponse {
     let checked = limits::check_name("name", group)
         .and_then(|()| limits::check_count("jobs", replacements.len(), limits::REPLACEMENTS_PER_REQUEST_MAX));
     if let Err(refusal) = checked {
@@ -55,7 +60,7 @@ pub fn replace(context: &mut ApplyContext, group: &Arc<str>, replacements: &[Mem
     }
     let results = replacements
         .iter()
-        .map(|replacement| run_job_unit(context, |context| replace_one(context, group, *replacement)));
+        .map(|replacement| run_job_unit(context, |context| replace_one(context, group, sender, *replacement)));
     let response = CommandResponse::Jobs(results.collect());
 
     context.recheck_outdated_callbacks(group);
@@ -90,9 +95,17 @@ fn cancel_descendant(context: &mut ApplyContext, id: JobId) {
 fn replace_one(
     context: &mut ApplyContext,
     group: &Arc<str>,
+    sender: Option<JobId>,
     replacement: MemberReplacement,
 ) -> Result<JobBrief, Refusal> {
     let MemberReplacement { old, new } = replacement;
+    if let Some(is_change) =
+        sender.filter(|_| new.is_none()).and_then(|sender| context.prune_from_earlier_run(old, sender))
+    {
+        cancel::stop(context, old, REMOVED_REASON);
+        return Ok(context.brief(old, is_change));
+    }
+
     let was_current = context.replace_member(group, replacement)?;
     if was_current {
         context.hand_over_steps(old);

@@ -10,7 +10,7 @@ use raftq_types::ids::JobId;
 use crate::{
     rows::{
         RowReader, TypedRows,
-        batches::{KeyedAncestor, Lineage, Membership, ScheduleRun, Standing},
+        batches::{BatchOwners, KeyedAncestor, Lineage, Membership, ScheduleRun, Standing},
         keys, workflow,
     },
     state::State,
@@ -21,21 +21,44 @@ pub fn read(rows: &dyn RowReader, id: JobId) -> Lineage {
     rows.read(workflow::lineage_key(id)).map(|lineage| *lineage).unwrap_or_default()
 }
 
+/// Returns up to `limit` jobs that this keyed job has submitted, at any depth, and that would leave with it.
+pub fn owned_jobs(rows: &dyn RowReader, owner: JobId, limit: usize) -> Vec<JobId> {
+    let mut jobs = Vec::new();
+    let mut owners = vec![owner];
+    while let Some(owner) = owners.pop().filter(|_| jobs.len() < limit) {
+        let marks = rows.scan_prefix(workflow::owned_key(owner, JobId(0)));
+        for id in marks.map_first(limit - jobs.len(), |key, ()| key.owned_job()) {
+            let Some(spec) = rows.read(keys::Spec(id)).map(|stored| stored.spec) else { continue };
+            let is_keyed = spec.revision.is_some();
+            let is_shared = if is_keyed { read(rows, id).sharing.is_some() } else { spec.unique.is_some() };
+            if !is_shared {
+                jobs.push(id);
+                owners.extend(is_keyed.then_some(id));
+            }
+        }
+    }
+    jobs
+}
+
 impl State {
-    /// Returns a current job whose work in the group was replaced or pruned by another submission, so that this callback
-    /// does not receive it.
-    pub fn overridden_owner(
+    /// Describes the user's batch that this callback waits for, without the owners that were replaced or pruned.
+    pub fn awaited_owners(
         &self,
         rows: &dyn RowReader,
         group: &Arc<str>,
         callback: JobId,
         user: &str,
-    ) -> Option<JobId> {
-        let mut batches = self.awaited_batches(rows, group, callback, Some(user));
-        batches.retain(|batch| *batch.owner == *self.batch_owner(Some(user)));
+    ) -> Option<BatchOwners> {
+        let batches = self.awaited_batches(rows, group, callback, Some(user));
+        let batch = batches.iter().find(|batch| *batch.owner == *self.batch_owner(Some(user)))?;
 
-        let owners = batches.iter().filter_map(|batch| self.changes.read(rows, keys::OverriddenOwner(batch.id)));
-        owners.map(JobId).find(|owner| self.is_current_owner(rows, *owner))
+        let mut owners = self.changes.read(rows, keys::BatchOwners(batch.id))?;
+        for owner in
+            [&mut owners.first, &mut owners.last, &mut owners.unrelated].into_iter().chain(&mut owners.overridden)
+        {
+            owner.take_if(|id| !self.is_current_owner(rows, *id));
+        }
+        Some(owners)
     }
 
     /// Returns whether the chain that starts with this job exists, and was neither replaced nor pruned.
@@ -45,7 +68,8 @@ impl State {
 
     /// Returns whether the job was replaced, or pruned from every group that still counted it.
     pub(crate) fn is_abandoned(&self, rows: &dyn RowReader, id: JobId) -> bool {
-        if self.live_or_finished(rows, id).is_some_and(|job| job.has_lost_place()) {
+        let job = self.live_or_finished(rows, id);
+        if job.is_some_and(|job| job.has_lost_place() || self.lineage(rows, job.first_of_chain()).is_pruned) {
             return true;
         }
 
@@ -68,7 +92,7 @@ impl State {
     /// Returns the lineage of the jobs that `parent` submits.
     pub(crate) fn lineage_of_children(&self, rows: &dyn RowReader, parent: JobId) -> Lineage {
         let first = self.live_or_finished(rows, parent).map_or(parent, |job| job.first_of_chain());
-        let mut lineage = Lineage { sharing: None, ..self.lineage(rows, first) };
+        let mut lineage = Lineage { sharing: None, is_pruned: false, ..self.lineage(rows, first) };
         let read_spec = |id: JobId| self.changes.read(rows, keys::Spec(id));
         let Some(spec) = read_spec(first).or_else(|| read_spec(parent)).map(|stored| stored.spec) else {
             return lineage;

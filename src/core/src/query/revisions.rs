@@ -82,6 +82,8 @@ pub struct TableBatch {
     pub members: u64,
     /// Lists those members.
     pub listed: ResultMembers,
+    /// Whether keyed jobs have submitted some of them.
+    pub has_owners: bool,
 }
 
 impl TableBatch {
@@ -106,6 +108,17 @@ impl State {
         self.dependencies.inputs.readers_of(id).collect()
     }
 
+    /// Lists the members of a backfill's batch, along with those of the runs that it repeats. Returns `None` if no run for
+    /// that time has a batch.
+    pub fn members_of_slot(&self, rows: &dyn RowReader, group: &Arc<str>, table: &TableBatch) -> Option<ResultMembers> {
+        let run = table.lineage.run.as_ref()?;
+        let slot = table.lineage.slot?;
+
+        let runs = self.stored_runs(rows, &run.schedule).into_iter().filter(|(other, _)| *other == slot);
+        let batches: Vec<Batch> = runs.filter_map(|(_, job)| self.run_batch(rows, job, group, &table.owner)).collect();
+        (!batches.is_empty()).then(|| self.result_members(rows, group, &batches, JobId(u64::MAX)))
+    }
+
     /// `sender` is the running job that submits the table. A run of a schedule has its own batch.
     pub fn table_batch(&self, rows: &dyn RowReader, group: &Arc<str>, user: &str, sender: Option<JobId>) -> TableBatch {
         let owner: Arc<str> = self.batch_owner(Some(user)).into();
@@ -123,7 +136,9 @@ impl State {
 
         let members = batch.as_ref().map_or(0, |batch| self.batch_counts(batch, |_| true).total());
         let listed = self.result_members(rows, group, batch.as_slice(), JobId(u64::MAX));
-        TableBatch { owner, lineage, batch, members, listed }
+        let has_owners =
+            batch.as_ref().is_some_and(|batch| self.changes.read(rows, keys::BatchOwners(batch.id)).is_some());
+        TableBatch { owner, lineage, batch, members, listed, has_owners }
     }
 }
 

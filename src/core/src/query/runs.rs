@@ -56,10 +56,15 @@ impl State {
 
     /// Returns the job of the newest stored run of each slot.
     pub fn runs_by_slot(&self, rows: &dyn RowReader, name: &Arc<str>) -> BTreeMap<WallMs, JobId> {
+        self.stored_runs(rows, name).into_iter().collect()
+    }
+
+    /// Returns the slot and the job of each stored run, oldest first. A manual run has no slot, and is omitted.
+    pub(super) fn stored_runs(&self, rows: &dyn RowReader, name: &Arc<str>) -> Vec<(WallMs, JobId)> {
         let history = self.run_history(rows, name);
         let index = self.changes.scan_prefix(rows, keys::RunOfSchedule(name.clone(), history.first_job));
 
-        let mut runs = BTreeMap::new();
+        let mut runs = Vec::new();
         for job in index.map_first(history.count as usize, |keys::RunOfSchedule(_, job), ()| job) {
             runs.extend(self.changes.read(rows, keys::RunRecord(job)).and_then(|record| Some((record.slot?, job))));
         }

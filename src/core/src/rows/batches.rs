@@ -126,6 +126,22 @@ pub struct Lineage {
     pub owner: Option<KeyedAncestor>,
     /// Set once a second submitter has used the job's key.
     pub sharing: Option<Sharing>,
+    /// Whether a backfill of the run has pruned the job, which nevertheless stays in that run's batches.
+    pub is_pruned: bool,
+}
+
+/// Some of the keyed jobs that have submitted members of a batch. A warning needs only examples, and a full list would
+/// have no bound. Requires feature level 15.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BatchOwners {
+    pub first: Option<JobId>,
+    pub last: Option<JobId>,
+    /// An owner that has no group in common with the next one, so it might belong to another project.
+    pub unrelated: Option<JobId>,
+    /// Owners whose jobs the batch lacks, because another submission has replaced them, pruned them or left them behind.
+    pub overridden: [Option<JobId>; 2],
+    /// Whether a keyed callback collects the jobs of all owners.
+    pub is_merged: bool,
 }
 
 /// The submitters that rely on a keyed job.
@@ -149,8 +165,18 @@ impl Lineage {
         self.owner.as_ref().map(|owner| &*owner.key)
     }
 
-    /// Returns whether the owners of this job are gone. They may have written its inputs, so a new owner repeats it.
+    /// Returns whether the job belongs to an earlier run for the submitter's scheduled time.
+    pub fn is_repeated_by(&self, submitter: &Self) -> bool {
+        let (Some(earlier), Some(run)) = (&self.run, &submitter.run) else { return false };
+        earlier.job < run.job && earlier.schedule == run.schedule && self.slot.is_some() && self.slot == submitter.slot
+    }
+
+    /// Returns whether the submitter must repeat this job, whose files other jobs may have overwritten.
     pub fn is_outdated_for(&self, submitter: &Self) -> bool {
+        if self.is_pruned {
+            return true;
+        }
+
         let Some(new_owner) = &submitter.owner else { return false };
         match self.sharing {
             Some(sharing) => sharing.owners == 0,

@@ -219,8 +219,8 @@ macro_rules! row_keys {
             DeferredRemoval(job: JobId) = INDEX 90 Independent;
             /// The jobs whose descendants have yet to follow them. Requires feature level 15.
             MovingParents = SETTINGS 100 Independent;
-            /// The last keyed job whose work another submission has taken out of a batch. Requires feature level 15.
-            OverriddenOwner(batch: u64) = INDEX 101 Independent;
+            /// Requires feature level 15.
+            BatchOwners(batch: u64) = INDEX 101 Independent;
         }
     };
 }

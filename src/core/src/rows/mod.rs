@@ -188,6 +188,7 @@ pub enum Row {
     RunRecord(Box<runs::RunRecord>),
     /// Requires feature level 15.
     Lineage(Box<batches::Lineage>),
+    BatchOwners(batches::BatchOwners),
 }
 
 impl Row {

@@ -24,7 +24,7 @@ use raftq_types::{
 use crate::rows::{
     Counters, GroupTotals, KeyNameRecord, LimitGroup, LimitOwner, PriorityTurn, RetentionRecord, Row, SingleUseKey,
     StoredResponse, Turn, TypedKey, UpgradeProgress,
-    batches::{Batch, BatchFailure, BatchId, Lineage, Membership, ScheduleRun},
+    batches::{Batch, BatchFailure, BatchId, BatchOwners, Lineage, Membership, ScheduleRun},
     keys,
     mailbox::{QueuedSignal, SignalSlots},
     runs::{RunHistory, RunRecord},
@@ -85,7 +85,6 @@ values! {
     // Job IDs
     keys::MovingDependents, keys::OutdatedCallbacks, keys::CountedRunBatch, keys::DiscardedRuns => Count(u64);
     keys::Halting, keys::PlainJobsFrom, keys::MailboxOwner, keys::LatestContinuation => Count(u64);
-    keys::OverriddenOwner => Count(u64);
 
     // Log indexes
     keys::LimitUsedAt => Count(u64);
@@ -146,6 +145,7 @@ values! {
     keys::DeclaredBatch => DeclaredBatch(Option<ScheduleRun>);
     keys::DueBatches, keys::HaltingBatches, keys::EndedReaders, keys::MovingParents => BatchIds(BTreeSet<u64>);
     keys::GroupTotals => GroupTotals(Box<GroupTotals>);
+    keys::BatchOwners => BatchOwners(BatchOwners);
     workflow::LineageKey => Lineage(Box<Lineage>);
 }
 

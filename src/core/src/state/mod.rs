@@ -262,7 +262,7 @@ impl State {
                 | RowKey::Guest(..)
                 | RowKey::OutdatedCallbacks(_)
                 | RowKey::NextBatch(_)
-                | RowKey::OverriddenOwner(_)
+                | RowKey::BatchOwners(_)
                 | RowKey::RunHistory(_)
                 | RowKey::RunRecord(_)
                 | RowKey::RunOfSchedule(..)

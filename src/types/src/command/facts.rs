@@ -106,6 +106,8 @@ impl Command {
             Self::ReplaceMembers { .. } => {
                 facts("replace", ChangeJobs, Small).requires(|rules| rules.successors_take_places, "replacing members")
             }
+            Self::ReplaceMembersFromJob { .. } => facts("replace", ChangeJobs, Small)
+                .requires(|rules| rules.keyed_work_converges, "pruning an earlier run"),
             Self::Schedule(change) => change.facts(),
             // The queues that a deploy needs depend on what it replaces, so the command checks them.
             Self::Deploy(_) => facts("deploy", Operate, Large).requires(|rules| rules.applications, "a deploy"),

@@ -275,6 +275,12 @@ pub enum Command {
     },
     /// Requires feature level 14.
     DeployWithQueues(Box<Deploy>, BTreeMap<Arc<str>, DeclaredQueue>),
+    /// Like `ReplaceMembers`, but a backfill can also prune the run that it repeats. Requires feature level 15.
+    ReplaceMembersFromJob {
+        group: Arc<str>,
+        sender: JobId,
+        replacements: Vec<MemberReplacement>,
+    },
 }
 
 /// A member that leaves its batch, and the member that takes its place, if any.

@@ -90,7 +90,7 @@ fn may_be_left(model: &Model, key: &RowKey, row: &Row) -> bool {
         | RowKey::Batch(_)
         | RowKey::CurrentBatch(..)
         | RowKey::NextBatch(_)
-        | RowKey::OverriddenOwner(_)
+        | RowKey::BatchOwners(_)
         | RowKey::DeclaredBatch(_)
         | RowKey::RunBatch(..)
         | RowKey::CountedRunBatch(..)

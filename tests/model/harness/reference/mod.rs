@@ -228,7 +228,10 @@ impl Model {
             Command::ForgetQueue { queue } => self.forget_queue(queue),
             Command::Worker(change) => respond(self.change_worker(change)),
             Command::PauseWorker { id, paused } => respond(self.pause_worker(id, *paused)),
-            Command::EndBatch { .. } | Command::StartBatch { .. } | Command::ReplaceMembers { .. } => {
+            Command::EndBatch { .. }
+            | Command::StartBatch { .. }
+            | Command::ReplaceMembers { .. }
+            | Command::ReplaceMembersFromJob { .. } => {
                 unreachable!("properties/ has the tests of batches")
             }
             Command::PauseDevices { .. } => unreachable!("features/devices.rs has the tests of GPUs"),

@@ -94,8 +94,8 @@ async fn note_kept_work(context: &CliContext, name: &str, mut request: BackfillR
     let repeated = all.runs.len().saturating_sub(missing.map_or(0, |missing| missing.runs.len()));
     if repeated > 0 {
         context.output.note(&format!(
-            "this repeats {} that did not fail; unchanged jobs with --key or --once are kept and do not run again, so \
-             to redo them, change their command or use `raftq rerun`",
+            "this repeats {} that did not fail; unchanged jobs with --key or --once are kept, but their callbacks run \
+             again; to redo the kept jobs, change their command or use `raftq rerun`",
             pluralize(repeated as u64, "run")
         ));
     }

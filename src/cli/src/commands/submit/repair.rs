@@ -14,7 +14,7 @@ use raftq_api::{
 use raftq_types::limits::REPLACEMENTS_PER_REQUEST_MAX;
 
 use crate::{
-    context::CliContext,
+    context::{CliContext, running_job},
     error::CliError,
     output::format::pluralize,
     parse::selector::{Members, SelectorArgs},
@@ -135,7 +135,9 @@ impl Repair {
         let mut replaced = Vec::new();
         for jobs in entries.chunks(REPLACEMENTS_PER_REQUEST_MAX) {
             let request = ReplaceMembersRequest { jobs: jobs.to_vec() };
-            let response = context.request(ReplaceMembers(group.to_owned())).body(&request).send().await?;
+            let request = context.request(ReplaceMembers(group.to_owned())).body(&request);
+            let response =
+                request.map_call(|call| call.map_call(|call| call.sent_by_job(running_job()))).send().await?;
             replaced.extend(response.replaced.iter().map(|id| id.0));
         }
         Ok(replaced)

@@ -59,7 +59,7 @@ impl ApplyContext<'_> {
             if is_due {
                 self.state.changes.delete(keys::Batch(id));
                 self.forget_declaration(&batch);
-                self.forget_overridden_owner(id);
+                self.forget_owners(id);
                 self.stop_watching(id);
             } else {
                 self.save_batch(Batch { expires_at: None, ..batch });

@@ -78,7 +78,9 @@ impl ApplyContext<'_> {
             self.add_places_in_next_batches(id, spec, origin, &mut inherited);
         }
         keep_lowest_ranks(&mut inherited);
+        self.continue_merged_batches(spec, origin);
         self.complete_memberships(id, spec, inherited);
+        self.record_owner(id, spec, origin);
         self.leave_run();
 
         if is_repair {
@@ -282,24 +284,31 @@ impl ApplyContext<'_> {
 
     /// Makes a new batch the owner's current batch. The caller saves it.
     pub(in crate::context) fn start_batch(&mut self, first_member: JobId, group: &Arc<str>, owner: &Arc<str>) -> Batch {
-        self.retire_batches(group, owner);
+        let previous = self.retire_batches(group, owner);
 
         let batch = self.new_batch(first_member, group, owner);
+        if let Some(previous) = previous {
+            self.note_abandoned_batch(previous, batch.id);
+        }
         self.state.changes.put(keys::CurrentBatch(group.clone(), owner.clone()), batch.id);
         batch
     }
 
-    /// Makes way for a new batch of the owner, which also hides the batches of other users that are over.
-    pub(super) fn retire_batches(&mut self, group: &Arc<str>, owner: &Arc<str>) {
+    /// Makes way for a new batch of the owner, which also hides the batches of other users that are over. Returns the
+    /// owner's previous batch.
+    pub(super) fn retire_batches(&mut self, group: &Arc<str>, owner: &Arc<str>) -> Option<BatchId> {
+        let mut previous = None;
         for batch in self.state.current_batches(self.rows, group) {
             let id = batch.id;
             let is_replaced = batch.owner == *owner;
+            previous = previous.or(is_replaced.then_some(id));
             if is_replaced || (!batch.is_outdated && self.is_over(&batch, Arrival::Work)) {
                 self.save_batch(Batch { is_outdated: true, is_replaced, ..batch });
                 self.discard_next_batch(id);
                 self.schedule_expiry(id);
             }
         }
+        previous
     }
 
     pub(super) fn new_batch(&mut self, first_member: JobId, group: &Arc<str>, owner: &Arc<str>) -> Batch {

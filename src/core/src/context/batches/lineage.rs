@@ -47,7 +47,7 @@ impl ApplyContext<'_> {
         if is_reachable { lineage } else { Lineage { run: None, slot: None, ..lineage } }
     }
 
-    /// Returns whether the submitter must repeat a job because that job's owners are gone.
+    /// Returns whether the submitter must repeat a job because a backfill has pruned it, or its owners are gone.
     pub fn is_outdated_for(&self, job: &Job, origin: Option<Origin>) -> bool {
         let Some(sender) = self.sender(origin).filter(|_| self.state.rules().descendants_follow_parents) else {
             return false;
@@ -139,6 +139,7 @@ impl ApplyContext<'_> {
     }
 
     fn leave_with_owner(&mut self, owner: JobId, id: JobId, spec: &Spec) -> Vec<Displaced> {
+        let is_pruned = self.first_of_chain(owner).is_some_and(|first| self.state.lineage(self.rows, first).is_pruned);
         let owner_places = self.places_of(owner);
         let is_live = self.live_job(id).is_some();
 
@@ -151,7 +152,7 @@ impl ApplyContext<'_> {
             self.give_up_place(id, place, None);
 
             // In the owner's own batches, its successor holds the callbacks back.
-            if owner_places.iter().all(|other| other.batch != place.batch) {
+            if is_pruned || owner_places.iter().all(|other| other.batch != place.batch) {
                 displaced.extend(self.keyed_callbacks(place, id, spec).into_iter().map(Displaced::Callback));
             }
         }

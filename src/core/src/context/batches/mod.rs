@@ -11,6 +11,7 @@
 //! | `descendants` | Which jobs follow a member into and out of a batch |
 //! | `lineage` | Which run and which keyed job a job belongs to, whatever its groups are |
 //! | `sharing` | How long a keyed job with several submitters stays |
+//! | `owners` | Which keyed jobs have filled a batch, and whether it still has their jobs |
 //! | `failed_keys` | Which failures a resubmission supersedes |
 //! | `finish` | What a job leaves behind when it finishes, and what a retry or a deletion changes about that |
 //! | `callbacks` | Which batches a dependency waits for |
@@ -31,6 +32,7 @@ mod join;
 mod lineage;
 mod next_batch;
 mod outdated_callbacks;
+mod owners;
 mod reopen;
 mod repeated_runs;
 mod runs;

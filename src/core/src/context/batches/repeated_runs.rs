@@ -14,7 +14,7 @@ use raftq_types::{
 use crate::{
     context::{ApplyContext, authorized_job::AuthorizedJob},
     rows::{
-        batches::{BatchId, ScheduleRun},
+        batches::{BatchId, Lineage, ScheduleRun},
         keys,
     },
 };
@@ -59,6 +59,25 @@ impl ApplyContext<'_> {
             let others: Box<[Dependency]> = others.into();
             self.set_callback_dependencies(id, others);
         }
+    }
+
+    /// Prunes a job of the run that `sender` repeats, and returns whether that is a change. Returns `None` for other jobs.
+    ///
+    /// The job stays in its batches. If it left them, the earlier run's callback could start with partial results.
+    pub fn prune_from_earlier_run(&mut self, id: JobId, sender: JobId) -> Option<bool> {
+        let first = self.changeable_job(id)?.first_of_chain();
+        let lineage = self.state.lineage(self.rows, first);
+        let is_keyed = self.spec(id).is_some_and(|spec| spec.revision.is_some());
+        if !is_keyed || !lineage.is_repeated_by(&self.inherited_lineage(Some(Origin::RunningJob(sender)))) {
+            return None;
+        }
+
+        let is_change = !lineage.is_pruned;
+        if is_change {
+            self.put_lineage(first, Lineage { is_pruned: true, ..lineage });
+            self.move_descendants_of(id);
+        }
+        Some(is_change)
     }
 
     /// Returns whether the batch belongs to an earlier run for the same scheduled time.

@@ -12,8 +12,8 @@ use crate::{
     context::ApplyContext,
     query::revisions,
     rows::{
-        batches::{BatchId, KeyedAncestor, Lineage, Sharing},
-        keys, workflow,
+        batches::{KeyedAncestor, Lineage, Sharing},
+        workflow,
     },
 };
 
@@ -91,25 +91,6 @@ impl ApplyContext<'_> {
         self.put_lineage(first, Lineage { sharing: Some(sharing), ..lineage });
 
         (sharing.owners == 0 && !sharing.is_direct).then(|| self.follow_continuations(id))
-    }
-
-    /// Call this when a submission takes job `id` out of a batch. A kept owner does not submit the job again, so the
-    /// batch's callbacks get a warning.
-    pub(super) fn note_overridden_owner(&mut self, batch: BatchId, id: JobId) {
-        if !self.state.rules().descendants_follow_parents {
-            return;
-        }
-
-        let owner = self.first_of_chain(id).and_then(|first| self.state.lineage(self.rows, first).owner);
-        if let Some(owner) = owner.filter(|owner| self.state.is_current_owner(self.rows, owner.job)) {
-            self.state.changes.put(keys::OverriddenOwner(batch), owner.job.0);
-        }
-    }
-
-    pub(super) fn forget_overridden_owner(&mut self, batch: BatchId) {
-        if self.state.rules().descendants_follow_parents && self.read(keys::OverriddenOwner(batch)).is_some() {
-            self.state.changes.delete(keys::OverriddenOwner(batch));
-        }
     }
 
     fn shareable_key<'a>(&self, spec: &'a Spec) -> Option<&'a Arc<str>> {

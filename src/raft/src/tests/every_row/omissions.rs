@@ -2,7 +2,7 @@
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
-pub const UNSET_FIELDS: [&str; 38] = [
+pub const UNSET_FIELDS: [&str; 39] = [
     ".Batch.finished.fair.error",
     ".Batch.legacy",
     ".Batch.owner",
@@ -23,6 +23,7 @@ pub const UNSET_FIELDS: [&str; 38] = [
     ".Job.wait.Facts[].reservation",
     ".LearnedProportionally[].cores_milli",
     ".LearnedProportionally[].disk_mb",
+    ".Lineage.is_pruned",
     ".Lineage.owner",
     ".Lineage.sharing",
     ".Lineage.slot",
@@ -46,7 +47,7 @@ pub const UNSET_FIELDS: [&str; 38] = [
 /// These kinds of rows exist only while work exceeds the budget of an entry, after a retention period, in a full
 /// table, at an older level, or with keyed jobs.
 pub const UNWRITTEN_KINDS: [&str; 14] = [
-    "OverriddenOwner",
+    "BatchOwners",
     "LimitUsedAt",
     "DiscardedRuns",
     "MovingDependents",

@@ -1,8 +1,11 @@
 //! Lists the jobs beyond its own rows that a submission can affect.
 
-use raftq_api::endpoints::{ExistingJob, KeyKind};
+use raftq_api::{
+    endpoints::{ExistingJob, KeyKind},
+    full::PlanRequest,
+};
 use raftq_core::{
-    query::lineage,
+    query::{lineage, revisions},
     rows::{
         RowReader,
         batches::{Lineage, read_memberships},
@@ -18,13 +21,24 @@ use crate::views::{jobs::read, stepwise::Stepwise};
 
 /// How many jobs of the group one page examines.
 const CANDIDATES_PER_PAGE: usize = 2000;
+const OWNED_JOBS_COUNTED_MAX: usize = 100_000;
 
 impl Planner<'_> {
     /// Returns a page of the batch's members of one kind, and the ID after which the next page begins.
-    pub(super) fn list_members(&self, kind: KeyKind, after: JobId) -> (Vec<ExistingJob>, Option<JobId>) {
-        let Some(batch) = &self.table.batch else { return (Vec::new(), None) };
+    /// For a backfill that prunes the group, they include the jobs of the runs that it repeats.
+    pub(super) fn list_members(&self, request: &PlanRequest, after: JobId) -> (Vec<ExistingJob>, Option<JobId>) {
+        let kind = request.kind.unwrap_or_default();
+        let prunes = request.pruned_groups.contains(&self.group);
+        let of_slot = prunes
+            .then(|| self.view.step(|state, rows| state.members_of_slot(rows, &self.group, &self.table)))
+            .flatten();
+        let batch = self.table.batch.as_ref().map(|batch| batch.id);
+        if batch.is_none() && of_slot.is_none() {
+            return (Vec::new(), None);
+        }
+
         let pinned = read::query_and_pin(self.view, |_| ()).rows;
-        let ids = self.table.listed.candidates_after(&*pinned, after, CANDIDATES_PER_PAGE);
+        let ids = of_slot.as_ref().unwrap_or(&self.table.listed).candidates_after(&*pinned, after, CANDIDATES_PER_PAGE);
         let scope = self.prune_scope(&*pinned, &self.table.lineage, kind);
 
         let members = self.describe_each(&ids, |rows, job, spec| {
@@ -33,7 +47,8 @@ impl Planner<'_> {
             !is_child
                 && self.is_in_scope(rows, job, scope, kind)
                 && KeyKind::of_member(spec.unique.as_deref(), spec.params.is_some()) == Some(kind)
-                && read_memberships(rows, job.id).iter().any(|place| place.batch == batch.id && is_member(place))
+                && (read_memberships(rows, job.id).iter().any(|place| Some(place.batch) == batch && is_member(place))
+                    || (of_slot.is_some() && self.is_row_of_earlier_run(rows, job, spec)))
         });
         (members, ids.last().copied().filter(|_| ids.len() == CANDIDATES_PER_PAGE))
     }
@@ -76,6 +91,26 @@ impl Planner<'_> {
         }
     }
 
+    fn is_row_of_earlier_run(&self, rows: &dyn RowReader, job: &Job, spec: &Spec) -> bool {
+        let lineage = lineage::read(rows, job.first_of_chain());
+        spec.revision.is_some()
+            && self.is_own(spec)
+            && lineage.is_repeated_by(&self.table.lineage)
+            && !lineage.is_pruned
+            && !revisions::is_displaced(job, &read_memberships(rows, job.id))
+    }
+
+    /// Counts the jobs that would leave with this job, and how many of them are running.
+    pub(super) fn count_owned_jobs(&self, rows: &dyn RowReader, job: &Job) -> (u64, u64) {
+        let owned = lineage::owned_jobs(rows, job.first_of_chain(), OWNED_JOBS_COUNTED_MAX);
+        if owned.is_empty() {
+            return (0, 0);
+        }
+
+        let running = self.view.select(&owned, |state, _, id| state.job(*id)?.lease().map(|_| *id));
+        (owned.len() as u64, running.len() as u64)
+    }
+
     fn describe_each(
         &self,
         ids: &[JobId],
@@ -89,7 +124,7 @@ impl Planner<'_> {
                     && is_wanted(&*jobs.rows, &details.job, &spec)
                     && self.is_visible(&*jobs.rows, &mut details)
                 {
-                    described.push(self.describe(&details.job, &spec));
+                    described.push(self.describe(&*jobs.rows, &details.job, &spec));
                 }
             }
         }

@@ -42,6 +42,8 @@ use super::{
 
 /// How many rows are examined while the state is locked.
 const ROWS_PER_LOCK: usize = 256;
+/// An owner's first few jobs can be shared ones, which would not leave with it.
+const OWNED_JOBS_PROBED: usize = 8;
 
 /// Who asks for a plan.
 pub struct Submitter {
@@ -103,11 +105,12 @@ impl<'a> Planner<'a> {
         response.members = self.table.members;
         response.deleted = batch.map_or(0, |batch| batch.deleted);
         response.reset = batch.is_some_and(|batch| batch.is_reset);
+        response.has_owners = self.table.has_owners.then_some(true);
         // A keyed job might list only its own rows, whose indexes therefore cannot start over.
         response.in_run = (self.table.lineage.run.is_some() && self.table.lineage.owner.is_none()).then_some(true);
 
         if let Some(after) = request.list_after {
-            (response.listed, response.next) = self.list_members(kind, after);
+            (response.listed, response.next) = self.list_members(&request, after);
         }
         response.dependents = self.list_dependents(&request.dependents_of, kind);
         AtIndex { index: self.view.min_index(), value: response }
@@ -181,15 +184,15 @@ impl<'a> Planner<'a> {
             None => {}
         }
 
+        let has_inputs = !version.depends.is_empty() || spec.awaited().next().is_some() || job.chain().is_some();
         plan.reason = reason;
         plan.former_groups = self.former_groups(rows, version, &spec, &memberships);
         if reason == Some(ReplaceReason::Revision) {
             plan.job = Some(Box::new(self.describe_changed(rows, job, &spec)));
-        } else if job.lease().is_some() {
-            plan.job = Some(Box::new(self.describe(job, &spec)));
+        } else if job.lease().is_some() || ((reason.is_some() || has_inputs) && owns_jobs(rows, job)) {
+            plan.job = Some(Box::new(self.describe(rows, job, &spec)));
         }
 
-        let has_inputs = !version.depends.is_empty() || spec.awaited().next().is_some() || job.chain().is_some();
         let is_pending = |deps: Box<[Dependency]>| deps.iter().any(Dependency::is_pending);
         let is_blocked = has_inputs && !finished && rows.read(keys::Dependencies(job.id)).is_some_and(is_pending);
         Some(ComparedRow { plan, has_inputs, is_blocked })
@@ -197,7 +200,7 @@ impl<'a> Planner<'a> {
 
     fn is_outdated(&self, rows: &dyn RowReader, job: &Job) -> bool {
         let submitter = &self.table.lineage;
-        submitter.owner.is_some() && lineage::read(rows, job.first_of_chain()).is_outdated_for(submitter)
+        self.submitter.sender.is_some() && lineage::read(rows, job.first_of_chain()).is_outdated_for(submitter)
     }
 
     fn former_groups(
@@ -218,7 +221,7 @@ impl<'a> Planner<'a> {
         current.map(|batch| batch.group).filter(|group| !is_named(group)).collect()
     }
 
-    fn describe(&self, job: &Job, spec: &Spec) -> ExistingJob {
+    fn describe(&self, rows: &dyn RowReader, job: &Job, spec: &Spec) -> ExistingJob {
         let mut existing = ExistingJob::default();
         existing.id = job.id;
         existing.unique.clone_from(&spec.unique);
@@ -228,12 +231,15 @@ impl<'a> Planner<'a> {
         existing.running = job.lease().is_some();
         existing.unsuccessful = job.has_failed() || job.status() == Status::Canceled;
         existing.directory = command_directory(spec).filter(|_| self.is_own(spec));
+        if job.had_leases() && self.is_own(spec) {
+            (existing.owned, existing.owned_running) = self.count_owned_jobs(rows, job);
+        }
         existing
     }
 
     /// Adds what the submitter needs to say which part of the row has changed.
     fn describe_changed(&self, rows: &dyn RowReader, job: &Job, spec: &Spec) -> ExistingJob {
-        let mut existing = self.describe(job, spec);
+        let mut existing = self.describe(rows, job, spec);
         existing.params = spec.params.as_ref().and_then(raw_value);
 
         // A digest would let another user test guesses of the variables.
@@ -253,6 +259,10 @@ impl<'a> Planner<'a> {
     fn is_visible(&self, rows: &dyn RowReader, details: &mut JobDetails) -> bool {
         self.submitter.scope.as_ref().is_none_or(|scope| !scope.is_enforced() || scope.is_visible(rows, details))
     }
+}
+
+fn owns_jobs(rows: &dyn RowReader, job: &Job) -> bool {
+    job.had_leases() && !lineage::owned_jobs(rows, job.first_of_chain(), OWNED_JOBS_PROBED).is_empty()
 }
 
 fn is_member(place: &Membership) -> bool {

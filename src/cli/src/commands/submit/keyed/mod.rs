@@ -65,6 +65,8 @@ pub struct KeyedPlan {
     pub new_batches: BTreeSet<Arc<str>>,
     /// The highest index in the batch, if that batch belongs to a run of a schedule.
     pub highest_index_of_run: Option<i64>,
+    /// Whether keyed jobs have submitted members, which would leave with them unless this submission names them too.
+    pub has_owners: bool,
     /// The members that the submission lacks, by the group that lists them.
     leftovers: BTreeMap<Arc<str>, Vec<ExistingJob>>,
     /// The unfinished jobs of pipelines that depend on this file, in groups that it does not name.
@@ -102,6 +104,7 @@ impl KeyedPlan {
             rows: Vec::new(),
             new_batches: BTreeSet::new(),
             highest_index_of_run: None,
+            has_owners: false,
             leftovers: BTreeMap::new(),
             stranded: Vec::new(),
             deleted: BTreeMap::new(),
@@ -111,6 +114,7 @@ impl KeyedPlan {
         let mut request = plan.request();
         let mut first = compare(context, &first_group, &plan.list.versions, request.clone()).await?;
         plan.rows = std::mem::take(&mut first.rows);
+        plan.has_owners = first.has_owners == Some(true);
 
         if new_batch {
             request.changed_groups.clone_from(&plan.list.groups);
@@ -194,7 +198,10 @@ impl KeyedPlan {
     /// `first` has the facts about the batch of the first group.
     async fn find_leftovers(&mut self, context: &CliContext, first: &PlanResponse) -> Result<(), CliError> {
         let is_table = self.list.kind == KeyKind::Table;
-        let is_complete = is_table && self.rows.iter().filter(|row| row.member).count() as u64 == first.members;
+        // A backfill's own batch says nothing about the rows of the run that it repeats.
+        let may_prune_run = self.prunes && running_job().is_some();
+        let is_complete =
+            is_table && !may_prune_run && self.rows.iter().filter(|row| row.member).count() as u64 == first.members;
         let groups = if is_table { &self.list.groups[..1] } else { &self.list.groups[..] }.to_vec();
 
         for group in groups {
@@ -239,6 +246,7 @@ impl KeyedPlan {
         let mut listed = Vec::new();
         let mut request = self.request();
         request.list_after = Some(JobId(0));
+        request.pruned_groups.extend(self.prunes.then(|| group.into()));
         loop {
             let mut page = compare(context, group, &[], request.clone()).await?;
             listed.append(&mut page.listed);

@@ -41,6 +41,7 @@ impl KeyedPlan {
         if !running.is_empty() {
             notes.push(format!("stopping {} ({})", pluralize(running.len() as u64, "running job"), list_ids(&running)));
         }
+        notes.extend(self.owned_jobs_note());
         if self.list.appends_output && self.actions.positions(RowAction::Replace).next().is_some() {
             notes.push(APPENDED_OUTPUT.to_owned());
         }
@@ -51,6 +52,19 @@ impl KeyedPlan {
         }
         notes.extend(self.leftover_notes(source));
         notes.iter().for_each(|note| context.output.note(note));
+    }
+
+    fn owned_jobs_note(&self) -> Option<String> {
+        let displaced = self.displaced();
+        let owned: u64 = displaced.iter().map(|job| job.owned).sum();
+        let running: u64 = displaced.iter().map(|job| job.owned_running).sum();
+
+        (owned > 0).then(|| {
+            format!(
+                "discarding {} that the replaced or removed jobs have submitted ({running} running)",
+                pluralize(owned, "job")
+            )
+        })
     }
 
     /// Returns `None` if the cluster is too old to tell.

@@ -66,7 +66,11 @@ impl TableJobs {
         // The comparison covers neither `depends`, nor other groups, nor the batches that a running job passes on.
         let spec = &self.template.spec;
         let continues_batch = !new_batch && plan.new_batches.is_empty();
-        let can_skip = continues_batch && spec.depends.is_empty() && spec.groups.len() == 1 && running_job().is_none();
+        let can_skip = continues_batch
+            && !plan.has_owners
+            && spec.depends.is_empty()
+            && spec.groups.len() == 1
+            && running_job().is_none();
         for (position, row) in plan.rows.iter().enumerate() {
             // The first row is always sent, so that the batch stays open for the script's next submission.
             let is_done = can_skip && position > 0 && row.action == RowAction::Keep && row.finished && row.member;

@@ -5,11 +5,13 @@ use std::{
     sync::Arc,
 };
 
-use raftq_api::{Submission, SubmitResult, full::SubmitAnswer, long_commands, status_of};
+use raftq_api::{Submission, SubmitResult, command_directory, full::SubmitAnswer, long_commands, status_of};
+use raftq_core::rows::{RowReader, batches::BatchOwners};
 use raftq_raft::{CommittedResponse, Consistency};
 use raftq_types::{
     applied::CommandResponse,
     command::Command,
+    ids::JobId,
     job::{Spec, dependency::group_dependencies},
     refusal::Refusal,
 };
@@ -19,6 +21,7 @@ use crate::http::{
     error::ApiError,
     request::{ApiRequest, response::JsonResponse},
 };
+use crate::views::jobs::read;
 
 /// Enough for the JSON of an accepted job's result.
 const RESULT_BYTES: usize = 64;
@@ -147,16 +150,39 @@ async fn shared_group_warnings(
             ));
         }
 
-        let overridden =
-            view.with_state(|reading| reading.state().overridden_owner(&**reading.rows(), group, id, user));
-        if let Some(owner) = overridden {
-            warnings.push(format!(
-                "job {id} does not receive everything that job {owner} submitted to group `{group}`, because another \
-                 submission replaced or pruned it; if several jobs fill one group, give them different keys and omit --prune"
-            ));
-        }
+        view.with_state(|reading| {
+            let rows = &**reading.rows();
+            if let Some(owners) = reading.state().awaited_owners(rows, group, id, user) {
+                warnings.extend(missing_jobs_warning(&owners, group, id));
+                warnings.extend(other_project_warning(rows, &owners, group, user));
+            }
+        });
     }
     Some(warnings)
+}
+
+fn missing_jobs_warning(owners: &BatchOwners, group: &str, callback: JobId) -> Option<String> {
+    let owner = owners.overridden.into_iter().flatten().next()?;
+    Some(format!(
+        "job {callback} does not receive everything that job {owner} submitted to group `{group}`; if several jobs fill one \
+         group, give them different keys, omit --prune, --once and --new-batch, and rerun them"
+    ))
+}
+
+/// A job's own warning about another directory reaches only its log.
+fn other_project_warning(rows: &dyn RowReader, owners: &BatchOwners, group: &str, user: &str) -> Option<String> {
+    let directory_of = |id: JobId| {
+        let spec = read::stored_spec(rows, id).filter(|spec| spec.submitted_by.as_deref() == Some(user))?;
+        command_directory(&spec)
+    };
+    let earlier = directory_of(owners.unrelated?)?;
+    let later = directory_of(owners.last?)?;
+
+    (earlier != later).then(|| {
+        format!(
+            "jobs of both {earlier} and {later} have filled group `{group}`; if those are two projects, use two groups"
+        )
+    })
 }
 
 /// Read errors are ignored, because the jobs have already been submitted.

@@ -106,9 +106,16 @@ pub async fn replace_members(
     WithBody(call, request): WithBody<ReplaceMembersRequest>,
 ) -> JsonResult<ReplaceMembersResponse> {
     let replacements = request.jobs.iter().map(|job| MemberReplacement { old: job.old, new: job.new }).collect();
-    let command = Command::ReplaceMembers { group: name.into(), replacements };
     call.leader_only().await?;
+
+    let command = match headers::parent_job(&call.headers)? {
+        Some(sender) if call.http.node.feature_level().rules().keyed_work_converges => {
+            Command::ReplaceMembersFromJob { group: name.into(), sender, replacements }
+        }
+        _ => Command::ReplaceMembers { group: name.into(), replacements },
+    };
     call.check_level(&command)?;
+
     let committed = call.propose(command).await?;
     let CommandResponse::Jobs(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
     let replaced = results.into_iter().flatten().filter(|job| job.changed).map(|job| job.id).collect();
