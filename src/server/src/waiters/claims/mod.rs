@@ -28,7 +28,7 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    sync::{Arc, Mutex, MutexGuard, atomic::AtomicBool},
+    sync::{Arc, Mutex, MutexGuard, Weak, atomic::AtomicBool},
     time::{Duration, Instant},
 };
 
@@ -113,6 +113,8 @@ struct WaitingClaims {
     recent_offers: HashMap<Box<str>, rivals::RecentOffer>,
     /// The first heartbeat since the last claim, for each worker that holds no job ([`idle_workers`]).
     idle_since: BTreeMap<Box<str>, WallMs>,
+    /// Only the newest such job is kept, because the regular dispatch finds any others.
+    unclaimed_job: Weak<sharing::UnclaimedJob>,
 }
 
 #[derive(Default)]

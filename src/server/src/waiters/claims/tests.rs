@@ -314,3 +314,28 @@ fn rivals_include_a_worker_without_a_poll_only_while_it_has_free_slots() {
     });
     assert_eq!(rivals, ["free".into()]);
 }
+
+fn announce_job(claims: &ClaimQueue) -> Arc<sharing::UnclaimedJob> {
+    let mut spec = Spec::of_ops(vec![OpSpec::new("work", Payload::Text("".into()))]);
+    spec.queue = "q".into();
+    claims.lock().announce_unclaimed_job(&Arc::new(spec))
+}
+
+#[test]
+fn job_during_its_submission_counts_for_the_first_matching_claim() {
+    let claims = ClaimQueue::default();
+    let _job = announce_job(&claims);
+
+    assert!(!claims.take_unclaimed_job(&claim_on("a", &["other"])));
+    assert!(!claims.take_unclaimed_job(&Claim { kinds: Some(vec!["other".into()]), ..claim("b") }));
+    assert!(claims.take_unclaimed_job(&claim("c")));
+    assert!(!claims.take_unclaimed_job(&claim("d")));
+}
+
+#[test]
+fn job_after_its_submission_counts_for_no_claim() {
+    let claims = ClaimQueue::default();
+    drop(announce_job(&claims));
+
+    assert!(!claims.take_unclaimed_job(&claim("a")));
+}

@@ -222,7 +222,8 @@ async fn propose_once(
     build: CommandBuilder,
 ) -> Result<CommittedResponse, ApiError> {
     // Waiting claims share the entry, so that a job starts after one commit instead of two.
-    let companions = call.http.waiters.claims.companions_for(submission.jobs.iter().flatten(), &call.http.node);
+    let claims = &call.http.waiters.claims;
+    let (companions, _unclaimed_job) = claims.companions_for(submission.jobs.iter().flatten(), &call.http.node);
     let command = build(submission);
     call.check_level(&command)?;
     call.propose_with_companions(command, companions).await

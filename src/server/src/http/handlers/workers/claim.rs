@@ -115,8 +115,8 @@ async fn wait_for_work(call: &ApiRequest, offer: &Arc<Offer>, until: Instant) ->
     let queued = call.http.waiters.claims.register(Arc::clone(offer)).ok_or_else(ApiError::busy)?;
     let request = &offer.request;
     let mut attempt = match skip_if_idle(call, request, &open_view(call, Consistency::Local).await?) {
-        Some(empty) => empty,
-        None => propose(call, offer).await?,
+        Some(empty) if !call.http.waiters.claims.take_unclaimed_job(&offer.claim) => empty,
+        _ => propose(call, offer).await?,
     };
 
     while attempt.grants.is_empty() {
