@@ -539,6 +539,8 @@ export type ExistingJob = {
   environment: string | null;
   groups: string[];
   index: number | null;
+  owned: number;
+  owned_running: number;
   params?: unknown;
   running: boolean;
   unique: string | null;
@@ -1250,6 +1252,7 @@ export type PlanRequest = {
 export type PlanResponse = {
   deleted: number;
   dependents?: ExistingJob[];
+  has_owners?: boolean;
   in_run?: boolean;
   listed?: ExistingJob[];
   members: number;
