@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"time"
 )
 
 const (
@@ -15,6 +16,11 @@ const (
 	maxBatchBytes      = 8 << 20
 	// maxYields bounds the delay of a call while other calls keep arriving.
 	maxYields = 8
+	// A yield that takes longer than slowYield has waited for unrelated work, and costs more than a shared sync saves.
+	slowYield = 2 * time.Millisecond
+	// After a slow yield, the batcher does without yields for this many times as long, which bounds their share of its time.
+	yieldBackoff    = 50
+	maxYieldBackoff = 10 * time.Second
 )
 
 // A batcher merges concurrent calls to one route. It has no timer: an item is sent immediately if fewer than
@@ -29,6 +35,8 @@ type batcher struct {
 	mu      sync.Mutex
 	queue   []*batchItem
 	senders int
+	// nextYield is the earliest time at which gather yields again.
+	nextYield time.Time
 }
 
 // A batchItem is one caller's part of a request. The batcher's mutex guards the fields after done.
@@ -161,10 +169,19 @@ func (b *batcher) gather() []*batchItem {
 	}
 
 	for yields, queued := 0, 0; yields < maxYields && len(b.queue) > queued; yields++ {
+		start := time.Now()
+		if start.Before(b.nextYield) {
+			break
+		}
+
 		queued = len(b.queue)
 		b.mu.Unlock()
 		runtime.Gosched()
 		b.mu.Lock()
+
+		if elapsed := time.Since(start); elapsed > slowYield {
+			b.nextYield = start.Add(min(yieldBackoff*elapsed, maxYieldBackoff))
+		}
 	}
 	return b.take()
 }
