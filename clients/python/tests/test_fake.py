@@ -311,3 +311,12 @@ def test_run_with_generator_or_async_handler_raises(client: raftq.Client, handle
     worker.stop()
     with pytest.raises(TypeError, match="its code would never run"):
         worker.run(handle)
+
+
+def test_run_outside_with_block_warns(client: raftq.Client, caplog: pytest.LogCaptureFixture) -> None:
+    worker = client.worker()
+    worker.stop()
+
+    worker.run(print)
+
+    assert "claims no jobs until it is started" in caplog.text

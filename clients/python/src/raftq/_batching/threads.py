@@ -57,8 +57,10 @@ class ThreadBatcher:
         finally:
             # After an interrupt, this withdraws a call that has not been sent.
             reply.cancel()
-            self._record_wakeup(submission)
-            self._local.is_active = False
+            try:
+                self._record_wakeup(submission)
+            finally:
+                self._local.is_active = False
 
     def _record_wakeup(self, submission: Submission) -> None:
         # A thread keeps the interpreter lock until it blocks, so a loop queues its next call before the sender continues.

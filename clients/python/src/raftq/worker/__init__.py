@@ -257,12 +257,11 @@ class Worker:
         return hook
 
     def run(self, handle: Callable[[Task], object]) -> None:
-        """Calls `handle` for each task, using one thread per slot, until the worker is stopped.
-
-        The handler's return value becomes the job's result.
-        """
+        """Calls `handle` for each task, in one thread per slot, until the worker stops. Its return value is the job's result."""
         if is_generator_function(handle) or inspect.iscoroutinefunction(handle):
             raise TypeError(f"cannot use {handle!r} as a handler: its code would never run; remove `async` and `yield`")
+        if not self._registration:
+            log.warning("this worker claims no jobs until it is started; call `run` inside `with client.worker(...) as worker:`")
         self._run_in_slots(partial(self._pipeline.run, handle))
 
     def _run_in_slots(self, handle: Callable[[Task], object]) -> None:
