@@ -35,10 +35,11 @@ def test_check_with_several_mistakes_names_them_all(clone):
         trap 'git checkout --quiet .' EXIT
         sed -i 's/^version = .*/version = "0.0.1"/' clients/snakemake/pyproject.toml
         sed -i 's/^__version__ = .*/__version__ = "0.0.1"/' clients/python/src/raftq/__init__.py
+        sed -i 's/^appVersion: .*/appVersion: 0.0.1/' packaging/helm/Chart.yaml
         GITHUB_REPOSITORY=other/fork scripts/publish check v0.0.2
     """
     error = clone.run(script, fails=True)
-    assert all(mistake in error for mistake in ("snakemake", "__init__.py", "other/fork", "v0.0.2")), error
+    assert all(mistake in error for mistake in ("snakemake", "__init__.py", "appVersion", "other/fork", "v0.0.2")), error
 
 
 def test_check_with_prerelease_version_fails(clone):
