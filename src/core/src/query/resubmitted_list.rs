@@ -17,7 +17,7 @@ use raftq_types::{
     batch::{self, BatchNames},
     command::BatchItem,
     ids::JobId,
-    job::{Depends, FinalStatuses, Job, JobRef, OnConflict, OpStatus, Spec},
+    job::{FinalStatuses, Job, JobRef, OnConflict, OpStatus, Spec},
 };
 
 use crate::state::State;
@@ -37,6 +37,19 @@ pub enum LineOutcome {
     New,
     /// This job has the line's key, and is either live or has completed its work.
     Job(JobId),
+}
+
+impl LineOutcome {
+    pub(crate) fn job_id(self) -> Option<JobId> {
+        match self {
+            Self::Job(id) => Some(id),
+            Self::New | Self::Rejected => None,
+        }
+    }
+
+    fn live_job(self, state: &State) -> Option<&Job> {
+        state.job(self.job_id()?)
+    }
 }
 
 /// Returns whether a resubmission can change the job. A job that is leased, is on hold, has steps, is a continuation or
@@ -92,73 +105,96 @@ pub fn outdated_jobs(
     earlier: JobId,
     may_change: impl Fn(JobId) -> bool,
 ) -> BTreeSet<JobId> {
-    let live = |position: usize| if let LineOutcome::Job(id) = lines[position] { state.job(id) } else { None };
     // A list that contains only new jobs cannot make any job outdated.
-    if (0..lines.len()).all(|position| live(position).is_none()) {
+    if lines.iter().all(|line| line.live_job(state).is_none()) {
         return BTreeSet::new();
     }
 
     let list = ResubmittedList::of(jobs, lines);
-    // Only a job at its first op is replaceable, because a new job would rerun the ops that have succeeded.
-    let replaceable =
-        |position: usize| live(position).filter(|job| is_updatable(job) && job.current() == 0 && may_change(job.id));
-    let places = |line: LineOutcome| (0..lines.len()).filter(move |position| lines[*position] == line);
+    let changed = changed_lines(state, &list, earlier);
 
-    let mut found: Vec<usize> = places(LineOutcome::New).collect();
+    // Regardless of its new line, a job would be canceled together with a replaced job that it still waits for.
+    let pending_links = pending_links(state, &list);
+    let positions = list.lines_with_new_jobs(changed, pending_links, |position| {
+        let line = lines[position];
+        line == LineOutcome::New || line.live_job(state).is_some_and(|job| is_replaceable(job) && may_change(job.id))
+    });
+
+    positions.into_iter().filter_map(|position| lines[position].live_job(state)).map(|job| job.id).collect()
+}
+
+/// Only a job at its first op is replaceable, because a new job would rerun the ops that have succeeded.
+fn is_replaceable(job: &Job) -> bool {
+    is_updatable(job) && job.current() == 0
+}
+
+/// A line of the list, with the live job that has its key.
+struct LiveLine<'a> {
+    position: usize,
+    spec: &'a Spec,
+    job: &'a Job,
+}
+
+/// Returns the positions of the new lines, and of the lines whose live jobs have other dependencies than they declare.
+fn changed_lines(state: &State, list: &ResubmittedList, earlier: JobId) -> Vec<usize> {
+    let mut changed = list.positions_with(LineOutcome::New);
     // For each group, the highest ID among the live jobs of the preceding lines.
-    let mut newest: BTreeMap<&str, JobId> = BTreeMap::new();
+    let mut newest_members: BTreeMap<&str, JobId> = BTreeMap::new();
+
     for (position, spec) in list.specs() {
-        let Some(job) = live(position) else { continue };
+        let Some(job) = list.lines[position].live_job(state) else { continue };
 
-        let mut awaited: BTreeSet<JobId> = BTreeSet::new();
-        awaited.extend(state.dependencies(job.id).iter().map(|dep| dep.on));
-        let follows_ids = tracks_external_ids(state, job, &awaited);
-        let misses = |on: &JobRef| match (on, list.resolve_position(position, on)) {
-            (JobRef::Group(group), _) => {
-                newest.get(&**group).is_some_and(|member| *member > job.id)
-                    || state.dependencies.groups.next_member(group, job.id).is_some_and(|member| member <= earlier)
-            }
-            // A script can refer to the job itself, as the last job that the script submitted.
-            (JobRef::Id(id), _) => (follows_ids || *id <= earlier) && *id != job.id && !awaited.contains(id),
-            (_, place) => {
-                matches!(place.map(|place| lines[place]), Some(LineOutcome::Job(id)) if id != job.id && !awaited.contains(&id))
-            }
-        };
-
-        let job_of = |on: &JobRef| match lines[list.resolve_position(position, on)?] {
-            LineOutcome::Job(id) => Some(id),
-            LineOutcome::New | LineOutcome::Rejected => None,
-        };
-        let depends = spec.ops.iter().flat_map(|op| &op.depends);
-        found.extend(
-            (spec.awaited().any(misses) || has_stale_failed_dependency(state, job, depends, job_of))
-                .then_some(position),
-        );
+        let line = LiveLine { position, spec, job };
+        if lacks_declared_dependency(state, list, &line, &newest_members, earlier)
+            || has_stale_failed_dependency(state, list, &line)
+        {
+            changed.push(position);
+        }
 
         for group in &spec.groups {
-            let member = newest.entry(group).or_default();
+            let member = newest_members.entry(group).or_default();
             *member = job.id.max(*member);
         }
     }
+    changed
+}
 
-    let mut links = list.links();
-    let staying = list.with_transitive_dependents(places(LineOutcome::Rejected).collect(), &links, false, |_| true);
-    // Regardless of its new line, a job would be canceled together with a replaced job that it still waits for.
-    let mut lines_of: BTreeMap<JobId, usize> = BTreeMap::new();
-    lines_of.extend(list.specs().filter_map(|(position, _)| Some((live(position)?.id, position))));
-    for (id, position) in &lines_of {
-        let open = state.dependencies(*id).iter().filter(|dep| dep.is_pending());
-        links.extend(open.filter_map(|dep| Some((*lines_of.get(&dep.on)?, *position))));
+/// Returns whether the line depends on an existing job that its own job does not wait for.
+fn lacks_declared_dependency(
+    state: &State,
+    list: &ResubmittedList,
+    line: &LiveLine,
+    newest_members: &BTreeMap<&str, JobId>,
+    earlier: JobId,
+) -> bool {
+    let job = line.job;
+    let awaited: BTreeSet<JobId> = state.dependencies(job.id).iter().map(|dep| dep.on).collect();
+    let follows_ids = tracks_external_ids(state, job, &awaited);
+    // A script can refer to the job itself, as the last job that the script submitted.
+    let is_missing = |id: JobId| id != job.id && !awaited.contains(&id);
+
+    line.spec.awaited().any(|on| match on {
+        // A job waits only for the members that have lower IDs.
+        JobRef::Group(group) => {
+            newest_members.get(&**group).is_some_and(|member| *member > job.id)
+                || state.dependencies.groups.next_member(group, job.id).is_some_and(|member| member <= earlier)
+        }
+        JobRef::Id(id) => (follows_ids || *id <= earlier) && is_missing(*id),
+        JobRef::Back(_) | JobRef::Named(_) => list.resolve_job(line.position, on).is_some_and(is_missing),
+    })
+}
+
+/// Returns the pending dependencies between the live jobs of the list, which their lines may no longer declare.
+fn pending_links(state: &State, list: &ResubmittedList) -> DependencyEdges {
+    let positions: BTreeMap<JobId, usize> =
+        list.specs().filter_map(|(position, _)| Some((list.lines[position].live_job(state)?.id, position))).collect();
+
+    let mut links = DependencyEdges::new();
+    for (id, position) in &positions {
+        let pending = state.dependencies(*id).iter().filter(|dep| dep.is_pending());
+        links.extend(pending.filter_map(|dep| Some((*positions.get(&dep.on)?, *position))));
     }
-
-    let gets_new_job = |position: usize| {
-        !staying.contains(&position) && (lines[position] == LineOutcome::New || replaceable(position).is_some())
-    };
-    list.with_transitive_dependents(found, &links, true, gets_new_job)
-        .into_iter()
-        .filter_map(live)
-        .map(|job| job.id)
-        .collect()
+    links
 }
 
 /// Returns whether a new dependency on an ID outside the list causes the job to be replaced. A script can pass
@@ -178,18 +214,15 @@ fn has_failed(state: &State, id: JobId) -> bool {
 
 /// Returns whether the job waits for a failed job that its line no longer depends on. A group is represented by its
 /// oldest live member.
-fn has_stale_failed_dependency<'a>(
-    state: &State,
-    job: &Job,
-    depends: impl Iterator<Item = &'a Depends>,
-    job_of: impl Fn(&JobRef) -> Option<JobId>,
-) -> bool {
+fn has_stale_failed_dependency(state: &State, list: &ResubmittedList, line: &LiveLine) -> bool {
+    let job = line.job;
     let groups = &state.dependencies.groups;
     let statuses = |accept: FinalStatuses| [accept.success, accept.error, accept.canceled];
+    let depends = line.spec.ops.iter().flat_map(|op| &op.depends);
     let declared = depends.map(|declared| match &declared.on {
         JobRef::Group(group) => (None, Some(group), statuses(declared.accept)),
         JobRef::Id(id) => (Some(*id), None, statuses(declared.accept)),
-        on => (job_of(on), None, statuses(declared.accept)),
+        on => (list.resolve_job(line.position, on), None, statuses(declared.accept)),
     });
     let declared: BTreeSet<_> = declared.collect();
 
@@ -205,18 +238,22 @@ fn has_stale_failed_dependency<'a>(
 }
 
 /// Pairs of positions: a dependency and its dependent.
-type DependencyEdges = BTreeSet<(usize, usize)>;
+pub(crate) type DependencyEdges = BTreeSet<(usize, usize)>;
+
+/// For each group, the positions of the lines that depend on it.
+type GroupWaiters<'a> = BTreeMap<&'a str, BTreeSet<usize>>;
 
 /// The specs of a request, indexed by position.
 pub(crate) struct ResubmittedList<'a> {
     jobs: &'a [BatchItem],
+    lines: &'a [LineOutcome],
     names: BatchNames<'a>,
     /// For each line, the position of the first accepted line with the same key. Later lines with that key are ignored.
     first_positions: Vec<usize>,
 }
 
 impl<'a> ResubmittedList<'a> {
-    pub fn of(jobs: &'a [BatchItem], lines: &[LineOutcome]) -> Self {
+    pub fn of(jobs: &'a [BatchItem], lines: &'a [LineOutcome]) -> Self {
         let mut keys: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
         let first = |(position, job): (usize, &'a BatchItem)| {
             let key = job
@@ -227,7 +264,7 @@ impl<'a> ResubmittedList<'a> {
             key.map_or(position, |key| *keys.entry(key).or_insert(position))
         };
         let first_positions = jobs.iter().enumerate().map(first).collect();
-        Self { jobs, names: batch::index_names(jobs), first_positions }
+        Self { jobs, lines, names: batch::index_names(jobs), first_positions }
     }
 
     pub fn specs(&self) -> impl Iterator<Item = (usize, &'a Spec)> {
@@ -236,42 +273,74 @@ impl<'a> ResubmittedList<'a> {
         first_positions.filter_map(|(position, job)| Some((position, &**job.as_ref().ok()?)))
     }
 
+    /// Returns the existing job of the line that a dependency of the line at `position` refers to.
+    pub fn resolve_job(&self, position: usize, on: &JobRef) -> Option<JobId> {
+        self.lines[self.resolve_position(position, on)?].job_id()
+    }
+
+    /// Returns the lines that get new jobs: the `changed` lines and their transitive dependents, as far as
+    /// `can_get_new_job` allows. Follows groups, the list's other dependencies and `extra_links`.
+    pub fn lines_with_new_jobs(
+        &self,
+        changed: Vec<usize>,
+        extra_links: DependencyEdges,
+        can_get_new_job: impl Fn(usize) -> bool,
+    ) -> BTreeSet<usize> {
+        // A job that depends on a rejected line is kept, because its replacement would be rejected too.
+        let mut links = self.links();
+        let rejected = self.positions_with(LineOutcome::Rejected);
+        let staying = self.with_transitive_dependents(rejected, &links, GroupWaiters::new(), |_| true);
+
+        links.extend(extra_links);
+        self.with_transitive_dependents(changed, &links, self.group_waiters(), |position| {
+            !staying.contains(&position) && can_get_new_job(position)
+        })
+    }
+
+    fn positions_with(&self, outcome: LineOutcome) -> Vec<usize> {
+        (0..self.lines.len()).filter(|position| self.lines[*position] == outcome).collect()
+    }
+
     /// Returns each dependency with the position of the job that declares it.
     fn depends(&self) -> impl Iterator<Item = (usize, &'a JobRef)> {
         self.specs().flat_map(|(position, spec)| spec.awaited().map(move |on| (position, on)))
     }
 
     /// Resolves a dependency of the job at `position` to a position, if the target is in this list.
-    pub fn resolve_position(&self, position: usize, on: &JobRef) -> Option<usize> {
-        batch::resolve_position(on, position, &self.names).map(|place| self.first_positions[place])
+    fn resolve_position(&self, position: usize, on: &JobRef) -> Option<usize> {
+        batch::resolve_position(on, position, &self.names).map(|target| self.first_positions[target])
     }
 
-    pub fn links(&self) -> DependencyEdges {
+    fn links(&self) -> DependencyEdges {
         self.depends().filter_map(|(position, on)| Some((self.resolve_position(position, on)?, position))).collect()
     }
 
-    /// Returns the positions in `next` and their transitive dependents, visiting only positions that `counts` accepts.
-    /// Follows `links`, and also group dependencies if `by_group` is set.
-    pub fn with_transitive_dependents(
-        &self,
-        mut next: Vec<usize>,
-        links: &DependencyEdges,
-        by_group: bool,
-        counts: impl Fn(usize) -> bool,
-    ) -> BTreeSet<usize> {
-        let mut waiters: BTreeMap<&str, BTreeSet<usize>> = BTreeMap::new();
-        for (position, on) in self.depends().filter(|_| by_group) {
+    fn group_waiters(&self) -> GroupWaiters<'a> {
+        let mut waiters: GroupWaiters<'a> = BTreeMap::new();
+        for (position, on) in self.depends() {
             if let JobRef::Group(group) = on {
                 waiters.entry(group).or_default().insert(position);
             }
         }
+        waiters
+    }
 
-        let mut places = BTreeSet::new();
+    /// Returns the positions in `next` and their transitive dependents through `links` and `waiters`. Visits only
+    /// positions that `counts` accepts.
+    fn with_transitive_dependents(
+        &self,
+        mut next: Vec<usize>,
+        links: &DependencyEdges,
+        mut waiters: GroupWaiters<'a>,
+        counts: impl Fn(usize) -> bool,
+    ) -> BTreeSet<usize> {
+        let mut visited = BTreeSet::new();
         while let Some(position) = next.pop() {
-            if self.first_positions[position] != position || !counts(position) || !places.insert(position) {
+            if self.first_positions[position] != position || !counts(position) || !visited.insert(position) {
                 continue;
             }
-            next.extend(links.range((position, 0)..(position + 1, 0)).map(|(_, behind)| *behind));
+
+            next.extend(links.range((position, 0)..(position + 1, 0)).map(|(_, dependent)| *dependent));
             for group in self.jobs[position].iter().flat_map(|spec| &spec.groups) {
                 // Remove the waiters, so that each is visited once regardless of the group's size.
                 next.extend(
@@ -279,6 +348,6 @@ impl<'a> ResubmittedList<'a> {
                 );
             }
         }
-        places
+        visited
     }
 }

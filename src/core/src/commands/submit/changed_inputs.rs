@@ -1,7 +1,7 @@
 //! Finds the existing jobs that a resubmitted list must replace because their dependencies have changed
 //! (docs/guides/pipelines.md, Run a pipeline again). Applies since feature level 14.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
     command::BatchItem,
@@ -13,7 +13,7 @@ use crate::{
     context::view::RequestView,
     query::{
         declared_inputs::{DeclaredInputs, LineIdentity, is_repeatable, received_failures},
-        resubmitted_list::{self, LineOutcome, ResubmittedList},
+        resubmitted_list::{self, DependencyEdges, LineOutcome, ResubmittedList},
     },
 };
 
@@ -38,54 +38,71 @@ fn extend_outdated(
     may_change: &dyn Fn(JobId) -> bool,
     outdated: &mut BTreeSet<JobId>,
 ) {
-    let job_of = |position: usize| if let LineOutcome::Job(id) = lines[position] { Some(id) } else { None };
-    let may_have_changed = |(position, job): (usize, &BatchItem)| {
-        job_of(position)
-            .zip(job.as_ref().ok())
-            .is_some_and(|(id, line)| line.awaited().next().is_some() || has_other_inputs(view, id, line, |_| None))
-    };
-    if !view.state.rules().dependencies_follow_repairs || !jobs.iter().enumerate().any(may_have_changed) {
+    if !view.state.rules().dependencies_follow_repairs {
+        return;
+    }
+    if !jobs.iter().zip(lines).any(|(item, line)| may_have_changed(view, item, *line)) {
         return;
     }
 
     let list = ResubmittedList::of(jobs, lines);
+    let changed = changed_lines(view, &list, lines, outdated);
+    let positions = list.lines_with_new_jobs(changed, DependencyEdges::new(), |position| {
+        lines[position].job_id().is_none_or(|id| can_repeat(view, id, &jobs[position], may_change))
+    });
+
+    outdated.extend(positions.into_iter().filter_map(|position| lines[position].job_id()));
+}
+
+/// Returns whether the line has an existing job, and either declares dependencies or has dropped those of that job.
+fn may_have_changed(view: RequestView, item: &BatchItem, line: LineOutcome) -> bool {
+    let (Some(id), Ok(spec)) = (line.job_id(), item) else { return false };
+    spec.awaited().next().is_some() || has_other_inputs(view, id, spec, |_| None)
+}
+
+/// Returns the positions of the lines that are new, are already `outdated`, or have other inputs than their jobs.
+fn changed_lines(
+    view: RequestView,
+    list: &ResubmittedList,
+    lines: &[LineOutcome],
+    outdated: &BTreeSet<JobId>,
+) -> Vec<usize> {
     let mut changed = Vec::new();
-    let mut retried_groups = BTreeSet::new();
+    // The groups in which a preceding line retries its job.
+    let mut retried_groups: BTreeSet<Arc<str>> = BTreeSet::new();
 
     for (position, spec) in list.specs() {
-        let is_changed = match job_of(position) {
-            Some(id) => {
-                let input_of = |on: &JobRef| job_of(list.resolve_position(position, on)?);
-                let retries_input = spec.awaited().any(|on| match on {
-                    JobRef::Group(group) => retried_groups.contains(group),
-                    JobRef::Id(input) => is_retried(view, *input) && lines.contains(&LineOutcome::Job(*input)),
-                    _ => input_of(on).is_some_and(|input| is_retried(view, input)),
-                });
-                if is_retried(view, id) {
-                    retried_groups.extend(spec.groups.iter().cloned());
-                }
-
-                outdated.contains(&id)
-                    || has_other_inputs(view, id, spec, input_of)
-                    || (retries_input && handles_failure(view, id, spec))
+        let Some(id) = lines[position].job_id() else {
+            // A failure handler is canceled if nothing fails, so every submission creates it again. If that counted as
+            // a change, the callbacks of its group would run again each time.
+            if !is_failure_handler(spec) {
+                changed.push(position);
             }
-            // A failure handler is canceled if nothing fails, so every submission creates it again. If that counted as a
-            // change, the callbacks of its group would run again each time.
-            None => !spec.ops.iter().flat_map(|op| &op.depends).any(|depends| depends.accept.wants_failure()),
+            continue;
         };
-        changed.extend(is_changed.then_some(position));
-    }
 
-    // A job that depends on a rejected line is kept, because its replacement would be rejected too.
-    let links = list.links();
-    let rejected = (0..lines.len()).filter(|position| lines[*position] == LineOutcome::Rejected).collect();
-    let staying = list.with_transitive_dependents(rejected, &links, false, |_| true);
-    let gets_new_job = |position: usize| {
-        !staying.contains(&position)
-            && job_of(position).is_none_or(|id| can_repeat(view, id, &jobs[position], may_change))
-    };
-    outdated
-        .extend(list.with_transitive_dependents(changed, &links, true, gets_new_job).into_iter().filter_map(job_of));
+        let input_of = |on: &JobRef| list.resolve_job(position, on);
+        let retries_input = spec.awaited().any(|on| match on {
+            JobRef::Group(group) => retried_groups.contains(group),
+            JobRef::Id(input) => is_retried(view, *input) && lines.contains(&LineOutcome::Job(*input)),
+            JobRef::Back(_) | JobRef::Named(_) => input_of(on).is_some_and(|input| is_retried(view, input)),
+        });
+        if is_retried(view, id) {
+            retried_groups.extend(spec.groups.iter().cloned());
+        }
+
+        let is_changed = outdated.contains(&id)
+            || has_other_inputs(view, id, spec, input_of)
+            || (retries_input && handles_failure(view, id, spec));
+        if is_changed {
+            changed.push(position);
+        }
+    }
+    changed
+}
+
+fn is_failure_handler(line: &Spec) -> bool {
+    line.ops.iter().flat_map(|op| &op.depends).any(|depends| depends.accept.wants_failure())
 }
 
 /// Returns whether a list that finds this job retries it.
