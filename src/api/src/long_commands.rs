@@ -12,9 +12,7 @@ pub const LONG_S: u64 = 600;
 
 /// Returns the job's queue if the job is a long command.
 pub fn queue_of(spec: &Spec) -> Option<Arc<str>> {
-    let expected_s = spec.needs.map_or(0, |needs| needs.time_s);
-    let longest_ms = spec.policy.time_limits_ms.values().fold(spec.policy.lease_ms, |longest, ms| longest.max(*ms));
-    let is_long = expected_s.max(longest_ms / 1000) >= LONG_S;
+    let is_long = duration_s(spec) >= LONG_S;
     (is_long && spec.ops.iter().any(|op| is_command(&op.kind))).then(|| Arc::clone(&spec.queue))
 }
 
@@ -27,4 +25,11 @@ pub fn warning(queue: &Arc<str>, pool: &Pool, members: usize) -> Option<String> 
              stalls, regardless of their lease; submit long commands to a queue that only `raftq worker` serves"
         )
     })
+}
+
+/// Returns the longest of the job's expected run time, its time limits and its lease.
+fn duration_s(spec: &Spec) -> u64 {
+    let expected_s = spec.needs.map_or(0, |needs| needs.time_s);
+    let time_limit_ms = spec.policy.time_limits_ms.values().copied().max().unwrap_or(0);
+    expected_s.max(time_limit_ms / 1000).max(spec.policy.lease_ms / 1000)
 }

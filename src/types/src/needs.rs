@@ -100,9 +100,11 @@ impl LearnedUsage {
     /// Converts run times that were learned in fixed steps. If the recommendation is the first step, the history says
     /// nothing about the actual run time and is dropped.
     pub fn use_proportional_time(&mut self) {
-        if std::mem::replace(&mut self.has_proportional_time, true) {
+        if self.has_proportional_time {
             return;
         }
+        self.has_proportional_time = true;
+
         let fixed = std::mem::take(&mut self.time);
         if self.time_s > Some(FIXED_TIME_STEP_S) {
             for (steps, runs) in fixed.0 {

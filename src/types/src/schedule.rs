@@ -18,6 +18,9 @@ use crate::{
     refusal::Refusal,
 };
 
+/// The number of retained spans. A new span starts only after missed slots or a clock change.
+const SPANS_MAX: usize = 16;
+
 /// When a schedule's jobs are due. The state machine stores the timing, and only the leader evaluates it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Timing {
@@ -87,9 +90,6 @@ pub struct TakenSpan {
     pub to: WallMs,
 }
 
-/// The number of retained spans. A new span starts only after missed slots or a clock change.
-const SPANS_MAX: usize = 16;
-
 /// A schedule without its job spec, which is a separate row and is not held in memory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
@@ -124,15 +124,21 @@ impl Schedule {
 
     /// Records that `slot` was processed while `planned` was the next slot.
     pub fn remember(&mut self, planned: NextSlot, slot: WallMs) {
-        if let (true, Some(last)) = (self.spans.is_empty(), &self.last) {
+        // A schedule from the first release has no spans, and knows only its last slot.
+        if self.spans.is_empty()
+            && let Some(last) = &self.last
+        {
             self.spans.push(TakenSpan { from: last.slot, to: last.slot });
         }
+
+        // Only the planned slot follows the last span without a gap.
         match self.spans.last_mut() {
             Some(span) if planned == NextSlot::Slot(slot) && span.to < slot => span.to = slot,
             _ => self.spans.push(TakenSpan { from: slot, to: slot }),
         }
+
         if self.spans.len() > SPANS_MAX {
-            let oldest = (0..SPANS_MAX).min_by_key(|at| self.spans[*at].to).expect("there are some spans");
+            let oldest = (0..SPANS_MAX).min_by_key(|index| self.spans[*index].to).expect("SPANS_MAX is positive");
             self.spans.remove(oldest);
         }
     }

@@ -150,7 +150,9 @@ fn compile(parsed: ParsedExpression, times: Times<'_>, fields: &mut BTreeSet<Fie
             };
 
             fields.insert(field);
-            fields.extend((field == Field::EndedAt).then_some(Field::FailedAt));
+            if field == Field::EndedAt {
+                fields.insert(Field::FailedAt);
+            }
             Ok(Expression::Compare(Comparison { path, test }))
         }
     }

@@ -33,31 +33,42 @@ pub fn near(name: &str, known: &[&str]) -> Option<String> {
     }
 
     let name = to_snake_case(name);
-    let entry = SYNONYMS.iter().find(|(names, _)| names.contains(&name.as_str()) || names.contains(&strip_unit(&name)));
-    let synonyms: &[&str] = entry.map_or(&[][..], |(_, ours)| ours);
-    let synonyms: Vec<&str> = synonyms.iter().copied().filter(|ours| known.contains(ours)).collect();
 
-    let differs_in_suffix =
-        |ours: &&&str| strip_unit(ours) == strip_unit(&name) || ours.strip_suffix("_at") == Some(&name);
-    let found = match (synonyms.as_slice(), known.iter().find(differs_in_suffix)) {
-        (_, Some(ours)) => vec![*ours],
-        ([], None) => vec![closest(&name, known)?],
-        (synonyms, None) => synonyms.iter().copied().take(2).collect(),
-    };
+    // The same name with another suffix is a closer match than a synonym: `ram` means `ram_mb` if that is known, and
+    // `needs` only otherwise.
+    if let Some(field) = known.iter().find(|field| differs_only_in_suffix(&name, field)) {
+        return Some(format!("`{field}`"));
+    }
 
-    Some(found.iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(" or "))
+    match known_synonyms(&name, known).as_slice() {
+        [] => closest(&name, known).map(|field| format!("`{field}`")),
+        [field] => Some(format!("`{field}`")),
+        [first, second, ..] => Some(format!("`{first}` or `{second}`")),
+    }
+}
+
+/// Returns whether `name` is `field` with another unit, with no unit, or without `_at`.
+fn differs_only_in_suffix(name: &str, field: &str) -> bool {
+    strip_unit(field) == strip_unit(name) || field.strip_suffix("_at") == Some(name)
+}
+
+/// Returns the known fields that [`SYNONYMS`] lists for `name`.
+fn known_synonyms(name: &str, known: &[&str]) -> Vec<&'static str> {
+    let entry = SYNONYMS.iter().find(|(names, _)| names.contains(&name) || names.contains(&strip_unit(name)));
+    let fields: &[&'static str] = entry.map_or(&[][..], |(_, fields)| fields);
+    fields.iter().copied().filter(|field| known.contains(field)).collect()
 }
 
 /// Changes `runAt` and `run-at` into `run_at`.
 fn to_snake_case(name: &str) -> String {
-    let mut written = String::new();
+    let mut snake_case = String::new();
     for letter in name.chars() {
-        if letter.is_uppercase() && !written.is_empty() && !written.ends_with('_') {
-            written.push('_');
+        if letter.is_uppercase() && !snake_case.is_empty() && !snake_case.ends_with('_') {
+            snake_case.push('_');
         }
-        written.extend(letter.to_lowercase().map(|letter| if letter == '-' { '_' } else { letter }));
+        snake_case.extend(letter.to_lowercase().map(|letter| if letter == '-' { '_' } else { letter }));
     }
-    written
+    snake_case
 }
 
 /// The name without its unit.
@@ -80,7 +91,7 @@ mod tests {
 
     #[test]
     fn suggest_finds_closest_name() {
-        let of_job = [
+        let job_fields = [
             "queue",
             "name",
             "groups",
@@ -99,28 +110,28 @@ mod tests {
             "timeout_s",
             "max_ram_mb",
         ];
-        let of_needs = ["cores", "ram_mb", "disk_mb", "time_s"];
+        let needs_fields = ["cores", "ram_mb", "disk_mb", "time_s"];
 
-        for (name, known, meant) in [
-            ("run_at", &of_job[..], Some("`run_at_ms`")),
-            ("runAt", &of_job, Some("`run_at_ms`")),
-            ("delay_seconds", &of_job, Some("`delay_ms`")),
-            ("command", &of_job, Some("`argv` or `shell`")),
-            ("cmd", &of_job, Some("`argv` or `shell`")),
-            ("timeout", &of_job, Some("`timeout_s`")),
-            ("depends_on", &of_job, Some("`depends`")),
-            ("retires", &of_job, Some("`retries`")),
-            ("Queue", &of_job, Some("`queue`")),
-            ("ram", &of_needs, Some("`ram_mb`")),
-            ("ram", &of_job, Some("`needs`")),
-            ("memory", &of_needs, Some("`ram_mb`")),
-            ("cpus", &of_needs, Some("`cores`")),
-            ("colour", &of_job, None),
-            ("gpus", &of_needs, None),
+        for (name, known, suggestion) in [
+            ("run_at", &job_fields[..], Some("`run_at_ms`")),
+            ("runAt", &job_fields, Some("`run_at_ms`")),
+            ("delay_seconds", &job_fields, Some("`delay_ms`")),
+            ("command", &job_fields, Some("`argv` or `shell`")),
+            ("cmd", &job_fields, Some("`argv` or `shell`")),
+            ("timeout", &job_fields, Some("`timeout_s`")),
+            ("depends_on", &job_fields, Some("`depends`")),
+            ("retires", &job_fields, Some("`retries`")),
+            ("Queue", &job_fields, Some("`queue`")),
+            ("ram", &needs_fields, Some("`ram_mb`")),
+            ("ram", &job_fields, Some("`needs`")),
+            ("memory", &needs_fields, Some("`ram_mb`")),
+            ("cpus", &needs_fields, Some("`cores`")),
+            ("colour", &job_fields, None),
+            ("gpus", &needs_fields, None),
             ("started", &["state", "started_at"], Some("`started_at`")),
-            ("", &of_job, None),
+            ("", &job_fields, None),
         ] {
-            assert_eq!(near(name, known).as_deref(), meant, "{name}");
+            assert_eq!(near(name, known).as_deref(), suggestion, "{name}");
         }
     }
 }

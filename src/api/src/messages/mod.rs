@@ -1,4 +1,20 @@
 //! The request and response bodies of each route.
+//!
+//! | Subject | Modules |
+//! |---|---|
+//! | Submitting jobs | `submit`, `plan`, `rerun` |
+//! | The fields of a job | `job_fields` defines them, `job_details` is what a node reads, and `job_record` is what a client decodes |
+//! | Parts of a job | `job_status`, `op`, `log`, `output`, `results`, `stream`, `title`, `wait_reason` |
+//! | Responses about one job | `job`, `job_view`, `job_state` |
+//! | Changing jobs | `job_actions` for one job, `bulk` for a selection |
+//! | Running jobs | `claim`, `leases`, `lease_calls`, `lease_results`, `stops`, `workers` |
+//! | Workflows | `steps`, `signals`, `receipts`, `workflow_summary` |
+//! | Schedules | `schedule`, `schedule_runs`, `backfill`, `applications` |
+//! | Queues, groups and limits | `queue_admin`, `retention`, `groups`, `limit_groups`, `settings` |
+//! | Monitoring | `stats`, `activity`, `demand`, `failures`, `health` |
+//! | The cluster | `cluster`, `cluster_changes`, `cluster_status` |
+//! | Tokens | `access`, `access_responses` |
+//! | Declaring messages | `declare` keeps a released struct frozen, `full` has the complete forms, and `field_type` has the types for filters |
 
 pub mod access;
 pub mod access_responses;

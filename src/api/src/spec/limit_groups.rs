@@ -59,7 +59,9 @@ pub(super) fn format(spec: &job::Spec) -> Vec<Box<str>> {
         let rate = spec.rates.get(name);
         texts.extend(max.map(|max| format!("{name}:{max}")));
         texts.extend(rate.map(|rate| format!("{name}:{rate}")));
-        texts.extend((max.is_none() && rate.is_none()).then(|| name.to_string()));
+        if max.is_none() && rate.is_none() {
+            texts.push(name.to_string());
+        }
     }
     texts.into_iter().map(Into::into).collect()
 }

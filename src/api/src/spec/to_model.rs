@@ -294,7 +294,10 @@ impl OpSpec {
         let mut timeout_s = if self.is_application() { self.timeout_s.take() } else { self.timeout_s.clone() };
         let has_args = self.args.is_some();
         let (kind, payload) = self.payload()?;
-        if let (true, Payload::Args(args)) = (has_args && is_command(&kind), &payload) {
+        if has_args
+            && is_command(&kind)
+            && let Payload::Args(args) = &payload
+        {
             timeout_s = serde_json::from_str::<ExecArgs>(&args.0).ok().and_then(|args| args.timeout_s);
         }
         let time_limit_ms = timeout_s.map(|seconds| to_millis("timeout_s", &seconds, TIMEOUT_S_MIN, TIMEOUT_S_MAX));

@@ -1,5 +1,7 @@
-//! Keeps a job that has become ready from waiting for a worker that will never take it. This includes the parts of the
-//! `bury_impossible` policy that react to a change. [`crate::commands::placement::unschedulable`] contains the rest.
+//! Handles a job that becomes ready although no worker can take it.
+//!
+//! This module contains the parts of the `bury_impossible` policy that react to a change.
+//! [`crate::commands::placement::unschedulable`] contains the rest.
 
 use raftq_types::{fail_reason::RESOURCES_IMPOSSIBLE, ids::JobId, job::Suspension};
 
@@ -63,6 +65,7 @@ pub fn bury_unschedulable(context: &mut ApplyContext, id: JobId) {
 /// Makes the next tick recheck all ready jobs and all jobs that were buried as unschedulable.
 pub fn request_recheck(context: &mut ApplyContext) {
     let state = &*context.state;
+    // A scan can only bury a job, recover a buried one, or help one that excludes all remaining workers.
     let needs_scan = state.settings.bury_impossible
         || state.indexes.unschedulable().next().is_some()
         || (state.rules().lasting_exclusions && state.indexes.has_exclusions());
@@ -74,12 +77,18 @@ pub fn request_recheck(context: &mut ApplyContext) {
 /// Remembers the previous offer of a worker that has left or now offers fewer resources.
 pub fn record_departed_offer(context: &mut ApplyContext, offer: WorkerOffer) {
     let rules = context.state.rules();
+    // Older feature levels forget a departed worker if an identical one remains, although a job may exclude that one.
     let is_redundant =
         !rules.identical_workers_depart && context.state.workers.offers().any(|registered| *registered == offer);
-    // A pool leaves only together with its member, so it needs no grace period.
-    if !rules.workers_declare_queues || offer.is_pool || is_redundant {
+    // Older feature levels do not consider departed workers at all.
+    if !rules.workers_declare_queues || is_redundant {
         return;
     }
+    // A pool leaves only together with its member, so it needs no grace period.
+    if offer.is_pool {
+        return;
+    }
+
     let until = context.now().after(DEPARTED_GRACE_MS);
     // Its successor in a rolling deploy can declare other kinds, so only the queues for commands still count.
     let offer = WorkerOffer { claims: None, ..offer };

@@ -50,10 +50,9 @@ impl ResultMembers {
     /// Returns the next `limit` jobs that can be members, in the order of their IDs. [`Self::contains`] decides.
     pub fn candidates_after(&self, rows: &dyn RowReader, after: JobId, limit: usize) -> Vec<JobId> {
         let from = self.first.max(JobId(after.0.saturating_add(1)));
-        let mut ids = BTreeSet::new();
-        ids.extend(
-            rows.scan_prefix(keys::Group(self.group.clone(), from)).map_first(limit, |keys::Group(_, id), _| id),
-        );
+        let members =
+            rows.scan_prefix(keys::Group(self.group.clone(), from)).map_first(limit, |keys::Group(_, id), _| id);
+        let mut ids: BTreeSet<JobId> = members.into_iter().collect();
         for batch in &self.batches {
             ids.extend(read_guests(&RowChanges::default(), rows, *batch, from, limit));
         }

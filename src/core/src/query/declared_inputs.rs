@@ -104,8 +104,7 @@ impl DeclaredInputs<'_> {
         // Only the first job of a chain of continuations has dependencies. If it was deleted, they are unknown.
         let first = job.chain().unwrap_or(job.id);
         let Some(submitted) = state.changes.read(rows, keys::Spec(first)) else { return !self.inputs.is_empty() };
-        let mut stored = BTreeSet::new();
-        stored.extend(submitted.spec.awaited().cloned());
+        let stored: BTreeSet<JobRef> = submitted.spec.awaited().cloned().collect();
         if stored != self.inputs
             && last_continuations(state, rows, &stored) != last_continuations(state, rows, &self.inputs)
         {
@@ -127,7 +126,8 @@ impl DeclaredInputs<'_> {
         }
 
         let first = job.first_of_chain();
-        let was_retried = |input: JobId| state.live_or_finished(rows, input).is_some_and(|it| !failed_before(&it, job));
+        let was_retried =
+            |input: JobId| state.live_or_finished(rows, input).is_some_and(|input| !failed_before(&input, job));
         let has_retried_member = |position: u32| {
             let group = group_dependencies(spec).find(|(other, _)| *other == position).map(|(_, group)| group);
             let batches = state.bindings(rows, first).into_iter().filter(|(bound, _)| Some(bound) == group.as_ref());
@@ -192,10 +192,9 @@ fn failed_before(input: &Job, job: &Job) -> bool {
 
 /// Replaces each job with its last continuation, because a chain of continuations counts as one input.
 fn last_continuations(state: &State, rows: &dyn RowReader, inputs: &BTreeSet<JobRef>) -> BTreeSet<JobRef> {
-    let mut latest = BTreeSet::new();
-    latest.extend(inputs.iter().map(|on| match on {
+    let latest = inputs.iter().map(|on| match on {
         JobRef::Id(id) => JobRef::Id(state.follow_continuations(rows, *id)),
         _ => on.clone(),
-    }));
-    latest
+    });
+    latest.collect()
 }

@@ -36,9 +36,7 @@ impl State {
 
     /// Returns the limit groups that exist or are in use.
     pub fn limits(&self) -> BTreeMap<&Arc<str>, LimitStatus> {
-        let mut statuses = BTreeMap::new();
-        statuses
-            .extend(self.indexes.limits_in_use().chain(self.limits.all().keys()).map(|name| (name, self.limit(name))));
-        statuses
+        let names = self.indexes.limits_in_use().chain(self.limits.all().keys());
+        names.map(|name| (name, self.limit(name))).collect()
     }
 }

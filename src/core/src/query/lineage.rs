@@ -33,7 +33,9 @@ pub fn owned_jobs(rows: &dyn RowReader, owner: JobId, limit: usize) -> Vec<JobId
             let is_shared = if is_keyed { read(rows, id).sharing.is_some() } else { spec.unique.is_some() };
             if !is_shared {
                 jobs.push(id);
-                owners.extend(is_keyed.then_some(id));
+                if is_keyed {
+                    owners.push(id);
+                }
             }
         }
     }

@@ -19,19 +19,19 @@ impl State {
     /// as long as it could run without them, and waits for other GPUs for a limited time. A broken GPU is always the
     /// free one, and would otherwise receive every retry.
     pub fn usable_gpus(&self, job: &Job, worker: &str, ids: &[Arc<str>]) -> Vec<bool> {
-        let others = self.gpus_in_service(job, worker, ids, true);
+        let others = self.unfailed_gpus(job, worker, ids);
         let has_failed_here = job.shape.failed_on.as_ref().is_some_and(|failed| *failed.worker == *worker);
         if !has_failed_here || suffice(job, &others) || self.has_other_gpus(job, worker, |_| true) {
             return others;
         }
-        self.gpus_in_service(job, worker, ids, false)
+        self.gpus_in_service(worker, ids)
     }
 
     /// Returns how long a job that has just become ready waits for other GPUs, or `None` if it has not failed on any.
     pub(crate) fn gpu_avoidance_ms(&self, job: &Job) -> Option<u64> {
         let worker = &*job.shape.failed_on.as_ref()?.worker;
         let ids = self.workers.all().get(worker).map_or(&[][..], |record| &record.more.gpu_ids);
-        let has_alternative = suffice(job, &self.gpus_in_service(job, worker, ids, true))
+        let has_alternative = suffice(job, &self.unfailed_gpus(job, worker, ids))
             || self.has_other_gpus(job, worker, |placement| placement.can_take_over());
         Some(if has_alternative { AVOIDANCE_MS } else { UNCERTAIN_AVOIDANCE_MS })
     }
@@ -40,11 +40,16 @@ impl State {
     pub fn avoided_gpu_worker<'a>(&self, job: &'a Job) -> Option<&'a str> {
         let worker = &*job.shape.failed_on.as_ref()?.worker;
         let ids = &self.workers.all().get(worker)?.more.gpu_ids;
-        (self.usable_gpus(job, worker, ids) != self.gpus_in_service(job, worker, ids, false)).then_some(worker)
+        (self.usable_gpus(job, worker, ids) != self.gpus_in_service(worker, ids)).then_some(worker)
     }
 
-    fn gpus_in_service(&self, job: &Job, worker: &str, ids: &[Arc<str>], avoids_failed: bool) -> Vec<bool> {
-        let failed = job.shape.failed_on.as_ref().filter(|failed| avoids_failed && *failed.worker == *worker);
+    fn gpus_in_service(&self, worker: &str, ids: &[Arc<str>]) -> Vec<bool> {
+        ids.iter().map(|id| !self.is_device_paused(worker, id)).collect()
+    }
+
+    /// Like [`Self::gpus_in_service`], but without the GPUs on which the job last failed.
+    fn unfailed_gpus(&self, job: &Job, worker: &str, ids: &[Arc<str>]) -> Vec<bool> {
+        let failed = job.shape.failed_on.as_ref().filter(|failed| *failed.worker == *worker);
         let is_usable =
             |id| !failed.is_some_and(|failed| failed.ids.contains(id)) && !self.is_device_paused(worker, id);
         ids.iter().map(is_usable).collect()
@@ -55,7 +60,7 @@ impl State {
         let can_run = |worker: &str| {
             let ids = &self.workers.all()[worker].more.gpu_ids;
             self.worker_placement(job, worker).is_some_and(|placement| placement.can_run_now() && is_counted(placement))
-                && (ids.is_empty() || suffice(job, &self.gpus_in_service(job, worker, ids, false)))
+                && (ids.is_empty() || suffice(job, &self.gpus_in_service(worker, ids)))
         };
         let large_enough =
             self.workers.by_offer().filter(|(offer, _)| offer.named_resources.fits(&job.shape.resources));

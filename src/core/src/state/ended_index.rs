@@ -97,9 +97,10 @@ impl FinishedIndex {
     /// over all previously deleted rows. The scan starts at the previous oldest time, because no job is older and the
     /// rows that earlier commands deleted precede that time.
     pub fn refresh(&mut self, changes: &RowChanges, rows: &dyn RowReader) {
-        if !std::mem::take(&mut self.stale) {
+        if !self.stale {
             return;
         }
+        self.stale = false;
 
         let first_end = |place, previous: Option<WallMs>| {
             let first = FinishTimeKey { place, end: previous?, span: 0 };

@@ -276,6 +276,23 @@ fn check_strings(field: &str, names: Option<&[Arc<str>]>) -> Result<(), Refusal>
     check_count(field, names.map_or(0, <[_]>::len), limits::CLAIM_MAX as usize)
 }
 
+fn check_modifier(modifier: &LeaseActionModifier) -> Result<(), Refusal> {
+    match modifier {
+        LeaseActionModifier::FailedSteps(names) => check_count("failed_steps", names.len(), limits::STEPS_MAX as usize),
+        LeaseActionModifier::Receipt(receipt) => receipt.check(),
+        LeaseActionModifier::Run(report) => report.check(),
+        LeaseActionModifier::Log { entries, .. } => entries.iter().try_for_each(crate::command::NewLogEntry::check),
+        LeaseActionModifier::DelayLimit { delay_ms, .. } => {
+            check_range("delay_limit.delay_ms", *delay_ms, 0, limits::DELAY_MS_MAX)
+        }
+        LeaseActionModifier::Priority(priority) => check_priority("priority", Some(*priority)),
+        LeaseActionModifier::Remove
+        | LeaseActionModifier::RaisedByHandler
+        | LeaseActionModifier::Continue
+        | LeaseActionModifier::Inherit(_) => Ok(()),
+    }
+}
+
 impl LeaseAction {
     pub fn check(&self) -> Result<(), Refusal> {
         match self {
@@ -299,37 +316,13 @@ impl LeaseAction {
             }
             LeaseAction::Bury { reason } => check_text("reason", reason.as_deref(), limits::TEXT_BYTES_MAX),
             LeaseAction::Record(new) | LeaseAction::Suspend(new) => new.check(),
-            LeaseAction::With(action, LeaseActionModifier::FailedSteps(names)) => {
-                check_count("failed_steps", names.len(), limits::STEPS_MAX as usize)?;
-                action.check()
-            }
-            LeaseAction::With(action, LeaseActionModifier::Remove | LeaseActionModifier::RaisedByHandler) => {
-                action.check()
-            }
-            LeaseAction::With(action, LeaseActionModifier::Continue | LeaseActionModifier::Inherit(_)) => {
-                action.check()
-            }
-            LeaseAction::With(action, LeaseActionModifier::Receipt(receipt)) => {
-                receipt.check().and_then(|()| action.check())
-            }
-            LeaseAction::With(action, LeaseActionModifier::Run(report)) => report.check().and_then(|()| action.check()),
-            LeaseAction::With(action, LeaseActionModifier::Log { entries, .. }) => {
-                entries.iter().try_for_each(crate::command::NewLogEntry::check)?;
-                action.check()
-            }
-            LeaseAction::With(action, LeaseActionModifier::DelayLimit { delay_ms, .. }) => {
-                check_range("delay_limit.delay_ms", *delay_ms, 0, limits::DELAY_MS_MAX)?;
-                action.check()
-            }
-            LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
-                check_priority("priority", Some(*priority))?;
+            LeaseAction::With(action, modifier) => {
+                check_modifier(modifier)?;
                 action.check()
             }
         }
     }
-}
 
-impl LeaseAction {
     /// Validates the checkpoint size. This is separate from [`Self::check`] because the limit depends on the feature
     /// level. Level 1 applies the limit for raw bytes to the JSON encoding, and therefore rejects 200 kB of binary
     /// data.

@@ -182,6 +182,7 @@ fn apply_action<'a>(
             };
             touch::touch(context, target, &report);
         }
+
         LeaseAction::Success { result, jobs, report, .. }
         | LeaseAction::SuccessKeepingJobs { result, jobs, report } => {
             let on_refusal = match action {
@@ -205,6 +206,7 @@ fn apply_action<'a>(
             receipt::acknowledge_failure(context, target, &failure);
             failure::finish_with_failure(context, target, &failure, LeaseEnd::FinishedFailure);
         }
+
         LeaseAction::Release { delay_ms, reason } => {
             release::release(context, target, None, *delay_ms, reason.as_deref());
         }
@@ -212,6 +214,7 @@ fn apply_action<'a>(
             release::release(context, target, Some(*cause), *delay_ms, reason.as_deref());
         }
         LeaseAction::Bury { reason } => bury::bury_leased(context, target, reason.as_deref()),
+
         LeaseAction::Record(new) => record::record(context, target, StepCall { new, report: run, receipt })?,
         LeaseAction::Suspend(new) => suspend::suspend(context, target, StepCall { new, report: run, receipt })?,
         LeaseAction::With(action, modifier) => apply_modified_action(context, target, action, modifier, facts)?,

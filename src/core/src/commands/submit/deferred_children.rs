@@ -193,7 +193,9 @@ fn select_in_dependency_order(dependencies: &[Vec<Option<usize>>], capacity: u64
         chosen.insert(position);
         for waiter in waiters.remove(&position).unwrap_or_default() {
             unmet_counts[waiter] -= 1;
-            ready.extend((unmet_counts[waiter] == 0).then_some(Reverse(waiter)));
+            if unmet_counts[waiter] == 0 {
+                ready.push(Reverse(waiter));
+            }
         }
     }
     chosen

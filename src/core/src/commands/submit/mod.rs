@@ -77,8 +77,7 @@ pub fn submit(
 
     // A failed job cannot take new dependencies, so a new job replaces it instead of retrying it.
     let mut replacements = Replacements::default();
-    let mut retried: BTreeSet<JobId> = BTreeSet::new();
-    retried.extend(plans.iter().flatten().filter_map(|plan| retried_job(context, plan)));
+    let retried: BTreeSet<JobId> = plans.iter().flatten().filter_map(|plan| retried_job(context, plan)).collect();
     if !retried.is_empty() {
         let lines: Vec<LineOutcome> = plans.iter().map(line_outcome).collect();
         let outdated =

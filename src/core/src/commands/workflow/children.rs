@@ -60,7 +60,9 @@ pub fn submit(
                     child_slots.push((step_index, index));
                 }
                 ChildPlan::Await(child) => {
-                    retried.extend(child.is_owned.then_some(child.id));
+                    if child.is_owned {
+                        retried.push(child.id);
+                    }
                     awaited[step_index].pending.push((index, child));
                 }
                 ChildPlan::KeepSuccess => {}

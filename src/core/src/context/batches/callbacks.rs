@@ -25,8 +25,7 @@ impl ApplyContext<'_> {
             return;
         }
 
-        let mut groups: BTreeMap<u32, Arc<str>> = BTreeMap::new();
-        groups.extend(group_dependencies(spec));
+        let groups: BTreeMap<u32, Arc<str>> = group_dependencies(spec).collect();
         let mut bindings = self.state.bindings(self.rows, id);
         for (dep, group) in deps.iter().filter_map(|dep| Some((dep, &groups[&dep.group_position()?]))) {
             if bindings.iter().all(|(bound, _)| bound != group) {

@@ -87,6 +87,8 @@ impl ApplyContext<'_> {
         if !self.state.rules().membership_defines_batches {
             return self.enroll_by_spec(id, spec, group, owner, how);
         }
+
+        // A member of the current batch stays as it is, unless it has finished and that batch was reset and is over.
         let (finished, memberships) = self.read_member(id, spec, group);
         let in_batch = |batch: BatchId| memberships.iter().find(|membership| membership.batch == batch);
         if let Some(batch) = self.current_batch(group, owner) {
@@ -97,8 +99,10 @@ impl ApplyContext<'_> {
                 return;
             }
         }
+
         self.switch_to_next_batch(spec, group, owner);
         let batch = self.open_batch(id, group, owner, how);
+
         // A successor with the same key already does this job's work. A job that was removed or corrected returns.
         let is_superseded = match in_batch(batch).map(|membership| membership.standing) {
             Some(Standing::Dropped) => true,

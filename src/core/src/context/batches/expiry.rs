@@ -98,7 +98,8 @@ impl ApplyContext<'_> {
 
     /// Detaches the batch from its group, and returns whether the budget sufficed to delete all of its failures.
     fn delete_failures(&mut self, batch: &mut Batch, budget: &mut usize) -> bool {
-        if !std::mem::replace(&mut batch.is_replaced, true) {
+        if !batch.is_replaced {
+            batch.is_replaced = true;
             self.state.changes.delete(keys::CurrentBatch(batch.group.clone(), batch.owner.clone()));
             self.discard_next_batch(batch.id);
         }

@@ -159,7 +159,8 @@ impl ApplyContext<'_> {
             return self.complete_memberships_by_spec(id, spec, memberships);
         }
         if memberships.is_empty() && spec.groups.is_empty() {
-            return self.set_memberships(id, &[]);
+            self.set_memberships(id, &[]);
+            return;
         }
 
         let owner: Arc<str> = self.state.batch_owner(spec.submitted_by.as_deref()).into();
@@ -200,7 +201,8 @@ impl ApplyContext<'_> {
     /// Returns a batch that a job rejoins, which other users can then see again.
     pub(in crate::context) fn reactivate_batch(&mut self, id: BatchId) -> Batch {
         let mut batch = self.batch(id);
-        if std::mem::take(&mut batch.is_outdated) {
+        if batch.is_outdated {
+            batch.is_outdated = false;
             self.save_batch(batch.clone());
         }
         batch

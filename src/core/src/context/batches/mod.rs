@@ -157,7 +157,5 @@ impl ApplyContext<'_> {
 
 fn guest_batches(memberships: &[Membership]) -> BTreeSet<BatchId> {
     let guests = memberships.iter().filter(|membership| membership.role == BatchRole::Guest);
-    let mut batches = BTreeSet::new();
-    batches.extend(guests.map(|membership| membership.batch));
-    batches
+    guests.map(|membership| membership.batch).collect()
 }

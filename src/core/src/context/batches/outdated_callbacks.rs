@@ -121,8 +121,7 @@ impl ApplyContext<'_> {
             return true;
         }
 
-        let mut unvisited = BTreeSet::new();
-        unvisited.extend(awaited_ids(member));
+        let mut unvisited: BTreeSet<JobId> = awaited_ids(member).collect();
         for _ in 0..ANCESTORS_EXAMINED_MAX {
             let Some(id) = unvisited.pop_last() else { break };
             let Some(spec) = self.spec(id) else { continue };

@@ -33,10 +33,9 @@ impl ApplyContext<'_> {
         let Some(run) = self.sending_run(origin) else { return };
 
         let index = &self.state.dependencies.batches;
-        let mut listed = BTreeSet::new();
-        listed.extend(ids);
-        let mut batches = BTreeSet::new();
-        batches.extend(listed.iter().flat_map(|id| index.counted_memberships(*id)).map(|place| place.batch));
+        let listed: BTreeSet<JobId> = ids.collect();
+        let memberships = listed.iter().flat_map(|id| index.counted_memberships(*id));
+        let mut batches: BTreeSet<_> = memberships.map(|membership| membership.batch).collect();
         batches.retain(|batch| self.is_repeated_by(*batch, &run));
 
         let waiting = batches.iter().flat_map(|batch| index.callbacks(*batch, JobId(0)..=JobId(u64::MAX)));

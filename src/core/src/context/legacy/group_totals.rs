@@ -127,7 +127,10 @@ impl ApplyContext<'_> {
         while self.can_wake() {
             self.count_wake();
             let groups = &self.state.dependencies.groups;
-            let Some(id) = groups.next_member(group, after) else { return self.set_halting(group, None) };
+            let Some(id) = groups.next_member(group, after) else {
+                self.set_halting(group, None);
+                return;
+            };
             let job = &self.state.live[&id];
 
             // Each job opts in, so that one user's failures cannot stop another user's jobs. Callbacks must still run.

@@ -19,29 +19,40 @@ pub const UNHEALTHY_STREAK_MIN: u32 = 3;
 
 pub fn needs(state: &State, shape: &JobShape) -> Needs {
     let learned = shape.resource_group.as_ref().and_then(|group| state.learned.get(group));
-    let serves = |offer: &&WorkerOffer| {
-        if offer.is_pool {
-            state.pool.queues.contains(&shape.queue)
-        } else {
-            offer.queues.is_empty() || offer.queues.contains(&shape.queue)
-        }
-    };
+    needs::effective(
+        shape,
+        learned,
+        |resource: ResourceSelector, amount: u64| all_have_less(state, shape, resource, amount),
+        |resource: ResourceSelector, amount: u64| is_out_of_reach(state, shape, resource, amount),
+    )
+}
 
-    let has_less = |resource: ResourceSelector, amount: u64| {
-        move |offer: &WorkerOffer| offer.resources.as_ref().and_then(resource).is_some_and(|offered| offered < amount)
-    };
-    let all_have_less = |resource: ResourceSelector, amount: u64| {
-        let mut serving = state.workers.offers().filter(serves).peekable();
-        state.rules().learned_needs_have_ceiling && serving.peek().is_some() && serving.all(has_less(resource, amount))
-    };
-    let is_out_of_reach = |resource: ResourceSelector, amount: u64| {
-        let mut departed = state.feasibility_scan.departed().filter(serves);
-        state.rules().unreachable_floors_lapse
-            && all_have_less(resource, amount)
-            && departed.all(has_less(resource, amount))
-    };
+/// Returns whether the job's queue has registered workers, and each of them offers less than `amount`.
+fn all_have_less(state: &State, shape: &JobShape, resource: ResourceSelector, amount: u64) -> bool {
+    let mut serving = state.workers.offers().filter(|offer| serves_queue(state, offer, shape)).peekable();
+    state.rules().learned_needs_have_ceiling
+        && serving.peek().is_some()
+        && serving.all(|offer| has_less(offer, resource, amount))
+}
 
-    needs::effective(shape, learned, all_have_less, is_out_of_reach)
+/// Like [`all_have_less`], but also considers the workers that have departed.
+fn is_out_of_reach(state: &State, shape: &JobShape, resource: ResourceSelector, amount: u64) -> bool {
+    let mut departed = state.feasibility_scan.departed().filter(|offer| serves_queue(state, offer, shape));
+    state.rules().unreachable_floors_lapse
+        && all_have_less(state, shape, resource, amount)
+        && departed.all(|offer| has_less(offer, resource, amount))
+}
+
+fn serves_queue(state: &State, offer: &WorkerOffer, shape: &JobShape) -> bool {
+    if offer.is_pool {
+        state.pool.queues.contains(&shape.queue)
+    } else {
+        offer.queues.is_empty() || offer.queues.contains(&shape.queue)
+    }
+}
+
+fn has_less(offer: &WorkerOffer, resource: ResourceSelector, amount: u64) -> bool {
+    offer.resources.as_ref().and_then(resource).is_some_and(|offered| offered < amount)
 }
 
 pub fn resource_ceiling(state: &State, job: &Job, resource: ResourceSelector) -> Option<u64> {

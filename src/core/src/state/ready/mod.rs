@@ -114,6 +114,7 @@ impl State {
 
     /// Brings the ready index up to date with the jobs and limit groups.
     pub(crate) fn refresh_ready(&mut self) {
+        // Most grants change only the first job of one class, which then needs only a new rank.
         if let Some(class) = self.indexes.pop_only_changed_class()
             && !self.try_rerank(&class)
         {
@@ -224,9 +225,15 @@ impl State {
         let mut resources = shape.resources.keys().cloned();
         let mut path = vec![Label::Queue(shape.queue.clone(), resources.next()), Label::Kind(class.kind.clone())];
         path.extend(resources.map(Label::Resource));
-        path.extend((!class.excluded.is_empty()).then(|| Label::Excluded(class.excluded.clone())));
-        path.extend(shape.has_steps.then_some(Label::Steps));
-        path.extend(shape.needs_outcome_worker.then_some(Label::StepOutcomes));
+        if !class.excluded.is_empty() {
+            path.push(Label::Excluded(class.excluded.clone()));
+        }
+        if shape.has_steps {
+            path.push(Label::Steps);
+        }
+        if shape.needs_outcome_worker {
+            path.push(Label::StepOutcomes);
+        }
 
         path.extend(self.labels_with_status(class, priority));
         path
