@@ -215,7 +215,8 @@ mod tests {
         all.iter().for_each(|id| spans.add(*id));
         let found: Vec<JobId> = spans.iter().flat_map(|(span, bits)| ids(span, bits)).collect();
         assert_eq!(found, all);
-        assert!(spans.contains(JobId(63)) && !spans.contains(JobId(62)));
+        assert!(spans.contains(JobId(63)));
+        assert!(!spans.contains(JobId(62)));
     }
 
     #[test]
@@ -223,6 +224,7 @@ mod tests {
         let all = [0, 1, 63, 64, 127, 6400, 6463].map(JobId);
         let mut ids = JobIdSet::default();
         all.iter().chain(&all).for_each(|id| ids.insert(*id));
+
         for start in 0..6500 {
             let since = all.iter().copied().filter(|id| id.0 >= start);
             assert!(ids.iter_from(JobId(start)).eq(since), "since {start}");
@@ -230,6 +232,7 @@ mod tests {
             assert!(ids.iter_before(JobId(start)).eq(before), "before {start}");
         }
         assert_eq!(ids.len(), all.len());
+
         ids.remove(JobId(2));
         all.iter().for_each(|id| ids.remove(*id));
         assert_eq!(ids, JobIdSet::default());
@@ -241,15 +244,18 @@ mod tests {
             [(-5, 300), (0, 1), (0, 64), (0, 65), (7, 0), (7, 2)].map(|(priority, id)| (Priority(priority), JobId(id)));
         let mut jobs = PriorityJobSet::default();
         order.iter().rev().for_each(|(priority, id)| jobs.insert(*priority, *id));
+
         assert!(jobs.iter().eq(order));
         for (at, (priority, id)) in order.into_iter().enumerate() {
             assert!(jobs.iter_from(priority, id).eq(order[at..].iter().copied()), "since {priority} {id}");
         }
+
         for (priority, id) in order {
             assert_eq!(jobs.first(), Some((priority, id)));
             jobs.remove(priority, id);
         }
-        assert!(jobs.is_empty() && jobs.first().is_none());
+        assert!(jobs.is_empty());
+        assert!(jobs.first().is_none());
     }
 
     #[test]
@@ -258,7 +264,9 @@ mod tests {
         [1, 2, 64].map(JobId).into_iter().for_each(|id| spans.add(id));
         assert_eq!(spans.take_changed().collect::<Vec<_>>(), [(0, 0b110), (1, 1)]);
         assert_eq!(spans.take_changed().count(), 0);
-        assert!(spans.remove(JobId(64)) && !spans.remove(JobId(64)) && spans.remove(JobId(1)));
+        assert!(spans.remove(JobId(64)));
+        assert!(!spans.remove(JobId(64)));
+        assert!(spans.remove(JobId(1)));
         assert_eq!(spans.take_changed().collect::<Vec<_>>(), [(0, 0b100), (1, 0)]);
         assert_eq!(spans.iter().collect::<Vec<_>>(), [(0, 0b100)]);
     }

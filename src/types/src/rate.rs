@@ -143,6 +143,7 @@ mod tests {
         let rate = Rate { count: 100, per_ms: 1_000 };
         let mut window = RateWindow::default();
         let mut claims = Vec::new();
+
         for now in (0..20_000).step_by(3).map(ClusterMs) {
             window.expire(rate, now);
             if window.remaining(rate) > 0 {
@@ -150,6 +151,7 @@ mod tests {
                 claims.push(now.0);
             }
         }
+
         assert!(claims.windows(101).all(|claims| claims[100] - claims[0] >= 1_000));
         assert!(claims.len() >= 1_900, "{}", claims.len());
     }

@@ -451,13 +451,13 @@ mod tests {
         let fits = |text: &str, status: &str| {
             Filter::parse(text).unwrap_or_else(|error| panic!("{text}: {error}")).fits(&json!({ "status": status }))
         };
-        assert!(
-            fits("status = failed", "buried")
-                && fits("status = failed", "error")
-                && !fits("status = failed", "success")
-        );
-        assert!(fits("status != failed", "queued") && !fits("status != failed", "error"));
-        assert!(fits("status in (waiting, success)", "blocked") && fits("status = cancelled", "canceled"));
+        assert!(fits("status = failed", "buried"));
+        assert!(fits("status = failed", "error"));
+        assert!(!fits("status = failed", "success"));
+        assert!(fits("status != failed", "queued"));
+        assert!(!fits("status != failed", "error"));
+        assert!(fits("status in (waiting, success)", "blocked"));
+        assert!(fits("status = cancelled", "canceled"));
     }
 
     #[test]

@@ -165,7 +165,7 @@ mod tests {
             ("4bf92f3577b34da6a3ce410d0e0e4736", true),
             ("123e4567-e89b-5031-a456-426614174000", true),
         ] {
-            assert_eq!(Words::parse(word).expect("a word").fit(&spec), is_found, "{word}");
+            assert_eq!(Words::parse(word).unwrap().fit(&spec), is_found, "{word}");
         }
     }
 
@@ -178,7 +178,7 @@ mod tests {
         for (word, is_found) in
             [("410", false), ("970", false), ("503", true), ("report", true), ("9fceb02", true), ("123e4567", true)]
         {
-            assert_eq!(Words::parse(word).expect("a word").fit_with(&spec, error), is_found, "{word}");
+            assert_eq!(Words::parse(word).unwrap().fit_with(&spec, error), is_found, "{word}");
         }
     }
 
@@ -193,10 +193,21 @@ mod tests {
         };
         let spec = Spec { name: Some("Nightly".into()), queue: "etl".into(), ..Spec::of_ops(vec![op]) };
         let fit = |text: &str| Words::parse(text).expect("the search is valid").fit(&spec);
-        assert!(fit("nightly LOAD") && fit("a\"b etl") && fit("./load") && fit("exec"));
+
+        assert!(fit("nightly LOAD"));
+        assert!(fit("a\"b etl"));
+        assert!(fit("./load"));
+        assert!(fit("exec"));
+
         let words = Words::parse("nightly refused").expect("the search is valid");
-        assert!(!words.fit(&spec) && words.fit_with(&spec, "Connection refused"));
-        assert!(!fit("nightly mail") && !fit("argv") && !fit("SECRET") && !fit("l.ad"));
-        assert!(Words::parse("  ").is_err() && Words::parse(&"a ".repeat(11)).is_err());
+        assert!(!words.fit(&spec));
+        assert!(words.fit_with(&spec, "Connection refused"));
+
+        assert!(!fit("nightly mail"));
+        assert!(!fit("argv"));
+        assert!(!fit("SECRET"));
+        assert!(!fit("l.ad"));
+        assert!(Words::parse("  ").is_err());
+        assert!(Words::parse(&"a ".repeat(11)).is_err());
     }
 }

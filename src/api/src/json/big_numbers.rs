@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn restore_numbers_converts_marked_string_to_number_text() {
-        let value: Value = serde_json::from_str(&escape_numbers("1e2")).expect("JSON");
+        let value: Value = serde_json::from_str(&escape_numbers("1e2")).unwrap();
         assert_eq!(restore_numbers(format!("b  {}", value.as_str().expect("a marked string"))), "b  1e2");
     }
 }

@@ -207,7 +207,7 @@ mod tests {
     fn claim_with_invalid_queue_name_is_rejected() {
         for queue in ["", "*", "two words", "-x"] {
             let text = serde_json::json!({ "worker": { "id": "w" }, "queues": ["etl", queue] }).to_string();
-            let claim: ClaimRequest = decode(text.as_bytes()).expect("a claim");
+            let claim: ClaimRequest = decode(text.as_bytes()).unwrap();
             assert!(claim.into_queue().is_err_and(|refusal| refusal.to_string().starts_with("queues: ")), "{queue:?}");
         }
     }

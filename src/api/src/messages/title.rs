@@ -230,12 +230,18 @@ mod tests {
             let text = "x".repeat(padding) + &r"\ud83d\ude00é".repeat(2_000);
             let call = format!(r#"{{"args": ["ann", "{text}"], "function": "tasks:send_mail"}}"#);
             let title = title_of(&format!(r#"{{"kind": "python:tasks:send_mail", "args": {call}}}"#));
-            assert!(title.starts_with(r#"send_mail("ann", ""#) && title.contains('😀'), "{title}");
-            assert!(title.ends_with("…\")") && title.chars().count() < 70, "{title}");
+            assert!(title.starts_with(r#"send_mail("ann", ""#), "{title}");
+            assert!(title.contains('😀'), "{title}");
+            assert!(title.ends_with("…\")"), "{title}");
+            assert!(title.chars().count() < 70, "{title}");
         }
+
         let numbers = title_of(&json!({ "kind": "sum", "args": vec![1; 100_000] }).to_string());
-        assert!(numbers.starts_with("sum([1, 1, ") && numbers.ends_with(", …])"), "{numbers}");
+        assert!(numbers.starts_with("sum([1, 1, "), "{numbers}");
+        assert!(numbers.ends_with(", …])"), "{numbers}");
+
         let command = title_of(&json!({ "argv": vec!["é"; 10_000] }).to_string());
-        assert!(command.chars().count() == TITLE_CHARS_MAX && command.ends_with(ELLIPSIS), "{command}");
+        assert_eq!(command.chars().count(), TITLE_CHARS_MAX, "{command}");
+        assert!(command.ends_with(ELLIPSIS), "{command}");
     }
 }

@@ -220,12 +220,12 @@ mod tests {
     fn serialize_reason_puts_code_beside_fields() {
         let reason = WaitReasonView::from(WaitCause::Dependency { job: 7 });
         assert_eq!(json!(reason), json!({ "code": "dependency", "job": 7, "message": "waiting for job 7" }));
-        assert_eq!(WaitReasonView::deserialize(json!(reason)).expect("a reason"), reason);
+        assert_eq!(WaitReasonView::deserialize(json!(reason)).unwrap(), reason);
     }
 
     #[test]
     fn decode_code_of_newer_release_keeps_message() {
-        let reason = WaitReasonView::deserialize(json!({ "code": "later", "x": 1, "message": "m" })).expect("a reason");
+        let reason = WaitReasonView::deserialize(json!({ "code": "later", "x": 1, "message": "m" })).unwrap();
         assert_eq!(reason.cause, WaitCause::Unknown);
         assert_eq!(&*reason.message, "m");
     }

@@ -48,7 +48,7 @@ fn openapi_file_is_current() {
 /// Generated clients name their types after the schemas. `schemars` would number two types that share a name.
 #[test]
 fn schemas_have_descriptions_and_distinct_names() {
-    for (name, schema) in document()["components"]["schemas"].as_object().expect("schemas") {
+    for (name, schema) in document()["components"]["schemas"].as_object().unwrap() {
         assert!(schema["description"].is_string(), "{name} needs a doc comment");
         assert!(!name.ends_with(|last: char| last.is_ascii_digit()), "{name} needs another name");
     }

@@ -238,7 +238,7 @@ mod tests {
 
     fn key(text: &str) -> String {
         let spec = stored(text);
-        whole_key(&spec, None).unwrap_or_else(|| spec.unique.as_deref().expect("a key").to_owned())
+        whole_key(&spec, None).unwrap_or_else(|| spec.unique.as_deref().unwrap().to_owned())
     }
 
     #[test]

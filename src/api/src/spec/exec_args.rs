@@ -292,7 +292,7 @@ mod tests {
             assert_eq!(read.check().map_err(|(field, _)| field), Err(field), "{args}");
         }
 
-        let sleep = |seconds: &str| SleepArgs { seconds: seconds.parse().expect("a number") };
+        let sleep = |seconds: &str| SleepArgs { seconds: seconds.parse().unwrap() };
         for wrong in ["-1", "31536001", "1e300"] {
             assert!(sleep(wrong).check().is_err(), "{wrong}");
         }
@@ -308,7 +308,7 @@ mod tests {
         );
         for word in ["it's", "$HOME", "a\nb", "*", "~", "\\", "#x", "été", "a;b"] {
             let line = format_command_line(["printf", "%s", word]);
-            let printed = std::process::Command::new("sh").args(["-c", &line]).output().expect("a shell");
+            let printed = std::process::Command::new("sh").args(["-c", &line]).output().unwrap();
             assert_eq!(String::from_utf8_lossy(&printed.stdout), word, "{line}");
         }
     }
@@ -335,10 +335,13 @@ mod tests {
         let env = |bytes| Some([("A".to_owned(), text_of_length(bytes))].into());
         let variable = |bytes| ExecArgs { shell: Some("true".into()), env: env(bytes), ..ExecArgs::default() };
         let longest = STRING_BYTES_MAX - 1;
+
         assert_eq!(argument(longest).check(), Ok(()));
         assert_eq!(variable(longest - 2).check(), Ok(()));
+
         assert_eq!(argument(longest + 1).check().map_err(|(field, _)| field), Err("argv"));
         assert_eq!(variable(longest - 1).check().map_err(|(field, _)| field), Err("env"));
+
         let script = ExecArgs { shell: Some(text_of_length(4 * longest)), ..ExecArgs::default() };
         assert_eq!(script.check(), Ok(()));
     }
@@ -346,8 +349,7 @@ mod tests {
     #[test]
     fn timeout_accepts_integer_and_fractional_seconds() {
         for (text, milliseconds) in [("30", 30_000), ("0.5", 500), ("0.001", 1)] {
-            let args: ExecArgs =
-                serde_json::from_str(&format!(r#"{{"shell": "x", "timeout_s": {text}}}"#)).expect("args");
+            let args: ExecArgs = serde_json::from_str(&format!(r#"{{"shell": "x", "timeout_s": {text}}}"#)).unwrap();
             assert_eq!(args.check(), Ok(()));
             assert_eq!(args.timeout(), Some(Duration::from_millis(milliseconds)));
         }

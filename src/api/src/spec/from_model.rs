@@ -325,13 +325,16 @@ mod tests {
     #[test]
     fn patch_replaces_fields_and_null_removes_them() {
         let old = stored(r#"{"argv": ["a"], "cwd": "/a", "retries": 1, "unique": "u", "reason": "first"}"#);
+
         let new = patched(&old, r#"{"cwd": "/b", "retries": 3, "unique": null, "reason": "second"}"#).unwrap();
         assert_eq!(new.ops[0].payload, Payload::Args(job::Json(r#"{"argv":["a"],"cwd":"/b"}"#.into())));
         assert_eq!(new.policy.retries, 3);
         assert_eq!(new.unique, None);
         assert_eq!(new.reasons.len(), 2);
+
         let shell = patched(&old, r#"{"shell": "true"}"#).unwrap();
         assert_eq!(shell.ops[0].payload, Payload::Args(job::Json(r#"{"shell":"true","cwd":"/a"}"#.into())));
+
         assert!(
             matches!(patched(&old, r#"{"colour": 1}"#), Err(Refusal::Invalid { field, .. }) if &*field == "colour")
         );
@@ -385,12 +388,15 @@ mod tests {
     fn patch_merges_nested_objects() {
         let old =
             stored(r#"{"body": "x", "needs": {"cores": 4, "ram_mb": 500}, "meta": {"a": 1, "b": {"c": 2, "d": 3}}}"#);
+
         let new =
             patched(&old, r#"{"needs": {"ram_mb": 700}, "meta": {"a": null, "b": {"c": null}, "e": {"f": null}}}"#);
         let new = new.unwrap();
+
         let needs = NeedsSpec::from(new.needs.unwrap());
         assert_eq!(json!(needs), json!({"cores": 4, "ram_mb": 700, "disk_mb": 0, "time_s": 0}));
         assert_eq!(new.meta, Some(job::Json(r#"{"b":{"d":3},"e":{}}"#.into())));
+
         let deep = format!("{}1{}", r#"{"a":"#.repeat(9_999), "}".repeat(9_999));
         assert!(matches!(patched(&old, &deep), Err(Refusal::Invalid { field, .. }) if &*field == "a"));
     }

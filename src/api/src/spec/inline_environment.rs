@@ -88,7 +88,7 @@ mod tests {
             format!(r#"{{"jobs":[{jobs}],"environment":{{"A":"{}"}}}}"#, "a".repeat(2_000))
         };
         for (jobs, fits) in [(10, true), (160, false)] {
-            let mut submission = decode_submission(body(jobs).as_bytes(), "me").expect("a batch");
+            let mut submission = decode_submission(body(jobs).as_bytes(), "me").unwrap();
             let environments = submission.environments.clone();
             let written = submission.write_environments(&environments);
             assert_eq!(written.map_err(|refusal| refusal.code()), if fits { Ok(()) } else { Err("too_large") });
@@ -100,7 +100,9 @@ mod tests {
         let environment = Json(r#"{"A":"1","B":"2"}"#.into());
         let spec = |text: &str| decode::<Spec>(text.as_bytes()).and_then(Spec::into_queue).expect(text);
         let mut commands = spec(r#"{"ops": [{"shell": "x", "env": {"B": "own"}}, {"sleep": 1}, {"argv": ["y"]}]}"#);
+
         write_environment(&mut commands, &environment).expect("all are commands");
+
         let args = |index: usize| commands.ops[index].payload.clone();
         assert_eq!(args(0), Payload::Args(Json(r#"{"shell":"x","env":{"A":"1","B":"own"}}"#.into())));
         assert_eq!(args(2), Payload::Args(Json(r#"{"argv":["y"],"env":{"A":"1","B":"2"}}"#.into())));

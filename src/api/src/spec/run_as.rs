@@ -32,12 +32,15 @@ mod tests {
         let spec = |text: &str| decode::<Spec>(text.as_bytes()).and_then(Spec::into_queue).map(Arc::new).expect(text);
         let mut job =
             spec(r#"{"ops": [{"shell": "x"}, {"sleep": 1}, {"argv": ["y"], "run_as": "root"}, {"kind": "z"}]}"#);
+
         run_as(&mut job, "etl");
+
         let kinds: Vec<&str> = job.ops.iter().map(|op| &*op.kind).collect();
         assert_eq!(kinds, ["exec_as", "sleep", "exec_as", "z"]);
         for (op, args) in [(0, r#"{"shell":"x","run_as":"etl"}"#), (2, r#"{"argv":["y"],"run_as":"etl"}"#)] {
             assert_eq!(job.ops[op].payload, Payload::Args(Json(args.into())));
         }
+
         for (text, expected) in [
             (r#"{"ops": [{"kind": "z"}, {"shell": "x"}], "on_failure_run": "id"}"#, Some("id")),
             (r#"{"kind": "z", "on_failure_run": "id"}"#, None),

@@ -105,7 +105,9 @@ fn select_all_released_fields_writes_whole_job() {
 fn decode_job_without_spec_uses_defaults() {
     let parts = JobParts { spec: None, ..running_job() };
     let job = JobRecord::deserialize(json!(JobDoc::new(&parts, Field::ALL))).unwrap();
-    assert!(job.groups.is_empty() && !job.keep_output && job.ops[0].args.is_null());
+    assert!(job.groups.is_empty());
+    assert!(!job.keep_output);
+    assert!(job.ops[0].args.is_null());
     assert_eq!(JobRecord::deserialize(json!({})).unwrap(), JobRecord::default());
 }
 

@@ -91,12 +91,14 @@ fn parse(text: &str) -> Filter {
 fn filter_on_each_path_of_schema_selects_job() {
     let leaves = Schemas::published().job_leaves();
     let paths: Vec<&str> = leaves.iter().map(|leaf| leaf.path.as_str()).collect();
+
     for field in Field::ALL {
         assert!(paths.iter().any(|path| path.split('.').next() == Some(field.name())), "the schema lacks {field:?}");
     }
     for path in ["wait_reasons.signal", "wait_reasons.step", "ops.timeout_s", "ops.heard_at", "ops.history.gpus"] {
         assert!(paths.contains(&path), "the test does not reach {path}");
     }
+
     for Leaf { path, job, literal, is_nullable } in leaves {
         let filter = parse(&format!("{path} = {literal}"));
         assert!(filter.fits(&job), "{path} = {literal} does not select {job}");

@@ -14,13 +14,13 @@ use crate::{decode_leases, decode_submission};
 
 fn spec(text: &str) -> job::Spec {
     let submission = decode_submission(text.as_bytes(), "me").unwrap_or_else(|refusal| panic!("{text}: {refusal}"));
-    let spec = submission.jobs.into_iter().next().expect("one").unwrap_or_else(|refusal| panic!("{text}: {refusal}"));
+    let spec = submission.jobs.into_iter().next().unwrap().unwrap_or_else(|refusal| panic!("{text}: {refusal}"));
     Arc::unwrap_or_clone(spec)
 }
 
 fn refused(text: &str) -> String {
     let submission = decode_submission(text.as_bytes(), "me");
-    let refusal = submission.and_then(|submission| submission.jobs.into_iter().next().expect("one"));
+    let refusal = submission.and_then(|submission| submission.jobs.into_iter().next().unwrap());
     refusal.expect_err(text).to_string()
 }
 
@@ -33,12 +33,14 @@ fn integers_are_accepted_in_any_notation() {
         )
     };
     let plain = spec(&written("2", "1000"));
+
     for (two, thousand) in [("2.0", "1000.0"), ("2e0", "1e3"), ("0.2e1", "1.0E+3")] {
         assert_eq!(spec(&written(two, thousand)), plain, "{two} {thousand}");
         let batch = format!(r#"{{"jobs": [{}]}}"#, written(two, thousand));
-        let batch = decode_submission(batch.as_bytes(), "me").expect("a batch");
+        let batch = decode_submission(batch.as_bytes(), "me").unwrap();
         assert_eq!(batch.jobs[0].as_deref(), Ok(&plain));
     }
+
     assert!(refused(r#"{"argv": ["a"], "retries": 2.5}"#).starts_with("retries: expected an integer"));
     // The error points to the unknown field, not to the number in unusual notation.
     assert!(refused(r#"{"argv": ["a"], "retries": 2.0, "colour": 1}"#).starts_with("colour: "));
@@ -61,7 +63,7 @@ fn args_are_stored_in_portable_notation() {
 
 /// Returns the field names of a schema in the OpenAPI specification.
 fn fields(schema: &str) -> Vec<String> {
-    let document: Value = serde_json::from_str(crate::endpoints::OPENAPI).expect("JSON");
+    let document: Value = serde_json::from_str(crate::endpoints::OPENAPI).unwrap();
     let properties = document["components"]["schemas"][schema]["properties"].as_object().expect("they are described");
     properties.keys().cloned().collect()
 }

@@ -62,6 +62,7 @@ fn documented_spec_decodes_completely() {
             "ops": [{"kind": "exec", "argv": ["./extract", "--day", "2026-11-20"], "cwd": "/srv/etl", "env": {"LANG": "C"}},
                     {"kind": "exec", "shell": "sort out.csv | uniq > clean.csv", "cwd": "/srv/etl", "depends": [[41, ["success"]]]}]}"#,
     );
+
     assert_eq!(spec.priority.unwrap().0, -10);
     assert_eq!(spec.needs.unwrap().cores_milli, 1500);
     assert_eq!(spec.limits, [("db".into(), Some(2)), ("plain".into(), None), ("a:b".into(), Some(0))]);
@@ -80,14 +81,18 @@ fn shorthand_specs_create_one_op() {
     assert_eq!(args(&spec(r#"{"shell": "echo hi", "timeout_s": 5}"#), 0), r#"{"shell":"echo hi","timeout_s":5}"#);
     assert_eq!(args(&spec(r#"{"sleep": 0.5}"#), 0), r#"{"seconds":0.5}"#);
     assert_eq!(args(&spec(r#"{"kind": "sleep", "args": {"seconds": 3}}"#), 0), r#"{"seconds": 3}"#);
+
     let body = spec(r#"{"body": {"base64": "AP8="}}"#);
     assert_eq!(&*body.ops[0].kind, "body");
     assert_eq!(body.ops[0].payload, Payload::Binary(vec![0, 255].into()));
+
     assert_eq!(spec(r#"{"kind": "mail", "body": "x"}"#).ops[0].payload, Payload::Text("x".into()));
     assert_eq!(args(&spec(r#"{"ops": [{"kind": "mail", "args": {"to":  1e2}}]}"#), 0), r#"{"to":  1e2}"#);
+
     let depending = spec(r#"{"sleep": 1, "depends": [[-2], ["@a", []]]}"#);
     assert_eq!(depending.ops[0].depends[0].on, JobRef::Back(2));
     assert_eq!(depending.ops[0].depends[1].on, JobRef::Named("a".into()));
+
     assert_eq!(spec(r#"{"sleep": 1, "run_at_ms": 7}"#).when, StartTime::RunAt(WallMs(7)));
 }
 
@@ -137,9 +142,12 @@ fn spec_errors_identify_the_field() {
 fn invalid_batch_member_is_rejected_individually() {
     let text = r#"{"jobs": [{"sleep": 1}, {"sleep": 1, "priority": "x"}, {"sleep": 1}, 7], "atomic": true}"#;
     let submission = decode_submission(text.as_bytes(), "me").unwrap();
-    assert!(submission.atomic && !submission.lone);
+
+    assert!(submission.atomic);
+    assert!(!submission.lone);
     let fields: Vec<_> = submission.jobs.into_iter().map(|job| job.err().map(field_of)).collect();
     assert_eq!(fields, [None, Some("priority".to_owned()), None, Some("body".to_owned())]);
+
     assert_eq!(decode_submission(br#"{"jobs": []}"#, "me").unwrap().jobs.len(), 0);
     assert_eq!(field_of(decode_submission(br#"{"jobs": [], "atomik": true}"#, "me").unwrap_err()), "atomik");
     assert_eq!(field_of(decode_submission(br#"{"jobs": {}}"#, "me").unwrap_err()), "jobs");
@@ -236,12 +244,15 @@ fn lease_items_become_actions() {
 #[test]
 fn archive_accepts_age_or_all() {
     let archive = |text: &str| decode::<ArchiveRequest>(text.as_bytes()).and_then(ArchiveRequest::into_queue);
+
     assert_eq!(archive(r#"{"age_s": 60}"#).unwrap().age_ms, Some(60_000));
     assert_eq!(archive(r#"{"age_s": "all"}"#).unwrap().age_ms, None);
+
     let chunk = archive(r#"{"all": true, "after": "12.3", "limit": 5}"#).unwrap();
     assert_eq!(chunk.age_ms, None);
     assert_eq!(chunk.after, Some((WallMs(12), JobId(3))));
     assert_eq!(chunk.limit, 5);
+
     assert_eq!(field_of(archive("{}").unwrap_err()), "age_s");
     assert_eq!(field_of(archive(r#"{"all": true, "after": "x"}"#).unwrap_err()), "after");
 }
@@ -315,7 +326,7 @@ fn lease_action_round_trips() {
         LeaseAction::With(Box::new(LeaseAction::Release { delay_ms: 0, reason: None }), delay_limit),
     ] {
         let item = LeaseItem { job: JobId(1), lease: LeaseId(2), ..action.clone().into() };
-        let read: LeaseItem = serde_json::from_str(&serde_json::to_string(&item).expect("encodes")).expect("decodes");
+        let read: LeaseItem = serde_json::from_str(&serde_json::to_string(&item).unwrap()).unwrap();
         let read = LeasesRequest::items_into_queue(vec![read]).expect("it is accepted");
         assert_eq!(read[0].job, JobId(1));
         assert_eq!(read[0].lease, LeaseId(2));

@@ -65,7 +65,7 @@ fn oversized_list_is_rejected_during_decoding() {
             let body = |jobs| format!("{}{}{}", around.0, list(job, jobs), around.1);
             let refusal = decode_submission(body(MOST + 1).as_bytes(), "me").expect_err("too many");
             assert_eq!(refusal.to_string(), "jobs: at most 10000 are allowed");
-            assert_eq!(decode_submission(body(MOST).as_bytes(), "me").expect("accepted").jobs.len(), MOST);
+            assert_eq!(decode_submission(body(MOST).as_bytes(), "me").unwrap().jobs.len(), MOST);
         }
     }
 
@@ -89,7 +89,7 @@ fn error_message_truncates_long_input() {
     let long = "\u{7f}".repeat(1 << 20);
     for field in [format!(r#""retries":"{long}""#), format!(r#""limits":["{long}:x"]"#), format!(r#""{long}":1"#)] {
         let body = format!(r#"{{"jobs":[{{"sleep":0,{field}}}]}}"#);
-        let submission = decode_submission(body.as_bytes(), "me").expect("a batch");
+        let submission = decode_submission(body.as_bytes(), "me").unwrap();
         let refusal = submission.jobs[0].as_ref().expect_err("it is wrong").to_string();
         assert!(refusal.len() < 3_000, "{} bytes", refusal.len());
     }
@@ -101,13 +101,16 @@ fn cycle_in_request_is_rejected_and_lists_ten_jobs() {
     jobs[0] = r#"{"sleep":0,"depends":[["@last"]]}"#;
     jobs[2_000] = r#"{"sleep":0,"as":"last","depends":[[-1]]}"#;
     let body = |jobs: &[&str]| format!(r#"{{"jobs":[{}]}}"#, jobs.join(","));
-    let submission = decode_submission(body(&jobs).as_bytes(), "me").expect("a batch");
+
+    let submission = decode_submission(body(&jobs).as_bytes(), "me").unwrap();
     let error_of = |at: usize| submission.jobs[at].as_ref().expect_err("it can't run").to_string();
+
     assert!(error_of(7).starts_with("depends: dependency cycle: job 1 of the batch waits for @last waits for"));
     assert!(error_of(7).ends_with("waits for job 1993 of the batch, and so on with 1991 more"), "{}", error_of(7));
     assert_eq!(error_of(2_001), "depends: it depends on job 2001 of the batch, which was rejected");
     assert!(encoded(&body(&jobs)) < 2 << 20);
+
     jobs[0] = r#"{"sleep":0}"#;
-    let submission = decode_submission(body(&jobs).as_bytes(), "me").expect("a batch");
+    let submission = decode_submission(body(&jobs).as_bytes(), "me").unwrap();
     assert!(submission.jobs.iter().all(Result::is_ok), "a chain is no circle");
 }

@@ -181,7 +181,7 @@ mod tests {
         else {
             panic!("a submission")
         };
-        results[0].as_ref().expect("submitted").id
+        results[0].as_ref().unwrap().id
     }
 
     fn cancel(ids: Vec<JobId>) -> Command {
@@ -196,13 +196,16 @@ mod tests {
     fn panicking_job_is_rejected_and_rest_of_entry_applies() {
         let mut replica = TestReplica::default();
         let [one, bad, two] = ["a", PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut replica, queue, StartTime::Now));
+
         let requests = [cancel(vec![one, bad]), cancel(vec![two])].map(request).into();
         let (applied, times) = apply(&mut replica, requests);
+
         assert_eq!(times, 1);
         let [CommandResponse::Jobs(first), CommandResponse::Jobs(second)] = &applied.answers[..] else {
             panic!("{:?}", applied.answers)
         };
-        assert!(first[0].is_ok() && second[0].is_ok(), "{first:?}, {second:?}");
+        assert!(first[0].is_ok(), "{first:?}, {second:?}");
+        assert!(second[0].is_ok(), "{first:?}, {second:?}");
         assert_eq!(first[1], Err(panic_rejection()));
         assert_eq!([one, bad, two].map(|id| status(&replica, id)), [None, Some(Status::Queued), None]);
         assert_eq!(replica.state.faults().last, replica.index);
@@ -212,7 +215,9 @@ mod tests {
     fn panicking_kick_does_not_affect_other_jobs() {
         let mut replica = TestReplica::default();
         let ids = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut replica, queue, StartTime::Delay(5)));
+
         let (applied, times) = apply(&mut replica, vec![request(Command::Kick { ids: ids.into() })]);
+
         let CommandResponse::Jobs(kicked) = &applied.answers[0] else { panic!("{:?}", applied.answers) };
         assert_eq!(kicked[0], Err(panic_rejection()));
         assert!(kicked[1].is_ok());
@@ -226,6 +231,7 @@ mod tests {
         let bad = submit(&mut replica, PANIC_TEST_QUEUE, StartTime::Now);
         let edit =
             Command::Chunk { command: Box::new(cancel(vec![bad])), ids: vec![bad], versions: vec![], next: None };
+
         for number in [0, 1] {
             let command_for = CommandRequest {
                 key: Some(IdempotencyKey { name: "n".into(), number, digest: 7 }),
@@ -285,11 +291,14 @@ mod tests {
         let good = submit(&mut replica, "a", StartTime::Now);
         let claim = |ids| Command::Claim(Claim { max: 5, ..Claim::of("w", ids) });
         let queues = || ClaimTarget::Queues(vec![PANIC_TEST_QUEUE.into(), "a".into()]);
+
         let (applied, times) = apply(&mut replica, vec![request(claim(queues()))]);
+
         let CommandResponse::Claimed(claimed) = &applied.answers[0] else { panic!("{:?}", applied.answers) };
         let claimed: Vec<JobId> = claimed.iter().flatten().map(|claimed| claimed.job).collect();
         assert_eq!(claimed, vec![good]);
         assert_eq!(times, 1);
+
         assert_eq!(apply(&mut replica, vec![request(claim(queues()))]).1, 0, "it is held");
         assert_eq!(
             apply_command(&mut replica, claim(ClaimTarget::Ids(vec![bad]))),

@@ -258,11 +258,13 @@ mod tests {
         rows.rows.extend([1, 2, 3].map(|id| (RowKey::Ended(JobId(id)), Row::Mark)));
         let mut changes = RowChanges::default();
         changes.drop_job(JobId(2));
+
         let mut visited = Vec::new();
         changes.scan_rows(&rows, &RowKey::Ended(JobId(0)), None, &mut |key, _| {
             visited.extend(key.job());
             true
         });
+
         assert_eq!(visited, [JobId(1), JobId(3)]);
     }
 
@@ -274,10 +276,12 @@ mod tests {
         [3, 5, 7, 50].into_iter().for_each(|id| changes.set_row(RowKey::Ended(JobId(id)), Some(Row::Mark)));
         changes.delete(RowKey::Ended(JobId(4)));
         changes.drop_jobs(&[JobId(2), JobId(5)]);
+
         let ids = [1, 2, 3, 4, 5, 7, 8, 11, 14, 15, 25, 37, 39, 41, 50].map(JobId);
         let mut found = Vec::new();
         changes.read_rows(&rows, &ids, &RowKey::Ended, &mut |id, row| found.push((id, row)));
         found.sort_by_key(|(id, _)| *id);
+
         let expected = ids.into_iter().filter_map(|id| Some((id, changes.read_row(&rows, &RowKey::Ended(id))?)));
         assert_eq!(found, expected.collect::<Vec<_>>());
         assert_eq!(found.iter().map(|(id, _)| id.0).collect::<Vec<_>>(), [1, 3, 7, 8, 11, 15, 25, 37, 39, 50]);

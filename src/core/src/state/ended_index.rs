@@ -250,6 +250,7 @@ mod tests {
     fn oldest_finish_lookup_skips_deleted_rows() {
         const CHUNK: u64 = 10;
         let (mut ended_index, rows) = ended();
+
         // One batch may hold all the chunks, as when a log is replayed.
         let mut changes = RowChanges::default();
         for first in (1..=JOBS).step_by(CHUNK as usize) {
@@ -258,6 +259,7 @@ mod tests {
             ended_index.refresh(&changes, &rows);
             assert_eq!(ended_index.oldest_ended, (first + CHUNK <= JOBS).then_some(WallMs(first + CHUNK)));
         }
+
         let chunks = JOBS / CHUNK;
         assert!(rows.read.get() <= JOBS + chunks, "{} rows read for {JOBS} jobs", rows.read.get());
     }
@@ -266,10 +268,12 @@ mod tests {
     fn loaded_history_matches_stored_history() {
         let (mut ended_index, mut rows) = ended();
         let mut changes = RowChanges::default();
+
         ended_index.remove_finished(&mut changes, &rows, WallMs(1), JobId(1));
         ended_index.add_archived(&mut changes, &rows, WallMs(1), JobId(1));
         ended_index.refresh(&changes, &rows);
         rows.rows.store(changes);
+
         assert_eq!(FinishedIndex::load(&rows), ended_index);
         assert_eq!(ended_index.oldest_ended, Some(WallMs(2)));
         assert_eq!(ended_index.oldest_archived, Some(WallMs(1)));

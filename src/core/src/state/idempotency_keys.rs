@@ -192,6 +192,7 @@ mod tests {
         let mut replica = TestReplica::default();
         // At higher levels, a name that only used number 0 does not have this row.
         replica.state.set_level(FeatureLevel(8));
+
         let mut written = Vec::new();
         for number in [0, 1, 2, 16, 17, 18, 40, 39, 55, 56] {
             let row = used(&mut replica, number);
@@ -199,6 +200,7 @@ mod tests {
                 written.push(row);
             }
         }
+
         let ahead = |highest| Some(Row::KeyAhead(KeyNameRecord { highest, used: ClusterMs(0) }));
         let first = Some(Row::KeyName(KeyNameRecord { highest: 0, used: ClusterMs(0) }));
         assert_eq!(written, [first, ahead(1), ahead(17), ahead(40), ahead(56)]);

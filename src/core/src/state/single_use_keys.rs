@@ -140,11 +140,13 @@ mod tests {
     fn retry_returns_first_response_and_retains_name() {
         let mut replica = TestReplica::default();
         let first = apply(&mut replica, "a", 0);
+
         for _ in 0..3 {
             tick_after(&mut replica, limits::KEY_UNUSED_MS - 1);
             assert_eq!(apply(&mut replica, "a", 0), first);
             assert_eq!(names(&replica), (1, 1));
         }
+
         tick_after(&mut replica, limits::KEY_UNUSED_MS + USE_STEP_MS);
         assert_eq!(names(&replica), (0, 0));
         assert_ne!(apply(&mut replica, "a", 0), first);
@@ -168,9 +170,11 @@ mod tests {
         let (one, other) = twins
             .find_map(|name| seen.insert(fingerprint("p", &name), name.clone()).map(|twin| (twin, name)))
             .expect("there are fewer fingerprints than names");
+
         let mut replica = TestReplica::default();
         let responses = [&one, &other].map(|name| apply(&mut replica, name, 0));
         assert_ne!(responses[0], responses[1]);
+
         apply(&mut replica, &other, 1);
         assert_eq!(names(&replica), (1, 2));
         assert_eq!([&one, &other].map(|name| apply(&mut replica, name, 0)), responses);
@@ -194,9 +198,11 @@ mod tests {
             CommandRequest { principal: "p".into(), key, command: Command::Drain { drained: false, reason: None } }
         };
         replica.apply_all((0..=limits::KEY_SINGLES_CHUNK).map(request_for).collect());
+
         tick_after(&mut replica, limits::KEY_UNUSED_MS);
         assert_eq!(names(&replica), (1, 1));
         assert_eq!(replica.state.next_deadline().cluster, Some(replica.clocks.cluster));
+
         tick_after(&mut replica, 0);
         assert_eq!(names(&replica), (0, 0));
         assert_eq!(replica.state.next_deadline().cluster, None);

@@ -113,9 +113,11 @@ mod tests {
         let mut totals = TotalsByQueue::default();
         let names: Vec<Arc<str>> = (0..=limits::QUEUES_MAX).map(|number| number.to_string().into()).collect();
         names.iter().for_each(|name| totals.count(name, Status::Canceled));
+
         for name in [&names[0], &names[limits::QUEUES_MAX]] {
             totals.reclassify_as_failed(name);
         }
+
         let failed = Ends { error: 1, ..Ends::default() };
         assert_eq!(totals.by_queue["0"], failed);
         assert_eq!(totals.others(), Some(failed));
@@ -130,7 +132,8 @@ mod tests {
         }
         let mut rows = MemoryRows::default();
         rows.store(changes_of(&mut totals));
-        assert!(totals.forget(&"7".into()) && !totals.forget(&"7".into()));
+        assert!(totals.forget(&"7".into()));
+        assert!(!totals.forget(&"7".into()));
         totals.count(&"new".into(), Status::Error);
         totals.count(&"7".into(), Status::Error);
         assert_eq!(totals.by_queue["new"], Ends { error: 1, ..Ends::default() });

@@ -109,7 +109,8 @@ fn bulk_change_is_split_and_responds_as_one_request() {
     let mut leader = TestLeader::default();
     let ids = leader.submit(&vec!["name=row"; MANY]);
     let first = leader.apply_once(cancel(&ids));
-    assert!(first.is_partial() && !first.has_not_begun());
+    assert!(first.is_partial());
+    assert!(!first.has_not_begun());
 
     let rest = leader.run(cancel(&ids).remainder(&first));
     let CommandResponse::Jobs(results) = first.completed_by(rest) else { panic!("expected a result per job") };

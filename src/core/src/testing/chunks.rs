@@ -63,8 +63,10 @@ fn level_12_wakes_a_fixed_number_of_dependents_per_entry() {
     submit(&mut replica, &["queue=first"]);
     submit(&mut replica, &vec!["depends=0:1"; limits::WAKES_CHUNK]);
     submit(&mut replica, &vec!["depends=0:1"; 500]);
+
     replica.apply("tester", None, Command::Cancel { ids: vec![JobId(1)], how: CancelHow::Waiting, reason: None });
     assert_eq!(replica.state.live_count(), 500);
+
     tick(&mut replica);
     assert_eq!(replica.state.live_count(), 0);
 }
@@ -85,9 +87,11 @@ fn tick_expires_one_chunk_and_next_tick_continues() {
     let mut replica = TestReplica::default();
     submit(&mut replica, &vec!["delay=10"; limits::TICK_CHUNK + 7]);
     replica.advance(10);
+
     tick(&mut replica);
     assert_eq!(replica.state.status_counts()[Status::Delayed as usize], 7);
     assert_eq!(replica.state.next_deadline().cluster, Some(ClusterMs(10)));
+
     tick(&mut replica);
     assert_eq!(replica.state.status_counts()[Status::Delayed as usize], 0);
 }
@@ -144,7 +148,8 @@ fn oversized_log_drops_and_counts_oldest_lines() {
 
     let extras = replica.state.job(JobId(1)).expect("the job is live").extras();
     assert_eq!(extras.log_serial, 600);
-    assert!(extras.log_dropped > 80 && extras.log_dropped < 110, "{} were dropped", extras.log_dropped);
+    assert!(extras.log_dropped > 80, "{} were dropped", extras.log_dropped);
+    assert!(extras.log_dropped < 110, "{} were dropped", extras.log_dropped);
     let first = extras.log_dropped + 1;
     let last = extras.log_serial;
     assert!(replica.rows.get(&RowKey::Log(JobId(1), first - 1)).is_none());

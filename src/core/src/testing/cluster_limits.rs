@@ -71,9 +71,11 @@ fn new_queue_at_limit_is_rejected() {
     let mut filled = BulkReplica::default();
     let named = |number: usize| Spec { queue: format!("q{number}").into(), ..spec("") };
     assert_eq!(filled.submit(0..limits::QUEUES_MAX, named), []);
+
     let refused = filled.submit(limits::QUEUES_MAX..limits::QUEUES_MAX + 1, named);
     assert!(refused[0].to_string().contains("10000 queues"), "{refused:?}");
     assert_eq!(filled.submit(0..1, named), [], "a known queue has room");
+
     filled.run(Command::Delete { ids: vec![JobId(7)] });
     assert_eq!(filled.submit(limits::QUEUES_MAX..limits::QUEUES_MAX + 1, named), [], "an empty one makes room");
 }
@@ -102,13 +104,17 @@ fn new_resource_group_at_limit_is_rejected() {
     let mut filled = BulkReplica::default();
     let taught = |number: usize| spec(&format!("queue=q resource_group=g{number}"));
     let half = limits::RESOURCE_GROUPS_MAX / 2;
+
     assert_eq!(filled.submit(0..half, taught), []);
     filled.run(Command::Delete { ids: (1..=half as u64).map(JobId).collect() });
+
     let refused = filled.submit(half..limits::RESOURCE_GROUPS_MAX + 1, taught);
     assert_eq!(refused.len(), 1, "those without jobs have not forgotten what they learned");
-    assert!(refused[0].code() == "busy" && refused[0].to_string().contains("resource groups"), "{refused:?}");
+    assert_eq!(refused[0].code(), "busy", "{refused:?}");
+    assert!(refused[0].to_string().contains("resource groups"), "{refused:?}");
     assert_eq!(filled.submit(7..8, taught), [], "a known group has room");
     assert_eq!(filled.submit(0..1, |_| spec("")), [], "so has who names none");
+
     filled.run(Command::Forget { resource_group: "g7".into() });
     assert_eq!(filled.submit(half..half + 1, taught), [], "known");
     assert_eq!(filled.submit(limits::RESOURCE_GROUPS_MAX..limits::RESOURCE_GROUPS_MAX + 1, taught), []);
@@ -135,7 +141,8 @@ fn least_trained_resource_groups_are_evicted_first() {
     assert_eq!(filled.submit(more, spec_in_group), []);
     let learned = filled.state.learned();
     assert_eq!(learned.len(), limits::RESOURCE_GROUPS_MAX / 2 + 1);
-    assert!(learned.contains_key("g0") && !learned.contains_key("g1"), "only the first has learned anything");
+    assert!(learned.contains_key("g0"), "only the first has learned anything");
+    assert!(!learned.contains_key("g1"), "only the first has learned anything");
 }
 
 /// The group was known when its job was submitted.
@@ -146,13 +153,16 @@ fn evicted_resource_group_stops_learning_at_limit() {
     filled.submit(0..limits::RESOURCE_GROUPS_MAX, taught);
     let claim = script_args::claim(&["start=true".to_owned()]).expect("a claim of the test");
     filled.run(Command::Claim(claim));
+
     filled.run(Command::Forget { resource_group: "g0".into() });
     filled.run(Command::Delete { ids: vec![JobId(2)] });
     assert_eq!(filled.submit(limits::RESOURCE_GROUPS_MAX..limits::RESOURCE_GROUPS_MAX + 1, taught), []);
+
     let report = Box::new(FinishReport { peak_ram_mb: Some(10), ..FinishReport::default() });
     let action = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report };
     let item = LeaseItem { job: JobId(1), lease: LeaseId(1), action };
     let answer = filled.run(Command::Leases { items: vec![item], claim: None });
+
     assert!(matches!(answer, CommandResponse::Leases { results, .. } if results[0].is_ok()));
     assert_eq!(filled.state.learned().len(), limits::RESOURCE_GROUPS_MAX);
 }
@@ -163,6 +173,7 @@ fn new_paused_queue_at_limit_is_rejected() {
     let pause = |number: usize, paused| Command::Pause { queue: Some(format!("q{number}").into()), paused };
     filled.apply((0..limits::QUEUES_MAX).map(|number| request(None, pause(number, true))).collect());
     let more = || pause(limits::QUEUES_MAX, true);
+
     assert!(matches!(filled.run(more()), CommandResponse::Refused(why) if why.code() == "invalid"));
     assert_eq!(filled.run(pause(7, true)), CommandResponse::Done, "it is paused already");
     assert_eq!(
@@ -170,6 +181,7 @@ fn new_paused_queue_at_limit_is_rejected() {
         CommandResponse::Done,
         "all of them is one word"
     );
+
     assert_eq!(filled.run(pause(7, false)), CommandResponse::Done);
     assert_eq!(filled.run(Command::Pause { queue: None, paused: false }), CommandResponse::Done);
     assert_eq!(filled.run(more()), CommandResponse::Done, "one that is resumed makes room");
@@ -180,10 +192,12 @@ fn new_limit_group_at_limit_is_rejected() {
     let mut filled = BulkReplica::default();
     let ceiling = |number: usize| Command::Limit { name: number.to_string().into(), max: Some(1) };
     filled.apply((0..limits::LIMIT_GROUPS_MAX).map(|number| request(None, ceiling(number))).collect());
+
     let refused = filled.run(Command::Limit { name: "more".into(), max: Some(1) });
     assert!(matches!(refused, CommandResponse::Refused(why) if why.code() == "invalid"));
     assert_eq!(filled.submit(0..1, |_| spec("limits=more:1"))[0].code(), "busy");
     assert_eq!(filled.submit(0..1, |_| spec("limits=more,7:5")), [], "a group without a ceiling costs nothing");
+
     filled.run(Command::Limit { name: "7".into(), max: None });
     let refused = filled.submit(0..3, |number| spec(&format!("limits=new{number}:1")));
     assert_eq!(refused.len(), 2, "one batch has no more room than several: {refused:?}");
@@ -217,11 +231,14 @@ fn implicit_limit_groups_beyond_the_cap_are_accepted_and_evicted_when_unused_at_
     let max = limits::LIMIT_GROUPS_MAX;
     let customer = |number: usize| spec(&format!("limits=c{number}:1"));
     assert_eq!(filled.submit(0..max, customer), []);
+
     assert_eq!(filled.submit(max..max + 5, customer), []);
     assert_eq!(filled.run(Command::Limit { name: "set".into(), max: Some(3) }), CommandResponse::Done);
+
     filled.run(Command::Cancel { ids: (1..=7).map(JobId).collect(), how: CancelHow::Waiting, reason: None });
     assert_eq!(filled.state.limits.implicit_count(), max, "only the excess is evicted");
     assert_eq!(filled.state.limit("c0").max, None);
+
     filled.run(Command::Kick { ids: vec![JobId(1)] });
     assert_eq!(filled.state.limit("c0").max, Some(1), "a retry recreates the group");
 }
@@ -237,7 +254,9 @@ fn filling_a_shared_group_leaves_no_class_for_a_search_to_visit() {
         let root = lots.find(Label::Queue("default".into(), None), None).expect("the queue has ready jobs");
         (lots.starting_at(shared.clone()).take_while(|lot| lot.label == shared).count(), root.listing().is_some())
     };
+
     assert_eq!(lots(&filled), (1, true));
+
     filled.run(Command::Claim(script_args::claim(&[]).expect("the default claim is valid")));
     assert_eq!(lots(&filled), (1, false));
 }
@@ -276,12 +295,14 @@ fn eviction_searches_per_entry_are_bounded_before_level_11() {
     filled.state.set_level(FeatureLevel(10));
     let customer = |number: usize| spec(&format!("limits=c{number}:2"));
     assert_eq!(filled.submit(0..limits::LIMIT_GROUPS_MAX, customer), []);
+
     let next = limits::LIMIT_GROUPS_MAX;
     let submission =
         |number| request(None, Command::Submit { jobs: vec![Ok(Arc::new(customer(number)))], atomic: false });
     let mut requests: Vec<CommandRequest> = (next..next + limits::GROUP_SEARCHES_CHUNK).map(submission).collect();
     requests.extend([request(None, Command::Delete { ids: vec![JobId(1)] }), submission(next)]);
     let last = filled.apply(requests).pop();
+
     assert!(matches!(&last, Some(CommandResponse::Submitted(results)) if results[0].is_err()), "{last:?}");
     assert_eq!(filled.submit(next..next + 1, customer), [], "the next entry has found the group of the deleted job");
 }
@@ -399,9 +420,11 @@ fn new_environment_at_limit_is_rejected_until_one_is_unused_before_level_15() {
     for number in 0..limits::ENVIRONMENTS_MAX {
         assert_eq!(filled.run(environment(number)), CommandResponse::Done);
     }
+
     let named = |number: usize| Spec { environment: Some(number as u128), ..spec("") };
     assert_eq!(filled.submit(0..limits::ENVIRONMENTS_MAX, named), []);
     assert!(matches!(filled.run(environment(5_000)), CommandResponse::Refused(why) if why.code() == "busy"));
+
     filled.run(Command::Delete { ids: vec![JobId(1)] });
     assert_eq!(filled.run(environment(5_000)), CommandResponse::Done);
     assert_eq!(filled.submit(0..1, named)[0].code(), "invalid", "the unused one has made room");

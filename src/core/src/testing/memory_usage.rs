@@ -95,12 +95,15 @@ fn finished_jobs_use_no_memory() {
         let last = replica.state.counters().last_job;
         replica.apply("t", None, Command::Delete { ids: vec![last] });
     };
+
     replica.apply("t", None, Command::Policy(PolicyChange::default()));
     round(&mut replica);
+
     let before = HELD.get();
     for _ in 0..100 {
         round(&mut replica);
     }
     let grown = HELD.get() - before;
+
     assert!(grown <= 0, "a hundred jobs that came and went left {grown} bytes");
 }

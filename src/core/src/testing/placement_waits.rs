@@ -122,6 +122,7 @@ fn large_job_among_long_jobs_without_a_time_still_starts() {
     let mut leader = TestLeader::default();
     let large = block_large_job(&mut leader, "");
     leader.submit(&[&*format!("cores=1000 {LEASE}"); 20]);
+
     // Each small job runs for three days, and the worker claims whenever it has a free core.
     let mut running = vec![(JobId(1), 3)];
     for day in 1..12 {
@@ -135,6 +136,7 @@ fn large_job_among_long_jobs_without_a_time_still_starts() {
         }
         running.extend(granted.into_iter().map(|job| (job, day + 3)));
     }
+
     panic!("the large job has starved");
 }
 
@@ -144,8 +146,10 @@ fn slot_reservation_gives_up_on_a_holder_that_does_not_end() {
     leader.submit(&[&format!("limits=license:1 {LEASE}"), "limits=license priority=5"]);
     leader.claim("max=1");
     leader.submit(&["limits=license,database:1 priority=-1"]);
+
     let small = leader.submit(&["limits=database"]);
     assert_eq!(leader.claim("max=1"), []);
+
     wait(&mut leader, DAY_MS);
     assert_eq!(leader.claim("max=1"), small);
 }

@@ -34,7 +34,7 @@ fn grant(replica: &mut TestReplica, claim: Claim) -> Vec<(u64, bool)> {
         let lease = replica.state.job(job).and_then(|job| job.lease()).expect("it is granted");
         (job.0, lease.is_prefetched())
     };
-    claimed.into_iter().map(|claimed| waits(claimed.expect("granted").job)).collect()
+    claimed.into_iter().map(|claimed| waits(claimed.unwrap().job)).collect()
 }
 
 #[test]

@@ -87,7 +87,8 @@ fn deletion_age_of_queue_overrides_the_policy_in_both_directions() {
 
     queues.iter().for_each(|queue| configure(&mut leader, queue, deletion(None)));
     pass(&mut leader, 1_000);
-    assert!(!exists(&leader, earlier[3]) && !exists(&leader, later[3]), "the policy applies again");
+    assert!(!exists(&leader, earlier[3]), "the policy applies again");
+    assert!(!exists(&leader, later[3]), "the policy applies again");
     assert!(!has_retention_rows(&leader));
 }
 
@@ -96,13 +97,16 @@ fn retry_and_deletion_by_user_remove_jobs_from_the_index() {
     let mut leader = TestLeader::default();
     configure(&mut leader, "q", deletion(Some(Deletion::AfterMs(MINUTE_MS))));
     let [retried, deleted] = [(); 2].map(|()| finished_job(&mut leader, "q"));
+
     leader.run(Command::Kick { ids: vec![retried] });
     leader.run(Command::Delete { ids: vec![deleted] });
     pass(&mut leader, 2 * MINUTE_MS);
     assert_eq!(leader.status(retried), Status::Queued);
+
     leader.run(cancel(&[retried]));
     pass(&mut leader, MINUTE_MS / 2);
     assert!(exists(&leader, retried), "the age counts from the second end");
+
     pass(&mut leader, MINUTE_MS);
     assert!(!exists(&leader, retried));
 }
@@ -143,8 +147,10 @@ fn finishing_a_failed_job_resolves_its_callbacks_and_dependents() {
         "depends=0:group:g:error",
         &format!("depends=0:{member}:success"),
     ]);
+
     configure(&mut leader, "q", failed_jobs_max(0));
     pass(&mut leader, 1_000);
+
     assert_eq!(leader.status(member), Status::Error);
     assert_eq!(leader.status(waiting[1]), Status::Queued);
     for id in [waiting[0], waiting[2]] {
@@ -157,12 +163,14 @@ fn deletion_spares_the_inputs_of_a_live_callback_until_it_has_ended() {
     let mut leader = TestLeader::default();
     configure(&mut leader, "q", deletion(Some(Deletion::AfterMs(0))));
     let ids = leader.submit(&["queue=q groups=g", "depends=0:group:g:success"]);
+
     for id in &ids {
         assert!(exists(&leader, ids[0]));
         leader.claim(&format!("ids={id}"));
         leader.call(&[*id], &succeed(None));
         pass(&mut leader, MINUTE_MS);
     }
+
     pass(&mut leader, MINUTE_MS);
     assert!(!exists(&leader, ids[0]));
 }
@@ -175,10 +183,12 @@ fn parent_keeps_the_outcome_of_a_child_that_retention_finishes_and_deletes() {
     leader.claim(&format!("ids={parent}"));
     leader.call(&[parent], &await_children(&["ops=x queue=q retries=0", "ops=x queue=q"]));
     let children = leader.claim("queues=q max=2");
+
     leader.call(&children[..1], &fail());
     pass(&mut leader, 1_000);
     leader.call(&children[1..], &succeed(None));
     pass(&mut leader, 1_000);
+
     assert!(children.iter().all(|id| !exists(&leader, *id)));
     let outcomes = leader.children(parent).into_iter().map(|(_, outcome)| outcome.map(|outcome| outcome.status));
     assert_eq!(outcomes.collect::<Vec<_>>(), [Some(Status::Error), Some(Status::Success)]);
@@ -193,9 +203,11 @@ fn backlog_of_failed_jobs_is_finished_and_deleted_within_the_budget() {
         leader.call(chunk, &fail());
     }
     leader.highest_cost.rows = 0;
+
     configure(&mut leader, "q", RetentionChange { deletion: Some(Some(Deletion::AfterMs(0))), ..failed_jobs_max(10) });
     pass(&mut leader, 1_000);
     pass(&mut leader, 1_000);
+
     assert_eq!(ids.iter().copied().filter(|id| exists(&leader, *id)).collect::<Vec<_>>(), ids[2_990..]);
     assert!(leader.highest_cost.rows < limits::ENTRY_ROWS + 1_000, "{:?}", leader.highest_cost);
 }

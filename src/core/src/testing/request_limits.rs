@@ -121,8 +121,10 @@ fn batch_of_more_than_ten_thousand_is_rejected() {
     let mut replica = TestReplica::default();
     let shared_spec = Arc::new(spec(""));
     let jobs = vec![Ok(shared_spec); limits::JOBS_PER_REQUEST_MAX + 1];
+
     let answer = replica.apply("t", None, Command::Submit { jobs, atomic: false }).answers.remove(0);
     assert!(matches!(answer, CommandResponse::Refused(Refusal::Field { field, .. }) if &*field == "jobs"));
+
     let ids = vec![JobId(1); limits::JOBS_PER_REQUEST_MAX + 1];
     let answer = replica.apply("t", None, Command::Kick { ids }).answers.remove(0);
     assert!(matches!(answer, CommandResponse::Refused(Refusal::Field { field, .. }) if &*field == "ids"));
@@ -154,6 +156,7 @@ fn claim_of_large_jobs_leaves_the_rest_for_the_next_claim() {
     large.ops[0].payload = Payload::Text(text(1_000_000));
     let mut replica = TestReplica::default();
     replica.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(large)); 40], atomic: false });
+
     let queues = vec![spec("").queue];
     let all = Claim { max: 1000, wanted: ClaimTarget::Queues(queues.clone()), ..claim("") };
     let prefetching = Claim { wanted: ClaimTarget::Ahead { queues, slots: 2 }, ..all.clone() };
@@ -162,10 +165,12 @@ fn claim_of_large_jobs_leaves_the_rest_for_the_next_claim() {
         Command::Leases { items: Vec::new(), claim: Some(prefetching) },
         Command::Claim(all),
     ];
+
     let granted = commands.map(|command| match replica.apply("t", None, command).answers.remove(0) {
         CommandResponse::Claimed(claimed) | CommandResponse::Leases { claimed, .. } => claimed.len(),
         other => panic!("{other:?}"),
     });
+
     assert_eq!(granted, [17, 17, 6]);
 }
 
@@ -175,10 +180,12 @@ fn claim_by_id_rejects_the_jobs_beyond_the_size_limit() {
     large.ops[0].payload = Payload::Text(text(1_000_000));
     let mut replica = TestReplica::default();
     replica.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(large)); 18], atomic: false });
+
     let by_id = Claim { wanted: ClaimTarget::Ids((1..=18).map(JobId).collect()), ..claim("") };
     let CommandResponse::Claimed(results) = replica.apply("t", None, Command::Claim(by_id)).answers.remove(0) else {
         panic!("the claim is valid")
     };
+
     assert!(results[..17].iter().all(Result::is_ok));
     assert!(matches!(results[17], Err(Refusal::Claim { cause: ClaimCause::ResponseFull, .. })));
 }
@@ -318,7 +325,7 @@ fn reasons_beyond_hundred_evict_oldest() {
     let mut texts = Vec::new();
     replica.rows.scan(&RowKey::Reason(JobId(1), 0), None, &mut |_, row| {
         let Row::Reason(reason) = row else { panic!("a reason's row holds one") };
-        texts.push(reason.text.parse::<u32>().expect("a number"));
+        texts.push(reason.text.parse::<u32>().unwrap());
         true
     });
     texts.sort_unstable();
@@ -335,7 +342,7 @@ fn inherited_reasons(replica: &mut TestReplica) -> Vec<u32> {
     let items = vec![LeaseItem { job: JobId(1), lease: replica.state.counters().last_lease, action }];
     replica.apply("t", None, Command::Leases { items, claim: None });
     let Some(Row::Born(child, _)) = replica.rows.get(&RowKey::Spec(JobId(2))) else { panic!("the child has a spec") };
-    child.reasons.iter().map(|reason| reason.text.parse().expect("a number")).collect()
+    child.reasons.iter().map(|reason| reason.text.parse().unwrap()).collect()
 }
 
 #[test]

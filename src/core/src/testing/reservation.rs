@@ -109,11 +109,14 @@ fn large_job_starts_although_others_run_over_an_hour() {
         }
         day.work(|_| LONG_S)
     };
+
     while day.held.len() < 4 {
         more(&mut day);
     }
+
     let large = day.submit("ram=24000");
     let since = day.now_s;
+
     while !more(&mut day).contains(&large) {
         assert!(day.now_s - since < 5 * LONG_S, "it never starts");
     }
@@ -146,11 +149,13 @@ fn higher_priority_jobs_bypass_reservation() {
     day.submit("ram=6000");
     day.work(|_| RUN_S);
     day.submit("ram=24000");
+
     let has_reservation = |day: &mut WorkerSimulation| {
         day.submit("ram=6000");
         day.work(|_| RUN_S).is_empty() && day.held.len() == 3
     };
     assert!((0..100).any(|_| has_reservation(&mut day)), "room is kept for the large job");
+
     let urgent = day.submit("ram=1000 priority=-1");
     assert_eq!(day.work(|_| RUN_S), [urgent]);
 }

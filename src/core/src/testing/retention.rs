@@ -49,8 +49,11 @@ fn finish_thousands_of_jobs_per_entry_levels_off_job_count() {
         };
         (0..ticks).map(round).collect()
     };
+
     let counts = counts_after_ticks(FeatureLevel::NEWEST, 16);
-    assert!(counts.iter().all(|count| *count <= 9_000) && counts[15] <= counts[14] + 50, "{counts:?}");
+    assert!(counts.iter().all(|count| *count <= 9_000), "{counts:?}");
+    assert!(counts[15] <= counts[14] + 50, "{counts:?}");
+
     assert_eq!(counts_after_ticks(FeatureLevel(11), 2), [3_000 - 256, 2 * (3_000 - 256)]);
 }
 
@@ -69,7 +72,8 @@ fn delete_due_jobs_reads_spans_and_skips_archive() {
         replica.run_jobs(&spec, 1_000);
         let cost = replica.apply_retention_after(11);
         assert_eq!(replica.replica.state.ended_count(), 0);
-        assert!(cost.seeks < 150 && cost.writes < 100 + 2_000 * spec.groups.len(), "{cost:?}");
+        assert!(cost.seeks < 150, "{cost:?}");
+        assert!(cost.writes < 100 + 2_000 * spec.groups.len(), "{cost:?}");
         assert!(cost.decoded_rows < 2_200 + 2_000 * spec.groups.len(), "{cost:?}");
         replica.assert_no_job_rows();
     }
@@ -123,9 +127,11 @@ fn delete_jobs_from_before_upgrade_removes_their_names() {
 fn delete_job_that_an_edit_named_removes_its_name() {
     let mut replica = MeteredReplica::new(FeatureLevel::NEWEST, 10, Some(10));
     replica.apply(Command::Submit { jobs: vec![Ok(Arc::new(spec()))], atomic: false });
+
     let edit = JobEdit { spec: Ok(Some(Arc::new(Spec { name: Some("report".into()), ..spec() }))), read_at: None };
     replica.apply(Command::Edit { id: JobId(1), edit: Box::new(edit) });
     assert!(replica.replica.rows.get(&RowKey::NotPlain(0)).is_some());
+
     replica.run_jobs(&spec(), 1);
     replica.apply_retention_after(11);
     replica.assert_no_job_rows();
@@ -134,6 +140,7 @@ fn delete_job_that_an_edit_named_removes_its_name() {
 #[test]
 fn jobs_that_finish_every_millisecond_share_their_ticks() {
     let mut replica = MeteredReplica::new(FeatureLevel::NEWEST, 0, Some(0));
+
     let mut ticks = 0;
     for _ in 0..1_000 {
         replica.run_jobs(&spec(), 1);
@@ -143,6 +150,7 @@ fn jobs_that_finish_every_millisecond_share_their_ticks() {
             ticks += 1;
         }
     }
+
     assert_eq!(ticks, 4);
     assert_eq!(replica.replica.state.ended_count(), 0);
 }
@@ -155,7 +163,8 @@ fn archive_and_later_delete_jobs_reads_spans() {
     assert_eq!(replica.replica.state.counters().archived, 1_000);
     let deleting = replica.apply_retention_after(1_000);
     assert_eq!(replica.replica.state.ended_count(), 0);
-    assert!(archiving.seeks < 100 && deleting.seeks < 150, "{archiving:?} {deleting:?}");
+    assert!(archiving.seeks < 100, "{archiving:?} {deleting:?}");
+    assert!(deleting.seeks < 150, "{archiving:?} {deleting:?}");
 }
 
 #[test]
@@ -239,7 +248,8 @@ impl MeteredReplica {
                 key,
                 ArchivedAt(..) | EndedAt(..) | Group(..) | NotPlain(_) | Search(..) | Succeeded(..) | Unique(..)
             );
-            assert!(key.job().is_none() && !is_index, "{key:?} remains");
+            assert!(key.job().is_none(), "{key:?} remains");
+            assert!(!is_index, "{key:?} remains");
         }
     }
 

@@ -45,13 +45,16 @@ fn submitted_jobs_use_one_row_each_until_modified() {
     let mut replica = TestReplica::default();
     submit(&mut replica, [spec(|_| ())]);
     let rows_before = replica.rows.rows.len();
+
     submit(&mut replica, (0..128).map(|_| spec(|_| ())));
     assert_eq!(replica.rows.rows.len() - rows_before, 128 + 2, "128 specs, and the bits of two more spans");
     assert_eq!(fresh_rows(&replica), [(0, u64::MAX - 1), (1, u64::MAX), (2, 0b11)]);
+
     replica.apply("", None, Command::Priority { ids: vec![JobId(128)], priority: Priority(3) });
     assert!(has_row(&replica, 128));
     assert!(!has_row(&replica, 129));
     assert_eq!(fresh_rows(&replica)[2], (2, 0b10));
+
     let live = |id| live::read_job(&replica.rows, JobId(id)).map(|job| job.ops[0].priority);
     assert_eq!(live(128), Some(Priority(3)));
     assert_eq!(live(129), Some(Priority(0)));
@@ -72,6 +75,7 @@ fn jobs_with_state_beyond_spec_get_row_immediately() {
     let mut replica = TestReplica::default();
     let on = Depends { on: JobRef::Back(1), accept: FinalStatuses::default() };
     let large = "x".repeat(SPEC_BYTES_MAX as usize);
+
     submit(
         &mut replica,
         [
@@ -81,6 +85,7 @@ fn jobs_with_state_beyond_spec_get_row_immediately() {
         ],
     );
     assert_eq!([1, 2, 3].map(|id| has_row(&replica, id)), [false, true, true]);
+
     // A second submission with the same unique key adds its groups, and changes nothing else.
     submit(&mut replica, [spec(|spec| (spec.unique, spec.groups) = (Some("u".into()), ["g".into()].into()))]);
     assert!(has_row(&replica, 1));
@@ -106,7 +111,7 @@ fn claim(replica: &mut TestReplica, ids: impl IntoIterator<Item = u64>, start: b
     let CommandResponse::Claimed(claimed) = applied.answers.into_iter().next().expect("one answer") else {
         panic!("claimed")
     };
-    claimed.into_iter().map(|grant| grant.expect("granted")).collect()
+    claimed.into_iter().map(|grant| grant.unwrap()).collect()
 }
 
 fn call(replica: &mut TestReplica, claimed: &[ClaimGrant], action: &LeaseAction) {
@@ -166,9 +171,11 @@ fn modified_jobs_get_own_row_when_claimed() {
     let mut replica = TestReplica::default();
     submit(&mut replica, (0..2).map(|_| spec(|_| ())));
     replica.apply("", None, Command::Priority { ids: vec![JobId(1)], priority: Priority(-1) });
+
     let claimed = claim(&mut replica, [1, 2], true);
     assert!(has_row(&replica, 1));
     assert!(!has_row(&replica, 2));
+
     // A released job is requeued, but is no longer in the state in which it was submitted.
     call(&mut replica, &claimed[1..], &LeaseAction::Release { reason: None, delay_ms: 0 });
     claim(&mut replica, [2], true);
@@ -181,11 +188,14 @@ fn sole_attempt_is_stored_inline_with_finished_job() {
     let mut replica = TestReplica::default();
     submit(&mut replica, (0..64).map(|_| spec(|_| ())));
     let claimed = claim(&mut replica, 1..=64, true);
+
     call(&mut replica, &claimed, &success());
+
     let own = |replica: &TestReplica| kinds(replica, |key| matches!(key, RowKey::Attempt(..)));
     let ends = |replica: &TestReplica| kinds(replica, |key| matches!(key, RowKey::EndedAt(..)));
     assert_eq!(own(&replica), 0, "64 jobs ended at once, in two spans");
     assert_eq!(ends(&replica), 2, "64 jobs ended at once, in two spans");
+
     replica.apply("", None, Command::Archive { ids: vec![JobId(7)] });
     let Some(Row::Done(job, attempt)) = replica.rows.get(&RowKey::Archived(JobId(7))) else { panic!("archived") };
     assert!(job.archived);

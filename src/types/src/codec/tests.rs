@@ -80,7 +80,8 @@ fn decode_of_a_number_wider_than_its_type_is_rejected() {
         assert!(decode::<i16>(Format::META, wide).is_err());
     }
     let wide = [1, 253, 44, 1, 0, 0, 0, 0, 0, 0];
-    assert!(decode::<u32>(Format::META, &wide).is_err() && decode::<i32>(Format::META, &wide).is_err());
+    assert!(decode::<u32>(Format::META, &wide).is_err());
+    assert!(decode::<i32>(Format::META, &wide).is_err());
     assert_eq!(decode::<u64>(Format::META, &wide).unwrap(), 300);
     assert!(decode::<Choice>(Format::META, &[1, 253, 0, 0, 0, 0, 0, 0, 0, 0]).is_err());
 }

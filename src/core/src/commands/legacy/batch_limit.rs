@@ -123,7 +123,7 @@ mod tests {
         let response = apply_shortened(&mut replica, Command::Leases { items, claim: None });
         assert!(matches!(&response, CommandResponse::Leases { results, .. } if results[0].is_ok()), "{response:?}");
         let reasons = |id: u64| {
-            let spec = replica.rows.read(keys::Spec(JobId(id))).expect("submitted").spec;
+            let spec = replica.rows.read(keys::Spec(JobId(id))).unwrap().spec;
             spec.reasons.iter().map(|reason| reason.text.len()).collect::<Vec<_>>()
         };
         assert_eq!(reasons(2), vec![3]);
@@ -156,7 +156,8 @@ mod tests {
             panic!("a submission")
         };
         for refusal in results.iter().map(|result| result.as_ref().expect_err("the queue is out of scope")) {
-            assert!(refusal.code() == "forbidden" && refusal.to_string().len() < 1_000, "{refusal}");
+            assert_eq!(refusal.code(), "forbidden", "{refusal}");
+            assert!(refusal.to_string().len() < 1_000, "{refusal}");
         }
 
         let CommandResponse::Submitted(results) = replica.apply("ann", None, submit()).answers.remove(0) else {

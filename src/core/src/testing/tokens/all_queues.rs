@@ -66,8 +66,8 @@ fn observe_mode_records_lease_and_child_job_denials() {
         token(&mut replica, worker, &[Role::Work], &["build"]);
     }
     apply_command(&mut replica, Command::AuthMode(AuthMode::Observe));
-    submit(&mut replica, "aaaaaaaa", "build").expect("submitted");
-    let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job");
+    submit(&mut replica, "aaaaaaaa", "build").unwrap();
+    let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").unwrap();
 
     let jobs = vec![Ok(spec("prod").into())];
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: Box::default() };

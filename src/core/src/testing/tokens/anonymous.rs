@@ -28,7 +28,9 @@ fn anonymous_request_neither_uses_nor_replays_an_idempotency_key() {
     token(&mut replica, "aaaaaaaa", &[Role::Submit], &[]);
     let key = || Some(IdempotencyKey { name: "k".into(), number: 1, digest: 7 });
     let rejected = [CommandResponse::Refused(Refusal::Denied(Denial::Anonymous))];
+
     assert_eq!(replica.apply("aaaaaaaa", key(), anonymous_submission()).answers, rejected);
+
     let signed = Command::As("aaaaaaaa".into(), Box::new(submission("q")));
     assert_eq!(submitted(replica.apply("aaaaaaaa", key(), signed).answers.remove(0)), JobId(1));
     assert_eq!(replica.apply("aaaaaaaa", key(), anonymous_submission()).answers, rejected);

@@ -13,7 +13,7 @@ fn held(replica: &mut TestReplica) -> (JobId, LeaseId) {
     token(replica, "aaaaaaaa", &[Role::Submit], &["build"]);
     token(replica, "wwwwwwww", &[Role::Work], &["build"]);
     submit(replica, "aaaaaaaa", "build").expect("the queue is in scope");
-    claim(replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job")
+    claim(replica, "wwwwwwww", "build").expect("the queue is in scope").unwrap()
 }
 
 /// Finishes the job, calls `open` to make the queue accept submissions, and lets the deferred jobs be submitted.
@@ -53,9 +53,11 @@ fn deferred_child_cannot_depend_on_out_of_scope_job() {
         apply_command(replica, Command::Policy(change));
     };
     set_capacity(&mut replica, 2);
+
     let mut waiting = spec("build");
     waiting.ops[0].depends = vec![Depends { on: JobRef::Id(hidden), accept: FinalStatuses::default() }];
     submit_later(&mut replica, held, vec![spec("build"), waiting], |replica| set_capacity(replica, 100));
+
     assert_eq!(child_codes(&replica, held.0), ["submitted", "invalid"]);
 }
 
@@ -64,10 +66,12 @@ fn deferred_child_requires_current_queue_access() {
     let mut replica = replica();
     let held = held(&mut replica);
     apply_command(&mut replica, Command::Drain { drained: true, reason: None });
+
     submit_later(&mut replica, held, vec![spec("build")], |replica| {
         let edit = TokenEdit { queues: Some(vec!["test".into()]), ..TokenEdit::default() };
         apply_command(replica, Command::Token(TokenChange::Edit { id: "aaaaaaaa".into(), edit: Box::new(edit) }));
         apply_command(replica, Command::Drain { drained: false, reason: None });
     });
+
     assert_eq!(child_codes(&replica, held.0), ["forbidden"]);
 }

@@ -42,8 +42,8 @@ fn deploy_with_narrow_token_changes_only_its_queues_and_no_limits() {
     token(&mut replica, "aaaaaaaa", &[Role::Operate], &[]);
     token(&mut replica, "bbbbbbbb", &[Role::Operate], &["build"]);
     let db = [("db".into(), DeclaredLimit { max: Some(1), rate: None })];
-    send(&mut replica, "aaaaaaaa", deploy("shop", &["prod"])).expect("allowed");
-    send(&mut replica, "aaaaaaaa", Deploy { limits: db.clone().into(), ..deploy("limits", &[]) }).expect("allowed");
+    send(&mut replica, "aaaaaaaa", deploy("shop", &["prod"])).unwrap();
+    send(&mut replica, "aaaaaaaa", Deploy { limits: db.clone().into(), ..deploy("limits", &[]) }).unwrap();
     let before = (replica.state.schedules().clone(), replica.state.owners().clone());
 
     let mut disguised = deploy("ci", &[]);
@@ -93,11 +93,14 @@ fn largest_deploys_stay_within_the_budget_and_drop_the_oldest_tombstones() {
         Deploy { schedules: names.map(|name| (name, definition("q"))).collect(), ..deploy("shop", &[]) }
     };
     let last = limits::REMOVED_SCHEDULES_KEPT / limits::DEPLOYED_ITEMS_MAX + 1;
+
     for number in 0..=last {
         send(&mut replica, "aaaaaaaa", version(number)).expect("within the limits");
         assert!(replica.state.last_entry_cost().rows < limits::ENTRY_ROWS, "{:?}", replica.state.last_entry_cost());
     }
+
     assert_eq!(["0-999", "1-0"].map(|name| replica.state.owners().is_deployed(name)), [false, true]);
+
     let accumulating = Deploy { prune: false, ..deploy("shop", &["one-more"]) };
     assert_eq!(send(&mut replica, "aaaaaaaa", accumulating).expect_err("too many").field(), Some("schedules"));
 }

@@ -90,7 +90,8 @@ fn renew_worker_token_keeps_its_restrictions_and_cannot_escape_revocation() {
     for (_, token) in worker_tokens(&replica) {
         assert_eq!(&*token.user, "worker-machinea");
         assert_eq!(token.roles, Roles::from_roles([Role::Work]));
-        assert!(token.reaches("build") && !token.reaches("prod"));
+        assert!(token.reaches("build"));
+        assert!(!token.reaches("prod"));
     }
 
     apply_command(&mut replica, Command::Token(TokenChange::Revoke { id: "machinec".into() }));
@@ -151,7 +152,8 @@ fn new_token_at_the_limit_evicts_only_departed_workers() {
 
     replica.advance(WORKER_SILENCE_MS);
     claim_for_long(&mut replica, "machineb");
-    assert!(replica.state.is_silent_holder("machined") && !replica.state.is_silent_holder("machineb"));
+    assert!(replica.state.is_silent_holder("machined"));
+    assert!(!replica.state.is_silent_holder("machineb"));
     assert!(is_done(&mut replica, renew("machinec", "machinef")));
     token(&mut replica, "operator", &[Role::Read], &[]);
     assert!(!is_done(&mut replica, renew("machinea", "machineg")), "no departed worker is left");

@@ -81,7 +81,7 @@ fn submission(queue: &str) -> Command {
 
 fn submitted(answer: CommandResponse) -> JobId {
     let CommandResponse::Submitted(mut results) = answer else { panic!("{answer:?}") };
-    results.remove(0).expect("submitted").id
+    results.remove(0).unwrap().id
 }
 
 fn submit(replica: &mut TestReplica, name: &str, queue: &str) -> Result<JobId, Refusal> {
@@ -136,8 +136,8 @@ fn submitter_accesses_own_jobs_in_own_queues() {
     let far = submit(&mut replica, "aaaaaaaa", "prod").expect_err("the queue is out of scope");
     assert!(matches!(far, Refusal::Denied(Denial::Queue { .. })), "{far:?}");
 
-    let other = submit(&mut replica, "bbbbbbbb", "build").expect("everywhere");
-    let elsewhere = submit(&mut replica, "bbbbbbbb", "prod").expect("everywhere");
+    let other = submit(&mut replica, "bbbbbbbb", "build").unwrap();
+    let elsewhere = submit(&mut replica, "bbbbbbbb", "prod").unwrap();
 
     assert_eq!(cancel(&mut replica, "aaaaaaaa", other), Err(Refusal::NotFound { id: other }));
     assert_eq!(cancel(&mut replica, "aaaaaaaa", elsewhere), Err(Refusal::NotFound { id: elsewhere }));
@@ -153,10 +153,12 @@ fn worker_reports_only_on_own_leases() {
     for worker in ["wwwwwwww", "vvvvvvvv"] {
         token(&mut replica, worker, &[Role::Work], &["build"]);
     }
-    submit(&mut replica, "aaaaaaaa", "build").expect("submitted");
+    submit(&mut replica, "aaaaaaaa", "build").unwrap();
+
     assert_eq!(claim(&mut replica, "aaaaaaaa", "build"), Err(role_missing(Role::Work, &[Role::Submit])));
     assert!(matches!(claim(&mut replica, "wwwwwwww", "prod"), Err(Refusal::Denied(Denial::Queue { .. }))));
-    let grant = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job");
+
+    let grant = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").unwrap();
     assert_eq!(touch(&mut replica, "vvvvvvvv", grant), Err(Refusal::Denied(Denial::OtherHolder)));
     assert_eq!(touch(&mut replica, "wwwwwwww", grant), Ok(()));
     assert_eq!(submit(&mut replica, "wwwwwwww", "build"), Err(role_missing(Role::Submit, &[Role::Work])));
@@ -166,8 +168,8 @@ fn worker_reports_only_on_own_leases() {
 fn expired_token_finishes_work_but_starts_none() {
     let mut replica = replica();
     token(&mut replica, "wwwwwwww", &[Role::Work, Role::Submit], &[]);
-    submit(&mut replica, "wwwwwwww", "q").expect("submitted");
-    let grant = claim(&mut replica, "wwwwwwww", "q").expect("the queue is in scope").expect("a job");
+    submit(&mut replica, "wwwwwwww", "q").unwrap();
+    let grant = claim(&mut replica, "wwwwwwww", "q").expect("the queue is in scope").unwrap();
 
     replica.clocks.wall = END;
     assert_eq!(touch(&mut replica, "wwwwwwww", grant), Ok(()));
@@ -203,14 +205,17 @@ fn unique_key_reveals_nothing_about_out_of_scope_jobs() {
 fn only_admins_create_tokens_and_retry_is_idempotent() {
     let mut replica = replica();
     token(&mut replica, "aaaaaaaa", &[Role::Operate], &[]);
+
     let off = Command::AuthMode(AuthMode::Off);
     let denied = CommandResponse::Refused(role_missing(Role::Admin, &[Role::Operate]));
     assert_eq!(by(&mut replica, "aaaaaaaa", off.clone()), denied);
+
     let key = || Some(IdempotencyKey { name: "k".into(), number: 1, digest: 1 });
     let revoke = Command::Token(TokenChange::Revoke { id: "aaaaaaaa".into() });
     for _ in 0..2 {
         assert_eq!(replica.apply("root", key(), revoke.clone()).answers, [CommandResponse::Done]);
     }
+
     // No request is denied while tokens are not required.
     assert_eq!(apply_command(&mut replica, Command::AuthMode(AuthMode::Observe)), CommandResponse::Done);
     assert_eq!(by(&mut replica, "aaaaaaaa", off), CommandResponse::Done);
@@ -280,11 +285,13 @@ fn resubmission_kicks_only_jobs_that_token_can_modify() {
     let mut replica = replica();
     token(&mut replica, "aaaaaaaa", &[Role::Submit], &[]);
     token(&mut replica, "cccccccc", &[Role::Operate], &[]);
+
     let job = submitted(apply_command(&mut replica, submission_of(keyed("build"))));
     apply_command(&mut replica, Command::Claim(Claim::of("w", ClaimTarget::Ids(vec![job]))));
     let lease = replica.state.job(job).and_then(|job| job.lease()).expect("it is claimed").id;
     let fails = LeaseItem { job, lease, action: LeaseAction::Bury { reason: None } };
     apply_command(&mut replica, Command::Leases { items: vec![fails], claim: None });
+
     for (name, status) in [("aaaaaaaa", Status::Buried), ("cccccccc", Status::Queued)] {
         let again = Command::SubmitOnce { jobs: vec![Ok(keyed("build").into())], atomic: false };
         assert_eq!(submitted(by(&mut replica, name, again)), job);
@@ -369,8 +376,9 @@ fn worker_cannot_defer_child_to_out_of_scope_queue() {
     let mut replica = replica();
     token(&mut replica, "wwwwwwww", &[Role::Work, Role::Submit], &["build"]);
     submit(&mut replica, "wwwwwwww", "build").expect("the queue is in scope");
-    let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job");
+    let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").unwrap();
     apply_command(&mut replica, Command::Drain { drained: true, reason: None });
+
     let jobs = vec![Ok(spec("prod").into())];
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: Box::default() };
     let finish = Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None };
@@ -378,6 +386,7 @@ fn worker_cannot_defer_child_to_out_of_scope_queue() {
         panic!("it is judged")
     };
     let refused = results.remove(0);
+
     // The error must be permanent, so that the lease holder does not retry forever.
     assert!(matches!(&refused, Err(Refusal::Field { field, .. }) if &**field == "jobs[0].queue"), "{refused:?}");
 }
@@ -407,13 +416,13 @@ fn child_jobs_are_authorized_as_parent_submitter() {
     for worker in [None, Some("wwwwwwww")] {
         submit(&mut replica, "aaaaaaaa", "build").expect("the queue is in scope");
         let lease = match worker {
-            Some(worker) => claim(&mut replica, worker, "build").expect("the queue is in scope").expect("a job"),
+            Some(worker) => claim(&mut replica, worker, "build").expect("the queue is in scope").unwrap(),
             None => {
                 let claim = Claim { start: true, ..Claim::of("pool", ClaimTarget::Queues(vec!["build".into()])) };
                 let CommandResponse::Claimed(claimed) = apply_command(&mut replica, Command::Claim(claim)) else {
                     panic!("it is a claim")
                 };
-                claimed.into_iter().flatten().next().map(|grant| (grant.job, grant.lease)).expect("a job")
+                claimed.into_iter().flatten().next().map(|grant| (grant.job, grant.lease)).unwrap()
             }
         };
 
@@ -436,7 +445,7 @@ fn jobs_predating_tokens_submit_as_before() {
     let mut replica = replica();
     token(&mut replica, "wwwwwwww", &[Role::Work], &["build"]);
     apply_command(&mut replica, submission("build"));
-    let grant = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job");
+    let grant = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").unwrap();
     let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), grant, "prod") else {
         panic!("expected lease results")
     };
@@ -451,7 +460,7 @@ fn other_users_cannot_inspect_leases_or_modify_workers() {
     }
     token(&mut replica, "aaaaaaaa", &[Role::Admin], &[]);
     apply_command(&mut replica, submission("build"));
-    let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job");
+    let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").unwrap();
     let wrong = (job, LeaseId(lease.0 + 1));
     assert_eq!(touch(&mut replica, "vvvvvvvv", wrong), Err(Refusal::Denied(Denial::OtherHolder)));
     assert!(matches!(touch(&mut replica, "wwwwwwww", wrong), Err(Refusal::StaleLease { owner: Some(_), .. })));
@@ -482,7 +491,7 @@ fn older_levels_authorize_as_before() {
     }
 
     submit(&mut replica, "vvvvvvvv", "build").expect("the queue is in scope");
-    let grant = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job");
+    let grant = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").unwrap();
     let wrong = (grant.0, LeaseId(grant.1.0 + 1));
     assert!(matches!(touch(&mut replica, "vvvvvvvv", wrong), Err(Refusal::StaleLease { owner: Some(_), .. })));
 
@@ -529,9 +538,11 @@ fn selected_job_of_other_user_is_denied_not_changed() {
     let mut replica = replica();
     token(&mut replica, "aaaaaaaa", &[Role::Submit, Role::Read], &[]);
     let job = submitted(apply_command(&mut replica, submission("build")));
+
     let cancel = Command::Cancel { ids: vec![job], how: CancelHow::Waiting, reason: None };
     let versions = vec![replica.state.job(job).map_or(Index(0), |job| job.version)];
     let chunk = Command::Chunk { command: Box::new(cancel), ids: vec![job], versions, next: None };
     let CommandResponse::Chunk { results, .. } = by(&mut replica, "aaaaaaaa", chunk) else { panic!("it is a chunk") };
+
     assert_eq!(results, [Err(Refusal::Denied(Denial::OtherSubmitter { id: job }))]);
 }

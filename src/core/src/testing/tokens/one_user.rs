@@ -52,7 +52,7 @@ fn tokens_of_one_user_share_jobs_leases_and_keys() {
     let first = by_ann(&mut replica, "aaaaaaaa", key(), submission("build"));
     assert_eq!(by_ann(&mut replica, "bbbbbbbb", key(), submission("build")), first);
     let job = submitted(first);
-    let grant = claim(&mut replica, "aaaaaaaa", "build").expect("the queue is in scope").expect("a job");
+    let grant = claim(&mut replica, "aaaaaaaa", "build").expect("the queue is in scope").unwrap();
     assert_eq!(grant.0, job);
     assert_eq!(touch(&mut replica, "bbbbbbbb", grant), Ok(()));
 
@@ -71,7 +71,8 @@ fn worker_loses_jobs_when_queue_leaves_token_scope() {
     let mut replica = replica();
     token(&mut replica, "wwwwwwww", &[Role::Work], &["build"]);
     apply_command(&mut replica, submission("build"));
-    let grant = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job");
+    let grant = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").unwrap();
+
     for (queue, answer) in [("test", Err(Refusal::NotFound { id: grant.0 })), ("build", Ok(()))] {
         let edit = TokenEdit { queues: Some(vec![queue.into()]), ..TokenEdit::default() };
         let edit = TokenChange::Edit { id: "wwwwwwww".into(), edit: Box::new(edit) };
@@ -82,7 +83,7 @@ fn worker_loses_jobs_when_queue_leaves_token_scope() {
 
 /// Finishes a job that `ann` submitted with a child in `queue`, and returns the outcome.
 fn child(replica: &mut TestReplica, queue: &str) -> Result<(), Refusal> {
-    let grant = claim(replica, "wwwwwwww", "build").expect("the queue is in scope").expect("a job");
+    let grant = claim(replica, "wwwwwwww", "build").expect("the queue is in scope").unwrap();
     let CommandResponse::Leases { mut results, .. } = finish_with(replica, Some("wwwwwwww"), grant, queue) else {
         panic!("it is judged")
     };
@@ -145,6 +146,7 @@ fn fail(replica: &mut TestReplica, job: JobId) {
 fn failure_hook_is_limited_to_submitter_scope() {
     let mut replica = replica();
     token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
+
     for (queue, is_run) in [("default", false), ("build", true)] {
         let policy = RunPolicy { on_failure: FailureRule::BuryAndRun("x".into()), ..RunPolicy::for_ops(1) };
         let failed = submitted(by(&mut replica, "aaaaaaaa", submission_of(Spec { policy, ..spec("build") })));
@@ -189,7 +191,7 @@ fn pattern_matches_prefix_and_name_matches_exactly() {
 fn release_often(replica: &mut TestReplica, job: JobId, count: usize) -> Vec<(RowKey, Row)> {
     let mut leases = Vec::new();
     for worker in ["wwwwwwww", "vvvvvvvv"].into_iter().cycle().take(count) {
-        let (_, lease) = claim(replica, worker, "build").expect("the queue is in scope").expect("a job");
+        let (_, lease) = claim(replica, worker, "build").expect("the queue is in scope").unwrap();
         let action = LeaseAction::Release { delay_ms: 0, reason: None };
         by(replica, worker, Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None });
         leases.push((RowKey::WasHeldBy(job, lease.0), Row::User(worker.into())));
@@ -222,6 +224,7 @@ fn finished_lease_retains_user_as_long_as_its_attempt() {
 
         apply_command(&mut replica, Command::Cancel { ids: vec![job], how: CancelHow::Waiting, reason: None });
         apply_command(&mut replica, Command::Delete { ids: vec![job] });
-        assert!(replica.state.job(job).is_none() && stored_holders(&replica).is_empty());
+        assert!(replica.state.job(job).is_none());
+        assert!(stored_holders(&replica).is_empty());
     }
 }

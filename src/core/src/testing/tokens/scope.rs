@@ -49,6 +49,7 @@ fn actions_reject_out_of_scope_jobs_without_changes() {
     token(&mut replica, "bbbbbbbb", &[Role::Submit, Role::Read], &[]);
     token(&mut replica, "cccccccc", &[Role::Operate], &["build"]);
     token(&mut replica, "dddddddd", &[Role::Submit], &[]);
+
     for id in jobs_of_each_kind(&mut replica, "aaaaaaaa", "prod") {
         let of_other = Refusal::Denied(Denial::OtherSubmitter { id });
         let missing = || Refusal::NotFound { id };

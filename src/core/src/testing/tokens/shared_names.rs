@@ -15,13 +15,16 @@ fn submission_creates_global_limit_but_changes_none() {
     let mut replica = replica();
     token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
     token(&mut replica, "wwwwwwww", &[Role::Work], &[]);
+
     // This job refers to the group first, without a limit.
     apply_command(&mut replica, submission_of(Spec { limits: vec![("db".into(), None)], ..spec("prod") }));
+
     for max in [1, 5] {
         let limits = vec![("db".into(), Some(max))];
         submitted(by(&mut replica, "aaaaaaaa", submission_of(Spec { limits, ..spec("build") })));
         assert_eq!(replica.state.limit("db").max, Some(1));
     }
+
     assert!(claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").is_some());
     assert_eq!(claim(&mut replica, "wwwwwwww", "prod"), Ok(None), "the limit is full");
 }
@@ -34,9 +37,11 @@ fn job_waits_for_group_with_out_of_scope_jobs() {
         submitted(apply_command(&mut replica, submission_of(Spec { groups: ["night".into()].into(), ..spec("prod") })));
     let mut waiting = spec("build");
     waiting.ops[0].depends = vec![Depends { on: JobRef::Group("night".into()), accept: FinalStatuses::default() }];
+
     let waiting = submitted(by(&mut replica, "aaaaaaaa", submission_of(waiting)));
     let status = |replica: &TestReplica| replica.state.job(waiting).map(|job| job.status());
     assert_eq!(status(&replica), Some(Status::Blocked));
+
     apply_command(&mut replica, Command::Cancel { ids: vec![far], how: CancelHow::Waiting, reason: None });
     assert_eq!(status(&replica), Some(Status::Queued));
 }
@@ -46,8 +51,10 @@ fn key_of_other_users_job_returns_it_and_keeps_its_groups() {
     let mut replica = replica();
     token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
     let job = submitted(apply_command(&mut replica, submission_of(keyed("build"))));
+
     let again = submission_of(Spec { groups: ["mine".into()].into(), ..keyed("build") });
     assert_eq!(submitted(by(&mut replica, "aaaaaaaa", again)), job);
+
     let (stored, _) = replica.rows.get(&RowKey::Spec(job)).and_then(Row::into_spec).expect("a live job has a spec");
     assert!(stored.groups.is_empty());
     assert_eq!(cancel(&mut replica, "aaaaaaaa", job), Err(Refusal::NotFound { id: job }), "it is not hers for that");
@@ -58,7 +65,7 @@ fn fail_as_known(replica: &mut TestReplica, name: &str) {
     let wanted = ClaimTarget::Queues(vec!["build".into()]);
     let claimed = by(replica, name, Command::Claim(Claim { start: true, ..Claim::of("known", wanted) }));
     let CommandResponse::Claimed(claimed) = claimed else { panic!("{claimed:?}") };
-    let grant = claimed[0].as_ref().expect("granted");
+    let grant = claimed[0].as_ref().unwrap();
     let fail_reason = CWD_MISSING.into();
     let report = Box::default();
     let action = LeaseAction::Failure { fail_reason, retryable: None, delay_ms: None, report };
@@ -102,6 +109,7 @@ fn worker_is_not_suspected_for_impersonated_claims() {
 fn worker_is_not_counted_for_out_of_scope_queue() {
     let mut replica = replica();
     token(&mut replica, "wwwwwwww", &[Role::Work], &["build"]);
+
     for (named, counts_for) in [(&["prod", "build"][..], "build"), (&["prod"], "")] {
         let queues = named.iter().map(|queue| Arc::from(*queue)).collect();
         let id = "w".into();
