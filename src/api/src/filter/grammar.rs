@@ -78,17 +78,17 @@ pub fn first_compared_name(mut text: &str) -> Option<(String, &str)> {
 /// What the innermost rule expected. The rules around it would only repeat that.
 fn expectation(error: &ContextError) -> String {
     let expected = error.context().find_map(|context| match context {
-        StrContext::Expected(what) => Some(what),
+        StrContext::Expected(description) => Some(description),
         _ => None,
     });
     match expected {
         None => "extra text; join comparisons with `and` or `or`".to_owned(),
-        Some(what) => format!("expected {what}"),
+        Some(description) => format!("expected {description}"),
     }
 }
 
-fn expected(what: &'static str) -> StrContext {
-    StrContext::Expected(StrContextValue::Description(what))
+fn expected(description: &'static str) -> StrContext {
+    StrContext::Expected(StrContextValue::Description(description))
 }
 
 /// `depth` is the number of parentheses and `not`s around this part.

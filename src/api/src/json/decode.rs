@@ -102,9 +102,10 @@ fn rewrite_message(message: &str) -> String {
         Some(FieldNameError::Duplicate { .. }) => return "duplicate field".to_owned(),
         None => {}
     }
-    let wrong = ["invalid type: ", "invalid value: ", "unknown variant "];
-    let wrong = wrong.iter().find_map(|prefix| message.strip_prefix(prefix)?.split_once(", expected "));
-    wrong.map_or_else(
+
+    let prefixes = ["invalid type: ", "invalid value: ", "unknown variant "];
+    let mismatch = prefixes.iter().find_map(|prefix| message.strip_prefix(prefix)?.split_once(", expected "));
+    mismatch.map_or_else(
         || message.to_owned(),
         |(found, expected)| {
             format!("expected {}, not {}", expected_json(expected), truncate_for_quote(found_value(found)))

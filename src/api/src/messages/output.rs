@@ -67,21 +67,21 @@ impl<'t> Written<'t> {
         self.omitted == 0
     }
 
-    /// Returns how many bytes after offset `seen` are omitted.
-    pub fn omitted_since(&self, seen: u64) -> u64 {
-        self.omitted.saturating_sub(seen.saturating_sub(original_length(self.head)))
+    /// Returns how many bytes after offset `offset` are omitted.
+    pub fn omitted_since(&self, offset: u64) -> u64 {
+        self.omitted.saturating_sub(offset.saturating_sub(original_length(self.head)))
     }
 
-    /// The text after the first `seen` bytes, with a mark if some of it is missing.
-    pub fn since(&self, seen: u64) -> String {
-        let behind = seen.saturating_sub(original_length(self.head));
-        let omitted = self.omitted_since(seen);
+    /// The text after the first `offset` bytes, with a mark if some of it is missing.
+    pub fn since(&self, offset: u64) -> String {
+        let behind = offset.saturating_sub(original_length(self.head));
+        let omitted = self.omitted_since(offset);
         if omitted == 0 {
-            return format!("{}{}", after(self.head, seen), after(self.tail, behind - self.omitted));
+            return format!("{}{}", after(self.head, offset), after(self.tail, behind - self.omitted));
         }
-        let begins = if seen == 0 && self.head.is_empty() { "" } else { "\n" };
+        let begins = if offset == 0 && self.head.is_empty() { "" } else { "\n" };
         let mark = format!("{begins}{}{omitted}{}", MARK.0, MARK.1);
-        format!("{}{mark}{}", after(self.head, seen), self.tail)
+        format!("{}{mark}{}", after(self.head, offset), self.tail)
     }
 
     /// The whole text.
@@ -106,10 +106,10 @@ impl<'t> Written<'t> {
 /// The size of the head and of the tail that a finished attempt stores of a long stream.
 const END_BYTES: u64 = 4096;
 
-fn after(text: &str, seen: u64) -> &str {
+fn after(text: &str, offset: u64) -> &str {
     let mut position = 0;
     let begins = text.char_indices().find(|(_, char)| {
-        let is_there = position >= seen;
+        let is_there = position >= offset;
         position += original_char_length(*char);
         is_there
     });
@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn since_returns_new_output_or_omission_marker() {
         let window = Written::of("three\nfour\n", 19);
-        for (seen, news) in [
+        for (offset, news) in [
             (0, "... omitting 8 bytes ...\nthree\nfour\n"),
             (3, "\n... omitting 5 bytes ...\nthree\nfour\n"),
             (8, "three\nfour\n"),
@@ -139,7 +139,7 @@ mod tests {
             (19, ""),
             (30, ""),
         ] {
-            assert_eq!(window.since(seen), news, "{seen}");
+            assert_eq!(window.since(offset), news, "{offset}");
         }
     }
 

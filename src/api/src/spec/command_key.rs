@@ -115,12 +115,12 @@ pub(crate) fn edited_revision(old: &job::Spec, new: &job::Spec) -> Option<u64> {
 
 /// Returns a short text that identifies strings, or collections of strings.
 #[doc(hidden)]
-pub fn text_digest(what: &impl serde::Serialize) -> String {
-    format!("{:032x}", digest(what))
+pub fn text_digest(value: &impl serde::Serialize) -> String {
+    format!("{:032x}", digest(value))
 }
 
-fn digest(what: &impl serde::Serialize) -> u128 {
-    xxh3_128(&serde_json::to_vec(what).expect("strings, numbers and maps of strings always encode"))
+fn digest(value: &impl serde::Serialize) -> u128 {
+    xxh3_128(&serde_json::to_vec(value).expect("strings, numbers and maps of strings always encode"))
 }
 
 /// What the ops of a job do, whatever limits and priorities they have.

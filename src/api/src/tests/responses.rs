@@ -115,13 +115,13 @@ fn example(document: &Value, name: &str, schema: &Value) -> Value {
     }
 }
 
-fn find_lost_fields(sent: &Value, kept: &Value, path: &str, problems: &mut Vec<String>) {
+fn find_lost_fields(sent: &Value, decoded: &Value, path: &str, problems: &mut Vec<String>) {
     match sent {
-        _ if kept.is_null() => problems.push(format!("{path} is lost")),
-        Value::Array(items) => find_lost_fields(&items[0], &kept[0], path, problems),
+        _ if decoded.is_null() => problems.push(format!("{path} is lost")),
+        Value::Array(items) => find_lost_fields(&items[0], &decoded[0], path, problems),
         Value::Object(fields) => {
             for (name, value) in fields.iter().filter(|(name, _)| *name != UNKNOWN_FIELD) {
-                find_lost_fields(value, &kept[name], &format!("{path}.{name}"), problems);
+                find_lost_fields(value, &decoded[name], &format!("{path}.{name}"), problems);
             }
         }
         _ => {}

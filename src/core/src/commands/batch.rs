@@ -13,7 +13,7 @@ use raftq_types::{
 
 use crate::{
     commands::{cancel, kick, run_job_unit},
-    context::{ApplyContext, batches::Displaced},
+    context::{ApplyContext, batches::DisplacedJob},
 };
 
 const REMOVED_REASON: &str = "its list was submitted again without this job";
@@ -72,8 +72,8 @@ pub fn move_next_descendants(context: &mut ApplyContext) -> bool {
     let Some(removed) = context.move_next_descendants() else { return false };
     for job in removed {
         context.run_unit(|context| match job {
-            Displaced::Descendant(id) => cancel_descendant(context, id),
-            Displaced::Callback(id) => cancel::stop(context, id, INPUTS_REMOVED_REASON),
+            DisplacedJob::Descendant(id) => cancel_descendant(context, id),
+            DisplacedJob::Callback(id) => cancel::stop(context, id, INPUTS_REMOVED_REASON),
         });
     }
     true

@@ -28,6 +28,7 @@ const REASON_SOURCE: &str = "schedule";
 
 pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> CommandResponse {
     let authorized = match change {
+        // A schedule outside the token's scope is reported as not found, which makes no sense for a new definition.
         ScheduleChange::Put { name, .. } | ScheduleChange::PutUnlessDeployed { name, .. } => {
             context.check_schedule(name).map_err(|_| StateCause::ScheduleNameTaken.into())
         }

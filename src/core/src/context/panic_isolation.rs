@@ -115,9 +115,9 @@ pub fn resume_expired_tasks(context: &mut ApplyContext) {
     if faults.version.is_none() {
         return;
     }
-    let held = faults.held.len();
+    let old_count = faults.held.len();
     faults.held.retain(|(_, until)| *until > now);
-    if faults.held.len() < held {
+    if faults.held.len() < old_count {
         store_faults(faults, &mut context.state.changes);
         context.wake_all();
     }

@@ -178,9 +178,11 @@ impl DeclaredInputs<'_> {
             return false;
         }
 
-        let rank = state.membership(rows, id, batch.id).map_or(id, |place| place.rank(id));
+        let rank = state.membership(rows, id, batch.id).map_or(id, |membership| membership.rank(id));
         let (later, _) = state.later_members(rows, batch, id, LATER_MEMBERS_EXAMINED_MAX);
-        later.into_iter().any(|(other, place)| place.role == BatchRole::Callback && place.rank(other) < rank)
+        later
+            .into_iter()
+            .any(|(other, membership)| membership.role == BatchRole::Callback && membership.rank(other) < rank)
     }
 }
 

@@ -75,12 +75,14 @@ impl State {
             return true;
         }
 
-        let places = match self.job(id) {
+        let memberships = match self.job(id) {
             Some(_) => self.dependencies.batches.memberships(id),
             None => self.changes.read(rows, keys::Memberships(id)).unwrap_or_default(),
         };
-        let is_current = |place: &Membership| place.is_counted() && !self.batch(rows, place.batch).is_replaced;
-        places.iter().any(|place| place.standing == Standing::Replaced) && !places.iter().any(is_current)
+        let is_current =
+            |membership: &Membership| membership.is_counted() && !self.batch(rows, membership.batch).is_replaced;
+        memberships.iter().any(|membership| membership.standing == Standing::Replaced)
+            && !memberships.iter().any(is_current)
     }
 
     /// Returns the lineage of a job that starts its chain.

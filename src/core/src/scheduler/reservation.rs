@@ -226,10 +226,10 @@ fn precedes(state: &State, job: &Job, next: &Job) -> bool {
     job.priority() < next.priority() || (job.priority() == next.priority() && has_waited() && is_earlier())
 }
 
-/// Returns whether holding a slot of the open group `held` helps the jobs of a set. Each of their full groups must reopen
+/// Returns whether holding a slot of the open group `held_group` helps the jobs of a set. Each of their full groups must reopen
 /// soon, and must be full because of competitors instead of jobs like them.
-fn is_worth_waiting(state: &State, set: &LimitSet, held: &str) -> bool {
-    let period_ms = state.limits.get(held).and_then(|group| group.rate).map_or(0, |rate| rate.per_ms);
+fn is_worth_waiting(state: &State, set: &LimitSet, held_group: &str) -> bool {
+    let period_ms = state.limits.get(held_group).and_then(|group| group.rate).map_or(0, |rate| rate.per_ms);
     let soon = state.position().clocks.cluster.after(period_ms.max(RESERVATION_MS));
     let is_competitor = |holder: &Job| set.limits.iter().any(|limit| !holder.limits().contains(limit));
     set.limits.iter().all(|limit| {

@@ -165,10 +165,12 @@ mod tests {
 
     #[test]
     fn colliding_fingerprints_keep_separate_responses() {
-        let mut seen = BTreeMap::new();
+        let mut names_by_fingerprint = BTreeMap::new();
         let mut twins = (0..).map(|number: u32| number.to_string());
         let (one, other) = twins
-            .find_map(|name| seen.insert(fingerprint("p", &name), name.clone()).map(|twin| (twin, name)))
+            .find_map(|name| {
+                names_by_fingerprint.insert(fingerprint("p", &name), name.clone()).map(|twin| (twin, name))
+            })
             .expect("there are fewer fingerprints than names");
 
         let mut replica = TestReplica::default();

@@ -20,7 +20,7 @@ use crate::{
 struct CountingAllocator;
 
 thread_local! {
-    static HELD: Cell<i64> = const { Cell::new(0) };
+    static ALLOCATED_BYTES: Cell<i64> = const { Cell::new(0) };
 }
 
 fn weight(layout: Layout) -> i64 {
@@ -29,7 +29,7 @@ fn weight(layout: Layout) -> i64 {
 
 fn count(bytes: i64) {
     // An exiting thread no longer has a counter, and nothing reads the count at that point.
-    let _ = HELD.try_with(|held| held.set(held.get() + bytes));
+    let _ = ALLOCATED_BYTES.try_with(|total| total.set(total.get() + bytes));
 }
 
 // SAFETY: Every call is forwarded unchanged to the system allocator. This type only updates a counter.
@@ -70,11 +70,11 @@ fn fill(state: &mut State, spec: &str) {
 
 fn bytes_per_job(spec: &str) -> i64 {
     let mut state = State::default();
-    let before = HELD.get();
+    let before = ALLOCATED_BYTES.get();
     fill(&mut state, spec);
-    let held = HELD.get() - before;
+    let bytes = ALLOCATED_BYTES.get() - before;
     assert_eq!(state.live_count(), JOBS);
-    held / JOBS as i64
+    bytes / JOBS as i64
 }
 
 #[test]
@@ -99,11 +99,11 @@ fn finished_jobs_use_no_memory() {
     replica.apply("t", None, Command::Policy(PolicyChange::default()));
     round(&mut replica);
 
-    let before = HELD.get();
+    let before = ALLOCATED_BYTES.get();
     for _ in 0..100 {
         round(&mut replica);
     }
-    let grown = HELD.get() - before;
+    let grown = ALLOCATED_BYTES.get() - before;
 
     assert!(grown <= 0, "a hundred jobs that came and went left {grown} bytes");
 }

@@ -41,15 +41,15 @@ fn names(refused: Result<(), Refusal>, wanted: &str) {
 
 #[test]
 fn spec_beyond_a_limit_is_rejected_by_name() {
-    let many = |count: usize, text: &str| vec![text; count].join(",");
+    let repeated = |count: usize, text: &str| vec![text; count].join(",");
     let numbered = |count: usize| (0..count).map(|number| number.to_string()).collect::<Vec<_>>().join(",");
     let name = text(limits::NAME_BYTES_MAX + 1);
 
     let cases = [
-        (format!("ops={}", many(limits::OPS_MAX + 1, "exec")), "ops"),
+        (format!("ops={}", repeated(limits::OPS_MAX + 1, "exec")), "ops"),
         (format!("ops={name}"), "ops[0].kind"),
-        (format!("depends={}", many(limits::DEPENDS_MAX + 1, "0:1")), "ops[0].depends"),
-        (format!("limits={}", many(limits::LIMITS_PER_JOB_MAX + 1, "a")), "limits"),
+        (format!("depends={}", repeated(limits::DEPENDS_MAX + 1, "0:1")), "ops[0].depends"),
+        (format!("limits={}", repeated(limits::LIMITS_PER_JOB_MAX + 1, "a")), "limits"),
         (format!("limits={name}"), "limits"),
         (format!("queue={}", "q".repeat(limits::QUEUE_NAME_BYTES_MAX + 1)), "queue"),
         (format!("name={name}"), "name"),

@@ -165,8 +165,8 @@ proptest! {
         if cut {
             bytes.truncate(at);
         }
-        let theirs = bincode::serde::decode_from_slice::<Everything, _>(&bytes[1..], bincode::config::standard().with_limit::<{ 1 << 20 }>());
-        let theirs = theirs.ok().filter(|(_, used)| used + 1 == bytes.len()).map(|(value, _)| value);
-        prop_assert_eq!(decode(Format::META, &bytes).ok(), theirs);
+        let expected = bincode::serde::decode_from_slice::<Everything, _>(&bytes[1..], bincode::config::standard().with_limit::<{ 1 << 20 }>());
+        let expected = expected.ok().filter(|(_, used)| used + 1 == bytes.len()).map(|(value, _)| value);
+        prop_assert_eq!(decode(Format::META, &bytes).ok(), expected);
     }
 }

@@ -85,9 +85,9 @@ pub fn withdraw_replaced_waits(context: &mut ApplyContext, job: JobId, new: &New
 /// Handles a run that is blocked although it knows every outcome. What it has not received by now, no code awaits.
 pub fn reclaim_unreceived(context: &mut ApplyContext, target: AuthorizedJob, receipt: &Receipt) {
     let id = target.id();
-    let held = find_steps(context, id, &receipt.held);
+    let held_steps = find_steps(context, id, &receipt.held);
     let mut waits = mailbox::unread_waits(context, id);
-    waits.retain(|wait| !held.contains(wait));
+    waits.retain(|wait| !held_steps.contains(wait));
 
     let names = mailbox::withdraw(context, &waits);
     mailbox::deliver(context, id, names);

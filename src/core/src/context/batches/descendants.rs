@@ -24,7 +24,7 @@ use crate::{
 const CHILDREN_PER_STEP: usize = 64;
 
 /// A job that may have to be canceled because another job has lost its place.
-pub enum Displaced {
+pub enum DisplacedJob {
     Descendant(JobId),
     /// A waiting callback that would otherwise start without the jobs that have left its batch.
     Callback(JobId),
@@ -57,7 +57,7 @@ impl ApplyContext<'_> {
         }
 
         // A replaced job can submit children until it has stopped. Its successor may have adopted the earlier ones.
-        let is_replaced = self.places_of(parent).iter().any(|place| place.standing == Standing::Replaced);
+        let is_replaced = self.places_of(parent).iter().any(|membership| membership.standing == Standing::Replaced);
         if is_replaced {
             self.move_late_descendant(parent, id);
         }
@@ -73,18 +73,18 @@ impl ApplyContext<'_> {
     /// Call this when the unique key of a submitted spec has found job `id`, before that job joins any batch.
     pub fn adopt_descendant(&mut self, id: JobId, submitted: &Spec) {
         let Some(parent) = self.submitting_member(submitted.origin) else { return };
-        let parent_places = self.places_of(parent);
-        if parent == id || parent_places.iter().any(|place| place.standing == Standing::Replaced) {
+        let parent_memberships = self.places_of(parent);
+        if parent == id || parent_memberships.iter().any(|membership| membership.standing == Standing::Replaced) {
             return;
         }
 
         let (Some(spec), Some(parent_spec)) = (self.spec(id), self.spec(parent)) else { return };
         let is_current = self.find_unchecked(id).is_some_and(|found| found.job().is_current());
-        for place in self.inherit_from_parent(submitted, submitted.origin) {
-            let own = self.places_of(id).into_iter().find(|own| own.batch == place.batch);
+        for membership in self.inherit_from_parent(submitted, submitted.origin) {
+            let own = self.places_of(id).into_iter().find(|own| own.batch == membership.batch);
             let is_adopted = match own {
                 Some(own) if own.is_counted() => {
-                    if own.inherited_rank.is_some() && own.inherited_rank != place.inherited_rank {
+                    if own.inherited_rank.is_some() && own.inherited_rank != membership.inherited_rank {
                         self.state.changes.mark(workflow::shared_descendant_key(id));
                     }
                     false
@@ -95,13 +95,13 @@ impl ApplyContext<'_> {
 
             if is_adopted && is_current {
                 self.mark_descendant(parent, id);
-                self.join_parent(id, &spec, place);
+                self.join_parent(id, &spec, membership);
             }
         }
     }
 
     /// Moves some children of one job, and returns the jobs that this displaces. Returns `None` if there is no work.
-    pub fn move_next_descendants(&mut self) -> Option<Vec<Displaced>> {
+    pub fn move_next_descendants(&mut self) -> Option<Vec<DisplacedJob>> {
         let parent = JobId(*self.state.dependencies.batches.moving_parents.pending.first()?);
         let cursor = workflow::next_descendant_key(parent);
         let first = self.read(cursor);
@@ -121,7 +121,7 @@ impl ApplyContext<'_> {
                 removed.extend(self.run_unit(|context| context.follow_owner(parent, child)).unwrap_or_default());
             } else if source == ChildSource::Mark || self.spec(child).is_some_and(|spec| spec.parent == Some(parent)) {
                 let child = self.run_unit(|context| context.follow_parent(parent, child)).flatten();
-                removed.extend(child.map(Displaced::Descendant));
+                removed.extend(child.map(DisplacedJob::Descendant));
             }
         }
         Some(removed)
@@ -158,18 +158,18 @@ impl ApplyContext<'_> {
             || self.state.lineage(self.rows, self.first_of_chain(id)?).sharing.is_some();
 
         let mut has_left = false;
-        for place in self.places_of(parent) {
-            let own_places = self.places_of(id);
-            match own_places.iter().find(|own| own.batch == place.batch) {
-                Some(&own) if own.is_counted() && place.standing == Standing::Replaced && !is_shared => {
+        for membership in self.places_of(parent) {
+            let own_memberships = self.places_of(id);
+            match own_memberships.iter().find(|own| own.batch == membership.batch) {
+                Some(&own) if own.is_counted() && membership.standing == Standing::Replaced && !is_shared => {
                     self.give_up_place(id, own, None);
                     has_left = true;
                 }
-                None if place.is_counted() => {
+                None if membership.is_counted() => {
                     // A finished job leaves the earlier batches of a group, and must not return to them.
-                    let is_newer = own_places.iter().all(|own| own.batch < place.batch);
-                    if is_newer || !self.batch(place.batch).is_replaced {
-                        self.join_parent(id, &spec, place.inherited_from(parent));
+                    let is_newer = own_memberships.iter().all(|own| own.batch < membership.batch);
+                    if is_newer || !self.batch(membership.batch).is_replaced {
+                        self.join_parent(id, &spec, membership.inherited_from(parent));
                     }
                 }
                 _ => {}
@@ -184,11 +184,11 @@ impl ApplyContext<'_> {
         (id != parent && self.state.holder_of_place(self.rows, parent) != Some(id)).then_some(id)
     }
 
-    fn join_parent(&mut self, id: JobId, spec: &Spec, place: Membership) {
-        let is_in_group = spec.groups.contains(&self.batch(place.batch).group);
+    fn join_parent(&mut self, id: JobId, spec: &Spec, membership: Membership) {
+        let is_in_group = spec.groups.contains(&self.batch(membership.batch).group);
         let role = if is_in_group { BatchRole::Member } else { BatchRole::Outsider };
 
-        self.take_place(id, spec, Membership { role, ..place });
+        self.take_place(id, spec, Membership { role, ..membership });
         self.move_descendants_of(id);
     }
 

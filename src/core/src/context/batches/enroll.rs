@@ -68,10 +68,12 @@ impl ApplyContext<'_> {
         }
 
         let owner = self.owner_of(submitted);
-        let places = self.batch_memberships(id);
+        let memberships = self.batch_memberships(id);
         submitted.groups.iter().all(|group| {
             let current = self.current_batch(group, &owner).map(|batch| batch.id);
-            places.iter().any(|place| Some(place.batch) == current && place.is_counted() && place.is_in_group())
+            memberships.iter().any(|membership| {
+                Some(membership.batch) == current && membership.is_counted() && membership.is_in_group()
+            })
         })
     }
 
@@ -82,17 +84,17 @@ impl ApplyContext<'_> {
         spec: &Spec,
         group: &Arc<str>,
         owner: &Arc<str>,
-        how: Arrival,
+        arrival: Arrival,
     ) {
         if !self.state.rules().membership_defines_batches {
-            return self.enroll_by_spec(id, spec, group, owner, how);
+            return self.enroll_by_spec(id, spec, group, owner, arrival);
         }
 
         // A member of the current batch stays as it is, unless it has finished and that batch was reset and is over.
         let (finished, memberships) = self.read_member(id, spec, group);
         let in_batch = |batch: BatchId| memberships.iter().find(|membership| membership.batch == batch);
         if let Some(batch) = self.current_batch(group, owner) {
-            let is_abandoned = finished.is_some() && batch.is_reset && self.is_over(&batch, how);
+            let is_abandoned = finished.is_some() && batch.is_reset && self.is_over(&batch, arrival);
             if !is_abandoned
                 && in_batch(batch.id).is_some_and(|membership| membership.is_counted() && membership.is_in_group())
             {
@@ -101,7 +103,7 @@ impl ApplyContext<'_> {
         }
 
         self.switch_to_next_batch(spec, group, owner);
-        let batch = self.open_batch(id, group, owner, how);
+        let batch = self.open_batch(id, group, owner, arrival);
 
         // A successor with the same key already does this job's work. A job that was removed or corrected returns.
         let is_superseded = match in_batch(batch).map(|membership| membership.standing) {
@@ -200,8 +202,8 @@ impl ApplyContext<'_> {
     /// Lets an existing job take the places of older jobs that failed with its unique key.
     fn repair_failures(&mut self, id: JobId, spec: &Spec, group: &Arc<str>) {
         let Some(key) = &spec.unique else { return };
-        for place in self.supersede_failures(group, key, id) {
-            self.take_place(id, spec, place);
+        for membership in self.supersede_failures(group, key, id) {
+            self.take_place(id, spec, membership);
         }
     }
 

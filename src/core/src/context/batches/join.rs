@@ -42,7 +42,7 @@ impl ApplyContext<'_> {
     }
 
     /// Adds a job that is about to be created to its batches.
-    pub fn join_batches(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>, places: Vec<Membership>) {
+    pub fn join_batches(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>, taken_over: Vec<Membership>) {
         if !self.state.rules().batches {
             return;
         }
@@ -60,7 +60,7 @@ impl ApplyContext<'_> {
             self.record_descendant(id, origin);
         }
 
-        inherited.extend(places);
+        inherited.extend(taken_over);
         inherited.extend(self.place_in_run(spec, origin));
         self.record_lineage(id, origin);
 
@@ -68,9 +68,9 @@ impl ApplyContext<'_> {
         if let Some(key) = &spec.unique {
             for group in &spec.groups {
                 // A job that repairs another user's batch is a guest there, so that it also joins its submitter's batch.
-                let places = self.supersede_failures(group, key, id);
-                is_repair |= !places.is_empty();
-                inherited.extend(places.into_iter().map(|place| Membership { role: BatchRole::Guest, ..place }));
+                let superseded = self.supersede_failures(group, key, id);
+                is_repair |= !superseded.is_empty();
+                inherited.extend(superseded.into_iter().map(|old| Membership { role: BatchRole::Guest, ..old }));
             }
         }
 
@@ -232,7 +232,9 @@ impl ApplyContext<'_> {
     fn heritable_memberships(&self, id: JobId) -> Vec<Membership> {
         let follows_parent = self.state.rules().descendants_follow_parents;
         let mut memberships = self.batch_memberships(id);
-        memberships.retain(|place| place.is_counted() || (follows_parent && place.standing == Standing::Replaced));
+        memberships.retain(|membership| {
+            membership.is_counted() || (follows_parent && membership.standing == Standing::Replaced)
+        });
         memberships
     }
 
@@ -254,14 +256,14 @@ impl ApplyContext<'_> {
         id: JobId,
         group: &Arc<str>,
         owner: &Arc<str>,
-        how: Arrival,
+        arrival: Arrival,
     ) -> BatchId {
         self.adopt_legacy_totals(group);
-        let current = self.current_batch(group, owner).filter(|batch| !self.is_over(batch, how));
+        let current = self.current_batch(group, owner).filter(|batch| !self.is_over(batch, arrival));
         let mut batch = current.unwrap_or_else(|| self.start_batch(id, group, owner));
         batch.first_member = batch.first_member.min(id);
         batch.is_outdated &= batch.is_replaced;
-        if how == Arrival::Work {
+        if arrival == Arrival::Work {
             batch.last_member = batch.last_member.max(Some(id));
             batch.has_ended = false;
             batch.is_reset = false;
@@ -278,8 +280,8 @@ impl ApplyContext<'_> {
         self.read(keys::CurrentBatch(group.clone(), owner.clone())).map(|batch| self.batch(batch))
     }
 
-    pub(in crate::context) fn is_over(&self, batch: &Batch, how: Arrival) -> bool {
-        let has_ended = (batch.has_ended && how == Arrival::Work) || batch.is_idle(self.wall());
+    pub(in crate::context) fn is_over(&self, batch: &Batch, arrival: Arrival) -> bool {
+        let has_ended = (batch.has_ended && arrival == Arrival::Work) || batch.is_idle(self.wall());
         let is_in_run = self.batches.run_batches.get(&batch.group) == Some(&batch.id);
         has_ended && !is_in_run && !self.state.dependencies.batches.is_live(batch.id)
     }

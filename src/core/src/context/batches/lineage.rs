@@ -7,7 +7,7 @@ use raftq_types::{
     limits,
 };
 
-use super::{Displaced, Parent};
+use super::{DisplacedJob, Parent};
 use crate::{
     context::ApplyContext,
     rows::{
@@ -105,7 +105,7 @@ impl ApplyContext<'_> {
     }
 
     /// Lets a job leave its batches with its owner, or join the run that has taken its owner over.
-    pub(super) fn follow_owner(&mut self, owner: JobId, child: JobId) -> Vec<Displaced> {
+    pub(super) fn follow_owner(&mut self, owner: JobId, child: JobId) -> Vec<DisplacedJob> {
         let first_of_owner = self.first_of_chain(owner).unwrap_or(owner);
         let is_abandoned = self.is_abandoned(owner);
         if is_abandoned && let Some(id) = self.release_share(first_of_owner, child) {
@@ -138,31 +138,31 @@ impl ApplyContext<'_> {
         Vec::new()
     }
 
-    fn leave_with_owner(&mut self, owner: JobId, id: JobId, spec: &Spec) -> Vec<Displaced> {
+    fn leave_with_owner(&mut self, owner: JobId, id: JobId, spec: &Spec) -> Vec<DisplacedJob> {
         let is_pruned = self.first_of_chain(owner).is_some_and(|first| self.state.lineage(self.rows, first).is_pruned);
-        let owner_places = self.places_of(owner);
+        let owner_memberships = self.places_of(owner);
         let is_live = self.live_job(id).is_some();
 
-        let mut displaced = vec![Displaced::Descendant(id)];
-        for place in self.places_of(id) {
+        let mut displaced = vec![DisplacedJob::Descendant(id)];
+        for membership in self.places_of(id) {
             // As with a replaced row, an earlier batch keeps its finished jobs.
-            if !place.is_counted() || (!is_live && self.batch(place.batch).is_replaced) {
+            if !membership.is_counted() || (!is_live && self.batch(membership.batch).is_replaced) {
                 continue;
             }
-            self.give_up_place(id, place, None);
+            self.give_up_place(id, membership, None);
 
             // In the owner's own batches, its successor holds the callbacks back.
-            if is_pruned || owner_places.iter().all(|other| other.batch != place.batch) {
-                displaced.extend(self.keyed_callbacks(place, id, spec).into_iter().map(Displaced::Callback));
+            if is_pruned || owner_memberships.iter().all(|other| other.batch != membership.batch) {
+                displaced.extend(self.keyed_callbacks(membership, id, spec).into_iter().map(DisplacedJob::Callback));
             }
         }
         displaced
     }
 
     /// Returns the keyed jobs of the same user that wait for this member. Their script submits them again.
-    fn keyed_callbacks(&self, place: Membership, id: JobId, member: &Spec) -> Vec<JobId> {
-        let later = JobId(place.rank(id).0 + 1)..=JobId(u64::MAX);
-        let waiting = self.state.dependencies.batches.callbacks(place.batch, later).take(CALLBACKS_EXAMINED_MAX);
+    fn keyed_callbacks(&self, membership: Membership, id: JobId, member: &Spec) -> Vec<JobId> {
+        let later = JobId(membership.rank(id).0 + 1)..=JobId(u64::MAX);
+        let waiting = self.state.dependencies.batches.callbacks(membership.batch, later).take(CALLBACKS_EXAMINED_MAX);
         let is_keyed = |callback: &JobId| {
             self.spec(*callback).is_some_and(|spec| spec.revision.is_some() && spec.submitted_by == member.submitted_by)
         };
@@ -171,12 +171,12 @@ impl ApplyContext<'_> {
 
     fn join_repeating_run(&mut self, id: JobId, spec: &Spec, lineage: &Lineage) {
         let Some(run) = &lineage.run else { return };
-        for place in self.places_of(id) {
+        for membership in self.places_of(id) {
             let has_room = self.batch_memberships(id).len() < limits::INHERITED_BATCHES_MAX;
-            if place.is_counted() && has_room && self.is_repeated_by(place.batch, run) {
-                let Batch { group, owner, .. } = self.batch(place.batch);
+            if membership.is_counted() && has_room && self.is_repeated_by(membership.batch, run) {
+                let Batch { group, owner, .. } = self.batch(membership.batch);
                 let batch = self.open_run_batch(run, &group, &owner);
-                self.take_place(id, spec, Membership { batch, ..place });
+                self.take_place(id, spec, Membership { batch, ..membership });
             }
         }
     }

@@ -46,7 +46,7 @@ use std::{
 
 use raftq_types::{access::Role, ids::JobId};
 
-pub use self::descendants::Displaced;
+pub use self::descendants::DisplacedJob;
 pub(super) use self::join::{Arrival, arrival, keep_lowest_ranks, role};
 use crate::{
     context::{ApplyContext, legacy::batch_members::InheritedPlaces},

@@ -28,29 +28,29 @@ impl ApplyContext<'_> {
         }
 
         for batch in self.resubmitted_batches(spec, spec.origin) {
-            if let Some(place) = self.place_in_next_batch(id, spec, &batch) {
+            if let Some(membership) = self.place_in_next_batch(id, spec, &batch) {
                 let stored = self.spec(id).expect("each job has a spec");
-                self.take_place(id, &stored, place);
+                self.take_place(id, &stored, membership);
             }
         }
         self.end_next_batches(spec);
     }
 
-    /// Like [`Self::join_next_batches`], for a new job that takes the `places` of failures.
+    /// Like [`Self::join_next_batches`], for a new job that takes the `memberships` of failures.
     pub(super) fn add_places_in_next_batches(
         &mut self,
         id: JobId,
         spec: &Spec,
         origin: Option<Origin>,
-        places: &mut Vec<Membership>,
+        memberships: &mut Vec<Membership>,
     ) {
         if !self.state.rules().lists_own_batches {
             return;
         }
 
         for batch in self.resubmitted_batches(spec, origin) {
-            if places.iter().any(|place| place.batch == batch.id) {
-                places.extend(self.place_in_next_batch(id, spec, &batch));
+            if memberships.iter().any(|membership| membership.batch == batch.id) {
+                memberships.extend(self.place_in_next_batch(id, spec, &batch));
             }
         }
     }
@@ -108,9 +108,9 @@ impl ApplyContext<'_> {
             next => next?,
         };
 
-        let place = Membership::new(next.id, BatchRole::Member);
+        let membership = Membership::new(next.id, BatchRole::Member);
         self.reopen_batch(next);
-        Some(place)
+        Some(membership)
     }
 
     /// The caller saves the batch.

@@ -78,7 +78,9 @@ impl ApplyContext<'_> {
         };
 
         let (later, is_complete) = self.state.later_members(self.rows, &batch, waiting, ADDED_MEMBERS_EXAMINED_MAX);
-        if is_complete && later.iter().all(|(id, place)| !place.has_result() || place.rank(*id) < waiting) {
+        if is_complete
+            && later.iter().all(|(id, membership)| !membership.has_result() || membership.rank(*id) < waiting)
+        {
             self.state.changes.put(keys::OutdatedCallbacks(batch.id), waiting.0 - 1);
         }
     }

@@ -55,14 +55,15 @@ impl ApplyContext<'_> {
         }
 
         let Some(owner) = owner else { return };
-        for place in self.batch_memberships(id).into_iter().filter(|place| place.is_in_group()) {
-            let owners = self.owners_of(place.batch).unwrap_or_default();
+        for membership in self.batch_memberships(id).into_iter().filter(|membership| membership.is_in_group()) {
+            let owners = self.owners_of(membership.batch).unwrap_or_default();
             if owners.last != Some(owner) {
                 let unrelated = owners.last.filter(|last| self.share_no_group(*last, owner)).or(owners.unrelated);
                 let first = owners.first.or(Some(owner));
-                self.state
-                    .changes
-                    .put(keys::BatchOwners(place.batch), BatchOwners { first, last: Some(owner), unrelated, ..owners });
+                self.state.changes.put(
+                    keys::BatchOwners(membership.batch),
+                    BatchOwners { first, last: Some(owner), unrelated, ..owners },
+                );
             }
         }
     }
@@ -107,7 +108,7 @@ impl ApplyContext<'_> {
         self.state.rules().descendants_follow_parents.then(|| self.read(keys::BatchOwners(batch)))?
     }
 
-    fn share_no_group(&self, one: JobId, other: JobId) -> bool {
-        self.spec(one).zip(self.spec(other)).is_some_and(|(one, other)| one.groups.is_disjoint(&other.groups))
+    fn share_no_group(&self, first: JobId, second: JobId) -> bool {
+        self.spec(first).zip(self.spec(second)).is_some_and(|(first, second)| first.groups.is_disjoint(&second.groups))
     }
 }

@@ -41,8 +41,9 @@ impl ApplyContext<'_> {
         if matches!(origin, Some(Origin::Rerun(_))) || self.sending_run(origin).is_some() {
             return Vec::new();
         }
-        let places = self.inherit_from_parent(spec, origin);
-        let inherited: Vec<Arc<str>> = places.iter().map(|place| self.batch(place.batch).group).collect();
+        let memberships = self.inherit_from_parent(spec, origin);
+        let inherited: Vec<Arc<str>> =
+            memberships.iter().map(|membership| self.batch(membership.batch).group).collect();
 
         let owner = self.owner_of(spec);
         let groups =

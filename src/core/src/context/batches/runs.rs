@@ -80,7 +80,7 @@ impl ApplyContext<'_> {
 
         let run = self.sending_run(origin)?;
         let is_of_run =
-            |place: &Membership| self.read(keys::DeclaredBatch(place.batch)).flatten().as_ref() == Some(&run);
+            |membership: &Membership| self.read(keys::DeclaredBatch(membership.batch)).flatten().as_ref() == Some(&run);
         if self.inherit_from_parent(spec, origin).iter().any(is_of_run) {
             return None;
         }
@@ -98,9 +98,9 @@ impl ApplyContext<'_> {
         }
 
         self.enter_run(submitted, submitted.origin);
-        if let Some(place) = self.place_in_run(submitted, submitted.origin) {
+        if let Some(membership) = self.place_in_run(submitted, submitted.origin) {
             let spec = self.spec(id).expect("a live job has a spec");
-            self.take_place(id, &spec, place);
+            self.take_place(id, &spec, membership);
         }
         self.leave_run();
     }
@@ -112,9 +112,10 @@ impl ApplyContext<'_> {
         }
         let Some(run) = self.sending_run(submitted.origin) else { return false };
 
-        let places = self.places_of(id).into_iter();
-        let runs: Vec<_> =
-            places.filter_map(|place| Some((place.batch, self.read(keys::DeclaredBatch(place.batch))??))).collect();
+        let memberships = self.places_of(id).into_iter();
+        let runs: Vec<_> = memberships
+            .filter_map(|membership| Some((membership.batch, self.read(keys::DeclaredBatch(membership.batch))??)))
+            .collect();
         !runs.is_empty() && runs.iter().all(|(batch, other)| *other != run && !self.is_repeated_by(*batch, &run))
     }
 

@@ -62,8 +62,8 @@ impl ApplyContext<'_> {
         // A correction by hand is deliberate, whereas two jobs can pick the same key by accident.
         let is_other_owner = lineage.owner.is_some() && lineage.owner_key() != earlier.owner_key();
         if is_other_owner && self.spec(id).is_some_and(|old| old.revision != spec.revision) {
-            for place in self.places_of(id).into_iter().filter(|place| place.is_counted()) {
-                self.note_overridden_owner(place.batch, id);
+            for membership in self.places_of(id).into_iter().filter(|membership| membership.is_counted()) {
+                self.note_overridden_owner(membership.batch, id);
             }
         }
 

@@ -62,14 +62,14 @@ impl ApplyContext<'_> {
     pub(super) fn take_places_of(&mut self, original: JobId, copy: JobId) -> Vec<Membership> {
         let Some(job) = self.changeable_job(original) else { return Vec::new() };
         let own = self.memberships_of(&job);
-        let mut places = self.give_up_places(&job, own.clone(), copy);
+        let mut memberships = self.give_up_places(&job, own.clone(), copy);
         let holder = self.current_job(&job).or_else(|| self.latest_continuation(&job));
         if let Some(current) = holder.and_then(|id| self.changeable_job(id)) {
             let mut passed_on = self.memberships_of(&current);
             passed_on.retain(|membership| {
                 own.iter().any(|own| own.batch == membership.batch && own.standing == Standing::Replaced)
             });
-            places.extend(self.give_up_places(&current, passed_on, copy));
+            memberships.extend(self.give_up_places(&current, passed_on, copy));
 
             // The original's dependents have moved to that job, even if it is in no batch.
             if self.state.rules().dependencies_follow_repairs {
@@ -77,7 +77,7 @@ impl ApplyContext<'_> {
             }
         }
         self.record_successor(original, copy);
-        places
+        memberships
     }
 
     /// Returns the places of a finished callback for the keyed job that replaces it. If the old job kept them until the new
@@ -89,14 +89,14 @@ impl ApplyContext<'_> {
         let Some(old) = revisions::last_finished(&self.state.changes, self.rows, key) else { return Vec::new() };
 
         let owner = self.owner_of(spec);
-        let mut places = self.stored_memberships(old);
-        places.retain(|place| {
-            let group = self.batch(place.batch).group;
-            place.is_counted()
+        let mut memberships = self.stored_memberships(old);
+        memberships.retain(|membership| {
+            let group = self.batch(membership.batch).group;
+            membership.is_counted()
                 && role(spec, &group) == BatchRole::Callback
-                && self.current_batch(&group, &owner).is_some_and(|batch| batch.id == place.batch)
+                && self.current_batch(&group, &owner).is_some_and(|batch| batch.id == membership.batch)
         });
-        places.into_iter().map(|place| self.give_up_place(old, place, None)).collect()
+        memberships.into_iter().map(|membership| self.give_up_place(old, membership, None)).collect()
     }
 
     /// Lets one member of the user's current batch take the place of another, or removes a member. Returns whether the
@@ -140,12 +140,12 @@ impl ApplyContext<'_> {
         let is_live = self.live_job(id).is_some();
 
         // A job that keeps its places in earlier batches still takes the jobs of other groups with it.
-        let places = self.places_of(id);
-        if spec.revision.is_some() && places.iter().all(|place| place.standing != Standing::Replaced) {
+        let memberships = self.places_of(id);
+        if spec.revision.is_some() && memberships.iter().all(|membership| membership.standing != Standing::Replaced) {
             self.move_descendants_of(id);
         }
 
-        for membership in places {
+        for membership in memberships {
             if membership.is_counted() && (is_live || joined.iter().any(|place| place.batch == membership.batch)) {
                 let place = self.give_up_place(id, membership, None);
                 self.take_place(successor, &spec, place);

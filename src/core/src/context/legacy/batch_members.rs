@@ -75,7 +75,7 @@ impl ApplyContext<'_> {
         spec: &Spec,
         group: &Arc<str>,
         owner: &Arc<str>,
-        how: Arrival,
+        arrival: Arrival,
     ) {
         let finished = self.live_job(id).is_none().then(|| self.finished_job(id)).flatten();
         let mut memberships = match &finished {
@@ -86,7 +86,7 @@ impl ApplyContext<'_> {
         let batches = memberships.iter().map(|membership| (*membership, self.batch(membership.batch)));
         let (own, others): (Vec<_>, Vec<_>) =
             batches.filter(|(_, batch)| batch.group == *group).partition(|(_, batch)| batch.owner == *owner);
-        let is_abandoned = |batch: &Batch| finished.is_some() && batch.is_reset && self.is_over(batch, how);
+        let is_abandoned = |batch: &Batch| finished.is_some() && batch.is_reset && self.is_over(batch, arrival);
         if own.iter().any(|(_, batch)| !batch.is_replaced && !is_abandoned(batch)) {
             return;
         }
@@ -94,7 +94,7 @@ impl ApplyContext<'_> {
         let is_counted_elsewhere =
             others.iter().any(|(membership, batch)| membership.is_in_group() && !batch.is_replaced);
         let role = if is_counted_elsewhere { BatchRole::Outsider } else { role(spec, group) };
-        let membership = Membership::new(self.open_batch(id, group, owner, how), role);
+        let membership = Membership::new(self.open_batch(id, group, owner, arrival), role);
         let Some(job) = finished else { return self.place_live_job(id, memberships, membership) };
 
         let older: Vec<Membership> = own.iter().map(|(membership, _)| *membership).collect();

@@ -9,7 +9,7 @@ use super::*;
 use crate::rows::{Row, RowKey};
 
 /// Submits and claims a job for a user whose token has access to `build`.
-fn held(replica: &mut TestReplica) -> (JobId, LeaseId) {
+fn claim_parent(replica: &mut TestReplica) -> (JobId, LeaseId) {
     token(replica, "aaaaaaaa", &[Role::Submit], &["build"]);
     token(replica, "wwwwwwww", &[Role::Work], &["build"]);
     submit(replica, "aaaaaaaa", "build").expect("the queue is in scope");
@@ -47,7 +47,7 @@ fn child_codes(replica: &TestReplica, parent: JobId) -> Vec<&str> {
 fn deferred_child_cannot_depend_on_out_of_scope_job() {
     let mut replica = replica();
     let hidden = submitted(apply_command(&mut replica, submission("prod")));
-    let held = held(&mut replica);
+    let parent = claim_parent(&mut replica);
     let set_capacity = |replica: &mut TestReplica, live_jobs_max| {
         let change = PolicyChange { live_jobs_max: Some(live_jobs_max), ..PolicyChange::default() };
         apply_command(replica, Command::Policy(change));
@@ -56,22 +56,22 @@ fn deferred_child_cannot_depend_on_out_of_scope_job() {
 
     let mut waiting = spec("build");
     waiting.ops[0].depends = vec![Depends { on: JobRef::Id(hidden), accept: FinalStatuses::default() }];
-    submit_later(&mut replica, held, vec![spec("build"), waiting], |replica| set_capacity(replica, 100));
+    submit_later(&mut replica, parent, vec![spec("build"), waiting], |replica| set_capacity(replica, 100));
 
-    assert_eq!(child_codes(&replica, held.0), ["submitted", "invalid"]);
+    assert_eq!(child_codes(&replica, parent.0), ["submitted", "invalid"]);
 }
 
 #[test]
 fn deferred_child_requires_current_queue_access() {
     let mut replica = replica();
-    let held = held(&mut replica);
+    let parent = claim_parent(&mut replica);
     apply_command(&mut replica, Command::Drain { drained: true, reason: None });
 
-    submit_later(&mut replica, held, vec![spec("build")], |replica| {
+    submit_later(&mut replica, parent, vec![spec("build")], |replica| {
         let edit = TokenEdit { queues: Some(vec!["test".into()]), ..TokenEdit::default() };
         apply_command(replica, Command::Token(TokenChange::Edit { id: "aaaaaaaa".into(), edit: Box::new(edit) }));
         apply_command(replica, Command::Drain { drained: false, reason: None });
     });
 
-    assert_eq!(child_codes(&replica, held.0), ["forbidden"]);
+    assert_eq!(child_codes(&replica, parent.0), ["forbidden"]);
 }

@@ -461,9 +461,9 @@ fn other_users_cannot_inspect_leases_or_modify_workers() {
     token(&mut replica, "aaaaaaaa", &[Role::Admin], &[]);
     apply_command(&mut replica, submission("build"));
     let (job, lease) = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").unwrap();
-    let wrong = (job, LeaseId(lease.0 + 1));
-    assert_eq!(touch(&mut replica, "vvvvvvvv", wrong), Err(Refusal::Denied(Denial::OtherHolder)));
-    assert!(matches!(touch(&mut replica, "wwwwwwww", wrong), Err(Refusal::StaleLease { owner: Some(_), .. })));
+    let stale_grant = (job, LeaseId(lease.0 + 1));
+    assert_eq!(touch(&mut replica, "vvvvvvvv", stale_grant), Err(Refusal::Denied(Denial::OtherHolder)));
+    assert!(matches!(touch(&mut replica, "wwwwwwww", stale_grant), Err(Refusal::StaleLease { owner: Some(_), .. })));
 
     let put = || {
         let info = Json("{}".into());
@@ -492,8 +492,8 @@ fn older_levels_authorize_as_before() {
 
     submit(&mut replica, "vvvvvvvv", "build").expect("the queue is in scope");
     let grant = claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").unwrap();
-    let wrong = (grant.0, LeaseId(grant.1.0 + 1));
-    assert!(matches!(touch(&mut replica, "vvvvvvvv", wrong), Err(Refusal::StaleLease { owner: Some(_), .. })));
+    let stale_grant = (grant.0, LeaseId(grant.1.0 + 1));
+    assert!(matches!(touch(&mut replica, "vvvvvvvv", stale_grant), Err(Refusal::StaleLease { owner: Some(_), .. })));
 
     let CommandResponse::Leases { results, .. } = finish_with(&mut replica, Some("wwwwwwww"), grant, "prod") else {
         panic!("expected lease results")

@@ -217,10 +217,10 @@ fn finished_lease_retains_user_as_long_as_its_attempt() {
         }
 
         let job = submitted(apply_command(&mut replica, submission("build")));
-        let mut held = release_often(&mut replica, job, ATTEMPTS_KEPT as usize + FORGOTTEN);
-        held.drain(..FORGOTTEN);
-        assert!(held.iter().all(|(key, _)| !State::loads(key)), "there are as many as attempts");
-        assert_eq!(stored_holders(&replica), if level < FeatureLevel(8) { Vec::new() } else { held });
+        let mut holders = release_often(&mut replica, job, ATTEMPTS_KEPT as usize + FORGOTTEN);
+        holders.drain(..FORGOTTEN);
+        assert!(holders.iter().all(|(key, _)| !State::loads(key)), "there are as many as attempts");
+        assert_eq!(stored_holders(&replica), if level < FeatureLevel(8) { Vec::new() } else { holders });
 
         apply_command(&mut replica, Command::Cancel { ids: vec![job], how: CancelHow::Waiting, reason: None });
         apply_command(&mut replica, Command::Delete { ids: vec![job] });
