@@ -195,13 +195,16 @@ mod tests {
     #[test]
     fn expression_follows_cron_semantics() {
         let monday = "2026-11-23T12:00Z";
+
         check("UTC", "30 2 * * *", monday, &["24 02:30", "25 02:30"]);
         check("UTC", "*/20 9-10 * * mon-fri", monday, &["24 09:00", "24 09:20", "24 09:40", "24 10:00"]);
         check("UTC", "0 0 1,15 * *", monday, &["01 00:00", "15 00:00"]);
         check("UTC", "0 0 29 * fri", monday, &["27 00:00", "29 00:00", "04 00:00"]);
         check("UTC", "0 6 L * *", monday, &["30 06:00", "31 06:00"]);
+
         check("UTC", "@hourly", monday, &["23 13:00", "23 14:00"]);
         check("UTC", "@Daily", monday, &["24 00:00"]);
+
         check("America/New_York", "30 2 * * *", monday, &["24 07:30"]);
     }
 

@@ -243,11 +243,14 @@ mod tests {
     fn failure_advances_to_next_node_only_once() {
         let nodes = NodeSelector::new(&["a:1,b:2".into(), "c:3".into(), "a:1".into()]).expect("valid list");
         let first = nodes.current();
+
         nodes.avoid(&first, false);
         nodes.avoid(&first, false);
         assert_eq!(nodes.current().to_string(), "b:2");
+
         nodes.prefer(Authority::parse("d:4").expect("valid"));
         assert_eq!(nodes.current().to_string(), "d:4");
+
         nodes.avoid(&nodes.current(), false);
         assert_eq!(nodes.current().to_string(), "a:1");
         assert_eq!(nodes.configured_list(), "a:1, b:2, c:3");
@@ -258,11 +261,14 @@ mod tests {
         let parse = |text: &str| Authority::parse(text).expect("valid");
         let nodes = NodeSelector::new(&["a:1,b:2".into()]).expect("valid list");
         let known = |nodes: &NodeSelector| nodes.known().iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+
         nodes.set_members(vec![parse("b:2"), parse("c:3"), parse("d:4")]);
         assert_eq!(known(&nodes), "a:1,b:2,c:3,d:4");
+
         nodes.prefer(parse("d:4"));
         nodes.set_members(vec![parse("d:4"), parse("e:5")]);
         assert_eq!(known(&nodes), "d:4,e:5,a:1,b:2");
+
         nodes.set_members(vec![parse("e:5")]);
         assert_eq!(known(&nodes), "d:4,e:5,a:1,b:2", "the one that answers stays");
         assert_eq!(nodes.configured_list(), "a:1, b:2");
@@ -284,12 +290,15 @@ mod tests {
     fn outage_lasts_from_first_failure_until_success() {
         let nodes = NodeSelector::new(&["a:1,b:2".into()]).expect("valid list");
         assert_eq!(nodes.unserved_since(), None);
+
         nodes.avoid(&nodes.current(), false);
         let since = nodes.unserved_since();
         assert!(since.is_some());
+
         nodes.avoid(&nodes.current(), true);
         nodes.mark_reached(&nodes.current());
         assert_eq!(nodes.unserved_since(), since, "an excuse is an answer, and serves nobody");
+
         nodes.mark_served(&nodes.current());
         assert_eq!(nodes.unserved_since(), None);
     }

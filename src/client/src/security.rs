@@ -106,10 +106,12 @@ mod tests {
         let ca = &*certificates.path("ca/api-ca.pem");
         let configure = |servers: &str, ca: Option<&Path>| SecurityConfig::new(&[servers.to_owned()], ca);
         let scheme = |servers: &str, ca: Option<&Path>| configure(servers, ca).expect("valid").scheme();
+
         assert_eq!(scheme("a:1, b:2", None), "");
         assert_eq!(scheme("a:1, b:2", Some(ca)), HTTPS);
         assert_eq!(scheme("https://a:1,b:2", Some(ca)), HTTPS);
         assert_eq!(scheme("http://a:1,b:2", Some(ca)), "");
+
         assert!(configure("http://a:1,https://b:2", None).is_err());
         assert!(configure("a:1", Some(Path::new("/nowhere/ca.pem"))).is_err());
     }

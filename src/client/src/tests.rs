@@ -170,7 +170,9 @@ async fn wait_for_many_jobs_shares_one_request_and_outlasts_outage() {
     let node = MockNode::start(script.map(|(status, body)| ScriptedReply::Respond(status, body))).await;
     let client = client(&[&node]);
     let [done, deleted] = [1, 2].map(|id| client.job::<u8>(raftq_api::JobId(id)));
+
     let (first, again, deleted) = tokio::join!(done.wait(), done.wait(), deleted.wait());
+
     assert_eq!(first.unwrap(), 7);
     assert_eq!(again.unwrap(), 7);
     assert!(matches!(deleted, Err(crate::WaitError::Client(error)) if error.code() == Some("not_found")));
@@ -186,8 +188,10 @@ async fn redirect_is_followed_with_the_same_key_and_remembered() {
     .await;
     let follower = MockNode::start([ScriptedReply::Redirect(leader.address.clone())]).await;
     let client = client(&[&follower]);
+
     client.call(write(LATER)).await.expect("answered");
     let second: Value = client.call(write(LATER)).await.expect("answered").json().expect("JSON");
+
     assert_eq!(second, json!({ "n": 2 }));
     assert_eq!(follower.heard().len(), 1);
     assert_eq!(leader.heard().len(), 2);
@@ -204,10 +208,12 @@ async fn unreachable_leader_causes_forwarding() {
     let redirect = || ScriptedReply::Redirect(leader.clone());
     let balancer = MockNode::start([redirect(), redirect(), answer(1), redirect(), answer(2)]).await;
     let client = client(&[&balancer]);
+
     for expected in [1, 2] {
         let response: Value = client.call(write(LATER)).await.expect("answered").json().expect("JSON");
         assert_eq!(response, json!({ "n": expected }));
     }
+
     let forwards: Vec<_> = balancer.heard().into_iter().map(|received| received.forward).collect();
     let forwarded = Some("1".to_owned());
     assert_eq!(forwards, [None, None, forwarded.clone(), None, forwarded]);
@@ -303,8 +309,10 @@ async fn read_after_internal_error_uses_the_next_node() {
         MockNode::start([ScriptedReply::Respond(200, json!({})), ScriptedReply::Respond(200, json!({}))]).await;
     let patient = || Client::new(patient_options(&[&failing, &healthy])).expect("valid addresses");
     let read = || Call::read("/v1/cluster/backup", Instant::now() + LATER).waiting(LATER);
+
     patient().call(read()).await.expect("the second node responds");
     patient().download(read()).await.expect("the second node responds");
+
     assert_eq!(failing.heard().len(), 2);
     assert_eq!(healthy.heard().len(), 2);
 }
@@ -396,9 +404,11 @@ async fn token_expiry_is_reported_only_if_all_nodes_agree() {
         let error = json!({ "code": "unauthorized", "message": "it ended", "details": { "reason": "expired" } });
         ScriptedReply::Respond(401, json!({ "error": error }))
     };
+
     let wrong = MockNode::start([ended(), ended()]).await;
     let right = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
     client(&[&wrong, &right]).call(write(LATER)).await.expect("the other node's clock is right");
+
     let other = MockNode::start([ended()]).await;
     let error = client(&[&wrong, &other]).call(write(LATER)).await.expect_err("all say it");
     assert_eq!(error.code(), Some("unauthorized"));
@@ -408,10 +418,12 @@ async fn token_expiry_is_reported_only_if_all_nodes_agree() {
 async fn path_unknown_to_old_node_is_retried_on_others() {
     let unknown = || ScriptedReply::Respond(404, refusal("not_found"));
     let put = || Call::put_bytes("/v1/jobs/17/output/stdout", "text".into(), Instant::now() + LATER).of_new_versions();
+
     let old = MockNode::start([unknown()]).await;
     let new = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
     client(&[&old, &new]).call(put()).await.expect("one knows it");
     assert_eq!(old.heard()[0].body, new.heard()[0].body);
+
     let old = MockNode::start([unknown()]).await;
     let older = MockNode::start([unknown()]).await;
     let error = client(&[&old, &older]).call(put()).await.expect_err("none knows it");
@@ -426,11 +438,14 @@ async fn detached_client_failover_does_not_affect_original() {
     let first = MockNode::start([ScriptedReply::Hang, answer()]).await;
     let second = MockNode::start([answer()]).await;
     let client = client(&[&first, &second]);
+
     let apart = client.detached(Duration::from_millis(80)).expect("the same nodes");
     apart.prefer(&first.address);
     apart.call(read(LATER)).await.expect("the second one answers");
+
     assert_eq!(apart.current(), second.address);
     assert_eq!(client.current(), first.address);
+
     client.call(read(LATER)).await.expect("answered");
     assert_eq!(first.heard().len(), 2);
     assert_eq!(second.heard().len(), 1);
@@ -556,6 +571,8 @@ async fn redirect_loop_backs_off() {
     let script = (0..1000).map(|_| ScriptedReply::Redirect(second.address.clone())).collect::<VecDeque<_>>();
     let task = tokio::spawn(serve(first, Arc::new(Mutex::new(script)), Arc::clone(&heard)));
     let first = MockNode { address, heard, task };
+
     client(&[&first, &second]).call(read(SOON)).await.expect_err("no leader");
+
     assert!(first.heard().len() < 100, "{} requests", first.heard().len());
 }

@@ -116,10 +116,12 @@ mod tests {
     #[test]
     fn token_round_trips_and_typo_is_detected() {
         let secret = Secret::draw();
+
         assert_eq!(secret.reveal().len(), CHARS);
         assert_eq!(Secret::parse(&format!(" {}\n", secret.reveal())), Ok(secret.clone()));
         assert!(secret.has(&secret.digest()) && !secret.has(&Secret::draw().digest()));
         assert_eq!(format!("{secret:?}"), format!("Secret({}...)", secret.id()));
+
         for at in PREFIX.len()..CHARS {
             let mut wrong = secret.reveal().to_owned().into_bytes();
             wrong[at] = if wrong[at] == b'q' { b'r' } else { b'q' };

@@ -83,15 +83,19 @@ fn stored_jobs(outputs: &OutputStore) -> Vec<u64> {
 #[test]
 fn duplicate_and_overlapping_chunks_are_idempotent() {
     let (_directory, outputs) = outputs(OutputLimits::default());
+
     for (offset, bytes) in [(0, "one "), (4, "two "), (0, "one "), (2, "e two three "), (4, "two ")] {
         outputs.put(RUN, Stream::Stdout, offset, bytes.as_bytes()).expect("kept");
     }
     outputs.put(RUN, Stream::Stderr, 0, b"other").expect("kept");
+
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "one two three ");
     assert_eq!(text(&outputs, RUN, Stream::Stderr), "other");
     assert!(outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable").expect("the output exists").is_open);
+
     outputs.close_attempt(RUN);
     assert!(!outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable").expect("the output exists").is_open);
+
     // After a restart of the process.
     outputs.put(RUN, Stream::Stdout, 8, b"three four").expect("kept");
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "one two three four");
@@ -100,8 +104,10 @@ fn duplicate_and_overlapping_chunks_are_idempotent() {
 #[test]
 fn missing_chunk_leaves_gap_of_same_size() {
     let (_directory, outputs) = outputs(OutputLimits::default());
+
     outputs.put(RUN, Stream::Stdout, 3, b"begin").expect("kept");
     outputs.put(RUN, Stream::Stdout, 18, b"end").expect("kept");
+
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "[3]begin[10]end");
     let chunk = outputs.read(RUN, Stream::Stdout, 0, 100).expect("readable").expect("the output exists");
     assert_eq!(chunk.begins, 3);
@@ -135,11 +141,14 @@ fn long_stream_retains_head_and_tail() {
 #[test]
 fn output_is_private_and_deleted_with_its_job() {
     let (_directory, outputs) = outputs(OutputLimits::default());
+
     outputs.put(RUN, Stream::Stdout, 0, b"secret").expect("kept");
+
     let file = outputs.root().join("12/12345/678.stdout.0");
     let mode = |path: &Path| fs::metadata(path).expect("the file exists").permissions().mode() & 0o777;
     assert_eq!(mode(&file), 0o600);
     assert_eq!(mode(file.parent().expect("a directory")), 0o700);
+
     for _ in 0..2 {
         outputs.schedule_job_cleanup(RUN.job);
         outputs.clean_up_deleted_jobs().expect("removed");
@@ -151,11 +160,13 @@ fn output_is_private_and_deleted_with_its_job() {
 fn growing_streams_keep_no_file_open() {
     let (_directory, outputs) = outputs(OutputLimits::default());
     let run = |number| AttemptId { job: JobId(number), lease: LeaseId(number) };
+
     for (offset, part) in [(0, "one "), (4, "two")] {
         for number in 1..=100 {
             outputs.put(run(number), Stream::Stdout, offset, part.as_bytes()).expect("kept");
         }
     }
+
     let root = outputs.root().canonicalize().expect("the directory exists");
     let open = fs::read_dir("/proc/self/fd").expect("readable").flatten();
     let open = open.filter_map(|file| fs::read_link(file.path()).ok()).filter(|path| path.starts_with(&root));
@@ -179,10 +190,12 @@ fn write_failure_is_reported_once() {
     let (directory, outputs) = outputs(OutputLimits::default());
     fs::write(directory.path().join("output"), "in the way").expect("written");
     let is_news = |result: Result<(), StoreError>| result.expect_err("in the way").is_news;
+
     assert!(is_news(outputs.put(RUN, Stream::Stdout, 0, b"one")));
     assert!(!is_news(outputs.put(RUN, Stream::Stdout, 3, b"two")));
     let why = outputs.recent_problem().expect("a moment ago");
     assert!(why.starts_with(&format!("{}: ", outputs.root().display())), "{why}");
+
     fs::remove_file(directory.path().join("output")).expect("out of the way");
     let other = AttemptId { lease: LeaseId(1), ..RUN };
     outputs.put(other, Stream::Stdout, 0, b"one").expect("kept");
@@ -214,10 +227,12 @@ fn read_after_successful_verification_still_detects_corruption() {
 #[test]
 fn repair_of_truncated_segment_accepts_only_the_original_bytes() {
     let (_directory, outputs, bytes) = three_segments();
+
     fs::write(segment_path(&outputs, SEGMENT), b"short").expect("written");
     assert_eq!(holding(&outputs).stdout.ranges, [(0, SEGMENT), (2 * SEGMENT, 3 * SEGMENT - 5)]);
     let corrupt = outputs.corrupt_segments(RUN).expect("readable").remove(0);
     assert_eq!(corrupt.range(), SEGMENT..2 * SEGMENT);
+
     let size = SEGMENT as usize;
     for (content, is_repaired) in [(&bytes[..size], false), (&bytes[size..2 * size], true)] {
         outputs.overwrite(&corrupt, SEGMENT, content).expect("written");
@@ -246,10 +261,13 @@ fn scan_of_files_without_checksums_serves_them_and_removes_markers() {
     {
         fs::write(directory.join(name), content).expect("written");
     }
+
     assert_eq!(Stream::BOTH.map(|stream| text(&outputs, RUN, stream)), ["one two", "e"]);
+
     outputs.scan(0).expect("readable");
     assert_eq!(outputs.unreplicated_count(), 1);
     assert!(!directory.join("678.copy.2").exists());
+
     outputs.put(RUN, Stream::Stdout, 7, b" three").expect("stored");
     outputs.close_attempt(RUN);
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "one two three");
@@ -304,14 +322,17 @@ fn enforce_limits_evicts_expired_runs_only() {
 #[test]
 fn usage_counts_blocks_and_deletion_leaves_nothing() {
     let (_directory, outputs) = outputs(OutputLimits::default());
+
     finish(&outputs, RUN, b"ab");
     let paths = [segment_path(&outputs, 0), outputs.root().join("12/12345")];
     let blocks: u64 = paths.iter().map(|path| fs::metadata(path).expect("the file exists").blocks()).sum();
     assert_eq!(outputs.disk_bytes(), blocks * 512);
+
     finish(&outputs, numbered(1), b"ab");
     outputs.schedule_job_cleanup(RUN.job);
     outputs.clean_up_deleted_jobs().expect("deleted");
     outputs.remove_attempt(numbered(1)).expect("deleted");
+
     assert_eq!(outputs.disk_bytes(), 0);
     assert_eq!(outputs.unreplicated_count(), 0);
     assert_eq!(fs::read_dir(outputs.root()).expect("readable").count(), 0);
@@ -341,11 +362,14 @@ fn scan_after_manual_changes_corrects_the_index_and_removes_empty_directories() 
 #[test]
 fn copy_on_a_former_member_becomes_due_again() {
     let (_directory, outputs) = outputs(OutputLimits::default());
+
     outputs.put(RUN, Stream::Stdout, 0, b"text").expect("stored");
     assert_eq!(outputs.unreplicated_count(), 0, "it is still open");
     assert_eq!(outputs.due_attempts(10).len(), 0, "it is still open");
+
     outputs.close_attempt(RUN);
     assert!(outputs.record_holder(&outputs.due_attempts(10)[0], Some(2)));
+
     for (member, count) in [(2, 0), (3, 1)] {
         outputs.recheck_unreplicated(&BTreeSet::from([member]));
         assert_eq!(outputs.unreplicated_count(), count);

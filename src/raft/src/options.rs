@@ -216,6 +216,7 @@ mod tests {
     fn isolated_leader_pauses_long_enough_for_election() {
         let timers = Timers { heartbeat_ms: 10, election_min_ms: 50, election_max_ms: 100 };
         let ms = Duration::from_millis;
+
         assert_eq!(timers.remaining_silence(ms(999)), None, "the lease has expired, but the pause can still be brief");
         assert_eq!(timers.remaining_silence(ms(1_000)), Some(ms(201)));
         assert_eq!(timers.remaining_silence(ms(1_200)), Some(ms(1)));

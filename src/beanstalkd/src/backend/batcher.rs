@@ -123,8 +123,10 @@ mod tests {
             recorded_requests.lock().expect("no holder of this lock panics").push(operations.len());
             async move { Ok(operations.into_iter().map(|number| number * 2).collect()) }
         });
+
         let calls = (0..100).map(|number| batcher.call(number, 1));
         let answers: Vec<_> = futures::future::join_all(calls).await;
+
         assert!(
             answers.iter().enumerate().all(|(number, answer)| matches!(answer, Ok(double) if *double == 2 * number))
         );

@@ -119,11 +119,14 @@ mod tests {
             ..Options::new(vec![listener.local_addr().unwrap().to_string()])
         };
         let cluster = Backend::new(Client::new(options).unwrap(), WorkerRef::default());
+
         let node = tokio::spawn(async move {
             serve_policy(&listener).await;
             serve_policy(&listener).await
         });
+
         raise_job_limit(&cluster).await.unwrap();
+
         let request: PolicyRequest = raftq_api::decode(&node.await.unwrap()).unwrap();
         assert_eq!(request.live_jobs_max, Some(LIVE_JOBS_MAX));
         assert_eq!(request.archive_after_ms, None);

@@ -328,10 +328,12 @@ mod tests {
         let long = "x".repeat(TUBE_BYTES_MAX);
         check(&format!("use {long}"), Ok(Command::Use(long.as_str().into())));
         check(&format!("use {long}x"), Err(ParseError::BadFormat));
+
         check("use a-+/;.$_()", Ok(Command::Use("a-+/;.$_()".into())));
         for wrong in ["use ", "use -a", "use a b", "use  a", "use a:b", "use ä"] {
             check(wrong, Err(ParseError::BadFormat));
         }
+
         let paused = |tube: &str| Ok(Command::PauseTube { tube: tube.into(), delay_s: 60 });
         check("pause-tube  a 60", paused("a"));
         check("pause-tubea 60", paused("a"));

@@ -137,12 +137,14 @@ mod tests {
         let now = Instant::now();
         let later = Instant::now() + Duration::from_secs(5);
         let soon = WaitDeadline::Now(WakeReason::DeadlineSoon);
+
         assert_eq!(WaitDeadline::after(0).earliest(soon), soon);
         assert_eq!(WaitDeadline::after(1).earliest(soon), soon);
         assert_eq!(
             WaitDeadline::after(0).earliest(WaitDeadline::At(later, WakeReason::DeadlineSoon)),
             WaitDeadline::after(0)
         );
+
         let at = WaitDeadline::At(now, WakeReason::DeadlineSoon);
         assert_eq!(WaitDeadline::At(later, WakeReason::TimedOut).earliest(at), at);
     }

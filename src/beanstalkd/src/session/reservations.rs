@@ -173,10 +173,12 @@ mod tests {
         for (session, id, ttr_s) in [(1, 7, 60), (1, 8, 90), (1, 9, 80), (2, 10, 50)] {
             holdings.insert(session, reservation(id, ttr_s));
         }
+
         assert!(holdings.find(JobId(7)).is_none() && holdings.get(1, JobId(7)).is_none());
         assert!(holdings.find(JobId(8)).is_some() && holdings.get(2, JobId(8)).is_none());
         let soonest = holdings.earliest_deadline(1).expect("two are left") - Instant::now();
         assert_eq!(soonest, Duration::from_secs(20));
+
         holdings.expire_all();
         assert_eq!(holdings.timeouts, 2);
         assert_eq!(

@@ -104,9 +104,11 @@ mod tests {
     fn tube_exists_while_it_has_clients_or_jobs() {
         let mut tubes = Tubes::default();
         let names = |tubes: &[Tube]| tubes.iter().map(|tube| tube.name.to_string()).collect::<Vec<_>>();
+
         tubes.get_or_create("w").watching += 1;
         tubes.get_or_create("u").using += 1;
         assert_eq!(names(tubes.update(&queues(&["a", "default"]))), ["default", "w", "u", "a"]);
+
         tubes.get_or_create("w").watching -= 1;
         assert_eq!(names(tubes.update(&queues(&["a"]))), ["default", "a", "u"]);
         assert_eq!(names(tubes.update(&queues(&[]))), ["default", "u"]);

@@ -252,8 +252,10 @@ mod tests {
         let count = POLLERS_MAX * JOBS_PER_POLL_MAX + 1;
         submit(&client, count).await;
         client.job::<()>(JobId(count as u64)).cancel().await.unwrap();
+
         let mut waits: FuturesUnordered<_> = (1..=count as u64).map(|id| wait_for_end(&client, JobId(id))).collect();
         let ended = timeout(LONG_POLL, waits.next()).await.unwrap().unwrap().unwrap();
+
         assert_eq!(ended.id.0, count as u64);
         assert_eq!(client.shared.waiter.lock().pollers, POLLERS_MAX);
     }
@@ -262,6 +264,7 @@ mod tests {
     async fn wait_while_every_poller_is_busy_does_not_wait_for_long_poll() {
         let client = TestCluster::new().client();
         submit(&client, 1).await;
+
         let mut pending = Vec::new();
         for _ in 0..2 * POLLERS_MAX {
             let mut wait = Box::pin(wait_for_end(&client, JobId(1)));
@@ -269,6 +272,7 @@ mod tests {
             pending.push(wait);
             tokio::task::yield_now().await;
         }
+
         assert!(timeout(LONG_POLL / 2, wait_for_end(&client, JobId(2))).await.unwrap().is_err());
     }
 
@@ -284,13 +288,16 @@ mod tests {
     fn wait_whose_poller_lost_its_runtime_continues() {
         let [first, second] = [(); 2].map(|()| Builder::new_current_thread().enable_time().build().unwrap());
         let client = TestCluster::new().client();
+
         let mut wait = Box::pin(wait_for_end(&client, JobId(1)));
         first.block_on(async {
             submit(&client, 1).await;
             assert!(futures::poll!(&mut wait).is_pending());
         });
+
         drop(first);
         second.block_on(client.job::<()>(JobId(1)).cancel()).unwrap();
+
         assert_eq!(second.block_on(wait).unwrap().status, JobStatus::Canceled);
     }
 }

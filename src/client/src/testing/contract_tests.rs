@@ -38,7 +38,9 @@ async fn advance_past_time_limit_interrupts_handler_and_accepts_its_result() {
         async move { Ok(u64::from(task.interrupted().await == Interrupt::TimedOut)) }
     });
     let job = cluster.client().submit(Double(0)).timeout(HOUR).grace(HOUR).await.unwrap();
+
     drain(&cluster, &worker).await;
+
     assert_eq!(job.wait().await.unwrap(), 1);
     assert!(cluster.node.inspect(|queue| queue.warnings.reported.is_empty()));
 }
@@ -48,8 +50,10 @@ async fn time_limit_with_handler_that_ignores_it_drops_future_after_grace_and_us
     let cluster = TestCluster::new();
     let worker = Worker::new(cluster.client()).stop_timeout(Duration::MAX).handle(async |_: Double, _| pending().await);
     let job = cluster.client().submit(Double(0)).timeout(SHORT).grace(SHORT).at_most_once().retries(1).await.unwrap();
+
     drain(&cluster, &worker).await;
     assert_eq!(statuses(&cluster), [JobStatus::Delayed]);
+
     cluster.advance(HOUR);
     drain(&cluster, &worker).await;
     assert_eq!(failure_of(&job).await.reason.as_deref(), Some("time"));
@@ -113,7 +117,9 @@ async fn cancel_twice_skips_grace_period_of_job() {
         pending().await
     });
     cluster.client().submit(Double(0)).grace(HOUR).await.unwrap();
+
     drain(&cluster, &worker).await;
+
     assert_eq!(statuses(&cluster), [JobStatus::Canceled]);
 }
 
@@ -126,9 +132,12 @@ async fn shutdown_fails_interrupted_at_most_once_job_but_not_one_that_snoozes() 
         let interrupt = task.interrupted().await;
         Err(if number == 0 { interrupt.into() } else { Failure::snooze(HOUR) })
     });
+
     let interrupted = cluster.client().submit(Double(0)).at_most_once().await.unwrap();
     cluster.client().submit(Double(1)).at_most_once().await.unwrap();
+
     worker.run_until(cluster.node.wait_until(|queue| queue.jobs.iter().all(|job| !job.log.is_empty()))).await.unwrap();
+
     assert_eq!(statuses(&cluster), [JobStatus::Buried, JobStatus::Delayed]);
     assert_eq!(failure_of(&interrupted).await.reason.as_deref(), Some("lost_contact"));
 }

@@ -25,7 +25,9 @@ fn picky_doubler(cluster: &TestCluster) -> Worker {
 fn set_scheduling_options_encodes_their_fields() {
     let job = NewJob::new(&Double(1)).tenant("acme").resource("gpu", 0.5).max_fails(2).limit("smtp", 3);
     let job = job.rate_limit("smtp", 5, Duration::from_secs(10)).after_group_outcome("mail", &[GroupOutcome::Error]);
+
     let spec = serde_json::to_value(job.spec()).unwrap();
+
     assert_eq!(spec["tenant"], "acme");
     assert_eq!(spec["max_fails"], 2);
     assert_eq!(spec["resources"], json!({ "gpu": 0.5 }));
@@ -48,7 +50,9 @@ async fn submit_concurrently_with_replace_sends_separate_requests_and_keeps_one_
     let cluster = TestCluster::new();
     let client = cluster.client();
     let submit = |number| client.submit(Double(number)).unique("key").on_conflict(OnConflict::Replace).into_future();
+
     let jobs = join_all([submit(1), submit(2)]).await;
+
     let outcomes: Vec<_> = jobs.into_iter().map(|job| job.unwrap().outcome()).collect();
     assert_eq!(outcomes, [SubmitOutcome::Created, SubmitOutcome::Replaced]);
     assert_eq!(cluster.node.submission_count(), 2);
@@ -61,8 +65,10 @@ async fn submit_with_retry_failed_retries_the_holder_with_the_new_payload() {
     let client = cluster.client();
     client.submit(Double(0)).unique("key").await.unwrap();
     cluster.drain(&picky_doubler(&cluster)).await.unwrap();
+
     let job = client.submit(Double(4)).unique("key").on_conflict(OnConflict::RetryFailed).await.unwrap();
     cluster.drain(&picky_doubler(&cluster)).await.unwrap();
+
     assert_eq!(job.outcome(), SubmitOutcome::Retried);
     assert_eq!(job.wait().await.unwrap(), 8);
 }
@@ -76,12 +82,16 @@ async fn fail_in_group_with_max_fails_holds_the_rest_and_runs_the_error_callback
     }
     client.submit(Double(2)).after_group_outcome("batch", &[GroupOutcome::Error]).await.unwrap();
     client.submit(Double(3)).after_group_outcome("batch", &[GroupOutcome::Success]).await.unwrap();
+
     cluster.drain(&picky_doubler(&cluster)).await.unwrap();
+
     assert_eq!(statuses(&cluster), [JobStatus::Buried, JobStatus::Buried, JobStatus::Success, JobStatus::Blocked]);
+
     let group = client.wait_for_group("batch").await.unwrap();
     assert_eq!(group.counts.failed, 1);
     assert_eq!(group.counts.on_hold, 1);
     assert_eq!(group.outcome, Some(GroupOutcome::Error));
+
     assert_eq!(client.group("other").await.unwrap_err().code(), Some("not_found"));
 }
 
@@ -121,6 +131,8 @@ async fn claim_job_exposes_its_tenant_retries_and_scheduled_time() {
         assert_eq!(task.scheduled_at(), Some(start));
         Ok(number)
     });
+
     cluster.drain(&worker).await.unwrap();
+
     assert_eq!(statuses(&cluster), [JobStatus::Success]);
 }

@@ -99,8 +99,10 @@ async fn drain_with_delayed_dependency_runs_jobs_after_advance() {
     let cluster = TestCluster::new();
     let first = cluster.client().submit(Double(1)).delay(HOUR).await.unwrap();
     cluster.client().submit(Double(2)).after(first.id()).await.unwrap();
+
     cluster.drain(&doubler(&cluster)).await.unwrap();
     assert_eq!(statuses(&cluster), [JobStatus::Delayed, JobStatus::Blocked]);
+
     cluster.advance(HOUR);
     cluster.drain(&doubler(&cluster)).await.unwrap();
     assert_eq!(statuses(&cluster), [JobStatus::Success; 2]);
@@ -172,8 +174,10 @@ async fn middleware_runs_in_order_and_sees_panic() {
             async move { next.run(task).await.inspect_err(|error| seen.lock().unwrap().push((name, error.is_panic()))) }
         });
     }
+
     cluster.client().submit(Double(0)).await.unwrap();
     cluster.drain(&worker).await.unwrap();
+
     assert_eq!(*seen.lock().unwrap(), [("inner", true), ("outer", true)]);
 }
 
@@ -185,7 +189,9 @@ async fn submit_from_handler_inherits_trace_context() {
     client.submit(Double(1)).await.unwrap();
     let worker = Worker::new(cluster.client())
         .handle(async |_: Double, task: Task| Ok(task.client().submit(Double(0)).delay(HOUR).await?.id().0));
+
     cluster.drain(&worker).await.unwrap();
+
     let metas: Vec<_> = cluster.jobs::<Double>().into_iter().map(|job| json!(job.spec.meta)).collect();
     assert_eq!(metas, [json!({ "traceparent": "00-a-b-01", "user": 1 }), json!({ "traceparent": "00-a-b-01" })]);
 }
@@ -212,8 +218,10 @@ async fn shutdown_with_running_blocking_handler_requeues_job() {
         notify.notify_one();
         Err(tokio::runtime::Handle::current().block_on(task.interrupted()).into())
     });
+
     cluster.client().submit(Double(0)).await.unwrap();
     worker.run_until(started.notified()).await.unwrap();
+
     assert_eq!(statuses(&cluster), [JobStatus::Queued]);
 }
 
@@ -230,8 +238,10 @@ async fn handler_that_blocks_only_runtime_thread_keeps_renewing() {
         }
         async { Ok(0) }
     });
+
     cluster.client().submit(Double(0)).await.unwrap();
     cluster.drain(&worker).await.unwrap();
+
     assert_eq!(statuses(&cluster), [JobStatus::Success]);
 }
 
@@ -248,13 +258,16 @@ async fn run_with_invalid_configuration_returns_usage_error() {
 async fn schedule_through_its_life_is_listed_run_and_deleted() {
     let cluster = TestCluster::new();
     let client = cluster.client();
+
     client.set_schedule("a/b", Schedule::every(HOUR, NewJob::new(&Double(3)))).await.unwrap();
     client.pause_schedule("a/b").await.unwrap();
     let listed = client.schedules().await.unwrap();
     assert_eq!(listed[0].name.as_str(), "a/b");
     assert!(listed[0].paused);
+
     client.run_schedule("a/b").await.unwrap();
     assert_eq!(cluster.jobs::<Double>()[0].args, Double(3));
+
     client.delete_schedule("a/b").await.unwrap();
     assert_eq!(client.resume_schedule("a/b").await.unwrap_err().code(), Some("not_found"));
 }

@@ -137,9 +137,11 @@ async fn select_over_waits_that_have_all_ended_keeps_first_winner() {
         Ok(json!(winner))
     })
     .await;
+
     for name in ["early", "late"] {
         fixture.job.send_signal(name, ()).await.unwrap();
     }
+
     assert_eq!([fixture.drain().await, fixture.advance().await], [JobStatus::Blocked, JobStatus::Success]);
     assert_eq!(fixture.effects.list(), ["early", "early"]);
 }
@@ -205,7 +207,9 @@ async fn join_of_many_branches_records_all_code_before_suspending() {
     })
     .await;
     assert_eq!(fixture.effects.list().len(), 200);
+
     fixture.advance().await;
+
     assert_eq!(fixture.result().await, json!(200));
     assert_eq!(fixture.job.info().await.unwrap().attempts, 2);
 }

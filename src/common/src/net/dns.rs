@@ -185,12 +185,15 @@ mod tests {
     #[tokio::test]
     async fn unresponsive_resolver_is_queried_once_and_cache_is_used() {
         let (names, say, lookup_count) = scripted();
+
         say.send(Ok(vec![address(1)])).expect("asked");
         assert_eq!(names.resolve("node:1", soon()).await.expect("found"), [address(1)]);
+
         for _ in 0..50 {
             assert_eq!(names.resolve("node:1", soon()).await.expect("as before"), [address(1)]);
         }
         assert_eq!(lookup_count.load(Ordering::SeqCst), 2, "one look-up at a time");
+
         say.send(Ok(vec![address(2)])).expect("it answers at last");
         say.send(Err(io::Error::other("broken"))).expect("and fails then");
         while names.lock()["node:1"].last != Some(vec![address(2)]) {

@@ -246,12 +246,14 @@ mod tests {
             // Drop the handle, so that only the task holds the place and eviction frees it.
             accept(&listener).await.set_idle(clients.len() == 2);
         }
+
         for expected in [1, 2] {
             clients.push(TcpStream::connect(address).await.expect("connected"));
             drop(accept(&listener).await);
             let ended = timeout(SOON, clients[expected].read(&mut [0])).await.expect("closed for the new one");
             assert!(!matches!(ended, Ok(1..)));
         }
+
         let response = timeout(Duration::from_millis(20), clients[0].read(&mut [0])).await;
         assert!(response.is_err(), "something is asked on the first connection");
     }
@@ -263,11 +265,14 @@ mod tests {
         for _ in 0..3 {
             clients.push(TcpStream::connect(address).await.expect("connected"));
         }
+
         let busy = accept(&listener).await;
         busy.set_idle(false);
         let one_more = accept(&listener).await;
         one_more.set_idle(false);
+
         assert!(timeout(ACCEPT_RETRY_DELAY * 2, listener.accept()).await.is_err(), "there is no place");
+
         busy.set_idle(true);
         drop(busy);
         accept(&listener).await;

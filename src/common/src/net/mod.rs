@@ -120,6 +120,7 @@ mod tests {
     async fn connect_succeeds_by_hostname_and_ip_address() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
         let port = listener.local_addr().expect("bound").port();
+
         for host in ["127.0.0.1", "localhost"] {
             let started = Instant::now();
             let stream = connect(&format!("{host}:{port}")).await.expect(host);
@@ -127,6 +128,7 @@ mod tests {
             assert!(trip > Duration::ZERO);
             assert!(started.elapsed() >= trip, "the round trip of {trip:?} is part of connecting");
         }
+
         drop(listener);
         let error = connect(&format!("localhost:{port}")).await.expect_err("nobody listens");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);

@@ -231,10 +231,12 @@ mod tests {
         client.bind(([127, 3, 2, 2], 0).into()).expect("a port");
         let client = client.connect(listener.local_addr().expect("bound")).await.expect("connected");
         let (mut accepted, address) = listener.accept().await.expect("accepted");
+
         client.set_zero_linger().expect("set");
         drop(client);
         accepted.read(&mut [0]).await.expect_err("reset");
         let _listener = TcpListener::bind(address).await.expect("the port is free");
+
         assert!(matches!(connection_owner(&accepted), Err(OwnerError::Closed)));
     }
 

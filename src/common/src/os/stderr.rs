@@ -104,9 +104,11 @@ mod tests {
         let (mut reader, mut writer) = io::pipe().expect("a pipe");
         let mut lines = LineWriter::default();
         let long = [vec![b'x'; 3 * CHUNK_BYTES], b"\n".to_vec()].concat();
+
         assert_eq!(lines.write_or_drop(&mut writer, b"short\n"), 0);
         assert_eq!(lines.write_or_drop(&mut writer, &long), 0);
         drop(writer);
+
         let mut read = Vec::new();
         reader.read_to_end(&mut read).expect("read");
         assert_eq!(read, [b"short\n", long.as_slice()].concat());
@@ -118,10 +120,13 @@ mod tests {
         let mut lines = LineWriter::default();
         let line = [vec![b'x'; 999], b"\n".to_vec()].concat();
         let mut put = |writer: &mut PipeWriter| (lines.write_or_drop(writer, &line), lines.untold);
+
         while put(&mut writer).1 < 3 {}
+
         let mut read = vec![0; 64 << 10];
         let taken = reader.read(&mut read).expect("what was written");
         assert_eq!(taken % line.len(), 0, "no line is torn");
+
         assert_eq!(put(&mut writer), (3, 0));
         assert_eq!(put(&mut writer), (0, 0));
     }
@@ -133,8 +138,10 @@ mod tests {
         let mut full = File::options().write(true).open("/dev/full").expect("Linux has it");
         let before = dropped_line_count();
         let mut lines = LineWriter::default();
+
         lines.write_or_drop(&mut closed, b"nobody reads this\n");
         lines.write_or_drop(&mut full, b"nor this\n");
+
         assert_eq!(lines.untold, 2);
         assert!(dropped_line_count() >= before + 2);
     }

@@ -61,13 +61,16 @@ mod tests {
     #[tokio::test]
     async fn oldest_handshake_is_evicted_at_limit() {
         let strangers = PendingHandshakes::default();
+
         let mut silent = Box::pin(strangers.admit(std::future::pending::<io::Result<()>>()));
         assert!(silent.as_mut().now_or_never().is_none());
+
         let mut others = Box::pin(join_all(
             (0..PENDING_HANDSHAKES_MAX).map(|_| strangers.admit(std::future::pending::<io::Result<()>>())),
         ));
         assert!(others.as_mut().now_or_never().is_none());
         assert!(silent.await.is_err(), "it was the oldest");
+
         drop(others);
         assert!(strangers.admit(async { Ok(7) }).await.is_ok_and(|proved| proved == 7));
         assert!(strangers.lock().is_empty());

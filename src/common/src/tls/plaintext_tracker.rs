@@ -81,9 +81,11 @@ mod tests {
         const HOUR: Duration = Duration::from_secs(3_600);
         let tracker = Arc::new(PlaintextTracker::default());
         let address = IpAddr::from([10, 0, 0, 1]);
+
         let open = tracker.track(address);
         drop(tracker.track(address));
         assert_eq!(tracker.recent(Duration::ZERO), [address], "one is still open");
+
         drop(open);
         assert_eq!(tracker.recent(HOUR), [address]);
         assert!(tracker.recent(Duration::ZERO).is_empty());
@@ -94,8 +96,10 @@ mod tests {
         const HOUR: Duration = Duration::from_secs(3_600);
         let address = |number: usize| IpAddr::from(u32::try_from(number).expect("small").to_be_bytes());
         let tracker = Arc::new(PlaintextTracker::default());
+
         let open = tracker.track(address(0));
         (1..=ADDRESSES_MAX).for_each(|number| drop(tracker.track(address(number))));
+
         let listed = tracker.recent(HOUR);
         assert_eq!(listed.len(), ADDRESSES_MAX);
         assert!(listed.contains(&address(0)) && listed.contains(&address(ADDRESSES_MAX)));

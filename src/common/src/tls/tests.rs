@@ -101,13 +101,16 @@ fn moved_node_warns_until_certificate_covers_new_host() {
     let moved = TlsSettings { host: Some("10.0.0.33".to_owned()), ..place.settings(1, PortTlsMode::Require) };
     let (ports, mut reloader) = CertReloader::open(moved, 1, now()).expect("valid");
     assert_eq!(ports.host_without_certificate().as_deref(), Some("10.0.0.33"));
+
     let authorities = cert_dir::read_authorities(&place.path("ca")).expect("as written");
     let node = place.path("node1");
     let hosts = ["10.0.0.33".to_owned()];
+
     let renewed = cert_dir::renew_node(&node, &authorities, WithHosts(&hosts), now()).expect("renewed");
     assert_eq!(renewed, [node.join("api.pem")]);
     reloader.reload_if_changed(now());
     assert_eq!(ports.host_without_certificate(), None);
+
     reloader.apply_settings(place.settings(1, PortTlsMode::Require), now());
     assert_eq!(ports.host_without_certificate().as_deref(), Some("n.example"), "the old host is gone");
 }
@@ -116,14 +119,17 @@ fn moved_node_warns_until_certificate_covers_new_host() {
 fn cas_are_written_once_and_outside_node_data() {
     let place = Certificates::new(&[1], now());
     let authorities = ClusterCas::generate("prod", None, now()).expect("created");
+
     let again = cert_dir::write_authorities(&place.path("ca"), &authorities).expect_err("there");
     assert!(matches!(again, TlsError::Exists { .. }));
+
     let data = place.path("data");
     fs::create_dir_all(data.join("state")).expect("created");
     fs::create_dir_all(data.join("log")).expect("created");
     fs::write(data.join("state/CURRENT"), "1").expect("written");
     let inside = cert_dir::write_authorities(&data.join("tls/ca"), &authorities).expect_err("inside");
     assert!(inside.to_string().contains("a node's data"), "{inside}");
+
     for name in ["", "Prod", "a.b", "-a", "a b"] {
         assert!(ClusterCas::generate(name, None, now()).is_err(), "{name}");
     }
@@ -342,8 +348,10 @@ fn reloaded_settings_update_ports() {
     let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Optional), 1, now()).expect("valid");
     let plain = PeerIdentity::plain(&ports.peer.config());
     assert!(ports.peer.is_current(&plain));
+
     reloader.apply_settings(place.settings(1, PortTlsMode::Require), now());
     assert!(ports.requires_tls() && !ports.peer.is_current(&plain), "plain connections are replaced");
+
     fs::remove_file(place.path("node1/api.pem")).expect("removed");
     reloader.apply_settings(place.settings(1, PortTlsMode::Optional), now());
     assert!(ports.requires_tls() && ports.has_reload_failed(), "nothing has changed");
@@ -369,7 +377,9 @@ async fn removing_ca_notifies_its_connections() {
     let _open = dialed.expect("trusted");
     let accepted = accepted.expect("trusted");
     let mut changes = ports.peer.watch_config();
+
     reloader.apply_settings(other.settings(1, PortTlsMode::Require), now());
+
     // No notification follows the last change, so the change must be visible when it is announced.
     while ports.peer.is_current(&accepted.facts) {
         changes.changed().await.expect("the port lives");

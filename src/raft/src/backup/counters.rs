@@ -106,12 +106,15 @@ mod tests {
                 choose_initial_counters(marks, options, WallMs(now)).expect("few");
             [index.0, last_job.0, last_lease.0]
         };
+
         let first = numbers(TAKEN + 9);
         let second = numbers(TAKEN + 9);
         let later = numbers(TAKEN + 9 + 250);
+
         let all: std::collections::BTreeSet<_> = [first, second].into_iter().flatten().collect();
         assert!(all.len() >= 5, "{all:?}");
         assert!(first.iter().zip(later).all(|(first, later)| *first < later), "{first:?} {later:?}");
+
         // Setting the clock back does not repeat numbers either.
         assert_ne!(numbers(TAKEN - 1), numbers(TAKEN - 1_000));
     }

@@ -67,13 +67,16 @@ mod tests {
         let data = tempfile::tempdir().expect("a directory");
         let last = LastBackup::open(data.path());
         assert_eq!(last.confirmed_at_ms(), None);
+
         last.confirm(4711);
         last.confirm(4712);
         assert_eq!(last.confirmed_at_ms(), Some(4712));
         assert_eq!(LastBackup::open(data.path()).confirmed_at_ms(), Some(4712));
+
         last.clear();
         assert_eq!(last.confirmed_at_ms(), None);
         assert_eq!(LastBackup::open(data.path()).confirmed_at_ms(), None);
+
         fs::write(data.path().join(FILE), "").expect("written");
         assert_eq!(LastBackup::open(data.path()).confirmed_at_ms(), None, "a file that a crash left empty");
     }

@@ -232,7 +232,9 @@ mod tests {
             tokio::task::yield_now().await;
             drop(listener);
         };
+
         let (has_exited, ()) = soon(async { tokio::join!(reconnect_until_refused(connection, || true), dying) }).await;
+
         assert!(has_exited);
     }
 
@@ -255,8 +257,10 @@ mod tests {
             stays.send_replace(false);
             next
         };
+
         let (has_exited, _next) =
             soon(async { tokio::join!(reconnect_until_refused(connection, || *changes.borrow()), living) }).await;
+
         assert!(!has_exited, "another leads, and the process listens still");
     }
 

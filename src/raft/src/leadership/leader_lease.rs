@@ -60,12 +60,15 @@ mod tests {
     async fn lease_end_after_suspend_uses_earlier_sample() {
         let lease = LeaderLeaseClock::default();
         let clock = Clock::manual(0);
+
         lease.sample(&clock);
         let sent_at = Instant::now();
         tokio::time::advance(std::time::Duration::from_millis(1)).await;
+
         // The machine sleeps: boot time moves, the monotonic clock does not.
         clock.advance_ms(60_000);
         lease.sample(&clock);
+
         let end = lease.to_boot_ms(sent_at).expect("sampled before it was asked");
         assert!(end < 60_000, "{end}");
     }

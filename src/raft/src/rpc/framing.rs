@@ -249,6 +249,7 @@ mod tests {
         let (mut near, far) = pair().await;
         let mut far = FramedConnection::new(far).expect("open");
         let body = Bytes::from(vec![7; 2 * HEADER_BYTES_MAX]);
+
         let sending = async {
             near.feed(Bytes::from_static(b"head")).await?;
             near.feed(body.clone()).await?;
@@ -256,6 +257,7 @@ mod tests {
         };
         let reading = async { (far.read_header().await.expect("a head"), far.next_frame().await.expect("a body")) };
         let (sent, read) = tokio::join!(sending, reading);
+
         sent.expect("written");
         assert_eq!(read, (Some(Bytes::from_static(b"head")), Some(body)));
     }
@@ -313,14 +315,17 @@ mod tests {
     #[tokio::test]
     async fn http_client_gets_wrong_port_explanation() {
         let (mut near, mut far) = pair().await;
+
         far.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("written");
         let error = near.next_frame().await.expect_err("no frame is that long");
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+
         near.reject_http().await.expect("written");
         drop(near);
         let mut message = String::new();
         // Unread bytes of the request may reset the connection after the response.
         _ = far.read_to_string(&mut message).await;
+
         assert!(
             message.starts_with("HTTP/1.1 400 ") && message.contains("clients must use the api address"),
             "{message}"

@@ -247,10 +247,12 @@ mod tests {
     fn vote_keeps_the_released_bytes() {
         let vote = Vote::new(8, 3);
         let last_log_id = Some(log_id(6));
+
         let request = VoteRequest { vote, last_log_id, is_transfer: true };
         let convert = |request: VoteRequest| request.for_voter(Vote::new_committed(7, 2)).into();
         assert_released_through(request, "010803000107020601", convert);
         assert_released_through(VoteRequest { is_transfer: false, ..request }, "010803000107020600", convert);
+
         let response = VoteResponse { vote, is_granted: true, last_log_id };
         assert_released::<raft::VoteResponse<TypeConfig>, _>(response, "010803000101070206");
     }
@@ -268,12 +270,15 @@ mod tests {
     fn transfer_and_snapshot_keep_the_released_bytes() {
         type Error = raft::TransferLeaderError<TypeConfig>;
         let vote = Vote::new_committed(7, 2);
+
         let request = TransferRequest { from_leader: vote, to: 3, last_log_id: Some(log_id(6)) };
         assert_released::<raft::TransferLeaderRequest<TypeConfig>, _>(request, "010702010301070206");
+
         let changed = TransferError::VoteChanged { expected: vote, actual: Vote::new(8, 3) };
         assert_released::<Error, _>(changed, "0100070201080300");
         let behind = TransferError::LogNotFlushed { expected: Some(log_id(6)), actual: None };
         assert_released::<Error, _>(behind, "01010107020600");
+
         assert_released::<raft::SnapshotResponse<TypeConfig>, _>(SnapshotResponse { vote }, "01070201");
     }
 }

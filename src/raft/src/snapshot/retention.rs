@@ -66,13 +66,16 @@ mod tests {
         let all = LogRetention::default();
         let now = Instant::now();
         assert_eq!(all.lowest(now), None);
+
         let one = all.add(7);
         let other = all.add(9);
         assert_eq!(all.lowest(now), Some(7));
+
         drop(one);
         assert_eq!(all.lowest(now), Some(7));
         let later = Instant::now() + LINGER;
         assert_eq!(all.lowest(later), Some(9));
+
         drop(other);
         assert_eq!(all.lowest(later + LINGER), None);
     }

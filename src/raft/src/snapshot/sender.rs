@@ -161,8 +161,10 @@ mod tests {
             }
         }));
         sent.next().await.expect("a chunk").expect("written");
+
         tasks.close();
         timeout(Duration::from_secs(20), tasks.wait()).await.expect("the writer ends while the receiver is connected");
+
         let error = sent.try_collect::<Vec<Bytes>>().await.expect_err("the transfer is incomplete");
         assert_eq!(error.to_string(), "the receiver stopped reading");
     }
@@ -184,11 +186,13 @@ mod tests {
             (0..2 * BUFFERED_CHUNKS * CHUNK_BYTES / 1000).try_for_each(|_| out.write_all(&[0; 1000]))
         }));
         sent.next().await.expect("a piece").expect("written");
+
         stopping.cancel();
         tasks.close();
         tokio::time::timeout(Duration::from_secs(20), tasks.wait())
             .await
             .expect("it ends, with its reader still there");
+
         let rest: Vec<io::Result<Bytes>> = sent.collect().await;
         assert!(rest.last().is_some_and(Result::is_err), "what is cut short does not pass for the whole");
     }

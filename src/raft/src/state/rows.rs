@@ -437,7 +437,9 @@ mod tests {
         let terms = texts.into_iter().chain(Status::ALL.map(SearchTerm::Finished));
         let terms = terms.chain(Status::ALL.map(SearchTerm::Archived));
         let mut keys: Vec<_> = terms.flat_map(|term| [1, 256].map(|span| RowKey::Search(term.clone(), span))).collect();
+
         keys.sort();
+
         assert!(keys.iter().map(|key| encode_key(key).1).is_sorted());
         for key in keys {
             let (family, bytes) = encode_key(&key);

@@ -69,12 +69,15 @@ mod tests {
     fn cache_returns_latest_specs() {
         let mut recent = SpecCache::default();
         assert_eq!(comment(&recent, 1), None);
+
         recent.update(&born(1, "first"));
         recent.update(&born(2, "second"));
         recent.update(&born(1, "edited"));
+
         assert_eq!(comment(&recent, 1), Some("edited"));
         assert_eq!(comment(&recent, 2), Some("second"));
         assert_eq!(comment(&recent, 3), None);
+
         // This job has the same slot as job 2.
         recent.update(&born(2 + SLOTS as u64, "later"));
         assert_eq!(comment(&recent, 2), None);
@@ -84,9 +87,11 @@ mod tests {
     #[test]
     fn large_or_deleted_specs_are_invalidated() {
         let mut recent = SpecCache::default();
+
         recent.update(&born(1, "small"));
         recent.update(&born(1, &"x".repeat(SPEC_BYTES_MAX)));
         assert_eq!(comment(&recent, 1), None);
+
         recent.update(&born(2, "there"));
         let mut removals = RowChanges::default();
         removals.delete(RowKey::Spec(JobId(2)));

@@ -135,8 +135,10 @@ mod tests {
     fn lock_errors_are_distinguished() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("While lock file LOCK No space left");
+
         let store = Store::open(&path, &[ROWS]).expect("opens");
         assert!(matches!(refused(&path), StorageError::Locked { .. }), "{}", refused(&path));
+
         drop(store);
         fs::remove_file(path.join("LOCK")).expect("removed");
         fs::create_dir(path.join("LOCK")).expect("created");

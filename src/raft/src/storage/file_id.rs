@@ -69,10 +69,13 @@ mod tests {
             Err(error) => panic!("{error}"),
             Ok(()) => None,
         };
+
         assert_eq!(change(4), None);
         assert_eq!(change(5), Some("truncated"));
+
         fs::rename(&path, directory.path().join("moved")).expect("renamed");
         assert_eq!(change(4), Some("deleted or moved"));
+
         fs::write(&path, "data").expect("written");
         assert_eq!(change(4), Some("replaced"));
     }

@@ -45,7 +45,9 @@ mod tests {
         for (path, mode) in [(&inner, 0o755), (&file, 0o644)] {
             fs::set_permissions(path, Permissions::from_mode(mode)).expect("set");
         }
+
         make_private(directory.path()).expect("the test owns the file");
+
         let mode = |path: &Path| fs::metadata(path).expect("the file exists").permissions().mode() & 0o777;
         assert_eq!(mode(&inner), 0o700);
         assert_eq!(mode(&file), 0o600);

@@ -86,13 +86,16 @@ async fn timestamps_continue_from_log_when_clocks_start_in_past() {
     let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     assert!(off_ms(&cluster.leader().await).await.abs() < 5_000);
     let before_restart = cluster.leader().await.inner_clocks().wall.0;
+
     cluster.halt(1).await;
     cluster.wall_offset_ms = -3 * DAY_MS;
     cluster.restart(1).await;
+
     let off_ms = off_ms(&cluster.leader().await).await;
     // Timestamps lag by the duration of the restart, but they neither go back nor run ahead.
     assert!(cluster.leader().await.inner_clocks().wall.0 >= before_restart);
     assert!(off_ms < 5_000, "{off_ms}");
+
     cluster.shutdown().await;
 }
 

@@ -78,18 +78,21 @@ async fn cloned_node_yields_to_reachable_original() {
 async fn moved_node_is_followed_and_its_address_recorded() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     cluster.running().for_each(|node| node.start_cluster_discovery(false));
+
     // Move the leader itself, so that it is unreachable at its old address.
     let moved = cluster.leader().await.id();
     cluster.halt(moved).await;
     let (listener, peer) = new_listener().await;
     let options = NodeOptions { peer: peer.clone(), api: "new".to_owned(), ..cluster.options(moved) };
     cluster.start_at(listener, options).await;
+
     wait_until("all nodes know the new address", async || {
         cluster
             .running()
             .all(|node| node.member(moved).is_some_and(|member| member.peer == peer && member.api == "new"))
     })
     .await;
+
     cluster.wait_for_convergence().await;
     cluster.shutdown().await;
 }
@@ -105,12 +108,14 @@ fn nodes_from_one_image_get_distinct_disk_ids() {
             DataDir::new(path).open(node, rows::FAMILIES, replica::AppliedPosition::stored_index).expect("opens");
         stores.identity.disk
     };
+
     let image = place("image");
     let mut disks: Vec<DiskId> = vec![open(&image, 1)];
     for (name, node) in [("a", 1), ("b", 2), ("c", 3), ("made anew", 3)] {
         copy(&image, &place(name));
         disks.push(open(&place(name), node));
     }
+
     let distinct: BTreeSet<_> = disks.iter().copied().collect();
     assert_eq!(distinct.len(), disks.len(), "{disks:?}");
 }
@@ -119,17 +124,22 @@ fn nodes_from_one_image_get_distinct_disk_ids() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_that_cannot_reach_leader_is_not_added() {
     let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
+
     cluster.halt(1).await;
     let (gone, nowhere) = new_listener().await;
     drop(gone);
     let options = NodeOptions { peer: nowhere.clone(), ..cluster.options(1) };
     let leader = Node::open(options).await.expect("opens");
     cluster.nodes.push(Some(leader));
+
     let leader = cluster.leader().await;
     let new = cluster.join(2).await;
+
     let refused = leader.add_member(None, &new.peer_address()).await.expect_err("it would be alone");
+
     assert!(matches!(&refused, MembershipError::LeaderUnreachable { own, .. } if *own == nowhere), "{refused}");
     assert_eq!(new.cluster(), None, "nothing was changed");
+
     drop((leader, new));
     cluster.shutdown().await;
 }

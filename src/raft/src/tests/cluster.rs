@@ -20,13 +20,16 @@ async fn propose_three_nodes_commits_and_every_node_reads_it() {
 async fn propose_after_failover_commits_and_old_leader_catches_up() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let old = cluster.leader().await.id();
+
     cluster.halt(old).await;
     let new = cluster.leader().await;
     assert_ne!(new.id(), old);
     let committed = new.propose(tick(), test_deadline()).await.expect("commits");
+
     cluster.restart(old).await;
     let view = cluster.node(old).view(Consistency::Local, committed.index, test_deadline()).await.expect("catches up");
     assert!(view.with_state(|reading| reading.index()) >= committed.index);
+
     cluster.wait_for_convergence().await;
     cluster.shutdown().await;
 }
@@ -36,10 +39,13 @@ async fn propose_on_follower_returns_leader() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
+
     let error = follower.propose(tick(), test_deadline()).await.expect_err("does not lead");
+
     let ProposeError::NotLeader { leader: Some(named) } = error else { panic!("{error}") };
     assert_eq!(named.id, leader.id());
     assert_eq!(named.member.api, format!("api{}", leader.id()));
+
     cluster.shutdown().await;
 }
 
@@ -48,17 +54,20 @@ async fn leader_hint_clears_after_majority_is_lost() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await.id();
     let alone = cluster.follower().await;
+
     // The leader is stopped last, because the other two nodes would elect a successor.
     let other = (1..=3).find(|id| ![leader, alone.id()].contains(id)).expect("there are three");
     for id in [other, leader] {
         cluster.halt(id).await;
     }
+
     wait_until("nobody is named", async || {
         let refused = alone.propose(tick(), test_deadline()).await.expect_err("does not lead");
         assert!(matches!(&refused, ProposeError::NotLeader { leader: named } if named.as_ref().is_none_or(|l| l.id == leader)));
         matches!(refused, ProposeError::NotLeader { leader: None }) && alone.leadership().borrow().leader.is_none()
     })
     .await;
+
     cluster.shutdown().await;
 }
 
@@ -70,16 +79,20 @@ async fn minority_rejects_writes_and_linearizable_reads_within_the_deadline() {
     for id in (1..=3).filter(|&id| id != leader.id()) {
         cluster.halt(id).await;
     }
+
     let deadline = Instant::now() + Duration::from_secs(2);
     let writing = tokio::time::timeout(TEST_TIMEOUT, leader.propose(submit(1), deadline));
     let written = writing.await.expect("the deadline ends the write").expect_err("no majority");
     assert!(matches!(written, ProposeError::OutcomeUnknown | ProposeError::Deadline | ProposeError::NotLeader { .. }));
+
     let deadline = deadline.max(Instant::now()) + Duration::from_secs(2);
     let reading = tokio::time::timeout(TEST_TIMEOUT, leader.view(Consistency::Linearizable, 0, deadline));
     let read = reading.await.expect("the deadline ends the read").err();
     assert_eq!(read, Some(ReadError::NoLeader));
+
     let local = leader.view(Consistency::Local, 0, test_deadline()).await.expect("reads what it has");
     assert!(local.with_state(|reading| reading.index()) >= applied);
+
     cluster.shutdown().await;
 }
 
@@ -190,6 +203,7 @@ async fn full_restart_preserves_state_and_clocks() {
     let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
     let clocks = |node: &Node| node.inner_clocks();
     let before = clocks(&leader);
+
     drop(leader);
     for id in 1..=3 {
         cluster.halt(id).await;
@@ -197,11 +211,13 @@ async fn full_restart_preserves_state_and_clocks() {
     for id in 1..=3 {
         cluster.restart(id).await;
     }
+
     let leader = cluster.leader().await;
     let view = leader.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
     assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
     let after = clocks(&leader);
     assert!(after.cluster >= before.cluster, "the cluster clock never decreases");
+
     cluster.shutdown().await;
 }
 
@@ -210,10 +226,13 @@ async fn hashes_are_compared_through_the_log() {
     let raft = RaftOptions { hash_interval: Duration::from_millis(200), ..RaftOptions::for_tests() };
     let cluster = TestCluster::bootstrapped(3, raft).await;
     let leader = cluster.leader().await;
+
     let before = leader.propose(submit(10), test_deadline()).await.expect("commits").index;
     // One entry for a hash mark, one for the verdict.
     wait_until("a verdict", async || leader.status().applied >= before + 2).await;
+
     assert!(cluster.running().all(|node| node.watch_fatal_error().borrow().is_none()));
+
     cluster.wait_for_convergence().await;
     cluster.shutdown().await;
 }
@@ -224,7 +243,9 @@ async fn diverged_node_stops_and_others_continue() {
     let cluster = TestCluster::bootstrapped(3, raft).await;
     let leader = cluster.leader().await;
     let diverged = cluster.follower().await;
+
     diverged.core().replica.current_mut().applied.hash ^= 1;
+
     wait_until("the diverged node stops", async || {
         leader.propose(submit(10), test_deadline()).await.expect("commits");
         matches!(*diverged.watch_fatal_error().borrow(), Some(FatalError::Diverged { .. }))
@@ -233,6 +254,7 @@ async fn diverged_node_stops_and_others_continue() {
     let right = cluster.running().filter(|node| node.id() != diverged.id());
     assert!(right.into_iter().all(|node| node.watch_fatal_error().borrow().is_none()));
     assert!(cluster.directory(diverged.id()).join("log").exists(), "its data is kept");
+
     cluster.shutdown().await;
 }
 

@@ -49,6 +49,7 @@ fn crash_child() {
     let Some(directory) = std::env::var_os(DIRECTORY) else { return };
     let abort_at: u64 = std::env::var(ABORT_AT).expect("the parent sets it").parse().expect("a number");
     abort_at_write(abort_at);
+
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("runtime");
     runtime.block_on(async {
         let node = start(directory.into()).await;
@@ -67,6 +68,7 @@ fn restore_child() {
     let directory = std::env::var_os(DIRECTORY).expect("the parent sets it");
     let abort_at: u64 = std::env::var(ABORT_AT).expect("the parent sets it").parse().expect("a number");
     abort_at_write(abort_at);
+
     let backup = std::fs::read(backup).expect("reads");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("runtime");
     runtime.block_on(async {

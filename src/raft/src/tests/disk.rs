@@ -36,6 +36,7 @@ async fn open_log_with_a_flipped_bit_is_rejected_and_nothing_is_deleted() {
     let path = newest_log(&cluster.directory(1));
     let whole = fs::read(&path).expect("reads");
     let end = whole.iter().rposition(|&byte| byte != 0).expect("not empty");
+
     for part in 1..10 {
         // Stay well before the last record, where corruption would look like a torn, unacknowledged write.
         let at = end * part / 12;
@@ -47,6 +48,7 @@ async fn open_log_with_a_flipped_bit_is_rejected_and_nothing_is_deleted() {
         assert!(error.to_string().contains("cluster replace"), "{error}");
         fs::write(&path, &whole).expect("restored");
     }
+
     cluster.open(1).await.expect("opens after the repair").halt().await;
 }
 
@@ -54,13 +56,16 @@ async fn open_log_with_a_flipped_bit_is_rejected_and_nothing_is_deleted() {
 async fn open_log_with_torn_tail_keeps_earlier_entries() {
     let mut cluster = one_node_with_jobs(20).await;
     let path = newest_log(&cluster.directory(1));
+
     // The first block after everything that was written.
     let end = fs::read(&path).expect("reads").iter().rposition(|byte| *byte != 0).expect("not empty") as u64;
     let file = fs::OpenOptions::new().write(true).open(&path).expect("opens");
     file.write_all_at(b"rqlg\x01", end.next_multiple_of(Journal::BLOCK_BYTES)).expect("half a header");
+
     cluster.restart(1).await;
     let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
     assert_eq!(view.with_state(|reading| live_jobs(reading.rows())).len(), 20);
+
     cluster.shutdown().await;
 }
 
@@ -108,11 +113,13 @@ async fn open_log_with_lost_vote_is_rejected() {
     let node = cluster.open(1).await.expect("opens");
     node.snapshot_now(test_deadline()).await.expect("the state is on disk");
     node.halt().await;
+
     let journal = Journal::open(&cluster.directory(1).join("log")).expect("opens");
     let mut frame = Frame::default();
     frame.set_metadata(VOTE, &codec::encode(Format::META, &Vote::new(0, 1)));
     journal.write(frame).expect("writes");
     drop(journal);
+
     let error = cluster.open(1).await.err().expect("it is truncated");
     assert!(error.to_string().contains("it is truncated"), "{error}");
 }

@@ -82,19 +82,23 @@ async fn snapshot_with_unknown_level_stops_receiver() {
     let mut cluster = TestCluster::bootstrapped(1, small).await;
     let leader = cluster.leader().await;
     wait_until("the level is raised", async || leader.status().feature_level == FeatureLevel(2)).await;
+
     let raised = leader.status().applied;
     wait_until("the entry is gone from the log", async || {
         leader.propose(submit(20_000), test_deadline()).await.expect("commits");
         leader.status().purged.is_some_and(|purged| purged > raised)
     })
     .await;
+
     cluster.raft = knowing(1);
     let old = cluster.join(2).await;
     leader.add_member(None, &old.peer_address()).await.expect("invited");
+
     wait_until("the node stops", async || {
         matches!(*old.watch_fatal_error().borrow(), Some(FatalError::NewerLevel { .. }))
     })
     .await;
+
     cluster.shutdown().await;
 }
 
@@ -102,11 +106,15 @@ async fn snapshot_with_unknown_level_stops_receiver() {
 async fn active_level_is_known_immediately_after_crash() {
     let mut cluster = TestCluster::bootstrapped(1, knowing(1)).await;
     crate::storage::lose_unflushed_on_close(&cluster.directory(1));
+
     upgrade(&mut cluster, 1, 4).await;
     wait_until("the level is raised", async || cluster.node(1).feature_level() == FeatureLevel(4)).await;
+
     cluster.halt(1).await;
     let node = cluster.open(1).await.expect("opens again");
+
     assert_eq!(node.feature_level(), FeatureLevel(4));
+
     node.halt().await;
 }
 
@@ -218,9 +226,12 @@ async fn replaced_leader_does_not_raise_level() {
     let old = cluster.leader().await;
     cluster.raft = knowing(3);
     let new = cluster.join(2).await;
+
     assert_eq!(old.replace_member(1, None, &new.peer_address(), test_deadline()).await, Ok((2, None)));
+
     assert_eq!(old.core().level_to_raise(&[(2, new.core().local_status())].into()), None);
     wait_until("its successor raises it", async || new.feature_level() == FeatureLevel(3)).await;
+
     cluster.shutdown().await;
 }
 

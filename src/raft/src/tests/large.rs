@@ -38,9 +38,11 @@ async fn oversized_request_is_rejected_before_append() {
     let cluster = TestCluster::bootstrapped(2, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
+
     assert_eq!(leader.propose(large(), test_deadline()).await, Err(ProposeError::TooLarge));
     assert_eq!(follower.propose_or_forward(large(), test_deadline()).await, Err(ProposeError::TooLarge));
     assert!(leader.log_bytes() < 1 << 20, "nothing of it is in the log");
+
     // A large request within the limit commits, although it takes a different encoding path.
     let refusal = Refusal::TooLarge { message: "x".repeat(4 << 20).into() };
     let long = || request(Command::Submit { jobs: vec![Err(refusal.clone())], atomic: false });
@@ -48,6 +50,7 @@ async fn oversized_request_is_rejected_before_append() {
         let answer = node.propose_or_forward(long(), test_deadline()).await.expect("commits").answer;
         assert!(answer == CommandResponse::Submitted(vec![Err(refusal.clone())]));
     }
+
     cluster.shutdown().await;
 }
 
@@ -57,12 +60,15 @@ async fn large_entry_and_row_replicate_and_read_back() {
     let leader = cluster.leader().await;
     let away = cluster.follower().await.id();
     cluster.halt(away).await;
+
     let answer = write_unchecked(&leader, large()).await;
     cluster.wait_for_convergence().await;
+
     // Only a snapshot can bring the row to this node.
     snapshots::write_until_cut(&leader, leader.status().applied).await;
     cluster.restart(away).await;
     cluster.wait_for_convergence().await;
+
     drop(leader);
     for id in 1..=3 {
         cluster.halt(id).await;
@@ -70,5 +76,6 @@ async fn large_entry_and_row_replicate_and_read_back() {
     }
     let leader = cluster.leader().await;
     assert!(write_unchecked(&leader, large()).await == answer, "a repeat reads the row");
+
     cluster.shutdown().await;
 }

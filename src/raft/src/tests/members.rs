@@ -109,6 +109,7 @@ async fn promote_waits_for_sole_voter_permits() {
     let leader = cluster.leader().await;
     let new = cluster.join(2).await;
     assert_eq!(leader.add_member(None, &new.peer_address()).await, Ok(2));
+
     let held = unlimited_permit(&leader).expect("a learner does not vote");
     let promoting = tokio::spawn({
         let leader = leader.clone();
@@ -116,12 +117,15 @@ async fn promote_waits_for_sole_voter_permits() {
     });
     wait_until("nobody relies on it any more", async || unlimited_permit(&leader).is_none()).await;
     assert_eq!(leader.core().voters(), BTreeSet::from([1]));
+
     drop(held);
     assert_eq!(promoting.await.expect("it ends"), Ok(()));
     assert_eq!(leader.core().voters(), BTreeSet::from([1, 2]));
     assert!(unlimited_permit(&leader).is_none());
+
     assert_eq!(leader.remove_member(2, test_deadline()).await, Ok(None));
     wait_until("it is alone again", async || unlimited_permit(&leader).is_some()).await;
+
     cluster.shutdown().await;
 }
 
@@ -145,13 +149,16 @@ async fn promote_of_lagging_node_is_rejected() {
     let leader = cluster.leader().await;
     let seen = leader.propose(tick(), test_deadline()).await.expect("commits").index;
     snapshots::write_until_cut(&leader, seen).await;
+
     let new = cluster.join(4).await;
     let peer = new.peer_address();
     drop(new);
     assert_eq!(leader.add_member(None, &peer).await, Ok(4));
     cluster.halt(4).await;
+
     let lagging = leader.promote_learner(4, Instant::now() + Duration::from_secs(2)).await;
     assert_eq!(lagging, Err(MembershipError::Behind { id: 4 }));
+
     cluster.shutdown().await;
 }
 
@@ -162,8 +169,10 @@ async fn promote_while_jobs_are_submitted_succeeds() {
     let leader = cluster.leader().await;
     let seen = leader.propose(tick(), test_deadline()).await.expect("commits").index;
     snapshots::write_until_cut(&leader, seen).await;
+
     let new = cluster.join(4).await;
     assert_eq!(leader.add_member(None, &new.peer_address()).await, Ok(4));
+
     let busy = async {
         loop {
             leader.propose(submit(20_000), test_deadline()).await.expect("commits");
@@ -173,7 +182,9 @@ async fn promote_while_jobs_are_submitted_succeeds() {
         promoted = leader.promote_learner(4, test_deadline()) => promoted.expect("promoted"),
         () = busy => {}
     }
+
     assert!(new.status().applied > seen);
+
     cluster.shutdown().await;
 }
 
@@ -205,6 +216,7 @@ async fn transfer_to_ineligible_node_is_rejected_and_writes_continue() {
     assert_eq!(leader.add_member(None, &peer).await, Ok(4));
     let down = cluster.follower().await.id();
     cluster.halt(down).await;
+
     for (to, refusal) in [
         (4, MembershipError::Learner { id: 4 }),
         (down, MembershipError::NoSuccessor { wanted: Some(down) }),
@@ -216,7 +228,9 @@ async fn transfer_to_ineligible_node_is_rejected_and_writes_continue() {
         leader.view(Consistency::Linearizable, 0, test_deadline()).await.expect("the node remains the leader");
         assert_eq!(leader.status().term, term);
     }
+
     assert_eq!(leader.transfer_leadership(Some(leader.id()), test_deadline()).await, Ok(leader.id()));
+
     cluster.shutdown().await;
 }
 
@@ -226,18 +240,22 @@ async fn leader_remains_after_failed_transfer() {
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
     let term = leader.status().term;
+
     // The follower responds to heartbeats, but the transfer request carries the vote of an earlier term.
     let response =
         leader.core().trigger_election_on(follower.id(), openraft::Vote::new_committed(term - 1, leader.id())).await;
+
     assert_eq!(response, Ok(None));
     leader.propose(tick(), test_deadline()).await.expect("the node remains the leader");
     assert_eq!(leader.status().term, term);
+
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfer_during_submissions_loses_no_jobs() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
+
     let mut submitting = Vec::new();
     for _ in 0..4 {
         let leader = cluster.leader().await;
@@ -247,10 +265,12 @@ async fn transfer_during_submissions_loses_no_jobs() {
         }
         leader.transfer_leadership(None, test_deadline()).await.expect("another node becomes the leader");
     }
+
     for outcome in submitting {
         let outcome = outcome.await.expect("ends");
         assert!(matches!(outcome, Ok(_) | Err(ProposeError::NotLeader { .. })), "{outcome:?}");
     }
+
     cluster.shutdown().await;
 }
 
@@ -331,10 +351,14 @@ async fn replaced_leader_defers_next_change_to_successor() {
     let old = cluster.leader().await;
     let successor = cluster.join(2).await;
     let next = cluster.join(3).await.peer_address();
+
     assert_eq!(old.replace_member(1, None, &successor.peer_address(), test_deadline()).await, Ok((2, None)));
+
     let refused = old.add_member(None, &next).await;
     assert!(matches!(refused, Err(MembershipError::NotLeader { .. })), "{refused:?}");
+
     wait_until("the successor adds the node", async || successor.add_member(None, &next).await == Ok(3)).await;
+
     cluster.shutdown().await;
 }
 
@@ -427,13 +451,17 @@ async fn voter_that_missed_two_replacements_elects_the_new_node() {
 async fn voter_that_missed_removal_learns_of_it_from_vote_request() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let removed = cluster.follower().await.id();
+
     cluster.halt(removed).await;
     cluster.leader().await.remove_member(removed, test_deadline()).await.expect("removed");
+
     cluster.restart(removed).await;
     let node = cluster.node(removed).clone();
+
     wait_until("the removed node stops", async || *node.watch_fatal_error().borrow() == Some(FatalError::Removed))
         .await;
     cluster.leader().await;
+
     cluster.shutdown().await;
 }
 

@@ -59,8 +59,11 @@ async fn removal_after_second_copy_was_deleted_copies_it_again() {
     written(&departing, run(1), b"text");
     let holder = replicated(&cluster, &departing, run(1)).await;
     std::fs::remove_dir_all(holder.outputs().local_store().root()).expect("removed");
+
     assert_eq!(leader.remove_member(departing.id(), test_deadline()).await, Ok(None));
+
     assert!(cluster.running().any(|node| node.id() != departing.id() && own(node, run(1)) == b"text"));
+
     drop((leader, departing, holder));
     cluster.shutdown().await;
 }
@@ -71,14 +74,18 @@ async fn corrupt_copy_is_skipped_and_repaired() {
     let node = cluster.leader().await;
     written(&node, run(1), b"text");
     let holder = replicated(&cluster, &node, run(1)).await;
+
     corrupt(&node);
+
     assert_eq!(own(&node, run(1)), b"");
     assert_eq!(node.outputs().find(run(1), Stream::Stdout, 0, Some(4)).await.node, Some(holder.id()));
+
     wait_until("the copy is repaired", async || {
         node.outputs().replicate().await;
         own(&node, run(1)) == b"text"
     })
     .await;
+
     drop((node, holder));
     cluster.shutdown().await;
 }
@@ -89,11 +96,14 @@ async fn lookup_of_open_local_output_queries_no_member() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     cluster.halt(3).await;
     let outputs = cluster.node(1).outputs();
+
     outputs.local_store().put(run(1), Stream::Stdout, 0, b"text").expect("stored");
     outputs.local_store().mark_local(run(1));
     assert_eq!(outputs.find(run(1), Stream::Stdout, 4, None).await.unasked, BTreeSet::new());
+
     outputs.local_store().close_attempt(run(1));
     assert_eq!(outputs.find(run(1), Stream::Stdout, 4, None).await.unasked, BTreeSet::from([3]));
+
     drop(outputs);
     cluster.shutdown().await;
 }
@@ -134,12 +144,15 @@ async fn removed_member_waits_for_its_own_outputs_only() {
     let leader = cluster.leader().await;
     let departing = cluster.follower().await;
     let other = cluster.node(6 - leader.id() - departing.id()).clone();
+
     for node in [&departing, &other] {
         written(node, run(1), b"on two members");
     }
     std::fs::write(leader.outputs().local_store().root(), "in the way").expect("written");
+
     let removing = leader.remove_member(departing.id(), Instant::now() + TEST_TIMEOUT * 10);
     assert_eq!(tokio::time::timeout(TEST_TIMEOUT, removing).await.expect("it does not wait for the other"), Ok(None));
+
     drop((leader, departing, other));
     cluster.shutdown().await;
 }
@@ -150,12 +163,16 @@ async fn replaced_member_evacuates_outputs_to_replacement() {
     let mut cluster = TestCluster::bootstrapped(2, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let departing = cluster.follower().await;
+
     written(&departing, run(1), b"only there");
     // Make the leader's output directory unwritable.
     std::fs::write(leader.outputs().local_store().root(), "in the way").expect("written");
     let new = cluster.join(3).await;
+
     assert_eq!(leader.replace_member(departing.id(), None, &new.peer_address(), test_deadline()).await, Ok((3, None)));
+
     assert_eq!(own(&new, run(1)), b"only there");
+
     drop((leader, departing, new));
     cluster.shutdown().await;
 }
@@ -165,12 +182,15 @@ async fn removed_leader_evacuates_outputs() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let departing = cluster.leader().await;
     written(&departing, run(1), b"only there");
+
     wait_until("it is removed", async || {
         cluster.leader().await.remove_member(departing.id(), test_deadline()).await == Ok(None)
     })
     .await;
+
     let others = cluster.running().filter(|node| node.id() != departing.id());
     assert_eq!(others.filter(|node| own(node, run(1)) == b"only there").count(), 1);
+
     drop(departing);
     cluster.shutdown().await;
 }
@@ -183,12 +203,15 @@ async fn member_stays_until_its_outputs_are_copied() {
     let departing = cluster.follower().await;
     let text: Vec<u8> = (0..6_000_000_u32).flat_map(u32::to_le_bytes).collect();
     written(&departing, run(1), &text);
+
     let early = leader.remove_member(departing.id(), Instant::now() + Duration::from_millis(500)).await;
     assert_eq!(early, Err(MembershipError::UnreplicatedOutputs { id: departing.id(), mb: 23 }));
     assert_eq!(leader.status().members.len(), 3);
+
     assert_eq!(leader.remove_member(departing.id(), test_deadline()).await, Ok(None));
     let others = cluster.running().filter(|node| node.id() != departing.id());
     assert_eq!(others.filter(|node| own(node, run(1)) == text).count(), 1);
+
     drop((leader, departing));
     cluster.shutdown().await;
 }
@@ -198,18 +221,22 @@ async fn member_stays_until_its_outputs_are_copied() {
 async fn evacuation_does_not_wait_for_frozen_member() {
     const OUTPUTS: u64 = 30;
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
+
     let frozen = cluster.join(4).await.peer_address();
     assert_eq!(cluster.leader().await.add_member(None, &frozen).await, Ok(4));
     cluster.halt(4).await;
     let _frozen = TcpListener::bind(&frozen).await.expect("the port is free again");
+
     // Node 3 tries node 4 first for its copies.
     (1..=OUTPUTS).for_each(|number| written(cluster.node(3), run(number), b"only there"));
     wait_until("it is removed", async || cluster.leader().await.remove_member(3, test_deadline()).await == Ok(None))
         .await;
+
     let stays = [cluster.node(1), cluster.node(2)];
     for number in 1..=OUTPUTS {
         assert!(stays.iter().any(|node| own(node, run(number)) == b"only there"), "{number} has gone");
     }
+
     cluster.shutdown().await;
 }
 
@@ -246,13 +273,16 @@ async fn uncopyable_outputs_do_not_block_removal() {
 async fn copy_in_a_later_batch_avoids_a_member_that_failed() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let node = cluster.node(1).clone();
+
     let obstacle = cluster.node(2).outputs().local_store().root().to_owned();
     std::fs::write(&obstacle, "in the way").expect("written");
     written(&node, run(1), b"text");
     assert_eq!(replicated(&cluster, &node, run(1)).await.id(), 3);
+
     std::fs::remove_file(&obstacle).expect("removed");
     written(&node, run(2), b"text");
     assert_eq!(replicated(&cluster, &node, run(2)).await.id(), 3);
+
     drop(node);
     cluster.shutdown().await;
 }
@@ -299,6 +329,7 @@ async fn removal_during_a_slow_scan_reports_unfinished_copying() {
     let leader = cluster.leader().await;
     let departing = cluster.follower().await;
     written(&departing, run(1), b"only there");
+
     // Occupies every thread that could scan, until the senders are dropped.
     let files = Arc::clone(departing.outputs().local_store());
     let mut senders = Vec::new();
@@ -307,10 +338,13 @@ async fn removal_during_a_slow_scan_reports_unfinished_copying() {
         assert!(files.run_blocking(IoClass::Background, move |_| Ok(receiver.recv().is_ok())).now_or_never().is_none());
         senders.push(sender);
     }
+
     let early = leader.remove_member(departing.id(), Instant::now() + Duration::from_secs(2)).await;
     assert_eq!(early, Err(MembershipError::UnreplicatedOutputs { id: departing.id(), mb: 1 }));
+
     drop(senders);
     assert_eq!(leader.remove_member(departing.id(), test_deadline()).await, Ok(None));
+
     drop((leader, departing));
     cluster.shutdown().await;
 }

@@ -73,18 +73,23 @@ async fn recover_with_older_log_reports_other_survivor() {
     cluster.halt(1).await;
     cluster.restart(1).await;
     let leader = cluster.transfer_leadership_to(1).await;
+
     cluster.halt(2).await;
     leader.propose(submit(10), test_deadline()).await.expect("commits");
     drop(leader);
     for id in [1, 3, 4, 5] {
         cluster.halt(id).await;
     }
+
     cluster.restart(1).await;
     cluster.restart(2).await;
+
     let error = cluster.node(2).recover(CONFIRMED).await.expect_err("node 1 has an acknowledged write");
     assert!(matches!(error, RecoverError::Outdated { id: 1, .. }), "{error}");
+
     cluster.node(1).recover(CONFIRMED).await.expect("recovers");
     assert_eq!(jobs_of(cluster.node(1)).len(), 1);
+
     cluster.shutdown().await;
 }
 

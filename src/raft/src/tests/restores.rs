@@ -141,16 +141,20 @@ async fn paused_restore_grants_no_work_until_resumed() {
     let old = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     old.leader().await.propose(submit(10), test_deadline()).await.expect("commits");
     let backup = backup_of(old.node(1)).await;
+
     let new = TestCluster::started(1, RaftOptions::for_tests()).await;
     let incoming = sent_to(new.node(1), &backup).await;
     let options = RestoreOptions { after_job: Some(JobId(77)), ..PAUSED };
     new.node(1).restore(incoming, options).await.expect("restored");
+
     let leader = new.leader().await;
     assert_eq!(claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")), None);
+
     let resume = request(Command::Pause { queue: None, paused: false });
     leader.propose(resume, test_deadline()).await.expect("commits");
     assert!(claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).is_some());
     assert_eq!(submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits")), JobId(78));
+
     old.shutdown().await;
     new.shutdown().await;
 }
@@ -170,6 +174,7 @@ async fn backup_with_waiting_readers_writes_no_files_and_is_bounded() {
     let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     leader.propose(submit(10), test_deadline()).await.expect("commits");
+
     let mut waiting = Vec::new();
     let error = loop {
         match leader.backup(Consistency::Local, test_deadline()).await {
@@ -180,11 +185,13 @@ async fn backup_with_waiting_readers_writes_no_files_and_is_bounded() {
     };
     assert!(matches!(error, BackupError::Busy), "{error}");
     assert_eq!(std::fs::read_dir(cluster.directory(1).join("snapshot")).expect("reads").count(), 0);
+
     for backup in waiting {
         let bytes = download(backup).await.expect("reads");
         assert_eq!(verify_backup_stream(bytes.as_slice(), &mut |_| {}).expect("complete").live_jobs, 1);
     }
     backup_of(&leader).await;
+
     cluster.shutdown().await;
 }
 
@@ -233,6 +240,7 @@ async fn concurrent_restore_and_init_create_one_cluster() {
     let old = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let backup = backup_of(old.node(1)).await;
     old.shutdown().await;
+
     for _ in 0..4 {
         let new = TestCluster::started(3, RaftOptions::for_tests()).await;
         let incoming = sent_to(new.node(2), &backup).await;
@@ -254,13 +262,16 @@ async fn restore_retried_after_invitations_keeps_cluster_id() {
     let begun = crate::storage::ClusterId(7);
     new.node(2).core().join_cluster(begun).expect("written");
     let backup = std::fs::read(STORED).expect("reads");
+
     // The inviting node may rely on the accepted invitation.
     let invited = new.node(2).restore(sent_to(new.node(2), &backup).await, AT_ONCE).await.expect_err("refused");
     assert!(matches!(invited, RestoreError::Members(MembershipError::BootstrapInProgress)), "{invited}");
+
     let restored = new.node(1).restore(sent_to(new.node(1), &backup).await, AT_ONCE).await.expect("restored");
     assert_eq!(restored.cluster, begun);
     new.leader().await;
     new.wait_for_convergence().await;
+
     new.shutdown().await;
 }
 
@@ -273,6 +284,7 @@ async fn legacy_backup_decodes_and_restores() {
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(STORED, small_backup().await).expect("writes");
     }
+
     let summary = verify_backup(std::path::Path::new(STORED), &mut |_| {}).expect("reads");
     let jobs = (summary.live_jobs, summary.ended_jobs, summary.archived_jobs);
     assert_eq!(jobs, (2, 1, 0), "{summary:?}");
@@ -280,10 +292,12 @@ async fn legacy_backup_decodes_and_restores() {
     assert_eq!(summary.last_lease.0, 2, "{summary:?}");
     assert_eq!(summary.members, vec![1]);
     assert!(summary.drained);
+
     let new = TestCluster::started(1, RaftOptions::for_tests()).await;
     let incoming = sent_to(new.node(1), &std::fs::read(STORED).expect("reads")).await;
     new.node(1).restore(incoming, AT_ONCE).await.expect("restored");
     new.leader().await;
+
     new.shutdown().await;
 }
 
@@ -341,6 +355,7 @@ async fn examine_with_any_byte_changed_is_rejected() {
     let directory = TempDir::new().expect("temporary directory");
     let path = directory.path().join("backup");
     let whole = std::fs::read(STORED).expect("reads");
+
     for at in (0..whole.len()).step_by(31) {
         let mut damaged = whole.clone();
         damaged[at] ^= 1;

@@ -36,8 +36,10 @@ async fn follower_behind_a_purged_log_catches_up_by_snapshot() {
     let leader = cluster.leader().await;
     let away = cluster.follower().await.id();
     let seen = leader.propose(tick(), test_deadline()).await.expect("commits").index;
+
     cluster.halt(away).await;
     write_until_cut(&leader, seen).await;
+
     cluster.restart(away).await;
     let back = cluster.node(away);
     let index = leader.status().applied;
@@ -46,10 +48,12 @@ async fn follower_behind_a_purged_log_catches_up_by_snapshot() {
     cluster.wait_for_convergence().await;
     let rows = |node: &Node| node.local_rows();
     assert_eq!(rows(back), rows(&leader));
+
     // The installed state is still there after a restart.
     cluster.halt(away).await;
     cluster.restart(away).await;
     cluster.node(away).view(Consistency::Local, index, test_deadline()).await.expect("starts from it");
+
     cluster.shutdown().await;
 }
 
@@ -118,12 +122,15 @@ async fn older_snapshot_does_not_regress_flushed_index() {
     let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let snapshots = leader.core().snapshots.clone();
+
     let mut early = snapshots.builder();
     leader.propose(submit(10), test_deadline()).await.expect("commits");
     let newer = snapshots.builder().build_snapshot().await.expect("builds");
     let older = early.build_snapshot().await.expect("builds");
+
     assert!(older.meta.last_log_id < newer.meta.last_log_id);
     assert_eq!(snapshots.last_flushed(), newer.meta.last_log_id);
+
     cluster.shutdown().await;
 }
 
@@ -247,10 +254,13 @@ async fn store_is_flushed_after_many_finished_jobs_are_removed() {
     let leader = cluster.leader().await;
     let index = leader.propose(submit(10), test_deadline()).await.expect("commits").index;
     let core = leader.core();
+
     core.replica.deleted_since_snapshot.fetch_add(crate::maintenance::DELETED_ROWS_MAX, Ordering::Relaxed);
+
     wait_until("it is flushed", async || core.snapshots.last_flushed().is_some_and(|flushed| flushed.index >= index))
         .await;
     assert_eq!(core.replica.deleted_since_snapshot.load(Ordering::Relaxed), 0);
+
     cluster.shutdown().await;
 }
 
@@ -274,14 +284,17 @@ async fn abandoned_snapshot_is_canceled() {
     for _ in 0..48 {
         leader.propose(bulky(1_000_000), test_deadline()).await.expect("commits");
     }
+
     let taken = leader.core().snapshots.current().expect("something was applied");
     let writing = tokio::spawn(taken.snapshot.into_file());
     let directory = cluster.directory(1).join("snapshot");
     let files = || std::fs::read_dir(&directory).expect("reads").flatten();
     wait_until("it is written", async || files().any(|file| file.metadata().is_ok_and(|file| file.len() > 0))).await;
+
     writing.abort();
     assert!(writing.await.is_err_and(|error| error.is_cancelled()), "it was not at its end");
     wait_until("nothing is left of it", async || files().count() == 0).await;
+
     cluster.shutdown().await;
 }
 
@@ -311,6 +324,7 @@ fn snapshot_of_some_rows(directory: &TempDir) -> (PathBuf, Vec<Row>) {
 fn read_snapshot_returns_every_row() {
     let directory = TempDir::new().expect("temporary directory");
     let (path, rows) = snapshot_of_some_rows(&directory);
+
     let mut read = Vec::new();
     let mut input = file::SnapshotDecoder::new(std::fs::File::open(&path).expect("opens"));
     let header = input.header().expect("reads");
@@ -320,6 +334,7 @@ fn read_snapshot_returns_every_row() {
             Ok(())
         })
         .expect("reads");
+
     assert_eq!(header.cluster, ClusterId(7));
     assert_eq!(trailer.rows, rows.len() as u64);
     assert_eq!(read, rows);
@@ -334,6 +349,7 @@ fn read_snapshot_with_any_byte_changed_or_missing_is_rejected() {
         let mut input = file::SnapshotDecoder::new(bytes);
         input.header().and_then(|_| input.rows(&mut |_, _, _| Ok(()))).is_err()
     };
+
     for at in (0..whole.len()).step_by(97).chain(whole.len() - 60..whole.len()) {
         let mut damaged = whole.clone();
         damaged[at] ^= 0x10;
@@ -342,6 +358,7 @@ fn read_snapshot_with_any_byte_changed_or_missing_is_rejected() {
     for length in (0..whole.len()).step_by(211) {
         assert!(refused(&whole[..length]), "cut at {length}");
     }
+
     assert!(refused(&[&whole[..], &[0]].concat()), "a byte too many");
     assert!(!refused(&whole));
 }
@@ -352,12 +369,15 @@ async fn small_entries_are_flushed_once_applying_has_taken_long() {
     let snapshot_bytes = options.snapshot_bytes;
     let cluster = TestCluster::bootstrapped(1, options).await;
     let leader = cluster.leader().await;
+
     let index = leader.propose(tick(), test_deadline()).await.expect("commits").index;
+
     wait_until("the state is flushed", async || {
         try_join_all((0..100).map(|_| leader.propose(submit(10), test_deadline()))).await.expect("commits");
         leader.core().snapshots.last_flushed().is_some_and(|flushed| flushed.index > index)
     })
     .await;
     assert!(leader.log_bytes() < snapshot_bytes / 2);
+
     cluster.shutdown().await;
 }

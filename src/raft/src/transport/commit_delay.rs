@@ -178,11 +178,14 @@ mod tests {
         const AGES: Duration = Duration::from_secs(3600);
         let last_index = watch::Sender::new(1);
         let mut requests = delayed_by(AGES, [1, 0, 2, 0, 3].map(request).into(), &last_index);
+
         requests.next().now_or_never().flatten().expect("the first entry");
         requests.next().now_or_never().flatten().expect("its commit, as no entry came before it");
         requests.next().now_or_never().flatten().expect("after a request without entries nothing is held");
+
         let mut commit = requests.next();
         assert!(poll!(&mut commit).is_pending(), "the second came soon after the first");
+
         last_index.send_replace(3);
         commit.now_or_never().flatten().expect("there is a third entry to go with it");
     }

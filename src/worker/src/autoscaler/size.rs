@@ -98,13 +98,16 @@ mod tests {
         let size = WorkerSize::for_request(&needs, &ResourceRequests::new());
         assert_eq!(size.to_string().as_str(), "c4m8192t60");
         assert_eq!(size.to_string().parse(), Ok(size));
+
         let one_gigabyte = NeedsSpec { ram_mb: 1024, ..NeedsSpec::default() };
         let half_gpu = WorkerSize::for_request(&one_gigabyte, &[(GPU.into(), 500)].into());
         assert_eq!(half_gpu.to_string().as_str(), "c1m1024t0g1");
         assert_eq!(half_gpu.to_string().parse(), Ok(half_gpu));
+
         let shaped = WorkerSize { shape: Some(0xc1), ..half_gpu.times(2) };
         assert_eq!(shaped.to_string().as_str(), "c2m2048t0g1s2xc1");
         assert_eq!(shaped.to_string().parse(), Ok(shaped));
+
         for wrong in ["", "c4", "c4m8", "c4m8tx", "4m8t1"] {
             assert_eq!(wrong.parse::<WorkerSize>(), Err(()), "{wrong}");
         }

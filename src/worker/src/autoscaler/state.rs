@@ -202,11 +202,13 @@ mod tests {
     fn pending_workers_do_not_trigger_backoff() {
         let mut state = ControllerState::default();
         let size = WorkerSize::default();
+
         for before in 0..9 {
             state.record_submission(size, before, Ok(1));
             state.record_existing(&existing(size, before + 1, 0));
             assert!(!state.is_backing_off(size), "{before}");
         }
+
         // One of the two workers disappears in each round.
         for _ in 0..FAILED_SUBMISSIONS_MAX {
             state.record_submission(size, 1, Ok(1));

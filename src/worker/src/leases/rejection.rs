@@ -379,10 +379,13 @@ mod tests {
         let long = "\u{e4}".repeat(limits::LOG_LINE_BYTES_MAX);
         let progress = Some(Json("1".repeat(limits::TEXT_BYTES_MAX + 1).into()));
         let call = call(LeaseAction::Touch { log: vec![line(&long)], log_seq: Some(1), progress, checkpoint: None });
+
         let fitted = call.truncate_to_limits();
+
         assert_eq!(fitted.action.check(), Ok(()));
         let LeaseAction::Touch { log, progress: None, .. } = fitted.action else { panic!("without its progress") };
         assert!(log[0].1.len() > limits::LOG_LINE_BYTES_MAX - 5 && log[1].1.contains("the progress"), "{log:?}");
+
         assert_eq!(touch().truncate_to_limits(), touch());
     }
 

@@ -258,6 +258,7 @@ mod tests {
     fn messages_decode_across_any_split() {
         let mut written = Vec::new();
         (1..=3).for_each(|lease| encode(&extend(lease), &mut written));
+
         for chunk in 1..written.len() {
             let mut inbox = Vec::new();
             let mut leases = Vec::new();
@@ -284,9 +285,11 @@ mod tests {
         let mut strings = CStringArray::default();
         assert_eq!(strings.first(), "");
         assert_eq!(strings.pointers().len(), 1);
+
         strings.push(&["A", "=", "b\0RAFTQ_LEASE=1"]);
         strings.push(&[]);
         strings.push(&["C=d"]);
+
         assert_eq!(strings.iter().collect::<Vec<_>>(), ["A=b", "", "C=d"]);
         assert_eq!(strings.first(), "A=b");
         assert_eq!(strings.pointers().len(), 4);

@@ -89,12 +89,16 @@ mod tests {
         let lease = LeaseId(1);
         let at = Boottime::from_ms;
         let mut renewals = LeaseRenewals::default();
+
         assert_eq!(renewals.insert(lease, 60_000, at(0)), at(58_500));
         assert_eq!(renewals.take_due(at(19_999)), []);
         assert_eq!(renewals.next_due(), Some(at(20_000)));
+
         assert_eq!(renewals.take_due(at(21_000)), vec![lease]);
         assert_eq!(renewals.next_due(), Some(at(41_000)));
+
         assert_eq!(renewals.record_renewal(lease, at(21_000)), Some(at(79_500)));
+
         renewals.retain(|other| other != lease);
         assert_eq!(renewals.next_due(), None);
         assert_eq!(renewals.record_renewal(lease, at(0)), None);

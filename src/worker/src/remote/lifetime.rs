@@ -91,12 +91,15 @@ mod tests {
         for (lease, grace) in [(1, 5), (2, 30), (3, 500)] {
             lifetime.record_start(LeaseId(lease), seconds(grace), now);
         }
+
         assert_eq!(lifetime.take_interruptions(now + seconds(49)), []);
         assert!(!lifetime.is_ending());
+
         assert_eq!(lifetime.take_interruptions(now + seconds(50)), [(LeaseId(3), seconds(50))]);
         assert_eq!(lifetime.take_interruptions(now + seconds(70)), [(LeaseId(2), seconds(30))]);
         assert_eq!(lifetime.next_interruption_at(), None);
         assert!(lifetime.is_ending());
+
         assert_eq!(lifetime.time_for_jobs(now + seconds(20)), Some(seconds(75)));
     }
 }

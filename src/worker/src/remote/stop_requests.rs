@@ -106,10 +106,13 @@ mod tests {
         let [first, second, kill] =
             [stop(1, CancelSignal::Term), stop(2, CancelSignal::Term), stop(1, CancelSignal::Kill)];
         let mut list = StopList::default();
+
         list.replace(StopListResponse { version: 1, stops: vec![first.clone(), second.clone()] });
         assert_eq!(list.take(|lease| lease.0 == 1), std::slice::from_ref(&first));
+
         list.replace(StopListResponse { version: 2, stops: vec![first, second.clone()] });
         assert_eq!(list.take(|_| true), std::slice::from_ref(&second));
+
         list.replace(StopListResponse { version: 3, stops: vec![kill.clone(), second] });
         assert_eq!(list.take(|_| true), [kill]);
     }

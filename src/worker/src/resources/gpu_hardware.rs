@@ -154,7 +154,9 @@ mod tests {
             fs::write(root.join(format!("{node}/properties")), properties).unwrap();
         }
         ["renderD129", "renderD130"].iter().for_each(|file| fs::write(root.join(file), "").unwrap());
+
         let cards = read_amd_topology(root, root);
+
         let found: Vec<_> = cards.iter().map(|card| (card.index, card.uuid.as_deref(), card.file.as_deref())).collect();
         assert_eq!(found, [(0, Some("GPU-00000000000000ff"), Some("renderD129")), (1, None, Some("renderD130"))]);
     }

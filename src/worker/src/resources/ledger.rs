@@ -213,6 +213,7 @@ mod tests {
     fn offer_while_leases_run_omits_their_resources() {
         let mut ledger = ledger(2);
         let total = ledger.offer();
+
         assert!(
             ledger.allocate(LeaseId(1), &request(GPU, 250), &[])
                 && ledger.allocate(LeaseId(2), &request("io", 1500), &[])
@@ -220,7 +221,9 @@ mod tests {
         let free = ledger.offer();
         assert_eq!(free.0[GPU], Supply::Devices(vec![750, 1000]));
         assert_eq!(free.0["io"], Supply::Amount(500));
+
         assert!(!ledger.allocate(LeaseId(3), &request(GPU, 2000), &[]));
+
         ledger.retain(|_| false);
         assert_eq!(ledger.offer(), total);
     }
@@ -242,11 +245,14 @@ mod tests {
         let inventory = ResourceConfig::new(Some(selection), &[]).unwrap().detect().await;
         let [mut first, mut second] = [(); 2].map(|()| ResourceLedger::new(inventory.clone()));
         assert_eq!(first.offer(), second.offer());
+
         assert!(first.allocate(LeaseId(1), &request(GPU, 250), &[]));
         assert!(!second.allocate(LeaseId(2), &request(GPU, 250), &[]), "its offer is out of date");
         assert_eq!(second.offer().0[GPU], Supply::Devices(vec![0]));
+
         let check = second.check_gpu_locks();
         assert!(!check.has_freed_gpu && check.warning.is_some_and(|warning| warning.contains("another worker")));
+
         first.release(LeaseId(1));
         second.gpu_check_due().await;
         assert!(matches!(second.check_gpu_locks(), GpuLockCheck { has_freed_gpu: true, warning: None }));

@@ -184,15 +184,18 @@ mod tests {
     fn report_follows_the_table_of_reasons() {
         use AttemptOutcome::{Failure, Success};
         let refused = |reason| ExitKind::Refused { reason, error: "because".into() };
+
         check(ExitKind::Exited(0), None, Success, true, Some(0));
         check(ExitKind::Exited(3), None, Failure(FailureReason::ExitNonzero), true, Some(3));
         check(ExitKind::Signaled(11), None, Failure(FailureReason::Signal), true, None);
         check(ExitKind::Signaled(15), Some(FailureReason::Killed), Failure(FailureReason::Killed), true, None);
         check(ExitKind::Exited(0), Some(FailureReason::Time), Failure(FailureReason::Time), true, Some(0));
+
         check(refused(FailureReason::NotFound), None, Failure(FailureReason::NotFound), true, Some(127));
         check(refused(FailureReason::NotExecutable), None, Failure(FailureReason::NotExecutable), true, Some(126));
         check(refused(FailureReason::CwdMissing), None, Failure(FailureReason::CwdMissing), false, None);
         check(refused(FailureReason::StartFailed), None, Failure(FailureReason::StartFailed), false, None);
+
         check(ExitKind::Lost, Some(FailureReason::LostContact), Failure(FailureReason::LostContact), true, None);
     }
 }

@@ -295,10 +295,13 @@ mod tests {
         let (root, scratch_pool) = scratch_pool();
         scratch_pool.release(scratch_pool.create().unwrap());
         fs::remove_dir_all(root.path()).unwrap();
+
         let scratch = scratch_pool.take_idle().unwrap();
         assert!(!scratch.is_reusable());
+
         ensure_directory(scratch.directory()).unwrap();
         assert!(scratch.is_reusable());
+
         fs::write(scratch.result_file(), "7").unwrap();
         assert!(!scratch.is_reusable());
     }
@@ -323,11 +326,14 @@ mod tests {
         let (_all, scratch_pool) = scratch_pool();
         let scratch = scratch_pool.create().unwrap();
         assert_eq!(scratch.directory.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+
         fs::create_dir(scratch.result_file()).unwrap();
         scratch.clear().unwrap();
         assert_eq!(fs::read_dir(&scratch.directory).unwrap().count(), 0);
+
         fs::remove_dir(&scratch.directory).unwrap();
         scratch.clear().unwrap();
+
         scratch_pool.release(scratch);
         assert!(scratch_pool.take_idle().is_some() && scratch_pool.take_idle().is_none());
     }

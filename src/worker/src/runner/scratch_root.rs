@@ -241,8 +241,10 @@ mod tests {
         let all = tempfile::tempdir().expect("a directory");
         let foreign_root = left_behind(all.path());
         fs::write(foreign_root.join(LOCK), "another machine").expect("writes");
+
         ScratchRoot::create_in(all.path()).expect("makes another");
         assert!(foreign_root.exists(), "it may be in use");
+
         let lock = File::options().write(true).open(foreign_root.join(LOCK)).expect("the file exists");
         lock.set_modified(SystemTime::now() - STALE_AFTER - HEARTBEAT_INTERVAL).expect("set");
         ScratchRoot::create_in(all.path()).expect("makes a third");
@@ -256,10 +258,13 @@ mod tests {
         let other = all.path().join("other");
         fs::create_dir_all(&slot).expect("new");
         fs::write(&other, "").expect("writes");
+
         let running = File::open(all.path()).expect("the directory exists");
         running.lock_shared().expect("free");
+
         ScratchRoot::create_in(all.path()).expect("a directory can be created");
         assert!(slot.exists());
+
         drop(running);
         ScratchRoot::create_in(all.path()).expect("makes another");
         assert!(!slot.exists() && other.exists());

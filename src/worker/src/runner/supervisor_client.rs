@@ -400,14 +400,17 @@ mod tests {
         let (node_end, mut supervisor_end) = UnixStream::pair().expect("a pair");
         node_end.set_nonblocking(true).expect("set");
         let bytes: Vec<u8> = (0..1_000_000_u32).flat_map(u32::to_le_bytes).collect();
+
         let mut writing = Box::pin(write_all(&node_end, &bytes));
         assert!(futures::poll!(&mut writing).is_pending(), "nobody reads yet");
+
         let reading = std::thread::spawn(move || {
             let mut read = Vec::new();
             supervisor_end.read_to_end(&mut read).map(|_| read)
         });
         writing.await.expect("written");
         drop(node_end);
+
         assert!(reading.join().expect("no panic").expect("read") == bytes);
     }
 }

@@ -301,11 +301,13 @@ mod tests {
     #[test]
     fn updates_keep_the_newest_lines_and_the_latest_progress() {
         let mut updates = TaskUpdates::default();
+
         for line in ["progress 0.4 half way", "progress 7", "progress x", "log a b", "unknown", "log"] {
             updates.handle_directive(line);
         }
         assert_eq!(updates.progress, Some(Progress { fraction: 0.4, text: "half way".into() }));
         assert_eq!(updates.log, ["a b", ""]);
+
         (0..LOG_LINES_MAX).for_each(|number| updates.handle_directive(&format!("log {number}")));
         assert_eq!(updates.dropped, 2);
         assert_eq!(updates.log.len(), LOG_LINES_MAX);
@@ -315,12 +317,15 @@ mod tests {
     #[test]
     fn dropped_output_is_reported_once_at_end() {
         let run = TaskState::new(None, None, oneshot::channel().0);
+
         [5, 7].into_iter().for_each(|bytes| run.deliver(FromSupervisor::Dropped { lease: 1, bytes }));
         assert!(run.take_updates().is_empty());
+
         let end = || FromSupervisor::Ended(Box::new(ExitReport::without_measurements(1, ExitKind::Exited(0))));
         run.deliver(end());
         let log = run.take_updates().log;
         assert!(log.len() == 1 && log[0].starts_with("12 bytes of output were dropped"), "{log:?}");
+
         run.deliver(end());
         assert!(run.take_updates().is_empty());
     }
@@ -350,11 +355,13 @@ mod tests {
     fn unstorable_checkpoint_is_reported_once() {
         let run = TaskState::new(None, None, oneshot::channel().0);
         let too_large = || Err("checkpoint file: too large".to_owned());
+
         [too_large(), too_large(), Ok(None)].into_iter().for_each(|read| run.record_checkpoint(read));
         let updates = run.take_updates();
         assert_eq!(updates.log.len(), 1);
         assert_eq!(updates.checkpoint, None);
         assert!(updates.log[0].starts_with("checkpoint file: too large; "), "{:?}", updates.log);
+
         [Ok(Some(b"1".to_vec())), Ok(Some(b"1".to_vec())), too_large()]
             .into_iter()
             .for_each(|read| run.record_checkpoint(read));

@@ -138,13 +138,16 @@ mod tests {
         let mut child = Command::new("sh").args(["-c", "while :; do :; done"]).spawn().unwrap();
         let pid = Pid::from_raw(child.id() as i32);
         let mut probe = ActivityProbe { pid: pid.as_raw(), cpu_time: Duration::ZERO };
+
         let is_busy_while_spinning = probe.sample() != Activity::Idle;
         kill(pid, Signal::SIGSTOP).unwrap();
         waitpid(pid, Some(WaitPidFlag::WUNTRACED)).unwrap();
         // The first checks still see the time that the process used before it stopped.
         let becomes_idle = (0..100_000).any(|_| probe.sample() == Activity::Idle);
+
         child.kill().unwrap();
         child.wait().unwrap();
+
         assert!(is_busy_while_spinning && becomes_idle);
     }
 }

@@ -106,8 +106,10 @@ mod tests {
         own.set_nonblocking(true).expect("set");
         let mut socket = ControlSocket::new(own);
         of_node.shutdown(Shutdown::Read).expect("open");
+
         socket.send(&FromSupervisor::Pong { alive_serial: 1 });
         socket.flush();
+
         assert!(socket.is_open() && !socket.has_unsent());
         assert!(socket.receive().is_empty() && !socket.is_open());
     }

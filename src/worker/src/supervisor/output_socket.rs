@@ -212,13 +212,16 @@ mod tests {
     fn output_dropped_for_stalled_node_is_counted() {
         let (mut end, mut node) = full();
         assert!(end.should_pause(run(1)) && end.take_dropped().is_empty());
+
         end.stuck_since = Some(Boottime::ZERO);
         assert!(!end.should_pause(run(1)));
+
         for (lease, bytes) in [(1, CHUNK), (2, b"two"), (1, b"one")] {
             end.send(run(lease), Stream::Stdout, 0, bytes);
         }
         let dropped = end.take_dropped();
         assert_eq!(dropped, BTreeMap::from([(run(1), CHUNK.len() as u64 + 3), (run(2), 3)]));
+
         take_all(&mut end, &mut node);
         end.send(run(1), Stream::Stdout, 0, CHUNK);
         assert!(end.has_unsent() && end.take_dropped().is_empty(), "there is room again");
@@ -228,14 +231,18 @@ mod tests {
     fn command_resumes_after_wait_budget_while_others_wait() {
         let (mut end, mut node) = full();
         assert!(end.should_pause(run(1)) && end.should_pause(run(2)));
+
         end.waits.get_mut(&run(1)).expect("it waits").waited_ms = u64::MAX / 2;
         assert!(!end.should_pause(run(1)) && end.should_pause(run(2)));
+
         end.send(run(1), Stream::Stdout, 0, CHUNK);
         // The remaining output of a command that has exited.
         end.send(run(2), Stream::Stdout, 0, CHUNK);
         assert_eq!(end.take_dropped(), BTreeMap::from([(run(1), CHUNK.len() as u64)]));
+
         take_all(&mut end, &mut node);
         assert!(!end.should_pause(run(2)));
+
         end.send_end(run(1));
         end.send_end(run(2));
         assert!(end.waits.is_empty());
@@ -252,9 +259,11 @@ mod tests {
     fn output_without_receiver_is_counted() {
         let (mut end, node) = full();
         let unsent: usize = end.outbox.iter().map(|frame| frame.bytes.len() - HEADER_BYTES).sum();
+
         drop(node);
         end.flush();
         assert_eq!(end.take_dropped(), BTreeMap::from([(run(1), unsent as u64)]));
+
         end.send(run(1), Stream::Stdout, 0, b"later");
         end.send_end(run(1));
         assert_eq!(end.take_dropped(), BTreeMap::from([(run(1), 5)]));

@@ -99,6 +99,7 @@ mod tests {
         let both = format!("{first}36 25 0:30 / /sys/fs/cgroup/unified rw,nosuid shared:4 - cgroup2 cgroup2 rw\n");
         let place = |mounts: &str, own: &str| cgroups(mounts, own, None).into_iter().next();
         let unified = |path: &str| Some(Path::new("/sys/fs/cgroup/unified").join(path));
+
         assert_eq!(place(&both, "8:pids:/a\n0::/user.slice/b.scope\n"), unified("user.slice/b.scope"));
         assert_eq!(place(&both, "0::/\n"), unified(""));
         assert_eq!(place(&both, "8:pids:/a\n"), None);

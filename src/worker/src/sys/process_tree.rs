@@ -275,8 +275,10 @@ mod tests {
             std::thread::yield_now();
         }
         let ended = [Process { resident_bytes: 7, ..process(pid, 0) }];
+
         assert_eq!(proportional_bytes(&ended), 0);
         assert_eq!(approximate_memory(&ended), TreeMemory::default());
+
         child.wait().unwrap();
         assert_eq!(proportional_bytes(&ended), 0);
     }

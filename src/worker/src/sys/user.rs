@@ -166,11 +166,14 @@ mod tests {
     #[test]
     fn only_configured_users_are_selected() {
         let users = RunAsPolicy { default: Some("job".into()), others: vec!["etl".into()] };
+
         assert_eq!(users.choose(None), Ok(Some("job")));
         assert_eq!(users.choose(Some("job")), Ok(Some("job")));
         assert_eq!(users.choose(Some("etl")), Ok(Some("etl")));
+
         let refused = users.choose(Some("root")).unwrap_err();
         assert_eq!(refused, "cannot run the command as root: this machine allows only job, etl");
+
         assert_eq!(RunAsPolicy::default().choose(None), Ok(None));
         assert!(RunAsPolicy::default().choose(Some("etl")).is_err());
     }
@@ -196,10 +199,12 @@ mod tests {
         fs::write(path("key"), "secret").unwrap();
         std::os::unix::fs::symlink(path("key"), path("link")).unwrap();
         nix::unistd::mkfifo(&path("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+
         assert_eq!(own.read_file(&path("key"), 10).unwrap().as_deref(), Some(&b"secret"[..]));
         assert_eq!(own.read_file(&path("none"), 10).unwrap(), None);
         assert!(own.read_file(&path("link"), 10).unwrap_err().to_string().contains("a link"));
         assert!(own.read_file(&path("pipe"), 10).unwrap_err().to_string().contains("not a regular file"));
+
         let other = OsUser { name: "etl".into(), uid: own.uid + 1, ..own };
         assert!(other.read_file(&path("key"), 10).unwrap_err().to_string().contains("does not belong to etl"));
     }

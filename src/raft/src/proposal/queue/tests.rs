@@ -39,11 +39,13 @@ fn claims_follow_all_submissions_of_their_entry() {
         callers.waiting.push(response);
         proposal
     };
+
     let mut first = proposal("first");
     first.companions.push(Companion(proposal("waiting claim")));
     callers.push(Lane::Control, "result and claim", 10).unwrap();
     callers.queue.push(Lane::Submission, first).unwrap();
     callers.push(Lane::Submission, "second", 10).unwrap();
+
     assert_eq!(callers.next_entry(), ["first", "second", "waiting claim", "result and claim"]);
 }
 
@@ -53,6 +55,7 @@ fn postponed_requests_precede_the_request_that_used_their_budget() {
     for name in ["bulk", "first", "second"] {
         callers.push(Lane::Control, name, 10).unwrap();
     }
+
     let postpone = |proposal: Proposal| Postponed {
         has_begun: &*proposal.request.principal == "bulk",
         proposal: Proposal { partial: Some(CommandResponse::Refused(POSTPONED)), ..proposal },
@@ -60,7 +63,9 @@ fn postponed_requests_precede_the_request_that_used_their_budget() {
     let postponed = callers.queue.take_entry().into_iter().map(postpone).collect();
     callers.push(Lane::Control, "new", 10).unwrap();
     callers.push(Lane::Submission, "submission", 10).unwrap();
+
     callers.queue.resume(postponed);
+
     assert_eq!(callers.next_entry(), ["first", "second", "new", "bulk", "submission"]);
 }
 

@@ -339,6 +339,7 @@ fn truncated_file_is_rejected_unless_no_data_is_lost() {
             Err(error) => panic!("seed {seed}: {error}"),
         }
     }
+
     assert!(refused > 10, "only {refused} cuts met what is in use");
 }
 
@@ -409,12 +410,14 @@ fn oversized_frame_gets_dedicated_file() {
     let fixture = JournalFixture::new(1);
     let journal = fixture.open().expect("opens");
     let large = 3 * SEGMENT_BYTES as usize;
+
     for number in 0..3 {
         let mut frame = Frame::default();
         frame.record(number, |bytes| bytes.extend(vec![7; large]));
         journal.write(frame).expect("writes");
     }
     drop(journal);
+
     let records = Model::of(&fixture.open().expect("opens")).records;
     assert_eq!(records.into_values().collect::<Vec<_>>(), vec![(7, large); 3]);
 }
@@ -430,9 +433,12 @@ fn file_being_read_is_not_overwritten() {
         frame.release(released);
         journal.write(frame).expect("writes");
     };
+
     (0..4).for_each(|number| write(number, 0));
     let place = journal.index().locations(2..3).pop().expect("the entry is indexed");
+
     (4..100).for_each(|number| write(number, number));
+
     let frame = place.segment.read(place.offset).expect("reads").expect("the frame is intact");
     assert!(format!("{:?}", frame.changes()).contains("Record(2"));
 }

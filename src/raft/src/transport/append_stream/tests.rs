@@ -100,6 +100,7 @@ impl Follower {
 async fn window_fills_before_any_response_and_is_bounded() {
     let spans: Vec<Span> = (0..=WINDOW_REQUESTS as u64).map(|index| (index, index + 1)).collect();
     let (mut leader, listener) = Leader::start(u64::MAX).await;
+
     let (reported, ()) = tokio::join!(leader.replicate(&spans), async {
         let mut follower = Follower::accept(&listener, Ok(())).await;
         follower.expect(&spans[..WINDOW_REQUESTS]).await;
@@ -108,6 +109,7 @@ async fn window_fills_before_any_response_and_is_bounded() {
         follower.expect(&spans[WINDOW_REQUESTS..]).await;
         follower.respond(AppendResponse::Success, 1).await;
     });
+
     assert_eq!(reported, spans);
 }
 
@@ -115,6 +117,7 @@ async fn window_fills_before_any_response_and_is_bounded() {
 async fn released_follower_gets_one_request_at_a_time() {
     let spans = [(0, 1), (1, 2)];
     let (mut leader, listener) = Leader::start(2).await;
+
     let (reported, ()) = tokio::join!(leader.replicate(&spans), async {
         let mut follower = Follower::accept(&listener, Err(PeerRejection::Failed(String::new()))).await;
         for span in spans {
@@ -123,6 +126,7 @@ async fn released_follower_gets_one_request_at_a_time() {
             follower.respond(AppendResponse::Success, 1).await;
         }
     });
+
     assert_eq!(reported, spans);
 }
 
@@ -130,6 +134,7 @@ async fn released_follower_gets_one_request_at_a_time() {
 async fn commit_notification_waits_for_an_empty_window() {
     let spans = [(0, 1), (1, 1)];
     let (mut leader, listener) = Leader::start(1).await;
+
     let (reported, ()) = tokio::join!(leader.replicate(&spans), async {
         let mut follower = Follower::accept(&listener, Ok(())).await;
         for span in spans {
@@ -138,6 +143,7 @@ async fn commit_notification_waits_for_an_empty_window() {
             follower.respond(AppendResponse::Success, 1).await;
         }
     });
+
     assert_eq!(reported, spans);
 }
 
@@ -157,6 +163,7 @@ async fn responses_around_a_notification_are_reported_in_order() {
 async fn session_after_a_conflict_reuses_the_connection_and_skips_old_responses() {
     let (mut leader, listener) = Leader::start(9).await;
     let sessions = async { [leader.replicate(&[(7, 8), (8, 9)]).await, leader.replicate(&[(3, 6), (6, 9)]).await] };
+
     let (reported, ()) = tokio::join!(sessions, async {
         let mut follower = Follower::accept(&listener, Ok(())).await;
         follower.expect(&[(7, 8), (8, 9)]).await;
@@ -164,5 +171,6 @@ async fn session_after_a_conflict_reuses_the_connection_and_skips_old_responses(
         follower.expect(&[(3, 6), (6, 9)]).await;
         follower.respond(AppendResponse::Success, 2).await;
     });
+
     assert_eq!(reported, [vec![(7, 8)], vec![(3, 6), (6, 9)]]);
 }

@@ -282,7 +282,9 @@ mod tests {
             let words = arguments(&WorkerTemplate::default(), &options, size.parse().expect("a size"), 1, &allocation);
             words.into_iter().filter(|word| word.starts_with("--gres")).collect::<Vec<_>>().join(" ")
         };
+
         assert_eq!([gres("c1m1024t0g2", &[]), gres("c1m1024t0", &[])], ["--gres=gpu:2", ""]);
+
         let model = ["--gres=gpu:a100:1,nvme:1"];
         assert_eq!(
             [gres("c1m1024t0g2", &model), gres("c1m1024t0", &model)],

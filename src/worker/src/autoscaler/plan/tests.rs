@@ -75,12 +75,15 @@ fn plan_shares_one_worker_among_short_jobs() {
 fn plan_withdraws_pending_workers_after_two_polls() {
     let current = existing(&[(1, 5, 7, 0), (2, 3, 0, 0)]);
     let wanted = [long(2, 2)];
+
     let first = plan(&wanted, &current, &BTreeMap::new(), BOUNDS);
     assert_eq!(first.submit, []);
     assert_eq!(first.withdraw, []);
     assert_eq!(first.surplus, BTreeMap::from([(size(1), 5), (size(2), 1)]));
+
     let second = plan(&wanted, &current, &first.surplus, BOUNDS);
     assert_eq!(second.withdraw, [(size(1), 5), (size(2), 1)], "not those that run");
+
     // More jobs have arrived since the first round.
     let second = plan(&[long(2, 3), long(1, 8)], &current, &first.surplus, BOUNDS);
     assert_eq!(second.withdraw, [(size(1), 4)]);
@@ -100,11 +103,14 @@ fn plan_frees_capacity_for_higher_priority_jobs() {
     let current = existing(&[(1, 10, 0, 0)]);
     let limits = WorkerLimits { max: 10, ..BOUNDS };
     let wanted = [long(2, 4), long(1, 10)];
+
     let first = plan(&wanted, &current, &BTreeMap::new(), limits);
     assert_eq!(first.submit, []);
     assert_eq!(first.surplus[&size(1)], 4);
+
     let second = plan(&wanted, &current, &first.surplus, limits);
     assert_eq!(second.withdraw, [(size(1), 4)]);
+
     let third = plan(&wanted, &existing(&[(1, 6, 0, 0)]), &second.surplus, limits);
     assert_eq!(third.submit, vec![(size(2), 4)]);
     assert_eq!(third.withdraw, []);

@@ -55,10 +55,12 @@ fn leases(items: &[LeaseCall]) -> Vec<u64> {
 #[test]
 fn acknowledged_finish_frees_everything() {
     let mut table = running(&[1, 2]);
+
     assert!(table.handle_exit(LeaseId(1), |_| success()), "what did not fit beside it may fit now");
     assert_eq!(table.occupied_slots(), 1, "the slot is free as soon as the tree is gone");
     assert_eq!(leases(&table.take_request()), [1]);
     assert_eq!(table.handle_response(&[OK], &[grant(3)]), [HolderInstruction::Run(grant(3))]);
+
     table.handle_exit(LeaseId(2), |_| success());
     table.handle_exit(LeaseId(3), |_| success());
     assert_eq!(leases(&table.take_request()), [2, 3]);
@@ -110,13 +112,16 @@ fn outcome_follows_rejected_renewal() {
     let mut table = running(&[1, 2]);
     (1..=2).for_each(|lease| table.touch(LeaseId(lease), touch));
     table.take_request();
+
     table.handle_exit(LeaseId(1), |_| success());
     assert_eq!(table.handle_response(&[stale(), stale()], &[]), [HolderInstruction::Kill(LeaseId(2))]);
+
     table.touch(LeaseId(2), touch);
     table.handle_exit(LeaseId(2), |_| success());
     let calls = table.take_request();
     assert_eq!(leases(&calls), vec![1, 2]);
     assert!(calls.iter().all(LeaseCall::ends_lease));
+
     table.handle_response(&[OK, stale()], &[]);
     assert!(table.is_idle());
 }
@@ -135,7 +140,9 @@ fn recall_releases_only_waiting_job_as_unstarted() {
     let mut table = running(&[1, 2]);
     table.set_release_causes(true);
     table.wait_for_slot(LeaseId(2));
+
     (1..=2).for_each(|lease| table.decline(LeaseId(lease)));
+
     let calls = table.take_request();
     assert_eq!(leases(&calls), vec![2]);
     assert_eq!(table.running().count(), 1);
@@ -192,10 +199,13 @@ fn outcome_is_retried_without_rejected_part() {
         finish(LeaseAction::Success { result: None, jobs, atomic_children: false, report })
     });
     table.take_request();
+
     let stdout = LeaseRejection { field: Some("stdout".into()), ..too_large() };
     assert_eq!(table.handle_response(&[Err(stdout)], &[]), []);
+
     let second = table.take_request();
     assert!(matches!(&second[0].action, LeaseAction::Success { report, .. } if report.stdout.is_none()));
+
     assert_eq!(table.handle_response(&[OK], &[]), []);
     assert!(table.is_idle());
 }
@@ -204,12 +214,14 @@ fn outcome_is_retried_without_rejected_part() {
 fn outcome_rejected_in_every_form_drops_lease_locally() {
     let mut table = running(&[1]);
     table.handle_exit(LeaseId(1), |_| success());
+
     let requests = std::iter::from_fn(|| {
         let sent = table.take_request().pop()?;
         table.handle_response(&[Err(too_large())], &[]);
         Some(sent.action)
     });
     let last = requests.take(20).last();
+
     assert!(matches!(last, Some(LeaseAction::Bury { reason: None })), "{last:?}");
     assert!(table.is_idle());
 }
@@ -231,8 +243,10 @@ fn temporarily_rejected_calls_are_retained() {
     table.handle_exit(LeaseId(1), |_| success());
     table.handle_exit(LeaseId(2), |_| success());
     table.take_request();
+
     assert_eq!(table.handle_rejection(&no_space()), [HolderInstruction::Pause]);
     assert_eq!(leases(&table.take_request()), [1, 2]);
+
     assert_eq!(table.handle_response(&[OK, Err(no_space())], &[]), [HolderInstruction::Pause]);
     assert_eq!(leases(&table.take_request()), [2]);
 }
@@ -297,10 +311,13 @@ fn unacknowledged_reports_are_retained_and_jobs_not_rerun() {
     table.handle_exit(LeaseId(1), |_| success());
     table.take_request();
     table.handle_exit(LeaseId(2), |_| finish(LeaseAction::Release { delay_ms: 0, reason: Some("interrupted".into()) }));
+
     table.handle_no_response();
+
     assert_eq!(table.reconcile(&[1, 2, 3].map(state)), []);
     assert_eq!(table.unreported(), vec![JobId(1), JobId(2)]);
     assert_eq!(leases(&table.take_request()), vec![1, 2]);
+
     table.handle_response(&[OK, OK], &[]);
     assert_eq!(table.occupied_slots(), 1);
     assert!(!table.has_pending_calls());
@@ -341,14 +358,17 @@ fn request_is_limited_to_one_entry_size() {
 #[test]
 fn prefetched_job_uses_no_slot_and_starts_without_response() {
     let mut table = running(&[1, 2]);
+
     table.wait_for_slot(LeaseId(2));
     assert_eq!(table.occupied_slots(), 1);
     assert_eq!(table.running().count(), 1);
     assert!(!table.has_pending_calls());
     assert_eq!(table.waiting().collect::<Vec<_>>(), [grant(2)]);
+
     table.mark_running(LeaseId(2), 7);
     assert_eq!(table.occupied_slots(), 2);
     assert_eq!(table.waiting().count(), 0);
+
     table.handle_exit(LeaseId(2), |_| success());
     let calls = table.take_request();
     assert!(matches!(calls[0].action, LeaseAction::Start { pid: Some(7), .. }), "{calls:?}");

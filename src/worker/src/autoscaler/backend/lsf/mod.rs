@@ -209,7 +209,9 @@ SCHEDULING PARAMETERS
         assert_eq!(normal.cores, None);
         assert_eq!(normal.time_s, Some(43_200));
         assert_eq!(normal.ram_mb, Some(8192));
+
         assert_eq!(parse_partition(&SiteConfig::default(), &NORMAL.replace("Open:", "Closed:")), None);
+
         let (unlimited, _) = NORMAL.split_once("DEFAULT").expect("it has limits");
         let unlimited = parse_partition(&SiteConfig::default(), unlimited).expect("it is open");
         assert_eq!(unlimited.time_s, None);
