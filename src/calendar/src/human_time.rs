@@ -193,15 +193,15 @@ mod tests {
     use super::*;
 
     fn show(at: u64, place: &str) -> String {
-        let zone = load_time_zone(place).expect("a zone");
-        timestamp(WallMs(at)).expect("a time").to_zoned_datetime(zone).strftime("%Y-%m-%d %H:%M:%S").to_string()
+        let zone = load_time_zone(place).unwrap();
+        timestamp(WallMs(at)).unwrap().to_zoned_datetime(zone).strftime("%Y-%m-%d %H:%M:%S").to_string()
     }
 
     /// Parses `text` relative to a Thursday at 12:06 in Berlin.
     fn span(text: &str, toward: Direction) -> Option<(String, String)> {
-        let now: Timestamp = "2026-12-24T11:06:00Z".parse().expect("a time");
+        let now: Timestamp = "2026-12-24T11:06:00Z".parse().unwrap();
         let now = WallMs(u64::try_from(now.as_millisecond()).expect("after 1970"));
-        let present = ReferenceTime::new(now, Some("Europe/Berlin")).expect("a zone");
+        let present = ReferenceTime::new(now, Some("Europe/Berlin")).unwrap();
         let Range { start, end } = present.parse_span(text, toward)?;
         Some((show(start, "Europe/Berlin"), show(end - 1, "Europe/Berlin")))
     }

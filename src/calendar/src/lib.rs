@@ -172,7 +172,7 @@ mod tests {
             Err(refusal) => format!("refused: {refusal}"),
             Ok(calendar) => {
                 let slots = std::iter::successors(calendar.next_after(from), |slot| calendar.next_after(*slot));
-                let text = |slot| timestamp(slot).expect("a slot").strftime("%Y-%m-%dT%H:%M").to_string();
+                let text = |slot| timestamp(slot).unwrap().strftime("%Y-%m-%dT%H:%M").to_string();
                 slots.take(expect.split(' ').count()).map(text).collect::<Vec<_>>().join(" ")
             }
         };
@@ -228,12 +228,12 @@ mod tests {
         ] {
             for begin in ["2026-03-07T00:00Z", "2026-03-28T00:00Z", "2026-10-03T00:00Z", "2026-10-24T00:00Z"] {
                 let calendar = cron_in(zone, expression);
-                let mut slot = calendar.next_after(at(begin)).expect("a slot");
+                let mut slot = calendar.next_after(at(begin)).unwrap();
                 let end = WallMs(at(begin).0 + 3 * 86_400_000);
                 let first = slot;
 
                 while slot < end {
-                    let next = calendar.next_after(slot).expect("a slot");
+                    let next = calendar.next_after(slot).unwrap();
                     for moment in [slot.0, slot.0 + 1, next.0 - 1] {
                         assert_eq!(
                             calendar.latest_between(first, WallMs(moment)),
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn period_starts_at_definition_time() {
-        let calendar = Calendar::from_timing(&Timing::Every { ms: 1000 }, WallMs(250)).expect("a period");
+        let calendar = Calendar::from_timing(&Timing::Every { ms: 1000 }, WallMs(250)).unwrap();
         assert_eq!(calendar.next_after(WallMs(250)), Some(WallMs(1250)));
         assert_eq!(calendar.next_after(WallMs(1249)), Some(WallMs(1250)));
         assert_eq!(calendar.next_after(WallMs(1250)), Some(WallMs(2250)));

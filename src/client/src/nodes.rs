@@ -241,14 +241,14 @@ mod tests {
 
     #[test]
     fn failure_advances_to_next_node_only_once() {
-        let nodes = NodeSelector::new(&["a:1,b:2".into(), "c:3".into(), "a:1".into()]).expect("valid list");
+        let nodes = NodeSelector::new(&["a:1,b:2".into(), "c:3".into(), "a:1".into()]).unwrap();
         let first = nodes.current();
 
         nodes.avoid(&first, false);
         nodes.avoid(&first, false);
         assert_eq!(nodes.current().to_string(), "b:2");
 
-        nodes.prefer(Authority::parse("d:4").expect("valid"));
+        nodes.prefer(Authority::parse("d:4").unwrap());
         assert_eq!(nodes.current().to_string(), "d:4");
 
         nodes.avoid(&nodes.current(), false);
@@ -258,8 +258,8 @@ mod tests {
 
     #[test]
     fn new_members_replace_previously_discovered_members() {
-        let parse = |text: &str| Authority::parse(text).expect("valid");
-        let nodes = NodeSelector::new(&["a:1,b:2".into()]).expect("valid list");
+        let parse = |text: &str| Authority::parse(text).unwrap();
+        let nodes = NodeSelector::new(&["a:1,b:2".into()]).unwrap();
         let known = |nodes: &NodeSelector| nodes.known().iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
 
         nodes.set_members(vec![parse("b:2"), parse("c:3"), parse("d:4")]);
@@ -276,7 +276,7 @@ mod tests {
 
     #[test]
     fn set_member_list_ignores_malformed_lists_and_pinned_clients() {
-        let nodes = NodeSelector::new(&["a:1".into()]).expect("valid list");
+        let nodes = NodeSelector::new(&["a:1".into()]).unwrap();
         assert!(nodes.set_member_list("b:2,c:3") && nodes.set_member_list("c:3, d:4"));
         for list in ["c:3, d:4", "", "e:5,f", "unix:socket", "https://e:5", "e<:5"] {
             assert!(!nodes.set_member_list(list), "{list}");
@@ -288,7 +288,7 @@ mod tests {
 
     #[test]
     fn outage_lasts_from_first_failure_until_success() {
-        let nodes = NodeSelector::new(&["a:1,b:2".into()]).expect("valid list");
+        let nodes = NodeSelector::new(&["a:1,b:2".into()]).unwrap();
         assert_eq!(nodes.unserved_since(), None);
 
         nodes.avoid(&nodes.current(), false);

@@ -105,7 +105,7 @@ mod tests {
         let certificates = Certificates::new(&[], now());
         let ca = &*certificates.path("ca/api-ca.pem");
         let configure = |servers: &str, ca: Option<&Path>| SecurityConfig::new(&[servers.to_owned()], ca);
-        let scheme = |servers: &str, ca: Option<&Path>| configure(servers, ca).expect("valid").scheme();
+        let scheme = |servers: &str, ca: Option<&Path>| configure(servers, ca).unwrap().scheme();
 
         assert_eq!(scheme("a:1, b:2", None), "");
         assert_eq!(scheme("a:1, b:2", Some(ca)), HTTPS);

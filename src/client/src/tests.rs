@@ -51,7 +51,7 @@ impl Drop for MockNode {
 impl MockNode {
     async fn start(script: impl IntoIterator<Item = ScriptedReply>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().expect("bound").to_string();
+        let address = listener.local_addr().unwrap().to_string();
         let heard = Arc::default();
         let script = Arc::new(Mutex::new(script.into_iter().collect::<VecDeque<_>>()));
         let task = tokio::spawn(serve(listener, script, Arc::clone(&heard)));
@@ -118,7 +118,7 @@ async fn read_request(stream: &mut TcpStream) -> Option<ReceivedRequest> {
             .map(str::to_owned)
     };
 
-    let length: usize = header("content-length").map_or(0, |length| length.parse().expect("a number"));
+    let length: usize = header("content-length").map_or(0, |length| length.parse().unwrap());
     while bytes.len() < head_end + length {
         stream.read_buf(&mut bytes).await.ok().filter(|read| *read > 0)?;
     }
@@ -138,11 +138,11 @@ fn client(nodes: &[&MockNode]) -> Client {
 fn client_of(servers: Vec<String>) -> Client {
     // An attempt that timed out on a slow machine would consume a scripted reply.
     let options = Options { attempt: LATER, patience: Duration::from_millis(80), ..Options::new(servers) };
-    Client::new(options).expect("valid addresses")
+    Client::new(options).unwrap()
 }
 
 fn write(within: Duration) -> Call {
-    Call::write(Method::POST, "/v1/jobs", &json!({ "sleep": 1 }), Instant::now() + within).expect("JSON")
+    Call::write(Method::POST, "/v1/jobs", &json!({ "sleep": 1 }), Instant::now() + within).unwrap()
 }
 
 fn read(within: Duration) -> Call {
@@ -159,7 +159,7 @@ const LATER: Duration = Duration::from_secs(20);
 /// An address on which no program listens.
 async fn nobody() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    listener.local_addr().expect("bound").to_string()
+    listener.local_addr().unwrap().to_string()
 }
 
 #[tokio::test]
@@ -189,8 +189,8 @@ async fn redirect_is_followed_with_the_same_key_and_remembered() {
     let follower = MockNode::start([ScriptedReply::Redirect(leader.address.clone())]).await;
     let client = client(&[&follower]);
 
-    client.call(write(LATER)).await.expect("answered");
-    let second: Value = client.call(write(LATER)).await.expect("answered").json().expect("JSON");
+    client.call(write(LATER)).await.unwrap();
+    let second: Value = client.call(write(LATER)).await.unwrap().json().unwrap();
 
     assert_eq!(second, json!({ "n": 2 }));
     assert_eq!(follower.heard().len(), 1);
@@ -210,7 +210,7 @@ async fn unreachable_leader_causes_forwarding() {
     let client = client(&[&balancer]);
 
     for expected in [1, 2] {
-        let response: Value = client.call(write(LATER)).await.expect("answered").json().expect("JSON");
+        let response: Value = client.call(write(LATER)).await.unwrap().json().unwrap();
         assert_eq!(response, json!({ "n": expected }));
     }
 
@@ -226,7 +226,7 @@ async fn leader_in_error_details_is_followed() {
     let details = json!({ "leader": { "id": 2, "api": leader.address } });
     let busy = json!({ "error": { "code": "no_leader", "message": "not me", "details": details } });
     let follower = MockNode::start([ScriptedReply::Respond(503, busy)]).await;
-    client(&[&follower]).call(write(LATER)).await.expect("answered");
+    client(&[&follower]).call(write(LATER)).await.unwrap();
     assert_eq!(leader.heard().len(), 1);
 }
 
@@ -238,7 +238,7 @@ async fn no_leader_is_retried_until_election() {
         ScriptedReply::Respond(200, json!({ "ok": true })),
     ])
     .await;
-    client(&[&node]).call(write(LATER)).await.expect("answered");
+    client(&[&node]).call(write(LATER)).await.unwrap();
     let keys = node.keys();
     assert_eq!(keys.len(), 3);
     assert!(keys.iter().all(|key| *key == keys[0]));
@@ -248,9 +248,9 @@ async fn no_leader_is_retried_until_election() {
 async fn busy_is_retried_until_deadline() {
     let calm =
         MockNode::start([ScriptedReply::Respond(429, refusal("busy")), ScriptedReply::Respond(200, json!({}))]).await;
-    client(&[&calm]).call(write(LATER)).await.expect("answered");
+    client(&[&calm]).call(write(LATER)).await.unwrap();
     let busy = MockNode::start((0..100).map(|_| ScriptedReply::Respond(429, refusal("busy")))).await;
-    let error = client(&[&busy]).call(write(SOON)).await.expect_err("refused");
+    let error = client(&[&busy]).call(write(SOON)).await.unwrap_err();
     assert_eq!(error.code(), Some("busy"));
 }
 
@@ -258,7 +258,7 @@ async fn busy_is_retried_until_deadline() {
 async fn dropped_connection_retries_same_key_on_next_node() {
     let first = MockNode::start([ScriptedReply::Drop]).await;
     let second = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
-    client(&[&first, &second]).call(write(LATER)).await.expect("answered");
+    client(&[&first, &second]).call(write(LATER)).await.unwrap();
     assert_eq!(first.heard(), second.heard());
 }
 
@@ -268,7 +268,7 @@ async fn unresponsive_node_fails_over_to_next() {
     // While the first node is silent, the client also asks the second node for the leader.
     let second = MockNode::start((0..1000).map(|_| ScriptedReply::Respond(200, json!({})))).await;
     let options = Options { attempt: SOON, ..patient_options(&[&first, &second]) };
-    Client::new(options).expect("valid addresses").call(read(LATER)).await.expect("answered");
+    Client::new(options).unwrap().call(read(LATER)).await.unwrap();
     let unanswered = &first.heard()[0];
     assert!(second.heard().iter().any(|request| request.line == unanswered.line), "{:?}", second.heard());
 }
@@ -280,8 +280,8 @@ async fn frozen_leader_is_abandoned_when_new_leader_is_reported() {
     let witness =
         MockNode::start([ScriptedReply::Respond(200, json!({ "leader": { "id": 2, "api": leader.address } }))]).await;
     let patient = Options { attempt: LATER, ..Options::new(vec![frozen.address.clone(), witness.address.clone()]) };
-    let client = Client::new(patient).expect("valid addresses");
-    client.call(write(LATER)).await.expect("answered");
+    let client = Client::new(patient).unwrap();
+    client.call(write(LATER)).await.unwrap();
     assert_eq!(frozen.heard(), leader.heard());
 }
 
@@ -293,7 +293,7 @@ async fn unknown_outcome_is_retried_until_resolved() {
         ScriptedReply::Respond(200, json!({ "results": [] })),
     ])
     .await;
-    client(&[&node]).call(write(LATER)).await.expect("answered");
+    client(&[&node]).call(write(LATER)).await.unwrap();
     let keys = node.keys();
     assert!(keys.len() == 3 && keys.iter().all(|key| *key == keys[0]), "{keys:?}");
 }
@@ -307,7 +307,7 @@ async fn read_after_internal_error_uses_the_next_node() {
     .await;
     let healthy =
         MockNode::start([ScriptedReply::Respond(200, json!({})), ScriptedReply::Respond(200, json!({}))]).await;
-    let patient = || Client::new(patient_options(&[&failing, &healthy])).expect("valid addresses");
+    let patient = || Client::new(patient_options(&[&failing, &healthy])).unwrap();
     let read = || Call::read("/v1/cluster/backup", Instant::now() + LATER).waiting(LATER);
 
     patient().call(read()).await.expect("the second node responds");
@@ -321,7 +321,7 @@ async fn read_after_internal_error_uses_the_next_node() {
 async fn read_with_internal_error_on_every_node_reports_it() {
     let first = MockNode::start([ScriptedReply::Respond(500, refusal("internal"))]).await;
     let second = MockNode::start([ScriptedReply::Respond(500, refusal("internal"))]).await;
-    let client = Client::new(patient_options(&[&first, &second])).expect("valid addresses");
+    let client = Client::new(patient_options(&[&first, &second])).unwrap();
     let read = Call::read("/v1/jobs", Instant::now() + LATER).waiting(LATER);
     assert_eq!(client.call(read).await.expect_err("both fail").code(), Some("internal"));
     assert_eq!(first.heard().len(), 1);
@@ -369,14 +369,14 @@ async fn node_rejection_does_not_resolve_earlier_write() {
         .await;
         let client = client(&[&node]);
 
-        let error = client.call(write(LATER)).await.expect_err("refused");
+        let error = client.call(write(LATER)).await.unwrap_err();
         if is_settled {
             assert_eq!(error.code(), Some(code));
         } else {
             assert!(matches!(error, ClientError::OutcomeUnknown { .. }), "{code}: {error:?}");
         }
 
-        let again = client.call(write(LATER)).await.expect_err("refused");
+        let again = client.call(write(LATER)).await.unwrap_err();
         assert_eq!(again.code(), Some(code), "nothing was sent before this one");
     }
 }
@@ -393,7 +393,7 @@ async fn write_is_retried_after_bad_gateway() {
     let node =
         MockNode::start([ScriptedReply::Respond(502, json!("bad gateway")), ScriptedReply::Respond(200, json!({}))])
             .await;
-    client(&[&node]).call(write(LATER)).await.expect("answered");
+    client(&[&node]).call(write(LATER)).await.unwrap();
     let keys = node.keys();
     assert!(keys.len() == 2 && keys[0] == keys[1], "{keys:?}");
 }
@@ -446,7 +446,7 @@ async fn detached_client_failover_does_not_affect_original() {
     assert_eq!(apart.current(), second.address);
     assert_eq!(client.current(), first.address);
 
-    client.call(read(LATER)).await.expect("answered");
+    client.call(read(LATER)).await.unwrap();
     assert_eq!(first.heard().len(), 2);
     assert_eq!(second.heard().len(), 1);
 }
@@ -500,19 +500,19 @@ async fn read_from_slow_node_among_refusing_addresses_does_not_fail_fast() {
     let slow = MockNode::start(script).await;
     let servers = vec![slow.address.clone(), nobody().await];
     let options = Options { attempt: SOON, patience: Duration::ZERO, ..Options::new(servers) };
-    Client::new(options).expect("valid addresses").call(read(LATER * 6)).await.expect("the node recovers");
+    Client::new(options).unwrap().call(read(LATER * 6)).await.expect("the node recovers");
 }
 
 #[tokio::test]
 async fn dead_node_in_the_list_is_skipped() {
     let alive = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
-    client_of(vec![nobody().await, alive.address.clone()]).call(write(LATER)).await.expect("answered");
+    client_of(vec![nobody().await, alive.address.clone()]).call(write(LATER)).await.unwrap();
 }
 
 #[tokio::test]
 async fn rejection_returns_code_without_retry() {
     let node = MockNode::start([ScriptedReply::Respond(503, refusal("drained"))]).await;
-    let error = client(&[&node]).call(write(LATER)).await.expect_err("refused");
+    let error = client(&[&node]).call(write(LATER)).await.unwrap_err();
     assert_eq!(error.code(), Some("drained"));
     assert_eq!(error.to_string().as_str(), "as scripted");
     assert_eq!(node.heard().len(), 1);
@@ -530,16 +530,16 @@ async fn read_and_download_after_gateway_errors_are_retried() {
     let errors = || [502, 503, 504].map(|status| ScriptedReply::Respond(status, json!("gateway")));
     let success = || [ScriptedReply::Respond(200, json!({}))];
     let node = MockNode::start(errors().into_iter().chain(success()).chain(errors()).chain(success())).await;
-    let client = Client::new(Options { patience: LATER, ..patient_options(&[&node]) }).expect("valid addresses");
-    client.call(read(LATER)).await.expect("answered");
-    client.download(read(LATER)).await.expect("answered");
+    let client = Client::new(Options { patience: LATER, ..patient_options(&[&node]) }).unwrap();
+    client.call(read(LATER)).await.unwrap();
+    client.download(read(LATER)).await.unwrap();
     assert_eq!(node.heard().len(), 8);
 }
 
 #[tokio::test]
 async fn foreign_response_with_unreachable_learned_member_is_protocol_error() {
     let proxy = MockNode::start((0..2).map(|_| ScriptedReply::Respond(404, json!("not found")))).await;
-    let client = Client::new(Options { patience: LATER, ..patient_options(&[&proxy]) }).expect("valid addresses");
+    let client = Client::new(Options { patience: LATER, ..patient_options(&[&proxy]) }).unwrap();
     client.copy_nodes_from(&client_of(vec![nobody().await]));
     let error = client.call(write(LATER)).await.expect_err("no raftq");
     assert!(matches!(error, ClientError::Protocol { .. }), "{error:?}");
@@ -559,13 +559,13 @@ async fn upload_through_failing_proxy_reports_unknown_outcome_or_size() {
     let client = client(&[&proxy]);
     let upload = || client.upload("/v1/cluster/restore", 0, futures::stream::empty(), Instant::now() + LATER);
     assert!(matches!(upload().await, Err(ClientError::OutcomeUnknown { .. })));
-    assert_eq!(upload().await.expect_err("rejected").code(), Some("too_large"));
+    assert_eq!(upload().await.unwrap_err().code(), Some("too_large"));
 }
 
 #[tokio::test]
 async fn redirect_loop_backs_off() {
     let first = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let address = first.local_addr().expect("bound").to_string();
+    let address = first.local_addr().unwrap().to_string();
     let second = MockNode::start((0..1000).map(|_| ScriptedReply::Redirect(address.clone()))).await;
     let heard = Arc::default();
     let script = (0..1000).map(|_| ScriptedReply::Redirect(second.address.clone())).collect::<VecDeque<_>>();

@@ -78,7 +78,7 @@ mod tests {
         let little_endian: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big_endian: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
         for bytes in [marked.as_bytes(), &little_endian, &big_endian] {
-            assert_eq!(write_and_read(bytes).expect("valid text"), "raftq_abc\r\n");
+            assert_eq!(write_and_read(bytes).unwrap(), "raftq_abc\r\n");
         }
     }
 

@@ -125,7 +125,7 @@ mod tests {
         for at in PREFIX.len()..CHARS {
             let mut wrong = secret.reveal().to_owned().into_bytes();
             wrong[at] = if wrong[at] == b'q' { b'r' } else { b'q' };
-            let wrong = String::from_utf8(wrong).expect("ASCII");
+            let wrong = String::from_utf8(wrong).unwrap();
             assert_eq!(Secret::parse(&wrong), Err(NoSecret::Checksum), "{at}");
         }
     }

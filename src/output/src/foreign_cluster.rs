@@ -39,25 +39,25 @@ mod tests {
 
     #[test]
     fn foreign_cluster_output_is_quarantined_and_restorable() {
-        let directory = TempDir::new().expect("a directory");
+        let directory = TempDir::new().unwrap();
         let outputs = OutputStore::new(directory.path().join("output"), OutputLimits::default());
         assert_eq!(outputs.quarantine().expect("nothing to do"), None);
 
         let run = AttemptId { job: JobId(1), lease: LeaseId(1) };
-        let text = || outputs.read(run, Stream::Stdout, 0, 100).expect("readable").map(|chunk| chunk.bytes);
+        let text = || outputs.read(run, Stream::Stdout, 0, 100).unwrap().map(|chunk| chunk.bytes);
         for (number, written) in ["the first", "second"].into_iter().enumerate() {
-            outputs.put(run, Stream::Stdout, 0, written.as_bytes()).expect("kept");
+            outputs.put(run, Stream::Stdout, 0, written.as_bytes()).unwrap();
             assert_eq!(text().as_deref(), Some(written.as_bytes()));
             outputs.close_attempt(run);
             let destination = outputs.root().join(format!("earlier-{}", number + 1));
-            assert_eq!(outputs.quarantine().expect("moved"), Some(destination));
+            assert_eq!(outputs.quarantine().unwrap(), Some(destination));
             assert_eq!(text(), None);
             assert_eq!(outputs.attempts(), []);
         }
 
         fs::rename(outputs.root().join("earlier-1/0"), outputs.root().join("0")).expect("moved back");
         assert_eq!(text().as_deref(), Some(&b"the first"[..]));
-        outputs.scan(0).expect("readable");
+        outputs.scan(0).unwrap();
         assert_eq!(outputs.unreplicated_count(), 1, "nobody has a copy now");
     }
 }

@@ -17,7 +17,7 @@ const RUN: AttemptId = AttemptId { job: JobId(12_345), lease: LeaseId(678) };
 const SEGMENT: u64 = 100_000;
 
 fn outputs(limits: OutputLimits) -> (TempDir, OutputStore) {
-    let directory = TempDir::new().expect("a directory");
+    let directory = TempDir::new().unwrap();
     let outputs = OutputStore::new(directory.path().join("output"), limits);
     (directory, outputs)
 }
@@ -30,21 +30,21 @@ fn numbered(number: u64) -> AttemptId {
 fn text(outputs: &OutputStore, run: AttemptId, stream: Stream) -> String {
     let mut text = String::new();
     let mut at = 0;
-    while let Some(chunk) = outputs.read(run, stream, at, 7).expect("readable") {
+    while let Some(chunk) = outputs.read(run, stream, at, 7).unwrap() {
         if chunk.begins > at {
             text += &format!("[{}]", chunk.begins - at);
         }
         if chunk.bytes.is_empty() {
             break;
         }
-        text += std::str::from_utf8(&chunk.bytes).expect("text");
+        text += std::str::from_utf8(&chunk.bytes).unwrap();
         at = chunk.begins + chunk.bytes.len() as u64;
     }
     text
 }
 
 fn finish(outputs: &OutputStore, run: AttemptId, bytes: &[u8]) {
-    outputs.put(run, Stream::Stdout, 0, bytes).expect("stored");
+    outputs.put(run, Stream::Stdout, 0, bytes).unwrap();
     outputs.close_attempt(run);
 }
 
@@ -62,14 +62,14 @@ fn three_segments() -> (TempDir, OutputStore, Vec<u8>) {
 }
 
 fn segment_path(outputs: &OutputStore, offset: u64) -> PathBuf {
-    let segments = outputs.segments(RUN).expect("readable");
+    let segments = outputs.segments(RUN).unwrap();
     segments.into_iter().find(|segment| segment.name.offset == offset).expect("the segment exists").path
 }
 
 fn flip_byte(path: &Path, position: u64) {
-    let byte = fs::read(path).expect("readable")[position as usize];
-    let file = fs::OpenOptions::new().write(true).open(path).expect("writable");
-    file.write_all_at(&[!byte], position).expect("written");
+    let byte = fs::read(path).unwrap()[position as usize];
+    let file = fs::OpenOptions::new().write(true).open(path).unwrap();
+    file.write_all_at(&[!byte], position).unwrap();
 }
 
 fn holding(outputs: &OutputStore) -> AttemptInventory {
@@ -85,19 +85,19 @@ fn duplicate_and_overlapping_chunks_are_idempotent() {
     let (_directory, outputs) = outputs(OutputLimits::default());
 
     for (offset, bytes) in [(0, "one "), (4, "two "), (0, "one "), (2, "e two three "), (4, "two ")] {
-        outputs.put(RUN, Stream::Stdout, offset, bytes.as_bytes()).expect("kept");
+        outputs.put(RUN, Stream::Stdout, offset, bytes.as_bytes()).unwrap();
     }
-    outputs.put(RUN, Stream::Stderr, 0, b"other").expect("kept");
+    outputs.put(RUN, Stream::Stderr, 0, b"other").unwrap();
 
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "one two three ");
     assert_eq!(text(&outputs, RUN, Stream::Stderr), "other");
-    assert!(outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable").expect("the output exists").is_open);
+    assert!(outputs.read(RUN, Stream::Stdout, 0, 1).unwrap().expect("the output exists").is_open);
 
     outputs.close_attempt(RUN);
-    assert!(!outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable").expect("the output exists").is_open);
+    assert!(!outputs.read(RUN, Stream::Stdout, 0, 1).unwrap().expect("the output exists").is_open);
 
     // After a restart of the process.
-    outputs.put(RUN, Stream::Stdout, 8, b"three four").expect("kept");
+    outputs.put(RUN, Stream::Stdout, 8, b"three four").unwrap();
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "one two three four");
 }
 
@@ -105,11 +105,11 @@ fn duplicate_and_overlapping_chunks_are_idempotent() {
 fn missing_chunk_leaves_gap_of_same_size() {
     let (_directory, outputs) = outputs(OutputLimits::default());
 
-    outputs.put(RUN, Stream::Stdout, 3, b"begin").expect("kept");
-    outputs.put(RUN, Stream::Stdout, 18, b"end").expect("kept");
+    outputs.put(RUN, Stream::Stdout, 3, b"begin").unwrap();
+    outputs.put(RUN, Stream::Stdout, 18, b"end").unwrap();
 
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "[3]begin[10]end");
-    let chunk = outputs.read(RUN, Stream::Stdout, 0, 100).expect("readable").expect("the output exists");
+    let chunk = outputs.read(RUN, Stream::Stdout, 0, 100).unwrap().expect("the output exists");
     assert_eq!(chunk.begins, 3);
     assert_eq!(chunk.whole_to, 8);
     assert_eq!(chunk.end, 21);
@@ -124,16 +124,16 @@ fn long_stream_retains_head_and_tail() {
     let mut at = 0;
     while at < total {
         let length = (chunk.len() as u64).min(total - at);
-        outputs.put(RUN, Stream::Stdout, at, &chunk[..length as usize]).expect("kept");
+        outputs.put(RUN, Stream::Stdout, at, &chunk[..length as usize]).unwrap();
         at += length;
     }
 
-    let first = outputs.read(RUN, Stream::Stdout, 0, 3).expect("readable").expect("the output exists");
+    let first = outputs.read(RUN, Stream::Stdout, 0, 3).unwrap().expect("the output exists");
     assert_eq!(&first.bytes[..], &[0, 1, 2][..]);
     assert_eq!(first.whole_to, 8 * SEGMENT_BYTES);
     assert_eq!(first.end, total);
 
-    let next = outputs.read(RUN, Stream::Stdout, first.whole_to, 1).expect("readable").expect("the output exists");
+    let next = outputs.read(RUN, Stream::Stdout, first.whole_to, 1).unwrap().expect("the output exists");
     assert_eq!(next.begins, 93 * SEGMENT_BYTES);
     assert_eq!(next.whole_to, total);
 }
@@ -142,18 +142,18 @@ fn long_stream_retains_head_and_tail() {
 fn output_is_private_and_deleted_with_its_job() {
     let (_directory, outputs) = outputs(OutputLimits::default());
 
-    outputs.put(RUN, Stream::Stdout, 0, b"secret").expect("kept");
+    outputs.put(RUN, Stream::Stdout, 0, b"secret").unwrap();
 
     let file = outputs.root().join("12/12345/678.stdout.0");
     let mode = |path: &Path| fs::metadata(path).expect("the file exists").permissions().mode() & 0o777;
     assert_eq!(mode(&file), 0o600);
-    assert_eq!(mode(file.parent().expect("a directory")), 0o700);
+    assert_eq!(mode(file.parent().unwrap()), 0o700);
 
     for _ in 0..2 {
         outputs.schedule_job_cleanup(RUN.job);
-        outputs.clean_up_deleted_jobs().expect("removed");
+        outputs.clean_up_deleted_jobs().unwrap();
     }
-    assert_eq!(outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable"), None);
+    assert_eq!(outputs.read(RUN, Stream::Stdout, 0, 1).unwrap(), None);
 }
 
 #[test]
@@ -163,12 +163,12 @@ fn growing_streams_keep_no_file_open() {
 
     for (offset, part) in [(0, "one "), (4, "two")] {
         for number in 1..=100 {
-            outputs.put(run(number), Stream::Stdout, offset, part.as_bytes()).expect("kept");
+            outputs.put(run(number), Stream::Stdout, offset, part.as_bytes()).unwrap();
         }
     }
 
     let root = outputs.root().canonicalize().expect("the directory exists");
-    let open = fs::read_dir("/proc/self/fd").expect("readable").flatten();
+    let open = fs::read_dir("/proc/self/fd").unwrap().flatten();
     let open = open.filter_map(|file| fs::read_link(file.path()).ok()).filter(|path| path.starts_with(&root));
     assert_eq!(open.count(), 0);
     assert_eq!(text(&outputs, run(100), Stream::Stdout), "one two");
@@ -177,18 +177,18 @@ fn growing_streams_keep_no_file_open() {
 #[test]
 fn late_output_for_deleted_job_is_not_an_error() {
     let (_directory, outputs) = outputs(OutputLimits::default());
-    outputs.put(RUN, Stream::Stdout, 0, b"one ").expect("kept");
+    outputs.put(RUN, Stream::Stdout, 0, b"one ").unwrap();
     outputs.schedule_job_cleanup(RUN.job);
-    outputs.clean_up_deleted_jobs().expect("removed");
+    outputs.clean_up_deleted_jobs().unwrap();
     outputs.put(RUN, Stream::Stdout, 4, b"two").expect("no failure");
-    assert_eq!(outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable"), None);
+    assert_eq!(outputs.read(RUN, Stream::Stdout, 0, 1).unwrap(), None);
     assert_eq!(outputs.recent_problem(), None);
 }
 
 #[test]
 fn write_failure_is_reported_once() {
     let (directory, outputs) = outputs(OutputLimits::default());
-    fs::write(directory.path().join("output"), "in the way").expect("written");
+    fs::write(directory.path().join("output"), "in the way").unwrap();
     let is_news = |result: Result<(), StoreError>| result.expect_err("in the way").is_news;
 
     assert!(is_news(outputs.put(RUN, Stream::Stdout, 0, b"one")));
@@ -198,7 +198,7 @@ fn write_failure_is_reported_once() {
 
     fs::remove_file(directory.path().join("output")).expect("out of the way");
     let other = AttemptId { lease: LeaseId(1), ..RUN };
-    outputs.put(other, Stream::Stdout, 0, b"one").expect("kept");
+    outputs.put(other, Stream::Stdout, 0, b"one").unwrap();
     assert_eq!(outputs.recent_problem(), None);
 }
 
@@ -207,7 +207,7 @@ fn read_of_corrupt_segment_reports_a_gap() {
     for offset in [0, SEGMENT] {
         let (_directory, outputs, bytes) = three_segments();
         flip_byte(&segment_path(&outputs, offset), 70_000);
-        let chunk = outputs.read(RUN, Stream::Stdout, offset + 1, 10).expect("readable").expect("stored");
+        let chunk = outputs.read(RUN, Stream::Stdout, offset + 1, 10).unwrap().unwrap();
         let next = (offset + SEGMENT) as usize;
         assert_eq!(chunk.begins, offset + SEGMENT);
         assert_eq!(&chunk.bytes[..], &bytes[next..next + 10]);
@@ -218,7 +218,7 @@ fn read_of_corrupt_segment_reports_a_gap() {
 #[test]
 fn read_after_successful_verification_still_detects_corruption() {
     let (_directory, outputs, bytes) = three_segments();
-    let read = || outputs.read(RUN, Stream::Stdout, 65_000, 6000).expect("readable").expect("stored");
+    let read = || outputs.read(RUN, Stream::Stdout, 65_000, 6000).unwrap().unwrap();
     assert_eq!(&read().bytes[..], &bytes[65_000..71_000]);
     flip_byte(&segment_path(&outputs, 0), 70_000);
     assert_eq!(read().begins, SEGMENT);
@@ -228,15 +228,15 @@ fn read_after_successful_verification_still_detects_corruption() {
 fn repair_of_truncated_segment_accepts_only_the_original_bytes() {
     let (_directory, outputs, bytes) = three_segments();
 
-    fs::write(segment_path(&outputs, SEGMENT), b"short").expect("written");
+    fs::write(segment_path(&outputs, SEGMENT), b"short").unwrap();
     assert_eq!(holding(&outputs).stdout.ranges, [(0, SEGMENT), (2 * SEGMENT, 3 * SEGMENT - 5)]);
-    let corrupt = outputs.corrupt_segments(RUN).expect("readable").remove(0);
+    let corrupt = outputs.corrupt_segments(RUN).unwrap().remove(0);
     assert_eq!(corrupt.range(), SEGMENT..2 * SEGMENT);
 
     let size = SEGMENT as usize;
     for (content, is_repaired) in [(&bytes[..size], false), (&bytes[size..2 * size], true)] {
-        outputs.overwrite(&corrupt, SEGMENT, content).expect("written");
-        assert_eq!(outputs.finish_repair(&corrupt).expect("readable"), is_repaired);
+        outputs.overwrite(&corrupt, SEGMENT, content).unwrap();
+        assert_eq!(outputs.finish_repair(&corrupt).unwrap(), is_repaired);
     }
     assert_eq!(holding(&outputs).stdout.ranges, [(0, 3 * SEGMENT - 5)]);
 }
@@ -255,20 +255,20 @@ fn put_after_close_extends_the_checksum() {
 fn scan_of_files_without_checksums_serves_them_and_removes_markers() {
     let (_directory, outputs) = outputs(OutputLimits::default());
     let directory = outputs.root().join("12/12345");
-    fs::create_dir_all(&directory).expect("created");
+    fs::create_dir_all(&directory).unwrap();
     for (name, content) in
         [("678.stdout.0", "one "), ("678.stdout.4", "two"), ("678.stderr.0", "e"), ("678.copy.2", "")]
     {
-        fs::write(directory.join(name), content).expect("written");
+        fs::write(directory.join(name), content).unwrap();
     }
 
     assert_eq!(Stream::BOTH.map(|stream| text(&outputs, RUN, stream)), ["one two", "e"]);
 
-    outputs.scan(0).expect("readable");
+    outputs.scan(0).unwrap();
     assert_eq!(outputs.unreplicated_count(), 1);
     assert!(!directory.join("678.copy.2").exists());
 
-    outputs.put(RUN, Stream::Stdout, 7, b" three").expect("stored");
+    outputs.put(RUN, Stream::Stdout, 7, b" three").unwrap();
     outputs.close_attempt(RUN);
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "one two three");
 }
@@ -276,19 +276,19 @@ fn scan_of_files_without_checksums_serves_them_and_removes_markers() {
 #[test]
 fn put_after_files_were_deleted_continues_after_a_gap() {
     let (_directory, outputs) = outputs(OutputLimits::default());
-    outputs.put(RUN, Stream::Stdout, 0, b"one ").expect("stored");
-    fs::remove_dir_all(outputs.root()).expect("removed");
-    outputs.put(RUN, Stream::Stdout, 4, b"two").expect("stored");
+    outputs.put(RUN, Stream::Stdout, 0, b"one ").unwrap();
+    fs::remove_dir_all(outputs.root()).unwrap();
+    outputs.put(RUN, Stream::Stdout, 4, b"two").unwrap();
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "[4]two");
 }
 
 #[test]
 fn put_at_the_limit_evicts_the_oldest_closed_run() {
     let (_directory, outputs) = outputs(OutputLimits { all_bytes: Some(5 * SEGMENT), ..OutputLimits::default() });
-    outputs.put(numbered(1), Stream::Stdout, 0, &noise(SEGMENT)).expect("stored");
+    outputs.put(numbered(1), Stream::Stdout, 0, &noise(SEGMENT)).unwrap();
     for (number, written_ms) in [(2, 3000), (3, 1000), (4, 2000)] {
         finish(&outputs, numbered(number), &noise(SEGMENT));
-        outputs.set_written_time(numbered(number), written_ms).expect("dated");
+        outputs.set_written_time(numbered(number), written_ms).unwrap();
     }
     finish(&outputs, numbered(5), &noise(SEGMENT));
     assert_eq!(stored_jobs(&outputs), [1, 2, 4, 5]);
@@ -313,9 +313,9 @@ fn enforce_limits_evicts_expired_runs_only() {
     let (_directory, outputs) = outputs(limits);
     for number in 1..=2 {
         finish(&outputs, numbered(number), b"text");
-        outputs.set_written_time(numbered(number), number * 1000).expect("dated");
+        outputs.set_written_time(numbered(number), number * 1000).unwrap();
     }
-    outputs.enforce_limits(limits.age.as_millis() as u64 + 1500).expect("deleted");
+    outputs.enforce_limits(limits.age.as_millis() as u64 + 1500).unwrap();
     assert_eq!(stored_jobs(&outputs), [2]);
 }
 
@@ -330,32 +330,32 @@ fn usage_counts_blocks_and_deletion_leaves_nothing() {
 
     finish(&outputs, numbered(1), b"ab");
     outputs.schedule_job_cleanup(RUN.job);
-    outputs.clean_up_deleted_jobs().expect("deleted");
-    outputs.remove_attempt(numbered(1)).expect("deleted");
+    outputs.clean_up_deleted_jobs().unwrap();
+    outputs.remove_attempt(numbered(1)).unwrap();
 
     assert_eq!(outputs.disk_bytes(), 0);
     assert_eq!(outputs.unreplicated_count(), 0);
-    assert_eq!(fs::read_dir(outputs.root()).expect("readable").count(), 0);
+    assert_eq!(fs::read_dir(outputs.root()).unwrap().count(), 0);
 }
 
 #[test]
 fn scan_after_manual_changes_corrects_the_index_and_removes_empty_directories() {
     let (_directory, outputs) = outputs(OutputLimits::default());
     finish(&outputs, numbered(1), b"text");
-    fs::remove_dir_all(outputs.root().join("0/1")).expect("removed");
+    fs::remove_dir_all(outputs.root().join("0/1")).unwrap();
     for directory in ["5/5000", "6", "7/7000"] {
-        fs::create_dir_all(outputs.root().join(directory)).expect("created");
+        fs::create_dir_all(outputs.root().join(directory)).unwrap();
     }
-    fs::write(outputs.root().join("7/7000/1.stdout.0"), "copied in").expect("written");
-    outputs.scan(0).expect("readable");
+    fs::write(outputs.root().join("7/7000/1.stdout.0"), "copied in").unwrap();
+    outputs.scan(0).unwrap();
     assert_eq!(stored_jobs(&outputs), vec![7000]);
-    assert_eq!(fs::read_dir(outputs.root()).expect("readable").count(), 1);
+    assert_eq!(fs::read_dir(outputs.root()).unwrap().count(), 1);
 
     let copying = outputs.root().join("8/8000");
-    fs::create_dir_all(&copying).expect("created");
-    outputs.scan(0).expect("readable");
+    fs::create_dir_all(&copying).unwrap();
+    outputs.scan(0).unwrap();
     assert!(copying.exists(), "a new directory may be about to receive files");
-    outputs.scan(u64::MAX).expect("readable");
+    outputs.scan(u64::MAX).unwrap();
     assert!(!outputs.root().join("8").exists());
 }
 
@@ -363,7 +363,7 @@ fn scan_after_manual_changes_corrects_the_index_and_removes_empty_directories() 
 fn copy_on_a_former_member_becomes_due_again() {
     let (_directory, outputs) = outputs(OutputLimits::default());
 
-    outputs.put(RUN, Stream::Stdout, 0, b"text").expect("stored");
+    outputs.put(RUN, Stream::Stdout, 0, b"text").unwrap();
     assert_eq!(outputs.unreplicated_count(), 0, "it is still open");
     assert_eq!(outputs.due_attempts(10).len(), 0, "it is still open");
 
@@ -391,7 +391,7 @@ fn capacity_for_copy_counts_only_older_output() {
     let (_directory, outputs) = outputs(OutputLimits { all_bytes: Some(9 * SEGMENT / 2), ..OutputLimits::default() });
     for number in 1..=4 {
         finish(&outputs, numbered(number), &noise(SEGMENT));
-        outputs.set_written_time(numbered(number), number * 1000).expect("dated");
+        outputs.set_written_time(numbered(number), number * 1000).unwrap();
     }
     let has_space =
         |length, written_ms| outputs.has_space_for(RUN, DiskUsage { disk_bytes: length, length, written_ms }, 0);
@@ -406,7 +406,7 @@ fn hung_writes_leave_threads_for_reads_and_other_work() {
     let outputs = Arc::new(outputs);
     let disk = Arc::new(RwLock::new(()));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().max_blocking_threads(4).build();
-    let runtime = runtime.expect("a runtime");
+    let runtime = runtime.unwrap();
 
     let frozen = disk.write().expect("not poisoned");
     let is_read = runtime.block_on(async {
@@ -469,9 +469,9 @@ fn audit_retries_during_a_slow_scan_use_one_thread() {
     let (_directory, outputs) = outputs(OutputLimits::default());
     let outputs = Arc::new(outputs);
     // The scan needs the write lock to add this file to the index.
-    fs::create_dir_all(outputs.root().join("0/1")).expect("created");
-    fs::write(outputs.root().join("0/1/1.stdout.0"), "text").expect("written");
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+    fs::create_dir_all(outputs.root().join("0/1")).unwrap();
+    fs::write(outputs.root().join("0/1/1.stdout.0"), "text").unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
 
     let frozen = outputs.write_lock();
     let is_thread_free = runtime.block_on(async {
@@ -484,7 +484,7 @@ fn audit_retries_during_a_slow_scan_use_one_thread() {
 
     drop(frozen);
     assert!(is_thread_free);
-    runtime.block_on(outputs.begin_audit(3, 0)).expect("readable");
+    runtime.block_on(outputs.begin_audit(3, 0)).unwrap();
     assert_eq!(outputs.due_attempts(10).len(), 1);
 }
 
@@ -496,7 +496,7 @@ fn tidy_after_a_mass_deletion_works_in_batches() {
         outputs.schedule_job_cleanup(JobId(number));
     }
     for remaining in [1, 0] {
-        outputs.clean_up_deleted_jobs().expect("deleted");
+        outputs.clean_up_deleted_jobs().unwrap();
         assert_eq!(outputs.attempt_count(), remaining);
         assert_eq!(outputs.has_deleted_jobs(), remaining > 0);
     }

@@ -144,21 +144,21 @@ mod tests {
 
     #[tokio::test]
     async fn upload_completes_despite_lost_messages() {
-        let directory = TempDir::new().expect("a directory");
+        let directory = TempDir::new().unwrap();
         let outputs = |name: &str| Arc::new(OutputStore::new(directory.path().join(name), OutputLimits::default()));
         let sender = outputs("sender");
         let first = outputs("first");
         let second = outputs("second");
         let run = AttemptId { job: JobId(1), lease: LeaseId(2) };
         let text: Vec<u8> = (0..5_000_000u32).flat_map(u32::to_le_bytes).collect();
-        sender.put(run, Stream::Stdout, 0, &text[..9_000_000]).expect("kept");
+        sender.put(run, Stream::Stdout, 0, &text[..9_000_000]).unwrap();
 
         let mut next = [0; 2];
         let count = Cell::new(0);
         let deliver = |receiver: &Arc<OutputStore>, upload: UploadChunk| {
             count.set(count.get() + 1);
             // Every third response is lost, so the sender keeps its previous offset.
-            let next_offset = receiver.store_upload(&upload, ChunkOrigin::Worker).expect("kept");
+            let next_offset = receiver.store_upload(&upload, ChunkOrigin::Worker).unwrap();
             Ok::<_, Infallible>(if count.get() % 3 == 0 { upload.from } else { next_offset })
         };
 
@@ -166,9 +166,9 @@ mod tests {
         assert_eq!(sent, Ok(false));
         assert_eq!(next[0], 9_000_000);
 
-        sender.put(run, Stream::Stdout, 9_000_000, &text[9_000_000..]).expect("kept");
+        sender.put(run, Stream::Stdout, 9_000_000, &text[9_000_000..]).unwrap();
         // The first receiver is no longer available.
-        while !sender.send((run, false), &mut next, |upload| async { deliver(&second, upload) }).await.expect("sent") {}
+        while !sender.send((run, false), &mut next, |upload| async { deliver(&second, upload) }).await.unwrap() {}
 
         let mut stored = Vec::new();
         while let Some(chunk) = second.next_chunk(run, Stream::Stdout, stored.len() as u64).await {

@@ -156,7 +156,7 @@ mod tests {
         client.write_all(b"stats\r\n").await.expect("there is room");
         drop(client);
         wire.wait_for_eof().await;
-        assert_eq!(wire.read_line().await.expect("readable"), Some(InputLine::Complete(Bytes::from_static(b"stats"))));
-        assert_eq!(wire.read_line().await.expect("readable"), None);
+        assert_eq!(wire.read_line().await.unwrap(), Some(InputLine::Complete(Bytes::from_static(b"stats"))));
+        assert_eq!(wire.read_line().await.unwrap(), None);
     }
 }

@@ -180,7 +180,7 @@ mod tests {
             |name: &str| ListenAddress::new(&format!("unix:{}", directory.path().join(name).display()), 11300);
         drop(address("socket").bind().expect("a new socket"));
         assert!(!address("socket").bind().expect("in the place of the old one").is_remotely_reachable());
-        fs::write(directory.path().join("file"), "text").expect("writable");
+        fs::write(directory.path().join("file"), "text").unwrap();
         assert_eq!(address("file").bind().expect_err("it is no socket").kind(), ErrorKind::AlreadyExists);
     }
 
@@ -191,7 +191,7 @@ mod tests {
             assert_eq!(bound.is_remotely_reachable(), is_open, "{host}");
         }
         for (ip, expect) in [("0.0.0.0", false), ("::", false), ("10.0.0.1", false), ("::ffff:127.0.0.1", true)] {
-            assert_eq!(is_loopback(ip.parse().expect("an address")), expect, "{ip}");
+            assert_eq!(is_loopback(ip.parse().unwrap()), expect, "{ip}");
         }
     }
 }

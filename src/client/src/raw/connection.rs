@@ -149,9 +149,9 @@ mod tests {
     fn response_headers_parse_when_complete() {
         let text = b"HTTP/1.1 307 Temporary Redirect\r\nLocation: http://127.0.0.1:7402/v1/jobs\r\nContent-Length: 2\r\n\r\n{}";
 
-        assert!(parse_head(&text[..40]).expect("a part").is_none());
+        assert!(parse_head(&text[..40]).unwrap().is_none());
 
-        let head = parse_head(text).expect("valid").expect("complete");
+        let head = parse_head(text).unwrap().unwrap();
         assert_eq!(head.status, 307);
         assert_eq!(head.length, text.len() - 2);
         assert_eq!(head.body_length, 2);

@@ -253,10 +253,9 @@ mod tests {
 
     /// A connection, and the node's end of it.
     async fn connected() -> (PipelinedConnection, TcpStream) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let connection =
-            PipelinedConnection::connect(&listener.local_addr().expect("bound").to_string()).await.expect("connects");
-        (connection, listener.accept().await.expect("accepted").0)
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let connection = PipelinedConnection::connect(&listener.local_addr().unwrap().to_string()).await.unwrap();
+        (connection, listener.accept().await.unwrap().0)
     }
 
     /// Reads requests until both bodies have arrived, in any order.
@@ -265,7 +264,7 @@ mod tests {
         let has = |received: &[u8], body: &[u8]| received.windows(body.len()).any(|window| window == body);
         while !(has(&received, b"first") && has(&received, b"second")) {
             let read = tokio::time::timeout(TIMEOUT, node.read_buf(&mut received)).await;
-            assert!(read.expect("in time").expect("open") > 0, "closed");
+            assert!(read.expect("in time").unwrap() > 0, "closed");
         }
         received.windows(5).position(|window| window == b"first")
             < received.windows(6).position(|window| window == b"second")
@@ -280,7 +279,7 @@ mod tests {
             let both = answer("one") + &answer("another");
             // The second response arrives in two chunks.
             for chunk in both.as_bytes().chunks(both.len() - 3) {
-                node.write_all(chunk).await.expect("open");
+                node.write_all(chunk).await.unwrap();
                 tokio::task::yield_now().await;
             }
         };

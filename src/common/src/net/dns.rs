@@ -186,8 +186,8 @@ mod tests {
     async fn unresponsive_resolver_is_queried_once_and_cache_is_used() {
         let (names, say, lookup_count) = scripted();
 
-        say.send(Ok(vec![address(1)])).expect("asked");
-        assert_eq!(names.resolve("node:1", soon()).await.expect("found"), [address(1)]);
+        say.send(Ok(vec![address(1)])).unwrap();
+        assert_eq!(names.resolve("node:1", soon()).await.unwrap(), [address(1)]);
 
         for _ in 0..50 {
             assert_eq!(names.resolve("node:1", soon()).await.expect("as before"), [address(1)]);
@@ -205,10 +205,10 @@ mod tests {
     #[tokio::test]
     async fn unknown_name_returns_system_error() {
         let (names, say, _) = scripted();
-        say.send(Err(io::Error::other("Name or service not known"))).expect("asked");
-        let error = names.resolve("nowhere:1", soon()).await.expect_err("unknown");
+        say.send(Err(io::Error::other("Name or service not known"))).unwrap();
+        let error = names.resolve("nowhere:1", soon()).await.unwrap_err();
         assert_eq!(error.to_string(), "Name or service not known");
-        let error = names.resolve("nowhere:1", Instant::now()).await.expect_err("silent");
+        let error = names.resolve("nowhere:1", Instant::now()).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         say.send(Ok(Vec::new())).expect("the thread ends");
     }

@@ -219,8 +219,8 @@ mod tests {
     const SOON: Duration = Duration::from_secs(20);
 
     async fn open(places: usize) -> (Listener, SocketAddr) {
-        let socket = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let address = socket.local_addr().expect("bound");
+        let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap();
         (Listener::new(vec![socket], places), address)
     }
 
@@ -242,13 +242,13 @@ mod tests {
         let (listener, address) = open(2).await;
         let mut clients = Vec::new();
         for _ in 0..2 {
-            clients.push(TcpStream::connect(address).await.expect("connected"));
+            clients.push(TcpStream::connect(address).await.unwrap());
             // Drop the handle, so that only the task holds the place and eviction frees it.
             accept(&listener).await.set_idle(clients.len() == 2);
         }
 
         for expected in [1, 2] {
-            clients.push(TcpStream::connect(address).await.expect("connected"));
+            clients.push(TcpStream::connect(address).await.unwrap());
             drop(accept(&listener).await);
             let ended = timeout(SOON, clients[expected].read(&mut [0])).await.expect("closed for the new one");
             assert!(!matches!(ended, Ok(1..)));
@@ -263,7 +263,7 @@ mod tests {
         let (listener, address) = open(1).await;
         let mut clients = Vec::new();
         for _ in 0..3 {
-            clients.push(TcpStream::connect(address).await.expect("connected"));
+            clients.push(TcpStream::connect(address).await.unwrap());
         }
 
         let busy = accept(&listener).await;
@@ -281,13 +281,13 @@ mod tests {
     #[tokio::test]
     async fn all_addresses_of_hostname_share_one_listener() {
         let sockets = [TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.2:0").await];
-        let sockets = sockets.map(|socket| socket.expect("a port"));
-        let addresses = sockets.each_ref().map(|socket| socket.local_addr().expect("bound"));
+        let sockets = sockets.map(|socket| socket.unwrap());
+        let addresses = sockets.each_ref().map(|socket| socket.local_addr().unwrap());
         let listener = Listener::new(sockets.into(), 9);
         for address in addresses {
-            let client = TcpStream::connect(address).await.expect("connected");
+            let client = TcpStream::connect(address).await.unwrap();
             let (_, from, _) = timeout(SOON, listener.accept()).await.expect("let in");
-            assert_eq!(from, client.local_addr().expect("bound"));
+            assert_eq!(from, client.local_addr().unwrap());
         }
     }
 }

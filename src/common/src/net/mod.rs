@@ -107,8 +107,8 @@ mod tests {
     /// Normally the kernel picks the port by chance. Binding the socket to it has the same effect every time.
     #[tokio::test]
     async fn connection_to_itself_is_refused_and_leaves_the_port_free() {
-        let free = TcpListener::bind("127.0.0.1:0").await.expect("a port").local_addr().expect("bound");
-        let socket = TcpSocket::new_v4().expect("a socket");
+        let free = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+        let socket = TcpSocket::new_v4().unwrap();
         socket.bind(free).expect("the port is free");
         let own = socket.connect(free).await.expect("it reaches itself");
         let error = reject_self_connection(own).expect_err("nobody listens");
@@ -118,8 +118,8 @@ mod tests {
 
     #[tokio::test]
     async fn connect_succeeds_by_hostname_and_ip_address() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
-        let port = listener.local_addr().expect("bound").port();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
 
         for host in ["127.0.0.1", "localhost"] {
             let started = Instant::now();

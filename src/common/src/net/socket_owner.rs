@@ -191,11 +191,11 @@ mod tests {
 
     /// Returns the client's and the server's end of a connection.
     async fn connection(listen: &str, dial: &str) -> (TcpStream, TcpStream) {
-        let listener = TcpListener::bind((listen, 0)).await.expect("a port");
-        let address = listener.local_addr().expect("bound");
-        check_support(address).expect("supported");
-        let client = TcpStream::connect((dial, address.port())).await.expect("connected");
-        (client, listener.accept().await.expect("accepted").0)
+        let listener = TcpListener::bind((listen, 0)).await.unwrap();
+        let address = listener.local_addr().unwrap();
+        check_support(address).unwrap();
+        let client = TcpStream::connect((dial, address.port())).await.unwrap();
+        (client, listener.accept().await.unwrap().0)
     }
 
     #[tokio::test]
@@ -218,23 +218,23 @@ mod tests {
         let (mut client, mut accepted) = connection("127.0.0.1", "127.0.0.1").await;
         client.shutdown().await.expect("half-closed");
         assert_eq!(accepted.read(&mut [0]).await.expect("the end"), 0);
-        assert_eq!(connection_owner(&accepted).expect("open"), ConnectionOwner::User(geteuid()));
+        assert_eq!(connection_owner(&accepted).unwrap(), ConnectionOwner::User(geteuid()));
         drop(client);
         assert!(matches!(connection_owner(&accepted), Err(OwnerError::Closed)));
     }
 
     #[tokio::test]
     async fn reset_client_is_not_mistaken_for_listener_on_its_port() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         // Other connections can share the port of an unbound client, and would keep it in use.
-        let client = TcpSocket::new_v4().expect("a socket");
-        client.bind(([127, 3, 2, 2], 0).into()).expect("a port");
-        let client = client.connect(listener.local_addr().expect("bound")).await.expect("connected");
-        let (mut accepted, address) = listener.accept().await.expect("accepted");
+        let client = TcpSocket::new_v4().unwrap();
+        client.bind(([127, 3, 2, 2], 0).into()).unwrap();
+        let client = client.connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut accepted, address) = listener.accept().await.unwrap();
 
-        client.set_zero_linger().expect("set");
+        client.set_zero_linger().unwrap();
         drop(client);
-        accepted.read(&mut [0]).await.expect_err("reset");
+        accepted.read(&mut [0]).await.unwrap_err();
         let _listener = TcpListener::bind(address).await.expect("the port is free");
 
         assert!(matches!(connection_owner(&accepted), Err(OwnerError::Closed)));

@@ -31,14 +31,14 @@ mod tests {
 
     #[tokio::test]
     async fn connect_succeeds_with_long_socket_path() {
-        let root = tempfile::TempDir::new().expect("a directory");
+        let root = tempfile::TempDir::new().unwrap();
         for length in [1, 200] {
             let directory = root.path().join("d".repeat(length));
-            std::fs::create_dir(&directory).expect("created");
+            std::fs::create_dir(&directory).unwrap();
             let opened = File::open(&directory).expect("the directory exists");
             let short = Path::new("/proc/self/fd").join(opened.as_raw_fd().to_string()).join("s");
-            let _listener = UnixListener::bind(short).expect("bound");
-            connect_to_socket(&directory.join("s")).await.expect("connected");
+            let _listener = UnixListener::bind(short).unwrap();
+            connect_to_socket(&directory.join("s")).await.unwrap();
             assert!(connect_to_socket(&directory.join("none")).await.is_err());
         }
     }

@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn lines_of_any_length_arrive_intact() {
-        let (mut reader, mut writer) = io::pipe().expect("a pipe");
+        let (mut reader, mut writer) = io::pipe().unwrap();
         let mut lines = LineWriter::default();
         let long = [vec![b'x'; 3 * CHUNK_BYTES], b"\n".to_vec()].concat();
 
@@ -110,13 +110,13 @@ mod tests {
         drop(writer);
 
         let mut read = Vec::new();
-        reader.read_to_end(&mut read).expect("read");
+        reader.read_to_end(&mut read).unwrap();
         assert_eq!(read, [b"short\n", long.as_slice()].concat());
     }
 
     #[test]
     fn lines_for_stalled_reader_are_dropped_and_reported_once() {
-        let (mut reader, mut writer) = io::pipe().expect("a pipe");
+        let (mut reader, mut writer) = io::pipe().unwrap();
         let mut lines = LineWriter::default();
         let line = [vec![b'x'; 999], b"\n".to_vec()].concat();
         let mut put = |writer: &mut PipeWriter| (lines.write_or_drop(writer, &line), lines.untold);
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn lines_for_closed_pipe_or_full_disk_are_dropped() {
-        let (reader, mut closed) = io::pipe().expect("a pipe");
+        let (reader, mut closed) = io::pipe().unwrap();
         drop(reader);
         let mut full = File::options().write(true).open("/dev/full").expect("Linux has it");
         let before = dropped_line_count();
@@ -171,12 +171,12 @@ mod tests {
 
     #[test]
     fn write_after_torn_line_starts_new_line() {
-        let file = tempfile::NamedTempFile::new().expect("a file");
-        let mut out = ShortWriter(file.reopen().expect("opens"));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut out = ShortWriter(file.reopen().unwrap());
         let mut lines = LineWriter::default();
         assert_eq!(lines.write_or_drop(&mut out, b"first line\n"), 0);
         out.0.write_all(b"-").expect("space again");
         assert_eq!(lines.write_or_drop(&mut out, b"second\n"), 1);
-        assert_eq!(std::fs::read_to_string(file.path()).expect("reads"), "firs-\nsecond\n");
+        assert_eq!(std::fs::read_to_string(file.path()).unwrap(), "firs-\nsecond\n");
     }
 }

@@ -223,7 +223,7 @@ mod tests {
     /// Users search the documentation for the error message, so the page must quote it exactly.
     #[test]
     fn documentation_quotes_handshake_errors() {
-        let expected = ServerName::try_from("n1").expect("a name");
+        let expected = ServerName::try_from("n1").unwrap();
         let presented = vec![r#"DnsName("n1.example.org")"#.to_owned()];
         let other_node = TlsError::NodeIdMismatch { path: "peer.pem".into(), found: 2, own: 1 }.to_string();
         let (_, other_node) = other_node.split_once("peer.pem ").expect("it names the file");

@@ -100,13 +100,13 @@ mod tests {
     };
 
     fn keyring() -> Keyring {
-        Keyring::new(CaPair::generate("prod", now()).expect("valid"), 60, now() * 1_000).expect("valid")
+        Keyring::new(CaPair::generate("prod", now()).unwrap(), 60, now() * 1_000).unwrap()
     }
 
     fn credentials(keyring: &Keyring, port: &str) -> Credentials {
-        let directory = tempfile::tempdir().expect("a directory");
-        keyring.issue(directory.path(), 1, &[], now()).expect("written");
-        Credentials::load(&PortFiles::in_directory(directory.path(), port), now()).expect("consistent")
+        let directory = tempfile::tempdir().unwrap();
+        keyring.issue(directory.path(), 1, &[], now()).unwrap();
+        Credentials::load(&PortFiles::in_directory(directory.path(), port), now()).unwrap()
     }
 
     fn trusts(verifier: &Keyring, presenter: &Keyring) -> bool {
@@ -121,7 +121,7 @@ mod tests {
     fn rotate_adjacent_steps_trust_each_other_and_the_old_cas_end() {
         let mut steps = vec![keyring()];
         for index in 0..3 {
-            steps.push(steps[index].next_step(now() * 1_000).expect("valid"));
+            steps.push(steps[index].next_step(now() * 1_000).unwrap());
         }
         for pair in steps.windows(2) {
             assert!(pair[0].version < pair[1].version);
@@ -134,11 +134,11 @@ mod tests {
     #[test]
     fn offer_outdated_keyring_changes_nothing() {
         let first = keyring();
-        let prepared = first.next_step(0).expect("valid");
+        let prepared = first.next_step(0).unwrap();
         let slot = KeyringSlot::default();
         slot.offer(prepared.clone());
         slot.offer(first.clone());
-        slot.offer_successor(Some(first.version), first.next_step(now() * 2_000).expect("valid"));
+        slot.offer_successor(Some(first.version), first.next_step(now() * 2_000).unwrap());
         assert_eq!(slot.offered().as_deref(), Some(&prepared));
     }
 

@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn pattern_requires_one_unambiguous_id_placeholder() {
-        let names = PeerNamePattern::parse("raftq-{id}.example").expect("clear");
+        let names = PeerNamePattern::parse("raftq-{id}.example").unwrap();
         assert_eq!(names.id("raftq-7.example"), Some(7));
         assert_eq!(names.to_string(), "raftq-{id}.example");
         for pattern in ["raftq.example", "{id}.{id}.example", "rack1{id}.example", "n{id}0.example"] {

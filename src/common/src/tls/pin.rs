@@ -135,27 +135,27 @@ mod tests {
     use crate::tls::{CaPair, Credentials, Keyring, PortFiles, TrustStore, accept, handshake, testing::now};
 
     fn keyring() -> Keyring {
-        Keyring::new(CaPair::generate("prod", now()).expect("valid"), 3_600, now() * 1_000).expect("valid")
+        Keyring::new(CaPair::generate("prod", now()).unwrap(), 3_600, now() * 1_000).unwrap()
     }
 
     #[tokio::test]
     async fn connect_to_server_with_another_key_completes_no_handshake() {
         let genuine = keyring();
         let pin = CaFingerprint::all_in(&genuine.api_bundle()).remove(0);
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
         let files = PortFiles::in_directory(directory.path(), "api");
-        keyring().issue(directory.path(), 1, &[], now()).expect("written");
+        keyring().issue(directory.path(), 1, &[], now()).unwrap();
 
         // Anyone can append the public CA certificate to an unrelated chain.
-        let chain = std::fs::read_to_string(&files.certificate).expect("text") + &genuine.api_bundle();
-        std::fs::write(&files.certificate, chain).expect("written");
-        let config = handshake::server_config(&Credentials::load(&files, now()).expect("valid"), None).expect("valid");
+        let chain = std::fs::read_to_string(&files.certificate).unwrap() + &genuine.api_bundle();
+        std::fs::write(&files.certificate, chain).unwrap();
+        let config = handshake::server_config(&Credentials::load(&files, now()).unwrap(), None).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().expect("bound").to_string();
+        let address = listener.local_addr().unwrap().to_string();
 
         let server = async {
             for _ in 0..3 {
-                let (socket, _) = listener.accept().await.expect("a connection");
+                let (socket, _) = listener.accept().await.unwrap();
                 assert!(accept(Arc::clone(&config), socket).await.is_err());
             }
         };
@@ -165,9 +165,9 @@ mod tests {
             assert!(matches!(fetch_pinned_ca(&address, &absent).await, Err(PinError::OtherCa)));
             let (ca, _) = fetch_pinned_ca(&address, &pin).await.expect("it is in the chain");
             assert_eq!(ca, genuine.api_bundle());
-            let trust = TrustStore::new(files.ca.as_deref()).expect("valid");
-            trust.replace(&ca).expect("valid");
-            assert!(trust.connect("127.0.0.1", net::connect(&address).await.expect("open")).await.is_err());
+            let trust = TrustStore::new(files.ca.as_deref()).unwrap();
+            trust.replace(&ca).unwrap();
+            assert!(trust.connect("127.0.0.1", net::connect(&address).await.unwrap()).await.is_err());
         };
         tokio::join!(server, client);
     }

@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn new_address_evicts_earliest_closed_address() {
         const HOUR: Duration = Duration::from_secs(3_600);
-        let address = |number: usize| IpAddr::from(u32::try_from(number).expect("small").to_be_bytes());
+        let address = |number: usize| IpAddr::from(u32::try_from(number).unwrap().to_be_bytes());
         let tracker = Arc::new(PlaintextTracker::default());
 
         let open = tracker.track(address(0));

@@ -151,8 +151,7 @@ mod tests {
     #[test]
     fn expiry_warnings_start_thirty_days_ahead() {
         let place = Certificates::new(&[1], now());
-        let (_ports, mut reloader) =
-            CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
+        let (_ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).unwrap();
         for (days_left, warned) in [(31, None), (29, Some(30)), (6, Some(7)), (2, Some(3)), (0, Some(1))] {
             reloader.reload_if_changed(now() + (365 - days_left) * DAY_S);
             for purpose in ["api", "peer"] {
@@ -171,7 +170,7 @@ mod tests {
             let company = Certificates::new(&[1], issued_at);
             let external = Some(PortFiles::in_directory(&company.path("node1"), "api"));
             let settings = TlsSettings { external, ..own.settings(1, PortTlsMode::Require) };
-            let error = settings.load_external(now()).expect_err("invalid").to_string();
+            let error = settings.load_external(now()).unwrap_err().to_string();
             assert!(!error.contains("raftq certs"), "{error}");
 
             let (ports, mut reloader) = CertReloader::open(settings, 1, now()).expect("the node starts");

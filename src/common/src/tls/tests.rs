@@ -23,16 +23,16 @@ fn load(directory: &Path, port: &str) -> Result<Credentials, TlsError> {
 fn each_port_has_certificate_from_separate_ca() {
     let place = Certificates::new(&[1, 2], now());
     let node = place.path("node1");
-    let peer = load(&node, "peer").expect("valid");
-    let api = load(&node, "api").expect("valid");
+    let peer = load(&node, "peer").unwrap();
+    let api = load(&node, "api").unwrap();
     assert_eq!(peer.certificate.names, ["n1.peer.prod.raftq.internal"]);
     assert_eq!(api.certificate.names, ["n.example", "localhost", "127.0.0.1", "::1"]);
     assert_eq!((peer.certificate.ends - now()).div_ceil(DAY_S), 365);
     assert_eq!((peer.ca_ends.expect("its own CA") - now()).div_ceil(DAY_S), 3650);
 
     // The peer port does not accept an API certificate.
-    fs::copy(node.join("api.pem"), node.join("peer.pem")).expect("copied");
-    fs::copy(node.join("api.key"), node.join("peer.key")).expect("copied");
+    fs::copy(node.join("api.pem"), node.join("peer.pem")).unwrap();
+    fs::copy(node.join("api.key"), node.join("peer.key")).unwrap();
     assert!(matches!(load(&node, "peer"), Err(TlsError::CaMismatch { .. })));
 }
 
@@ -44,9 +44,9 @@ fn mismatched_files_are_rejected_by_name() {
     let load_error_with = |name: &str, bytes: &[u8]| {
         let path = node.join(name);
         let original = fs::read(&path).expect("the file exists");
-        fs::write(&path, bytes).expect("written");
+        fs::write(&path, bytes).unwrap();
         let error = load(&node, "peer").expect_err(name);
-        fs::write(&path, original).expect("written");
+        fs::write(&path, original).unwrap();
         error.to_string()
     };
 
@@ -72,18 +72,18 @@ fn expiring_certificates_are_rejected_and_renewed() {
     assert!(ended.to_string().contains("raftq certs renew"), "{ended}");
 
     let authorities = cert_dir::read_authorities(&ca).expect("as written");
-    let renewed = cert_dir::renew_node(&node, &authorities, ExpiringSoon, now()).expect("renewed");
+    let renewed = cert_dir::renew_node(&node, &authorities, ExpiringSoon, now()).unwrap();
     assert_eq!(renewed, [node.join("peer.pem"), node.join("api.pem")]);
     assert!(Credentials::load(&files, now() + 364 * DAY_S).is_ok());
     assert!(cert_dir::renew_node(&node, &authorities, ExpiringSoon, now()).expect("nothing to do").is_empty());
 
     // Other nodes would not trust another CA's certificate.
-    let other = ClusterCas::generate("prod", None, now()).expect("created");
+    let other = ClusterCas::generate("prod", None, now()).unwrap();
     let refused = cert_dir::renew_node(&node, &other, All, now()).expect_err("unknown here");
     assert!(refused.to_string().contains("Append that certificate to the file on every node first"), "{refused}");
 
     // Trusting that CA would not help, because the cluster name is part of each node's name.
-    let renamed = ClusterCas::generate("test", None, now()).expect("created");
+    let renamed = ClusterCas::generate("test", None, now()).unwrap();
     let refused = cert_dir::renew_node(&node, &renamed, All, now()).expect_err("another name");
     assert!(refused.to_string().contains("with the --name of the old CA"), "{refused}");
 }
@@ -99,14 +99,14 @@ fn startup_rejects_expired_certificate() {
 fn moved_node_warns_until_certificate_covers_new_host() {
     let place = Certificates::new(&[1], now());
     let moved = TlsSettings { host: Some("10.0.0.33".to_owned()), ..place.settings(1, PortTlsMode::Require) };
-    let (ports, mut reloader) = CertReloader::open(moved, 1, now()).expect("valid");
+    let (ports, mut reloader) = CertReloader::open(moved, 1, now()).unwrap();
     assert_eq!(ports.host_without_certificate().as_deref(), Some("10.0.0.33"));
 
     let authorities = cert_dir::read_authorities(&place.path("ca")).expect("as written");
     let node = place.path("node1");
     let hosts = ["10.0.0.33".to_owned()];
 
-    let renewed = cert_dir::renew_node(&node, &authorities, WithHosts(&hosts), now()).expect("renewed");
+    let renewed = cert_dir::renew_node(&node, &authorities, WithHosts(&hosts), now()).unwrap();
     assert_eq!(renewed, [node.join("api.pem")]);
     reloader.reload_if_changed(now());
     assert_eq!(ports.host_without_certificate(), None);
@@ -118,16 +118,16 @@ fn moved_node_warns_until_certificate_covers_new_host() {
 #[test]
 fn cas_are_written_once_and_outside_node_data() {
     let place = Certificates::new(&[1], now());
-    let authorities = ClusterCas::generate("prod", None, now()).expect("created");
+    let authorities = ClusterCas::generate("prod", None, now()).unwrap();
 
-    let again = cert_dir::write_authorities(&place.path("ca"), &authorities).expect_err("there");
+    let again = cert_dir::write_authorities(&place.path("ca"), &authorities).unwrap_err();
     assert!(matches!(again, TlsError::Exists { .. }));
 
     let data = place.path("data");
-    fs::create_dir_all(data.join("state")).expect("created");
-    fs::create_dir_all(data.join("log")).expect("created");
-    fs::write(data.join("state/CURRENT"), "1").expect("written");
-    let inside = cert_dir::write_authorities(&data.join("tls/ca"), &authorities).expect_err("inside");
+    fs::create_dir_all(data.join("state")).unwrap();
+    fs::create_dir_all(data.join("log")).unwrap();
+    fs::write(data.join("state/CURRENT"), "1").unwrap();
+    let inside = cert_dir::write_authorities(&data.join("tls/ca"), &authorities).unwrap_err();
     assert!(inside.to_string().contains("a node's data"), "{inside}");
 
     for name in ["", "Prod", "a.b", "-a", "a b"] {
@@ -137,16 +137,16 @@ fn cas_are_written_once_and_outside_node_data() {
 
 #[test]
 fn domain_ca_signs_only_its_domain() {
-    let authorities = ClusterCas::generate("prod", Some("example.org"), now()).expect("created");
+    let authorities = ClusterCas::generate("prod", Some("example.org"), now()).unwrap();
     let sign = |hosts: [&str; 2]| authorities.sign_node(1, &hosts.map(str::to_owned), now());
-    sign(["n1.example.org", "10.0.0.1"]).expect("signed");
+    sign(["n1.example.org", "10.0.0.1"]).unwrap();
     let refused = sign(["n1.example.org", "n1.example.com"]).expect_err("another domain").to_string();
     assert!(refused.contains("restricted to one domain"), "{refused}");
 }
 
 #[test]
 fn hosts_are_signed_without_port_and_scheme() {
-    let authorities = ClusterCas::generate("prod", None, now()).expect("created");
+    let authorities = ClusterCas::generate("prod", None, now()).unwrap();
     let sign = |host: &str| authorities.sign_node(1, &[host.to_owned()], now());
     for host in ["n1.example.org", "*.example.org", "n1", "10.0.0.1", "fd00::1", "[fd00::1]"] {
         sign(host).expect(host);
@@ -159,19 +159,19 @@ fn hosts_are_signed_without_port_and_scheme() {
 
 /// Connects two nodes and returns the result for each side.
 async fn between(dials: &TlsPort, accepts: &Arc<TlsPort>) -> (io::Result<PeerStream>, io::Result<PeerStream>) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let address = listener.local_addr().expect("bound");
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
 
     // A node retries without TLS if the handshake fails. A connection from this socket marks the end of the attempts.
-    let sentinel = tokio::net::TcpSocket::new_v4().expect("a socket");
-    sentinel.bind((address.ip(), 0).into()).expect("a port");
-    let sentinel_address = sentinel.local_addr().expect("bound");
+    let sentinel = tokio::net::TcpSocket::new_v4().unwrap();
+    sentinel.bind((address.ip(), 0).into()).unwrap();
+    let sentinel_address = sentinel.local_addr().unwrap();
 
     let port = Arc::clone(accepts);
     let accepted = tokio::spawn(async move {
         let mut last = None;
         loop {
-            let (socket, from) = listener.accept().await.expect("accepted");
+            let (socket, from) = listener.accept().await.unwrap();
             if from == sentinel_address {
                 return last.expect("the node connected");
             }
@@ -181,10 +181,10 @@ async fn between(dials: &TlsPort, accepts: &Arc<TlsPort>) -> (io::Result<PeerStr
 
     let mut dialed = dials.connect_peer(&address.to_string()).await;
     if let Ok(stream) = &mut dialed {
-        stream.stream.write_all(&[0]).await.expect("open");
+        stream.stream.write_all(&[0]).await.unwrap();
     }
-    let _sentinel = sentinel.connect(address).await.expect("connected");
-    (dialed, accepted.await.expect("no panic"))
+    let _sentinel = sentinel.connect(address).await.unwrap();
+    (dialed, accepted.await.unwrap())
 }
 
 #[tokio::test]
@@ -194,18 +194,18 @@ async fn peers_authenticate_by_certificate() {
     let second = fixture.ports(2, PortTlsMode::Require);
 
     let (dialed, accepted) = between(&first.peer, &second.peer).await;
-    let mut dialed = dialed.expect("trusted");
-    let mut accepted = accepted.expect("trusted");
+    let mut dialed = dialed.unwrap();
+    let mut accepted = accepted.unwrap();
     assert_eq!(dialed.facts.node, Some(2));
     assert_eq!(accepted.facts.node, Some(1));
 
-    assert_eq!(accepted.stream.read_u8().await.expect("sent"), 0);
-    accepted.stream.write_all(b"x").await.expect("open");
-    accepted.stream.flush().await.expect("open");
-    assert_eq!(dialed.stream.read_u8().await.expect("sent"), b'x');
+    assert_eq!(accepted.stream.read_u8().await.unwrap(), 0);
+    accepted.stream.write_all(b"x").await.unwrap();
+    accepted.stream.flush().await.unwrap();
+    assert_eq!(dialed.stream.read_u8().await.unwrap(), b'x');
     assert!(dialed.stream.is_idle() && accepted.stream.is_idle(), "no ticket comes unasked");
 
-    accepted.stream.shutdown().await.expect("open");
+    accepted.stream.shutdown().await.unwrap();
     dialed.stream.socket().readable().await.expect("the end arrives");
     assert!(!dialed.stream.is_idle());
 }
@@ -216,8 +216,8 @@ async fn foreign_ca_is_rejected_with_cause_on_both_sides() {
     let theirs = Certificates::new(&[2], now());
     let (dialed, accepted) =
         between(&ours.ports(1, PortTlsMode::Require).peer, &theirs.ports(2, PortTlsMode::Require).peer).await;
-    let dialed = dialed.expect_err("unknown").to_string();
-    let accepted = accepted.expect_err("unknown").to_string();
+    let dialed = dialed.unwrap_err().to_string();
+    let accepted = accepted.unwrap_err().to_string();
     assert!(dialed.contains("not signed by any CA that is trusted here"), "{dialed}");
     assert!(accepted.contains("signed by a CA that it does not trust"), "{accepted}");
 }
@@ -228,14 +228,14 @@ async fn api_certificate_is_rejected_on_peer_port() {
     let fixture = Certificates::new(&[1, 2], now());
     let authorities = cert_dir::read_authorities(&fixture.path("ca")).expect("as written");
     for host in ["n.example", "n2.peer.prod.raftq.internal"] {
-        let pairs = authorities.sign_node(2, &[host.to_owned()], now()).expect("signed");
+        let pairs = authorities.sign_node(2, &[host.to_owned()], now()).unwrap();
         let client = fixture.path(host);
-        cert_dir::write_node(&client, &pairs, &authorities).expect("written");
+        cert_dir::write_node(&client, &pairs, &authorities).unwrap();
 
-        let node = load(&client, "peer").expect("valid");
+        let node = load(&client, "peer").unwrap();
         let names = PeerNamePattern::for_cluster("prod");
-        let shown = Credentials { roots: node.roots, ..load(&client, "api").expect("valid") };
-        let client = Some(peer::client_config(&shown, &names).expect("usable"));
+        let shown = Credentials { roots: node.roots, ..load(&client, "api").unwrap() };
+        let client = Some(peer::client_config(&shown, &names).unwrap());
         let port = TlsPort::new(port::PortConfig {
             mode: PortTlsMode::Require,
             client,
@@ -267,16 +267,16 @@ async fn tls_modes_interoperate_for_rolling_migration() {
         let is_secure = accepted.stream.is_tls();
         let outcome = accepted.facts.refusal.is_none().then_some(is_secure);
         assert_eq!(outcome, expect, "{dials:?} to {accepts:?}");
-        assert_eq!(dialed.expect("connected").stream.is_tls(), is_secure);
+        assert_eq!(dialed.unwrap().stream.is_tls(), is_secure);
     }
 }
 
 #[tokio::test]
 async fn empty_connection_is_not_counted_as_plaintext_peer() {
     let port = Certificates::new(&[1], now()).ports(1, PortTlsMode::Optional).peer;
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    drop(tokio::net::TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected"));
-    let (socket, _) = listener.accept().await.expect("accepted");
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    drop(tokio::net::TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());
+    let (socket, _) = listener.accept().await.unwrap();
     port.accept_peer(socket).await.expect_err("it has ended");
     assert!(port.recent_plaintext_addresses(Duration::from_secs(60)).is_empty());
 }
@@ -285,28 +285,28 @@ async fn empty_connection_is_not_counted_as_plaintext_peer() {
 fn reload_uses_new_files_once_they_match() {
     let place = Certificates::new(&[1], now() - DAY_S);
     let other = Certificates::new(&[1], now());
-    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
+    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).unwrap();
     let in_use = || ports.certificates();
     let before = in_use();
     let key = place.path("node1/peer.key");
     let own_key = fs::read(&key).expect("the file exists");
 
     // A partial copy that later completes.
-    fs::copy(other.path("node1/peer.key"), &key).expect("copied");
+    fs::copy(other.path("node1/peer.key"), &key).unwrap();
     reloader.reload_if_changed(now());
     assert!(!ports.has_reload_failed(), "it may still come to its end");
     for file in ["peer.pem", "peer-ca.pem"] {
-        fs::copy(other.path("node1").join(file), place.path("node1").join(file)).expect("copied");
+        fs::copy(other.path("node1").join(file), place.path("node1").join(file)).unwrap();
     }
     reloader.reload_if_changed(now());
     assert!(!ports.has_reload_failed() && in_use() != before);
 
     // A partial copy that never completes.
     let before = in_use();
-    fs::write(&key, own_key).expect("written");
+    fs::write(&key, own_key).unwrap();
     (0..3).for_each(|_| reloader.reload_if_changed(now()));
     assert!(ports.has_reload_failed() && in_use() == before, "the old set stays");
-    fs::copy(other.path("node1/peer.key"), &key).expect("copied");
+    fs::copy(other.path("node1/peer.key"), &key).unwrap();
     reloader.reload_if_changed(now());
     assert!(!ports.has_reload_failed());
 }
@@ -315,9 +315,9 @@ fn reload_uses_new_files_once_they_match() {
 fn invalid_files_never_replace_valid_files() {
     let fixture = Certificates::new(&[1, 2], now());
     let authorities = cert_dir::read_authorities(&fixture.path("ca")).expect("as written");
-    let old = authorities.sign_node(1, &["n.example".to_owned()], now() - 400 * DAY_S).expect("signed");
-    cert_dir::write_node(&fixture.path("old"), &old, &authorities).expect("written");
-    let (ports, mut reloader) = CertReloader::open(fixture.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
+    let old = authorities.sign_node(1, &["n.example".to_owned()], now() - 400 * DAY_S).unwrap();
+    cert_dir::write_node(&fixture.path("old"), &old, &authorities).unwrap();
+    let (ports, mut reloader) = CertReloader::open(fixture.settings(1, PortTlsMode::Require), 1, now()).unwrap();
 
     let certificate = fixture.path("node1");
     let read = |name: &str| fs::read(fixture.path(name)).expect("the file exists");
@@ -331,12 +331,12 @@ fn invalid_files_never_replace_valid_files() {
     ] {
         let before = ports.peer.config();
         let good: Vec<_> = files.iter().map(|(name, _)| (*name, read(&format!("node1/{name}")))).collect();
-        files.iter().for_each(|(name, bytes)| fs::write(certificate.join(name), bytes).expect("written"));
+        files.iter().for_each(|(name, bytes)| fs::write(certificate.join(name), bytes).unwrap());
         (0..3).for_each(|_| reloader.reload_if_changed(now()));
         assert!(ports.has_reload_failed(), "{fault}");
         assert!(Arc::ptr_eq(&before, &ports.peer.config()), "{fault}: the old set stays");
 
-        good.iter().for_each(|(name, bytes)| fs::write(certificate.join(name), bytes).expect("written"));
+        good.iter().for_each(|(name, bytes)| fs::write(certificate.join(name), bytes).unwrap());
         reloader.reload_if_changed(now());
         assert!(!ports.has_reload_failed(), "{fault} is mended");
     }
@@ -345,14 +345,14 @@ fn invalid_files_never_replace_valid_files() {
 #[test]
 fn reloaded_settings_update_ports() {
     let place = Certificates::new(&[1], now());
-    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Optional), 1, now()).expect("valid");
+    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Optional), 1, now()).unwrap();
     let plain = PeerIdentity::plain(&ports.peer.config());
     assert!(ports.peer.is_current(&plain));
 
     reloader.apply_settings(place.settings(1, PortTlsMode::Require), now());
     assert!(ports.requires_tls() && !ports.peer.is_current(&plain), "plain connections are replaced");
 
-    fs::remove_file(place.path("node1/api.pem")).expect("removed");
+    fs::remove_file(place.path("node1/api.pem")).unwrap();
     reloader.apply_settings(place.settings(1, PortTlsMode::Optional), now());
     assert!(ports.requires_tls() && ports.has_reload_failed(), "nothing has changed");
 }
@@ -361,7 +361,7 @@ fn reloaded_settings_update_ports() {
 fn rejected_settings_keep_reload_failed() {
     let place = Certificates::new(&[1], now());
     let other = Certificates::new(&[2], now());
-    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
+    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).unwrap();
     reloader.apply_settings(other.settings(2, PortTlsMode::Require), now());
     assert!(ports.has_reload_failed(), "they are of another node");
     reloader.reload_if_changed(now());
@@ -372,10 +372,10 @@ fn rejected_settings_keep_reload_failed() {
 async fn removing_ca_notifies_its_connections() {
     let place = Certificates::new(&[1], now());
     let other = Certificates::new(&[1], now());
-    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
+    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).unwrap();
     let (dialed, accepted) = between(&place.ports(1, PortTlsMode::Require).peer, &ports.peer).await;
-    let _open = dialed.expect("trusted");
-    let accepted = accepted.expect("trusted");
+    let _open = dialed.unwrap();
+    let accepted = accepted.unwrap();
     let mut changes = ports.peer.watch_config();
 
     reloader.apply_settings(other.settings(1, PortTlsMode::Require), now());
@@ -389,9 +389,9 @@ async fn removing_ca_notifies_its_connections() {
 #[test]
 fn peer_certificate_requires_client_auth_usage() {
     let place = Certificates::new(&[1], now());
-    let peer = load(&place.path("node1"), "peer").expect("valid");
+    let peer = load(&place.path("node1"), "peer").unwrap();
     peer::check_client_use(&peer, now()).expect("it has both uses");
-    let api = load(&place.path("node1"), "api").expect("valid");
+    let api = load(&place.path("node1"), "api").unwrap();
     let error = peer::check_client_use(&api, now()).expect_err("it is for servers only");
     assert!(error.contains("clientAuth"), "{error}");
 }

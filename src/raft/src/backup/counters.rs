@@ -103,7 +103,7 @@ mod tests {
         let options = RestoreOptions { after_job: None, paused: false, tokens: true };
         let numbers = |now| {
             let RestorePoint { index, last_job, last_lease, .. } =
-                choose_initial_counters(marks, options, WallMs(now)).expect("few");
+                choose_initial_counters(marks, options, WallMs(now)).unwrap();
             [index.0, last_job.0, last_lease.0]
         };
 

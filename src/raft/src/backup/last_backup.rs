@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn confirmed_time_persists_across_restart() {
-        let data = tempfile::tempdir().expect("a directory");
+        let data = tempfile::tempdir().unwrap();
         let last = LastBackup::open(data.path());
         assert_eq!(last.confirmed_at_ms(), None);
 
@@ -77,7 +77,7 @@ mod tests {
         assert_eq!(last.confirmed_at_ms(), None);
         assert_eq!(LastBackup::open(data.path()).confirmed_at_ms(), None);
 
-        fs::write(data.path().join(FILE), "").expect("written");
+        fs::write(data.path().join(FILE), "").unwrap();
         assert_eq!(LastBackup::open(data.path()).confirmed_at_ms(), None, "a file that a crash left empty");
     }
 }

@@ -205,15 +205,15 @@ mod tests {
 
     /// A leader's listener, and the connection that a voter keeps to it.
     async fn held() -> (TcpListener, TcpStream, TcpStream) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
-        let connection = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
-        let (accepted, _) = listener.accept().await.expect("accepted");
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let connection = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (accepted, _) = listener.accept().await.unwrap();
         (listener, accepted, connection)
     }
 
     /// Accepts the connection with which the voter checks that the listener is still open.
     async fn accept_probe(listener: &TcpListener) {
-        listener.accept().await.expect("accepted");
+        listener.accept().await.unwrap();
     }
 
     async fn soon<T>(what: impl Future<Output = T>) -> T {
@@ -228,7 +228,7 @@ mod tests {
             drop(accepted);
             // The voter connects again while the listener is open. One connection is accepted, one still waits in the
             // backlog.
-            drop(listener.accept().await.expect("accepted"));
+            drop(listener.accept().await.unwrap());
             tokio::task::yield_now().await;
             drop(listener);
         };

@@ -68,8 +68,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn redeem_unknown_used_or_expired_ticket_fails() {
         let tickets = AdminTickets::default();
-        let used = tickets.issue().expect("issued");
-        let expired = tickets.issue().expect("issued");
+        let used = tickets.issue().unwrap();
+        let expired = tickets.issue().unwrap();
 
         assert!(!tickets.redeem(""));
         assert!(tickets.redeem(&used));

@@ -107,7 +107,7 @@ mod tests {
             };
             thread::scope(|scope| {
                 let other = scope.spawn(|| ask(2));
-                assert_ne!(ask(3), other.join().expect("no panic"));
+                assert_ne!(ask(3), other.join().unwrap());
             });
         }
     }

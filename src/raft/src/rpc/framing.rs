@@ -201,16 +201,16 @@ mod tests {
 
     /// Returns both sides of a new connection.
     async fn pair() -> (FramedConnection, TcpStream) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
-        let other = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
-        let (stream, _) = listener.accept().await.expect("accepted");
-        (FramedConnection::new(stream).expect("open"), other)
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let other = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
+        (FramedConnection::new(stream).unwrap(), other)
     }
 
     #[tokio::test]
     async fn frames_arrive_intact_and_separate() {
         let (mut near, far) = pair().await;
-        let mut far = FramedConnection::new(far).expect("open");
+        let mut far = FramedConnection::new(far).unwrap();
         let long = Bytes::from(vec![7; 3 * WRITE_BUFFER_BYTES]);
 
         let sending = async {
@@ -223,7 +223,7 @@ mod tests {
         };
 
         let (sent, read) = tokio::join!(sending, reading);
-        sent.expect("written");
+        sent.unwrap();
         assert_eq!(read, [Bytes::from_static(b"head"), long, Bytes::new()]);
 
         for connection in [&mut near, &mut far] {
@@ -232,14 +232,14 @@ mod tests {
             assert_eq!(capacities, [0, 0], "an idle connection holds no large buffer");
         }
 
-        near.finish_request().await.expect("written");
-        assert_eq!(far.next_frame().await.expect("read"), Some(Bytes::new()), "and works all the same");
+        near.finish_request().await.unwrap();
+        assert_eq!(far.next_frame().await.unwrap(), Some(Bytes::new()), "and works all the same");
     }
 
     #[tokio::test]
     async fn oversized_request_header_is_rejected() {
         let (mut near, mut far) = pair().await;
-        far.write_all(&u32::try_from(HEADER_BYTES_MAX + 1).expect("small").to_be_bytes()).await.expect("written");
+        far.write_all(&u32::try_from(HEADER_BYTES_MAX + 1).unwrap().to_be_bytes()).await.unwrap();
         let error = near.read_header().await.expect_err("too long for a head");
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
@@ -247,7 +247,7 @@ mod tests {
     #[tokio::test]
     async fn body_can_exceed_header_limit() {
         let (mut near, far) = pair().await;
-        let mut far = FramedConnection::new(far).expect("open");
+        let mut far = FramedConnection::new(far).unwrap();
         let body = Bytes::from(vec![7; 2 * HEADER_BYTES_MAX]);
 
         let sending = async {
@@ -255,10 +255,10 @@ mod tests {
             near.feed(body.clone()).await?;
             near.finish_request().await
         };
-        let reading = async { (far.read_header().await.expect("a head"), far.next_frame().await.expect("a body")) };
+        let reading = async { (far.read_header().await.unwrap(), far.next_frame().await.unwrap()) };
         let (sent, read) = tokio::join!(sending, reading);
 
-        sent.expect("written");
+        sent.unwrap();
         assert_eq!(read, (Some(Bytes::from_static(b"head")), Some(body)));
     }
 
@@ -282,10 +282,10 @@ mod tests {
         let (mut near, mut far) = loop {
             let (mut near, mut far) = pair().await;
             let slow = async {
-                far.write_all(&10_u32.to_be_bytes()).await.expect("written");
+                far.write_all(&10_u32.to_be_bytes()).await.unwrap();
                 for byte in 0..10 {
                     tokio::time::sleep(TIMEOUT / 4).await;
-                    far.write_all(&[byte]).await.expect("written");
+                    far.write_all(&[byte]).await.unwrap();
                 }
             };
 
@@ -297,7 +297,7 @@ mod tests {
             assert!(retries.next().is_some(), "every transfer failed: {frame:?}");
         };
 
-        far.write_all(&10_u32.to_be_bytes()).await.expect("written");
+        far.write_all(&10_u32.to_be_bytes()).await.unwrap();
         let error = near.next_frame_with_idle_timeout(TIMEOUT).await.expect_err("nothing follows");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
@@ -316,11 +316,11 @@ mod tests {
     async fn http_client_gets_wrong_port_explanation() {
         let (mut near, mut far) = pair().await;
 
-        far.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("written");
+        far.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
         let error = near.next_frame().await.expect_err("no frame is that long");
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
 
-        near.reject_http().await.expect("written");
+        near.reject_http().await.unwrap();
         drop(near);
         let mut message = String::new();
         // Unread bytes of the request may reset the connection after the response.

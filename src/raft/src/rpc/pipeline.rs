@@ -138,20 +138,20 @@ mod tests {
     /// Each side sends more than the sockets can buffer, which deadlocks if a side reads only after it has written.
     #[tokio::test]
     async fn frames_cross_in_both_directions_despite_canceled_calls() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
-        let near = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
-        let far = listener.accept().await.expect("accepted").0;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let far = listener.accept().await.unwrap().0;
         let frames = [Bytes::from_static(b"head"), Bytes::from(vec![7; 32 << 20]), Bytes::new()];
 
         let exchange = async |stream: TcpStream| {
-            let mut connection = FramedConnection::new(stream).expect("open").into_pipelined();
+            let mut connection = FramedConnection::new(stream).unwrap().into_pipelined();
             connection.queue_request(frames[0].clone(), frames[1].clone());
             let mut received = Vec::new();
             while received.len() < frames.len() {
                 received.extend(connection.next_frame().now_or_never().map(|frame| frame.unwrap().unwrap()));
                 tokio::task::yield_now().await;
             }
-            connection.flush().await.expect("written");
+            connection.flush().await.unwrap();
             (received, connection)
         };
 

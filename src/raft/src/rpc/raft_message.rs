@@ -216,7 +216,7 @@ mod tests {
     fn assert_released_through<M: Serialize + DeserializeOwned>(message: M, released: &str, convert: impl Fn(M) -> M) {
         let bytes = codec::encode(Format::PEER, &message);
         assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), released);
-        let converted = convert(codec::decode(Format::PEER, &bytes).expect("decodes"));
+        let converted = convert(codec::decode(Format::PEER, &bytes).unwrap());
         assert_eq!(codec::encode(Format::PEER, &converted), bytes);
     }
 

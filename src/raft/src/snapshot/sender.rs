@@ -132,7 +132,7 @@ mod tests {
     #[tokio::test]
     async fn chunks_contain_all_written_data_in_order() {
         let sent = chunks(TaskTracker::new(), CancellationToken::new(), STALL_TIMEOUT, written);
-        let sent: Vec<Bytes> = sent.try_collect().await.expect("sent");
+        let sent: Vec<Bytes> = sent.try_collect().await.unwrap();
         assert!(sent.iter().all(|chunk| (1..=CHUNK_BYTES).contains(&chunk.len())));
         let expect: Vec<u8> = (0..BYTES / 100).flat_map(|number| [number as u8; 100]).collect();
         assert_eq!(sent.concat(), expect);
@@ -146,7 +146,7 @@ mod tests {
                 out.write_all(&[0; 1000])?;
             }
         }));
-        endless.next().await.expect("a piece").expect("written");
+        endless.next().await.unwrap().unwrap();
         drop(endless);
         tasks.close();
         tokio::time::timeout(Duration::from_secs(20), tasks.wait()).await.expect("it ends");
@@ -160,7 +160,7 @@ mod tests {
                 out.write_all(&[0; 1000])?;
             }
         }));
-        sent.next().await.expect("a chunk").expect("written");
+        sent.next().await.unwrap().unwrap();
 
         tasks.close();
         timeout(Duration::from_secs(20), tasks.wait()).await.expect("the writer ends while the receiver is connected");
@@ -185,7 +185,7 @@ mod tests {
         let mut sent = Box::pin(chunks(tasks.clone(), stopping.clone(), STALL_TIMEOUT, |out| {
             (0..2 * BUFFERED_CHUNKS * CHUNK_BYTES / 1000).try_for_each(|_| out.write_all(&[0; 1000]))
         }));
-        sent.next().await.expect("a piece").expect("written");
+        sent.next().await.unwrap().unwrap();
 
         stopping.cancel();
         tasks.close();

@@ -68,21 +68,21 @@ mod tests {
 
     #[tokio::test]
     async fn throttled_file_contains_written_data() {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
-        let mut file = ThrottledFile::new(File::create(&path).expect("created"), CancellationToken::new());
+        let mut file = ThrottledFile::new(File::create(&path).unwrap(), CancellationToken::new());
         let chunk: Vec<u8> = (0..=255).cycle().take(300_000).collect();
         for _ in 0..11 {
-            file = file.write_chunk(chunk.clone().into()).await.expect("written");
+            file = file.write_chunk(chunk.clone().into()).await.unwrap();
         }
-        assert_eq!(std::fs::read(&path).expect("read"), chunk.repeat(11));
+        assert_eq!(std::fs::read(&path).unwrap(), chunk.repeat(11));
     }
 
     #[tokio::test]
     async fn throttled_file_rejects_writes_on_shutdown() {
         let stopping = CancellationToken::new();
-        let file = ThrottledFile::new(tempfile::tempfile().expect("a file"), stopping.clone());
-        let file = file.write_chunk(Bytes::from_static(b"begun")).await.expect("written");
+        let file = ThrottledFile::new(tempfile::tempfile().unwrap(), stopping.clone());
+        let file = file.write_chunk(Bytes::from_static(b"begun")).await.unwrap();
         stopping.cancel();
         let error = file.write_chunk(Bytes::from_static(b"more")).await.err().expect("the node is stopping");
         assert_eq!(error.to_string(), "the node is stopping");

@@ -180,7 +180,7 @@ mod tests {
         for (family, key) in ids.map(|id| encode_key(&RowKey::Spec(JobId(id)))) {
             batch.put(family, key, vec![7; bytes as usize]);
         }
-        store.write(batch).expect("writes");
+        store.write(batch).unwrap();
     }
 
     #[test]
@@ -189,14 +189,14 @@ mod tests {
         // The estimate counts block boundaries, so the pattern must not repeat in step with the four rows of a block.
         let scattered = (0..3_000).filter(|id| id % 7 < 4).map(JobId).collect();
         for jobs in [consecutive, scattered] {
-            let directory = tempfile::tempdir().expect("a directory");
-            let store = Store::open(directory.path(), FAMILIES).expect("opens");
+            let directory = tempfile::tempdir().unwrap();
+            let store = Store::open(directory.path(), FAMILIES).unwrap();
             write_specs(&store, 0..3_000, ROW_BYTES);
-            store.flush().expect("flushes");
+            store.flush().unwrap();
             write_specs(&store, 3_000..6_000, 1);
             let mut batch = Batch::new();
-            delete_job_rows(&jobs, &store, &mut batch).expect("reads");
-            store.write(batch).expect("writes");
+            delete_job_rows(&jobs, &store, &mut batch).unwrap();
+            store.write(batch).unwrap();
 
             let mut deleted = DeletedJobs::default();
             jobs.iter().for_each(|job| deleted.add(*job));
@@ -217,18 +217,18 @@ mod tests {
 
     #[test]
     fn add_earlier_after_restart_finds_deleted_jobs_behind_live_ones() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let store = Store::open(directory.path(), FAMILIES).expect("opens");
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path(), FAMILIES).unwrap();
         for ids in [0..200, 200..1_200, 1_200..1_400] {
             write_specs(&store, ids, ROW_BYTES);
-            store.flush().expect("flushes");
+            store.flush().unwrap();
         }
         let mut batch = Batch::new();
-        delete_job_rows(&(200..1_200).map(JobId).collect::<Vec<_>>(), &store, &mut batch).expect("reads");
-        store.write(batch).expect("writes");
+        delete_job_rows(&(200..1_200).map(JobId).collect::<Vec<_>>(), &store, &mut batch).unwrap();
+        store.write(batch).unwrap();
 
         let mut garbage = Garbage::default();
-        garbage.add_earlier(&store).expect("reads");
+        garbage.add_earlier(&store).unwrap();
         assert!(garbage.bytes().abs_diff(1_000 * ROW_BYTES) < 100 * ROW_BYTES, "{garbage:?}");
 
         garbage.compact(&store, || u64::MAX).expect("lists the files");

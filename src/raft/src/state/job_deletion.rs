@@ -97,8 +97,8 @@ mod tests {
         let many = vec![1, 2, 4, 5, 6, 70, 135, 136, 1_000, 1_001, 1_003, 1_004];
         let ranges = (4..=1_001).filter(|job| ![6, 133].contains(job)).collect();
         for removed in [alone, few, many, ranges, (67..=1_020).collect(), (1..=1_100).collect()] {
-            let directory = tempfile::tempdir().expect("a directory");
-            let store = Store::open(directory.path(), FAMILIES).expect("opens");
+            let directory = tempfile::tempdir().unwrap();
+            let store = Store::open(directory.path(), FAMILIES).unwrap();
             let mut batch = Batch::new();
             let mut retained = std::collections::BTreeSet::new();
             for job in (1..=7).chain(66..=71).chain(130..=140).chain(998..=1_005) {
@@ -110,18 +110,18 @@ mod tests {
                     retained.extend((!removed.contains(&job)).then_some((family, bytes)));
                 }
             }
-            store.write(batch).expect("writes");
+            store.write(batch).unwrap();
 
             let mut changes = RowChanges::default();
             removed.iter().for_each(|&job| changes.drop_job(JobId(job)));
             let mut batch = Batch::new();
-            put_changes(&changes, &store, &mut batch).expect("reads");
-            store.write(batch).expect("writes");
+            put_changes(&changes, &store, &mut batch).unwrap();
+            store.write(batch).unwrap();
 
             let mut remaining = std::collections::BTreeSet::new();
             for &family in FAMILIES {
                 let mut each = |key: &[u8], _: &[u8]| remaining.insert((family, key.to_vec()));
-                store.scan(family, &[], &[], &mut each).expect("reads");
+                store.scan(family, &[], &[], &mut each).unwrap();
             }
             assert_eq!(remaining, retained, "{} jobs dropped", removed.len());
         }

@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn readers_that_wait_for_the_writer_leave_the_runtime_responsive() {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
-        let runtime = builder.worker_threads(1).max_blocking_threads(BLOCKING_READERS_MAX + 4).build().expect("builds");
+        let runtime = builder.worker_threads(1).max_blocking_threads(BLOCKING_READERS_MAX + 4).build().unwrap();
         let lock = Arc::new(StateLock::new(0));
         let mut writer = lock.write();
 
@@ -118,7 +118,7 @@ mod tests {
         *writer = 7;
         drop(writer);
         for reader in readers {
-            assert_eq!(runtime.block_on(reader).expect("no panic"), 7);
+            assert_eq!(runtime.block_on(reader).unwrap(), 7);
         }
     }
 }

@@ -371,7 +371,7 @@ mod tests {
 
     /// Job 1 has the unique key `a`. The deleted jobs had keys that start with it.
     fn store_with_deleted_keys(directory: &Path) -> Arc<Store> {
-        let store = Store::open(directory, FAMILIES).expect("opens");
+        let store = Store::open(directory, FAMILIES).unwrap();
         let mut submitted = RowChanges::default();
         let mut deleted = RowChanges::default();
         submitted.mark(keys::Succeeded("a".into(), JobId(1)));
@@ -383,8 +383,8 @@ mod tests {
 
         for changes in [submitted, deleted] {
             let mut batch = Batch::new();
-            put_changes(&changes, &store, &mut batch).expect("reads");
-            store.write(batch).expect("writes");
+            put_changes(&changes, &store, &mut batch).unwrap();
+            store.write(batch).unwrap();
         }
         Arc::new(store)
     }
@@ -400,7 +400,7 @@ mod tests {
 
     #[test]
     fn scan_before_deleted_keys_skips_none_of_them() {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
         let store = store_with_deleted_keys(directory.path());
         let pinned = PinnedRows::new(store.pin(), FatalErrorSlot::new());
         let stored = StoredRows(store);

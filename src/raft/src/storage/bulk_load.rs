@@ -115,15 +115,15 @@ mod tests {
     }
 
     fn fills_a_store(has_links: Option<bool>) {
-        let directory = tempfile::tempdir().expect("a directory");
-        let open = || Store::open(directory.path(), &[ONE, OTHER]).expect("opens");
+        let directory = tempfile::tempdir().unwrap();
+        let open = || Store::open(directory.path(), &[ONE, OTHER]).unwrap();
         let store = open();
 
         let mut loader = store.loader();
         loader.has_links = has_links;
         for family in [ONE, OTHER] {
             for number in 0..ROWS {
-                loader.put(family, &number.to_be_bytes(), &VALUE).expect("writes");
+                loader.put(family, &number.to_be_bytes(), &VALUE).unwrap();
             }
         }
         loader.finish().expect("takes over");
@@ -131,8 +131,8 @@ mod tests {
         let mut batch = Batch::new();
         batch.put(ONE, 7_u32.to_be_bytes(), b"newer");
         batch.delete(OTHER, 0_u32.to_be_bytes());
-        store.write(batch).expect("writes");
-        store.flush().expect("flushes");
+        store.write(batch).unwrap();
+        store.flush().unwrap();
         drop(store);
 
         let store = open();
@@ -143,26 +143,26 @@ mod tests {
                     rows += 1;
                     true
                 })
-                .expect("reads");
+                .unwrap();
             rows
         };
 
         assert_eq!(count(ONE), ROWS);
         assert_eq!(count(OTHER), ROWS - 1);
-        assert_eq!(store.get(ONE, &7_u32.to_be_bytes()).expect("reads").as_deref(), Some(&b"newer"[..]));
-        assert_eq!(store.get(OTHER, &(ROWS - 1).to_be_bytes()).expect("reads").as_deref(), Some(&VALUE[..]));
+        assert_eq!(store.get(ONE, &7_u32.to_be_bytes()).unwrap().as_deref(), Some(&b"newer"[..]));
+        assert_eq!(store.get(OTHER, &(ROWS - 1).to_be_bytes()).unwrap().as_deref(), Some(&VALUE[..]));
 
         let left: Vec<_> =
-            std::fs::read_dir(directory.path()).expect("reads").flatten().map(|file| file.file_name()).collect();
+            std::fs::read_dir(directory.path()).unwrap().flatten().map(|file| file.file_name()).collect();
         assert!(left.iter().all(|name| !name.to_string_lossy().starts_with("loading")), "{left:?}");
     }
 
     #[test]
     fn loader_rejects_rows_out_of_order() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let store = Store::open(directory.path(), &[ONE]).expect("opens");
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path(), &[ONE]).unwrap();
         let mut loader = store.loader();
-        loader.put(ONE, b"b", b"").expect("writes");
+        loader.put(ONE, b"b", b"").unwrap();
         assert!(loader.put(ONE, b"a", b"").is_err());
     }
 }

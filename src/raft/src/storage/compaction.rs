@@ -159,14 +159,14 @@ mod tests {
 
     #[test]
     fn limit_compactions_without_room_pauses_them_and_stalls_no_flush() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let store = Store::open(directory.path(), &[ROWS]).expect("opens");
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(directory.path(), &[ROWS]).unwrap();
         for number in 0..FILES {
             let mut batch = Batch::new();
             batch.put(ROWS, [0], [number]);
             batch.put(ROWS, [1, number], vec![7; ROW_BYTES as usize]);
-            store.write(batch).expect("writes");
-            store.flush().expect("flushes");
+            store.write(batch).unwrap();
+            store.flush().unwrap();
             assert!(store.limit_compactions(ROW_BYTES).expect("lists the files").is_some());
         }
         assert_eq!(store.usage().level_0_files, u64::from(FILES));
@@ -175,7 +175,7 @@ mod tests {
         assert!(missing_bytes > u64::from(FILES) * ROW_BYTES, "{missing_bytes}");
 
         assert_eq!(store.limit_compactions(missing_bytes).expect("lists the files"), None);
-        store.db().wait_for_compact(&rocksdb::WaitForCompactOptions::default()).expect("compacts");
+        store.db().wait_for_compact(&rocksdb::WaitForCompactOptions::default()).unwrap();
         assert_eq!(store.usage().level_0_files, 0);
     }
 }

@@ -133,15 +133,15 @@ mod tests {
     /// The directories' own names contain words of the error messages, such as "lock".
     #[test]
     fn lock_errors_are_distinguished() {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("While lock file LOCK No space left");
 
-        let store = Store::open(&path, &[ROWS]).expect("opens");
+        let store = Store::open(&path, &[ROWS]).unwrap();
         assert!(matches!(refused(&path), StorageError::Locked { .. }), "{}", refused(&path));
 
         drop(store);
-        fs::remove_file(path.join("LOCK")).expect("removed");
-        fs::create_dir(path.join("LOCK")).expect("created");
+        fs::remove_file(path.join("LOCK")).unwrap();
+        fs::create_dir(path.join("LOCK")).unwrap();
         assert!(matches!(refused(&path), StorageError::Io { .. }), "{}", refused(&path));
     }
 }

@@ -60,10 +60,10 @@ mod tests {
 
     #[test]
     fn verify_after_file_changes_reports_the_change() {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
-        fs::write(&path, "data").expect("written");
-        let id = FileId::from_path(&path).expect("exists");
+        fs::write(&path, "data").unwrap();
+        let id = FileId::from_path(&path).unwrap();
         let change = |min_bytes| match id.verify(&path, min_bytes) {
             Err(StorageError::Lost { change, .. }) => Some(change),
             Err(error) => panic!("{error}"),
@@ -73,10 +73,10 @@ mod tests {
         assert_eq!(change(4), None);
         assert_eq!(change(5), Some("truncated"));
 
-        fs::rename(&path, directory.path().join("moved")).expect("renamed");
+        fs::rename(&path, directory.path().join("moved")).unwrap();
         assert_eq!(change(4), Some("deleted or moved"));
 
-        fs::write(&path, "data").expect("written");
+        fs::write(&path, "data").unwrap();
         assert_eq!(change(4), Some("replaced"));
     }
 }

@@ -135,9 +135,9 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory can be created");
         drop(Store::open(directory.path(), FAMILIES).expect("the store opens"));
 
-        let paths = fs::read_dir(directory.path()).expect("readable").map(|entry| entry.expect("readable").path());
+        let paths = fs::read_dir(directory.path()).unwrap().map(|entry| entry.unwrap().path());
         let newest = paths.filter(|path| path.to_string_lossy().contains("/OPTIONS-")).max();
-        let settings = fs::read_to_string(newest.expect("RocksDB records its options")).expect("readable");
+        let settings = fs::read_to_string(newest.expect("RocksDB records its options")).unwrap();
 
         // RocksDB adds the family `default`.
         let families = FAMILIES.len() + 1;

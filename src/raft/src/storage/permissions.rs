@@ -37,13 +37,13 @@ mod tests {
 
     #[test]
     fn make_private_preserves_owner_permissions() {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
         let inner = directory.path().join("inner");
-        fs::create_dir(&inner).expect("created");
+        fs::create_dir(&inner).unwrap();
         let file = inner.join("file");
-        fs::write(&file, "secret").expect("written");
+        fs::write(&file, "secret").unwrap();
         for (path, mode) in [(&inner, 0o755), (&file, 0o644)] {
-            fs::set_permissions(path, Permissions::from_mode(mode)).expect("set");
+            fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
         }
 
         make_private(directory.path()).expect("the test owns the file");

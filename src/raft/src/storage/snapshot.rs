@@ -195,19 +195,19 @@ mod tests {
     /// end.
     #[test]
     fn prefix_scan_skips_later_tombstones() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let store = Arc::new(Store::open(directory.path(), &[ROWS]).expect("opens"));
+        let directory = tempfile::tempdir().unwrap();
+        let store = Arc::new(Store::open(directory.path(), &[ROWS]).unwrap());
         let mut batch = Batch::new();
         batch.put(ROWS, b"a1", b"kept");
         for number in 0..DELETED {
             batch.put(ROWS, [b"b", &number.to_be_bytes()[..]].concat(), b"gone soon");
         }
-        store.write(batch).expect("writes");
+        store.write(batch).unwrap();
         let mut batch = Batch::new();
         for number in 0..DELETED {
             batch.delete(ROWS, [b"b", &number.to_be_bytes()[..]].concat());
         }
-        store.write(batch).expect("writes");
+        store.write(batch).unwrap();
 
         let pinned = store.pin();
         assert_eq!(skipped(|visit| pinned.scan(ROWS, b"a", b"a", visit)), (1, 0));
@@ -220,13 +220,13 @@ mod tests {
     /// A full scan, as at startup, must not fill the cache with blocks that are never read again.
     #[test]
     fn full_scan_does_not_evict_cache() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let open = || Arc::new(Store::open(directory.path(), &[ROWS]).expect("opens"));
+        let directory = tempfile::tempdir().unwrap();
+        let open = || Arc::new(Store::open(directory.path(), &[ROWS]).unwrap());
         let store = open();
         let mut batch = Batch::new();
         (0..10_000_u32).for_each(|number| batch.put(ROWS, number.to_be_bytes(), [7; 400]));
-        store.write(batch).expect("writes");
-        store.flush().expect("flushes");
+        store.write(batch).unwrap();
+        store.flush().unwrap();
         drop(store);
 
         let store = open();
@@ -236,10 +236,10 @@ mod tests {
             rows += 1;
             true
         };
-        store.scan_all(ROWS, &5_000_u32.to_be_bytes(), &mut count).expect("reads");
-        store.pin().scan_all(ROWS, &mut count).expect("reads");
+        store.scan_all(ROWS, &5_000_u32.to_be_bytes(), &mut count).unwrap();
+        store.pin().scan_all(ROWS, &mut count).unwrap();
         let cached_bytes = store.usage().cache_bytes - before;
-        store.scan(ROWS, &[], &[], &mut count).expect("reads");
+        store.scan(ROWS, &[], &[], &mut count).unwrap();
         assert_eq!(rows, 5_000 + 10_000 + 10_000);
         assert!(cached_bytes < 100_000, "{cached_bytes} bytes of what was read once are kept");
         assert!(store.usage().cache_bytes - before > 2_000_000, "another scan would have filled it");
@@ -255,7 +255,7 @@ mod tests {
             rows += 1;
             true
         });
-        scanned.expect("reads");
+        scanned.unwrap();
         (rows, context.metric(PerfMetric::InternalDeleteSkippedCount))
     }
 }

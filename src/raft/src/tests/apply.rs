@@ -18,10 +18,10 @@ async fn deposes_no_leader(hinder: fn(&Node)) {
         let hindered = tokio::task::spawn_blocking(move || hinder(&node));
         while !hindered.is_finished() {
             for committed in join_all((0..8).map(|_| leader.propose(submit(300), test_deadline()))).await {
-                submitted_id(&committed.expect("commits"));
+                submitted_id(&committed.unwrap());
             }
         }
-        hindered.await.expect("ends");
+        hindered.await.unwrap();
     }
     assert_eq!(leader.status().term, term);
     cluster.wait_for_convergence().await;
@@ -77,14 +77,14 @@ async fn backlog_of_large_entries_stays_on_disk_until_it_is_applied() {
     wait_until("the follower has the entries", async || behind.log_bytes() > 22 * ENTRY_BYTES as u64).await;
 
     let mut log = behind.core().log.clone();
-    let prefetched: Vec<_> = log.entries_stream(0..).await.try_collect().await.expect("reads");
-    let replayed = log.try_get_log_entries(0..).await.expect("reads");
+    let prefetched: Vec<_> = log.entries_stream(0..).await.try_collect().await.unwrap();
+    let replayed = log.try_get_log_entries(0..).await.unwrap();
     for entries in [prefetched, replayed] {
         assert!(entries.len() > 22 && entries.iter().map(entry_bytes).sum::<usize>() < 5 * ENTRY_BYTES);
     }
 
     drop(release);
-    reader.join().expect("ends");
+    reader.join().unwrap();
     cluster.wait_for_convergence().await;
     cluster.shutdown().await;
 }

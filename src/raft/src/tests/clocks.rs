@@ -20,7 +20,7 @@ async fn led_by_a_wrong_clock(size: u64, off_ms: i64) -> (TestCluster, Node) {
 /// How far the wall timestamp of a new entry is outside the period in which the entry was proposed.
 async fn off_ms(leader: &Node) -> i64 {
     let before = Clock::system().wall_ms() as i64;
-    leader.propose(tick(), test_deadline()).await.expect("commits");
+    leader.propose(tick(), test_deadline()).await.unwrap();
     let timestamp = leader.inner_clocks().wall.0 as i64;
     let after = Clock::system().wall_ms() as i64;
     timestamp - timestamp.max(before).min(after)

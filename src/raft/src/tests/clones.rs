@@ -7,15 +7,15 @@ use crate::storage::{DataDir, DiskId};
 
 /// Copies a data directory, as a clone of the machine does.
 fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("made");
+    fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).expect("the directory exists") {
-        let entry = entry.expect("readable");
+        let entry = entry.unwrap();
         let from = entry.path();
         let to = to.join(entry.file_name());
         if from.is_dir() {
             copy(&from, &to);
         } else {
-            fs::copy(from, to).expect("copied");
+            fs::copy(from, to).unwrap();
         }
     }
 }
@@ -23,7 +23,7 @@ fn copy(from: &Path, to: &Path) {
 impl TestCluster {
     /// Starts a node with custom options on the given listener.
     async fn start_at(&mut self, listener: TcpListener, options: NodeOptions) -> Node {
-        let node = Node::open(options).await.expect("opens");
+        let node = Node::open(options).await.unwrap();
         node.serve_peers(listener);
         node.start_cluster_discovery(false);
         self.nodes.push(Some(node.clone()));
@@ -52,7 +52,7 @@ async fn cloned_node_yields_to_reachable_original() {
     let copy = cluster.start_at(new_listener().await.0, options).await;
     cluster.start_again(1).await;
     let leader = cluster.leader().await;
-    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
+    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.unwrap());
     drop(leader);
 
     let own = cluster.start_again(3).await;
@@ -67,7 +67,7 @@ async fn cloned_node_yields_to_reachable_original() {
     copy.halt().await;
 
     let leader = cluster.leader().await;
-    let view = leader.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    let view = leader.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
     assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job), "what the copy acknowledged is there");
     assert_eq!(*own.watch_fatal_error().borrow(), None);
     drop((view, leader, own));
@@ -101,11 +101,10 @@ async fn moved_node_is_followed_and_its_address_recorded() {
 /// indistinguishable, and a recreated node would not be detected as wiped.
 #[test]
 fn nodes_from_one_image_get_distinct_disk_ids() {
-    let directory = TempDir::new().expect("temporary directory");
+    let directory = TempDir::new().unwrap();
     let place = |name: &str| directory.path().join(name);
     let open = |path: &Path, node| {
-        let stores =
-            DataDir::new(path).open(node, rows::FAMILIES, replica::AppliedPosition::stored_index).expect("opens");
+        let stores = DataDir::new(path).open(node, rows::FAMILIES, replica::AppliedPosition::stored_index).unwrap();
         stores.identity.disk
     };
 
@@ -129,7 +128,7 @@ async fn node_that_cannot_reach_leader_is_not_added() {
     let (gone, nowhere) = new_listener().await;
     drop(gone);
     let options = NodeOptions { peer: nowhere.clone(), ..cluster.options(1) };
-    let leader = Node::open(options).await.expect("opens");
+    let leader = Node::open(options).await.unwrap();
     cluster.nodes.push(Some(leader));
 
     let leader = cluster.leader().await;

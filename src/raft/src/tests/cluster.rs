@@ -7,9 +7,9 @@ async fn propose_three_nodes_commits_and_every_node_reads_it() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     for _ in 0..20 {
-        let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
+        let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.unwrap());
         for node in cluster.running() {
-            let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+            let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
             assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
         }
     }
@@ -24,7 +24,7 @@ async fn propose_after_failover_commits_and_old_leader_catches_up() {
     cluster.halt(old).await;
     let new = cluster.leader().await;
     assert_ne!(new.id(), old);
-    let committed = new.propose(tick(), test_deadline()).await.expect("commits");
+    let committed = new.propose(tick(), test_deadline()).await.unwrap();
 
     cluster.restart(old).await;
     let view = cluster.node(old).view(Consistency::Local, committed.index, test_deadline()).await.expect("catches up");
@@ -75,7 +75,7 @@ async fn leader_hint_clears_after_majority_is_lost() {
 async fn minority_rejects_writes_and_linearizable_reads_within_the_deadline() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
-    let applied = leader.propose(submit(1), test_deadline()).await.expect("commits").index;
+    let applied = leader.propose(submit(1), test_deadline()).await.unwrap().index;
     for id in (1..=3).filter(|&id| id != leader.id()) {
         cluster.halt(id).await;
     }
@@ -132,7 +132,7 @@ async fn propose_during_failovers_loses_and_duplicates_nothing() {
 
     let distinct: BTreeSet<_> = acknowledged.iter().copied().collect();
     assert_eq!(distinct.len(), acknowledged.len(), "no ID is assigned twice");
-    let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
     let jobs = view.with_state(|reading| live_jobs(reading.rows()));
     assert!(jobs.is_superset(&distinct), "every acknowledged job exists");
     assert!(
@@ -183,14 +183,14 @@ async fn abandoned_request_is_not_proposed() {
 
     let mut outcomes = Vec::new();
     for stuck in stuck {
-        outcomes.push(stuck.await.expect("ends").expect_err("no majority"));
+        outcomes.push(stuck.await.unwrap().expect_err("no majority"));
     }
     let unknown = outcomes.iter().filter(|error| **error == ProposeError::OutcomeUnknown).count();
 
     for id in (1..=3).filter(|&id| id != leader.id()) {
         cluster.restart(id).await;
     }
-    let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
     let jobs = view.with_state(|reading| live_jobs(reading.rows())).len();
     assert!(jobs <= unknown, "{jobs} jobs from {unknown} unknown outcomes: {outcomes:?}");
     cluster.shutdown().await;
@@ -200,7 +200,7 @@ async fn abandoned_request_is_not_proposed() {
 async fn full_restart_preserves_state_and_clocks() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
-    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
+    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.unwrap());
     let clocks = |node: &Node| node.inner_clocks();
     let before = clocks(&leader);
 
@@ -213,7 +213,7 @@ async fn full_restart_preserves_state_and_clocks() {
     }
 
     let leader = cluster.leader().await;
-    let view = leader.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    let view = leader.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
     assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
     let after = clocks(&leader);
     assert!(after.cluster >= before.cluster, "the cluster clock never decreases");
@@ -227,7 +227,7 @@ async fn hashes_are_compared_through_the_log() {
     let cluster = TestCluster::bootstrapped(3, raft).await;
     let leader = cluster.leader().await;
 
-    let before = leader.propose(submit(10), test_deadline()).await.expect("commits").index;
+    let before = leader.propose(submit(10), test_deadline()).await.unwrap().index;
     // One entry for a hash mark, one for the verdict.
     wait_until("a verdict", async || leader.status().applied >= before + 2).await;
 
@@ -247,7 +247,7 @@ async fn diverged_node_stops_and_others_continue() {
     diverged.core().replica.current_mut().applied.hash ^= 1;
 
     wait_until("the diverged node stops", async || {
-        leader.propose(submit(10), test_deadline()).await.expect("commits");
+        leader.propose(submit(10), test_deadline()).await.unwrap();
         matches!(*diverged.watch_fatal_error().borrow(), Some(FatalError::Diverged { .. }))
     })
     .await;
@@ -280,9 +280,9 @@ async fn leader_with_stuck_apply_transfers_leadership() {
         .await;
 
     drop(release);
-    reader.join().expect("ends");
+    reader.join().unwrap();
     // The request was committed, and only its response was delayed.
-    pending.await.expect("ends").expect("the request is eventually applied");
+    pending.await.unwrap().expect("the request is eventually applied");
     cluster.wait_for_convergence().await;
     cluster.shutdown().await;
 }
@@ -326,9 +326,9 @@ async fn leader_remains_while_entry_is_slow_on_all_members() {
 
         for (_, release, reader) in held {
             drop(release);
-            reader.join().expect("ends");
+            reader.join().unwrap();
         }
-        pending.await.expect("ends").expect("the request is eventually applied");
+        pending.await.unwrap().expect("the request is eventually applied");
         drop(leader);
         cluster.shutdown().await;
     }
@@ -358,7 +358,7 @@ async fn cluster_without_election_timeouts() -> TestCluster {
 async fn lagging_follower_votes_for_next_leader() {
     let mut cluster = cluster_without_election_timeouts().await;
     let leader = cluster.leader().await;
-    let behind = cluster.running().find(|node| node.id() != leader.id()).expect("a follower").clone();
+    let behind = cluster.running().find(|node| node.id() != leader.id()).unwrap().clone();
 
     let (release, held) = std::sync::mpsc::channel::<()>();
     let stuck = behind.clone();
@@ -369,7 +369,7 @@ async fn lagging_follower_votes_for_next_leader() {
     });
 
     for _ in 0..1_200 {
-        leader.propose(tick(), test_deadline()).await.expect("commits");
+        leader.propose(tick(), test_deadline()).await.unwrap();
     }
     // Either follower completes a majority, and a follower with a shorter log could not win the election.
     wait_until("every node has the whole log", async || {
@@ -382,8 +382,8 @@ async fn lagging_follower_votes_for_next_leader() {
     assert_ne!(next.id(), behind.id(), "the lagging node must apply 1,200 entries first");
 
     drop(release);
-    reader.join().expect("ends");
-    next.propose(tick(), test_deadline()).await.expect("commits");
+    reader.join().unwrap();
+    next.propose(tick(), test_deadline()).await.unwrap();
     cluster.shutdown().await;
 }
 
@@ -402,7 +402,7 @@ async fn node_with_diverged_row_stops_and_others_continue() {
     let raft = RaftOptions { hash_interval: Duration::from_millis(200), ..RaftOptions::for_tests() };
     let cluster = TestCluster::bootstrapped(3, raft).await;
     let leader = cluster.leader().await;
-    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
+    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.unwrap());
     cluster.wait_for_convergence().await;
     wait_until("rows were compared", async || cluster.running().all(|node| node.status().rows.is_some())).await;
     assert!(cluster.running().all(|node| node.watch_fatal_error().borrow().is_none()));
@@ -410,14 +410,14 @@ async fn node_with_diverged_row_stops_and_others_continue() {
     let diverged = cluster.follower().await;
     let store = diverged.core().replica.store();
     let (family, key) = rows::encode_key(&raftq_core::rows::RowKey::Spec(job));
-    let mut row = store.get(family, &key).expect("reads").expect("each job has a spec");
+    let mut row = store.get(family, &key).unwrap().expect("each job has a spec");
     *row.iter_mut().rfind(|byte| **byte == b'c').expect("the spec has a comment") = b'd';
     let mut batch = crate::storage::Batch::new();
     batch.put(family, &key, &row);
-    store.write(batch).expect("writes");
+    store.write(batch).unwrap();
 
     wait_until("the diverged node stops", async || {
-        leader.propose(tick(), test_deadline()).await.expect("commits");
+        leader.propose(tick(), test_deadline()).await.unwrap();
         matches!(*diverged.watch_fatal_error().borrow(), Some(FatalError::Diverged { .. }))
     })
     .await;

@@ -30,14 +30,14 @@ async fn linearizable_reads_under_load_see_acknowledged_writes() {
         }
         let job = submitted_id(&committed);
         for node in cluster.running() {
-            let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+            let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
             assert!(view.with_state(|reading| reading.state().job(job).is_some()), "node {}", node.id());
         }
     }
 
     stop.cancel();
     for client in clients {
-        client.await.expect("ends");
+        client.await.unwrap();
     }
     // All nodes must learn of the last commit, although no entry follows it.
     cluster.wait_for_convergence().await;
@@ -50,19 +50,19 @@ async fn start_read_is_confirmed_only_by_a_later_commit_of_the_same_leader() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let start_read = async || loop {
-        leader.propose(submit(1), test_deadline()).await.expect("commits");
+        leader.propose(submit(1), test_deadline()).await.unwrap();
         if let Some(start) = leader.start_read() {
             break start;
         }
     };
     let start = start_read().await;
     assert!(cluster.running().all(|node| node.id() == leader.id() || node.start_read().is_none()));
-    leader.propose(submit(1), test_deadline()).await.expect("commits");
+    leader.propose(submit(1), test_deadline()).await.unwrap();
     assert!(leader.is_read_confirmed(start));
 
     let start = start_read().await;
-    leader.transfer_leadership(None, test_deadline()).await.expect("transfers");
-    cluster.leader().await.propose(submit(1), test_deadline()).await.expect("commits");
+    leader.transfer_leadership(None, test_deadline()).await.unwrap();
+    cluster.leader().await.propose(submit(1), test_deadline()).await.unwrap();
     cluster.wait_for_convergence().await;
     assert!(!leader.is_read_confirmed(start));
     drop(leader);

@@ -32,12 +32,12 @@ fn options(directory: PathBuf, peer: String) -> NodeOptions {
 }
 
 async fn start(directory: PathBuf) -> Node {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("free port");
-    let peer = listener.local_addr().expect("bound").to_string();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let peer = listener.local_addr().unwrap().to_string();
     let node = Node::open(options(directory, peer)).await.expect("opens whatever was interrupted");
     node.serve_peers(listener);
     if node.status().role == RaftRole::Pristine {
-        node.bootstrap(InsecurePolicy::Reject).await.expect("forms");
+        node.bootstrap(InsecurePolicy::Reject).await.unwrap();
     }
     wait_until("the node is the leader", async || node.propose(tick(), test_deadline()).await.is_ok()).await;
     node
@@ -47,14 +47,14 @@ async fn start(directory: PathBuf) -> Node {
 #[test]
 fn crash_child() {
     let Some(directory) = std::env::var_os(DIRECTORY) else { return };
-    let abort_at: u64 = std::env::var(ABORT_AT).expect("the parent sets it").parse().expect("a number");
+    let abort_at: u64 = std::env::var(ABORT_AT).expect("the parent sets it").parse().unwrap();
     abort_at_write(abort_at);
 
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("runtime");
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
         let node = start(directory.into()).await;
         loop {
-            let job = submitted_id(&node.propose(submit(2_000), test_deadline()).await.expect("commits"));
+            let job = submitted_id(&node.propose(submit(2_000), test_deadline()).await.unwrap());
             let mut out = std::io::stdout().lock();
             writeln!(out, "acknowledged {job}").and_then(|()| out.flush()).expect("the parent reads");
         }
@@ -66,15 +66,15 @@ fn crash_child() {
 fn restore_child() {
     let Some(backup) = std::env::var_os(BACKUP) else { return };
     let directory = std::env::var_os(DIRECTORY).expect("the parent sets it");
-    let abort_at: u64 = std::env::var(ABORT_AT).expect("the parent sets it").parse().expect("a number");
+    let abort_at: u64 = std::env::var(ABORT_AT).expect("the parent sets it").parse().unwrap();
     abort_at_write(abort_at);
 
-    let backup = std::fs::read(backup).expect("reads");
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("runtime");
+    let backup = std::fs::read(backup).unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
         let node = start_restored(directory.into(), &backup).await;
         loop {
-            let job = submitted_id(&node.propose(submit(2_000), test_deadline()).await.expect("commits"));
+            let job = submitted_id(&node.propose(submit(2_000), test_deadline()).await.unwrap());
             let mut out = std::io::stdout().lock();
             writeln!(out, "acknowledged {job}").and_then(|()| out.flush()).expect("the parent reads");
         }
@@ -83,8 +83,8 @@ fn restore_child() {
 
 /// Opens the node, and restores the backup if that has not happened yet.
 async fn start_restored(directory: PathBuf, backup: &[u8]) -> Node {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("free port");
-    let peer = listener.local_addr().expect("bound").to_string();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let peer = listener.local_addr().unwrap().to_string();
     let node = Node::open(options(directory, peer)).await.expect("opens whatever was interrupted");
     node.serve_peers(listener);
     if node.status().role == RaftRole::Pristine {
@@ -96,7 +96,7 @@ async fn start_restored(directory: PathBuf, backup: &[u8]) -> Node {
             );
         }
         let incoming = sent_to(&node, backup).await;
-        node.restore(incoming, AT_ONCE).await.expect("restored");
+        node.restore(incoming, AT_ONCE).await.unwrap();
     }
     wait_until("the node is the leader", async || node.propose(tick(), test_deadline()).await.is_ok()).await;
     node
@@ -104,30 +104,30 @@ async fn start_restored(directory: PathBuf, backup: &[u8]) -> Node {
 
 #[test]
 fn crash_at_each_write_of_restore_is_atomic() {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("runtime");
-    let old = TempDir::new().expect("temporary directory");
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    let old = TempDir::new().unwrap();
     let (backup, job) = runtime.block_on(async {
         let node = start(old.path().to_path_buf()).await;
-        let job = submitted_id(&node.propose(submit(2_000), test_deadline()).await.expect("commits"));
+        let job = submitted_id(&node.propose(submit(2_000), test_deadline()).await.unwrap());
         let backup = backup_of(&node).await;
         node.halt().await;
         (backup, job)
     });
     let file = old.path().join("backup");
-    std::fs::write(&file, &backup).expect("writes");
+    std::fs::write(&file, &backup).unwrap();
 
     let mut last = BTreeSet::new();
     for abort_at in (1..30).chain([40]) {
-        let directory = TempDir::new().expect("temporary directory");
+        let directory = TempDir::new().unwrap();
         let acknowledged = run_child("restore_child", directory.path(), abort_at, &file);
         runtime.block_on(async {
             let node = start_restored(directory.path().to_path_buf(), &backup).await;
-            let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+            let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
             let jobs = view.with_state(|reading| live_jobs(reading.rows()));
             assert!(jobs.contains(&job), "aborted at write {abort_at}: {job} was in the backup");
             assert!(acknowledged.is_subset(&jobs), "aborted at write {abort_at}: {acknowledged:?} {jobs:?}");
 
-            let next = submitted_id(&node.propose(submit(10), test_deadline()).await.expect("commits"));
+            let next = submitted_id(&node.propose(submit(10), test_deadline()).await.unwrap());
             assert!(
                 next.0 > job.0 + 1_000_000_000,
                 "aborted at write {abort_at}: id {next} may have been given before"
@@ -148,25 +148,25 @@ fn run_child(child: &str, directory: &Path, abort_at: u64, backup: &Path) -> BTr
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
-        .expect("starts");
-    let lines = BufReader::new(child.stdout.take().expect("piped")).lines();
+        .unwrap();
+    let lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let acknowledged =
         lines.map_while(Result::ok).filter_map(|line| line.strip_prefix("acknowledged ")?.parse().ok().map(JobId));
     let acknowledged = acknowledged.collect();
-    let status = child.wait().expect("ends");
+    let status = child.wait().unwrap();
     assert!(!status.success(), "it was to abort");
     acknowledged
 }
 
 #[test]
 fn crash_at_each_write_loses_nothing_acknowledged() {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("runtime");
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     for abort_at in (1..16).chain((16..70).step_by(6)) {
-        let directory = TempDir::new().expect("temporary directory");
+        let directory = TempDir::new().unwrap();
         let acknowledged = run_child("crash_child", directory.path(), abort_at, Path::new(""));
         runtime.block_on(async {
             let node = start(directory.path().to_path_buf()).await;
-            let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+            let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
             let jobs = view.with_state(|reading| live_jobs(reading.rows()));
             let missing: Vec<_> = acknowledged.difference(&jobs).collect();
             assert!(missing.is_empty(), "aborted at write {abort_at}: {missing:?} were acknowledged and are gone");

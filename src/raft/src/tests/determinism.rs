@@ -40,22 +40,21 @@ fn log(entries: u64) -> Vec<LogEntry> {
 
 /// Applies the log in chunks of the given sizes, which repeat, and returns every row.
 async fn applied(log: &[LogEntry], sizes: &[usize]) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
-    let directory = TempDir::new().expect("temporary directory");
-    let stores = DataDir::new(directory.path()).open(1, FAMILIES, AppliedPosition::stored_index).expect("opens");
+    let directory = TempDir::new().unwrap();
+    let stores = DataDir::new(directory.path()).open(1, FAMILIES, AppliedPosition::stored_index).unwrap();
     let replica =
-        Arc::new(Replica::load(Arc::clone(&stores.state), FeatureLevel::NEWEST, FatalErrorSlot::new()).expect("loads"));
+        Arc::new(Replica::load(Arc::clone(&stores.state), FeatureLevel::NEWEST, FatalErrorSlot::new()).unwrap());
     let (applier, thread) =
-        Applier::start(Arc::clone(&replica), None, 1, RecoveryPolicy::default(), FatalErrorSlot::new())
-            .expect("starts");
+        Applier::start(Arc::clone(&replica), None, 1, RecoveryPolicy::default(), FatalErrorSlot::new()).unwrap();
     let mut rest = log;
     let mut sizes = sizes.iter().cycle();
     while !rest.is_empty() {
-        let size = sizes.next().expect("cycles").min(&rest.len()).to_owned();
+        let size = sizes.next().unwrap().min(&rest.len()).to_owned();
         let (chunk, after) = rest.split_at(size);
-        applier.apply(chunk.iter().cloned().map(|entry| (entry, None)).collect()).await.expect("applies");
+        applier.apply(chunk.iter().cloned().map(|entry| (entry, None)).collect()).await.unwrap();
         rest = after;
     }
-    tokio::task::spawn_blocking(move || thread.join()).await.expect("joins");
+    tokio::task::spawn_blocking(move || thread.join()).await.unwrap();
     all_rows(&stores.state.pin())
 }
 

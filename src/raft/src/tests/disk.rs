@@ -15,7 +15,7 @@ async fn one_node_with_jobs(jobs: usize) -> TestCluster {
     let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     for _ in 0..jobs {
-        leader.propose(submit(300), test_deadline()).await.expect("commits");
+        leader.propose(submit(300), test_deadline()).await.unwrap();
     }
     drop(leader);
     cluster.halt(1).await;
@@ -24,7 +24,7 @@ async fn one_node_with_jobs(jobs: usize) -> TestCluster {
 
 /// The log's newest file.
 fn newest_log(directory: &Path) -> PathBuf {
-    let files = fs::read_dir(directory.join("log")).expect("lists").map(|entry| entry.expect("lists").path());
+    let files = fs::read_dir(directory.join("log")).unwrap().map(|entry| entry.unwrap().path());
     let mut logs: Vec<_> = files.filter(|path| path.extension().is_some_and(|extension| extension == "log")).collect();
     logs.sort();
     logs.pop().expect("a log file exists")
@@ -34,19 +34,19 @@ fn newest_log(directory: &Path) -> PathBuf {
 async fn open_log_with_a_flipped_bit_is_rejected_and_nothing_is_deleted() {
     let cluster = one_node_with_jobs(40).await;
     let path = newest_log(&cluster.directory(1));
-    let whole = fs::read(&path).expect("reads");
+    let whole = fs::read(&path).unwrap();
     let end = whole.iter().rposition(|&byte| byte != 0).expect("not empty");
 
     for part in 1..10 {
         // Stay well before the last record, where corruption would look like a torn, unacknowledged write.
         let at = end * part / 12;
-        let file = fs::OpenOptions::new().write(true).open(&path).expect("opens");
-        file.write_all_at(&[whole[at] ^ 0x04], at as u64).expect("writes");
+        let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
+        file.write_all_at(&[whole[at] ^ 0x04], at as u64).unwrap();
         let error =
             cluster.open(1).await.err().unwrap_or_else(|| panic!("the bit flip at {at} of {end} was not detected"));
         assert!(matches!(error, OpenError::Storage(StorageError::Corrupt { .. })), "{error}");
         assert!(error.to_string().contains("cluster replace"), "{error}");
-        fs::write(&path, &whole).expect("restored");
+        fs::write(&path, &whole).unwrap();
     }
 
     cluster.open(1).await.expect("opens after the repair").halt().await;
@@ -58,12 +58,12 @@ async fn open_log_with_torn_tail_keeps_earlier_entries() {
     let path = newest_log(&cluster.directory(1));
 
     // The first block after everything that was written.
-    let end = fs::read(&path).expect("reads").iter().rposition(|byte| *byte != 0).expect("not empty") as u64;
-    let file = fs::OpenOptions::new().write(true).open(&path).expect("opens");
+    let end = fs::read(&path).unwrap().iter().rposition(|byte| *byte != 0).expect("not empty") as u64;
+    let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
     file.write_all_at(b"rqlg\x01", end.next_multiple_of(Journal::BLOCK_BYTES)).expect("half a header");
 
     cluster.restart(1).await;
-    let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
     assert_eq!(view.with_state(|reading| live_jobs(reading.rows())).len(), 20);
 
     cluster.shutdown().await;
@@ -76,7 +76,7 @@ async fn follower_with_truncated_log_recovers_from_same_leader() {
     let leader = cluster.leader().await;
     let follower = (1..=3).find(|id| *id != leader.id()).expect("there are three");
     for _ in 0..5 {
-        leader.propose(submit(300), test_deadline()).await.expect("commits");
+        leader.propose(submit(300), test_deadline()).await.unwrap();
     }
     wait_until("the follower has caught up", async || {
         cluster.node(follower).status().applied == leader.status().applied
@@ -85,21 +85,21 @@ async fn follower_with_truncated_log_recovers_from_same_leader() {
     let term = leader.status().term;
 
     cluster.halt(follower).await;
-    let journal = Journal::open(&cluster.directory(follower).join("log")).expect("opens");
+    let journal = Journal::open(&cluster.directory(follower).join("log")).unwrap();
     let mut newest = 0;
     let read = journal.read(0, u64::MAX, &mut |index, _| {
         newest = index;
         true
     });
-    read.expect("reads");
+    read.unwrap();
 
     let mut frame = Frame::default();
     frame.truncate(newest - 2);
-    journal.write(frame).expect("writes");
+    journal.write(frame).unwrap();
     drop(journal);
 
     cluster.restart(follower).await;
-    leader.propose(submit(300), test_deadline()).await.expect("commits");
+    leader.propose(submit(300), test_deadline()).await.unwrap();
     wait_until("the node has caught up", async || cluster.node(follower).status().applied == leader.status().applied)
         .await;
     assert_eq!(leader.status().term, term);
@@ -110,14 +110,14 @@ async fn follower_with_truncated_log_recovers_from_same_leader() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn open_log_with_lost_vote_is_rejected() {
     let cluster = one_node_with_jobs(5).await;
-    let node = cluster.open(1).await.expect("opens");
+    let node = cluster.open(1).await.unwrap();
     node.snapshot_now(test_deadline()).await.expect("the state is on disk");
     node.halt().await;
 
-    let journal = Journal::open(&cluster.directory(1).join("log")).expect("opens");
+    let journal = Journal::open(&cluster.directory(1).join("log")).unwrap();
     let mut frame = Frame::default();
     frame.set_metadata(VOTE, &codec::encode(Format::META, &Vote::new(0, 1)));
-    journal.write(frame).expect("writes");
+    journal.write(frame).unwrap();
     drop(journal);
 
     let error = cluster.open(1).await.err().expect("it is truncated");
@@ -160,7 +160,7 @@ async fn one_slow_disk_of_three_delays_no_write_and_deposes_no_leader() {
         for _ in 0..WRITES {
             wait_until("a commit ahead of the slow disk", async || {
                 let before = delayed_writes(&log);
-                leader.propose(submit(300), test_deadline()).await.expect("commits");
+                leader.propose(submit(300), test_deadline()).await.unwrap();
                 delayed_writes(&log) == before
             })
             .await;
@@ -193,18 +193,18 @@ async fn open_data_in_use_is_rejected() {
 async fn open_log_with_an_entry_of_a_newer_format_is_rejected_and_kept() {
     let cluster = one_node_with_jobs(3).await;
     let change_last = |change: &dyn Fn(&mut Vec<u8>)| {
-        let journal = Journal::open(&cluster.directory(1).join("log")).expect("opens");
+        let journal = Journal::open(&cluster.directory(1).join("log")).unwrap();
         let mut last = None;
         let read = journal.read(0, u64::MAX, &mut |index, entry| {
             last = Some((index, entry.to_vec()));
             true
         });
-        read.expect("reads");
+        read.unwrap();
         let (index, mut entry) = last.expect("the log has entries");
         change(&mut entry);
         let mut frame = Frame::default();
         frame.record(index, |bytes| bytes.extend_from_slice(&entry));
-        journal.write(frame).expect("writes");
+        journal.write(frame).unwrap();
         entry
     };
 
@@ -222,8 +222,8 @@ async fn open_log_with_an_entry_of_a_newer_format_is_rejected_and_kept() {
 async fn open_stores_from_different_disks_is_rejected() {
     let first = one_node_with_jobs(1).await;
     let second = one_node_with_jobs(1).await;
-    fs::remove_dir_all(first.directory(1).join("state")).expect("removed");
-    fs::rename(second.directory(1).join("state"), first.directory(1).join("state")).expect("swapped");
+    fs::remove_dir_all(first.directory(1).join("state")).unwrap();
+    fs::rename(second.directory(1).join("state"), first.directory(1).join("state")).unwrap();
     let error = first.open(1).await.err().expect("not one disk");
     assert!(matches!(error, OpenError::Storage(StorageError::Mismatched { .. })), "{error}");
 }

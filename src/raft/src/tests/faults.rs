@@ -38,12 +38,12 @@ fn submission(queue: &str) -> CommandRequest {
 }
 
 async fn submit_to(node: &Node, queue: &str) -> JobId {
-    submitted_id(&node.propose(submission(queue), test_deadline()).await.expect("commits"))
+    submitted_id(&node.propose(submission(queue), test_deadline()).await.unwrap())
 }
 
 async fn cancel(node: &Node, ids: Vec<JobId>) -> CommittedResponse {
     let cancel = Command::Cancel { ids, how: CancelHow::Waiting, reason: None };
-    node.propose(request(cancel), test_deadline()).await.expect("commits")
+    node.propose(request(cancel), test_deadline()).await.unwrap()
 }
 
 /// Waits until the log records that all members run this version.
@@ -134,17 +134,17 @@ fn apply(
     common: Option<&str>,
     is_unwell: bool,
 ) -> std::thread::Result<CommandResponse> {
-    let directory = TempDir::new().expect("temporary directory");
+    let directory = TempDir::new().unwrap();
     let stores =
-        DataDir::new(directory.path()).open(1, rows::FAMILIES, replica::AppliedPosition::stored_index).expect("opens");
-    let mut current = CurrentState::load(Arc::clone(&stores.state), FeatureLevel::NEWEST).expect("loads");
+        DataDir::new(directory.path()).open(1, rows::FAMILIES, replica::AppliedPosition::stored_index).unwrap();
+    let mut current = CurrentState::load(Arc::clone(&stores.state), FeatureLevel::NEWEST).unwrap();
     let entry = |requests| QueueEntry { clocks: EntryClocks::default(), leader_term: LeaderTerm::default(), requests };
     let submission = entry(vec![submission(PANIC_TEST_QUEUE)]);
     with_rows(&stores.state, |rows| current.state.apply(rows, Index(1), &submission)).expect("rows can be read");
     current.state.set_version(common.map(Box::from));
     let mut batch = Batch::new();
-    rows::put_changes(&current.state.take_changes(), &stores.state, &mut batch).expect("reads");
-    stores.state.write(batch).expect("writes");
+    rows::put_changes(&current.state.take_changes(), &stores.state, &mut batch).unwrap();
+    stores.state.write(batch).unwrap();
 
     let program = RecoveryPolicy { version: own.into(), leave_out_of };
     let command = Command::Cancel { ids: vec![JobId(1)], how: CancelHow::Waiting, reason: None };

@@ -61,7 +61,7 @@ async fn level_rises_once_all_members_support_it_and_never_falls() {
     // A node of an old version reads the entry in the log.
     cluster.raft = knowing(1);
     let old = cluster.join(4).await;
-    cluster.leader().await.add_member(None, &old.peer_address()).await.expect("invited");
+    cluster.leader().await.add_member(None, &old.peer_address()).await.unwrap();
     let stopped = || old.watch_fatal_error().borrow().clone();
     wait_until("the node stops", async || stopped().is_some()).await;
     let reason = stopped().expect("checked above");
@@ -69,7 +69,7 @@ async fn level_rises_once_all_members_support_it_and_never_falls() {
     assert!(reason.to_string().contains("feature level 2"), "{reason}");
 
     // A node of an old version opens the state that a newer one left.
-    cluster.node(3).snapshot_now(test_deadline()).await.expect("flushed");
+    cluster.node(3).snapshot_now(test_deadline()).await.unwrap();
     cluster.halt(3).await;
     let error = cluster.open(3).await.err().expect("too old");
     assert!(error.to_string().contains("newer version") && error.to_string().contains("feature level 2"), "{error}");
@@ -85,14 +85,14 @@ async fn snapshot_with_unknown_level_stops_receiver() {
 
     let raised = leader.status().applied;
     wait_until("the entry is gone from the log", async || {
-        leader.propose(submit(20_000), test_deadline()).await.expect("commits");
+        leader.propose(submit(20_000), test_deadline()).await.unwrap();
         leader.status().purged.is_some_and(|purged| purged > raised)
     })
     .await;
 
     cluster.raft = knowing(1);
     let old = cluster.join(2).await;
-    leader.add_member(None, &old.peer_address()).await.expect("invited");
+    leader.add_member(None, &old.peer_address()).await.unwrap();
 
     wait_until("the node stops", async || {
         matches!(*old.watch_fatal_error().borrow(), Some(FatalError::NewerLevel { .. }))
@@ -208,7 +208,7 @@ async fn child_jobs_stay_small_while_old_level_is_pinned() {
         Command::Claim(claim),
         Command::Leases { items, claim: None },
     ] {
-        leader.propose(request(command), test_deadline()).await.expect("commits");
+        leader.propose(request(command), test_deadline()).await.unwrap();
     }
 
     assert_eq!(leader.status().feature_level, FeatureLevel(5));
@@ -240,14 +240,14 @@ async fn first_request_of_a_new_cluster_is_applied_at_the_newest_level() {
     for size in [1, 3] {
         let cluster = TestCluster::started(size, RaftOptions::for_tests()).await;
         let mut batches = cluster.node(1).subscribe_batches();
-        cluster.node(1).bootstrap(InsecurePolicy::Reject).await.expect("forms");
+        cluster.node(1).bootstrap(InsecurePolicy::Reject).await.unwrap();
 
         let submitting = async {
             while cluster.node(1).propose_or_forward(submit(10), test_deadline()).await.is_err() {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(TEST_TIMEOUT, submitting).await.expect("commits");
+        tokio::time::timeout(TEST_TIMEOUT, submitting).await.unwrap();
 
         let first = loop {
             if let Some(entry) = batches.recv().await.expect("no batch is missed").entries.first() {
@@ -256,7 +256,7 @@ async fn first_request_of_a_new_cluster_is_applied_at_the_newest_level() {
         };
 
         let mut log = cluster.node(1).core().log.clone();
-        let earlier = log.try_get_log_entries(0..first).await.expect("reads");
+        let earlier = log.try_get_log_entries(0..first).await.unwrap();
         let raises_level = |entry: &LogEntry| match &entry.payload {
             EntryPayload::Normal(payload) => {
                 payload.take_body().ok() == Some(EntryBody::FeatureLevel(FeatureLevel::NEWEST))
@@ -274,7 +274,7 @@ async fn bootstrap_with_unresponsive_member_writes_at_first_level() {
     let mut cluster = TestCluster::started(3, RaftOptions::for_tests()).await;
     // Node 3 is an unknown version for as long as it does not respond. The hold keeps the level until node 3 is gone.
     cluster.level_max.set(Some(FeatureLevel::FIRST));
-    cluster.node(1).bootstrap(InsecurePolicy::Reject).await.expect("forms");
+    cluster.node(1).bootstrap(InsecurePolicy::Reject).await.unwrap();
     cluster.halt(3).await;
     cluster.level_max.set(None);
     assert_eq!(cluster.leader().await.feature_level(), FeatureLevel::FIRST);

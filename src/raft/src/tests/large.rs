@@ -23,14 +23,14 @@ fn large() -> CommandRequest {
 /// Writes a request without checking its size, as released versions did.
 async fn write_unchecked(leader: &Node, request: CommandRequest) -> CommandResponse {
     let core = leader.core();
-    let led = core.own_leadership().expect("leads");
+    let led = core.own_leadership().unwrap();
     let leader_term = LeaderTerm { term: led.term, node: led.node_id, incarnation: core.incarnation };
     let entry = QueueEntry { clocks: leader.inner_clocks(), leader_term, requests: vec![request] };
     let (sender, answered) = oneshot::channel();
     let callback = ProposalCallback::new(|result| drop(sender.send(result)));
     let written = core.raft.write(Content::new(EntryBody::Queue(entry))).responder(callback).with_leader(led).await;
-    written.expect("taken");
-    answered.await.expect("answered").expect("committed").data.0.remove(0)
+    written.unwrap();
+    answered.await.unwrap().unwrap().data.0.remove(0)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -47,7 +47,7 @@ async fn oversized_request_is_rejected_before_append() {
     let refusal = Refusal::TooLarge { message: "x".repeat(4 << 20).into() };
     let long = || request(Command::Submit { jobs: vec![Err(refusal.clone())], atomic: false });
     for node in [&leader, &follower] {
-        let answer = node.propose_or_forward(long(), test_deadline()).await.expect("commits").answer;
+        let answer = node.propose_or_forward(long(), test_deadline()).await.unwrap().answer;
         assert!(answer == CommandResponse::Submitted(vec![Err(refusal.clone())]));
     }
 

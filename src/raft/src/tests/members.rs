@@ -83,8 +83,8 @@ async fn add_promote_remove_change_the_voters_and_never_reuse_an_id() {
         assert_eq!(present, Err(MembershipError::NotPristine { id: voter, peer: cluster.node(voter).peer_address() }));
     }
 
-    leader.promote_learner(4, test_deadline()).await.expect("promoted");
-    leader.remove_member(old, test_deadline()).await.expect("removed");
+    leader.promote_learner(4, test_deadline()).await.unwrap();
+    leader.remove_member(old, test_deadline()).await.unwrap();
     let voters: BTreeSet<_> = leader.status().members.iter().filter(|m| m.voter).map(|m| m.id).collect();
     assert_eq!(voters, (1..=4).filter(|&id| id != old).collect());
 
@@ -96,7 +96,7 @@ async fn add_promote_remove_change_the_voters_and_never_reuse_an_id() {
     let error = cluster.open(old).await.err().expect("a removed node does not start again");
     assert!(matches!(error, OpenError::Removed { .. }), "{error}");
 
-    std::fs::remove_dir_all(cluster.directory(old)).expect("wiped");
+    std::fs::remove_dir_all(cluster.directory(old)).unwrap();
     let again = cluster.join(old).await;
     assert_eq!(leader.add_member(None, &again.peer_address()).await, Err(MembershipError::IdRetired { id: old }));
     leader.propose(tick(), test_deadline()).await.expect("the remaining members still commit");
@@ -147,7 +147,7 @@ async fn add_without_majority_fails() {
 async fn promote_of_lagging_node_is_rejected() {
     let mut cluster = TestCluster::bootstrapped(3, snapshots::small_logs()).await;
     let leader = cluster.leader().await;
-    let seen = leader.propose(tick(), test_deadline()).await.expect("commits").index;
+    let seen = leader.propose(tick(), test_deadline()).await.unwrap().index;
     snapshots::write_until_cut(&leader, seen).await;
 
     let new = cluster.join(4).await;
@@ -167,7 +167,7 @@ async fn promote_of_lagging_node_is_rejected() {
 async fn promote_while_jobs_are_submitted_succeeds() {
     let mut cluster = TestCluster::bootstrapped(3, snapshots::small_logs()).await;
     let leader = cluster.leader().await;
-    let seen = leader.propose(tick(), test_deadline()).await.expect("commits").index;
+    let seen = leader.propose(tick(), test_deadline()).await.unwrap().index;
     snapshots::write_until_cut(&leader, seen).await;
 
     let new = cluster.join(4).await;
@@ -175,11 +175,11 @@ async fn promote_while_jobs_are_submitted_succeeds() {
 
     let busy = async {
         loop {
-            leader.propose(submit(20_000), test_deadline()).await.expect("commits");
+            leader.propose(submit(20_000), test_deadline()).await.unwrap();
         }
     };
     tokio::select! {
-        promoted = leader.promote_learner(4, test_deadline()) => promoted.expect("promoted"),
+        promoted = leader.promote_learner(4, test_deadline()) => promoted.unwrap(),
         () = busy => {}
     }
 
@@ -267,7 +267,7 @@ async fn transfer_during_submissions_loses_no_jobs() {
     }
 
     for outcome in submitting {
-        let outcome = outcome.await.expect("ends");
+        let outcome = outcome.await.unwrap();
         assert!(matches!(outcome, Ok(_) | Err(ProposeError::NotLeader { .. })), "{outcome:?}");
     }
 
@@ -279,10 +279,10 @@ async fn wiped_node_stops_and_is_replaced_under_a_new_id() {
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let wiped = cluster.follower().await.id();
-    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
+    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.unwrap());
 
     cluster.halt(wiped).await;
-    std::fs::remove_dir_all(cluster.directory(wiped)).expect("wiped");
+    std::fs::remove_dir_all(cluster.directory(wiped)).unwrap();
     cluster.restart(wiped).await;
     let empty = cluster.node(wiped).clone();
     empty.start_cluster_discovery(true);
@@ -300,12 +300,12 @@ async fn wiped_node_stops_and_is_replaced_under_a_new_id() {
     cluster.halt(wiped).await;
 
     // The first start has left a data directory under the old id, which never belonged to a cluster.
-    std::fs::rename(cluster.directory(wiped), cluster.directory(4)).expect("renamed");
+    std::fs::rename(cluster.directory(wiped), cluster.directory(4)).unwrap();
     let new = cluster.join(4).await;
     let replaced = leader.replace_member(wiped, None, &new.peer_address(), test_deadline()).await;
     assert!(matches!(replaced, Ok((4, Some(_)))), "{replaced:?}");
 
-    let view = new.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    let view = new.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
     assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
     let members: BTreeSet<_> = leader.status().members.iter().map(|member| member.id).collect();
     assert_eq!(members, (1..=4).filter(|&id| id != wiped).collect());
@@ -427,12 +427,12 @@ async fn elects_the_newest_after(replacements: u64) {
         cluster.halt(old).await;
     }
     let leader = cluster.leader().await;
-    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
+    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.unwrap());
     let dead = leader.id();
     drop(leader);
     cluster.halt(dead).await;
     cluster.restart(away).await;
-    let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
     assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
     cluster.shutdown().await;
 }
@@ -453,7 +453,7 @@ async fn voter_that_missed_removal_learns_of_it_from_vote_request() {
     let removed = cluster.follower().await.id();
 
     cluster.halt(removed).await;
-    cluster.leader().await.remove_member(removed, test_deadline()).await.expect("removed");
+    cluster.leader().await.remove_member(removed, test_deadline()).await.unwrap();
 
     cluster.restart(removed).await;
     let node = cluster.node(removed).clone();
@@ -518,7 +518,7 @@ async fn request_for_another_node_disk_or_cluster_is_rejected() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let pristine = TestCluster::started(1, RaftOptions::for_tests()).await;
     let id = cluster.node(1).cluster();
-    let disk = cluster.leader().await.member(1).expect("a member").disk;
+    let disk = cluster.leader().await.member(1).unwrap().disk;
     let of = |to: u64, cluster, disk| Envelope { protocol: PROTOCOL_VERSION, cluster, from: 2, to, disk: Some(disk) };
     let wrong = DiskId(7);
     let at = &cluster.founders[0].peer;

@@ -84,7 +84,7 @@ fn submit(bytes: usize) -> CommandRequest {
 /// The id of the one job that was submitted.
 fn submitted_id(committed: &CommittedResponse) -> JobId {
     match &committed.answer {
-        CommandResponse::Submitted(jobs) => jobs[0].as_ref().expect("accepted").id,
+        CommandResponse::Submitted(jobs) => jobs[0].as_ref().unwrap().id,
         other => panic!("no submission: {other:?}"),
     }
 }
@@ -120,13 +120,13 @@ impl TestCluster {
     /// Starts `size` initial members and bootstraps their cluster.
     async fn bootstrapped(size: u64, raft: RaftOptions) -> Self {
         let cluster = Self::started(size, raft).await;
-        cluster.node(1).bootstrap(InsecurePolicy::Reject).await.expect("forms");
+        cluster.node(1).bootstrap(InsecurePolicy::Reject).await.unwrap();
         cluster.leader().await;
         cluster
     }
 
     async fn started(size: u64, raft: RaftOptions) -> Self {
-        let directory = TempDir::new().expect("temporary directory");
+        let directory = TempDir::new().unwrap();
         let level_max = LevelLimit::default();
         let founders = Vec::new();
         let nodes = Vec::new();
@@ -138,7 +138,7 @@ impl TestCluster {
             listeners.push(listener);
         }
         for (id, listener) in (1..=size).zip(listeners) {
-            let node = cluster.open(id).await.expect("opens");
+            let node = cluster.open(id).await.unwrap();
             node.serve_peers(listener);
             cluster.nodes.push(Some(node));
         }
@@ -149,7 +149,7 @@ impl TestCluster {
     async fn join(&mut self, id: u64) -> Node {
         let (listener, peer) = new_listener().await;
         let options = NodeOptions { peer, founders: Vec::new(), ..self.options(id) };
-        let node = Node::open(options).await.expect("opens");
+        let node = Node::open(options).await.unwrap();
         node.serve_peers(listener);
         self.nodes.push(Some(node.clone()));
         node
@@ -180,7 +180,7 @@ impl TestCluster {
     }
 
     fn node(&self, id: u64) -> &Node {
-        self.running().find(|node| node.id() == id).expect("runs")
+        self.running().find(|node| node.id() == id).unwrap()
     }
 
     fn running(&self) -> impl Iterator<Item = &Node> {
@@ -189,7 +189,7 @@ impl TestCluster {
 
     /// Stops a node without a leadership transfer, so that its peers must detect the failure.
     async fn halt(&mut self, id: u64) {
-        let slot = self.nodes.iter_mut().find(|slot| slot.as_ref().is_some_and(|node| node.id() == id)).expect("runs");
+        let slot = self.nodes.iter_mut().find(|slot| slot.as_ref().is_some_and(|node| node.id() == id)).unwrap();
         let node = slot.take().expect("checked above");
         node.halt().await;
     }
@@ -262,7 +262,7 @@ fn all_rows(pinned: &crate::storage::StoreSnapshot) -> Vec<(&'static str, Vec<u8
             }
             true
         });
-        walked.expect("reads");
+        walked.unwrap();
     }
     rows
 }

@@ -12,15 +12,14 @@ fn run(number: u64) -> AttemptId {
 
 /// Stores the output of a finished command on `node`.
 fn written(node: &Node, run: AttemptId, text: &[u8]) {
-    node.outputs().local_store().put(run, Stream::Stdout, 0, text).expect("kept");
+    node.outputs().local_store().put(run, Stream::Stdout, 0, text).unwrap();
     node.outputs().local_store().close_attempt(run);
 }
 
 /// Reads a run's output from the node's local store.
 fn own(node: &Node, run: AttemptId) -> Vec<u8> {
     let mut text = Vec::new();
-    while let Some(chunk) =
-        node.outputs().local_store().read(run, Stream::Stdout, text.len() as u64, 1 << 20).expect("reads")
+    while let Some(chunk) = node.outputs().local_store().read(run, Stream::Stdout, text.len() as u64, 1 << 20).unwrap()
     {
         if chunk.bytes.is_empty() {
             break;
@@ -45,10 +44,10 @@ async fn replicated(cluster: &TestCluster, node: &Node, run: AttemptId) -> Node 
 
 /// Overwrites the only file of the first job with other bytes of the same length.
 fn corrupt(node: &Node) {
-    let mut files = std::fs::read_dir(node.outputs().local_store().root().join("0/1")).expect("readable");
-    let path = files.next().expect("a file").expect("readable").path();
-    let bytes: Vec<u8> = std::fs::read(&path).expect("readable").into_iter().map(|byte| !byte).collect();
-    std::fs::write(path, bytes).expect("written");
+    let mut files = std::fs::read_dir(node.outputs().local_store().root().join("0/1")).unwrap();
+    let path = files.next().unwrap().unwrap().path();
+    let bytes: Vec<u8> = std::fs::read(&path).unwrap().into_iter().map(|byte| !byte).collect();
+    std::fs::write(path, bytes).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -58,7 +57,7 @@ async fn removal_after_second_copy_was_deleted_copies_it_again() {
     let departing = cluster.follower().await;
     written(&departing, run(1), b"text");
     let holder = replicated(&cluster, &departing, run(1)).await;
-    std::fs::remove_dir_all(holder.outputs().local_store().root()).expect("removed");
+    std::fs::remove_dir_all(holder.outputs().local_store().root()).unwrap();
 
     assert_eq!(leader.remove_member(departing.id(), test_deadline()).await, Ok(None));
 
@@ -97,7 +96,7 @@ async fn lookup_of_open_local_output_queries_no_member() {
     cluster.halt(3).await;
     let outputs = cluster.node(1).outputs();
 
-    outputs.local_store().put(run(1), Stream::Stdout, 0, b"text").expect("stored");
+    outputs.local_store().put(run(1), Stream::Stdout, 0, b"text").unwrap();
     outputs.local_store().mark_local(run(1));
     assert_eq!(outputs.find(run(1), Stream::Stdout, 4, None).await.unasked, BTreeSet::new());
 
@@ -148,7 +147,7 @@ async fn removed_member_waits_for_its_own_outputs_only() {
     for node in [&departing, &other] {
         written(node, run(1), b"on two members");
     }
-    std::fs::write(leader.outputs().local_store().root(), "in the way").expect("written");
+    std::fs::write(leader.outputs().local_store().root(), "in the way").unwrap();
 
     let removing = leader.remove_member(departing.id(), Instant::now() + TEST_TIMEOUT * 10);
     assert_eq!(tokio::time::timeout(TEST_TIMEOUT, removing).await.expect("it does not wait for the other"), Ok(None));
@@ -166,7 +165,7 @@ async fn replaced_member_evacuates_outputs_to_replacement() {
 
     written(&departing, run(1), b"only there");
     // Make the leader's output directory unwritable.
-    std::fs::write(leader.outputs().local_store().root(), "in the way").expect("written");
+    std::fs::write(leader.outputs().local_store().root(), "in the way").unwrap();
     let new = cluster.join(3).await;
 
     assert_eq!(leader.replace_member(departing.id(), None, &new.peer_address(), test_deadline()).await, Ok((3, None)));
@@ -247,9 +246,9 @@ async fn uncopyable_outputs_do_not_block_removal() {
     let departing = cluster.follower().await;
     written(&departing, run(1), b"only there");
     for node in cluster.running().filter(|node| node.id() != departing.id()) {
-        std::fs::write(node.outputs().local_store().root(), "in the way").expect("written");
+        std::fs::write(node.outputs().local_store().root(), "in the way").unwrap();
     }
-    let removal = leader.remove_member(departing.id(), Instant::now() + Duration::from_secs(3)).await.expect("removed");
+    let removal = leader.remove_member(departing.id(), Instant::now() + Duration::from_secs(3)).await.unwrap();
     assert!(removal.as_ref().is_some_and(|removal| removal.contains("found no other node")), "{removal:?}");
 
     // A stopped member cannot report its output.
@@ -257,7 +256,7 @@ async fn uncopyable_outputs_do_not_block_removal() {
     assert_eq!(leader.add_member(None, &new.peer_address()).await, Ok(4));
     drop(new);
     cluster.halt(4).await;
-    let removal = leader.remove_member(4, test_deadline()).await.expect("removed");
+    let removal = leader.remove_member(4, test_deadline()).await.unwrap();
     assert!(
         removal.as_ref().is_some_and(
             |removal| removal.contains("only node 4 has was not copied, because the node is not responding")
@@ -275,11 +274,11 @@ async fn copy_in_a_later_batch_avoids_a_member_that_failed() {
     let node = cluster.node(1).clone();
 
     let obstacle = cluster.node(2).outputs().local_store().root().to_owned();
-    std::fs::write(&obstacle, "in the way").expect("written");
+    std::fs::write(&obstacle, "in the way").unwrap();
     written(&node, run(1), b"text");
     assert_eq!(replicated(&cluster, &node, run(1)).await.id(), 3);
 
-    std::fs::remove_file(&obstacle).expect("removed");
+    std::fs::remove_file(&obstacle).unwrap();
     written(&node, run(2), b"text");
     assert_eq!(replicated(&cluster, &node, run(2)).await.id(), 3);
 
@@ -297,7 +296,7 @@ async fn copy_to_a_full_member_evicts_only_older_output() {
         OutputLimits { all_bytes: Some(1_000_000), ..OutputLimits::default() },
     ));
     let listener = TcpListener::bind(&options.peer).await.expect("the port is free again");
-    let full = Node::open(NodeOptions { outputs: files, ..options }).await.expect("opens");
+    let full = Node::open(NodeOptions { outputs: files, ..options }).await.unwrap();
     full.serve_peers(listener);
     cluster.nodes.push(Some(full.clone()));
 
@@ -308,7 +307,7 @@ async fn copy_to_a_full_member_evicts_only_older_output() {
     {
         let noise: Vec<u8> = (0..length).map(|_| rand::random()).collect();
         written(owner, run(number), &noise);
-        owner.outputs().local_store().set_written_time(run(number), now_ms - 10_000 + number * 1000).expect("dated");
+        owner.outputs().local_store().set_written_time(run(number), now_ms - 10_000 + number * 1000).unwrap();
     }
 
     wait_until("the newest output has a second copy", async || {

@@ -27,7 +27,7 @@ async fn shorter_pool_timeout_is_proposed_only_after_the_longer_permit_is_releas
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let lease_ms = Timers::TEST.election_max_ms;
-    leader.propose(set_pool_timeout(60_000), test_deadline()).await.expect("commits");
+    leader.propose(set_pool_timeout(60_000), test_deadline()).await.unwrap();
     let (held, beyond_lease_ms) = extension(&leader).await;
     assert_eq!(lease_ms + beyond_lease_ms, 60_000 - KILL_BUDGET_MS);
 
@@ -38,7 +38,7 @@ async fn shorter_pool_timeout_is_proposed_only_after_the_longer_permit_is_releas
     assert_eq!(leader.with_state(|reading| reading.state().pool().timeout_ms), 60_000);
 
     drop(held);
-    shortening.await.expect("no panic").expect("commits");
+    shortening.await.unwrap().unwrap();
     assert_eq!(lease_ms + extension(&leader).await.1, 3_000 - KILL_BUDGET_MS);
     cluster.shutdown().await;
 }

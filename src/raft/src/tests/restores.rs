@@ -16,7 +16,7 @@ pub const AT_ONCE: RestoreOptions = RestoreOptions { after_job: None, paused: fa
 
 /// A backup of `node`, as bytes.
 pub async fn backup_of(node: &Node) -> Vec<u8> {
-    download(node.backup(Consistency::Linearizable, test_deadline()).await.expect("taken")).await.expect("reads")
+    download(node.backup(Consistency::Linearizable, test_deadline()).await.unwrap()).await.unwrap()
 }
 
 /// Reads a backup to its end, and checks the size that it announced.
@@ -29,7 +29,7 @@ pub async fn download(backup: Backup) -> std::io::Result<Vec<u8>> {
 /// Sends the backup to `node`.
 pub async fn sent_to(node: &Node, backup: &[u8]) -> TempSnapshotFile {
     let chunks: Vec<_> = backup.chunks(1000).map(|chunk| Ok(bytes::Bytes::copy_from_slice(chunk))).collect();
-    node.receive_backup(futures::stream::iter(chunks)).await.expect("received")
+    node.receive_backup(futures::stream::iter(chunks)).await.unwrap()
 }
 
 fn claim() -> CommandRequest {
@@ -45,7 +45,7 @@ fn touch(job: JobId, lease: LeaseId) -> CommandRequest {
 /// The job and lease of a claim that found at most one job.
 fn claimed(committed: &CommittedResponse) -> Option<(JobId, LeaseId)> {
     let CommandResponse::Claimed(claimed) = &committed.answer else { panic!("no claim: {:?}", committed.answer) };
-    let first = claimed.first()?.as_ref().expect("a grant");
+    let first = claimed.first()?.as_ref().unwrap();
     Some((first.job, first.lease))
 }
 
@@ -53,9 +53,8 @@ fn claimed(committed: &CommittedResponse) -> Option<(JobId, LeaseId)> {
 async fn restored_cluster_continues_from_backup() {
     let old = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = old.leader().await;
-    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
-    let (held, lease) =
-        claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("a job is ready");
+    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.unwrap());
+    let (held, lease) = claimed(&leader.propose(claim(), test_deadline()).await.unwrap()).expect("a job is ready");
     let follower = old.follower().await;
     let backup = backup_of(&follower).await;
     let clock = leader.inner_clocks().cluster;
@@ -64,7 +63,7 @@ async fn restored_cluster_continues_from_backup() {
 
     let mut new = TestCluster::started(3, RaftOptions::for_tests()).await;
     let incoming = sent_to(new.node(2), &backup).await;
-    let restored = new.node(2).restore(incoming, AT_ONCE).await.expect("restored");
+    let restored = new.node(2).restore(incoming, AT_ONCE).await.unwrap();
     assert!(restored.led && restored.leases_ended == 1, "{restored:?}");
     assert_ne!(restored.cluster, restored.backup.cluster);
     assert!(restored.index >= index + 1_000_000_000);
@@ -74,14 +73,14 @@ async fn restored_cluster_continues_from_backup() {
         new.running().all(|node| node.cluster() == Some(restored.cluster))
     })
     .await;
-    let refused = leader.propose(touch(held, lease), test_deadline()).await.expect("commits").answer;
+    let refused = leader.propose(touch(held, lease), test_deadline()).await.unwrap().answer;
     assert!(matches!(&refused, CommandResponse::Leases { results, .. } if results[0].is_err()), "{refused:?}");
     let (again, newer) =
-        claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("the job is requeued");
+        claimed(&leader.propose(claim(), test_deadline()).await.unwrap()).expect("the job is requeued");
     assert_eq!(again, job);
     assert!(newer > restored.last_lease && restored.last_lease.0 >= lease.0 + 1_000_000_000);
 
-    let next = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
+    let next = submitted_id(&leader.propose(submit(10), test_deadline()).await.unwrap());
     assert_eq!(next.0, restored.last_job.0 + 1);
     assert!(leader.inner_clocks().cluster >= clock, "the cluster clock never goes back");
     new.wait_for_convergence().await;
@@ -92,7 +91,7 @@ async fn restored_cluster_continues_from_backup() {
         new.restart(id).await;
     }
     new.leader().await;
-    let last = new.leader().await.propose(submit(10), test_deadline()).await.expect("commits").index;
+    let last = new.leader().await.propose(submit(10), test_deadline()).await.unwrap().index;
     for node in new.running() {
         let view = node.view(Consistency::Local, last, test_deadline()).await.expect("catches up");
         assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
@@ -106,7 +105,7 @@ async fn restored_cluster_continues_from_backup() {
 async fn second_restore_reuses_no_numbers_from_first() {
     let old = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = old.leader().await;
-    leader.propose(submit(10), test_deadline()).await.expect("commits");
+    leader.propose(submit(10), test_deadline()).await.unwrap();
     let backup = backup_of(&leader).await;
     drop(leader);
     old.shutdown().await;
@@ -115,14 +114,13 @@ async fn second_restore_reuses_no_numbers_from_first() {
     for _ in 0..3 {
         let new = TestCluster::started(1, RaftOptions::for_tests()).await;
         let incoming = sent_to(new.node(1), &backup).await;
-        let restored = new.node(1).restore(incoming, AT_ONCE).await.expect("restored");
+        let restored = new.node(1).restore(incoming, AT_ONCE).await.unwrap();
         let leader = new.leader().await;
-        let next = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
-        let (job, lease) =
-            claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("a job is ready");
+        let next = submitted_id(&leader.propose(submit(10), test_deadline()).await.unwrap());
+        let (job, lease) = claimed(&leader.propose(claim(), test_deadline()).await.unwrap()).expect("a job is ready");
 
         for (_, _, stale) in &issued {
-            let answer = leader.propose(touch(job, *stale), test_deadline()).await.expect("commits").answer;
+            let answer = leader.propose(touch(job, *stale), test_deadline()).await.unwrap().answer;
             assert!(matches!(&answer, CommandResponse::Leases { results, .. } if results[0].is_err()), "{answer:?}");
         }
 
@@ -139,21 +137,21 @@ async fn second_restore_reuses_no_numbers_from_first() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn paused_restore_grants_no_work_until_resumed() {
     let old = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
-    old.leader().await.propose(submit(10), test_deadline()).await.expect("commits");
+    old.leader().await.propose(submit(10), test_deadline()).await.unwrap();
     let backup = backup_of(old.node(1)).await;
 
     let new = TestCluster::started(1, RaftOptions::for_tests()).await;
     let incoming = sent_to(new.node(1), &backup).await;
     let options = RestoreOptions { after_job: Some(JobId(77)), ..PAUSED };
-    new.node(1).restore(incoming, options).await.expect("restored");
+    new.node(1).restore(incoming, options).await.unwrap();
 
     let leader = new.leader().await;
-    assert_eq!(claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")), None);
+    assert_eq!(claimed(&leader.propose(claim(), test_deadline()).await.unwrap()), None);
 
     let resume = request(Command::Pause { queue: None, paused: false });
-    leader.propose(resume, test_deadline()).await.expect("commits");
-    assert!(claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).is_some());
-    assert_eq!(submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits")), JobId(78));
+    leader.propose(resume, test_deadline()).await.unwrap();
+    assert!(claimed(&leader.propose(claim(), test_deadline()).await.unwrap()).is_some());
+    assert_eq!(submitted_id(&leader.propose(submit(10), test_deadline()).await.unwrap()), JobId(78));
 
     old.shutdown().await;
     new.shutdown().await;
@@ -163,7 +161,7 @@ async fn paused_restore_grants_no_work_until_resumed() {
 async fn backup_outlasts_initial_read_deadline() {
     let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
-    let job = leader.propose(submit(10), test_deadline()).await.expect("commits");
+    let job = leader.propose(submit(10), test_deadline()).await.unwrap();
     let backup = leader.backup(Consistency::Local, Instant::now()).await.expect("taken, though that is over at once");
     assert!(backup.index >= job.index);
     cluster.shutdown().await;
@@ -173,7 +171,7 @@ async fn backup_outlasts_initial_read_deadline() {
 async fn backup_with_waiting_readers_writes_no_files_and_is_bounded() {
     let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
-    leader.propose(submit(10), test_deadline()).await.expect("commits");
+    leader.propose(submit(10), test_deadline()).await.unwrap();
 
     let mut waiting = Vec::new();
     let error = loop {
@@ -184,11 +182,11 @@ async fn backup_with_waiting_readers_writes_no_files_and_is_bounded() {
         assert!(waiting.len() < 100, "the number of backups is unbounded");
     };
     assert!(matches!(error, BackupError::Busy), "{error}");
-    assert_eq!(std::fs::read_dir(cluster.directory(1).join("snapshot")).expect("reads").count(), 0);
+    assert_eq!(std::fs::read_dir(cluster.directory(1).join("snapshot")).unwrap().count(), 0);
 
     for backup in waiting {
-        let bytes = download(backup).await.expect("reads");
-        assert_eq!(verify_backup_stream(bytes.as_slice(), &mut |_| {}).expect("complete").live_jobs, 1);
+        let bytes = download(backup).await.unwrap();
+        assert_eq!(verify_backup_stream(bytes.as_slice(), &mut |_| {}).unwrap().live_jobs, 1);
     }
     backup_of(&leader).await;
 
@@ -201,18 +199,18 @@ async fn restore_requires_all_initial_members_present_and_pristine() {
     let backup = backup_of(&cluster.leader().await).await;
     let refused = async |node: &Node, backup: &[u8]| {
         let incoming = sent_to(node, backup).await;
-        node.restore(incoming, AT_ONCE).await.expect_err("refused")
+        node.restore(incoming, AT_ONCE).await.unwrap_err()
     };
     let formed = refused(cluster.node(1), &backup).await;
     assert!(matches!(formed, RestoreError::Members(MembershipError::NotPristine { .. })), "{formed}");
     let low = RestoreOptions { after_job: Some(JobId(0)), ..AT_ONCE };
     let leader = cluster.leader().await;
-    leader.propose(submit(10), test_deadline()).await.expect("commits");
+    leader.propose(submit(10), test_deadline()).await.unwrap();
     let newer = backup_of(&leader).await;
 
     let mut new = TestCluster::started(3, RaftOptions::for_tests()).await;
     let incoming = sent_to(new.node(1), &newer).await;
-    let below = new.node(1).restore(incoming, low).await.expect_err("refused");
+    let below = new.node(1).restore(incoming, low).await.unwrap_err();
     assert!(matches!(below, RestoreError::AfterJob { .. }), "{below}");
 
     new.halt(3).await;
@@ -225,7 +223,7 @@ async fn restore_requires_all_initial_members_present_and_pristine() {
     }
     assert!(new.running().all(|node| node.cluster().is_none()), "nothing was changed");
     let files = new.directory(1).join("snapshot");
-    wait_until("the received files are deleted", async || std::fs::read_dir(&files).expect("reads").count() == 0).await;
+    wait_until("the received files are deleted", async || std::fs::read_dir(&files).unwrap().count() == 0).await;
 
     new.restart(3).await;
     new.node(2).bootstrap(InsecurePolicy::Reject).await.expect("the same nodes form a cluster");
@@ -260,14 +258,14 @@ async fn concurrent_restore_and_init_create_one_cluster() {
 async fn restore_retried_after_invitations_keeps_cluster_id() {
     let new = TestCluster::started(3, RaftOptions::for_tests()).await;
     let begun = crate::storage::ClusterId(7);
-    new.node(2).core().join_cluster(begun).expect("written");
-    let backup = std::fs::read(STORED).expect("reads");
+    new.node(2).core().join_cluster(begun).unwrap();
+    let backup = std::fs::read(STORED).unwrap();
 
     // The inviting node may rely on the accepted invitation.
-    let invited = new.node(2).restore(sent_to(new.node(2), &backup).await, AT_ONCE).await.expect_err("refused");
+    let invited = new.node(2).restore(sent_to(new.node(2), &backup).await, AT_ONCE).await.unwrap_err();
     assert!(matches!(invited, RestoreError::Members(MembershipError::BootstrapInProgress)), "{invited}");
 
-    let restored = new.node(1).restore(sent_to(new.node(1), &backup).await, AT_ONCE).await.expect("restored");
+    let restored = new.node(1).restore(sent_to(new.node(1), &backup).await, AT_ONCE).await.unwrap();
     assert_eq!(restored.cluster, begun);
     new.leader().await;
     new.wait_for_convergence().await;
@@ -282,10 +280,10 @@ const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/backup-v1")
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn legacy_backup_decodes_and_restores() {
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        std::fs::write(STORED, small_backup().await).expect("writes");
+        std::fs::write(STORED, small_backup().await).unwrap();
     }
 
-    let summary = verify_backup(std::path::Path::new(STORED), &mut |_| {}).expect("reads");
+    let summary = verify_backup(std::path::Path::new(STORED), &mut |_| {}).unwrap();
     let jobs = (summary.live_jobs, summary.ended_jobs, summary.archived_jobs);
     assert_eq!(jobs, (2, 1, 0), "{summary:?}");
     assert_eq!(summary.last_job, JobId(3), "{summary:?}");
@@ -294,8 +292,8 @@ async fn legacy_backup_decodes_and_restores() {
     assert!(summary.drained);
 
     let new = TestCluster::started(1, RaftOptions::for_tests()).await;
-    let incoming = sent_to(new.node(1), &std::fs::read(STORED).expect("reads")).await;
-    new.node(1).restore(incoming, AT_ONCE).await.expect("restored");
+    let incoming = sent_to(new.node(1), &std::fs::read(STORED).unwrap()).await;
+    new.node(1).restore(incoming, AT_ONCE).await.unwrap();
     new.leader().await;
 
     new.shutdown().await;
@@ -306,17 +304,16 @@ async fn small_backup() -> Vec<u8> {
     let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     for _ in 0..3 {
-        leader.propose(submit(10), test_deadline()).await.expect("commits");
+        leader.propose(submit(10), test_deadline()).await.unwrap();
     }
-    let (job, lease) =
-        claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("a job is ready");
+    let (job, lease) = claimed(&leader.propose(claim(), test_deadline()).await.unwrap()).expect("a job is ready");
     let report = Box::default();
     let action = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report };
     let finish = Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None };
-    leader.propose(request(finish), test_deadline()).await.expect("commits");
-    leader.propose(claim(), test_deadline()).await.expect("commits");
+    leader.propose(request(finish), test_deadline()).await.unwrap();
+    leader.propose(claim(), test_deadline()).await.unwrap();
     let drain = Command::Drain { drained: true, reason: Some("moving".into()) };
-    leader.propose(request(drain), test_deadline()).await.expect("commits");
+    leader.propose(request(drain), test_deadline()).await.unwrap();
     let backup = backup_of(&leader).await;
     drop(leader);
     cluster.shutdown().await;
@@ -334,9 +331,7 @@ async fn backup_is_complete_while_job_waits_for_group() {
     let waiting = Spec::of_ops(vec![OpSpec { depends, ..op }]);
     for spec in [member, waiting] {
         let jobs = vec![Ok(Arc::new(spec))];
-        submitted_id(
-            &leader.propose(request(Command::Submit { jobs, atomic: false }), test_deadline()).await.expect("commits"),
-        );
+        submitted_id(&leader.propose(request(Command::Submit { jobs, atomic: false }), test_deadline()).await.unwrap());
     }
     let backup = backup_of(&leader).await;
     let summary = verify_backup_stream(backup.as_slice(), &mut |_| {}).expect("the backup is intact");
@@ -345,21 +340,21 @@ async fn backup_is_complete_while_job_waits_for_group() {
 
     let new = TestCluster::started(1, RaftOptions::for_tests()).await;
     let incoming = sent_to(new.node(1), &backup).await;
-    new.node(1).restore(incoming, AT_ONCE).await.expect("restored");
+    new.node(1).restore(incoming, AT_ONCE).await.unwrap();
     new.leader().await;
     new.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn examine_with_any_byte_changed_is_rejected() {
-    let directory = TempDir::new().expect("temporary directory");
+    let directory = TempDir::new().unwrap();
     let path = directory.path().join("backup");
-    let whole = std::fs::read(STORED).expect("reads");
+    let whole = std::fs::read(STORED).unwrap();
 
     for at in (0..whole.len()).step_by(31) {
         let mut damaged = whole.clone();
         damaged[at] ^= 1;
-        std::fs::write(&path, &damaged).expect("writes");
+        std::fs::write(&path, &damaged).unwrap();
         let error = verify_backup(&path, &mut |_| {}).expect_err("a flipped bit");
         assert!(error.to_string().contains("invalid snapshot"), "at {at}: {error}");
     }

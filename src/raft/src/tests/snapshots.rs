@@ -23,7 +23,7 @@ pub(super) fn small_logs() -> RaftOptions {
 pub(super) async fn write_until_cut(leader: &Node, seen: u64) {
     wait_until("the log is purged", async || {
         for _ in 0..16 {
-            leader.propose(submit(20_000), test_deadline()).await.expect("commits");
+            leader.propose(submit(20_000), test_deadline()).await.unwrap();
         }
         leader.status().purged.is_some_and(|purged| purged > seen)
     })
@@ -35,7 +35,7 @@ async fn follower_behind_a_purged_log_catches_up_by_snapshot() {
     let mut cluster = TestCluster::bootstrapped(3, small_logs()).await;
     let leader = cluster.leader().await;
     let away = cluster.follower().await.id();
-    let seen = leader.propose(tick(), test_deadline()).await.expect("commits").index;
+    let seen = leader.propose(tick(), test_deadline()).await.unwrap().index;
 
     cluster.halt(away).await;
     write_until_cut(&leader, seen).await;
@@ -63,15 +63,15 @@ async fn deleted_range_of_jobs_stays_deleted_after_snapshot_transfer_and_restart
     let mut cluster = TestCluster::bootstrapped(3, small_logs()).await;
     let leader = cluster.leader().await;
     let submitted = try_join_all((0..300).map(|_| leader.propose(submit(10), test_deadline()))).await;
-    let mut jobs: Vec<_> = submitted.expect("commits").iter().map(submitted_id).collect();
+    let mut jobs: Vec<_> = submitted.unwrap().iter().map(submitted_id).collect();
     jobs.sort_unstable();
-    let seen = leader.snapshot_now(test_deadline()).await.expect("built");
+    let seen = leader.snapshot_now(test_deadline()).await.unwrap();
     let away = cluster.follower().await.id();
     cluster.halt(away).await;
     let ids = jobs[1..299].to_vec();
     let cancel = Command::Cancel { ids: ids.clone(), how: CancelHow::Waiting, reason: None };
     for command in [cancel, Command::Delete { ids }] {
-        leader.propose(request(command), test_deadline()).await.expect("commits");
+        leader.propose(request(command), test_deadline()).await.unwrap();
     }
     write_until_cut(&leader, seen + 2).await;
     let index = leader.status().applied;
@@ -87,7 +87,7 @@ async fn deleted_range_of_jobs_stays_deleted_after_snapshot_transfer_and_restart
         let store = node.core().replica.store();
         let has_spec = |job: &&JobId| {
             let (family, key) = rows::encode_key(&RowKey::Spec(**job));
-            store.get(family, &key).expect("reads").is_some()
+            store.get(family, &key).unwrap().is_some()
         };
         let remaining: Vec<_> = jobs.iter().filter(has_spec).collect();
         assert_eq!(remaining, [&jobs[0], &jobs[299]], "node {}", node.id());
@@ -100,7 +100,7 @@ async fn log_stays_bounded_for_any_workload() {
     let cluster = TestCluster::bootstrapped(1, small_logs()).await;
     let leader = cluster.leader().await;
     for _ in 0..200 {
-        leader.propose(submit(20_000), test_deadline()).await.expect("commits");
+        leader.propose(submit(20_000), test_deadline()).await.unwrap();
     }
     // The bound is four times the snapshot threshold, plus the retained entries and the writes during a snapshot.
     wait_until("the log is short", async || leader.log_bytes() <= 1536 << 10).await;
@@ -111,8 +111,8 @@ async fn log_stays_bounded_for_any_workload() {
 async fn manual_snapshot_covers_applied_entries() {
     let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
-    let index = leader.propose(submit(10), test_deadline()).await.expect("commits").index;
-    assert!(leader.snapshot_now(test_deadline()).await.expect("built") >= index);
+    let index = leader.propose(submit(10), test_deadline()).await.unwrap().index;
+    assert!(leader.snapshot_now(test_deadline()).await.unwrap() >= index);
     assert!(leader.status().snapshot.is_some_and(|snapshot| snapshot >= index));
     cluster.shutdown().await;
 }
@@ -124,9 +124,9 @@ async fn older_snapshot_does_not_regress_flushed_index() {
     let snapshots = leader.core().snapshots.clone();
 
     let mut early = snapshots.builder();
-    leader.propose(submit(10), test_deadline()).await.expect("commits");
-    let newer = snapshots.builder().build_snapshot().await.expect("builds");
-    let older = early.build_snapshot().await.expect("builds");
+    leader.propose(submit(10), test_deadline()).await.unwrap();
+    let newer = snapshots.builder().build_snapshot().await.unwrap();
+    let older = early.build_snapshot().await.unwrap();
 
     assert!(older.meta.last_log_id < newer.meta.last_log_id);
     assert_eq!(snapshots.last_flushed(), newer.meta.last_log_id);
@@ -136,19 +136,19 @@ async fn older_snapshot_does_not_regress_flushed_index() {
 
 /// Copies a directory as a power failure would leave it: only what was synced is there, without a last flush.
 fn image_of(directory: &Path) -> TempDir {
-    let image = TempDir::new().expect("temporary directory");
+    let image = TempDir::new().unwrap();
     copy_all(directory, image.path());
     image
 }
 
 fn copy_all(from: &Path, to: &Path) {
-    for entry in std::fs::read_dir(from).expect("reads").flatten() {
+    for entry in std::fs::read_dir(from).unwrap().flatten() {
         let target = to.join(entry.file_name());
-        if entry.file_type().expect("known").is_dir() {
+        if entry.file_type().unwrap().is_dir() {
             std::fs::create_dir(&target).expect("a directory can be created");
             copy_all(&entry.path(), &target);
         } else {
-            std::fs::copy(entry.path(), target).expect("copies");
+            std::fs::copy(entry.path(), target).unwrap();
         }
     }
 }
@@ -159,7 +159,7 @@ async fn log_is_not_purged_beyond_flushed_state() {
     let mut cluster = TestCluster::bootstrapped(1, never).await;
     let leader = cluster.leader().await;
     for _ in 0..200 {
-        leader.propose(submit(20_000), test_deadline()).await.expect("commits");
+        leader.propose(submit(20_000), test_deadline()).await.unwrap();
     }
     let written = leader.status().applied;
 
@@ -167,7 +167,7 @@ async fn log_is_not_purged_beyond_flushed_state() {
     let image = image_of(&directory);
     drop(leader);
     cluster.halt(1).await;
-    std::fs::remove_dir_all(&directory).expect("removes");
+    std::fs::remove_dir_all(&directory).unwrap();
     std::fs::create_dir(&directory).expect("a directory can be created");
     copy_all(image.path(), &directory);
 
@@ -181,7 +181,7 @@ async fn log_is_not_purged_beyond_flushed_state() {
     assert!(core.log.purge_point(1).is_some_and(|point| point > 1), "the size limit alone would purge the log");
     assert!(flushed < Some(10) && core.purge_limit() == flushed, "{flushed:?}");
 
-    leader.snapshot_now(test_deadline()).await.expect("flushed");
+    leader.snapshot_now(test_deadline()).await.unwrap();
     wait_until("the log is purged", async || leader.status().purged > flushed).await;
     cluster.shutdown().await;
 }
@@ -202,7 +202,7 @@ async fn log_is_retained_for_snapshot_receiver() {
     assert!(sent > 0, "the snapshot was sent but is not installed yet");
 
     wait_until("the log exceeds its retention limit", async || {
-        leader.propose(submit(20_000), test_deadline()).await.expect("commits");
+        leader.propose(submit(20_000), test_deadline()).await.unwrap();
         leader.log_bytes() > 3 << 20
     })
     .await;
@@ -226,23 +226,23 @@ async fn snapshot_in_progress_at_shutdown_is_cleaned_up() {
     let leader = cluster.leader().await;
     let mut job = JobId(0);
     for _ in 0..48 {
-        job = submitted_id(&leader.propose(bulky(1_000_000), test_deadline()).await.expect("commits"));
+        job = submitted_id(&leader.propose(bulky(1_000_000), test_deadline()).await.unwrap());
     }
 
     let taken = leader.core().snapshots.current().expect("something was applied");
     drop(leader);
     let writing = tokio::spawn(taken.snapshot.into_file());
     let directory = cluster.directory(1).join("snapshot");
-    let files = || std::fs::read_dir(&directory).expect("reads").flatten();
+    let files = || std::fs::read_dir(&directory).unwrap().flatten();
     wait_until("it is written", async || files().any(|file| file.metadata().is_ok_and(|file| file.len() > 0))).await;
 
     cluster.halt(1).await;
-    let given_up = writing.await.expect("no panic").expect_err("the node stopped");
+    let given_up = writing.await.unwrap().expect_err("the node stopped");
     assert_eq!(given_up.to_string(), "the node is stopping");
     wait_until("nothing is left of it", async || files().count() == 0).await;
 
     cluster.restart(1).await;
-    let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
     assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
     cluster.shutdown().await;
 }
@@ -252,7 +252,7 @@ async fn store_is_flushed_after_many_finished_jobs_are_removed() {
     let cluster =
         TestCluster::bootstrapped(1, RaftOptions { snapshot_bytes: 1 << 40, ..RaftOptions::for_tests() }).await;
     let leader = cluster.leader().await;
-    let index = leader.propose(submit(10), test_deadline()).await.expect("commits").index;
+    let index = leader.propose(submit(10), test_deadline()).await.unwrap().index;
     let core = leader.core();
 
     core.replica.deleted_since_snapshot.fetch_add(crate::maintenance::DELETED_ROWS_MAX, Ordering::Relaxed);
@@ -269,7 +269,7 @@ async fn store_is_flushed_when_disk_is_low() {
     let disk_reserve = Some(crate::storage::DiskReserve(u64::MAX));
     let cluster = TestCluster::bootstrapped(1, RaftOptions { disk_reserve, ..RaftOptions::for_tests() }).await;
     let leader = cluster.leader().await;
-    let index = leader.propose(tick(), test_deadline()).await.expect("commits").index;
+    let index = leader.propose(tick(), test_deadline()).await.unwrap().index;
     let core = leader.core();
     wait_until("it is flushed", async || core.snapshots.last_flushed().is_some_and(|flushed| flushed.index >= index))
         .await;
@@ -282,13 +282,13 @@ async fn abandoned_snapshot_is_canceled() {
         TestCluster::bootstrapped(1, RaftOptions { snapshot_bytes: 1 << 40, ..RaftOptions::for_tests() }).await;
     let leader = cluster.leader().await;
     for _ in 0..48 {
-        leader.propose(bulky(1_000_000), test_deadline()).await.expect("commits");
+        leader.propose(bulky(1_000_000), test_deadline()).await.unwrap();
     }
 
     let taken = leader.core().snapshots.current().expect("something was applied");
     let writing = tokio::spawn(taken.snapshot.into_file());
     let directory = cluster.directory(1).join("snapshot");
-    let files = || std::fs::read_dir(&directory).expect("reads").flatten();
+    let files = || std::fs::read_dir(&directory).unwrap().flatten();
     wait_until("it is written", async || files().any(|file| file.metadata().is_ok_and(|file| file.len() > 0))).await;
 
     writing.abort();
@@ -302,7 +302,7 @@ async fn abandoned_snapshot_is_canceled() {
 type Row = (ColumnFamilySpec, Vec<u8>, Vec<u8>);
 
 fn snapshot_of_some_rows(directory: &TempDir) -> (PathBuf, Vec<Row>) {
-    let stores = DataDir::new(directory.path()).open(1, FAMILIES, AppliedPosition::stored_index).expect("opens");
+    let stores = DataDir::new(directory.path()).open(1, FAMILIES, AppliedPosition::stored_index).unwrap();
     let mut batch = Batch::new();
     let mut rows = Vec::new();
     for family in FAMILIES.iter().filter(|family| family.name != "meta") {
@@ -312,28 +312,28 @@ fn snapshot_of_some_rows(directory: &TempDir) -> (PathBuf, Vec<Row>) {
             rows.push(row);
         }
     }
-    stores.state.write(batch).expect("writes");
+    stores.state.write(batch).unwrap();
     let pinned: StoreSnapshot = stores.state.pin();
     let path = directory.path().join("snapshot").join("some.snapshot");
     let file = std::fs::File::create(&path).expect("a file can be created");
-    file::write(file, ClusterId(7), &pinned).expect("writes");
+    file::write(file, ClusterId(7), &pinned).unwrap();
     (path, rows)
 }
 
 #[test]
 fn read_snapshot_returns_every_row() {
-    let directory = TempDir::new().expect("temporary directory");
+    let directory = TempDir::new().unwrap();
     let (path, rows) = snapshot_of_some_rows(&directory);
 
     let mut read = Vec::new();
-    let mut input = file::SnapshotDecoder::new(std::fs::File::open(&path).expect("opens"));
-    let header = input.header().expect("reads");
+    let mut input = file::SnapshotDecoder::new(std::fs::File::open(&path).unwrap());
+    let header = input.header().unwrap();
     let trailer = input
         .rows(&mut |family, key, value| {
             read.push((family, key.to_vec(), value.to_vec()));
             Ok(())
         })
-        .expect("reads");
+        .unwrap();
 
     assert_eq!(header.cluster, ClusterId(7));
     assert_eq!(trailer.rows, rows.len() as u64);
@@ -342,9 +342,9 @@ fn read_snapshot_returns_every_row() {
 
 #[test]
 fn read_snapshot_with_any_byte_changed_or_missing_is_rejected() {
-    let directory = TempDir::new().expect("temporary directory");
+    let directory = TempDir::new().unwrap();
     let (path, _) = snapshot_of_some_rows(&directory);
-    let whole = std::fs::read(&path).expect("reads");
+    let whole = std::fs::read(&path).unwrap();
     let refused = |bytes: &[u8]| {
         let mut input = file::SnapshotDecoder::new(bytes);
         input.header().and_then(|_| input.rows(&mut |_, _, _| Ok(()))).is_err()
@@ -370,10 +370,10 @@ async fn small_entries_are_flushed_once_applying_has_taken_long() {
     let cluster = TestCluster::bootstrapped(1, options).await;
     let leader = cluster.leader().await;
 
-    let index = leader.propose(tick(), test_deadline()).await.expect("commits").index;
+    let index = leader.propose(tick(), test_deadline()).await.unwrap().index;
 
     wait_until("the state is flushed", async || {
-        try_join_all((0..100).map(|_| leader.propose(submit(10), test_deadline()))).await.expect("commits");
+        try_join_all((0..100).map(|_| leader.propose(submit(10), test_deadline()))).await.unwrap();
         leader.core().snapshots.last_flushed().is_some_and(|flushed| flushed.index > index)
     })
     .await;

@@ -46,7 +46,7 @@ impl Drop for TestStoreGuard {
 
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TestStoreGuard> for TestStoreBuilder {
     async fn build(&self) -> Result<(TestStoreGuard, LogStore, StateMachine), StorageError<TypeConfig>> {
-        let directory = TempDir::new().expect("temporary directory");
+        let directory = TempDir::new().unwrap();
         let data = DataDir::new(directory.path());
         let stores = data.open(1, rows::FAMILIES, AppliedPosition::stored_index).expect("stores open");
         let stop = FatalErrorSlot::new();
@@ -65,6 +65,6 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TestStoreGuard> for TestSt
 
 #[test]
 fn stores_pass_openrafts_suite() {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("runtime");
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async { Suite::test_all(TestStoreBuilder).await }).expect("the suite passes");
 }

@@ -17,10 +17,10 @@ async fn members_with_skewed_clocks_agree_on_token_expiry() {
     for offset_ms in [HOUR_MS, -HOUR_MS] {
         cluster.wall_offset_ms = offset_ms;
         let other = cluster.join(cluster.nodes.len() as u64 + 1).await;
-        leader.add_member(None, &other.peer_address()).await.expect("invited");
+        leader.add_member(None, &other.peer_address()).await.unwrap();
     }
     wait_until("tokens are supported", async || leader.status().feature_level == FeatureLevel::NEWEST).await;
-    leader.propose(tick(), test_deadline()).await.expect("commits");
+    leader.propose(tick(), test_deadline()).await.unwrap();
 
     let token = NewToken {
         name: "n".into(),
@@ -34,15 +34,12 @@ async fn members_with_skewed_clocks_agree_on_token_expiry() {
     };
     let create = TokenChange::Create { id: "aaaaaaaa".into(), token: Box::new(token) };
     for command in [Command::Token(create), Command::AuthMode(AuthMode::RequireApart)] {
-        leader.propose(request(command), test_deadline()).await.expect("commits");
+        leader.propose(request(command), test_deadline()).await.unwrap();
     }
 
     let submits = async || {
         let command = Command::As("aaaaaaaa".into(), Box::new(submit(10).command));
-        matches!(
-            leader.propose(request(command), test_deadline()).await.expect("commits").answer,
-            CommandResponse::Submitted(_)
-        )
+        matches!(leader.propose(request(command), test_deadline()).await.unwrap().answer, CommandResponse::Submitted(_))
     };
     assert!(submits().await, "the token is valid");
     wait_until("the token expires", async || !submits().await).await;

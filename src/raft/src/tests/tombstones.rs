@@ -59,8 +59,8 @@ impl RowReader for CountedRows<'_> {
 
 impl Bench {
     fn new() -> Self {
-        let directory = TempDir::new().expect("a directory");
-        let store = Arc::new(Store::open(directory.path(), rows::FAMILIES).expect("opens"));
+        let directory = TempDir::new().unwrap();
+        let store = Arc::new(Store::open(directory.path(), rows::FAMILIES).unwrap());
         let mut state = State::default();
         state.set_level(FeatureLevel::NEWEST);
         Self { state, store, index: 0, now_ms: DAY_MS, step: "", costs: BTreeMap::new(), _directory: directory }
@@ -82,11 +82,11 @@ impl Bench {
             let rows = CountedRows { rows, count: Cell::new(0) };
             (self.state.apply(&rows, Index(self.index), &entry), rows.count.get())
         });
-        let (mut applied, reads) = applying.expect("reads");
+        let (mut applied, reads) = applying.unwrap();
         let changes = self.state.take_changes();
         let mut batch = Batch::new();
-        rows::put_changes(&changes, &self.store, &mut batch).expect("reads");
-        self.store.write(batch).expect("writes");
+        rows::put_changes(&changes, &self.store, &mut batch).unwrap();
+        self.store.write(batch).unwrap();
 
         let skipped = context.metric(PerfMetric::InternalDeleteSkippedCount);
         *self.costs.entry(self.step).or_default() += reads + changes.rows.len() as u64 + skipped;
@@ -191,7 +191,7 @@ impl Bench {
     }
 
     fn is_archived(&self, id: JobId) -> bool {
-        rows::with_rows(&self.store, |rows| rows.get(&RowKey::Archived(id))).expect("reads").is_some()
+        rows::with_rows(&self.store, |rows| rows.get(&RowKey::Archived(id))).unwrap().is_some()
     }
 
     /// Returns the costs of `work` by step.

@@ -177,7 +177,7 @@ mod tests {
     fn script_for_gpu_size_offers_devices_and_named_resources() {
         let resources = Supplies([("avx512".into(), Supply::Label), ("io".into(), Supply::Amount(1500))].into());
         let launch = WorkerTemplate { resources, ..WorkerTemplate::default() };
-        let script = launch.script("c1m1024t0g2".parse().expect("a size"), 600, "1");
+        let script = launch.script("c1m1024t0g2".parse().unwrap(), 600, "1");
         assert!(
             ["--gpus auto", "--gpu-jobs-only", "--resource=avx512", "--resource=io=1.5"]
                 .iter()
@@ -199,7 +199,7 @@ mod tests {
             prefix: "raftq-12ab-".into(),
             ..WorkerTemplate::default()
         };
-        let size = "c2m4096t60".parse().expect("a size");
+        let size = "c2m4096t60".parse().unwrap();
 
         let expected = "#!/bin/sh\nexec '/opt/it'\"'\"'s/raftq' worker --server n1:7401,n2:7401 --queue 'etl,x$y' --ca /etc/ca.pem --token-file /etc/token \
                         --slots 1 --cores 2 --ram 4096 --start-with-largest --max-time 5400s --extend-with-allocation --exit-when-idle --idle-time 30s --name \"raftq-12ab-c2m4096t60-$ID\"\n";

@@ -249,7 +249,7 @@ mod tests {
     fn pack_with(shapes: &[WorkerShape], pending: &[&str], demand: &[DemandView]) -> Vec<String> {
         let launch = WorkerTemplate { shapes: shapes.to_vec(), ..WorkerTemplate::default() };
         let counts = WorkerCounts { waiting: 1, ..WorkerCounts::default() };
-        let existing = pending.iter().map(|size| (size.parse().expect("a size"), counts)).collect();
+        let existing = pending.iter().map(|size| (size.parse().unwrap(), counts)).collect();
         let allocation_for = |size: WorkerSize| {
             (size.cores <= 64).then(|| Allocation {
                 partition: "p".into(),

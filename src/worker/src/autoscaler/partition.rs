@@ -164,7 +164,7 @@ mod tests {
     }
 
     fn choose_for(all: &[Partition], size: &str, gpu_model: Option<&str>) -> Option<Allocation> {
-        let size: WorkerSize = size.parse().expect("a size");
+        let size: WorkerSize = size.parse().unwrap();
         let gpu_model = gpu_model.map(str::to_owned);
         choose(all, size, &AllocationRequest { gpus: size.gpus, gpu_model, ..request() })
     }
@@ -185,7 +185,7 @@ mod tests {
             ("c1m16284t1437", "c1m16284t1437 day 1440"),
             ("c1m1500t5s2x1", "c1m1500t30s2x1 short 60"),
         ] {
-            let size = round_up(&all, exact.parse().expect("a size"), &request());
+            let size = round_up(&all, exact.parse().unwrap(), &request());
             let allocation = choose(&all, size, &request()).expect("the exact size fits");
             assert_eq!(format!("{size} {} {}", allocation.partition, allocation.time_s / 60), expected);
         }
@@ -196,7 +196,7 @@ mod tests {
         let all = [partition("short", 4, 8, Some(1)), partition("day", 4, 8, Some(24))];
         let chosen = |size: &str, minutes: u64| {
             let request = AllocationRequest { fixed_time_s: Some(minutes * 60), ..request() };
-            choose(&all, size.parse().expect("a size"), &request).map(|choice| (choice.partition, choice.time_s / 60))
+            choose(&all, size.parse().unwrap(), &request).map(|choice| (choice.partition, choice.time_s / 60))
         };
         assert_eq!(chosen("c1m1024t0", 2), Some(("short".into(), 2)));
         assert_eq!(chosen("c1m1024t5", 90), Some(("day".into(), 90)));

@@ -121,7 +121,7 @@ mod tests {
             ("c4m8192t120", "4 cores, 8 GB and 2 h"),
             ("c2m1024t90", "2 cores, 1 GB and 90 min"),
         ] {
-            assert_eq!(describe(text.parse().expect("a size")), words);
+            assert_eq!(describe(text.parse().unwrap()), words);
         }
     }
 }

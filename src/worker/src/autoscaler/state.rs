@@ -251,7 +251,7 @@ mod tests {
     fn refused_rounded_time_falls_back_to_the_exact_time() {
         let mut state = ControllerState::default();
         state.set_partitions(vec![Partition { name: "lab".into(), ..Partition::default() }]);
-        let exact = "c1m1t5".parse().expect("a size");
+        let exact = "c1m1t5".parse().unwrap();
         let rounded = state.preferred_size(exact, &request());
         assert_eq!(rounded.to_string(), "c1m1024t30");
         state.restrict(rounded, ("lab", 33 * 60), Obstacle::TimeLimit, "QOSMaxWallDurationPerJobLimit");
@@ -262,7 +262,7 @@ mod tests {
     async fn refused_time_limit_is_halved_while_the_jobs_fit() {
         for (size, expected) in [("c1m1024t0", &[720, 360, 180, 90, 45, 23, 12, 10][..]), ("c1m1024t30", &[63, 33])] {
             let mut state = ControllerState::default();
-            let size = size.parse().expect("a size");
+            let size = size.parse().unwrap();
             let partitions = vec![Partition { name: "lab".into(), ..Partition::default() }];
             state.set_partitions(partitions.clone());
             let mut minutes = Vec::new();

@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn workers_are_counted_by_size_and_reported() {
-        let size: WorkerSize = "c1m1024t0".parse().expect("a size");
+        let size: WorkerSize = "c1m1024t0".parse().unwrap();
         let entry = |state| BatchJob::new("1".into(), size, state);
         let busy = ["raftq-1-c1m1024t0-1_1", "raftq-1-c1m1024t0-1_2", "raftq-1-c2m1024t0-9_1"].map(Into::into);
         let stopped =

@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn results_have_one_element_per_op() {
-        let json = |text: &str| Some(RawValue::from_string(text.into()).expect("JSON"));
+        let json = |text: &str| Some(RawValue::from_string(text.into()).unwrap());
         assert_eq!(encode_earlier_results(&[]), None);
         assert_eq!(
             encode_earlier_results(&[json("7"), None, json(r#"{"a": 1}"#)]).as_deref(),
@@ -254,6 +254,6 @@ mod tests {
         let texts: Vec<_> = log.iter().map(|(_, text)| &**text).collect();
         assert_eq!(texts, vec!["... 2 lines dropped ...", "b"]);
         assert_eq!(log_seq, Some(7));
-        assert_eq!(&*progress.expect("given").0, r#"{"fraction":0.5,"text":"half"}"#);
+        assert_eq!(&*progress.unwrap().0, r#"{"fraction":0.5,"text":"half"}"#);
     }
 }

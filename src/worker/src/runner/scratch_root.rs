@@ -206,23 +206,23 @@ mod tests {
 
     #[test]
     fn only_orphaned_directories_are_removed() {
-        let all = tempfile::tempdir().expect("a directory");
-        let elsewhere = tempfile::tempdir().expect("a directory");
-        fs::write(elsewhere.path().join(LOCK), "").expect("writes");
+        let all = tempfile::tempdir().unwrap();
+        let elsewhere = tempfile::tempdir().unwrap();
+        fs::write(elsewhere.path().join(LOCK), "").unwrap();
         let make = |name: &str| {
             let path = all.path().join(name);
-            fs::create_dir(&path).expect("new");
+            fs::create_dir(&path).unwrap();
             path
         };
 
         let living = ScratchRoot::create_in(all.path()).expect("a directory can be created");
         let abandoned = left_behind(all.path());
-        fs::create_dir(abandoned.join("slot-0")).expect("new");
+        fs::create_dir(abandoned.join("slot-0")).unwrap();
         let unlocked = make("raftq-worker-17");
         let others = make("somebody-else");
-        fs::write(others.join(LOCK), "").expect("writes");
+        fs::write(others.join(LOCK), "").unwrap();
         let link = all.path().join("raftq-worker-18");
-        std::os::unix::fs::symlink(elsewhere.path(), &link).expect("new");
+        std::os::unix::fs::symlink(elsewhere.path(), &link).unwrap();
 
         let next = ScratchRoot::create_in(all.path()).expect("makes a third");
         assert!(!abandoned.exists(), "its owner has gone");
@@ -238,29 +238,29 @@ mod tests {
     /// A file system may not show the locks of other machines.
     #[test]
     fn directory_of_other_machine_stays_until_owner_is_inactive() {
-        let all = tempfile::tempdir().expect("a directory");
+        let all = tempfile::tempdir().unwrap();
         let foreign_root = left_behind(all.path());
-        fs::write(foreign_root.join(LOCK), "another machine").expect("writes");
+        fs::write(foreign_root.join(LOCK), "another machine").unwrap();
 
         ScratchRoot::create_in(all.path()).expect("makes another");
         assert!(foreign_root.exists(), "it may be in use");
 
         let lock = File::options().write(true).open(foreign_root.join(LOCK)).expect("the file exists");
-        lock.set_modified(SystemTime::now() - STALE_AFTER - HEARTBEAT_INTERVAL).expect("set");
+        lock.set_modified(SystemTime::now() - STALE_AFTER - HEARTBEAT_INTERVAL).unwrap();
         ScratchRoot::create_in(all.path()).expect("makes a third");
         assert!(!foreign_root.exists());
     }
 
     #[test]
     fn files_of_older_version_are_removed_after_it_exits() {
-        let all = tempfile::tempdir().expect("a directory");
+        let all = tempfile::tempdir().unwrap();
         let slot = all.path().join("slot-0");
         let other = all.path().join("other");
-        fs::create_dir_all(&slot).expect("new");
-        fs::write(&other, "").expect("writes");
+        fs::create_dir_all(&slot).unwrap();
+        fs::write(&other, "").unwrap();
 
         let running = File::open(all.path()).expect("the directory exists");
-        running.lock_shared().expect("free");
+        running.lock_shared().unwrap();
 
         ScratchRoot::create_in(all.path()).expect("a directory can be created");
         assert!(slot.exists());
@@ -272,11 +272,11 @@ mod tests {
 
     #[test]
     fn directory_is_locked_while_in_use() {
-        let all = tempfile::tempdir().expect("a directory");
+        let all = tempfile::tempdir().unwrap();
         let own = ScratchRoot::create_in(all.path()).expect("a directory can be created");
         let cleaner = File::open(own.path()).expect("the directory exists");
         assert!(cleaner.try_lock().is_err());
         drop(own);
-        cleaner.try_lock().expect("free");
+        cleaner.try_lock().unwrap();
     }
 }

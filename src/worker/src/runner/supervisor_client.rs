@@ -397,8 +397,8 @@ mod tests {
 
     #[tokio::test]
     async fn message_larger_than_socket_buffer_arrives_intact() {
-        let (node_end, mut supervisor_end) = UnixStream::pair().expect("a pair");
-        node_end.set_nonblocking(true).expect("set");
+        let (node_end, mut supervisor_end) = UnixStream::pair().unwrap();
+        node_end.set_nonblocking(true).unwrap();
         let bytes: Vec<u8> = (0..1_000_000_u32).flat_map(u32::to_le_bytes).collect();
 
         let mut writing = Box::pin(write_all(&node_end, &bytes));
@@ -408,9 +408,9 @@ mod tests {
             let mut read = Vec::new();
             supervisor_end.read_to_end(&mut read).map(|_| read)
         });
-        writing.await.expect("written");
+        writing.await.unwrap();
         drop(node_end);
 
-        assert!(reading.join().expect("no panic").expect("read") == bytes);
+        assert!(reading.join().unwrap().unwrap() == bytes);
     }
 }

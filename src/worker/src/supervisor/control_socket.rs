@@ -102,10 +102,10 @@ mod tests {
 
     #[test]
     fn loss_of_the_node_during_a_write_is_reported_by_the_next_read() {
-        let (own, of_node) = UnixStream::pair().expect("a pair");
-        own.set_nonblocking(true).expect("set");
+        let (own, of_node) = UnixStream::pair().unwrap();
+        own.set_nonblocking(true).unwrap();
         let mut socket = ControlSocket::new(own);
-        of_node.shutdown(Shutdown::Read).expect("open");
+        of_node.shutdown(Shutdown::Read).unwrap();
 
         socket.send(&FromSupervisor::Pong { alive_serial: 1 });
         socket.flush();

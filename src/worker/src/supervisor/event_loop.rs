@@ -380,8 +380,8 @@ mod tests {
     #[test]
     fn output_is_sent_when_epoll_registration_fails() {
         let pair = || {
-            let (own, of_node) = UnixStream::pair().expect("a pair");
-            own.set_nonblocking(true).expect("set");
+            let (own, of_node) = UnixStream::pair().unwrap();
+            own.set_nonblocking(true).unwrap();
             (own, of_node)
         };
         let ((node, _of_node), (outputs, mut files)) = (pair(), pair());
@@ -397,14 +397,13 @@ mod tests {
         };
 
         let dev_null = File::open("/dev/null").expect("the file exists").into();
-        let signals = SignalFd::with_flags(&SigSet::empty(), SfdFlags::SFD_NONBLOCK).expect("a descriptor");
+        let signals = SignalFd::with_flags(&SigSet::empty(), SfdFlags::SFD_NONBLOCK).unwrap();
         let mut event_loop =
-            EventLoop::new(args, dev_null, NodeSockets { control: node, outputs: Some(outputs) }, signals)
-                .expect("created");
+            EventLoop::new(args, dev_null, NodeSockets { control: node, outputs: Some(outputs) }, signals).unwrap();
 
         let bytes = vec![b'x'; 1 << 20];
         event_loop.outputs.send(AttemptId { job: JobId(1), lease: LeaseId(2) }, Stream::Stdout, 0, &bytes);
-        let socket = event_loop.outputs.socket().expect("given");
+        let socket = event_loop.outputs.socket().unwrap();
         // A second watch of the same socket fails.
         event_loop.poller.register_writable(socket, PollToken::Outputs).expect("the first one");
         event_loop.flush().expect("commands go on");

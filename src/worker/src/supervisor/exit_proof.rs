@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn only_latest_supervisor_proves_exit_by_finishing() {
-        let file = tempfile::NamedTempFile::new().expect("a file");
+        let file = tempfile::NamedTempFile::new().unwrap();
         let first = StateFile::begin(file.path(), "marker", None);
         assert!(!have_commands_exited(file.path()));
         first.finish();

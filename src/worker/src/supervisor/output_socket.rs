@@ -189,8 +189,8 @@ mod tests {
 
     /// Returns an `OutputSocket` with an overfull outbox, and the node's socket.
     fn full() -> (OutputSocket, UnixStream) {
-        let (socket, node) = UnixStream::pair().expect("a pair");
-        socket.set_nonblocking(true).expect("set");
+        let (socket, node) = UnixStream::pair().unwrap();
+        socket.set_nonblocking(true).unwrap();
         let mut end = OutputSocket::new(Some(socket));
         while !end.is_full() {
             end.send(run(1), Stream::Stdout, 0, CHUNK);

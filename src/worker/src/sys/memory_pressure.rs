@@ -104,8 +104,8 @@ mod tests {
 
     #[test]
     fn cgroup_is_under_pressure_when_nearly_full_or_filling() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let write = |file: &str, text: String| fs::write(directory.path().join(file), text).expect("writable");
+        let directory = tempfile::tempdir().unwrap();
+        let write = |file: &str, text: String| fs::write(directory.path().join(file), text).unwrap();
         let meminfo = directory.path().join("meminfo");
         write("meminfo", "MemTotal: 32000000 kB\nMemAvailable: 32000000 kB\n".to_owned());
         write("memory.max", "max\n".to_owned());

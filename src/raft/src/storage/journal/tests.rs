@@ -98,7 +98,7 @@ impl Model {
             assert!(value.iter().all(|byte| *byte == value[0]), "record {number} is of two");
             records.insert(number, (value[0], value.len())).is_none()
         });
-        read.expect("reads");
+        read.unwrap();
         let notes = (0..3).filter_map(|name| Some((name, journal.metadata(MetadataKey(name))?[0]))).collect();
         Self { first: journal.index().first(), records, notes }
     }
@@ -112,7 +112,7 @@ struct JournalFixture {
 impl JournalFixture {
     fn new(seed: u64) -> Self {
         // These tests simulate what reaches the disk, so an in-memory file system is sufficient.
-        let directory = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).expect("a directory");
+        let directory = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).unwrap();
         Self { directory, rng: StdRng::seed_from_u64(seed) }
     }
 
@@ -122,10 +122,10 @@ impl JournalFixture {
 
     /// Creates a journal, writes `writes` random frames, and returns the model.
     fn written(&mut self, writes: usize) -> Model {
-        let journal = self.open().expect("opens");
+        let journal = self.open().unwrap();
         let mut model = Model::default();
         for _ in 0..writes {
-            journal.write(model.change(&mut self.rng)).expect("writes");
+            journal.write(model.change(&mut self.rng)).unwrap();
         }
         model
     }
@@ -140,8 +140,8 @@ impl JournalFixture {
     }
 
     fn files(&self) -> Vec<PathBuf> {
-        let entries = fs::read_dir(self.directory.path()).expect("lists");
-        let mut files: Vec<_> = entries.map(|entry| entry.expect("lists").path()).collect();
+        let entries = fs::read_dir(self.directory.path()).unwrap();
+        let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
         files.sort();
         files
     }
@@ -151,10 +151,10 @@ impl JournalFixture {
 fn journal_matches_model_across_restarts() {
     for seed in 0..40 {
         let mut fixture = JournalFixture::new(seed);
-        let mut journal = fixture.open().expect("opens");
+        let mut journal = fixture.open().unwrap();
         let mut model = Model::default();
         for _ in 0..120 {
-            journal.write(model.change(&mut fixture.rng)).expect("writes");
+            journal.write(model.change(&mut fixture.rng)).unwrap();
             if fixture.rng.random_bool(0.1) {
                 drop(journal);
                 journal = fixture.open().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
@@ -201,23 +201,23 @@ fn corruption_that_loses_data_is_rejected() {
     for seed in 0..150 {
         let mut fixture = JournalFixture::new(seed);
         let mut model = fixture.written(40);
-        let journal = fixture.open().expect("opens");
-        journal.write(model.change(&mut fixture.rng)).expect("writes");
+        let journal = fixture.open().unwrap();
+        journal.write(model.change(&mut fixture.rng)).unwrap();
         drop(journal);
 
         let files = fixture.files();
         let path = &files[fixture.rng.random_range(0..files.len())];
-        let mut bytes = fs::read(path).expect("reads");
+        let mut bytes = fs::read(path).unwrap();
         let end = bytes.iter().rposition(|byte| *byte != 0).expect("it was written");
         let at = fixture.rng.random_range(0..=end);
         bytes[at] ^= 1 << fixture.rng.random_range(0..8);
-        fs::write(path, &bytes).expect("writes");
+        fs::write(path, &bytes).unwrap();
 
         match fixture.open() {
             Ok(journal) => assert_eq!(Model::of(&journal), model, "seed {seed}: byte {at} of {}", path.display()),
             Err(StorageError::Corrupt { .. } | StorageError::NewerFormat { .. }) => {
                 refused += 1;
-                assert!(fs::read(path).expect("reads") == bytes, "seed {seed}: what does not read was changed");
+                assert!(fs::read(path).unwrap() == bytes, "seed {seed}: what does not read was changed");
             }
             Err(error) => panic!("seed {seed}: {error}"),
         }
@@ -228,10 +228,10 @@ fn corruption_that_loses_data_is_rejected() {
 
 /// Captures the log output of `act`.
 fn logged(act: impl FnOnce()) -> String {
-    let (mut reader, writer) = io::pipe().expect("a pipe");
+    let (mut reader, writer) = io::pipe().unwrap();
     let out = move || writer.try_clone().expect("a descriptor can be duplicated");
     tracing::subscriber::with_default(tracing_subscriber::fmt().with_writer(out).finish(), act);
-    io::read_to_string(&mut reader).expect("text")
+    io::read_to_string(&mut reader).unwrap()
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn corrupt_last_frame_is_rejected() {
         let error = fixture.open().err().unwrap_or_else(|| panic!("seed {seed}: the frame was dropped"));
         assert!(matches!(error, StorageError::Corrupt { .. } | StorageError::NewerFormat { .. }), "{error}");
         byte.invert();
-        assert_eq!(Model::of(&fixture.open().expect("opens")), model, "seed {seed}");
+        assert_eq!(Model::of(&fixture.open().unwrap()), model, "seed {seed}");
     }
 }
 
@@ -256,9 +256,9 @@ fn torn_last_frame_is_reported_but_stale_data_is_not() {
     for seed in 0..60 {
         let mut fixture = JournalFixture::new(seed);
         let model = fixture.written(40);
-        assert_eq!(logged(|| drop(fixture.open().expect("opens"))), "", "seed {seed}");
+        assert_eq!(logged(|| drop(fixture.open().unwrap())), "", "seed {seed}");
         lose_power(fixture.directory.path(), fixture.rng.random_range(1..12) * SECTOR);
-        let log = logged(|| assert_eq!(Model::of(&fixture.open().expect("opens")), model, "seed {seed}"));
+        let log = logged(|| assert_eq!(Model::of(&fixture.open().unwrap()), model, "seed {seed}"));
         assert!(log.contains("the last log record, which is incomplete"), "seed {seed}: {log}");
     }
 }
@@ -271,16 +271,16 @@ fn unsynced_note_survives_crashes_and_after_a_sync_power_failures() {
         let mut model = fixture.written(3);
         let mut newest = None;
         for value in 0..60 {
-            let journal = fixture.open().expect("opens");
+            let journal = fixture.open().unwrap();
             assert_eq!(journal.metadata(NOTE), newest, "seed {seed}");
-            journal.sync_recovered().expect("syncs");
+            journal.sync_recovered().unwrap();
 
             let synced = newest.replace(vec![value]);
-            journal.set_unsynced_metadata(NOTE, vec![value]).expect("writes");
+            journal.set_unsynced_metadata(NOTE, vec![value]).unwrap();
             let next = fixture.rng.random_range(0..3);
             match next {
-                0 => journal.write(model.change(&mut fixture.rng)).expect("writes"),
-                1 => journal.sync_metadata().expect("syncs"),
+                0 => journal.write(model.change(&mut fixture.rng)).unwrap(),
+                1 => journal.sync_metadata().unwrap(),
                 _ => {}
             }
 
@@ -304,18 +304,18 @@ fn corrupt_start_is_rejected_even_if_unreferenced() {
         journal.write(frame)
     };
 
-    let journal = fixture.open().expect("opens");
+    let journal = fixture.open().unwrap();
     // Together with the first frame, these records fill the first file.
-    (0..SEGMENT_BYTES / BLOCK as u64 - 1).for_each(|number| write(&journal, number).expect("writes"));
+    (0..SEGMENT_BYTES / BLOCK as u64 - 1).for_each(|number| write(&journal, number).unwrap());
 
     CRASH.set(Some((1, StdRng::seed_from_u64(1))));
     write(&journal, 7).expect_err("the power fails in the second write, after the beginning of the next file");
     CRASH.set(None);
     drop(journal);
 
-    write(&fixture.open().expect("opens"), 7).expect("writes");
-    let newest = File::options().write(true).open(&fixture.files()[1]).expect("opens");
-    newest.write_all_at(&[0xff], 30).expect("writes");
+    write(&fixture.open().unwrap(), 7).unwrap();
+    let newest = File::options().write(true).open(&fixture.files()[1]).unwrap();
+    newest.write_all_at(&[0xff], 30).unwrap();
 
     let error = fixture.open().err().expect("a record is missing");
     assert!(matches!(error, StorageError::Corrupt { .. }), "{error}");
@@ -329,10 +329,10 @@ fn truncated_file_is_rejected_unless_no_data_is_lost() {
         let mut fixture = JournalFixture::new(seed);
         let model = fixture.written(40);
         let files = fixture.files();
-        let file = File::options().write(true).open(&files[fixture.rng.random_range(0..files.len())]).expect("opens");
+        let file = File::options().write(true).open(&files[fixture.rng.random_range(0..files.len())]).unwrap();
         // Truncation cannot be detected if the file was never longer than its first frame.
         let bytes = file.metadata().expect("the file exists").len();
-        file.set_len(fixture.rng.random_range(2 * BLOCK as u64..=bytes)).expect("cut");
+        file.set_len(fixture.rng.random_range(2 * BLOCK as u64..=bytes)).unwrap();
         match fixture.open() {
             Ok(journal) => assert_eq!(Model::of(&journal), model, "seed {seed}"),
             Err(StorageError::Corrupt { .. }) => refused += 1,
@@ -349,7 +349,7 @@ fn missing_file_is_rejected() {
         let mut fixture = JournalFixture::new(seed);
         let model = fixture.written(40);
         let files = fixture.files();
-        fs::remove_file(&files[fixture.rng.random_range(0..files.len())]).expect("removed");
+        fs::remove_file(&files[fixture.rng.random_range(0..files.len())]).unwrap();
         if let Ok(journal) = fixture.open() {
             assert_eq!(Model::of(&journal), model, "seed {seed}: only what is not needed may be missing");
         }
@@ -359,8 +359,8 @@ fn missing_file_is_rejected() {
 #[test]
 fn rocksdb_log_is_rejected_as_older_format() {
     let fixture = JournalFixture::new(1);
-    fs::write(fixture.directory.path().join("CURRENT"), "MANIFEST-000004").expect("writes");
-    fs::write(fixture.directory.path().join("000005.log"), [7; 9000]).expect("writes");
+    fs::write(fixture.directory.path().join("CURRENT"), "MANIFEST-000004").unwrap();
+    fs::write(fixture.directory.path().join("000005.log"), [7; 9000]).unwrap();
     let error = fixture.open().err().expect("the format is unsupported");
     assert!(matches!(error, StorageError::OlderFormat { .. }), "{error}");
 }
@@ -372,7 +372,7 @@ fn version_1_frame_decodes() {
         00000005020000000000000003000000000000000500000000000000001000000000000004050000000000000003010000000000000004000000766f7465\
         01050000000000000000050000000000000005000000656e747279";
     let stored: Vec<u8> =
-        (0..STORED.len() / 2).map(|at| u8::from_str_radix(&STORED[2 * at..][..2], 16).expect("hex")).collect();
+        (0..STORED.len() / 2).map(|at| u8::from_str_radix(&STORED[2 * at..][..2], 16).unwrap()).collect();
     let mut blocks = stored.clone();
     blocks.resize(BLOCK, 0);
 
@@ -392,7 +392,7 @@ fn version_1_frame_decodes() {
         FrameChange::Truncate(5),
         FrameChange::Record(5, b"entry"),
     ];
-    assert_eq!(frame.changes().expect("reads"), changes);
+    assert_eq!(frame.changes().unwrap(), changes);
 }
 
 #[test]
@@ -400,7 +400,7 @@ fn log_is_rejected_as_newer_format() {
     let mut fixture = JournalFixture::new(1);
     fixture.written(3);
     let path = &fixture.files()[0];
-    File::options().write(true).open(path).and_then(|file| file.write_all_at(&[9], 4)).expect("writes");
+    File::options().write(true).open(path).and_then(|file| file.write_all_at(&[9], 4)).unwrap();
     let error = fixture.open().err().expect("the format is unsupported");
     assert!(matches!(error, StorageError::NewerFormat { .. }), "{error}");
 }
@@ -408,17 +408,17 @@ fn log_is_rejected_as_newer_format() {
 #[test]
 fn oversized_frame_gets_dedicated_file() {
     let fixture = JournalFixture::new(1);
-    let journal = fixture.open().expect("opens");
+    let journal = fixture.open().unwrap();
     let large = 3 * SEGMENT_BYTES as usize;
 
     for number in 0..3 {
         let mut frame = Frame::default();
         frame.record(number, |bytes| bytes.extend(vec![7; large]));
-        journal.write(frame).expect("writes");
+        journal.write(frame).unwrap();
     }
     drop(journal);
 
-    let records = Model::of(&fixture.open().expect("opens")).records;
+    let records = Model::of(&fixture.open().unwrap()).records;
     assert_eq!(records.into_values().collect::<Vec<_>>(), vec![(7, large); 3]);
 }
 
@@ -426,12 +426,12 @@ fn oversized_frame_gets_dedicated_file() {
 #[test]
 fn file_being_read_is_not_overwritten() {
     let fixture = JournalFixture::new(1);
-    let journal = fixture.open().expect("opens");
+    let journal = fixture.open().unwrap();
     let write = |number: u64, released: u64| {
         let mut frame = Frame::default();
         frame.record(number, |bytes| bytes.extend_from_slice(&number.to_le_bytes()));
         frame.release(released);
-        journal.write(frame).expect("writes");
+        journal.write(frame).unwrap();
     };
 
     (0..4).for_each(|number| write(number, 0));
@@ -439,6 +439,6 @@ fn file_being_read_is_not_overwritten() {
 
     (4..100).for_each(|number| write(number, number));
 
-    let frame = place.segment.read(place.offset).expect("reads").expect("the frame is intact");
+    let frame = place.segment.read(place.offset).unwrap().expect("the frame is intact");
     assert!(format!("{:?}", frame.changes()).contains("Record(2"));
 }

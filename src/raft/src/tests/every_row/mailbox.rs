@@ -51,7 +51,7 @@ async fn send(leader: &Node, key: &str) -> JobId {
 async fn claim_workflow(leader: &Node, id: JobId) -> LeaseId {
     let claim = Claim { start: true, steps: true, step_outcomes: true, ..Claim::of("w", ClaimTarget::Ids(vec![id])) };
     match propose_ok(leader, Command::Claim(claim)).await {
-        CommandResponse::Claimed(grants) => grants[0].as_ref().expect("granted").lease,
+        CommandResponse::Claimed(grants) => grants[0].as_ref().unwrap().lease,
         other => panic!("{other:?}"),
     }
 }

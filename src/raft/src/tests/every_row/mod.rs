@@ -104,7 +104,7 @@ async fn schedules(leader: &Node) {
         Command::Schedule(ScheduleChange::Put { name: name.into(), definition: Box::new(definition), if_absent: true })
     };
     propose_ok(leader, put("resting", Some(true))).await;
-    let version = leader.propose(request(put("s", None)), test_deadline()).await.expect("commits").index;
+    let version = leader.propose(request(put("s", None)), test_deadline()).await.unwrap().index;
     let first = NextSlot::Slot(WallMs(1));
     let second = NextSlot::Slot(WallMs(2));
     let slot = |at, missed| Some(DueSlot { at: WallMs(at), text: "then".into(), missed });
@@ -117,7 +117,7 @@ async fn schedules(leader: &Node) {
 }
 
 async fn propose_ok(leader: &Node, command: Command) -> CommandResponse {
-    let answer = leader.propose(request(command), test_deadline()).await.expect("commits").answer;
+    let answer = leader.propose(request(command), test_deadline()).await.unwrap().answer;
     assert!(!matches!(answer, CommandResponse::Refused(_)), "{answer:?}");
     answer
 }
@@ -133,7 +133,7 @@ async fn claim(leader: &Node, job: JobId, pool: bool) -> LeaseId {
     let CommandResponse::Claimed(claimed) = propose_ok(leader, Command::Claim(claim)).await else {
         panic!("expected grants")
     };
-    claimed[0].as_ref().expect("granted").lease
+    claimed[0].as_ref().unwrap().lease
 }
 
 /// Claims a job, and touches it with every field that a touch may have.
@@ -265,7 +265,7 @@ async fn take_turns(leader: &Node) {
     let CommandResponse::Claimed(claimed) = propose_ok(leader, Command::Claim(claim)).await else {
         panic!("expected grants")
     };
-    let grant = claimed[0].as_ref().expect("granted");
+    let grant = claimed[0].as_ref().unwrap();
     let success = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report: report() };
     call(leader, grant.job, grant.lease, success).await;
 
@@ -367,7 +367,7 @@ async fn devices(leader: &Node) {
     let offer =
         Claim { named_resources, gpu_ids, start: true, ..Claim::of("gpus", ClaimTarget::Queues(vec!["gpus".into()])) };
     let claim = async || match propose_ok(leader, Command::Claim(offer.clone())).await {
-        CommandResponse::Claimed(mut claimed) => claimed.remove(0).expect("granted"),
+        CommandResponse::Claimed(mut claimed) => claimed.remove(0).unwrap(),
         answer => panic!("{answer:?}"),
     };
 
@@ -431,7 +431,7 @@ async fn fill(leader: &Node) {
     for (name, number) in [("busy", 3), ("busy", 4), ("once", 3), ("single", 0)] {
         let key = Some(IdempotencyKey { name: name.into(), number, digest: 4 });
         let again = Command::Policy(PolicyChange::default());
-        leader.propose(CommandRequest { key, ..request(again) }, test_deadline()).await.expect("commits");
+        leader.propose(CommandRequest { key, ..request(again) }, test_deadline()).await.unwrap();
     }
 
     take_turns(leader).await;
@@ -481,7 +481,7 @@ async fn fill(leader: &Node) {
         panic!("expected grants")
     };
     let success = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report: report() };
-    call(leader, job, claimed[0].as_ref().expect("granted").lease, success).await;
+    call(leader, job, claimed[0].as_ref().unwrap().lease, success).await;
 }
 
 /// Creates a join token and two others. One is revoked, and the other has held a job and holds it again.
@@ -526,7 +526,7 @@ async fn tokens(leader: &Node) {
     let CommandResponse::Claimed(claimed) = propose_ok(leader, with_token(claim())).await else {
         panic!("expected grants")
     };
-    let lease = claimed[0].as_ref().expect("granted").lease;
+    let lease = claimed[0].as_ref().unwrap().lease;
     let fail_reason = "lost_contact".into();
     let retryable = Some(true);
     let delay_ms = Some(0);
@@ -548,7 +548,7 @@ async fn snapshot_of_every_row_and_field_matches_live_state() {
     wait_until("the members know their version", async || leader.core().replica.common_version().is_some()).await;
 
     let follower_id = cluster.follower().await.id();
-    let seen = leader.propose(tick(), test_deadline()).await.expect("commits").index;
+    let seen = leader.propose(tick(), test_deadline()).await.unwrap().index;
     cluster.halt(follower_id).await;
     fill(&leader).await;
 

@@ -22,7 +22,7 @@ async fn attempt(leader: &Node, id: JobId, retryable: Option<bool>) {
     let claim = Claim { start: true, steps: true, step_outcomes: true, ..Claim::of("w", ClaimTarget::Ids(vec![id])) };
     let claimed = propose_ok(leader, Command::Claim(claim)).await;
     let CommandResponse::Claimed(claimed) = claimed else { panic!("{claimed:?}") };
-    let lease = claimed[0].as_ref().expect("granted").lease;
+    let lease = claimed[0].as_ref().unwrap().lease;
 
     let cause = StepCause { error_type: Some("Declined".into()), reason: Some("time".into()), data: Some(json()) };
     let closed = ClosedStep { step_type: StepType::Sleep, error: Some("error".into()), cause, ..ClosedStep::default() };

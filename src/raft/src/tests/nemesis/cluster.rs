@@ -71,7 +71,7 @@ impl NemesisCluster {
     pub async fn bootstrapped(seed: u64, size: u64, level: FeatureLevel) -> Self {
         let [low, high] = (seed as u16 ^ std::process::id() as u16).to_le_bytes();
         let mut cluster = Self {
-            directory: TempDir::new().expect("temporary directory"),
+            directory: TempDir::new().unwrap(),
             address: std::net::Ipv4Addr::new(127, 77, low, high),
             hosts: BTreeMap::new(),
             last_id: size,

@@ -34,8 +34,8 @@ struct Leader {
 
 impl Leader {
     async fn start(newest: u64) -> (Self, TcpListener) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
-        let address = listener.local_addr().expect("an address").to_string();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
         let link = PeerPool::default().link(&address, ConnectionKind::Replication);
         let newest = watch::Sender::new(newest);
         let appends = AppendStream::new(link, newest.subscribe(), Duration::from_secs(60), Arc::default());
@@ -48,7 +48,7 @@ impl Leader {
         let mut requests = Some(stream::iter(spans.to_vec()).map(request));
         let mut reported = Vec::new();
         self.appends.start_session();
-        while let Some((sent, response)) = self.appends.next_response(&mut requests, envelope).await.expect("sent") {
+        while let Some((sent, response)) = self.appends.next_response(&mut requests, envelope).await.unwrap() {
             reported.push(span(sent));
             if response == AppendResponse::Conflict {
                 break;
@@ -62,20 +62,20 @@ struct Follower(FramedConnection);
 
 impl Follower {
     async fn accept(listener: &TcpListener, negotiation: Result<(), PeerRejection>) -> Self {
-        let mut follower = Self(FramedConnection::new(listener.accept().await.expect("accepted").0).expect("open"));
+        let mut follower = Self(FramedConnection::new(listener.accept().await.unwrap().0).unwrap());
         follower.read_body().await;
-        follower.0.send_response(encode_response(&negotiation)).await.expect("answered");
+        follower.0.send_response(encode_response(&negotiation)).await.unwrap();
         follower
     }
 
     async fn read_body(&mut self) -> Bytes {
-        let mut next = async || self.0.next_frame().await.expect("read").expect("a frame");
+        let mut next = async || self.0.next_frame().await.unwrap().unwrap();
         [next().await, next().await, next().await][1].clone()
     }
 
     async fn expect(&mut self, spans: &[Span]) {
         for expected in spans {
-            let request: AppendRequest = codec::decode(Format::PEER, &self.read_body().await).expect("a request");
+            let request: AppendRequest = codec::decode(Format::PEER, &self.read_body().await).unwrap();
             assert_eq!(span((&request).into()), *expected);
         }
     }
@@ -91,7 +91,7 @@ impl Follower {
     async fn respond(&mut self, response: AppendResponse, count: usize) {
         let frame = encode_response(&Ok(response));
         for _ in 0..count {
-            self.0.send_response(frame.clone()).await.expect("answered");
+            self.0.send_response(frame.clone()).await.unwrap();
         }
     }
 }

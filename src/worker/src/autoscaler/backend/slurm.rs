@@ -279,7 +279,7 @@ mod tests {
         let gres = |size: &str, option: &[&str]| {
             let mut options = BatchOptions::default();
             options.add_slurm(&option.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>());
-            let words = arguments(&WorkerTemplate::default(), &options, size.parse().expect("a size"), 1, &allocation);
+            let words = arguments(&WorkerTemplate::default(), &options, size.parse().unwrap(), 1, &allocation);
             words.into_iter().filter(|word| word.starts_with("--gres")).collect::<Vec<_>>().join(" ")
         };
 
@@ -334,7 +334,7 @@ mod tests {
         let options = ["--time=5", "--job-name=mine", "-M", "gpu"].map(str::to_owned).to_vec();
         let launch = WorkerTemplate { prefix: "raftq-1-".into(), options, ..WorkerTemplate::default() };
         let known = Allocation { partition: "short".into(), ram_mb: 1124, time_s: 600, is_ram_known: true };
-        let size: WorkerSize = "c1m1024t5".parse().expect("a size");
+        let size: WorkerSize = "c1m1024t5".parse().unwrap();
         let mut options = BatchOptions::default();
         options.add_slurm(&launch.options);
         let words = arguments(&launch, &options, size, 3, &known);
