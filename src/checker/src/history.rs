@@ -288,17 +288,11 @@ mod tests {
 
     #[test]
     fn bury_changes_failed_job_once_and_buried_job_never() {
-        assert!(
-            are_bury_outcomes_possible(BuryCause::Failed, 9, [Done, Same])
-                && are_bury_outcomes_possible(BuryCause::Failed, 8, [Same, Same])
-        );
-        assert!(
-            !are_bury_outcomes_possible(BuryCause::Failed, 9, [Same, Same])
-                && !are_bury_outcomes_possible(BuryCause::Failed, 9, [Done, Done])
-        );
-        assert!(
-            are_bury_outcomes_possible(BuryCause::OnHold, 9, [Same, Same])
-                && !are_bury_outcomes_possible(BuryCause::OnHold, 9, [Done, Same])
-        );
+        assert!(are_bury_outcomes_possible(BuryCause::Failed, 9, [Done, Same]));
+        assert!(are_bury_outcomes_possible(BuryCause::Failed, 8, [Same, Same]));
+        assert!(!are_bury_outcomes_possible(BuryCause::Failed, 9, [Same, Same]));
+        assert!(!are_bury_outcomes_possible(BuryCause::Failed, 9, [Done, Done]));
+        assert!(are_bury_outcomes_possible(BuryCause::OnHold, 9, [Same, Same]));
+        assert!(!are_bury_outcomes_possible(BuryCause::OnHold, 9, [Done, Same]));
     }
 }

@@ -300,11 +300,17 @@ mod tests {
 
     #[tokio::test]
     async fn split_of_rejected_batches_stays_within_limit_of_requests_in_flight() {
-        let (client, in_flight, peak) = (TestCluster::new().client(), AtomicUsize::new(0), AtomicUsize::new(0));
-        let route = Arc::new(SingleItemRoute { client, batcher: Batcher::default(), in_flight, peak });
+        let route = Arc::new(SingleItemRoute {
+            client: TestCluster::new().client(),
+            batcher: Batcher::default(),
+            in_flight: AtomicUsize::new(0),
+            peak: AtomicUsize::new(0),
+        });
         let items: Vec<Bytes> = (0..2 * ITEMS_MAX).map(|number| number.to_string().into()).collect();
         let deadline = Instant::now() + Duration::from_secs(120);
+
         let replies = join_all(items.iter().map(|item| send(&route, item.clone(), None, deadline))).await;
+
         assert_eq!(replies.into_iter().collect::<Result<Vec<_>, _>>().unwrap(), items);
         assert_eq!(route.peak.load(Relaxed), SENDERS_MAX);
     }

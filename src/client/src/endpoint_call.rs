@@ -213,7 +213,8 @@ mod tests {
         let query = GroupQuery { wait_ms: 5 };
         let call = client().endpoint(ShowGroup("a/b".to_owned())).query(&query).into_call().unwrap();
         assert_eq!(call.path, "/v1/groups/a%2Fb?wait_ms=5");
-        assert!(call.is_read() && !call.is_write());
+        assert!(call.is_read());
+        assert!(!call.is_write());
     }
 
     #[tokio::test]

@@ -277,7 +277,8 @@ mod tests {
     #[test]
     fn set_member_list_ignores_malformed_lists_and_pinned_clients() {
         let nodes = NodeSelector::new(&["a:1".into()]).unwrap();
-        assert!(nodes.set_member_list("b:2,c:3") && nodes.set_member_list("c:3, d:4"));
+        assert!(nodes.set_member_list("b:2,c:3"));
+        assert!(nodes.set_member_list("c:3, d:4"));
         for list in ["c:3, d:4", "", "e:5,f", "unix:socket", "https://e:5", "e<:5"] {
             assert!(!nodes.set_member_list(list), "{list}");
         }

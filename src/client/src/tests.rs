@@ -295,7 +295,8 @@ async fn unknown_outcome_is_retried_until_resolved() {
     .await;
     client(&[&node]).call(write(LATER)).await.unwrap();
     let keys = node.keys();
-    assert!(keys.len() == 3 && keys.iter().all(|key| *key == keys[0]), "{keys:?}");
+    assert_eq!(keys.len(), 3, "{keys:?}");
+    assert!(keys.iter().all(|key| *key == keys[0]), "{keys:?}");
 }
 
 #[tokio::test]
@@ -395,7 +396,8 @@ async fn write_is_retried_after_bad_gateway() {
             .await;
     client(&[&node]).call(write(LATER)).await.unwrap();
     let keys = node.keys();
-    assert!(keys.len() == 2 && keys[0] == keys[1], "{keys:?}");
+    assert_eq!(keys.len(), 2, "{keys:?}");
+    assert_eq!(keys[0], keys[1]);
 }
 
 #[tokio::test]

@@ -119,7 +119,8 @@ mod tests {
 
         assert_eq!(secret.reveal().len(), CHARS);
         assert_eq!(Secret::parse(&format!(" {}\n", secret.reveal())), Ok(secret.clone()));
-        assert!(secret.has(&secret.digest()) && !secret.has(&Secret::draw().digest()));
+        assert!(secret.has(&secret.digest()));
+        assert!(!secret.has(&Secret::draw().digest()));
         assert_eq!(format!("{secret:?}"), format!("Secret({}...)", secret.id()));
 
         for at in PREFIX.len()..CHARS {

@@ -18,14 +18,16 @@ impl OutputStore {
         if groups.is_empty() {
             return Ok(None);
         }
-        let mut places = (1..=u32::MAX).map(|number| self.root().join(format!("earlier-{number}")));
-        let place = places.find(|place| !place.exists()).expect("nobody forms so many clusters");
-        DirBuilder::new().mode(0o700).create(&place)?;
+
+        let mut candidates = (1..=u32::MAX).map(|number| self.root().join(format!("earlier-{number}")));
+        let destination = candidates.find(|path| !path.exists()).expect("nobody forms so many clusters");
+        DirBuilder::new().mode(0o700).create(&destination)?;
+
         for group in groups {
-            fs::rename(group.path(), place.join(group.file_name()))?;
+            fs::rename(group.path(), destination.join(group.file_name()))?;
         }
         self.index().clear();
-        Ok(Some(place))
+        Ok(Some(destination))
     }
 }
 
@@ -37,27 +39,59 @@ mod tests {
     use super::*;
     use crate::{AttemptId, OutputLimits, Stream};
 
-    #[test]
-    fn foreign_cluster_output_is_quarantined_and_restorable() {
+    const ATTEMPT: AttemptId = AttemptId { job: JobId(1), lease: LeaseId(1) };
+
+    fn empty_store() -> (TempDir, OutputStore) {
         let directory = TempDir::new().unwrap();
         let outputs = OutputStore::new(directory.path().join("output"), OutputLimits::default());
-        assert_eq!(outputs.quarantine().expect("nothing to do"), None);
+        (directory, outputs)
+    }
 
-        let run = AttemptId { job: JobId(1), lease: LeaseId(1) };
-        let text = || outputs.read(run, Stream::Stdout, 0, 100).unwrap().map(|chunk| chunk.bytes);
-        for (number, written) in ["the first", "second"].into_iter().enumerate() {
-            outputs.put(run, Stream::Stdout, 0, written.as_bytes()).unwrap();
-            assert_eq!(text().as_deref(), Some(written.as_bytes()));
-            outputs.close_attempt(run);
-            let destination = outputs.root().join(format!("earlier-{}", number + 1));
-            assert_eq!(outputs.quarantine().unwrap(), Some(destination));
-            assert_eq!(text(), None);
+    fn write_stdout(outputs: &OutputStore, text: &str) {
+        outputs.put(ATTEMPT, Stream::Stdout, 0, text.as_bytes()).unwrap();
+        assert_eq!(read_stdout(outputs).as_deref(), Some(text));
+        outputs.close_attempt(ATTEMPT);
+    }
+
+    fn read_stdout(outputs: &OutputStore) -> Option<String> {
+        let chunk = outputs.read(ATTEMPT, Stream::Stdout, 0, 100).unwrap()?;
+        Some(String::from_utf8_lossy(&chunk.bytes).into_owned())
+    }
+
+    #[test]
+    fn quarantine_without_output_does_nothing() {
+        let (_directory, outputs) = empty_store();
+
+        assert_eq!(outputs.quarantine().unwrap(), None);
+    }
+
+    #[test]
+    fn quarantine_moves_output_of_each_cluster_to_a_new_directory() {
+        let (_directory, outputs) = empty_store();
+
+        for (text, directory_name) in [("the first", "earlier-1"), ("second", "earlier-2")] {
+            write_stdout(&outputs, text);
+
+            let destination = outputs.quarantine().unwrap();
+
+            assert_eq!(destination, Some(outputs.root().join(directory_name)));
+            assert_eq!(read_stdout(&outputs), None);
             assert_eq!(outputs.attempts(), []);
         }
+    }
 
-        fs::rename(outputs.root().join("earlier-1/0"), outputs.root().join("0")).expect("moved back");
-        assert_eq!(text().as_deref(), Some(&b"the first"[..]));
+    #[test]
+    fn quarantined_output_is_served_after_it_is_moved_back() {
+        let (_directory, outputs) = empty_store();
+        for text in ["the first", "second"] {
+            write_stdout(&outputs, text);
+            outputs.quarantine().unwrap();
+        }
+
+        fs::rename(outputs.root().join("earlier-1/0"), outputs.root().join("0")).unwrap();
+        assert_eq!(read_stdout(&outputs).as_deref(), Some("the first"));
+
         outputs.scan(0).unwrap();
-        assert_eq!(outputs.unreplicated_count(), 1, "nobody has a copy now");
+        assert_eq!(outputs.unreplicated_count(), 1, "no other member has a copy");
     }
 }

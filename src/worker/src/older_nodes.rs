@@ -16,6 +16,7 @@ mod tests {
     #[test]
     fn rejects_field_matches_nested_field_by_name() {
         let error = ErrorBody::new("invalid", "unknown field").with("field", "claim.largest_first");
-        assert!(rejects_field(&error, "largest_first") && !rejects_field(&error, "first"));
+        assert!(rejects_field(&error, "largest_first"));
+        assert!(!rejects_field(&error, "first"));
     }
 }

@@ -174,8 +174,10 @@ mod tests {
             holdings.insert(session, reservation(id, ttr_s));
         }
 
-        assert!(holdings.find(JobId(7)).is_none() && holdings.get(1, JobId(7)).is_none());
-        assert!(holdings.find(JobId(8)).is_some() && holdings.get(2, JobId(8)).is_none());
+        assert!(holdings.find(JobId(7)).is_none());
+        assert!(holdings.get(1, JobId(7)).is_none());
+        assert!(holdings.find(JobId(8)).is_some());
+        assert!(holdings.get(2, JobId(8)).is_none());
         let soonest = holdings.earliest_deadline(1).expect("two are left") - Instant::now();
         assert_eq!(soonest, Duration::from_secs(20));
 
@@ -185,6 +187,7 @@ mod tests {
             holdings.remove_all(1).iter().map(|reservation| reservation.id).collect::<Vec<_>>(),
             [JobId(8), JobId(9)]
         );
-        assert!(holdings.holders.is_empty() && holdings.by_session.is_empty());
+        assert!(holdings.holders.is_empty());
+        assert!(holdings.by_session.is_empty());
     }
 }

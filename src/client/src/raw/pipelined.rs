@@ -304,7 +304,8 @@ mod tests {
             }
         };
         let (other, ()) = tokio::join!(connection.exchange(request(b"second")), given_up);
-        assert!(other.is_err() && connection.is_broken());
+        assert!(other.is_err());
+        assert!(connection.is_broken());
     }
 
     #[tokio::test]
@@ -313,6 +314,8 @@ mod tests {
         drop(node);
         let (first, second) =
             tokio::join!(connection.exchange(request(b"first")), connection.exchange(request(b"second")));
-        assert!(first.is_err() && second.is_err() && connection.is_broken());
+        assert!(first.is_err());
+        assert!(second.is_err());
+        assert!(connection.is_broken());
     }
 }

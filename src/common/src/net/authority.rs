@@ -66,10 +66,9 @@ mod tests {
     fn socket_is_encoded_as_host_and_displayed_as_path() {
         let socket = Authority::parse("unix:/var/lib/raftq/admin.sock").unwrap();
         assert_eq!(socket.to_string(), "unix:/var/lib/raftq/admin.sock");
+        assert!(socket.is_socket());
         assert!(
-            socket.is_socket()
-                && !Authority::parse("unix-host:1")
-                    .is_some_and(|host| host.is_socket() && host.to_string() != "unix-host:1")
+            !Authority::parse("unix-host:1").is_some_and(|host| host.is_socket() && host.to_string() != "unix-host:1")
         );
         let host = socket.as_str().strip_suffix(":1").unwrap();
         assert_eq!(socket_path(host), Some("/var/lib/raftq/admin.sock".into()));

@@ -243,6 +243,7 @@ mod tests {
     #[test]
     fn only_full_uid_map_covers_all_users() {
         assert!(maps_all_users("         0          0 4294967295\n"));
-        assert!(!maps_all_users("0 1000 1\n1 100000 65536\n") && !maps_all_users(""));
+        assert!(!maps_all_users("0 1000 1\n1 100000 65536\n"));
+        assert!(!maps_all_users(""));
     }
 }

@@ -125,7 +125,8 @@ mod tests {
         }
         for pair in steps.windows(2) {
             assert!(pair[0].version < pair[1].version);
-            assert!(trusts(&pair[0], &pair[1]) && trusts(&pair[1], &pair[0]));
+            assert!(trusts(&pair[0], &pair[1]));
+            assert!(trusts(&pair[1], &pair[0]));
         }
         assert!(!trusts(&steps[3], &steps[0]));
         assert!(!format!("{steps:?}").contains("PRIVATE KEY"));

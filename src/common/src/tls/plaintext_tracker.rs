@@ -102,7 +102,8 @@ mod tests {
 
         let listed = tracker.recent(HOUR);
         assert_eq!(listed.len(), ADDRESSES_MAX);
-        assert!(listed.contains(&address(0)) && listed.contains(&address(ADDRESSES_MAX)));
+        assert!(listed.contains(&address(0)));
+        assert!(listed.contains(&address(ADDRESSES_MAX)));
         assert!(!listed.contains(&address(1)));
         drop(open);
     }

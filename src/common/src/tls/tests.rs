@@ -203,7 +203,8 @@ async fn peers_authenticate_by_certificate() {
     accepted.stream.write_all(b"x").await.unwrap();
     accepted.stream.flush().await.unwrap();
     assert_eq!(dialed.stream.read_u8().await.unwrap(), b'x');
-    assert!(dialed.stream.is_idle() && accepted.stream.is_idle(), "no ticket comes unasked");
+    assert!(dialed.stream.is_idle(), "no ticket comes unasked");
+    assert!(accepted.stream.is_idle(), "no ticket comes unasked");
 
     accepted.stream.shutdown().await.unwrap();
     dialed.stream.socket().readable().await.expect("the end arrives");
@@ -299,13 +300,15 @@ fn reload_uses_new_files_once_they_match() {
         fs::copy(other.path("node1").join(file), place.path("node1").join(file)).unwrap();
     }
     reloader.reload_if_changed(now());
-    assert!(!ports.has_reload_failed() && in_use() != before);
+    assert!(!ports.has_reload_failed());
+    assert!(in_use() != before);
 
     // A partial copy that never completes.
     let before = in_use();
     fs::write(&key, own_key).unwrap();
     (0..3).for_each(|_| reloader.reload_if_changed(now()));
-    assert!(ports.has_reload_failed() && in_use() == before, "the old set stays");
+    assert!(ports.has_reload_failed());
+    assert!(in_use() == before, "the old set stays");
     fs::copy(other.path("node1/peer.key"), &key).unwrap();
     reloader.reload_if_changed(now());
     assert!(!ports.has_reload_failed());
@@ -350,11 +353,13 @@ fn reloaded_settings_update_ports() {
     assert!(ports.peer.is_current(&plain));
 
     reloader.apply_settings(place.settings(1, PortTlsMode::Require), now());
-    assert!(ports.requires_tls() && !ports.peer.is_current(&plain), "plain connections are replaced");
+    assert!(ports.requires_tls());
+    assert!(!ports.peer.is_current(&plain), "plain connections are replaced");
 
     fs::remove_file(place.path("node1/api.pem")).unwrap();
     reloader.apply_settings(place.settings(1, PortTlsMode::Optional), now());
-    assert!(ports.requires_tls() && ports.has_reload_failed(), "nothing has changed");
+    assert!(ports.requires_tls(), "nothing has changed");
+    assert!(ports.has_reload_failed());
 }
 
 #[test]

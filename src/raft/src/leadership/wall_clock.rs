@@ -168,17 +168,21 @@ mod tests {
     fn unreachable_member_counts_with_last_reading() {
         let all = compared(&ClockConsensus::default(), &[Some(HOUR), Some(0), Some(0)], 0);
         let left = all.compare([(1, HOUR), (2, 0)].into(), (1..=3).collect(), HOUR, 0);
-        assert!(left.is_skewed(&Clock::manual(HOUR.unsigned_abs())) && left.time == 0 && left.is_known());
+        assert!(left.is_skewed(&Clock::manual(HOUR.unsigned_abs())));
+        assert_eq!(left.time, 0);
+        assert!(left.is_known());
         assert_eq!(left.member_skews_ms(), [(1, HOUR), (2, 0)].into());
         let both = compared(&ClockConsensus::default(), &[Some(0), Some(0)], 0);
         let jumped = both.compare([(1, 0), (2, HOUR)].into(), (1..=2).collect(), 0, 0);
-        assert!(jumped.majority.is_none() && jumped.time == 0, "{jumped:?}");
+        assert!(jumped.majority.is_none(), "{jumped:?}");
+        assert_eq!(jumped.time, 0, "{jumped:?}");
     }
 
     #[test]
     fn clock_jump_is_detected_immediately_and_start_is_unknown() {
         let clock = Clock::manual(HOUR.unsigned_abs());
-        assert!(ClockConsensus::default().is_skewed(&clock) && !ClockConsensus::default().is_known());
+        assert!(ClockConsensus::default().is_skewed(&clock));
+        assert!(!ClockConsensus::default().is_known());
         let known = compared(&ClockConsensus::default(), &[Some(HOUR)], 0);
         clock.advance_ms(86_400_000);
         assert!(!known.is_skewed(&clock));

@@ -46,7 +46,8 @@ mod tests {
         for committed in [entry(1, 3), entry(1, 5), entry(2, 9)] {
             record.advance(committed);
         }
-        assert!(record.covers(entry(1, 5)) && record.covers(entry(2, 7)));
+        assert!(record.covers(entry(1, 5)));
+        assert!(record.covers(entry(2, 7)));
         assert!(!record.covers(entry(1, 6)), "the second leader may have replaced it");
         assert!(!record.covers(entry(2, 10)));
     }

@@ -236,7 +236,8 @@ mod tests {
         ] {
             let accepts = |space| admit(space, &mut command.clone());
             assert!(accepts(DiskState::Sufficient));
-            assert_eq!((accepts(DiskState::Low), accepts(DiskState::Full)), (low, full), "{command:?}");
+            assert_eq!(accepts(DiskState::Low), low, "{command:?}");
+            assert_eq!(accepts(DiskState::Full), full, "{command:?}");
         }
     }
 

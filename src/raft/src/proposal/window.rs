@@ -78,6 +78,7 @@ mod tests {
         assert!(window.reserve_all().now_or_never().is_none());
         drop(entry);
         let all = window.reserve_all().now_or_never();
-        assert!(all.is_some() && fill(&window, 100).is_empty());
+        assert!(all.is_some());
+        assert!(fill(&window, 100).is_empty());
     }
 }

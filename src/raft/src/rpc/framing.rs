@@ -326,9 +326,7 @@ mod tests {
         // Unread bytes of the request may reset the connection after the response.
         _ = far.read_to_string(&mut message).await;
 
-        assert!(
-            message.starts_with("HTTP/1.1 400 ") && message.contains("clients must use the api address"),
-            "{message}"
-        );
+        assert!(message.starts_with("HTTP/1.1 400 "), "{message}");
+        assert!(message.contains("clients must use the api address"), "{message}");
     }
 }

@@ -82,12 +82,12 @@ mod tests {
     fn of_one_job(job: JobId) -> Vec<RowKey> {
         let per_job = [RowKey::Live, RowKey::Ended, RowKey::Archived, RowKey::Spec];
         let rare = [RowKey::Checkpoint, RowKey::Progress, RowKey::Dependencies, RowKey::Counts];
-        let many = (0..3).flat_map(|n| {
+        let numbered = (0..3).flat_map(|n| {
             let result = RowKey::Result(job, n);
             let attempt = RowKey::Attempt(job, n, n);
             [result, attempt, RowKey::Log(job, n.into()), RowKey::Reason(job, n), RowKey::WasHeldBy(job, n.into())]
         });
-        per_job.into_iter().chain(rare).map(|kind| kind(job)).chain(many).collect()
+        per_job.into_iter().chain(rare).map(|kind| kind(job)).chain(numbered).collect()
     }
 
     #[test]
@@ -107,7 +107,9 @@ mod tests {
                 for key in keys.iter().filter(|key| job % 5 > 0 || matches!(key, RowKey::Spec(_))) {
                     let (family, bytes) = encode_key(key);
                     batch.put(family, &bytes, b"row");
-                    retained.extend((!removed.contains(&job)).then_some((family, bytes)));
+                    if !removed.contains(&job) {
+                        retained.insert((family, bytes));
+                    }
                 }
             }
             store.write(batch).unwrap();

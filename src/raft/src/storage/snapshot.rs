@@ -214,7 +214,8 @@ mod tests {
         assert_eq!(skipped(|visit| store.scan(ROWS, b"a", b"a1", visit)), (1, 0));
         assert_eq!(skipped(|visit| pinned.scan_to(ROWS, b"a", b"b", visit)), (1, 0));
         let (rows, read) = skipped(|visit| store.scan(ROWS, b"", b"a", visit));
-        assert!(rows == 1 && read >= u64::from(DELETED), "nothing was there to wade through: {read}");
+        assert_eq!(rows, 1);
+        assert!(read >= u64::from(DELETED), "nothing was there to wade through: {read}");
     }
 
     /// A full scan, as at startup, must not fill the cache with blocks that are never read again.

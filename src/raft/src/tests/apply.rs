@@ -80,7 +80,8 @@ async fn backlog_of_large_entries_stays_on_disk_until_it_is_applied() {
     let prefetched: Vec<_> = log.entries_stream(0..).await.try_collect().await.unwrap();
     let replayed = log.try_get_log_entries(0..).await.unwrap();
     for entries in [prefetched, replayed] {
-        assert!(entries.len() > 22 && entries.iter().map(entry_bytes).sum::<usize>() < 5 * ENTRY_BYTES);
+        assert!(entries.len() > 22);
+        assert!(entries.iter().map(entry_bytes).sum::<usize>() < 5 * ENTRY_BYTES);
     }
 
     drop(release);

@@ -76,7 +76,8 @@ async fn correct_clock_is_trusted_with_skewed_and_dead_members() {
         has_both_readings(leader.status().clocks_ahead_ms.into_keys().collect())
     })
     .await;
-    assert!(!leader.is_wall_clock_untrusted() && leader.status().clocks_ahead_ms[&wrong] > HOUR_MS - 5_000);
+    assert!(!leader.is_wall_clock_untrusted());
+    assert!(leader.status().clocks_ahead_ms[&wrong] > HOUR_MS - 5_000);
     cluster.shutdown().await;
 }
 

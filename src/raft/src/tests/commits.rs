@@ -18,7 +18,8 @@ async fn load(nodes: Vec<Node>, stop: CancellationToken) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn linearizable_reads_under_load_see_acknowledged_writes() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
-    let (stop, nodes): (_, Vec<_>) = (CancellationToken::new(), cluster.running().cloned().collect());
+    let stop = CancellationToken::new();
+    let nodes: Vec<_> = cluster.running().cloned().collect();
     let clients: Vec<_> = (0..4).map(|_| tokio::spawn(load(nodes.clone(), stop.clone()))).collect();
 
     for round in 0..60 {

@@ -72,7 +72,8 @@ async fn level_rises_once_all_members_support_it_and_never_falls() {
     cluster.node(3).snapshot_now(test_deadline()).await.unwrap();
     cluster.halt(3).await;
     let error = cluster.open(3).await.err().expect("too old");
-    assert!(error.to_string().contains("newer version") && error.to_string().contains("feature level 2"), "{error}");
+    assert!(error.to_string().contains("newer version"), "{error}");
+    assert!(error.to_string().contains("feature level 2"), "{error}");
     cluster.shutdown().await;
 }
 

@@ -41,7 +41,8 @@ async fn recover_on_partitioned_leader_keeps_unapplied_entries() {
     let age_ms = leader.core().options.clock.wall_ms() - recovered.last_write_at.0;
     let lowest_repeated_index = status.last_log + 1_000_000_000 + age_ms * 1_000;
     assert!(recovered.restoration.index.0 <= lowest_repeated_index, "a repeated recovery could start lower");
-    assert!(recovered.led && Some(recovered.cluster) != old, "{recovered:?}");
+    assert!(recovered.led, "{recovered:?}");
+    assert_ne!(Some(recovered.cluster), old, "{recovered:?}");
     assert_eq!(jobs_of(&leader), BTreeSet::from([job, JobId(job.0 + 1)]));
     assert!(leader.with_state(|reading| reading.state().is_paused_all()));
     let next = submitted_id(&cluster.leader().await.propose(submit(10), test_deadline()).await.unwrap());

@@ -64,7 +64,8 @@ async fn restored_cluster_continues_from_backup() {
     let mut new = TestCluster::started(3, RaftOptions::for_tests()).await;
     let incoming = sent_to(new.node(2), &backup).await;
     let restored = new.node(2).restore(incoming, AT_ONCE).await.unwrap();
-    assert!(restored.led && restored.leases_ended == 1, "{restored:?}");
+    assert!(restored.led, "{restored:?}");
+    assert_eq!(restored.leases_ended, 1, "{restored:?}");
     assert_ne!(restored.cluster, restored.backup.cluster);
     assert!(restored.index >= index + 1_000_000_000);
 
@@ -78,7 +79,8 @@ async fn restored_cluster_continues_from_backup() {
     let (again, newer) =
         claimed(&leader.propose(claim(), test_deadline()).await.unwrap()).expect("the job is requeued");
     assert_eq!(again, job);
-    assert!(newer > restored.last_lease && restored.last_lease.0 >= lease.0 + 1_000_000_000);
+    assert!(newer > restored.last_lease);
+    assert!(restored.last_lease.0 >= lease.0 + 1_000_000_000);
 
     let next = submitted_id(&leader.propose(submit(10), test_deadline()).await.unwrap());
     assert_eq!(next.0, restored.last_job.0 + 1);

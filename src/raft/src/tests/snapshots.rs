@@ -179,7 +179,8 @@ async fn log_is_not_purged_beyond_flushed_state() {
     // Nothing has been flushed since the feature level was raised.
     let flushed = core.snapshots.last_flushed().map(|log_id| log_id.index);
     assert!(core.log.purge_point(1).is_some_and(|point| point > 1), "the size limit alone would purge the log");
-    assert!(flushed < Some(10) && core.purge_limit() == flushed, "{flushed:?}");
+    assert!(flushed < Some(10), "{flushed:?}");
+    assert_eq!(core.purge_limit(), flushed);
 
     leader.snapshot_now(test_deadline()).await.unwrap();
     wait_until("the log is purged", async || leader.status().purged > flushed).await;

@@ -37,15 +37,18 @@ async fn members_with_skewed_clocks_agree_on_token_expiry() {
         leader.propose(request(command), test_deadline()).await.unwrap();
     }
 
-    let submits = async || {
+    let can_submit = async || {
         let command = Command::As("aaaaaaaa".into(), Box::new(submit(10).command));
         matches!(leader.propose(request(command), test_deadline()).await.unwrap().answer, CommandResponse::Submitted(_))
     };
-    assert!(submits().await, "the token is valid");
-    wait_until("the token expires", async || !submits().await).await;
+    assert!(can_submit().await, "the token is valid");
+    wait_until("the token expires", async || !can_submit().await).await;
 
     cluster.wait_for_convergence().await;
-    let jobs = |node: &Node| live_jobs(node.core().replica.read().rows()).len();
-    assert!(cluster.running().all(|node| jobs(node) == jobs(&leader)));
+    let job_count = |node: &Node| live_jobs(node.core().replica.read().rows()).len();
+    for node in cluster.running() {
+        assert_eq!(job_count(node), job_count(&leader), "node {} must accept the same submissions", node.id());
+    }
+
     cluster.shutdown().await;
 }

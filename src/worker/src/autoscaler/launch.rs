@@ -185,7 +185,8 @@ mod tests {
             "{script}"
         );
         assert!(launch.provides(&[(GPU.into(), 2000), ("io".into(), 1000)].into()));
-        assert!(!launch.provides(&[("io".into(), 2000)].into()) && !launch.provides(&[("fpga".into(), 1000)].into()));
+        assert!(!launch.provides(&[("io".into(), 2000)].into()));
+        assert!(!launch.provides(&[("fpga".into(), 1000)].into()));
     }
 
     #[test]

@@ -117,7 +117,9 @@ mod tests {
             let named_resources = with_gpus(Supplies::default(), gpus).into();
             missing_gpus(&launch(), &WorkerView { id: id.into(), named_resources, ..WorkerView::default() }).is_some()
         };
-        assert!(is_reported("raftq-1-c1m1024t0g2-7_1", 1) && is_reported("raftq-1-c1m1024t0g2-7_1", 0));
-        assert!(!is_reported("raftq-1-c1m1024t0g2-7_1", 2) && !is_reported("raftq-2-c1m1024t0g2-7_1", 1));
+        assert!(is_reported("raftq-1-c1m1024t0g2-7_1", 1));
+        assert!(is_reported("raftq-1-c1m1024t0g2-7_1", 0));
+        assert!(!is_reported("raftq-1-c1m1024t0g2-7_1", 2));
+        assert!(!is_reported("raftq-2-c1m1024t0g2-7_1", 1));
     }
 }

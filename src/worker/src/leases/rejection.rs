@@ -384,7 +384,8 @@ mod tests {
 
         assert_eq!(fitted.action.check(), Ok(()));
         let LeaseAction::Touch { log, progress: None, .. } = fitted.action else { panic!("without its progress") };
-        assert!(log[0].1.len() > limits::LOG_LINE_BYTES_MAX - 5 && log[1].1.contains("the progress"), "{log:?}");
+        assert!(log[0].1.len() > limits::LOG_LINE_BYTES_MAX - 5, "{log:?}");
+        assert!(log[1].1.contains("the progress"), "{log:?}");
 
         assert_eq!(touch().truncate_to_limits(), touch());
     }

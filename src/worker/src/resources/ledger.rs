@@ -214,10 +214,8 @@ mod tests {
         let mut ledger = ledger(2);
         let total = ledger.offer();
 
-        assert!(
-            ledger.allocate(LeaseId(1), &request(GPU, 250), &[])
-                && ledger.allocate(LeaseId(2), &request("io", 1500), &[])
-        );
+        assert!(ledger.allocate(LeaseId(1), &request(GPU, 250), &[]));
+        assert!(ledger.allocate(LeaseId(2), &request("io", 1500), &[]));
         let free = ledger.offer();
         assert_eq!(free.0[GPU], Supply::Devices(vec![750, 1000]));
         assert_eq!(free.0["io"], Supply::Amount(500));
@@ -251,7 +249,8 @@ mod tests {
         assert_eq!(second.offer().0[GPU], Supply::Devices(vec![0]));
 
         let check = second.check_gpu_locks();
-        assert!(!check.has_freed_gpu && check.warning.is_some_and(|warning| warning.contains("another worker")));
+        assert!(!check.has_freed_gpu);
+        assert!(check.warning.is_some_and(|warning| warning.contains("another worker")));
 
         first.release(LeaseId(1));
         second.gpu_check_due().await;

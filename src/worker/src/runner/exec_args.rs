@@ -247,8 +247,10 @@ mod tests {
     #[test]
     fn exit_codes_of_signals_are_explained() {
         let explained = |shell: &str, code| Shell::from_path(shell).explain_exit_code(code).unwrap_or_default();
-        assert!(explained("/bin/bash", 141).contains("SIGPIPE") && explained("/bin/bash", 141).contains("pipefail"));
-        assert!(explained("/bin/sh", 141).contains("SIGPIPE") && !explained("/bin/sh", 141).contains("pipefail"));
+        assert!(explained("/bin/bash", 141).contains("SIGPIPE"));
+        assert!(explained("/bin/bash", 141).contains("pipefail"));
+        assert!(explained("/bin/sh", 141).contains("SIGPIPE"));
+        assert!(!explained("/bin/sh", 141).contains("pipefail"));
         assert!(explained("/bin/bash", 137).contains("SIGKILL"));
         for code in [0, 1, 127, 128, 255] {
             assert_eq!(explained("/bin/bash", code), "");

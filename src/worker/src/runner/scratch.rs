@@ -335,6 +335,7 @@ mod tests {
         scratch.clear().unwrap();
 
         scratch_pool.release(scratch);
-        assert!(scratch_pool.take_idle().is_some() && scratch_pool.take_idle().is_none());
+        assert!(scratch_pool.take_idle().is_some());
+        assert!(scratch_pool.take_idle().is_none());
     }
 }

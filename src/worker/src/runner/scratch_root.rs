@@ -267,7 +267,8 @@ mod tests {
 
         drop(running);
         ScratchRoot::create_in(all.path()).expect("makes another");
-        assert!(!slot.exists() && other.exists());
+        assert!(!slot.exists());
+        assert!(other.exists());
     }
 
     #[test]

@@ -324,7 +324,8 @@ mod tests {
         let end = || FromSupervisor::Ended(Box::new(ExitReport::without_measurements(1, ExitKind::Exited(0))));
         run.deliver(end());
         let log = run.take_updates().log;
-        assert!(log.len() == 1 && log[0].starts_with("12 bytes of output were dropped"), "{log:?}");
+        assert_eq!(log.len(), 1, "{log:?}");
+        assert!(log[0].starts_with("12 bytes of output were dropped"), "{log:?}");
 
         run.deliver(end());
         assert!(run.take_updates().is_empty());

@@ -148,6 +148,7 @@ mod tests {
         child.kill().unwrap();
         child.wait().unwrap();
 
-        assert!(is_busy_while_spinning && becomes_idle);
+        assert!(is_busy_while_spinning);
+        assert!(becomes_idle);
     }
 }

@@ -110,7 +110,9 @@ mod tests {
         socket.send(&FromSupervisor::Pong { alive_serial: 1 });
         socket.flush();
 
-        assert!(socket.is_open() && !socket.has_unsent());
-        assert!(socket.receive().is_empty() && !socket.is_open());
+        assert!(socket.is_open());
+        assert!(!socket.has_unsent());
+        assert!(socket.receive().is_empty());
+        assert!(!socket.is_open());
     }
 }

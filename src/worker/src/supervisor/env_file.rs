@@ -85,7 +85,8 @@ mod tests {
         assert_eq!(parse_variables(text).unwrap(), expected);
         for wrong in ["A=1\nsecret", "=secret", "A B=secret"] {
             let error = parse_variables(wrong).unwrap_err();
-            assert!(error.ends_with("is not NAME=VALUE") && !error.contains("secret"), "{error}");
+            assert!(error.ends_with("is not NAME=VALUE"), "{error}");
+            assert!(!error.contains("secret"), "{error}");
         }
     }
 }

@@ -384,7 +384,8 @@ mod tests {
             own.set_nonblocking(true).unwrap();
             (own, of_node)
         };
-        let ((node, _of_node), (outputs, mut files)) = (pair(), pair());
+        let (node, _of_node) = pair();
+        let (outputs, mut files) = pair();
 
         let meminfo = "/proc/meminfo".into();
         let args = SupervisorArgs {
@@ -407,7 +408,8 @@ mod tests {
         // A second watch of the same socket fails.
         event_loop.poller.register_writable(socket, PollToken::Outputs).expect("the first one");
         event_loop.flush().expect("commands go on");
-        assert!(event_loop.outputs.has_unsent() && !event_loop.polls_output_writes);
+        assert!(event_loop.outputs.has_unsent());
+        assert!(!event_loop.polls_output_writes);
         assert!(event_loop.poll_timeout().is_some(), "it is tried again");
 
         let mut left = HEADER_BYTES + bytes.len();
@@ -416,6 +418,7 @@ mod tests {
             left -= files.read(&mut chunk).expect("the rest comes");
             event_loop.flush().expect("commands go on");
         }
-        assert!(!event_loop.outputs.has_unsent() && !event_loop.polls_output_writes);
+        assert!(!event_loop.outputs.has_unsent());
+        assert!(!event_loop.polls_output_writes);
     }
 }

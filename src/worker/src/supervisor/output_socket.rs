@@ -211,7 +211,8 @@ mod tests {
     #[test]
     fn output_dropped_for_stalled_node_is_counted() {
         let (mut end, mut node) = full();
-        assert!(end.should_pause(run(1)) && end.take_dropped().is_empty());
+        assert!(end.should_pause(run(1)));
+        assert!(end.take_dropped().is_empty());
 
         end.stuck_since = Some(Boottime::ZERO);
         assert!(!end.should_pause(run(1)));
@@ -224,16 +225,19 @@ mod tests {
 
         take_all(&mut end, &mut node);
         end.send(run(1), Stream::Stdout, 0, CHUNK);
-        assert!(end.has_unsent() && end.take_dropped().is_empty(), "there is room again");
+        assert!(end.has_unsent(), "there is room again");
+        assert!(end.take_dropped().is_empty(), "there is room again");
     }
 
     #[test]
     fn command_resumes_after_wait_budget_while_others_wait() {
         let (mut end, mut node) = full();
-        assert!(end.should_pause(run(1)) && end.should_pause(run(2)));
+        assert!(end.should_pause(run(1)));
+        assert!(end.should_pause(run(2)));
 
         end.waits.get_mut(&run(1)).expect("it waits").waited_ms = u64::MAX / 2;
-        assert!(!end.should_pause(run(1)) && end.should_pause(run(2)));
+        assert!(!end.should_pause(run(1)));
+        assert!(end.should_pause(run(2)));
 
         end.send(run(1), Stream::Stdout, 0, CHUNK);
         // The remaining output of a command that has exited.
@@ -275,6 +279,7 @@ mod tests {
         let mut end = OutputSocket::new(None);
         end.send(run(1), Stream::Stdout, 0, CHUNK);
         end.send_end(run(1));
-        assert!(end.take_dropped().is_empty() && !end.has_unsent());
+        assert!(end.take_dropped().is_empty());
+        assert!(!end.has_unsent());
     }
 }

@@ -115,7 +115,8 @@ mod tests {
         assert_eq!(fault(b"#!/no/python3 -u\n").as_deref(), Some("its interpreter /no/python3 is not there"));
         assert_eq!(fault(b"#!/etc/passwd\n").as_deref(), Some("its interpreter /etc/passwd is not executable"));
         let windows = fault(b"#!/bin/sh\r\necho\r\n").unwrap();
-        assert!(windows.starts_with(r"its interpreter /bin/sh\r is not there; ") && windows.contains("dos2unix"));
+        assert!(windows.starts_with(r"its interpreter /bin/sh\r is not there; "));
+        assert!(windows.contains("dos2unix"));
         assert_eq!(super::describe_interpreter_error(&directory.path().join("none")), None);
     }
 
@@ -123,7 +124,8 @@ mod tests {
     fn program_loader_is_found() {
         let own = read_header(Path::new("/proc/self/exe")).unwrap();
         let loader = elf_interpreter(&own).expect("tests are linked dynamically");
-        assert!(loader.starts_with('/') && Path::new(&loader).exists(), "{loader}");
+        assert!(loader.starts_with('/'), "{loader}");
+        assert!(Path::new(&loader).exists(), "{loader}");
         for cut in 0..own.len().min(1000) {
             elf_interpreter(&own[..cut]);
         }

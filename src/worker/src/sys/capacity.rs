@@ -119,9 +119,9 @@ mod tests {
     #[test]
     fn machine_has_nonzero_capacity() {
         let capacity = Capacity::detect(Path::new("/"));
-        assert!(
-            capacity.slots > 0 && capacity.cores_milli >= 1000 && capacity.ram_mb > 0 && capacity.disk_mb > 0,
-            "{capacity:?}"
-        );
+        assert!(capacity.slots > 0, "{capacity:?}");
+        assert!(capacity.cores_milli >= 1000, "{capacity:?}");
+        assert!(capacity.ram_mb > 0, "{capacity:?}");
+        assert!(capacity.disk_mb > 0, "{capacity:?}");
     }
 }

@@ -139,7 +139,8 @@ mod tests {
     #[test]
     fn polling_slows_with_ample_memory() {
         let mut watch = PressureMonitor::from_sources("/nonexistent".into(), Vec::new());
-        assert!(!watch.sample(Boottime::from_ms(1000)) && !watch.is_under_pressure());
+        assert!(!watch.sample(Boottime::from_ms(1000)));
+        assert!(!watch.is_under_pressure());
         assert_eq!(watch.next_sample_at(), Boottime::from_ms(1000 + SAMPLE_INTERVAL_MS_MAX));
     }
 }

@@ -228,7 +228,8 @@ mod tests {
     fn all_processes_includes_current_process() {
         let own = std::process::id() as i32;
         let found = all_processes().into_iter().find(|process| process.pid == own).unwrap();
-        assert!(found.resident_bytes > 0 && !found.is_zombie);
+        assert!(found.resident_bytes > 0);
+        assert!(!found.is_zombie);
     }
 
     #[test]
@@ -253,7 +254,8 @@ mod tests {
         let exact = proportional_bytes(&own);
         let quick = approximate_memory(&own).bytes;
         // Other threads of these tests change the memory in between.
-        assert!(exact > 0 && exact <= quick + (64 << 20), "{exact} of {quick}");
+        assert!(exact > 0, "{exact} of {quick}");
+        assert!(exact <= quick + (64 << 20), "{exact} of {quick}");
     }
 
     #[test]
@@ -261,7 +263,8 @@ mod tests {
         let program = std::env::current_exe().unwrap();
         let size = fs::metadata(&program).unwrap().len();
         let before = approximate_memory(&[process_of(std::process::id() as i32)]);
-        assert!(before.mapped_bytes > 0 && before.mapped_bytes < size + (64 << 20), "its program is one: {before:?}");
+        assert!(before.mapped_bytes > 0, "its program is one: {before:?}");
+        assert!(before.mapped_bytes < size + (64 << 20), "its program is one: {before:?}");
         let text = "VmRSS:\t  4 kB\nRssAnon:\t     3 kB\nRssFile:\t   900 kB\nRssShmem:\t     2 kB\n";
         assert_eq!(sum_status_fields(text, &["RssAnon:", "RssShmem:"]), Some(5 << 10));
         assert_eq!(sum_status_fields(text, &["RssAnon:", "Pss:"]), None);

@@ -122,7 +122,8 @@ fn request_whose_caller_left_is_not_proposed() {
 #[tokio::test(start_paused = true)]
 async fn overload_keeps_the_cluster_busy_and_the_delay_bounded() {
     for load in [2, 10] {
-        let (mut callers, mut longest_backlog) = (Callers::default(), 0);
+        let mut callers = Callers::default();
+        let mut longest_backlog = 0;
         for _ in 0..300 {
             for _ in 0..load {
                 let result = callers.push(Lane::Submission, "submission", ENTRY_MAX.bytes);
@@ -228,7 +229,8 @@ fn outcome_rejected_by_overload_renews_its_lease_before_the_next_tick() {
 
     (0..WAITING_MAX / ENTRY_MAX.requests).for_each(|_| drop(callers.queue.take_entry()));
     let last = callers.queue.take_entry();
-    assert_eq!((last.len(), &*last[0].request), (2, &lease_request(LeaseAction::EMPTY_TOUCH, None)));
+    assert_eq!(last.len(), 2);
+    assert_eq!(*last[0].request, lease_request(LeaseAction::EMPTY_TOUCH, None));
 }
 
 #[test]
@@ -239,5 +241,6 @@ fn outcome_abandoned_in_the_queue_renews_its_lease_before_the_next_tick() {
     callers.push(Lane::Control, "tick", 1).unwrap();
     drop(response);
     let entry = callers.queue.take_entry();
-    assert_eq!((entry.len(), &*entry[0].request), (2, &lease_request(LeaseAction::EMPTY_TOUCH, None)));
+    assert_eq!(entry.len(), 2);
+    assert_eq!(*entry[0].request, lease_request(LeaseAction::EMPTY_TOUCH, None));
 }

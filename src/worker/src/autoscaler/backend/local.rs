@@ -145,6 +145,8 @@ mod tests {
     #[tokio::test]
     async fn machine_has_capacity_for_a_worker() {
         let machine = &partitions().await[0];
-        assert!(machine.cores >= Some(1) && machine.ram_mb > Some(0) && machine.time_s.is_none(), "{machine:?}");
+        assert!(machine.cores >= Some(1), "{machine:?}");
+        assert!(machine.ram_mb > Some(0), "{machine:?}");
+        assert!(machine.time_s.is_none(), "{machine:?}");
     }
 }

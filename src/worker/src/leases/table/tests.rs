@@ -454,5 +454,6 @@ fn rejected_outcome_holds_back_no_lighter_call() {
         assert_eq!(leases(&table.take_request()), [lease]);
         table.handle_response(&[OK], &[]);
     }
-    assert!(!table.is_congested() && table.unreported().is_empty());
+    assert!(!table.is_congested());
+    assert!(table.unreported().is_empty());
 }
