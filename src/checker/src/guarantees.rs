@@ -64,19 +64,31 @@ fn p08_finished_jobs_stay_readable(observations: &Observations) -> CheckResult {
 fn missing_jobs(observations: &Observations) -> impl Iterator<Item = (JobId, bool)> {
     let reads = observations.jobs.iter().flat_map(|(id, calls)| calls.iter().map(move |read| (*id, calls, read)));
     reads.filter(|(.., read)| read.call.outcome == Some(CallOutcome::Is(None))).filter_map(|(id, calls, read)| {
-        let before =
-            |timed: &&TimedCall<JobCall>| timed.ended < read.begun && timed.call.outcome == Some(CallOutcome::Done);
-        let done =
-            |operation: fn(Operation) -> bool| calls.iter().filter(before).any(|timed| operation(timed.call.operation));
-        let is_deletion = |timed: &TimedCall<JobCall>| {
-            timed.call.operation == Operation::Delete
-                && timed.begun < read.ended
-                && timed.call.outcome != Some(CallOutcome::Refused)
-        };
-        let is_missing = done(|operation| operation == Operation::Submit) && !calls.iter().any(is_deletion);
-        is_missing.then(|| {
-            (id, done(|operation| matches!(operation, Operation::Cancel | Operation::End(_, FinishKind::Success))))
-        })
+        let was_submitted = acknowledged_before(calls, read).any(|operation| operation == Operation::Submit);
+        if !was_submitted || may_be_deleted_before(calls, read) {
+            return None;
+        }
+
+        let had_finished = acknowledged_before(calls, read)
+            .any(|operation| matches!(operation, Operation::Cancel | Operation::End(_, FinishKind::Success)));
+        Some((id, had_finished))
+    })
+}
+
+/// The operations that had succeeded when `read` began.
+fn acknowledged_before(calls: &[TimedCall<JobCall>], read: &TimedCall<JobCall>) -> impl Iterator<Item = Operation> {
+    calls
+        .iter()
+        .filter(move |timed| timed.ended < read.begun && timed.call.outcome == Some(CallOutcome::Done))
+        .map(|timed| timed.call.operation)
+}
+
+/// Whether a deletion can have taken effect before `read` ended. A deletion without a response counts too.
+fn may_be_deleted_before(calls: &[TimedCall<JobCall>], read: &TimedCall<JobCall>) -> bool {
+    calls.iter().any(|timed| {
+        timed.call.operation == Operation::Delete
+            && timed.begun < read.ended
+            && timed.call.outcome != Some(CallOutcome::Refused)
     })
 }
 

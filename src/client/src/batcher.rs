@@ -12,6 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use raftq_types::error_code::ErrorCode;
 use tokio::{sync::oneshot, time::Instant};
 
 use crate::{Client, ClientError, error::unexpected_response};
@@ -218,7 +219,10 @@ impl<B: BatchRoute> Sender<B> {
                 let error = unexpected_response(format!("{} results for {} items", results.len(), batch.len()));
                 batch.iter().map(|_| Err(error.clone())).collect()
             }
-            Err(error) if batch.len() > 1 && matches!(error.code(), Some("invalid" | "too_large")) => {
+            // One item, or the combined size, can cause the rejection of the whole request.
+            Err(error)
+                if batch.len() > 1 && matches!(error.known_code(), Some(ErrorCode::Invalid | ErrorCode::TooLarge)) =>
+            {
                 batch.retain(|entry| entry.advance_to(&Stage::Queued));
                 return batch;
             }

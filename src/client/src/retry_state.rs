@@ -253,7 +253,10 @@ impl<'a> RetryState<'a> {
     }
 
     fn give_up(&self) -> ClientError {
-        if let (Some(retry::RetryReason::Busy(error)), false) = (&self.last, self.maybe_done) {
+        // A rejection tells the caller that nothing happened, which is only certain if no attempt may have succeeded.
+        if let Some(retry::RetryReason::Busy(error)) = &self.last
+            && !self.maybe_done
+        {
             return ClientError::Refused(error.clone());
         }
         if let Some(node) = self.slow_node.as_ref().filter(|_| !self.leaderless) {

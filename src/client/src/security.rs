@@ -31,20 +31,23 @@ impl SecurityConfig {
     /// Enables TLS if a server address starts with `https://`, or if a CA is given and no address starts with
     /// `http://`. Without a CA, the client trusts the system's CAs.
     pub fn new(servers: &[String], ca: Option<&Path>) -> Result<Self, ClientError> {
-        let has = |scheme| {
-            servers.iter().flat_map(|list| list.split(',')).any(|challenge| challenge.trim().starts_with(scheme))
-        };
-        match (has(HTTP), has(HTTPS)) {
-            (true, true) => Err(ClientError::Usage(
+        let has_scheme =
+            |scheme| servers.iter().flat_map(|list| list.split(',')).any(|address| address.trim().starts_with(scheme));
+        let has_http = has_scheme(HTTP);
+        let has_https = has_scheme(HTTPS);
+        if has_http && has_https {
+            return Err(ClientError::Usage(
                 "some servers are named with http:// and some with https://; name all in the same way".to_owned(),
-            )),
-            (true, false) => Ok(Self::default()),
-            (false, false) if ca.is_none() => Ok(Self::default()),
-            (false, _) => {
-                let trust = TrustStore::new(ca).map_err(|error| ClientError::Usage(error.to_string()))?;
-                Ok(Self { trust: Some(trust), token: Arc::default() })
-            }
+            ));
         }
+
+        let uses_tls = has_https || (ca.is_some() && !has_http);
+        if !uses_tls {
+            return Ok(Self::default());
+        }
+
+        let trust = TrustStore::new(ca).map_err(|error| ClientError::Usage(error.to_string()))?;
+        Ok(Self { trust: Some(trust), token: Arc::default() })
     }
 
     pub fn with_token(self, token: Option<Secret>) -> Self {

@@ -95,7 +95,12 @@ impl PipelinedConnection {
             let mut shared = self.shared.borrow_mut();
             request.write(&self.node, &self.headers, &mut shared.unsent);
             shared.pending.push_back(Rc::clone(&pending));
-            if std::mem::replace(&mut shared.is_gathering, true) { ExchangeStep::Wait } else { ExchangeStep::Gather }
+            if shared.is_gathering {
+                ExchangeStep::Wait
+            } else {
+                shared.is_gathering = true;
+                ExchangeStep::Gather
+            }
         };
         Exchange { shared: Rc::clone(&self.shared), pending, turn, is_done: false }.await
     }

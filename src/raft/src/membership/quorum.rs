@@ -134,7 +134,10 @@ impl NodeCore {
         let change = self.write_membership(ChangeMembers::AddVoterIds(BTreeSet::new()));
         match timeout(FINISH_TIMEOUT, change).await {
             Ok(Ok(_)) => tracing::info!(voters = ?to, "completed an interrupted membership change"),
-            Ok(Err(error)) => return tracing::debug!(%error, "a membership change is still incomplete"),
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "a membership change is still incomplete");
+                return;
+            }
             Err(_) => return,
         }
 

@@ -53,8 +53,16 @@ impl ClusterOutputs {
     }
 
     /// Reads a piece from member `node`. Returns `None` if that member has nothing or does not respond.
-    pub async fn read(&self, node: u64, run: AttemptId, stream: Stream, from: u64, most: u32) -> Option<OutputChunk> {
-        self.0.fetch_output(node, OutputRequest { run, stream, from, most }, READ_TIMEOUT).await.ok()?
+    pub async fn read(
+        &self,
+        node: u64,
+        run: AttemptId,
+        stream: Stream,
+        from: u64,
+        bytes_max: u32,
+    ) -> Option<OutputChunk> {
+        let request = OutputRequest { run, stream, from, most: bytes_max };
+        self.0.fetch_output(node, request, READ_TIMEOUT).await.ok()?
     }
 
     /// The members that can store second copies.
@@ -97,28 +105,30 @@ impl OutputLocation {
 impl NodeCore {
     pub(crate) async fn read_local_output(&self, request: OutputRequest) -> Result<Option<OutputChunk>, PeerRejection> {
         let OutputRequest { run, stream, from, most } = request;
-        let most = (most as usize).min(CHUNK_BYTES_MAX);
+        let bytes_max = (most as usize).min(CHUNK_BYTES_MAX);
         let reading =
-            self.options.outputs.run_blocking(IoClass::Read, move |store| store.read(run, stream, from, most));
+            self.options.outputs.run_blocking(IoClass::Read, move |store| store.read(run, stream, from, bytes_max));
         reading.await.map_err(|error| PeerRejection::Failed(error.to_string()))
     }
 
     async fn find_output(&self, run: AttemptId, stream: Stream, from: u64, total: Option<u64>) -> OutputLocation {
         let outputs = &self.options.outputs;
+        // A read of zero bytes returns only the range that a member stores.
         let request = OutputRequest { run, stream, from, most: 0 };
 
         let mut location = OutputLocation::default();
         let (own_id, own_response) = self.query_output(self.options.id, request).await;
         location.consider(own_id, own_response, from);
+
+        // No other member can have more if the command is running on this machine. If a worker is uploading the output
+        // instead, a recent comparison with the other members is trusted until it expires.
         let is_upload_current = total.is_none() && location.best_chunk.is_some() && outputs.was_recently_compared(run);
         if location.is_sufficient(from, total) || outputs.is_local(run) || is_upload_current {
             return location;
         }
 
-        let mut lookups = FuturesUnordered::new();
-        for id in self.copy_targets(None) {
-            lookups.push(self.query_output(id, request));
-        }
+        let mut lookups: FuturesUnordered<_> =
+            self.copy_targets(None).into_iter().map(|id| self.query_output(id, request)).collect();
         while let Some((id, response)) = lookups.next().await {
             location.consider(id, response, from);
             if location.is_sufficient(from, total) {
@@ -129,6 +139,7 @@ impl NodeCore {
         if location.node == Some(own_id) {
             outputs.mark_compared(run);
         }
+
         let reaches_end =
             location.best_chunk.as_ref().zip(total).is_some_and(|(best_chunk, total)| best_chunk.end >= total);
         if let Some(holder) = location.node

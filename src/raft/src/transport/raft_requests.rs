@@ -54,7 +54,8 @@ impl NodeCore {
     }
 
     pub(super) async fn handle_transfer(&self, request: TransferRequest) -> Result<TransferResponse, PeerRejection> {
-        Ok(self.raft.handle_transfer_leader(request.into()).await.map_err(failure_rejection)?.map_err(Into::into))
+        let outcome = self.raft.handle_transfer_leader(request.into()).await.map_err(failure_rejection)?;
+        Ok(outcome.map_err(Into::into))
     }
 
     /// Rejects a candidate that missed its own removal, and that would otherwise request votes forever.

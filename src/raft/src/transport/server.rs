@@ -258,7 +258,8 @@ impl RequestBody<'_> {
 
     /// Leaves the rest of the request unread, if there is any. Only closing the connection can stop its sender.
     fn abandon(&mut self) {
-        if !std::mem::replace(&mut self.has_ended, true) {
+        if !self.has_ended {
+            self.has_ended = true;
             self.after_response = AfterResponse::Close;
         }
     }

@@ -138,8 +138,12 @@ impl WorkerTemplate {
         }
         // Otherwise, the job that the worker was started for would keep waiting, and cause more workers of its size.
         // In a shape, a reservation protects such a job.
-        words.extend(size.shape.is_none().then(|| "--start-with-largest".to_owned()));
-        words.extend((size.gpus > 0).then(|| "--gpu-jobs-only".to_owned()));
+        if size.shape.is_none() {
+            words.push("--start-with-largest".to_owned());
+        }
+        if size.gpus > 0 {
+            words.push("--gpu-jobs-only".to_owned());
+        }
         for (name, supply) in &self.resources_of(size).0 {
             let amount =
                 if let Supply::Amount(milli) = supply { format!("={}", format_milli(*milli)) } else { String::new() };

@@ -25,27 +25,41 @@ pub fn count_fitting_calls(calls: &[LeaseCall], calls_max: usize) -> usize {
 
 /// About how many bytes a call takes in the log.
 fn estimated_bytes(call: &LeaseCall) -> usize {
-    let text = |text: &Option<Box<str>>| text.as_ref().map_or(0, |text| text.len());
-    let json = |json: &Option<Json>| json.as_ref().map_or(0, |json| json.0.len());
-    let lines = |log: &[(Box<str>, Box<str>)]| log.iter().map(|(kind, text)| kind.len() + text.len()).sum::<usize>();
-    let report =
-        |report: &FinishReport| text(&report.error) + text(&report.stdout) + text(&report.stderr) + lines(&report.log);
-
-    let texts = match &call.action {
+    let payload_bytes = match &call.action {
         LeaseAction::Start { .. } => 0,
-        LeaseAction::Touch { log, progress, checkpoint, .. } => lines(log) + json(progress) + json(checkpoint),
+        LeaseAction::Touch { log, progress, checkpoint, .. } => {
+            log_bytes(log) + json_bytes(progress.as_ref()) + json_bytes(checkpoint.as_ref())
+        }
         // A small spec expands to a hundred fields in the log, so a call that submits jobs gets a separate request.
         LeaseAction::Success { .. } | LeaseAction::SuccessKeepingJobs { .. } if !call.children.is_empty() => {
             REQUEST_BYTES_MAX
         }
-        LeaseAction::Success { result, report: finish_report, .. }
-        | LeaseAction::SuccessKeepingJobs { result, report: finish_report, .. } => json(result) + report(finish_report),
-        LeaseAction::Failure { report: finish_report, .. } => report(finish_report),
+        LeaseAction::Success { result, report, .. } | LeaseAction::SuccessKeepingJobs { result, report, .. } => {
+            json_bytes(result.as_ref()) + report_bytes(report)
+        }
+        LeaseAction::Failure { report, .. } => report_bytes(report),
         LeaseAction::Release { reason, .. }
         | LeaseAction::ReleaseWithCause { reason, .. }
-        | LeaseAction::Bury { reason } => text(reason),
+        | LeaseAction::Bury { reason } => text_bytes(reason.as_deref()),
         // raftq's own workers make no such calls.
         LeaseAction::With(..) | LeaseAction::Record(_) | LeaseAction::Suspend(_) => 0,
     };
-    texts + CALL_BYTES
+    payload_bytes + CALL_BYTES
+}
+
+fn report_bytes(report: &FinishReport) -> usize {
+    let texts = [&report.error, &report.stdout, &report.stderr];
+    texts.into_iter().map(|text| text_bytes(text.as_deref())).sum::<usize>() + log_bytes(&report.log)
+}
+
+fn log_bytes(log: &[(Box<str>, Box<str>)]) -> usize {
+    log.iter().map(|(kind, text)| kind.len() + text.len()).sum()
+}
+
+fn text_bytes(text: Option<&str>) -> usize {
+    text.map_or(0, str::len)
+}
+
+fn json_bytes(json: Option<&Json>) -> usize {
+    json.map_or(0, |json| json.0.len())
 }

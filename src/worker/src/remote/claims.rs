@@ -199,6 +199,10 @@ impl RemoteWorker<'_> {
 
     /// Disables `largest_first` if an older node rejected the field. Returns whether the request can be retried.
     pub(super) fn drop_rejected_preference(&mut self, error: &ErrorBody) -> bool {
-        rejects_field(error, "largest_first") && std::mem::take(&mut self.largest_first)
+        let was_rejected = rejects_field(error, "largest_first") && self.largest_first;
+        if was_rejected {
+            self.largest_first = false;
+        }
+        was_rejected
     }
 }

@@ -133,10 +133,11 @@ impl Registration<'_> {
                 }
                 _ = members.tick() => {
                     let is_idle = self.active_at.get().elapsed() > ACTIVE_PERIOD;
-                    if !std::mem::take(&mut is_refresh_due) && is_idle && client.current() == refreshed_from {
+                    if !is_refresh_due && is_idle && client.current() == refreshed_from {
                         continue;
                     }
 
+                    is_refresh_due = false;
                     refreshed_from = client.current();
                     let deadline = Instant::now() + MEMBER_REFRESH_TIMEOUT;
                     client.learn_members(deadline).await;

@@ -74,7 +74,8 @@ impl<'a> OutputUploader<'a> {
                 return;
             }
             if !matches!(sent, Ok(Ok(()))) {
-                return self.context.observer.note("cannot upload the remaining output of some commands: timed out");
+                self.context.observer.note("cannot upload the remaining output of some commands: timed out");
+                return;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -87,6 +88,7 @@ impl<'a> OutputUploader<'a> {
         if runs.is_empty() {
             return Ok(());
         }
+
         self.client.copy_nodes_from(self.context.client);
         for (run, is_open) in starting_after(runs, self.last_tried) {
             self.last_tried = Some(run);
@@ -140,6 +142,7 @@ impl<'a> OutputUploader<'a> {
         {
             return UNSUPPORTED_RETRY_DELAY;
         }
+
         let problem = format!("cannot upload command output, so it is buffered on this machine: {error}");
         if self.problem.as_ref() != Some(&problem) {
             self.context.observer.note(&problem);

@@ -31,10 +31,13 @@ impl RemoteWorker<'_> {
         }
 
         // Track signals separately, because the worker may have started to shut down without a signal.
-        if !std::mem::replace(&mut self.was_signaled, true) {
+        if !self.was_signaled {
+            self.was_signaled = true;
             self.context.observer.note("stopping running jobs; press Ctrl-C again to kill them immediately");
-            return self.begin_shutdown();
+            self.begin_shutdown();
+            return;
         }
+
         self.context.observer.note("killing running jobs");
         self.force_shutdown();
     }

@@ -139,7 +139,8 @@ impl GpuLocks {
 
     fn warn_once(&mut self, position: usize, problem: &str) {
         let device = &mut self.devices[position];
-        if !std::mem::replace(&mut device.has_warned, true) {
+        if !device.has_warned {
+            device.has_warned = true;
             let earlier = self.warning.take().map(|text| text + "; ").unwrap_or_default();
             self.warning = Some(format!("{earlier}GPU {} {problem}", device.id));
         }

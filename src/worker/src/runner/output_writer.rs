@@ -35,6 +35,7 @@ pub fn spawn_writer(shared: &Arc<RunnerInner>, socket: UnixStream, outputs: Arc<
     }
 }
 
+/// Stores frames until the supervisor closes the socket. `open` tracks the attempts whose end has not arrived.
 fn store_frames(
     shared: &RunnerInner,
     mut socket: UnixStream,

@@ -89,9 +89,10 @@ pub(super) async fn watch_stop_signals(shared: Arc<RunnerInner>) {
     let signals =
         (signal(SignalKind::terminate()), signal(SignalKind::interrupt()), signal(SignalKind::user_defined2()));
     let (Ok(mut terminate), Ok(mut interrupt), Ok(mut time_is_over)) = signals else {
-        return tracing::warn!(
+        tracing::warn!(
             "cannot listen for stop signals; commands that a shutdown terminates will be recorded as failed"
         );
+        return;
     };
 
     loop {

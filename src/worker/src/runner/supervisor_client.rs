@@ -299,7 +299,10 @@ async fn exchange_messages(shared: &RunnerInner, pid: u32, socket: UnixStream) {
     // SAFETY: the stream owns its descriptor, and nothing replaces or closes it while it is in there.
     let socket = match unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) } {
         Ok(socket) => socket,
-        Err(error) => return tracing::error!(%error, "supervisor unreachable"),
+        Err(error) => {
+            tracing::error!(%error, "supervisor unreachable");
+            return;
+        }
     };
 
     tokio::select! {
@@ -317,12 +320,18 @@ async fn receive(shared: &RunnerInner, socket: &AsyncFd<UnixStream>) {
         match socket.async_io(Interest::READABLE, |mut socket| socket.read(&mut chunk)).await {
             Ok(count @ 1..) => inbox.extend_from_slice(&chunk[..count]),
             Ok(0) => return,
-            Err(error) => return tracing::warn!(%error, "supervisor unreachable"),
+            Err(error) => {
+                tracing::warn!(%error, "supervisor unreachable");
+                return;
+            }
         }
 
         match decode(&mut inbox) {
             Ok(messages) => messages.into_iter().for_each(|message| shared.deliver(message)),
-            Err(error) => return tracing::warn!(%error, "cannot decode a message from the supervisor"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot decode a message from the supervisor");
+                return;
+            }
         }
     }
 }

@@ -358,7 +358,8 @@ impl EventLoop {
         }
 
         // The write may have made room for the streams that were paused.
-        if std::mem::take(&mut self.has_paused_streams) {
+        if self.has_paused_streams {
+            self.has_paused_streams = false;
             for job in self.jobs.values_mut() {
                 self.has_paused_streams |= job.resume_paused_streams(&self.poller, &mut self.outputs);
             }

@@ -174,7 +174,8 @@ impl OutputPipe {
 
     /// Sends all of a short stream to a file.
     pub fn persist_all(&mut self, outputs: &mut OutputSocket) {
-        if !std::mem::replace(&mut self.is_long, true) {
+        if !self.is_long {
+            self.is_long = true;
             outputs.send(self.attempt, self.stream, 0, &self.capture.whole());
         }
     }

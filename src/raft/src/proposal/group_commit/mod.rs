@@ -66,6 +66,13 @@ struct Prediction {
 #[derive(Clone, Copy)]
 struct Share(usize);
 
+/// Whether the predicted calls arrived in time.
+#[derive(Clone, Copy)]
+enum Verdict {
+    Met,
+    Missed,
+}
+
 impl GroupCommit {
     /// Records the arrival of a request.
     pub fn arrive(&mut self, now: Instant, calls: usize) {
@@ -78,9 +85,9 @@ impl GroupCommit {
 
         let present = prediction.present + calls;
         if now > prediction.deadline {
-            self.learn(prediction, false);
+            self.learn(prediction, Verdict::Missed);
         } else if present >= prediction.calls {
-            self.learn(prediction, true);
+            self.learn(prediction, Verdict::Met);
         } else {
             self.prediction = Some(Prediction { present, ..prediction });
         }
@@ -95,7 +102,7 @@ impl GroupCommit {
     pub fn end_entry(&mut self, now: Instant) {
         let Some(commit) = self.in_flight.take() else { return };
         if let Some(prediction) = self.prediction.take() {
-            self.learn(prediction, false);
+            self.learn(prediction, Verdict::Missed);
         }
 
         // If nothing is waiting, the previous entry's callers can still be absent too, like a submitter that has waited
@@ -123,14 +130,18 @@ impl GroupCommit {
         (lacks_regular_callers && self.share(prediction.was_idle).is_worth_waiting()).then_some(prediction.deadline)
     }
 
-    fn learn(&mut self, prediction: Prediction, came_true: bool) {
+    fn learn(&mut self, prediction: Prediction, verdict: Verdict) {
         // No request could have waited, so the outcome says nothing about waiting. This covers a lone caller.
         if prediction.present == 0 {
             return;
         }
 
         let Share(share) = if prediction.was_idle { &mut self.share_when_idle } else { &mut self.share_when_busy };
-        *share = if came_true { *share + SHARE_GAIN } else { *share - SHARE_LOSS }.clamp(SHARE_MIN, 100);
+        let adjusted = match verdict {
+            Verdict::Met => *share + SHARE_GAIN,
+            Verdict::Missed => *share - SHARE_LOSS,
+        };
+        *share = adjusted.clamp(SHARE_MIN, 100);
     }
 
     fn share(&self, was_idle: bool) -> Share {

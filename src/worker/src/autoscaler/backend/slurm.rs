@@ -188,9 +188,13 @@ fn arguments(
     ];
 
     // The time limit can shrink after the worker has read it. Unlike SIGTERM, this signal tells the worker of an expiry.
-    words.extend(has_room_for_warning(*time_s).then(|| "--signal=B:USR2@60".to_owned()));
+    if has_room_for_warning(*time_s) {
+        words.push("--signal=B:USR2@60".to_owned());
+    }
     // Slurm rejects any memory request if the machines' memory is not configured.
-    words.extend(is_ram_known.then(|| format!("--mem={ram_mb}M")));
+    if *is_ram_known {
+        words.push(format!("--mem={ram_mb}M"));
+    }
 
     let gpus = match (options.gpus_to_request(size.gpus), &options.gpu_model) {
         (0, _) => None,
@@ -198,7 +202,9 @@ fn arguments(
         (count, None) => Some(format!("gpu:{count}")),
     };
     let generic: Vec<String> = gpus.into_iter().chain(options.related_settings.iter().cloned()).collect();
-    words.extend((!generic.is_empty()).then(|| format!("--gres={}", generic.join(","))));
+    if !generic.is_empty() {
+        words.push(format!("--gres={}", generic.join(",")));
+    }
 
     words.extend(options.others.iter().cloned());
     words.extend(["--parsable".to_owned(), format!("--array=1-{count}"), format!("--job-name={}", launch.name(size))]);

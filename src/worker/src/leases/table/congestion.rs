@@ -27,7 +27,8 @@ impl LeaseTable {
 
         // A rejected touch was also a renewal. An empty touch stores almost nothing, so the cluster can still accept
         // it.
-        if !std::mem::replace(&mut self.is_congested, true) {
+        if !self.is_congested {
+            self.is_congested = true;
             unrenewed.into_iter().for_each(|lease| self.renew_ahead(lease));
         }
     }

@@ -294,7 +294,8 @@ impl LeaseTable {
     /// Reports the process id of a running command, once.
     pub fn report_pid(&mut self, lease: LeaseId, pid: u32) {
         let Some(entry) = self.entry_in_stage(lease, LeaseStage::Running) else { return };
-        if !std::mem::replace(&mut entry.has_reported_pid, true) {
+        if !entry.has_reported_pid {
+            entry.has_reported_pid = true;
             self.push(lease, LeaseAction::Start { host: None, pid: Some(pid) }, Vec::new());
         }
     }
@@ -476,11 +477,16 @@ impl LeaseTable {
         match call.action {
             LeaseAction::Start { .. } => instructions.extend(self.handle_started(call.lease)),
             LeaseAction::Touch { .. } => instructions.push(HolderInstruction::Renewed(call.lease)),
-            _ => return self.forget(call.lease),
+            _ => {
+                self.forget(call.lease);
+                return;
+            }
         }
 
         instructions.extend(state.cancel.and_then(|signal| self.stop(call.lease, signal)));
-        instructions.extend(state.timed_out.then_some(HolderInstruction::TimeOut(call.lease)));
+        if state.timed_out {
+            instructions.push(HolderInstruction::TimeOut(call.lease));
+        }
     }
 
     /// Lets a reserved job run.

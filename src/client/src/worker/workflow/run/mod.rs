@@ -382,6 +382,7 @@ impl Run {
         self.note_activity();
     }
 
+    /// Advances an open step, and tells its future whether to wait, run the step's code or return an outcome.
     pub fn poll_step(&mut self, name: &Arc<str>, waker: &Waker, interrupt: Option<Interrupt>) -> Turn {
         let waker = self.observe_step_waker(waker);
         let Some(step) = self.open.get_mut(name).filter(|_| !self.is_aborted) else { return Turn::Wait };
@@ -393,6 +394,8 @@ impl Run {
                 return Turn::RunCode(waker);
             }
             _ if self.ending.is_some() => {}
+
+            // A permitted step starts, unless the job is interrupted or the worker is stopping.
             (Phase::Permitted, Some(reason)) => self.end(reason.into(), interrupt),
             (Phase::Permitted, None) if self.is_stopping => {
                 step.phase = Phase::Queued;
@@ -406,8 +409,11 @@ impl Run {
                 self.note_activity();
                 return Turn::RunCode(waker);
             }
+
             (Phase::Committing, _) => self.probe.saw_code = true,
             (Phase::Waiting, _) => self.probe.saw_wait = true,
+
+            // Only the offered step returns its outcome. Other decided steps wait for their turn in `ready`.
             (Phase::Decided(..), _) if self.offered.as_ref() == Some(name) => {
                 if let Phase::Decided(order, outcome) = mem::replace(&mut step.phase, Phase::Halted) {
                     if let Err(error) = &outcome {
@@ -421,7 +427,9 @@ impl Run {
                     return Turn::Return(outcome);
                 }
             }
-            (Phase::Decided(order, _), _) => drop(self.ready.insert(*order, Arc::clone(name))),
+            (Phase::Decided(order, _), _) => {
+                self.ready.insert(*order, Arc::clone(name));
+            }
             (Phase::Queued | Phase::Abandoned(_) | Phase::Halted, _) => {}
         }
 
