@@ -44,12 +44,12 @@ const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "au
 const DURATION_MS_MAX: u64 = 1_000_000_000_000_000;
 
 impl ReferenceTime {
-    /// Creates a reference in the time zone named `place`, which defaults to UTC.
+    /// Creates a reference in the time zone named `zone_name`, which defaults to UTC.
     ///
     /// # Errors
     /// There is no such time zone.
-    pub fn new(now: WallMs, place: Option<&str>) -> Result<Self, Refusal> {
-        Ok(Self::at(now, place.map_or(Ok(TimeZone::UTC), load_time_zone)?))
+    pub fn new(now: WallMs, zone_name: Option<&str>) -> Result<Self, Refusal> {
+        Ok(Self::at(now, zone_name.map_or(Ok(TimeZone::UTC), load_time_zone)?))
     }
 
     /// Creates a reference in the system time zone.
@@ -123,18 +123,26 @@ impl ReferenceTime {
                 let away = if toward == Direction::Past { -1 } else { 1 };
                 if is_today { Some(today) } else { today.nth_weekday(away, *weekday).ok() }
             }
-            [one, other] => self.parse_day_of_month(one, other, None, toward),
-            [one, other, year] => self.parse_day_of_month(one, other, Some(year.parse().ok()?), toward),
+            [first_word, second_word] => self.parse_day_of_month(first_word, second_word, None, toward),
+            [first_word, second_word, year] => {
+                self.parse_day_of_month(first_word, second_word, Some(year.parse().ok()?), toward)
+            }
             _ => None,
         }
     }
 
     /// Parses `21 dec` or `dec 21`. Without a year, `toward` selects the previous or next occurrence.
-    fn parse_day_of_month(&self, one: &str, other: &str, year: Option<i16>, toward: Direction) -> Option<Date> {
+    fn parse_day_of_month(
+        &self,
+        first_word: &str,
+        second_word: &str,
+        year: Option<i16>,
+        toward: Direction,
+    ) -> Option<Date> {
         let month = |word: &str| MONTHS.iter().position(|month| word.get(..3) == Some(month)).map(|at| at as i8 + 1);
-        let (day, month) = match (month(one), month(other)) {
-            (None, Some(month)) => (one, month),
-            (Some(month), None) => (other, month),
+        let (day, month) = match (month(first_word), month(second_word)) {
+            (None, Some(month)) => (first_word, month),
+            (Some(month), None) => (second_word, month),
             _ => return None,
         };
         let day: i8 = day.trim_end_matches([',', '.']).parse().ok()?;
@@ -192,8 +200,8 @@ fn parse_duration_ms(text: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn show(at: u64, place: &str) -> String {
-        let zone = load_time_zone(place).unwrap();
+    fn show(at: u64, zone_name: &str) -> String {
+        let zone = load_time_zone(zone_name).unwrap();
         timestamp(WallMs(at)).unwrap().to_zoned_datetime(zone).strftime("%Y-%m-%d %H:%M:%S").to_string()
     }
 

@@ -188,8 +188,8 @@ mod tests {
     fn occurrences_match_table() {
         let table = include_str!("cron.tsv");
         let cases = table.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-        let wrong: Vec<String> = cases.filter_map(|line| check_line(line).err()).collect();
-        assert!(wrong.is_empty(), "{} are wrong:\n{}", wrong.len(), wrong.join("\n"));
+        let mismatches: Vec<String> = cases.filter_map(|line| check_line(line).err()).collect();
+        assert!(mismatches.is_empty(), "{} are wrong:\n{}", mismatches.len(), mismatches.join("\n"));
     }
 
     #[test]

@@ -94,7 +94,7 @@ fn may_be_deleted_before(calls: &[TimedCall<JobCall>], read: &TimedCall<JobCall>
 
 /// Checks that the numbers issued to sequential calls increase, and that no number is issued twice, even in a restored
 /// cluster.
-fn check_increasing(what: &str, calls: &[TimedCall<u64>], elsewhere: impl Iterator<Item = u64>) -> CheckResult {
+fn check_increasing(label: &str, calls: &[TimedCall<u64>], elsewhere: impl Iterator<Item = u64>) -> CheckResult {
     // A start sorts before an end at the same time, so such calls count as concurrent.
     let starts = calls.iter().map(|timed| (timed.begun, false, timed.call));
     let ends = calls.iter().map(|timed| (timed.ended, true, timed.call));
@@ -106,14 +106,14 @@ fn check_increasing(what: &str, calls: &[TimedCall<u64>], elsewhere: impl Iterat
         if is_end {
             highest = number.max(highest);
         } else if number <= highest {
-            return Err(format!("{what} {number} was given after {highest}"));
+            return Err(format!("{label} {number} was given after {highest}"));
         }
     }
 
     let mut numbers: Vec<u64> = calls.iter().map(|timed| timed.call).chain(elsewhere).collect();
     numbers.sort_unstable();
     match numbers.windows(2).find(|pair| pair[0] == pair[1]) {
-        Some(pair) => Err(format!("{what} {} was given twice", pair[0])),
+        Some(pair) => Err(format!("{label} {} was given twice", pair[0])),
         None => Ok(()),
     }
 }

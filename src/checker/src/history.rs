@@ -220,11 +220,14 @@ impl JobModel {
             (Operation::Grant(lease), Waiting) => to(Held(lease)),
             (Operation::FindMark(mark), Waiting | Held(_) | Buried(_)) if mark == self.mark => same(CallOutcome::Done),
             (Operation::Submit | Operation::Grant(_) | Operation::FindMark(_), _) => None,
-            (Operation::Touch(lease), Held(held)) if lease == held => same(CallOutcome::Done),
-            (Operation::End(lease, how), Held(held)) if lease == held => {
-                Some((Self { phase: how.phase(), last: Some((lease, how)), ..*self }, CallOutcome::Done))
+            (Operation::Touch(lease), Held(current_lease)) if lease == current_lease => same(CallOutcome::Done),
+            (Operation::End(lease, finish_kind), Held(current_lease)) if lease == current_lease => Some((
+                Self { phase: finish_kind.phase(), last: Some((lease, finish_kind)), ..*self },
+                CallOutcome::Done,
+            )),
+            (Operation::End(lease, finish_kind), _) if self.last == Some((lease, finish_kind)) => {
+                same(CallOutcome::Done)
             }
-            (Operation::End(lease, how), _) if self.last == Some((lease, how)) => same(CallOutcome::Done),
             (Operation::Cancel, Waiting | Buried(_)) => to(Canceled),
             (Operation::Kick, Buried(_) | Canceled) => to(Waiting),
             (Operation::Kick, Waiting | Held(_) | Success) => same(CallOutcome::Same),

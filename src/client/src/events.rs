@@ -91,20 +91,20 @@ impl Events {
     async fn open(&self) -> Result<Incoming, ClientError> {
         let query = EventsQuery { from: self.from.clone() };
         let nodes = &self.client.shared.nodes;
-        let mut gone: Option<ErrorBody> = None;
+        let mut best_rejection: Option<ErrorBody> = None;
 
         for node in nodes.known() {
             nodes.prefer(node);
             let call = self.client.endpoint(FollowEvents).query(&query).deadline(Instant::now() + CONNECT_TIMEOUT);
             match self.client.open(call.into_call()?).await {
                 Err(ClientError::Refused(error)) if error.code == ErrorCode::Gone => {
-                    let rejections = gone.into_iter().chain([error]);
-                    gone = Some(rejections.min_by_key(oldest_position).expect("the list has this error"));
+                    let rejections = best_rejection.into_iter().chain([error]);
+                    best_rejection = Some(rejections.min_by_key(oldest_position).expect("the list has this error"));
                 }
                 result => return Ok(result?.into_body()),
             }
         }
-        Err(ClientError::Refused(gone.expect("a client knows at least one node")))
+        Err(ClientError::Refused(best_rejection.expect("a client knows at least one node")))
     }
 }
 

@@ -21,11 +21,13 @@ pub(super) struct NodeSelector {
 }
 
 struct Inner {
-    named: usize,
+    /// How many nodes at the start of `known` the user configured.
+    configured_count: usize,
     known: Vec<Authority>,
-    at: usize,
+    /// The position of the preferred node in `known`.
+    preferred: usize,
     /// Nodes that have responded at least once.
-    heard: BTreeSet<Authority>,
+    reached: BTreeSet<Authority>,
     /// When the first failed attempt since the last successful call began.
     unserved_since: Option<Instant>,
     /// Why the latest attempt failed.
@@ -53,10 +55,10 @@ impl NodeSelector {
         }
 
         let inner = Inner {
-            named: known.len(),
+            configured_count: known.len(),
             known,
-            at: 0,
-            heard: BTreeSet::new(),
+            preferred: 0,
+            reached: BTreeSet::new(),
             unserved_since: None,
             outage_cause: String::new(),
             member_list: None,
@@ -68,7 +70,7 @@ impl NodeSelector {
 
     pub fn current(&self) -> Authority {
         let inner = self.lock();
-        inner.known[inner.at].clone()
+        inner.known[inner.preferred].clone()
     }
 
     /// Returns a node other than `node`, rotating with `turn`.
@@ -84,23 +86,23 @@ impl NodeSelector {
 
     pub fn configured_list(&self) -> String {
         let inner = self.lock();
-        let named: Vec<String> = inner.known[..inner.named].iter().map(ToString::to_string).collect();
-        named.join(", ")
+        let addresses: Vec<String> = inner.known[..inner.configured_count].iter().map(ToString::to_string).collect();
+        addresses.join(", ")
     }
 
     pub fn configured(&self) -> Vec<Authority> {
         let inner = self.lock();
-        inner.known[..inner.named].to_vec()
+        inner.known[..inner.configured_count].to_vec()
     }
 
     pub fn ever_reached(&self) -> bool {
-        !self.lock().heard.is_empty()
+        !self.lock().reached.is_empty()
     }
 
     pub fn mark_reached(&self, node: &Authority) {
         let mut inner = self.lock();
-        if !inner.heard.contains(node) {
-            inner.heard.insert(node.clone());
+        if !inner.reached.contains(node) {
+            inner.reached.insert(node.clone());
         }
     }
 
@@ -136,31 +138,31 @@ impl NodeSelector {
     /// Makes `leader` the preferred node.
     pub fn prefer(&self, leader: Authority) {
         let mut inner = self.lock();
-        if let Some(at) = inner.known.iter().position(|known| *known == leader) {
-            inner.at = at;
+        if let Some(position) = inner.known.iter().position(|known| *known == leader) {
+            inner.preferred = position;
         } else if inner.known.len() < KNOWN_MAX {
             inner.known.push(leader);
-            inner.at = inner.known.len() - 1;
+            inner.preferred = inner.known.len() - 1;
         }
     }
 
-    /// Records that `node` failed to serve a request. `heard` is whether it responded at all. If `node` is still
-    /// preferred, the next node in the list replaces it.
-    pub fn avoid(&self, node: &Authority, heard: bool) {
-        if heard {
+    /// Records that `node` failed to serve a request. `has_responded` is whether it responded at all. If `node` is
+    /// still preferred, the next node in the list replaces it.
+    pub fn avoid(&self, node: &Authority, has_responded: bool) {
+        if has_responded {
             self.mark_reached(node);
         }
         let mut inner = self.lock();
         inner.unserved_since.get_or_insert_with(Instant::now);
-        if inner.known[inner.at] == *node {
-            inner.at = (inner.at + 1) % inner.known.len();
+        if inner.known[inner.preferred] == *node {
+            inner.preferred = (inner.preferred + 1) % inner.known.len();
         }
     }
 
     /// All known nodes, the preferred one first.
     pub fn known(&self) -> Vec<Authority> {
         let inner = self.lock();
-        let (before, from) = inner.known.split_at(inner.at);
+        let (before, from) = inner.known.split_at(inner.preferred);
         from.iter().chain(before).cloned().collect()
     }
 
@@ -201,14 +203,14 @@ impl NodeSelector {
 
 impl Inner {
     fn set_members(&mut self, members: Vec<Authority>) {
-        let current = self.known[self.at].clone();
-        self.known.truncate(self.named);
+        let current = self.known[self.preferred].clone();
+        self.known.truncate(self.configured_count);
         for node in std::iter::once(current.clone()).chain(members).take(KNOWN_MAX) {
             if !self.known.contains(&node) {
                 self.known.push(node);
             }
         }
-        self.at = self.known.iter().position(|known| *known == current).unwrap_or(0);
+        self.preferred = self.known.iter().position(|known| *known == current).unwrap_or(0);
     }
 }
 

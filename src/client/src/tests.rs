@@ -38,7 +38,7 @@ struct ReceivedRequest {
 
 struct MockNode {
     address: String,
-    heard: Arc<Mutex<Vec<ReceivedRequest>>>,
+    received_requests: Arc<Mutex<Vec<ReceivedRequest>>>,
     task: JoinHandle<()>,
 }
 
@@ -52,39 +52,39 @@ impl MockNode {
     async fn start(script: impl IntoIterator<Item = ScriptedReply>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().unwrap().to_string();
-        let heard = Arc::default();
+        let received_requests = Arc::default();
         let script = Arc::new(Mutex::new(script.into_iter().collect::<VecDeque<_>>()));
-        let task = tokio::spawn(serve(listener, script, Arc::clone(&heard)));
-        Self { address, heard, task }
+        let task = tokio::spawn(serve(listener, script, Arc::clone(&received_requests)));
+        Self { address, received_requests, task }
     }
 
-    fn heard(&self) -> Vec<ReceivedRequest> {
-        self.heard.lock().expect("no holder of this lock panics").clone()
+    fn received_requests(&self) -> Vec<ReceivedRequest> {
+        self.received_requests.lock().expect("no holder of this lock panics").clone()
     }
 
     fn keys(&self) -> Vec<String> {
-        self.heard().into_iter().filter_map(|received| received.key).collect()
+        self.received_requests().into_iter().filter_map(|received| received.key).collect()
     }
 }
 
 async fn serve(
     listener: TcpListener,
     script: Arc<Mutex<VecDeque<ScriptedReply>>>,
-    heard: Arc<Mutex<Vec<ReceivedRequest>>>,
+    received_requests: Arc<Mutex<Vec<ReceivedRequest>>>,
 ) {
     let mut connections = tokio::task::JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
-        connections.spawn(converse(stream, Arc::clone(&script), Arc::clone(&heard)));
+        connections.spawn(converse(stream, Arc::clone(&script), Arc::clone(&received_requests)));
     }
 }
 
 async fn converse(
     mut stream: TcpStream,
     script: Arc<Mutex<VecDeque<ScriptedReply>>>,
-    heard: Arc<Mutex<Vec<ReceivedRequest>>>,
+    received_requests: Arc<Mutex<Vec<ReceivedRequest>>>,
 ) {
     while let Some(request) = read_request(&mut stream).await {
-        heard.lock().expect("no holder of this lock panics").push(request);
+        received_requests.lock().expect("no holder of this lock panics").push(request);
         let reply =
             script.lock().expect("no holder of this lock panics").pop_front().expect("the script covers every request");
         let (status, location, body) = match reply {
@@ -176,7 +176,10 @@ async fn wait_for_many_jobs_shares_one_request_and_outlasts_outage() {
     assert_eq!(first.unwrap(), 7);
     assert_eq!(again.unwrap(), 7);
     assert!(matches!(deleted, Err(crate::WaitError::Client(error)) if error.code() == Some("not_found")));
-    assert_eq!(node.heard().iter().map(|request| request.line.contains("ids=1%2C2&")).collect::<Vec<_>>(), [true; 2]);
+    assert_eq!(
+        node.received_requests().iter().map(|request| request.line.contains("ids=1%2C2&")).collect::<Vec<_>>(),
+        [true; 2]
+    );
 }
 
 #[tokio::test]
@@ -193,10 +196,10 @@ async fn redirect_is_followed_with_the_same_key_and_remembered() {
     let second: Value = client.call(write(LATER)).await.unwrap().json().unwrap();
 
     assert_eq!(second, json!({ "n": 2 }));
-    assert_eq!(follower.heard().len(), 1);
-    assert_eq!(leader.heard().len(), 2);
+    assert_eq!(follower.received_requests().len(), 1);
+    assert_eq!(leader.received_requests().len(), 2);
     assert_eq!(follower.keys()[0], leader.keys()[0]);
-    assert_eq!(follower.heard()[0].body, leader.heard()[0].body);
+    assert_eq!(follower.received_requests()[0].body, leader.received_requests()[0].body);
     assert_ne!(leader.keys()[0], leader.keys()[1]);
 }
 
@@ -214,7 +217,7 @@ async fn unreachable_leader_causes_forwarding() {
         assert_eq!(response, json!({ "n": expected }));
     }
 
-    let forwards: Vec<_> = balancer.heard().into_iter().map(|received| received.forward).collect();
+    let forwards: Vec<_> = balancer.received_requests().into_iter().map(|received| received.forward).collect();
     let forwarded = Some("1".to_owned());
     assert_eq!(forwards, [None, None, forwarded.clone(), None, forwarded]);
     assert_eq!(balancer.keys()[0], balancer.keys()[2], "it is one write");
@@ -227,7 +230,7 @@ async fn leader_in_error_details_is_followed() {
     let busy = json!({ "error": { "code": "no_leader", "message": "not me", "details": details } });
     let follower = MockNode::start([ScriptedReply::Respond(503, busy)]).await;
     client(&[&follower]).call(write(LATER)).await.unwrap();
-    assert_eq!(leader.heard().len(), 1);
+    assert_eq!(leader.received_requests().len(), 1);
 }
 
 #[tokio::test]
@@ -259,7 +262,7 @@ async fn dropped_connection_retries_same_key_on_next_node() {
     let first = MockNode::start([ScriptedReply::Drop]).await;
     let second = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
     client(&[&first, &second]).call(write(LATER)).await.unwrap();
-    assert_eq!(first.heard(), second.heard());
+    assert_eq!(first.received_requests(), second.received_requests());
 }
 
 #[tokio::test]
@@ -269,8 +272,12 @@ async fn unresponsive_node_fails_over_to_next() {
     let second = MockNode::start((0..1000).map(|_| ScriptedReply::Respond(200, json!({})))).await;
     let options = Options { attempt: SOON, ..patient_options(&[&first, &second]) };
     Client::new(options).unwrap().call(read(LATER)).await.unwrap();
-    let unanswered = &first.heard()[0];
-    assert!(second.heard().iter().any(|request| request.line == unanswered.line), "{:?}", second.heard());
+    let unanswered = &first.received_requests()[0];
+    assert!(
+        second.received_requests().iter().any(|request| request.line == unanswered.line),
+        "{:?}",
+        second.received_requests()
+    );
 }
 
 #[tokio::test]
@@ -282,7 +289,7 @@ async fn frozen_leader_is_abandoned_when_new_leader_is_reported() {
     let patient = Options { attempt: LATER, ..Options::new(vec![frozen.address.clone(), witness.address.clone()]) };
     let client = Client::new(patient).unwrap();
     client.call(write(LATER)).await.unwrap();
-    assert_eq!(frozen.heard(), leader.heard());
+    assert_eq!(frozen.received_requests(), leader.received_requests());
 }
 
 #[tokio::test]
@@ -314,8 +321,8 @@ async fn read_after_internal_error_uses_the_next_node() {
     patient().call(read()).await.expect("the second node responds");
     patient().download(read()).await.expect("the second node responds");
 
-    assert_eq!(failing.heard().len(), 2);
-    assert_eq!(healthy.heard().len(), 2);
+    assert_eq!(failing.received_requests().len(), 2);
+    assert_eq!(healthy.received_requests().len(), 2);
 }
 
 #[tokio::test]
@@ -325,8 +332,8 @@ async fn read_with_internal_error_on_every_node_reports_it() {
     let client = Client::new(patient_options(&[&first, &second])).unwrap();
     let read = Call::read("/v1/jobs", Instant::now() + LATER).waiting(LATER);
     assert_eq!(client.call(read).await.expect_err("both fail").code(), Some("internal"));
-    assert_eq!(first.heard().len(), 1);
-    assert_eq!(second.heard().len(), 1);
+    assert_eq!(first.received_requests().len(), 1);
+    assert_eq!(second.received_requests().len(), 1);
 }
 
 fn patient_options(nodes: &[&MockNode]) -> Options {
@@ -424,14 +431,14 @@ async fn path_unknown_to_old_node_is_retried_on_others() {
     let old = MockNode::start([unknown()]).await;
     let new = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
     client(&[&old, &new]).call(put()).await.expect("one knows it");
-    assert_eq!(old.heard()[0].body, new.heard()[0].body);
+    assert_eq!(old.received_requests()[0].body, new.received_requests()[0].body);
 
     let old = MockNode::start([unknown()]).await;
     let older = MockNode::start([unknown()]).await;
     let error = client(&[&old, &older]).call(put()).await.expect_err("none knows it");
     assert_eq!(error.code(), Some("not_found"));
-    assert_eq!(old.heard().len(), 1);
-    assert_eq!(older.heard().len(), 1);
+    assert_eq!(old.received_requests().len(), 1);
+    assert_eq!(older.received_requests().len(), 1);
 }
 
 #[tokio::test]
@@ -449,8 +456,8 @@ async fn detached_client_failover_does_not_affect_original() {
     assert_eq!(client.current(), first.address);
 
     client.call(read(LATER)).await.unwrap();
-    assert_eq!(first.heard().len(), 2);
-    assert_eq!(second.heard().len(), 1);
+    assert_eq!(first.received_requests().len(), 2);
+    assert_eq!(second.received_requests().len(), 1);
 }
 
 #[tokio::test]
@@ -517,7 +524,7 @@ async fn rejection_returns_code_without_retry() {
     let error = client(&[&node]).call(write(LATER)).await.unwrap_err();
     assert_eq!(error.code(), Some("drained"));
     assert_eq!(error.to_string().as_str(), "as scripted");
-    assert_eq!(node.heard().len(), 1);
+    assert_eq!(node.received_requests().len(), 1);
 }
 
 #[tokio::test]
@@ -535,7 +542,7 @@ async fn read_and_download_after_gateway_errors_are_retried() {
     let client = Client::new(Options { patience: LATER, ..patient_options(&[&node]) }).unwrap();
     client.call(read(LATER)).await.unwrap();
     client.download(read(LATER)).await.unwrap();
-    assert_eq!(node.heard().len(), 8);
+    assert_eq!(node.received_requests().len(), 8);
 }
 
 #[tokio::test]
@@ -545,7 +552,7 @@ async fn foreign_response_with_unreachable_learned_member_is_protocol_error() {
     client.copy_nodes_from(&client_of(vec![nobody().await]));
     let error = client.call(write(LATER)).await.expect_err("no raftq");
     assert!(matches!(error, ClientError::Protocol { .. }), "{error:?}");
-    assert_eq!(proxy.heard().len(), 2);
+    assert_eq!(proxy.received_requests().len(), 2);
 }
 
 #[tokio::test]
@@ -569,12 +576,12 @@ async fn redirect_loop_backs_off() {
     let first = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = first.local_addr().unwrap().to_string();
     let second = MockNode::start((0..1000).map(|_| ScriptedReply::Redirect(address.clone()))).await;
-    let heard = Arc::default();
+    let received_requests = Arc::default();
     let script = (0..1000).map(|_| ScriptedReply::Redirect(second.address.clone())).collect::<VecDeque<_>>();
-    let task = tokio::spawn(serve(first, Arc::new(Mutex::new(script)), Arc::clone(&heard)));
-    let first = MockNode { address, heard, task };
+    let task = tokio::spawn(serve(first, Arc::new(Mutex::new(script)), Arc::clone(&received_requests)));
+    let first = MockNode { address, received_requests, task };
 
     client(&[&first, &second]).call(read(SOON)).await.expect_err("no leader");
 
-    assert!(first.heard().len() < 100, "{} requests", first.heard().len());
+    assert!(first.received_requests().len() < 100, "{} requests", first.received_requests().len());
 }

@@ -124,10 +124,10 @@ mod tests {
         assert_eq!(format!("{secret:?}"), format!("Secret({}...)", secret.id()));
 
         for at in PREFIX.len()..CHARS {
-            let mut wrong = secret.reveal().to_owned().into_bytes();
-            wrong[at] = if wrong[at] == b'q' { b'r' } else { b'q' };
-            let wrong = String::from_utf8(wrong).unwrap();
-            assert_eq!(Secret::parse(&wrong), Err(NoSecret::Checksum), "{at}");
+            let mut mistyped = secret.reveal().to_owned().into_bytes();
+            mistyped[at] = if mistyped[at] == b'q' { b'r' } else { b'q' };
+            let mistyped = String::from_utf8(mistyped).unwrap();
+            assert_eq!(Secret::parse(&mistyped), Err(NoSecret::Checksum), "{at}");
         }
     }
 

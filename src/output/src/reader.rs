@@ -14,13 +14,13 @@ const LOOKAHEAD_TIME: Duration = Duration::from_millis(200);
 const LOOKAHEAD_SEGMENT_BYTES_MAX: u64 = 16 << 20;
 
 impl OutputStore {
-    /// Reads at most `most` bytes of a stream, starting at `from` or at the next stored byte. Returns `None` if nothing
-    /// of the stream is here. With `most` of 0, this is a lookup of the stored range.
-    pub fn read(&self, run: AttemptId, stream: Stream, from: u64, most: usize) -> io::Result<Option<OutputChunk>> {
+    /// Reads at most `bytes_max` bytes of a stream, starting at `from` or at the next stored byte. Returns `None` if
+    /// nothing of the stream is here. With `bytes_max` of 0, this is a lookup of the stored range.
+    pub fn read(&self, run: AttemptId, stream: Stream, from: u64, bytes_max: usize) -> io::Result<Option<OutputChunk>> {
         // Checked first, so that a run that is reported as closed has all its bytes in the listing.
         let is_open = self.index().is_open(run);
         loop {
-            match self.read_listed(run, stream, from, most as u64) {
+            match self.read_listed(run, stream, from, bytes_max as u64) {
                 // A writer renamed or dropped a segment after the listing.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 chunk => return Ok(chunk?.map(|chunk| OutputChunk { is_open, ..chunk })),

@@ -126,8 +126,8 @@ impl OutputStore {
 
     /// Reads the next non-empty piece at or after `from`.
     async fn next_chunk(self: &Arc<Self>, run: AttemptId, stream: Stream, from: u64) -> Option<OutputChunk> {
-        let reading = self.run_blocking(IoClass::Read, move |outputs| outputs.read(run, stream, from, CHUNK_BYTES));
-        let chunk = reading.await.ok()??;
+        let read_task = self.run_blocking(IoClass::Read, move |outputs| outputs.read(run, stream, from, CHUNK_BYTES));
+        let chunk = read_task.await.ok()??;
         Some(chunk).filter(|chunk| !chunk.bytes.is_empty())
     }
 }

@@ -337,10 +337,10 @@ impl NodeCore {
         // Check the size locally, because the leader could only report a generic failure.
         let (request, _) = handle::encode(request).await?;
 
-        let within = deadline.saturating_duration_since(Instant::now());
-        let within_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
+        let time_limit = deadline.saturating_duration_since(Instant::now());
+        let within_ms = u64::try_from(time_limit.as_millis()).unwrap_or(u64::MAX);
         let proposal = ForwardedProposal { request, within_ms };
-        let response = self.call_member((leader.id, &leader.member), RpcKind::Propose, &proposal, within).await;
+        let response = self.call_member((leader.id, &leader.member), RpcKind::Propose, &proposal, time_limit).await;
 
         // The call can fail after the leader has proposed the request.
         response.map_err(|error| {
@@ -366,20 +366,20 @@ impl NodeCore {
         (id, member): (u64, &Member),
         kind: RpcKind,
         request: &Q,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<A, CallError> {
         let envelope = self.envelope(id, Some(member.disk));
         let link = self.peers.link(&member.peer, ConnectionKind::Service);
-        let response: Result<A, CallError> = link.call(kind, envelope, request, within).await;
+        let response: Result<A, CallError> = link.call(kind, envelope, request, time_limit).await;
         self.reachability.record(id, kind, response.as_ref().err());
         response
     }
 
     /// Queries the identity of the node at an address.
-    pub async fn probe(&self, peer: &str, within: Duration) -> Result<ProbeReply, CallError> {
+    pub async fn probe(&self, peer: &str, time_limit: Duration) -> Result<ProbeReply, CallError> {
         let envelope = self.envelope(0, None);
         let link = self.peers.link(peer, ConnectionKind::Service);
-        link.call(RpcKind::Probe, envelope, &crate::rpc::message::ProbeRequest, within).await
+        link.call(RpcKind::Probe, envelope, &crate::rpc::message::ProbeRequest, time_limit).await
     }
 
     pub(crate) fn envelope(&self, to: u64, disk: Option<DiskId>) -> Envelope {

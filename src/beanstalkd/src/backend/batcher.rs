@@ -29,7 +29,7 @@ pub struct RequestBatcher<Q, A> {
 }
 
 struct PendingOperation<Q, A> {
-    question: Q,
+    operation: Q,
     bytes: usize,
     answer: oneshot::Sender<Result<A, BackendError>>,
 }
@@ -47,19 +47,19 @@ impl<Q: Send + 'static, A: Send + 'static> RequestBatcher<Q, A> {
     }
 
     /// Submits an operation and waits for the result. `bytes` estimates the operation's encoded size.
-    pub async fn call(&self, question: Q, bytes: usize) -> Result<A, BackendError> {
-        self.enqueue(question, bytes).await.unwrap_or(Err(BackendError::NoResponse))
+    pub async fn call(&self, operation: Q, bytes: usize) -> Result<A, BackendError> {
+        self.enqueue(operation, bytes).await.unwrap_or(Err(BackendError::NoResponse))
     }
 
     /// Submits an operation without waiting for the result.
-    pub fn call_detached(&self, question: Q) {
-        drop(self.enqueue(question, 0));
+    pub fn call_detached(&self, operation: Q) {
+        drop(self.enqueue(operation, 0));
     }
 
-    fn enqueue(&self, question: Q, bytes: usize) -> oneshot::Receiver<Result<A, BackendError>> {
+    fn enqueue(&self, operation: Q, bytes: usize) -> oneshot::Receiver<Result<A, BackendError>> {
         let (answer, answered) = oneshot::channel();
         // The batching task exits only at runtime shutdown, when no caller remains to receive a result.
-        drop(self.sender.send(PendingOperation { question, bytes, answer }));
+        drop(self.sender.send(PendingOperation { operation, bytes, answer }));
         answered
     }
 }
@@ -106,7 +106,7 @@ fn take_batch<Q, A>(pending: &mut VecDeque<PendingOperation<Q, A>>) -> Vec<(Q, O
         }
         count += 1;
     }
-    pending.drain(..count).map(|next| (next.question, next.answer)).collect()
+    pending.drain(..count).map(|next| (next.operation, next.answer)).collect()
 }
 
 #[cfg(test)]

@@ -39,9 +39,9 @@ pub struct Waiters {
 
 impl Waiters {
     /// Must be called within a runtime.
-    pub fn new(cluster: &Arc<Backend>, held: &Arc<Mutex<Reservations>>) -> Self {
+    pub fn new(cluster: &Arc<Backend>, reservations: &Arc<Mutex<Reservations>>) -> Self {
         let (sender, receiver) = mpsc::unbounded_channel();
-        tokio::spawn(abort_on_panic(PANIC_MESSAGE, WaitQueue::new(Arc::clone(cluster), held).run(receiver)));
+        tokio::spawn(abort_on_panic(PANIC_MESSAGE, WaitQueue::new(Arc::clone(cluster), reservations).run(receiver)));
         Self { sender, next: AtomicU64::new(0) }
     }
 

@@ -36,11 +36,11 @@ pub(super) struct OrphanReaper {
 }
 
 impl OrphanReaper {
-    pub fn new(cluster: &Arc<Backend>, held: &Arc<Mutex<Reservations>>) -> Self {
+    pub fn new(cluster: &Arc<Backend>, reservations: &Arc<Mutex<Reservations>>) -> Self {
         let poll_canceled = Arc::new(Notify::new());
         tokio::spawn(abort_on_panic(
             PANIC_MESSAGE,
-            watch(Arc::clone(cluster), Arc::clone(held), Arc::clone(&poll_canceled)),
+            watch(Arc::clone(cluster), Arc::clone(reservations), Arc::clone(&poll_canceled)),
         ));
         Self { poll_canceled }
     }
@@ -51,11 +51,11 @@ impl OrphanReaper {
     }
 }
 
-async fn watch(cluster: Arc<Backend>, held: Arc<Mutex<Reservations>>, poll_canceled: Arc<Notify>) {
+async fn watch(cluster: Arc<Backend>, reservations: Arc<Mutex<Reservations>>, poll_canceled: Arc<Notify>) {
     // A session may have a job whose start has not reached the cluster yet.
     let is_held = |job, lease| {
-        let held = held.lock().expect("no holder of this lock panics");
-        held.find(job).is_some_and(|held| held.lease == lease)
+        let reservations = reservations.lock().expect("no holder of this lock panics");
+        reservations.find(job).is_some_and(|reservation| reservation.lease == lease)
     };
 
     loop {

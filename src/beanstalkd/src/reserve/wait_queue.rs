@@ -70,8 +70,8 @@ enum CompletedRequest {
 }
 
 impl WaitQueue {
-    pub fn new(cluster: Arc<Backend>, held: &Arc<Mutex<Reservations>>) -> Self {
-        let strays = OrphanReaper::new(&cluster, held);
+    pub fn new(cluster: Arc<Backend>, reservations: &Arc<Mutex<Reservations>>) -> Self {
+        let strays = OrphanReaper::new(&cluster, reservations);
         let (waiters, groups, ends, calls) = Default::default();
         Self { cluster, waiters, groups, ends, calls, strays }
     }

@@ -147,9 +147,9 @@ impl Reservations {
     }
 
     fn forget(&mut self, session: SessionId, id: JobId) {
-        if let Some(held) = self.by_session.get_mut(&session) {
-            held.remove(&id);
-            if held.is_empty() {
+        if let Some(session_jobs) = self.by_session.get_mut(&session) {
+            session_jobs.remove(&id);
+            if session_jobs.is_empty() {
                 self.by_session.remove(&session);
             }
         }
@@ -169,25 +169,25 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn reservation_expires_after_ttr() {
-        let mut holdings = Reservations::default();
+        let mut reservations = Reservations::default();
         for (session, id, ttr_s) in [(1, 7, 60), (1, 8, 90), (1, 9, 80), (2, 10, 50)] {
-            holdings.insert(session, reservation(id, ttr_s));
+            reservations.insert(session, reservation(id, ttr_s));
         }
 
-        assert!(holdings.find(JobId(7)).is_none());
-        assert!(holdings.get(1, JobId(7)).is_none());
-        assert!(holdings.find(JobId(8)).is_some());
-        assert!(holdings.get(2, JobId(8)).is_none());
-        let soonest = holdings.earliest_deadline(1).expect("two are left") - Instant::now();
+        assert!(reservations.find(JobId(7)).is_none());
+        assert!(reservations.get(1, JobId(7)).is_none());
+        assert!(reservations.find(JobId(8)).is_some());
+        assert!(reservations.get(2, JobId(8)).is_none());
+        let soonest = reservations.earliest_deadline(1).expect("two are left") - Instant::now();
         assert_eq!(soonest, Duration::from_secs(20));
 
-        holdings.expire_all();
-        assert_eq!(holdings.timeouts, 2);
+        reservations.expire_all();
+        assert_eq!(reservations.timeouts, 2);
         assert_eq!(
-            holdings.remove_all(1).iter().map(|reservation| reservation.id).collect::<Vec<_>>(),
+            reservations.remove_all(1).iter().map(|reservation| reservation.id).collect::<Vec<_>>(),
             [JobId(8), JobId(9)]
         );
-        assert!(holdings.holders.is_empty());
-        assert!(holdings.by_session.is_empty());
+        assert!(reservations.holders.is_empty());
+        assert!(reservations.by_session.is_empty());
     }
 }

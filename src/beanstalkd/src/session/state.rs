@@ -54,7 +54,7 @@ pub struct BridgeState {
     pub is_draining: AtomicBool,
     pub local_users: LocalUserCheck,
     // Both locks are held only briefly, and never across an await.
-    held: Arc<Mutex<Reservations>>,
+    reservations: Arc<Mutex<Reservations>>,
     tubes: Mutex<Tubes>,
 }
 
@@ -87,17 +87,17 @@ impl BridgeState {
     /// Must be called within a runtime.
     pub fn new(client: Client, options: BridgeOptions) -> Arc<Self> {
         let cluster = Arc::new(Backend::new(client, options.worker.clone()));
-        let held = Arc::default();
+        let reservations = Arc::default();
         let bridge = Arc::new(Self {
             options,
-            waiters: Waiters::new(&cluster, &held),
+            waiters: Waiters::new(&cluster, &reservations),
             cluster,
             counters: Counters::default(),
             started: Instant::now(),
             id: rand::random(),
             local_users: LocalUserCheck::default(),
             is_draining: AtomicBool::new(false),
-            held,
+            reservations,
             tubes: Mutex::default(),
         });
         tokio::spawn(abort_on_panic(PANIC_MESSAGE, renew_long_leases(Arc::clone(&bridge))));
@@ -105,7 +105,7 @@ impl BridgeState {
     }
 
     pub fn reservations(&self) -> MutexGuard<'_, Reservations> {
-        self.held.lock().expect("no holder of this lock panics")
+        self.reservations.lock().expect("no holder of this lock panics")
     }
 
     pub fn tubes(&self) -> MutexGuard<'_, Tubes> {

@@ -38,7 +38,7 @@ pub struct Batch {
     key: Option<Arc<str>>,
 }
 
-pub(crate) struct Submitted {
+pub(crate) struct SubmitReceipt {
     id: JobId,
     outcome: SubmitOutcome,
 }
@@ -130,7 +130,7 @@ impl Client {
         if job.key().is_some() { job } else { job.with_trace_in_meta() }
     }
 
-    async fn submit_one(&self, job: NewJob) -> Result<Submitted, ClientError> {
+    async fn submit_one(&self, job: NewJob) -> Result<SubmitReceipt, ClientError> {
         if job.can_merge() {
             let item = serde_json::to_vec(&job.into_spec()?).map_err(|error| encoding_error("the job", &error))?;
             return batcher::send(self, Bytes::from(item), None, self.deadline()).await;
@@ -144,7 +144,7 @@ impl Client {
         &self,
         request: &JobBatch,
         key: Option<Arc<str>>,
-    ) -> Result<Vec<Result<Submitted, ClientError>>, ClientError> {
+    ) -> Result<Vec<Result<SubmitReceipt, ClientError>>, ClientError> {
         let mut call =
             self.endpoint(SubmitJobs).extended_body(request).map_call(|call| call.sent_by_job(running_job::current()));
         if let Some(key) = key {
@@ -160,7 +160,7 @@ impl Client {
     async fn send_submission(
         &self,
         call: EndpointCall<'_, SubmitJobs>,
-    ) -> Result<Vec<Result<Submitted, ClientError>>, ClientError> {
+    ) -> Result<Vec<Result<SubmitReceipt, ClientError>>, ClientError> {
         let response: SubmitResponse = call.fetch().await?;
         for difference in response.results.iter().flat_map(|result| &result.limit_differences) {
             self.shared.limit_warnings.log(difference);
@@ -174,17 +174,17 @@ impl Client {
 
 impl BatchRoute for Client {
     type Attachment = ();
-    type Reply = Submitted;
+    type Reply = SubmitReceipt;
 
     fn client(&self) -> &Client {
         self
     }
 
-    fn batcher(&self) -> &Batcher<(), Submitted> {
+    fn batcher(&self) -> &Batcher<(), SubmitReceipt> {
         &self.shared.submissions
     }
 
-    async fn send(&self, request: BatchRequest<()>) -> Result<Vec<Result<Submitted, ClientError>>, ClientError> {
+    async fn send(&self, request: BatchRequest<()>) -> Result<Vec<Result<SubmitReceipt, ClientError>>, ClientError> {
         let mut body = batcher::begin_object("jobs", &request.items);
         body.push(b'}');
         let call = self.endpoint(SubmitJobs).encoded_body(body).deadline(request.deadline);
@@ -237,19 +237,19 @@ impl FromIterator<NewJob> for Batch {
     }
 }
 
-impl Submitted {
+impl SubmitReceipt {
     fn into_handle<T>(self, client: Client) -> JobHandle<T> {
         JobHandle { client, id: self.id, outcome: self.outcome, recipient_state: None, output: PhantomData }
     }
 }
 
 impl ItemResult {
-    fn into_result(self) -> Result<Submitted, ClientError> {
+    fn into_result(self) -> Result<SubmitReceipt, ClientError> {
         match (self.error, self.id) {
             (Some(error), _) => Err(error.into()),
             (None, Some(id)) => {
                 let fallback = basic_outcome(self.existed.unwrap_or_default());
-                Ok(Submitted { id, outcome: serde_json::from_value(self.outcome).unwrap_or(fallback) })
+                Ok(SubmitReceipt { id, outcome: serde_json::from_value(self.outcome).unwrap_or(fallback) })
             }
             (None, None) => Err(unexpected_response("a result without a job ID or an error")),
         }

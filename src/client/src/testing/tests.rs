@@ -165,20 +165,22 @@ async fn retry_after_updates_sees_checkpoint_and_keeps_log() {
 #[tokio::test]
 async fn middleware_runs_in_order_and_sees_panic() {
     let cluster = TestCluster::new();
-    let seen = Arc::new(Mutex::new(Vec::new()));
+    let observations = Arc::new(Mutex::new(Vec::new()));
     let mut worker = Worker::new(cluster.client()).handle(async |_: Double, _task| panic!("bug"));
     for name in ["outer", "inner"] {
-        let seen = Arc::clone(&seen);
+        let observations = Arc::clone(&observations);
         worker = worker.middleware(move |task, next: Next| {
-            let seen = Arc::clone(&seen);
-            async move { next.run(task).await.inspect_err(|error| seen.lock().unwrap().push((name, error.is_panic()))) }
+            let observations = Arc::clone(&observations);
+            async move {
+                next.run(task).await.inspect_err(|error| observations.lock().unwrap().push((name, error.is_panic())))
+            }
         });
     }
 
     cluster.client().submit(Double(0)).await.unwrap();
     cluster.drain(&worker).await.unwrap();
 
-    assert_eq!(*seen.lock().unwrap(), [("inner", true), ("outer", true)]);
+    assert_eq!(*observations.lock().unwrap(), [("inner", true), ("outer", true)]);
 }
 
 #[tokio::test]

@@ -29,7 +29,7 @@ pub(super) struct Workflow {
     pub is_suspended: bool,
     pub failed_steps: Vec<Arc<str>>,
     /// Set when the job's parent has ended.
-    orphaned: Option<Orphaned>,
+    orphaned: Option<OrphanAction>,
 }
 
 #[derive(Clone)]
@@ -46,7 +46,7 @@ struct Child {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Orphaned {
+enum OrphanAction {
     CancelNow,
     CancelAfterRun,
 }
@@ -186,7 +186,8 @@ impl Queue {
             child.copy_outcome(job);
             if has_ended && child.is_owned && child.record.status.is_none() {
                 let is_killed = status == JobStatus::Canceled;
-                job.workflow.orphaned = Some(if is_killed { Orphaned::CancelNow } else { Orphaned::CancelAfterRun });
+                job.workflow.orphaned =
+                    Some(if is_killed { OrphanAction::CancelNow } else { OrphanAction::CancelAfterRun });
             }
         }
 
@@ -307,7 +308,7 @@ impl Job {
 
     fn cancel_if_orphaned(&mut self) -> bool {
         let is_unclaimed = self.lease.is_none();
-        let due = self.workflow.orphaned.take_if(|how| is_unclaimed || *how == Orphaned::CancelNow);
+        let due = self.workflow.orphaned.take_if(|action| is_unclaimed || *action == OrphanAction::CancelNow);
         due.is_some() && self.cancel().is_ok()
     }
 }

@@ -234,9 +234,9 @@ impl Task {
     }
 
     pub(super) fn publish_held_updates(&self) {
-        let held = mem::take(&mut *self.held_updates());
-        if held.pending_touches() > 0 {
-            self.update(|updates| updates.append(held));
+        let held_updates = mem::take(&mut *self.held_updates());
+        if held_updates.pending_touches() > 0 {
+            self.update(|updates| updates.append(held_updates));
         }
     }
 

@@ -36,7 +36,7 @@ const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
 pub struct Listener {
     /// One socket for each address of the host name.
     sockets: Vec<TcpListener>,
-    places: Arc<ConnectionLimit>,
+    connection_limit: Arc<ConnectionLimit>,
     last_warning: Mutex<Option<Instant>>,
     #[cfg(feature = "node")]
     local_users: Option<LocalUsers>,
@@ -66,16 +66,16 @@ struct TrackedConnection {
 /// A connection's share of the limit, which is released on drop.
 #[derive(Debug)]
 pub struct ConnectionPermit {
-    places: Arc<ConnectionLimit>,
+    connection_limit: Arc<ConnectionLimit>,
     number: u64,
     rests: Arc<AtomicBool>,
 }
 
 impl Listener {
-    pub fn new(sockets: Vec<TcpListener>, places: usize) -> Self {
+    pub fn new(sockets: Vec<TcpListener>, connections_max: usize) -> Self {
         Self {
             sockets,
-            places: ConnectionLimit::new(places),
+            connection_limit: ConnectionLimit::new(connections_max),
             last_warning: Mutex::default(),
             #[cfg(feature = "node")]
             local_users: None,
@@ -103,9 +103,9 @@ impl Listener {
     /// Accepts the next client. This method is cancel safe.
     pub async fn accept(&self) -> (TcpStream, SocketAddr, ConnectionPermit) {
         loop {
-            self.places.wait_for_capacity().await;
+            self.connection_limit.wait_for_capacity().await;
             match self.accept_any().await {
-                Ok((stream, address)) => return (stream, address, self.places.acquire()),
+                Ok((stream, address)) => return (stream, address, self.connection_limit.acquire()),
                 Err(error) => self.handle_accept_error(&error),
             }
             sleep(ACCEPT_RETRY_DELAY).await;
@@ -171,7 +171,7 @@ impl ConnectionLimit {
         let number = open.next;
         open.next += 1;
         open.connections.insert(number, TrackedConnection { rests: Arc::clone(&rests), task: None });
-        ConnectionPermit { places: Arc::clone(self), number, rests }
+        ConnectionPermit { connection_limit: Arc::clone(self), number, rests }
     }
 
     fn lock(&self) -> MutexGuard<'_, OpenConnections> {
@@ -192,7 +192,7 @@ impl OpenConnections {
 impl ConnectionPermit {
     /// Registers the task that serves the connection, so that eviction can abort the task.
     pub fn set_task(&self, task: AbortHandle) {
-        if let Some(connection) = self.places.lock().connections.get_mut(&self.number) {
+        if let Some(connection) = self.connection_limit.lock().connections.get_mut(&self.number) {
             connection.task = Some(task);
         }
     }
@@ -205,8 +205,8 @@ impl ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.places.lock().connections.remove(&self.number);
-        self.places.left.notify_one();
+        self.connection_limit.lock().connections.remove(&self.number);
+        self.connection_limit.left.notify_one();
     }
 }
 
@@ -218,23 +218,23 @@ mod tests {
 
     const SOON: Duration = Duration::from_secs(20);
 
-    async fn open(places: usize) -> (Listener, SocketAddr) {
+    async fn open(connections_max: usize) -> (Listener, SocketAddr) {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
-        (Listener::new(vec![socket], places), address)
+        (Listener::new(vec![socket], connections_max), address)
     }
 
     /// Accepts a client and holds the connection until it is evicted.
     async fn accept(listener: &Listener) -> Arc<ConnectionPermit> {
-        let (stream, _, place) = timeout(SOON, listener.accept()).await.expect("let in");
-        let place = Arc::new(place);
-        let serving = Arc::clone(&place);
+        let (stream, _, permit) = timeout(SOON, listener.accept()).await.expect("let in");
+        let permit = Arc::new(permit);
+        let serving = Arc::clone(&permit);
         let task = tokio::spawn(async move {
             let _held = (stream, serving);
             std::future::pending::<()>().await;
         });
-        place.set_task(task.abort_handle());
-        place
+        permit.set_task(task.abort_handle());
+        permit
     }
 
     #[tokio::test]

@@ -59,10 +59,10 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
 }
 
 /// Connects to a resolved address.
-pub async fn connect_to(address: SocketAddr, within: Duration) -> io::Result<TcpStream> {
-    match timeout(within, TcpStream::connect(address)).await {
+pub async fn connect_to(address: SocketAddr, time_limit: Duration) -> io::Result<TcpStream> {
+    match timeout(time_limit, TcpStream::connect(address)).await {
         Ok(connected) => connected.and_then(reject_self_connection),
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {within:.1?}"))),
+        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("no response within {time_limit:.1?}"))),
     }
 }
 

@@ -87,7 +87,7 @@ pub enum RenewalScope<'a> {
 pub fn renew_node(
     directory: &Path,
     by: &ClusterCas,
-    which: RenewalScope<'_>,
+    scope: RenewalScope<'_>,
     now: u64,
 ) -> Result<Vec<PathBuf>, TlsError> {
     let mut written = Vec::new();
@@ -95,11 +95,11 @@ pub fn renew_node(
     for (port, ca) in PORTS.into_iter().zip([peer_ca, api_ca]) {
         let files = PortFiles::in_directory(directory, port);
         let old = read_certificate(&files.certificate)?;
-        let hosts = match which {
+        let hosts = match scope {
             RenewalScope::WithHosts(hosts) if port == "api" => Some(hosts),
             _ => None,
         };
-        if hosts.is_none() && !matches!(which, RenewalScope::All) && old.ends > now + RENEW_WITHIN_S {
+        if hosts.is_none() && !matches!(scope, RenewalScope::All) && old.ends > now + RENEW_WITHIN_S {
             continue;
         }
 

@@ -25,29 +25,30 @@ struct AddressActivity {
 /// Held as long as a plain connection is open.
 #[derive(Debug)]
 pub struct PlaintextGuard {
-    seen: Arc<PlaintextTracker>,
+    tracker: Arc<PlaintextTracker>,
     address: IpAddr,
 }
 
 impl PlaintextTracker {
     pub fn track(self: &Arc<Self>, address: IpAddr) -> PlaintextGuard {
-        let mut seen = self.lock();
-        if seen.len() >= ADDRESSES_MAX && !seen.contains_key(&address) {
-            evict_oldest(&mut seen);
+        let mut addresses = self.lock();
+        if addresses.len() >= ADDRESSES_MAX && !addresses.contains_key(&address) {
+            evict_oldest(&mut addresses);
         }
-        if seen.len() < ADDRESSES_MAX || seen.contains_key(&address) {
-            let activity = seen.entry(address).or_insert_with(|| AddressActivity { open: 0, last: Instant::now() });
+        if addresses.len() < ADDRESSES_MAX || addresses.contains_key(&address) {
+            let activity =
+                addresses.entry(address).or_insert_with(|| AddressActivity { open: 0, last: Instant::now() });
             activity.open += 1;
             activity.last = Instant::now();
         }
-        PlaintextGuard { seen: Arc::clone(self), address }
+        PlaintextGuard { tracker: Arc::clone(self), address }
     }
 
     /// Returns the addresses with a plaintext connection that is open or was closed less than `within` ago.
     pub fn recent(&self, within: Duration) -> Vec<IpAddr> {
-        let mut seen = self.lock();
-        seen.retain(|_, seen| seen.open > 0 || seen.last.elapsed() < within);
-        seen.keys().copied().collect()
+        let mut addresses = self.lock();
+        addresses.retain(|_, activity| activity.open > 0 || activity.last.elapsed() < within);
+        addresses.keys().copied().collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<IpAddr, AddressActivity>> {
@@ -56,16 +57,16 @@ impl PlaintextTracker {
 }
 
 /// Evicts the least recently seen address that has no open connection.
-fn evict_oldest(seen: &mut BTreeMap<IpAddr, AddressActivity>) {
-    let closed = seen.iter().filter(|(_, seen)| seen.open == 0);
-    if let Some(oldest) = closed.min_by_key(|(_, seen)| seen.last).map(|(address, _)| *address) {
-        seen.remove(&oldest);
+fn evict_oldest(addresses: &mut BTreeMap<IpAddr, AddressActivity>) {
+    let closed = addresses.iter().filter(|(_, activity)| activity.open == 0);
+    if let Some(oldest) = closed.min_by_key(|(_, activity)| activity.last).map(|(address, _)| *address) {
+        addresses.remove(&oldest);
     }
 }
 
 impl Drop for PlaintextGuard {
     fn drop(&mut self) {
-        if let Some(activity) = self.seen.lock().get_mut(&self.address) {
+        if let Some(activity) = self.tracker.lock().get_mut(&self.address) {
             activity.open = activity.open.saturating_sub(1);
             activity.last = Instant::now();
         }

@@ -148,11 +148,11 @@ impl TlsPort {
     }
 
     /// Logs why a certificate was rejected, once per cause. Ordinary disconnects are not logged.
-    pub fn log_rejection(&self, what: &str, error: &io::Error) {
+    pub fn log_rejection(&self, description: &str, error: &io::Error) {
         if !matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied) {
             return;
         }
-        let cause = format!("{what}: {error}");
+        let cause = format!("{description}: {error}");
         let mut reported = self.reported.lock().expect("no holder of this lock panics");
         if reported.len() < REPORTED_MAX && reported.insert(cause.clone()) {
             tracing::warn!("{cause}");

@@ -150,8 +150,9 @@ mod tests {
 
     #[test]
     fn expiry_warnings_start_thirty_days_ahead() {
-        let place = Certificates::new(&[1], now());
-        let (_ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).unwrap();
+        let certificates = Certificates::new(&[1], now());
+        let (_ports, mut reloader) =
+            CertReloader::open(certificates.settings(1, PortTlsMode::Require), 1, now()).unwrap();
         for (days_left, warned) in [(31, None), (29, Some(30)), (6, Some(7)), (2, Some(3)), (0, Some(1))] {
             reloader.reload_if_changed(now() + (365 - days_left) * DAY_S);
             for purpose in ["api", "peer"] {

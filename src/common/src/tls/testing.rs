@@ -19,14 +19,14 @@ pub struct Certificates(pub TempDir);
 impl Certificates {
     /// Creates certificates for `nodes`, signed by new CAs at time `at`.
     pub fn new(nodes: &[u64], at: u64) -> Self {
-        let place = Self(tempfile::tempdir().expect("a directory"));
+        let certificates = Self(tempfile::tempdir().expect("a directory"));
         let authorities = ClusterCas::generate("prod", None, at).expect("created");
-        cert_dir::write_authorities(&place.path("ca"), &authorities).expect("written");
+        cert_dir::write_authorities(&certificates.path("ca"), &authorities).expect("written");
         for &id in nodes {
             let pairs = authorities.sign_node(id, &["n.example".to_owned()], at).expect("signed");
-            cert_dir::write_node(&place.path(&format!("node{id}")), &pairs, &authorities).expect("written");
+            cert_dir::write_node(&certificates.path(&format!("node{id}")), &pairs, &authorities).expect("written");
         }
-        place
+        certificates
     }
 
     pub fn path(&self, below: &str) -> PathBuf {

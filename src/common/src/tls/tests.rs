@@ -21,8 +21,8 @@ fn load(directory: &Path, port: &str) -> Result<Credentials, TlsError> {
 
 #[test]
 fn each_port_has_certificate_from_separate_ca() {
-    let place = Certificates::new(&[1, 2], now());
-    let node = place.path("node1");
+    let certificates = Certificates::new(&[1, 2], now());
+    let node = certificates.path("node1");
     let peer = load(&node, "peer").unwrap();
     let api = load(&node, "api").unwrap();
     assert_eq!(peer.certificate.names, ["n1.peer.prod.raftq.internal"]);
@@ -64,9 +64,9 @@ fn mismatched_files_are_rejected_by_name() {
 #[test]
 fn expiring_certificates_are_rejected_and_renewed() {
     let begun = now() - 300 * DAY_S;
-    let place = Certificates::new(&[1], begun);
-    let ca = place.path("ca");
-    let node = place.path("node1");
+    let certificates = Certificates::new(&[1], begun);
+    let ca = certificates.path("ca");
+    let node = certificates.path("node1");
     let files = PortFiles::in_directory(&node, "peer");
     let ended = Credentials::load(&files, begun + 366 * DAY_S).expect_err("a year is over");
     assert!(ended.to_string().contains("raftq certs renew"), "{ended}");
@@ -90,20 +90,21 @@ fn expiring_certificates_are_rejected_and_renewed() {
 
 #[test]
 fn startup_rejects_expired_certificate() {
-    let place = Certificates::new(&[1], now() - 366 * DAY_S);
-    let refused = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).err().expect("a year is over");
+    let certificates = Certificates::new(&[1], now() - 366 * DAY_S);
+    let refused =
+        CertReloader::open(certificates.settings(1, PortTlsMode::Require), 1, now()).err().expect("a year is over");
     assert!(matches!(refused, TlsError::Expired { .. }), "{refused}");
 }
 
 #[test]
 fn moved_node_warns_until_certificate_covers_new_host() {
-    let place = Certificates::new(&[1], now());
-    let moved = TlsSettings { host: Some("10.0.0.33".to_owned()), ..place.settings(1, PortTlsMode::Require) };
+    let certificates = Certificates::new(&[1], now());
+    let moved = TlsSettings { host: Some("10.0.0.33".to_owned()), ..certificates.settings(1, PortTlsMode::Require) };
     let (ports, mut reloader) = CertReloader::open(moved, 1, now()).unwrap();
     assert_eq!(ports.host_without_certificate().as_deref(), Some("10.0.0.33"));
 
-    let authorities = cert_dir::read_authorities(&place.path("ca")).expect("as written");
-    let node = place.path("node1");
+    let authorities = cert_dir::read_authorities(&certificates.path("ca")).expect("as written");
+    let node = certificates.path("node1");
     let hosts = ["10.0.0.33".to_owned()];
 
     let renewed = cert_dir::renew_node(&node, &authorities, WithHosts(&hosts), now()).unwrap();
@@ -111,19 +112,19 @@ fn moved_node_warns_until_certificate_covers_new_host() {
     reloader.reload_if_changed(now());
     assert_eq!(ports.host_without_certificate(), None);
 
-    reloader.apply_settings(place.settings(1, PortTlsMode::Require), now());
+    reloader.apply_settings(certificates.settings(1, PortTlsMode::Require), now());
     assert_eq!(ports.host_without_certificate().as_deref(), Some("n.example"), "the old host is gone");
 }
 
 #[test]
 fn cas_are_written_once_and_outside_node_data() {
-    let place = Certificates::new(&[1], now());
+    let certificates = Certificates::new(&[1], now());
     let authorities = ClusterCas::generate("prod", None, now()).unwrap();
 
-    let again = cert_dir::write_authorities(&place.path("ca"), &authorities).unwrap_err();
+    let again = cert_dir::write_authorities(&certificates.path("ca"), &authorities).unwrap_err();
     assert!(matches!(again, TlsError::Exists { .. }));
 
-    let data = place.path("data");
+    let data = certificates.path("data");
     fs::create_dir_all(data.join("state")).unwrap();
     fs::create_dir_all(data.join("log")).unwrap();
     fs::write(data.join("state/CURRENT"), "1").unwrap();
@@ -253,7 +254,7 @@ async fn api_certificate_is_rejected_on_peer_port() {
 
 #[tokio::test]
 async fn tls_modes_interoperate_for_rolling_migration() {
-    let place = Certificates::new(&[1, 2], now());
+    let certificates = Certificates::new(&[1, 2], now());
     for (dials, accepts, expect) in [
         (PortTlsMode::Off, PortTlsMode::Optional, Some(false)),
         (PortTlsMode::Optional, PortTlsMode::Optional, Some(true)),
@@ -261,8 +262,8 @@ async fn tls_modes_interoperate_for_rolling_migration() {
         (PortTlsMode::Require, PortTlsMode::Optional, Some(true)),
         (PortTlsMode::Off, PortTlsMode::Require, None),
     ] {
-        let one = place.ports(1, dials);
-        let two = place.ports(2, accepts);
+        let one = certificates.ports(1, dials);
+        let two = certificates.ports(2, accepts);
         let (dialed, accepted) = between(&one.peer, &two.peer).await;
         let accepted = accepted.expect("it is answered, if only by a refusal");
         let is_secure = accepted.stream.is_tls();
@@ -284,12 +285,12 @@ async fn empty_connection_is_not_counted_as_plaintext_peer() {
 
 #[test]
 fn reload_uses_new_files_once_they_match() {
-    let place = Certificates::new(&[1], now() - DAY_S);
+    let certificates = Certificates::new(&[1], now() - DAY_S);
     let other = Certificates::new(&[1], now());
-    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).unwrap();
+    let (ports, mut reloader) = CertReloader::open(certificates.settings(1, PortTlsMode::Require), 1, now()).unwrap();
     let in_use = || ports.certificates();
     let before = in_use();
-    let key = place.path("node1/peer.key");
+    let key = certificates.path("node1/peer.key");
     let own_key = fs::read(&key).expect("the file exists");
 
     // A partial copy that later completes.
@@ -297,7 +298,7 @@ fn reload_uses_new_files_once_they_match() {
     reloader.reload_if_changed(now());
     assert!(!ports.has_reload_failed(), "it may still come to its end");
     for file in ["peer.pem", "peer-ca.pem"] {
-        fs::copy(other.path("node1").join(file), place.path("node1").join(file)).unwrap();
+        fs::copy(other.path("node1").join(file), certificates.path("node1").join(file)).unwrap();
     }
     reloader.reload_if_changed(now());
     assert!(!ports.has_reload_failed());
@@ -347,26 +348,26 @@ fn invalid_files_never_replace_valid_files() {
 
 #[test]
 fn reloaded_settings_update_ports() {
-    let place = Certificates::new(&[1], now());
-    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Optional), 1, now()).unwrap();
+    let certificates = Certificates::new(&[1], now());
+    let (ports, mut reloader) = CertReloader::open(certificates.settings(1, PortTlsMode::Optional), 1, now()).unwrap();
     let plain = PeerIdentity::plain(&ports.peer.config());
     assert!(ports.peer.is_current(&plain));
 
-    reloader.apply_settings(place.settings(1, PortTlsMode::Require), now());
+    reloader.apply_settings(certificates.settings(1, PortTlsMode::Require), now());
     assert!(ports.requires_tls());
     assert!(!ports.peer.is_current(&plain), "plain connections are replaced");
 
-    fs::remove_file(place.path("node1/api.pem")).unwrap();
-    reloader.apply_settings(place.settings(1, PortTlsMode::Optional), now());
+    fs::remove_file(certificates.path("node1/api.pem")).unwrap();
+    reloader.apply_settings(certificates.settings(1, PortTlsMode::Optional), now());
     assert!(ports.requires_tls(), "nothing has changed");
     assert!(ports.has_reload_failed());
 }
 
 #[test]
 fn rejected_settings_keep_reload_failed() {
-    let place = Certificates::new(&[1], now());
+    let certificates = Certificates::new(&[1], now());
     let other = Certificates::new(&[2], now());
-    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).unwrap();
+    let (ports, mut reloader) = CertReloader::open(certificates.settings(1, PortTlsMode::Require), 1, now()).unwrap();
     reloader.apply_settings(other.settings(2, PortTlsMode::Require), now());
     assert!(ports.has_reload_failed(), "they are of another node");
     reloader.reload_if_changed(now());
@@ -375,10 +376,10 @@ fn rejected_settings_keep_reload_failed() {
 
 #[tokio::test]
 async fn removing_ca_notifies_its_connections() {
-    let place = Certificates::new(&[1], now());
+    let certificates = Certificates::new(&[1], now());
     let other = Certificates::new(&[1], now());
-    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).unwrap();
-    let (dialed, accepted) = between(&place.ports(1, PortTlsMode::Require).peer, &ports.peer).await;
+    let (ports, mut reloader) = CertReloader::open(certificates.settings(1, PortTlsMode::Require), 1, now()).unwrap();
+    let (dialed, accepted) = between(&certificates.ports(1, PortTlsMode::Require).peer, &ports.peer).await;
     let _open = dialed.unwrap();
     let accepted = accepted.unwrap();
     let mut changes = ports.peer.watch_config();
@@ -393,10 +394,10 @@ async fn removing_ca_notifies_its_connections() {
 
 #[test]
 fn peer_certificate_requires_client_auth_usage() {
-    let place = Certificates::new(&[1], now());
-    let peer = load(&place.path("node1"), "peer").unwrap();
+    let certificates = Certificates::new(&[1], now());
+    let peer = load(&certificates.path("node1"), "peer").unwrap();
     peer::check_client_use(&peer, now()).expect("it has both uses");
-    let api = load(&place.path("node1"), "api").unwrap();
+    let api = load(&certificates.path("node1"), "api").unwrap();
     let error = peer::check_client_use(&api, now()).expect_err("it is for servers only");
     assert!(error.contains("clientAuth"), "{error}");
 }

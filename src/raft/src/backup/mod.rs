@@ -107,8 +107,8 @@ pub fn verify_backup_stream(input: impl Read, progress: &mut dyn FnMut(u64)) -> 
     let header = input.header()?;
     let level = header.applied.feature_level;
     if level > FeatureLevel::NEWEST {
-        let what = format!("feature level {level}; this version supports up to {}", FeatureLevel::NEWEST);
-        return Err(SnapshotError::NewerFormat(what));
+        let description = format!("feature level {level}; this version supports up to {}", FeatureLevel::NEWEST);
+        return Err(SnapshotError::NewerFormat(description));
     }
 
     let mut state_rows = StateRows::default();

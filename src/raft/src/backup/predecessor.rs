@@ -68,13 +68,13 @@ impl NodeCore {
     /// The cluster from whose backup this node has restored its cluster.
     pub(crate) async fn predecessor(self: &Arc<Self>) -> Result<Option<ClusterId>, PeerRejection> {
         let core = Arc::clone(self);
-        let reading = self.blocking.spawn_blocking(move || {
+        let read_task = self.blocking.spawn_blocking(move || {
             let record = fs::read_to_string(core.data.path().join(FILE)).ok()?;
             let (predecessor, cluster) = record.trim().split_once(' ')?;
             let is_current = core.is_bootstrapped() && cluster.parse::<ClusterId>().ok()? == core.identity().cluster?;
             predecessor.parse().ok().filter(|_| is_current)
         });
-        reading.await.map_err(|_| PeerRejection::Failed("the node is stopping".to_owned()))
+        read_task.await.map_err(|_| PeerRejection::Failed("the node is stopping".to_owned()))
     }
 }
 

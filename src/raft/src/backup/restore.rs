@@ -296,8 +296,8 @@ impl NodeCore {
         let last_index = self.metrics().last_log_index.unwrap_or(0);
         self.wait_until_applied(last_index, deadline).await.map_err(|_| MembershipError::Busy)?;
 
-        let reading = self.replica.read();
-        let state = reading.state();
+        let guard = self.replica.read();
+        let state = guard.state();
         let is_unused = state.counters().last_job == JobId(0) && state.schedules().all().is_empty();
         if is_unused { Ok(()) } else { Err(RestoreError::InUse) }
     }

@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     /// A leader's listener, and the connection that a voter keeps to it.
-    async fn held() -> (TcpListener, TcpStream, TcpStream) {
+    async fn open_connection() -> (TcpListener, TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let connection = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (accepted, _) = listener.accept().await.unwrap();
@@ -216,13 +216,13 @@ mod tests {
         listener.accept().await.unwrap();
     }
 
-    async fn soon<T>(what: impl Future<Output = T>) -> T {
-        timeout(Duration::from_secs(20), what).await.expect("in time")
+    async fn soon<T>(future: impl Future<Output = T>) -> T {
+        timeout(Duration::from_secs(20), future).await.expect("in time")
     }
 
     #[tokio::test]
     async fn crash_is_detected_when_sockets_close_in_sequence() {
-        let (listener, accepted, connection) = held().await;
+        let (listener, accepted, connection) = open_connection().await;
         let dying = async {
             accept_probe(&listener).await;
             drop(accepted);
@@ -241,14 +241,14 @@ mod tests {
     /// To the voter, a half-open connection looks like this one, which stays open and silent.
     #[tokio::test]
     async fn crash_during_handshake_is_detected() {
-        let (listener, _accepted, connection) = held().await;
+        let (listener, _accepted, connection) = open_connection().await;
         drop(listener);
         assert!(soon(reconnect_until_refused(connection, || true)).await);
     }
 
     #[tokio::test]
     async fn disconnect_from_live_leader_reconnects() {
-        let (listener, accepted, connection) = held().await;
+        let (listener, accepted, connection) = open_connection().await;
         let (stays, changes) = tokio::sync::watch::channel(true);
         let living = async {
             accept_probe(&listener).await;

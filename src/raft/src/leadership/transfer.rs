@@ -117,9 +117,9 @@ impl NodeCore {
         Ok(self.wait_for_other_leader(lease * 2).await)
     }
 
-    async fn wait_for_other_leader(&self, within: Duration) -> Option<u64> {
+    async fn wait_for_other_leader(&self, time_limit: Duration) -> Option<u64> {
         let other = |leader: Option<u64>| leader.filter(|id| *id != self.options.id);
-        let wait = self.raft.wait(Some(within));
+        let wait = self.raft.wait(Some(time_limit));
         let metrics = wait.metrics(|metrics| other(metrics.current_leader).is_some(), "another leader").await.ok()?;
         other(metrics.current_leader)
     }

@@ -227,8 +227,8 @@ impl LogStore {
         }
 
         let journal = Arc::clone(&self.journal);
-        let reading = self.reads.spawn_blocking(move || read_range(&journal, start, end.min(cached_from), bytes_max));
-        let mut entries = reading.await.map_err(io::Error::other)??;
+        let read_task = self.reads.spawn_blocking(move || read_range(&journal, start, end.min(cached_from), bytes_max));
+        let mut entries = read_task.await.map_err(io::Error::other)??;
 
         // If the byte limit ended the read early, adding the cached entries would leave a gap.
         if entries.last().is_some_and(|last| last.log_id.index + 1 == cached_from) {

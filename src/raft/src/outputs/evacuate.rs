@@ -38,8 +38,8 @@ impl NodeCore {
             return Ok(Some(unreplicated_output_warning(leaving, "is not responding")));
         }
 
-        let within = deadline.saturating_duration_since(Instant::now()) / 2;
-        let notice = RemovalNotice { leaving, within_ms: within.as_millis() as u64 };
+        let time_limit = deadline.saturating_duration_since(Instant::now()) / 2;
+        let notice = RemovalNotice { leaving, within_ms: time_limit.as_millis() as u64 };
         let membership = self.membership();
         let calls = membership.membership().nodes().map(|(&id, member)| async move {
             // Skip a frozen member, which would only delay the removal.
@@ -49,7 +49,7 @@ impl NodeCore {
             let copied = if id == self.options.id {
                 Ok(self.evacuate_local_outputs(notice).await)
             } else {
-                self.call_member((id, member), RpcKind::Departure, &notice, within + RESPONSE_TIMEOUT).await
+                self.call_member((id, member), RpcKind::Departure, &notice, time_limit + RESPONSE_TIMEOUT).await
             };
             (id, Some(copied))
         });

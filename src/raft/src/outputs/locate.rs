@@ -106,9 +106,9 @@ impl NodeCore {
     pub(crate) async fn read_local_output(&self, request: OutputRequest) -> Result<Option<OutputChunk>, PeerRejection> {
         let OutputRequest { run, stream, from, most } = request;
         let bytes_max = (most as usize).min(CHUNK_BYTES_MAX);
-        let reading =
+        let read_task =
             self.options.outputs.run_blocking(IoClass::Read, move |store| store.read(run, stream, from, bytes_max));
-        reading.await.map_err(|error| PeerRejection::Failed(error.to_string()))
+        read_task.await.map_err(|error| PeerRejection::Failed(error.to_string()))
     }
 
     async fn find_output(&self, run: AttemptId, stream: Stream, from: u64, total: Option<u64>) -> OutputLocation {
@@ -156,9 +156,9 @@ impl NodeCore {
     /// Queries a member for its range, unless it is known to be unreachable. This node is treated as unreachable while
     /// its disk hangs.
     async fn query_output(&self, id: u64, request: OutputRequest) -> (u64, Result<Option<OutputChunk>, NoResponse>) {
-        let normal = if id == self.options.id { READ_TIMEOUT } else { LOOKUP_TIMEOUT };
-        match self.reachability.timeout(id, normal) {
-            Some(within) => (id, self.fetch_output(id, request, within).await),
+        let usual_limit = if id == self.options.id { READ_TIMEOUT } else { LOOKUP_TIMEOUT };
+        match self.reachability.timeout(id, usual_limit) {
+            Some(time_limit) => (id, self.fetch_output(id, request, time_limit).await),
             None => (id, Err(NoResponse)),
         }
     }
@@ -167,10 +167,10 @@ impl NodeCore {
         &self,
         id: u64,
         request: OutputRequest,
-        within: Duration,
+        time_limit: Duration,
     ) -> Result<Option<OutputChunk>, NoResponse> {
         let response = if id == self.options.id {
-            let Ok(response) = timeout(within, self.read_local_output(request)).await else {
+            let Ok(response) = timeout(time_limit, self.read_local_output(request)).await else {
                 self.reachability.record_timeout(id);
                 return Err(NoResponse);
             };
@@ -179,7 +179,9 @@ impl NodeCore {
         } else {
             let membership = self.membership();
             let member = membership.membership().get_node(&id).ok_or(NoResponse)?;
-            self.call_member((id, member), RpcKind::Output, &request, within).await.map_err(|error| error.to_string())
+            self.call_member((id, member), RpcKind::Output, &request, time_limit)
+                .await
+                .map_err(|error| error.to_string())
         };
 
         response.map_err(|error| {

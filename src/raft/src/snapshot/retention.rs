@@ -67,16 +67,16 @@ mod tests {
         let now = Instant::now();
         assert_eq!(all.lowest(now), None);
 
-        let one = all.add(7);
-        let other = all.add(9);
+        let first = all.add(7);
+        let second = all.add(9);
         assert_eq!(all.lowest(now), Some(7));
 
-        drop(one);
+        drop(first);
         assert_eq!(all.lowest(now), Some(7));
         let later = Instant::now() + LINGER;
         assert_eq!(all.lowest(later), Some(9));
 
-        drop(other);
+        drop(second);
         assert_eq!(all.lowest(later + LINGER), None);
     }
 }

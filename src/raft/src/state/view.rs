@@ -21,7 +21,7 @@ type Authorizer = Box<dyn Fn(&State) -> Result<(), Box<dyn Any + Send>> + Send +
 /// The state at an index that satisfies the requested consistency.
 pub struct StateView {
     replica: Arc<Replica>,
-    at_least: u64,
+    min_index: u64,
     is_counted: bool,
     authorizer: Option<Authorizer>,
     /// Dangles once no caller waits for the result.
@@ -62,10 +62,10 @@ impl ReadCounters {
 }
 
 impl StateView {
-    /// The replica must have applied `at_least`. Waits while too many readers occupy threads.
-    pub(crate) async fn open(replica: Arc<Replica>, at_least: u64) -> Self {
+    /// The replica must have applied `min_index`. Waits while too many readers occupy threads.
+    pub(crate) async fn open(replica: Arc<Replica>, min_index: u64) -> Self {
         replica.lock().admit().await;
-        Self { replica, at_least, is_counted: false, authorizer: None, interest: None }
+        Self { replica, min_index, is_counted: false, authorizer: None, interest: None }
     }
 
     /// Includes this view's work in [`Self::counters`].
@@ -97,11 +97,11 @@ impl StateView {
     /// Runs a short `read` on the state and the rows at one index, which is at least the requested index. No entry can
     /// be applied during the call, but the caller can keep the rows for more work afterward.
     pub fn with_state<T>(&self, read: impl FnOnce(&ReadGuard<'_>) -> T) -> T {
-        let reading = self.begin_read();
+        let guard = self.begin_read();
         let limit = if self.authorizer.is_some() { read_budget::LIMIT } else { u64::MAX };
-        let (value, work) = read_budget::measure(limit, || read(&reading));
+        let (value, work) = read_budget::measure(limit, || read(&guard));
 
-        if let Some(counters) = reading.counters {
+        if let Some(counters) = guard.counters {
             counters.add(work);
             counters.longest_hold.fetch_max(work, Ordering::Relaxed);
         }
@@ -118,7 +118,7 @@ impl StateView {
 
     /// The index that the view waited for.
     pub fn min_index(&self) -> u64 {
-        self.at_least
+        self.min_index
     }
 
     fn begin_read(&self) -> ReadGuard<'_> {
@@ -126,12 +126,12 @@ impl StateView {
             resume_unwind(Box::new(ReadAbandoned));
         }
 
-        let mut reading = self.replica.read();
-        assert!(reading.index() >= self.at_least, "the applied index never decreases");
-        if let Some(Err(rejection)) = self.authorizer.as_ref().map(|authorize| authorize(reading.state())) {
+        let mut guard = self.replica.read();
+        assert!(guard.index() >= self.min_index, "the applied index never decreases");
+        if let Some(Err(rejection)) = self.authorizer.as_ref().map(|authorize| authorize(guard.state())) {
             resume_unwind(rejection);
         }
-        reading.counters = self.is_counted.then_some(&self.replica.read_counters);
-        reading
+        guard.counters = self.is_counted.then_some(&self.replica.read_counters);
+        guard
     }
 }

@@ -57,11 +57,11 @@ async fn backlog_of_large_entries_stays_on_disk_until_it_is_applied() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let behind = cluster.follower().await;
 
-    let (release, held) = std::sync::mpsc::channel::<()>();
+    let (release, release_signal) = std::sync::mpsc::channel::<()>();
     let stuck = behind.clone();
     let reader = std::thread::spawn(move || {
         let current = stuck.core().replica.current();
-        held.recv().expect_err("the test drops the sender");
+        release_signal.recv().expect_err("the test drops the sender");
         drop(current);
     });
 

@@ -8,12 +8,12 @@ const DAY_MS: i64 = 24 * HOUR_MS;
 /// A cluster whose leader's wall clock is off by `off_ms`.
 async fn led_by_a_wrong_clock(size: u64, off_ms: i64) -> (TestCluster, Node) {
     let mut cluster = TestCluster::bootstrapped(size, RaftOptions::for_tests()).await;
-    let wrong = cluster.follower().await.id();
-    cluster.halt(wrong).await;
+    let skewed = cluster.follower().await.id();
+    cluster.halt(skewed).await;
     cluster.wall_offset_ms = off_ms;
-    cluster.restart(wrong).await;
+    cluster.restart(skewed).await;
     cluster.wall_offset_ms = 0;
-    let leader = cluster.transfer_leadership_to(wrong).await;
+    let leader = cluster.transfer_leadership_to(skewed).await;
     (cluster, leader)
 }
 
@@ -63,21 +63,21 @@ async fn slow_leader_clock_still_yields_correct_timestamps() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn correct_clock_is_trusted_with_skewed_and_dead_members() {
-    let (mut cluster, wrong) = led_by_a_wrong_clock(3, HOUR_MS).await;
-    let (wrong, others) =
-        (wrong.id(), cluster.running().map(Node::id).filter(|id| *id != wrong.id()).collect::<Vec<_>>());
+    let (mut cluster, skewed) = led_by_a_wrong_clock(3, HOUR_MS).await;
+    let (skewed, others) =
+        (skewed.id(), cluster.running().map(Node::id).filter(|id| *id != skewed.id()).collect::<Vec<_>>());
     let leader = cluster.transfer_leadership_to(others[0]).await;
     wait_until("it trusts its clock", async || !leader.is_wall_clock_untrusted()).await;
     cluster.halt(others[1]).await;
 
     // Two readings could also be those from before the halt, without the wrong clock.
-    let has_both_readings = |clocks: Vec<_>| clocks.len() == 2 && clocks.contains(&wrong);
+    let has_both_readings = |clocks: Vec<_>| clocks.len() == 2 && clocks.contains(&skewed);
     wait_until("the clocks are compared", async || {
         has_both_readings(leader.status().clocks_ahead_ms.into_keys().collect())
     })
     .await;
     assert!(!leader.is_wall_clock_untrusted());
-    assert!(leader.status().clocks_ahead_ms[&wrong] > HOUR_MS - 5_000);
+    assert!(leader.status().clocks_ahead_ms[&skewed] > HOUR_MS - 5_000);
     cluster.shutdown().await;
 }
 

@@ -68,7 +68,7 @@ async fn cloned_node_yields_to_reachable_original() {
 
     let leader = cluster.leader().await;
     let view = leader.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
-    assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job), "what the copy acknowledged is there");
+    assert!(view.with_state(|guard| live_jobs(guard.rows())).contains(&job), "what the copy acknowledged is there");
     assert_eq!(*own.watch_fatal_error().borrow(), None);
     drop((view, leader, own));
     cluster.shutdown().await;
@@ -102,17 +102,17 @@ async fn moved_node_is_followed_and_its_address_recorded() {
 #[test]
 fn nodes_from_one_image_get_distinct_disk_ids() {
     let directory = TempDir::new().unwrap();
-    let place = |name: &str| directory.path().join(name);
+    let path_of = |name: &str| directory.path().join(name);
     let open = |path: &Path, node| {
         let stores = DataDir::new(path).open(node, rows::FAMILIES, replica::AppliedPosition::stored_index).unwrap();
         stores.identity.disk
     };
 
-    let image = place("image");
+    let image = path_of("image");
     let mut disks: Vec<DiskId> = vec![open(&image, 1)];
     for (name, node) in [("a", 1), ("b", 2), ("c", 3), ("made anew", 3)] {
-        copy(&image, &place(name));
-        disks.push(open(&place(name), node));
+        copy(&image, &path_of(name));
+        disks.push(open(&path_of(name), node));
     }
 
     let distinct: BTreeSet<_> = disks.iter().copied().collect();

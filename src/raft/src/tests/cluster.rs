@@ -10,7 +10,7 @@ async fn propose_three_nodes_commits_and_every_node_reads_it() {
         let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.unwrap());
         for node in cluster.running() {
             let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
-            assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
+            assert!(view.with_state(|guard| live_jobs(guard.rows())).contains(&job));
         }
     }
     cluster.shutdown().await;
@@ -28,7 +28,7 @@ async fn propose_after_failover_commits_and_old_leader_catches_up() {
 
     cluster.restart(old).await;
     let view = cluster.node(old).view(Consistency::Local, committed.index, test_deadline()).await.expect("catches up");
-    assert!(view.with_state(|reading| reading.index()) >= committed.index);
+    assert!(view.with_state(|guard| guard.index()) >= committed.index);
 
     cluster.wait_for_convergence().await;
     cluster.shutdown().await;
@@ -91,7 +91,7 @@ async fn minority_rejects_writes_and_linearizable_reads_within_the_deadline() {
     assert_eq!(read, Some(ReadError::NoLeader));
 
     let local = leader.view(Consistency::Local, 0, test_deadline()).await.expect("reads what it has");
-    assert!(local.with_state(|reading| reading.index()) >= applied);
+    assert!(local.with_state(|guard| guard.index()) >= applied);
 
     cluster.shutdown().await;
 }
@@ -133,7 +133,7 @@ async fn propose_during_failovers_loses_and_duplicates_nothing() {
     let distinct: BTreeSet<_> = acknowledged.iter().copied().collect();
     assert_eq!(distinct.len(), acknowledged.len(), "no ID is assigned twice");
     let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
-    let jobs = view.with_state(|reading| live_jobs(reading.rows()));
+    let jobs = view.with_state(|guard| live_jobs(guard.rows()));
     assert!(jobs.is_superset(&distinct), "every acknowledged job exists");
     assert!(
         jobs.len() <= distinct.len() + unknown,
@@ -191,7 +191,7 @@ async fn abandoned_request_is_not_proposed() {
         cluster.restart(id).await;
     }
     let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
-    let jobs = view.with_state(|reading| live_jobs(reading.rows())).len();
+    let jobs = view.with_state(|guard| live_jobs(guard.rows())).len();
     assert!(jobs <= unknown, "{jobs} jobs from {unknown} unknown outcomes: {outcomes:?}");
     cluster.shutdown().await;
 }
@@ -214,7 +214,7 @@ async fn full_restart_preserves_state_and_clocks() {
 
     let leader = cluster.leader().await;
     let view = leader.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
-    assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
+    assert!(view.with_state(|guard| live_jobs(guard.rows())).contains(&job));
     let after = clocks(&leader);
     assert!(after.cluster >= before.cluster, "the cluster clock never decreases");
 
@@ -264,12 +264,12 @@ async fn leader_with_stuck_apply_transfers_leadership() {
     let cluster = TestCluster::bootstrapped(3, raft).await;
     let leader = cluster.leader().await;
 
-    let (release, held) = std::sync::mpsc::channel::<()>();
+    let (release, release_signal) = std::sync::mpsc::channel::<()>();
     let stuck = leader.clone();
     // A reader that never drops the read lock keeps entries from being applied.
     let reader = std::thread::spawn(move || {
         let current = stuck.core().replica.current();
-        held.recv().expect_err("the test drops the sender");
+        release_signal.recv().expect_err("the test drops the sender");
         drop(current);
     });
 
@@ -299,13 +299,13 @@ async fn leader_remains_while_entry_is_slow_on_all_members() {
 
         // Each node gets a reader that keeps holding the read lock.
         let hold = |node: &Node| {
-            let (release, held) = std::sync::mpsc::channel::<()>();
+            let (release, release_signal) = std::sync::mpsc::channel::<()>();
             let (begin, begun) = std::sync::mpsc::channel();
             let stuck = node.clone();
             let reader = std::thread::spawn(move || {
                 let current = stuck.core().replica.current();
                 begin.send(current.applied.index()).expect("the test is waiting");
-                held.recv().expect_err("the test drops the sender");
+                release_signal.recv().expect_err("the test drops the sender");
                 drop(current);
             });
             (begun.recv().expect("the reader holds the lock"), release, reader)
@@ -313,10 +313,10 @@ async fn leader_remains_while_entry_is_slow_on_all_members() {
 
         let term = leader.status().term;
         // The leader also appends entries of its own. A follower that applied one more would be a valid successor.
-        let mut held: Vec<_> = cluster.running().filter(|node| node.id() != leader.id()).map(hold).collect();
-        let furthest = held.iter().map(|(applied, ..)| *applied).max().unwrap_or(0);
+        let mut blocked_nodes: Vec<_> = cluster.running().filter(|node| node.id() != leader.id()).map(hold).collect();
+        let furthest = blocked_nodes.iter().map(|(applied, ..)| *applied).max().unwrap_or(0);
         wait_until("no follower is ahead", async || leader.core().replica.summary().index >= furthest).await;
-        held.push(hold(&leader));
+        blocked_nodes.push(hold(&leader));
 
         let pending = leader.clone();
         let pending = tokio::spawn(async move { pending.propose(tick(), test_deadline()).await });
@@ -324,7 +324,7 @@ async fn leader_remains_while_entry_is_slow_on_all_members() {
         assert_eq!(leader.core().metrics().current_term, term);
         assert_eq!(leader.watch_fatal_error().borrow().clone(), None);
 
-        for (_, release, reader) in held {
+        for (_, release, reader) in blocked_nodes {
             drop(release);
             reader.join().unwrap();
         }
@@ -360,11 +360,11 @@ async fn lagging_follower_votes_for_next_leader() {
     let leader = cluster.leader().await;
     let behind = cluster.running().find(|node| node.id() != leader.id()).unwrap().clone();
 
-    let (release, held) = std::sync::mpsc::channel::<()>();
+    let (release, release_signal) = std::sync::mpsc::channel::<()>();
     let stuck = behind.clone();
     let reader = std::thread::spawn(move || {
         let current = stuck.core().replica.current();
-        held.recv().expect_err("the test drops the sender");
+        release_signal.recv().expect_err("the test drops the sender");
         drop(current);
     });
 

@@ -32,7 +32,7 @@ async fn linearizable_reads_under_load_see_acknowledged_writes() {
         let job = submitted_id(&committed);
         for node in cluster.running() {
             let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
-            assert!(view.with_state(|reading| reading.state().job(job).is_some()), "node {}", node.id());
+            assert!(view.with_state(|guard| guard.state().job(job).is_some()), "node {}", node.id());
         }
     }
 

@@ -123,7 +123,7 @@ fn crash_at_each_write_of_restore_is_atomic() {
         runtime.block_on(async {
             let node = start_restored(directory.path().to_path_buf(), &backup).await;
             let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
-            let jobs = view.with_state(|reading| live_jobs(reading.rows()));
+            let jobs = view.with_state(|guard| live_jobs(guard.rows()));
             assert!(jobs.contains(&job), "aborted at write {abort_at}: {job} was in the backup");
             assert!(acknowledged.is_subset(&jobs), "aborted at write {abort_at}: {acknowledged:?} {jobs:?}");
 
@@ -167,7 +167,7 @@ fn crash_at_each_write_loses_nothing_acknowledged() {
         runtime.block_on(async {
             let node = start(directory.path().to_path_buf()).await;
             let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
-            let jobs = view.with_state(|reading| live_jobs(reading.rows()));
+            let jobs = view.with_state(|guard| live_jobs(guard.rows()));
             let missing: Vec<_> = acknowledged.difference(&jobs).collect();
             assert!(missing.is_empty(), "aborted at write {abort_at}: {missing:?} were acknowledged and are gone");
             assert!(jobs.len() <= acknowledged.len() + 1, "aborted at write {abort_at}: one was on its way");

@@ -64,7 +64,7 @@ async fn open_log_with_torn_tail_keeps_earlier_entries() {
 
     cluster.restart(1).await;
     let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
-    assert_eq!(view.with_state(|reading| live_jobs(reading.rows())).len(), 20);
+    assert_eq!(view.with_state(|guard| live_jobs(guard.rows())).len(), 20);
 
     cluster.shutdown().await;
 }

@@ -66,7 +66,7 @@ async fn panicking_request_is_rejected_everywhere_and_never_applied() {
     let CommandResponse::Jobs(results) = answer else { panic!("{answer:?}") };
     assert_eq!(results[0], Err(panic_record::panic_rejection()));
     assert!(results[1].is_ok(), "{results:?}");
-    let status = |node: &Node, id| node.with_state(|reading| reading.state().job(id).map(|job| job.status()));
+    let status = |node: &Node, id| node.with_state(|guard| guard.state().job(id).map(|job| job.status()));
     assert_eq!([bad, good].map(|id| status(&leader, id)), [Some(Status::Queued), None]);
     cluster.wait_for_convergence().await;
     drop(leader);

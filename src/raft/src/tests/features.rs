@@ -213,7 +213,7 @@ async fn child_jobs_stay_small_while_old_level_is_pinned() {
     }
 
     assert_eq!(leader.status().feature_level, FeatureLevel(5));
-    let last = leader.with_state(|reading| reading.get(&RowKey::Spec(JobId(1 + JOBS as u64))).and_then(Row::into_spec));
+    let last = leader.with_state(|guard| guard.get(&RowKey::Spec(JobId(1 + JOBS as u64))).and_then(Row::into_spec));
     let (spec, _) = last.expect("the job was submitted");
     let bytes: usize = spec.reasons.iter().map(|reason| reason.text.len()).sum();
     assert!((1..=1_024).contains(&bytes), "{bytes} bytes for each job");

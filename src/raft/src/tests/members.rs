@@ -110,7 +110,7 @@ async fn promote_waits_for_sole_voter_permits() {
     let new = cluster.join(2).await;
     assert_eq!(leader.add_member(None, &new.peer_address()).await, Ok(2));
 
-    let held = unlimited_permit(&leader).expect("a learner does not vote");
+    let permit = unlimited_permit(&leader).expect("a learner does not vote");
     let promoting = tokio::spawn({
         let leader = leader.clone();
         async move { leader.promote_learner(2, test_deadline()).await }
@@ -118,7 +118,7 @@ async fn promote_waits_for_sole_voter_permits() {
     wait_until("nobody relies on it any more", async || unlimited_permit(&leader).is_none()).await;
     assert_eq!(leader.core().voters(), BTreeSet::from([1]));
 
-    drop(held);
+    drop(permit);
     assert_eq!(promoting.await.expect("it ends"), Ok(()));
     assert_eq!(leader.core().voters(), BTreeSet::from([1, 2]));
     assert!(unlimited_permit(&leader).is_none());
@@ -147,8 +147,8 @@ async fn add_without_majority_fails() {
 async fn promote_of_lagging_node_is_rejected() {
     let mut cluster = TestCluster::bootstrapped(3, snapshots::small_logs()).await;
     let leader = cluster.leader().await;
-    let seen = leader.propose(tick(), test_deadline()).await.unwrap().index;
-    snapshots::write_until_cut(&leader, seen).await;
+    let known_index = leader.propose(tick(), test_deadline()).await.unwrap().index;
+    snapshots::write_until_cut(&leader, known_index).await;
 
     let new = cluster.join(4).await;
     let peer = new.peer_address();
@@ -167,8 +167,8 @@ async fn promote_of_lagging_node_is_rejected() {
 async fn promote_while_jobs_are_submitted_succeeds() {
     let mut cluster = TestCluster::bootstrapped(3, snapshots::small_logs()).await;
     let leader = cluster.leader().await;
-    let seen = leader.propose(tick(), test_deadline()).await.unwrap().index;
-    snapshots::write_until_cut(&leader, seen).await;
+    let known_index = leader.propose(tick(), test_deadline()).await.unwrap().index;
+    snapshots::write_until_cut(&leader, known_index).await;
 
     let new = cluster.join(4).await;
     assert_eq!(leader.add_member(None, &new.peer_address()).await, Ok(4));
@@ -183,7 +183,7 @@ async fn promote_while_jobs_are_submitted_succeeds() {
         () = busy => {}
     }
 
-    assert!(new.status().applied > seen);
+    assert!(new.status().applied > known_index);
 
     cluster.shutdown().await;
 }
@@ -306,7 +306,7 @@ async fn wiped_node_stops_and_is_replaced_under_a_new_id() {
     assert!(matches!(replaced, Ok((4, Some(_)))), "{replaced:?}");
 
     let view = new.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
-    assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
+    assert!(view.with_state(|guard| live_jobs(guard.rows())).contains(&job));
     let members: BTreeSet<_> = leader.status().members.iter().map(|member| member.id).collect();
     assert_eq!(members, (1..=4).filter(|&id| id != wiped).collect());
     cluster.shutdown().await;
@@ -433,7 +433,7 @@ async fn elects_the_newest_after(replacements: u64) {
     cluster.halt(dead).await;
     cluster.restart(away).await;
     let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
-    assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
+    assert!(view.with_state(|guard| live_jobs(guard.rows())).contains(&job));
     cluster.shutdown().await;
 }
 

@@ -96,10 +96,10 @@ fn live_jobs(rows: &PinnedRows) -> BTreeSet<JobId> {
 }
 
 /// Polls until `check` returns true.
-pub(crate) async fn wait_until(what: &str, mut check: impl AsyncFnMut() -> bool) {
+pub(crate) async fn wait_until(condition: &str, mut check: impl AsyncFnMut() -> bool) {
     let deadline = test_deadline();
     while !check().await {
-        assert!(Instant::now() < deadline, "{what} did not come about");
+        assert!(Instant::now() < deadline, "{condition} did not come about");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

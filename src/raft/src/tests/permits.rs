@@ -28,16 +28,16 @@ async fn shorter_pool_timeout_is_proposed_only_after_the_longer_permit_is_releas
     let leader = cluster.leader().await;
     let lease_ms = Timers::TEST.election_max_ms;
     leader.propose(set_pool_timeout(60_000), test_deadline()).await.unwrap();
-    let (held, beyond_lease_ms) = extension(&leader).await;
+    let (held_permit, beyond_lease_ms) = extension(&leader).await;
     assert_eq!(lease_ms + beyond_lease_ms, 60_000 - KILL_BUDGET_MS);
 
     let shortening = tokio::spawn(leader.propose(set_pool_timeout(3_000), test_deadline()));
     let is_withdrawn = async || leader.command_permit().is_some_and(|permit| permit.extension.is_none());
     wait_until("the extension is withdrawn", is_withdrawn).await;
     leader.propose(tick(), test_deadline()).await.expect("other requests do not wait");
-    assert_eq!(leader.with_state(|reading| reading.state().pool().timeout_ms), 60_000);
+    assert_eq!(leader.with_state(|guard| guard.state().pool().timeout_ms), 60_000);
 
-    drop(held);
+    drop(held_permit);
     shortening.await.unwrap().unwrap();
     assert_eq!(lease_ms + extension(&leader).await.1, 3_000 - KILL_BUDGET_MS);
     cluster.shutdown().await;

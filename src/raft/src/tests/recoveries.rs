@@ -44,7 +44,7 @@ async fn recover_on_partitioned_leader_keeps_unapplied_entries() {
     assert!(recovered.led, "{recovered:?}");
     assert_ne!(Some(recovered.cluster), old, "{recovered:?}");
     assert_eq!(jobs_of(&leader), BTreeSet::from([job, JobId(job.0 + 1)]));
-    assert!(leader.with_state(|reading| reading.state().is_paused_all()));
+    assert!(leader.with_state(|guard| guard.state().is_paused_all()));
     let next = submitted_id(&cluster.leader().await.propose(submit(10), test_deadline()).await.unwrap());
     assert!(next.0 > 1_000_000_000, "{next:?}");
 

@@ -54,7 +54,8 @@ async fn restored_cluster_continues_from_backup() {
     let old = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = old.leader().await;
     let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.unwrap());
-    let (held, lease) = claimed(&leader.propose(claim(), test_deadline()).await.unwrap()).expect("a job is ready");
+    let (leased_job, lease) =
+        claimed(&leader.propose(claim(), test_deadline()).await.unwrap()).expect("a job is ready");
     let follower = old.follower().await;
     let backup = backup_of(&follower).await;
     let clock = leader.inner_clocks().cluster;
@@ -74,7 +75,7 @@ async fn restored_cluster_continues_from_backup() {
         new.running().all(|node| node.cluster() == Some(restored.cluster))
     })
     .await;
-    let refused = leader.propose(touch(held, lease), test_deadline()).await.unwrap().answer;
+    let refused = leader.propose(touch(leased_job, lease), test_deadline()).await.unwrap().answer;
     assert!(matches!(&refused, CommandResponse::Leases { results, .. } if results[0].is_err()), "{refused:?}");
     let (again, newer) =
         claimed(&leader.propose(claim(), test_deadline()).await.unwrap()).expect("the job is requeued");
@@ -96,7 +97,7 @@ async fn restored_cluster_continues_from_backup() {
     let last = new.leader().await.propose(submit(10), test_deadline()).await.unwrap().index;
     for node in new.running() {
         let view = node.view(Consistency::Local, last, test_deadline()).await.expect("catches up");
-        assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
+        assert!(view.with_state(|guard| live_jobs(guard.rows())).contains(&job));
     }
     new.wait_for_convergence().await;
     new.shutdown().await;

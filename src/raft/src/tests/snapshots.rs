@@ -19,13 +19,13 @@ pub(super) fn small_logs() -> RaftOptions {
     RaftOptions { snapshot_bytes: 256 << 10, log_keep_bytes: 64 << 10, ..RaftOptions::for_tests() }
 }
 
-/// Writes until the entry at `seen` is purged, which happens quickly with small log limits.
-pub(super) async fn write_until_cut(leader: &Node, seen: u64) {
+/// Writes until the entry at `known_index` is purged, which happens quickly with small log limits.
+pub(super) async fn write_until_cut(leader: &Node, known_index: u64) {
     wait_until("the log is purged", async || {
         for _ in 0..16 {
             leader.propose(submit(20_000), test_deadline()).await.unwrap();
         }
-        leader.status().purged.is_some_and(|purged| purged > seen)
+        leader.status().purged.is_some_and(|purged| purged > known_index)
     })
     .await;
 }
@@ -35,10 +35,10 @@ async fn follower_behind_a_purged_log_catches_up_by_snapshot() {
     let mut cluster = TestCluster::bootstrapped(3, small_logs()).await;
     let leader = cluster.leader().await;
     let away = cluster.follower().await.id();
-    let seen = leader.propose(tick(), test_deadline()).await.unwrap().index;
+    let known_index = leader.propose(tick(), test_deadline()).await.unwrap().index;
 
     cluster.halt(away).await;
-    write_until_cut(&leader, seen).await;
+    write_until_cut(&leader, known_index).await;
 
     cluster.restart(away).await;
     let back = cluster.node(away);
@@ -65,7 +65,7 @@ async fn deleted_range_of_jobs_stays_deleted_after_snapshot_transfer_and_restart
     let submitted = try_join_all((0..300).map(|_| leader.propose(submit(10), test_deadline()))).await;
     let mut jobs: Vec<_> = submitted.unwrap().iter().map(submitted_id).collect();
     jobs.sort_unstable();
-    let seen = leader.snapshot_now(test_deadline()).await.unwrap();
+    let known_index = leader.snapshot_now(test_deadline()).await.unwrap();
     let away = cluster.follower().await.id();
     cluster.halt(away).await;
     let ids = jobs[1..299].to_vec();
@@ -73,7 +73,7 @@ async fn deleted_range_of_jobs_stays_deleted_after_snapshot_transfer_and_restart
     for command in [cancel, Command::Delete { ids }] {
         leader.propose(request(command), test_deadline()).await.unwrap();
     }
-    write_until_cut(&leader, seen + 2).await;
+    write_until_cut(&leader, known_index + 2).await;
     let index = leader.status().applied;
     let leader_id = leader.id();
     drop(leader);
@@ -244,7 +244,7 @@ async fn snapshot_in_progress_at_shutdown_is_cleaned_up() {
 
     cluster.restart(1).await;
     let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();
-    assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
+    assert!(view.with_state(|guard| live_jobs(guard.rows())).contains(&job));
     cluster.shutdown().await;
 }
 

@@ -39,7 +39,8 @@ async fn members_with_skewed_clocks_agree_on_token_expiry() {
 
     let can_submit = async || {
         let command = Command::As("aaaaaaaa".into(), Box::new(submit(10).command));
-        matches!(leader.propose(request(command), test_deadline()).await.unwrap().answer, CommandResponse::Submitted(_))
+        let committed = leader.propose(request(command), test_deadline()).await.unwrap();
+        matches!(committed.answer, CommandResponse::Submitted(_))
     };
     assert!(can_submit().await, "the token is valid");
     wait_until("the token expires", async || !can_submit().await).await;

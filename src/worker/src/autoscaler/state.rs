@@ -229,18 +229,19 @@ mod tests {
             named_partition("closed", true),
         ]);
 
-        let place = |state: &ControllerState| state.allocation_for(size, &request()).map(|chosen| chosen.partition);
-        assert_eq!(place(&state).as_deref(), Some("closed"));
+        let chosen_partition =
+            |state: &ControllerState| state.allocation_for(size, &request()).map(|chosen| chosen.partition);
+        assert_eq!(chosen_partition(&state).as_deref(), Some("closed"));
 
         state.restrict(size, ("closed", 60), Obstacle::Partition, "AccountNotAllowed");
-        assert_eq!(place(&state).as_deref(), Some("open"));
+        assert_eq!(chosen_partition(&state).as_deref(), Some("open"));
         assert_eq!(state.restrictions(size).collect::<Vec<_>>(), ["skipping partition closed (AccountNotAllowed)"]);
 
         state.restrict(size, ("open", 60), Obstacle::Partition, "AccountNotAllowed");
-        assert_eq!(place(&state), None);
+        assert_eq!(chosen_partition(&state), None);
 
         state.lift_restrictions(size);
-        assert_eq!(place(&state).as_deref(), Some("closed"));
+        assert_eq!(chosen_partition(&state).as_deref(), Some("closed"));
     }
 
     fn request() -> AllocationRequest {

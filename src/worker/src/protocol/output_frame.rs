@@ -33,8 +33,10 @@ impl FrameHeader {
             FrameKind::End => (END, 0, 0),
         };
         let mut head = [0; HEADER_BYTES];
-        for (place, number) in head.chunks_exact_mut(8).zip([self.run.job.0, self.run.lease.0, tag, offset, bytes]) {
-            place.copy_from_slice(&number.to_le_bytes());
+        for (field_bytes, number) in
+            head.chunks_exact_mut(8).zip([self.run.job.0, self.run.lease.0, tag, offset, bytes])
+        {
+            field_bytes.copy_from_slice(&number.to_le_bytes());
         }
         head
     }

@@ -63,8 +63,8 @@ impl<'a> OutputUploader<'a> {
     }
 
     /// Uploads the remaining output after all commands have exited. Gives up if no node accepts the output.
-    pub async fn finish(&mut self, within: Duration) {
-        let deadline = Instant::now() + within;
+    pub async fn finish(&mut self, time_limit: Duration) {
+        let deadline = Instant::now() + time_limit;
         self.report_evictions();
         while self.outputs.attempt_count() > 0 {
             let sent = tokio::time::timeout_at(deadline, self.send_all()).await;

@@ -386,8 +386,8 @@ impl TaskHandle {
     }
 
     /// Stops the task for a user, with the reason `killed`. A second call may change TERM to KILL.
-    pub fn cancel(&self, how: CancelMode) {
-        let grace_ms = if how == CancelMode::Kill { 0 } else { self.shared.grace_ms(self.grace_ms) };
+    pub fn cancel(&self, mode: CancelMode) {
+        let grace_ms = if mode == CancelMode::Kill { 0 } else { self.shared.grace_ms(self.grace_ms) };
         self.shared.stop(self.lease, &self.state, FailureReason::Killed, grace_ms);
     }
 

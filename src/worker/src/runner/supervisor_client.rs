@@ -413,13 +413,13 @@ mod tests {
         let mut writing = Box::pin(write_all(&node_end, &bytes));
         assert!(futures::poll!(&mut writing).is_pending(), "nobody reads yet");
 
-        let reading = std::thread::spawn(move || {
+        let reader = std::thread::spawn(move || {
             let mut read = Vec::new();
             supervisor_end.read_to_end(&mut read).map(|_| read)
         });
         writing.await.unwrap();
         drop(node_end);
 
-        assert!(reading.join().unwrap().unwrap() == bytes);
+        assert!(reader.join().unwrap().unwrap() == bytes);
     }
 }

@@ -70,8 +70,8 @@ fn parse_variables(text: &str) -> Result<Vec<(&str, &str)>, String> {
 }
 
 fn unquote(value: &str) -> &str {
-    let within = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
-    within('"').or_else(|| within('\'')).unwrap_or(value)
+    let unquote = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
+    unquote('"').or_else(|| unquote('\'')).unwrap_or(value)
 }
 
 #[cfg(test)]

@@ -97,12 +97,12 @@ mod tests {
     fn cgroup_v2_is_found_alongside_v1() {
         let first = "31 23 0:26 / /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu\n";
         let both = format!("{first}36 25 0:30 / /sys/fs/cgroup/unified rw,nosuid shared:4 - cgroup2 cgroup2 rw\n");
-        let place = |mounts: &str, own: &str| cgroups(mounts, own, None).into_iter().next();
+        let first_cgroup = |mounts: &str, own: &str| cgroups(mounts, own, None).into_iter().next();
         let unified = |path: &str| Some(Path::new("/sys/fs/cgroup/unified").join(path));
 
-        assert_eq!(place(&both, "8:pids:/a\n0::/user.slice/b.scope\n"), unified("user.slice/b.scope"));
-        assert_eq!(place(&both, "0::/\n"), unified(""));
-        assert_eq!(place(&both, "8:pids:/a\n"), None);
-        assert_eq!(place(first, "0::/\n"), None);
+        assert_eq!(first_cgroup(&both, "8:pids:/a\n0::/user.slice/b.scope\n"), unified("user.slice/b.scope"));
+        assert_eq!(first_cgroup(&both, "0::/\n"), unified(""));
+        assert_eq!(first_cgroup(&both, "8:pids:/a\n"), None);
+        assert_eq!(first_cgroup(first, "0::/\n"), None);
     }
 }

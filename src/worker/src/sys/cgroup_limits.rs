@@ -144,13 +144,13 @@ pub fn cgroups(mounts: &str, memberships: &str, controller: Option<&str>) -> Vec
 
 /// The root and the mount point in a line like `36 25 0:30 ROOT MOUNT rw,nosuid - cgroup2 cgroup2 rw`.
 fn parse_mount<'a>(mount: &'a str, controller: Option<&str>) -> Option<(&'a str, &'a str)> {
-    let (place, kind) = mount.split_once(" - ")?;
+    let (mount_fields, kind) = mount.split_once(" - ")?;
     let has_controller = match controller {
         None => kind.starts_with("cgroup2 "),
         Some(controller) => kind.starts_with("cgroup ") && list_contains(kind.rsplit(' ').next()?, controller),
     };
-    let mut place = place.split(' ').skip(3).filter(|_| has_controller);
-    Some((place.next()?, place.next()?))
+    let mut mount_fields = mount_fields.split(' ').skip(3).filter(|_| has_controller);
+    Some((mount_fields.next()?, mount_fields.next()?))
 }
 
 /// The path in a line like `0::/user.slice` (version 2) or `4:cpu,cpuacct:/user.slice` (version 1).

@@ -435,10 +435,10 @@ fn file_being_read_is_not_overwritten() {
     };
 
     (0..4).for_each(|number| write(number, 0));
-    let place = journal.index().locations(2..3).pop().expect("the entry is indexed");
+    let location = journal.index().locations(2..3).pop().expect("the entry is indexed");
 
     (4..100).for_each(|number| write(number, number));
 
-    let frame = place.segment.read(place.offset).unwrap().expect("the frame is intact");
+    let frame = location.segment.read(location.offset).unwrap().expect("the frame is intact");
     assert!(format!("{:?}", frame.changes()).contains("Record(2"));
 }

@@ -200,11 +200,11 @@ async fn left_to_others(leader: &Node) -> Vec<(JobId, LeaseId)> {
     let job = spec(|spec| (spec.queue, spec.ops[0].kind) = ("far".into(), KIND_EXEC.into()));
     let answer = propose_ok(leader, Command::Submit { jobs: vec![Ok(job); 3], atomic: false }).await;
     let CommandResponse::Submitted(submitted) = answer else { panic!("{answer:?}") };
-    let mut held = Vec::new();
+    let mut leased_jobs = Vec::new();
     for job in submitted.iter().map(|job| job.as_ref().expect("the job is accepted").id) {
-        held.push((job, claim(leader, job, false).await));
+        leased_jobs.push((job, claim(leader, job, false).await));
     }
-    held
+    leased_jobs
 }
 
 /// Submits one more job, which asks to be deleted when it finishes, and a dependent that defers the deletion.
@@ -461,21 +461,21 @@ async fn fill(leader: &Node) {
     )
     .await;
     propose_ok(leader, Command::Claim(Claim::of("w", ClaimTarget::Queues(vec![PANIC_TEST_QUEUE.into()])))).await;
-    let held = left_to_others(leader).await;
+    let leased_jobs = left_to_others(leader).await;
 
     // These are the last state changes. Later submissions are rejected and only grow the log.
     propose_ok(leader, Command::Drain { drained: true, reason: Some("enough".into()) }).await;
     let jobs = vec![Ok(spec(|_| {}))];
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: report() };
     call(leader, parent, lease, action).await;
-    for (job, lease) in held.iter().copied() {
+    for (job, lease) in leased_jobs.iter().copied() {
         let fail_reason = "cwd_missing".into();
         let report = report();
         call(leader, job, lease, LeaseAction::Failure { fail_reason, retryable: None, delay_ms: None, report }).await;
     }
 
     // The first worker becomes unhealthy when another worker runs one of these jobs.
-    let (job, _) = held[0];
+    let (job, _) = leased_jobs[0];
     let other = Claim { start: true, ..Claim::of("other", ClaimTarget::Ids(vec![job])) };
     let CommandResponse::Claimed(claimed) = propose_ok(leader, Command::Claim(other)).await else {
         panic!("expected grants")
@@ -548,7 +548,7 @@ async fn snapshot_of_every_row_and_field_matches_live_state() {
     wait_until("the members know their version", async || leader.core().replica.common_version().is_some()).await;
 
     let follower_id = cluster.follower().await.id();
-    let seen = leader.propose(tick(), test_deadline()).await.unwrap().index;
+    let known_index = leader.propose(tick(), test_deadline()).await.unwrap().index;
     cluster.halt(follower_id).await;
     fill(&leader).await;
 
@@ -564,7 +564,7 @@ async fn snapshot_of_every_row_and_field_matches_live_state() {
     let unused: Vec<_> = unset.filter(|path| !UNSET_FIELDS.contains(&path.as_str())).collect();
     assert!(unused.is_empty(), "no row has a value at {unused:#?}");
 
-    snapshots::write_until_cut(&leader, seen).await;
+    snapshots::write_until_cut(&leader, known_index).await;
     cluster.restart(follower_id).await;
     for _ in 0..2 {
         let restarted = cluster.node(follower_id);

@@ -139,9 +139,9 @@ impl NemesisCluster {
     async fn wait_for_dead_worker_leases(&mut self) -> Result<(), String> {
         let abandoned_jobs = self.shared.history.observations().abandoned_jobs.clone();
         let mut budget = TimeBudget::new();
-        let held = Some(Status::Running);
+        let running_status = Some(Status::Running);
         let is_held =
-            |node: &Node| node.with_state(|reading| abandoned_jobs.iter().any(|id| status(reading, *id) == held));
+            |node: &Node| node.with_state(|guard| abandoned_jobs.iter().any(|id| status(guard, *id) == running_status));
         loop {
             self.check_invariants().await?;
             // A node that has not learned of its removal keeps its stale state.
@@ -210,10 +210,10 @@ impl NemesisCluster {
 
         loop {
             let nodes = members.iter().filter_map(|id| Some((*id, self.node(*id)?)));
-            let held: BTreeMap<u64, u64> = nodes.map(|(id, node)| (id, hash(&node.local_rows()))).collect();
-            let agree = held.values().collect::<BTreeSet<_>>().len() <= 1;
+            let hashes: BTreeMap<u64, u64> = nodes.map(|(id, node)| (id, hash(&node.local_rows()))).collect();
+            let agree = hashes.values().collect::<BTreeSet<_>>().len() <= 1;
             if agree || !budget.pause().await {
-                history.observations().members = held;
+                history.observations().members = hashes;
                 return Ok(());
             }
         }

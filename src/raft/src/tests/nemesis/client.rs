@@ -326,7 +326,7 @@ impl RandomClient {
         let Some((job, _)) = self.random_job() else { return };
         // A node cannot restart while a handle to it exists, so drop the handle before waiting for the edit.
         let old =
-            self.shared.random_node(&mut self.rng).and_then(|node| node.with_state(|reading| live_spec(reading, job)));
+            self.shared.random_node(&mut self.rng).and_then(|node| node.with_state(|guard| live_spec(guard, job)));
         let Some(old) = old else { return };
         let mark = self.shared.history.now();
         let spec = Spec { comment: Some(mark.to_string().into()), ..Spec::clone(&old) };
@@ -381,7 +381,7 @@ impl RandomClient {
         let begun = self.shared.history.now();
         let view = self.shared.timed(node.view(Consistency::Linearizable, 0, Instant::now() + RESPONSE_TIMEOUT)).await;
         let Some(Ok(view)) = view else { return };
-        let (status, spec) = view.with_state(|reading| (status(reading, job), live_spec(reading, job)));
+        let (status, spec) = view.with_state(|guard| (status(guard, job), live_spec(guard, job)));
         let span = (begun, self.shared.history.now());
         let mut observations = self.shared.history.observations();
         observations.record_job_call(job, span, Operation::Read, Some(CallOutcome::Is(status)));

@@ -72,8 +72,8 @@ impl RunSummary {
 
 /// Writes to stderr directly. Test runners capture `eprintln` output, hide it if the test passes, and lose it if the
 /// process dies.
-fn print_uncaptured(what: &impl Display) {
-    drop(writeln!(std::io::stderr(), "{what}"));
+fn print_uncaptured(message: &impl Display) {
+    drop(writeln!(std::io::stderr(), "{message}"));
 }
 
 impl Display for RunSummary {

@@ -130,7 +130,7 @@ pub(in crate::worker) struct Run {
     probe: Probe,
     idleness: Idleness,
     slot: SlotState,
-    ending: Option<Ending>,
+    ending: Option<ForcedOutcome>,
     /// The run ends without waiting for the steps in flight.
     is_aborted: bool,
 }
@@ -162,7 +162,7 @@ enum Phase {
 }
 
 /// The outcome that replaces the handler's.
-struct Ending {
+struct ForcedOutcome {
     failure: Failure,
     /// `None` if the attempt already had an outcome.
     call: Option<LeaseItem>,
@@ -459,7 +459,7 @@ impl Run {
     pub fn end(&mut self, failure: Failure, interrupt: Option<Interrupt>) {
         if self.ending.as_ref().is_none_or(|ending| ending.failure.is_suspension()) {
             let call = (interrupt != Some(Interrupt::Ended)).then(|| failure.to_lease_call(interrupt));
-            self.ending = Some(Ending { failure, call });
+            self.ending = Some(ForcedOutcome { failure, call });
         }
         self.probe = Probe::default();
         self.wake_driver();

@@ -19,7 +19,7 @@ use std::{
 
 use raftq_api::{StepSpec, StepType};
 
-use super::{Ending, Progress, Run};
+use super::{ForcedOutcome, Progress, Run};
 use crate::{Failure, Interrupt, worker::workflow::history::StoredStep};
 
 /// How long a run keeps its slot for a wait, because a replay costs more than a short delay.
@@ -315,7 +315,7 @@ impl Run {
             OtherWork::Hidden if !call.resume => Some(HIDDEN_WORK_WARNING),
             _ => None,
         };
-        self.ending = Some(Ending { failure: Failure::suspension(), call: Some(call) });
+        self.ending = Some(ForcedOutcome { failure: Failure::suspension(), call: Some(call) });
     }
 }
 
