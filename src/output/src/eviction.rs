@@ -35,7 +35,7 @@ pub struct EvictionStats {
     pub bytes: u64,
 }
 
-/// The position of one eviction. It moves past runs that cannot be deleted.
+/// The position of one eviction. It moves past attempts that cannot be deleted.
 #[derive(Default)]
 struct EvictionCursor {
     after: Option<AgeKey>,
@@ -53,9 +53,9 @@ impl OutputStore {
 
         let mut cursor = EvictionCursor::default();
         loop {
-            // Locked per run, so that writes continue during a long eviction.
+            // Locked per attempt, so that writes continue during a long eviction.
             let writers = self.write_lock();
-            let Some((run, usage)) = self.next_victim(&cursor) else { break };
+            let Some((attempt, usage)) = self.next_victim(&cursor) else { break };
 
             let age = Duration::from_millis(now_ms.saturating_sub(usage.written_ms));
             let is_short = deficit > 0 && self.measure_disk().is_some_and(|disk| disk.free < reserve_bytes(disk));
@@ -64,7 +64,7 @@ impl OutputStore {
                 break;
             }
 
-            deficit = deficit.saturating_sub(self.evict(run, usage, &mut cursor));
+            deficit = deficit.saturating_sub(self.evict(attempt, usage, &mut cursor));
             drop(writers);
             std::thread::yield_now();
         }
@@ -85,8 +85,8 @@ impl OutputStore {
         let mut freed = 0;
         while freed < wanted {
             let _writers = self.write_lock();
-            let Some((run, usage)) = self.next_victim(&cursor) else { break };
-            freed += self.evict(run, usage, &mut cursor);
+            let Some((attempt, usage)) = self.next_victim(&cursor) else { break };
+            freed += self.evict(attempt, usage, &mut cursor);
         }
         freed
     }
@@ -104,11 +104,11 @@ impl OutputStore {
         let mut cursor = EvictionCursor::default();
 
         while let Some(limit) = self.limits.all_bytes.filter(|limit| self.disk_bytes() + needed > *limit) {
-            let Some((run, usage)) = self.next_victim(&cursor) else {
+            let Some((attempt, usage)) = self.next_victim(&cursor) else {
                 let error = format!("running commands use all {} MB that output.node_mb allows", limit >> 20);
                 return Err(io::Error::new(io::ErrorKind::StorageFull, error));
             };
-            self.evict(run, usage, &mut cursor);
+            self.evict(attempt, usage, &mut cursor);
         }
 
         while let Some(disk) = self.measure_disk() {
@@ -116,20 +116,20 @@ impl OutputStore {
                 self.credit.store(credit, Ordering::Relaxed);
                 break;
             }
-            let Some((run, usage)) = self.next_victim(&cursor) else { return Err(no_space_error(disk)) };
-            let freed = self.evict(run, usage, &mut cursor);
+            let Some((attempt, usage)) = self.next_victim(&cursor) else { return Err(no_space_error(disk)) };
+            let freed = self.evict(attempt, usage, &mut cursor);
             self.credit.fetch_add(freed, Ordering::Relaxed);
         }
         Ok(())
     }
 
-    /// Whether a second copy of `run` fits if only output that is older than the copy is evicted.
-    pub fn has_space_for(&self, run: AttemptId, copy: DiskUsage, now_ms: u64) -> bool {
+    /// Whether a second copy of `attempt` fits if only output that is older than the copy is evicted.
+    pub fn has_space_for(&self, attempt: AttemptId, copy: DiskUsage, now_ms: u64) -> bool {
         let bytes = copy.disk_bytes.max(copy.length);
         // Each piece requests slightly more than its length from `evict_for_write`.
         let needed = bytes.saturating_add(bytes / 16 + 2 * BLOCK_BYTES);
 
-        let already_stored = self.index().usage_of(run.job).get(&run.lease).map_or(0, |usage| usage.disk_bytes);
+        let already_stored = self.index().usage_of(attempt.job).get(&attempt.lease).map_or(0, |usage| usage.disk_bytes);
         let mut free_bytes = self.capacity(now_ms).free_bytes.saturating_add(already_stored);
 
         let mut cursor = EvictionCursor::default();
@@ -137,7 +137,7 @@ impl OutputStore {
             let older = self.next_victim(&cursor).filter(|(_, usage)| usage.written_ms < copy.written_ms);
             let Some((victim, usage)) = older else { return false };
             cursor.after = Some((usage.written_ms, victim));
-            if victim != run {
+            if victim != attempt {
                 free_bytes = free_bytes.saturating_add(usage.disk_bytes);
             }
         }
@@ -166,9 +166,9 @@ impl OutputStore {
     }
 
     /// Returns the freed bytes.
-    fn evict(&self, run: AttemptId, usage: DiskUsage, cursor: &mut EvictionCursor) -> u64 {
-        cursor.after = Some((usage.written_ms, run));
-        if let Err(error) = self.delete_files(run) {
+    fn evict(&self, attempt: AttemptId, usage: DiskUsage, cursor: &mut EvictionCursor) -> u64 {
+        cursor.after = Some((usage.written_ms, attempt));
+        if let Err(error) = self.delete_files(attempt) {
             cursor.errors.push(error);
             return 0;
         }

@@ -16,11 +16,17 @@ const LOOKAHEAD_SEGMENT_BYTES_MAX: u64 = 16 << 20;
 impl OutputStore {
     /// Reads at most `bytes_max` bytes of a stream, starting at `from` or at the next stored byte. Returns `None` if
     /// nothing of the stream is here. With `bytes_max` of 0, this is a lookup of the stored range.
-    pub fn read(&self, run: AttemptId, stream: Stream, from: u64, bytes_max: usize) -> io::Result<Option<OutputChunk>> {
-        // Checked first, so that a run that is reported as closed has all its bytes in the listing.
-        let is_open = self.index().is_open(run);
+    pub fn read(
+        &self,
+        attempt: AttemptId,
+        stream: Stream,
+        from: u64,
+        bytes_max: usize,
+    ) -> io::Result<Option<OutputChunk>> {
+        // Checked first, so that an attempt that is reported as closed has all its bytes in the listing.
+        let is_open = self.index().is_open(attempt);
         loop {
-            match self.read_listed(run, stream, from, bytes_max as u64) {
+            match self.read_listed(attempt, stream, from, bytes_max as u64) {
                 // A writer renamed or dropped a segment after the listing.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 chunk => return Ok(chunk?.map(|chunk| OutputChunk { is_open, ..chunk })),
@@ -28,24 +34,24 @@ impl OutputStore {
         }
     }
 
-    /// Records that the command of an open run executes on this machine.
-    pub fn mark_local(&self, run: AttemptId) {
-        self.index().mark_local(run);
+    /// Records that the command of an open attempt executes on this machine.
+    pub fn mark_local(&self, attempt: AttemptId) {
+        self.index().mark_local(attempt);
     }
 
-    /// Whether the run is open and its command executes on this machine. No other member can have more of it.
-    pub fn is_local(&self, run: AttemptId) -> bool {
-        self.index().is_local(run)
+    /// Whether the attempt is open and its command executes on this machine. No other member can have more of it.
+    pub fn is_local(&self, attempt: AttemptId) -> bool {
+        self.index().is_local(attempt)
     }
 
-    /// Records that no other member has more of an open run.
-    pub fn mark_compared(&self, run: AttemptId) {
-        self.index().mark_compared(run);
+    /// Records that no other member has more of an open attempt.
+    pub fn mark_compared(&self, attempt: AttemptId) {
+        self.index().mark_compared(attempt);
     }
 
     /// Whether [`Self::mark_compared`] was called recently. It expires, because a worker can switch to another node.
-    pub fn was_recently_compared(&self, run: AttemptId) -> bool {
-        self.index().was_just_compared(run)
+    pub fn was_recently_compared(&self, attempt: AttemptId) -> bool {
+        self.index().was_just_compared(attempt)
     }
 
     pub(super) fn is_usable(&self, segment: &Segment) -> bool {
@@ -54,19 +60,19 @@ impl OutputStore {
 
     fn read_listed(
         &self,
-        run: AttemptId,
+        attempt: AttemptId,
         stream: Stream,
         from: u64,
         bytes_max: u64,
     ) -> io::Result<Option<OutputChunk>> {
-        let mut segments = self.segments(run)?;
+        let mut segments = self.segments(attempt)?;
         segments.retain(|segment| segment.name.stream == stream);
         if bytes_max == 0 {
             self.verify_ahead(&segments, from)?;
         }
 
         if segments.iter().any(|segment| self.verifier.is_corrupt(segment)) {
-            self.index().mark_corrupt(run);
+            self.index().mark_corrupt(attempt);
         }
         segments.retain(|segment| self.is_usable(segment));
 
@@ -83,7 +89,7 @@ impl OutputStore {
             }
 
             // The segment is corrupt, so the read continues without it.
-            self.index().mark_corrupt(run);
+            self.index().mark_corrupt(attempt);
             segments.remove(next);
         }
     }

@@ -12,7 +12,7 @@ use super::{
 
 #[derive(Clone, Debug)]
 pub struct CorruptSegment {
-    run: AttemptId,
+    attempt: AttemptId,
     segment: Segment,
     seal: SegmentSeal,
 }
@@ -29,10 +29,12 @@ impl CorruptSegment {
 }
 
 impl OutputStore {
-    /// The segments of a run that are known to be corrupt.
-    pub fn corrupt_segments(&self, run: AttemptId) -> io::Result<Vec<CorruptSegment>> {
-        let corrupt = self.segments(run)?.into_iter().filter(|segment| self.verifier.is_corrupt(segment));
-        Ok(corrupt.filter_map(|segment| segment.name.seal.map(|seal| CorruptSegment { run, segment, seal })).collect())
+    /// The segments of an attempt that are known to be corrupt.
+    pub fn corrupt_segments(&self, attempt: AttemptId) -> io::Result<Vec<CorruptSegment>> {
+        let corrupt = self.segments(attempt)?.into_iter().filter(|segment| self.verifier.is_corrupt(segment));
+        Ok(corrupt
+            .filter_map(|segment| segment.name.seal.map(|seal| CorruptSegment { attempt, segment, seal }))
+            .collect())
     }
 
     /// Writes the bytes at stream offset `offset`, which must lie in [`CorruptSegment::range`].
@@ -47,11 +49,11 @@ impl OutputStore {
 
     /// Completes a repair, and returns whether the segment matches its checksum now.
     pub fn finish_repair(&self, corrupt: &CorruptSegment) -> io::Result<bool> {
-        let CorruptSegment { run, segment, seal } = corrupt;
+        let CorruptSegment { attempt, segment, seal } = corrupt;
         let writers = self.write_lock();
         OpenOptions::new().write(true).open(&segment.path)?.set_len(seal.bytes)?;
         layout::set_modified_time(&segment.path, segment.usage.written_ms)?;
-        self.refresh(run.job)?;
+        self.refresh(attempt.job)?;
         drop(writers);
         self.verifier.invalidate(segment);
         Ok(checksums(&segment.path, seal.bytes)?.0 == seal.crc)

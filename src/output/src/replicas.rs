@@ -1,4 +1,4 @@
-//! Describes the stored output to other members, and tracks which runs have a second copy.
+//! Describes the stored output to other members, and tracks which attempts have a second copy.
 //!
 //! Nothing about second copies is written to disk, because the other member can lose its files at any time.
 
@@ -20,22 +20,22 @@ use super::{
     writer::SEGMENTS_MAX,
 };
 
-/// An inventory covers as many runs as can be verified in this time, and at least one.
+/// An inventory covers as many attempts as can be verified in this time, and at least one.
 const INVENTORY_TIME_LIMIT: Duration = Duration::from_millis(250);
 /// A removal that is retried within this time continues its audit. Starting over might never finish on a large store.
 const AUDIT_LIFETIME: Duration = Duration::from_secs(300);
 /// How long other members are preferred after a copy to one member has failed.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(60);
 
-/// What a member stores of the requested runs.
+/// What a member stores of the requested attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
-    /// One item for each run, in the order of the request. It can be shorter than the request.
+    /// One item for each attempt, in the order of the request. It can be shorter than the request.
     pub holdings: Vec<AttemptInventory>,
     pub capacity: ReplicaCapacity,
 }
 
-/// The intact parts of one run.
+/// The intact parts of one attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptInventory {
     pub stdout: StreamInventory,
@@ -102,12 +102,12 @@ impl ReplicaCapacity {
 }
 
 impl OutputStore {
-    /// Lists and verifies the files of `runs`. An unreadable run is reported as missing.
-    pub fn inventory(&self, runs: &[AttemptId], now_ms: u64) -> Inventory {
+    /// Lists and verifies the files of `attempts`. An unreadable attempt is reported as missing.
+    pub fn inventory(&self, attempts: &[AttemptId], now_ms: u64) -> Inventory {
         let started = Instant::now();
         let mut holdings = Vec::new();
-        for &run in runs {
-            holdings.push(self.attempt_inventory(run).unwrap_or_default());
+        for &attempt in attempts {
+            holdings.push(self.attempt_inventory(attempt).unwrap_or_default());
             if started.elapsed() > INVENTORY_TIME_LIMIT {
                 break;
             }
@@ -115,22 +115,23 @@ impl OutputStore {
         Inventory { holdings, capacity: self.capacity(now_ms) }
     }
 
-    /// The number of closed runs without a verified second copy.
+    /// The number of closed attempts without a verified second copy.
     pub fn unreplicated_count(&self) -> usize {
         self.index().unreplicated_count()
     }
 
-    /// At most `count` runs whose second copy needs a check, newest first.
+    /// At most `count` attempts whose second copy needs a check, newest first.
     pub fn due_attempts(&self, count: usize) -> Vec<DueAttempt> {
         self.index().due().take(count).collect()
     }
 
-    /// The total length of the runs that need a check.
+    /// The total length of the attempts that need a check.
     pub fn due_bytes(&self) -> u64 {
         self.index().due().map(|due| due.usage.length).fold(0, u64::saturating_add)
     }
 
-    /// Records which member has a second copy. Returns false if the run has changed since the check and is still due.
+    /// Records which member has a second copy. Returns false if the attempt has changed since the check and is still
+    /// due.
     pub fn record_holder(&self, checked: &DueAttempt, holder: Option<u64>) -> bool {
         self.index().record_holder(checked, holder)
     }
@@ -148,22 +149,23 @@ impl OutputStore {
         lock(&self.failed_targets).get(&member).is_some_and(|at| at.elapsed() < FAILURE_LIFETIME)
     }
 
-    /// Schedules a check of every run.
+    /// Schedules a check of every attempt.
     pub fn recheck_all(&self) {
         self.index().recheck_all();
     }
 
-    /// Schedules a check of every run that has no copy on one of `members`.
+    /// Schedules a check of every attempt that has no copy on one of `members`.
     pub fn recheck_unreplicated(&self, members: &BTreeSet<u64>) {
         self.index().recheck_unreplicated(members);
     }
 
-    /// Held by the task that works through the due runs, so that it sees the result of every check.
+    /// Held by the task that works through the due attempts, so that it sees the result of every check.
     pub fn replication_lock(&self) -> &tokio::sync::Mutex<()> {
         &self.replication
     }
 
-    /// Scans the disk and schedules a check of every run, unless an audit for member `leaving` is already in progress.
+    /// Scans the disk and schedules a check of every attempt, unless an audit for member `leaving` is already in
+    /// progress.
     ///
     /// A scan that has started continues if the caller times out. A retry waits for it without occupying a thread.
     pub async fn begin_audit(self: &Arc<Self>, leaving: u64, now_ms: u64) -> io::Result<()> {
@@ -189,32 +191,32 @@ impl OutputStore {
     }
 
     /// Gives a copy the age of its original, so that it is evicted in the same order.
-    pub fn set_written_time(&self, run: AttemptId, written_ms: u64) -> io::Result<()> {
+    pub fn set_written_time(&self, attempt: AttemptId, written_ms: u64) -> io::Result<()> {
         let _writers = self.write_lock();
-        for segment in self.segments(run)? {
+        for segment in self.segments(attempt)? {
             layout::set_modified_time(&segment.path, written_ms)?;
         }
-        self.refresh(run.job)
+        self.refresh(attempt.job)
     }
 
-    fn attempt_inventory(&self, run: AttemptId) -> io::Result<AttemptInventory> {
-        let mut segments = self.synchronize(run.job)?.segments;
-        segments.retain(|segment| segment.name.lease == run.lease);
+    fn attempt_inventory(&self, attempt: AttemptId) -> io::Result<AttemptInventory> {
+        let mut segments = self.synchronize(attempt.job)?.segments;
+        segments.retain(|segment| segment.name.lease == attempt.lease);
 
         // Unchanged files are read once per process. Reading all output at every check would saturate the disk.
         let fingerprint = fingerprint(&segments);
-        let verified = self.index().fingerprint(run);
+        let verified = self.index().fingerprint(attempt);
         if verified != Some(fingerprint) {
             segments.iter().try_for_each(|segment| self.verifier.verify(segment))?;
         }
 
         let has_corrupt_segments = segments.iter().any(|segment| self.verifier.is_corrupt(segment));
         if !has_corrupt_segments {
-            self.index().set_fingerprint(run, fingerprint);
+            self.index().set_fingerprint(attempt, fingerprint);
         } else if verified.is_some() {
             // Only the first detection schedules a repair. Two members with corrupt copies would otherwise keep
             // triggering each other's checks.
-            self.index().mark_corrupt(run);
+            self.index().mark_corrupt(attempt);
         }
 
         segments.retain(|segment| self.is_usable(segment));

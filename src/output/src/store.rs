@@ -23,7 +23,7 @@ use super::{
     writer::StreamWriter,
 };
 
-/// How long a run drops its pieces after a failed write.
+/// How long an attempt drops its pieces after a failed write.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long a failure is reported if nothing has been written since.
 const PROBLEM_AGE_MAX: Duration = Duration::from_secs(600);
@@ -138,15 +138,15 @@ impl OutputStore {
     /// Stores a piece of a stream that starts at `offset`. Bytes that are already stored are ignored.
     ///
     /// # Errors
-    /// The piece cannot be written, or another piece of this run has just failed.
-    pub fn put(&self, run: AttemptId, stream: Stream, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
+    /// The piece cannot be written, or another piece of this attempt has just failed.
+    pub fn put(&self, attempt: AttemptId, stream: Stream, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
         let mut writers = self.write_lock();
-        // Opened first, so that the write cannot evict earlier parts of its own run.
-        self.index().open(run);
-        let state = writers.entry(run).or_default();
+        // Opened first, so that the write cannot evict earlier parts of its own attempt.
+        self.index().open(attempt);
+        let state = writers.entry(attempt).or_default();
 
         if self.limits.stream_bytes == 0 || state.is_deleted {
-            self.index().touch(run);
+            self.index().touch(attempt);
             return Ok(());
         }
         if let Some(failure) = state.failure.as_ref().filter(|failure| Instant::now() < failure.retry_at) {
@@ -154,14 +154,14 @@ impl OutputStore {
         }
 
         let writer = &mut state.streams[stream as usize];
-        let written = match self.write(writer, run, stream, offset, bytes) {
+        let written = match self.write(writer, attempt, stream, offset, bytes) {
             // An operator deleted the files. A new writer continues after the gap.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => self.write(writer, run, stream, offset, bytes),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => self.write(writer, attempt, stream, offset, bytes),
             written => written,
         };
         let Err(error) = written else {
             state.failure = None;
-            self.index().touch(run);
+            self.index().touch(attempt);
             *lock(&self.problem) = None;
             return Ok(());
         };
@@ -174,23 +174,23 @@ impl OutputStore {
         Err(StoreError { error, is_news })
     }
 
-    /// Closes a run: adds the checksums to its last segments, and schedules its second copy.
-    pub fn close_attempt(&self, run: AttemptId) {
+    /// Closes an attempt: adds the checksums to its last segments, and schedules its second copy.
+    pub fn close_attempt(&self, attempt: AttemptId) {
         let mut writers = self.write_lock();
-        let streams = writers.remove(&run).unwrap_or_default().streams;
+        let streams = writers.remove(&attempt).unwrap_or_default().streams;
         let sealed = streams.into_iter().flatten().map(|mut writer| writer.seal()).fold(Ok(()), io::Result::and);
-        if let Err(error) = layout::ignore_missing(sealed).and(self.refresh(run.job)) {
-            tracing::warn!(job = run.job.0, %error, "cannot close an output file");
+        if let Err(error) = layout::ignore_missing(sealed).and(self.refresh(attempt.job)) {
+            tracing::warn!(job = attempt.job.0, %error, "cannot close an output file");
         }
-        self.index().close(run);
+        self.index().close(attempt);
     }
 
-    /// Each open run, and the time since its last piece was accepted.
+    /// Each open attempt, and the time since its last piece was accepted.
     pub fn open_attempts(&self) -> Vec<(AttemptId, Duration)> {
         self.index().open_attempts()
     }
 
-    /// Each run with files, and whether it is open.
+    /// Each attempt with files, and whether it is open.
     pub fn attempts(&self) -> Vec<(AttemptId, bool)> {
         self.index().attempts()
     }
@@ -199,10 +199,10 @@ impl OutputStore {
         self.index().attempt_count()
     }
 
-    /// Deletes the files of a run, unless it is open.
-    pub fn remove_attempt(&self, run: AttemptId) -> io::Result<()> {
+    /// Deletes the files of an attempt, unless it is open.
+    pub fn remove_attempt(&self, attempt: AttemptId) -> io::Result<()> {
         let writers = self.write_lock();
-        if writers.contains_key(&run) { Ok(()) } else { self.delete_files(run) }
+        if writers.contains_key(&attempt) { Ok(()) } else { self.delete_files(attempt) }
     }
 
     /// Schedules the files of a deleted job for [`Self::clean_up_deleted_jobs`]. Does not access the disk.
@@ -255,24 +255,25 @@ impl OutputStore {
     }
 
     /// Counts a piece that [`Self::put`] has just rejected as lost, if the store is full and already holds part of the
-    /// run. Returns whether it did.
-    pub(super) fn drop_if_full(&self, run: AttemptId, stream: Stream, chunk: Range<u64>) -> bool {
+    /// attempt. Returns whether it did.
+    pub(super) fn drop_if_full(&self, attempt: AttemptId, stream: Stream, chunk: Range<u64>) -> bool {
         let mut writers = self.write_lock();
-        let Some(state) = writers.get_mut(&run) else { return false };
+        let Some(state) = writers.get_mut(&attempt) else { return false };
         let is_full = state.failure.as_ref().is_some_and(|failure| failure.kind == io::ErrorKind::StorageFull);
-        if !is_full || !self.segments(run).is_ok_and(|stored| stored.iter().any(|segment| self.is_usable(segment))) {
+        if !is_full || !self.segments(attempt).is_ok_and(|stored| stored.iter().any(|segment| self.is_usable(segment)))
+        {
             return false;
         }
         let dropped_to = &mut state.dropped_to[stream as usize];
         self.record_lost_bytes(chunk.end.saturating_sub(chunk.start.max(*dropped_to)));
         *dropped_to = chunk.end.max(*dropped_to);
-        self.index().touch(run);
+        self.index().touch(attempt);
         true
     }
 
     /// The end of the last piece that [`Self::drop_if_full`] dropped from an open stream, or 0.
-    pub(super) fn dropped_end_offset(&self, run: AttemptId, stream: Stream) -> u64 {
-        self.write_lock().get(&run).map_or(0, |state| state.dropped_to[stream as usize])
+    pub(super) fn dropped_end_offset(&self, attempt: AttemptId, stream: Stream) -> u64 {
+        self.write_lock().get(&attempt).map_or(0, |state| state.dropped_to[stream as usize])
     }
 
     pub(super) fn report_problem(&self, error: String) {
@@ -281,7 +282,7 @@ impl OutputStore {
 
     pub(super) fn remove_job(&self, job: JobId) -> io::Result<()> {
         let mut writers = self.write_lock();
-        for (_, state) in writers.iter_mut().filter(|(run, _)| run.job == job) {
+        for (_, state) in writers.iter_mut().filter(|(attempt, _)| attempt.job == job) {
             *state = AttemptWriter { is_deleted: true, ..AttemptWriter::default() };
         }
         let directory = self.directory(job);
@@ -290,12 +291,12 @@ impl OutputStore {
         removed.and(self.refresh(job))
     }
 
-    /// Deletes the files of a run. The caller holds the write lock.
-    pub(super) fn delete_files(&self, run: AttemptId) -> io::Result<()> {
-        let segments = self.segments(run)?;
+    /// Deletes the files of an attempt. The caller holds the write lock.
+    pub(super) fn delete_files(&self, attempt: AttemptId) -> io::Result<()> {
+        let segments = self.segments(attempt)?;
         let removals = segments.iter().map(|segment| layout::ignore_missing(fs::remove_file(&segment.path)));
-        let removed = removals.fold(Ok(()), io::Result::and).and(self.refresh(run.job));
-        layout::remove_empty_directories(&self.directory(run.job));
+        let removed = removals.fold(Ok(()), io::Result::and).and(self.refresh(attempt.job));
+        layout::remove_empty_directories(&self.directory(attempt.job));
         removed
     }
 
@@ -313,8 +314,8 @@ impl OutputStore {
     }
 
     /// The segments of both streams, including corrupt ones.
-    pub(super) fn segments(&self, run: AttemptId) -> io::Result<Vec<Segment>> {
-        Ok(layout::list(&self.directory(run.job), |name| name.lease == run.lease)?.segments)
+    pub(super) fn segments(&self, attempt: AttemptId) -> io::Result<Vec<Segment>> {
+        Ok(layout::list(&self.directory(attempt.job), |name| name.lease == attempt.lease)?.segments)
     }
 
     pub(super) fn directory(&self, job: JobId) -> PathBuf {
@@ -332,14 +333,14 @@ impl OutputStore {
     fn write(
         &self,
         slot: &mut Option<StreamWriter>,
-        run: AttemptId,
+        attempt: AttemptId,
         stream: Stream,
         offset: u64,
         bytes: &[u8],
     ) -> io::Result<()> {
         let writer = match slot {
             Some(writer) => writer,
-            None => slot.insert(self.new_writer(run, stream)?),
+            None => slot.insert(self.new_writer(attempt, stream)?),
         };
         let new_bytes = writer.unwritten(offset, bytes).len() as u64;
         if new_bytes == 0 {
@@ -352,18 +353,18 @@ impl OutputStore {
         let before = writer.disk_bytes();
         if let Err(error) = writer.write(offset, bytes) {
             *slot = None;
-            layout::remove_empty_directories(&self.directory(run.job));
-            drop(self.refresh(run.job));
+            layout::remove_empty_directories(&self.directory(attempt.job));
+            drop(self.refresh(attempt.job));
             return Err(error);
         }
-        self.index().resize(run, before, writer.disk_bytes());
+        self.index().resize(attempt, before, writer.disk_bytes());
         Ok(())
     }
 
-    fn new_writer(&self, run: AttemptId, stream: Stream) -> io::Result<StreamWriter> {
-        let mut existing = self.segments(run)?;
+    fn new_writer(&self, attempt: AttemptId, stream: Stream) -> io::Result<StreamWriter> {
+        let mut existing = self.segments(attempt)?;
         existing.retain(|segment| segment.name.stream == stream && self.is_usable(segment));
-        Ok(StreamWriter::new(self.directory(run.job), run.lease, stream, self.limits.stream_bytes, &existing))
+        Ok(StreamWriter::new(self.directory(attempt.job), attempt.lease, stream, self.limits.stream_bytes, &existing))
     }
 
     /// Adds the path to errors from the operating system, which do not include one.

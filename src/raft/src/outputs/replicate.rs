@@ -79,7 +79,7 @@ impl NodeCore {
             return BatchOutcome::default();
         }
 
-        let mut runs: Vec<AttemptId> = batch.iter().map(|due| due.run).collect();
+        let mut runs: Vec<AttemptId> = batch.iter().map(|due| due.attempt).collect();
         let Ok(local) = self.local_inventory(runs.clone()).await else {
             return BatchOutcome { has_more: false, rejected_bytes: outputs.due_bytes() };
         };
@@ -96,7 +96,7 @@ impl NodeCore {
                 outcome.has_more = true;
                 break;
             }
-            if local.has_corrupt_segments && self.repair_output(due.run, &targets).await {
+            if local.has_corrupt_segments && self.repair_output(due.attempt, &targets).await {
                 // The run stays due, and the next batch compares its repaired files.
                 outcome.has_more = true;
                 continue;
@@ -294,7 +294,7 @@ impl NodeCore {
                 // The member has no space, or its copy has a gap that appending cannot fill.
                 Ok(false) => {}
                 Err(error) => {
-                    tracing::debug!(member = target.id, job = due.run.job.0, %error, "cannot copy output");
+                    tracing::debug!(member = target.id, job = due.attempt.job.0, %error, "cannot copy output");
                     outputs.record_failed_target(target.id);
                     let is_rejection = matches!(error, CallError::Rejected { .. });
                     target.rejections = if is_rejection { target.rejections + 1 } else { REJECTIONS_MAX };
@@ -314,7 +314,7 @@ impl NodeCore {
         let peer = (target.id, &target.member);
         let capacity = target.inventory.capacity;
         if !capacity.fits(due.usage) {
-            let request = CopySpaceRequest { run: due.run, usage: due.usage };
+            let request = CopySpaceRequest { run: due.attempt, usage: due.usage };
             let has_space = capacity.has_older_than(due.usage)
                 && self.call_member::<_, bool>(peer, RpcKind::OutputSpace, &request, REQUEST_TIMEOUT).await?;
             if !has_space {
@@ -323,13 +323,13 @@ impl NodeCore {
             target.has_evicted = true;
         }
 
-        self.send_copy(due.run, peer).await?;
-        let timestamp = OutputTimestamp { run: due.run, written_ms: due.usage.written_ms };
+        self.send_copy(due.attempt, peer).await?;
+        let timestamp = OutputTimestamp { run: due.attempt, written_ms: due.usage.written_ms };
         if let Err(error) = self.call_member::<_, ()>(peer, RpcKind::DateOutput, &timestamp, REQUEST_TIMEOUT).await {
             tracing::debug!(member = peer.0, %error, "cannot set the age of an output copy");
         }
 
-        let inventory = self.fetch_inventory(peer, &[due.run], REQUEST_TIMEOUT).await?;
+        let inventory = self.fetch_inventory(peer, &[due.attempt], REQUEST_TIMEOUT).await?;
         target.inventory.capacity = inventory.capacity;
         Ok(inventory.holdings.first().is_some_and(|copy| copy.covers(local)))
     }
