@@ -209,6 +209,7 @@ impl JobModel {
         call.outcome.is_none_or(|known| known == outcome).then_some(next)
     }
 
+    /// Returns the next state and the expected outcome, or `None` if the operation is impossible in this state.
     fn apply(&self, operation: Operation) -> Option<(Self, CallOutcome)> {
         use JobPhase::{Absent, Buried, Canceled, Deleted, Held, Success, Waiting};
         let to = |phase| Some((Self { phase, ..*self }, CallOutcome::Done));
@@ -221,13 +222,10 @@ impl JobModel {
             (Operation::FindMark(mark), Waiting | Held(_) | Buried(_)) if mark == self.mark => same(CallOutcome::Done),
             (Operation::Submit | Operation::Grant(_) | Operation::FindMark(_), _) => None,
             (Operation::Touch(lease), Held(current_lease)) if lease == current_lease => same(CallOutcome::Done),
-            (Operation::End(lease, finish_kind), Held(current_lease)) if lease == current_lease => Some((
-                Self { phase: finish_kind.phase(), last: Some((lease, finish_kind)), ..*self },
-                CallOutcome::Done,
-            )),
-            (Operation::End(lease, finish_kind), _) if self.last == Some((lease, finish_kind)) => {
-                same(CallOutcome::Done)
+            (Operation::End(lease, kind), Held(current_lease)) if lease == current_lease => {
+                Some((Self { phase: kind.phase(), last: Some((lease, kind)), ..*self }, CallOutcome::Done))
             }
+            (Operation::End(lease, kind), _) if self.last == Some((lease, kind)) => same(CallOutcome::Done),
             (Operation::Cancel, Waiting | Buried(_)) => to(Canceled),
             (Operation::Kick, Buried(_) | Canceled) => to(Waiting),
             (Operation::Kick, Waiting | Held(_) | Success) => same(CallOutcome::Same),

@@ -129,6 +129,20 @@ use self::{
     transport::{Body, Transport, TransportError},
 };
 
+pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
+pub const ATTEMPT_DEFAULT: Duration = Duration::from_millis(1500);
+pub const PATIENCE_DEFAULT: Duration = Duration::from_millis(1200);
+/// The response header with the token's expiry in milliseconds since 1970. It is sent only if the token expires soon.
+const TOKEN_EXPIRES: &str = "raftq-token-expires";
+/// The response header with the client addresses of the members.
+const MEMBERS: &str = "raftq-members";
+/// Longer than a healthy node takes to respond, and short enough for interactive use.
+const LEADER_PROBE_DELAY: Duration = Duration::from_millis(250);
+/// How often a long poll checks whether the client still prefers its node.
+const LONG_POLL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval between polls of other nodes is the time without a response, divided by this.
+const PAUSE_DIVISOR: u32 = 8;
+
 /// Options that apply to all calls of a client.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -146,10 +160,6 @@ pub struct Options {
     /// client.
     pub patience: Duration,
 }
-
-pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
-pub const ATTEMPT_DEFAULT: Duration = Duration::from_millis(1500);
-pub const PATIENCE_DEFAULT: Duration = Duration::from_millis(1200);
 
 impl Options {
     pub fn new(servers: Vec<String>) -> Self {
@@ -179,11 +189,6 @@ struct ClientInner {
     /// When the token expires, if that is soon, and otherwise 0.
     token_ends_at: AtomicU64,
 }
-
-/// The response header with the token's expiry in milliseconds since 1970. It is sent only if the token expires soon.
-const TOKEN_EXPIRES: &str = "raftq-token-expires";
-/// The response header with the client addresses of the members.
-const MEMBERS: &str = "raftq-members";
 
 impl Client {
     /// Creates a client without connecting to any node. Fails if a server address is invalid.
@@ -503,13 +508,6 @@ impl Client {
         }
     }
 }
-
-/// Longer than a healthy node takes to respond, and short enough for interactive use.
-const LEADER_PROBE_DELAY: Duration = Duration::from_millis(250);
-/// How often a long poll checks whether the client still prefers its node.
-const LONG_POLL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The interval between polls of other nodes is the time without a response, divided by this.
-const PAUSE_DIVISOR: u32 = 8;
 
 impl ClientInner {
     /// Sends one attempt, which fails if the address leads to the wrong cluster.

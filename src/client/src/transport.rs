@@ -24,6 +24,8 @@ use tokio::time::Instant;
 use super::ClientError;
 use crate::{raw::connection::RESPONSE_BYTES_MAX, testing::MemoryNode};
 
+const IDLE_MAX: Duration = Duration::from_secs(60);
+
 /// A response with any status.
 #[derive(Clone, Debug)]
 pub struct Answer {
@@ -78,8 +80,6 @@ pub(super) struct Connections {
     connector: Connector,
     pool: Mutex<Pool<Connector, Body>>,
 }
-
-const IDLE_MAX: Duration = Duration::from_secs(60);
 
 impl Transport {
     pub fn new(connector: Connector) -> Self {

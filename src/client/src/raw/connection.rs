@@ -8,6 +8,11 @@ use hyper::Method;
 use raftq_common::net::{Authority, NodeConnection};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+const HEADERS_MAX: usize = 32;
+/// The largest valid response is a page of jobs. A response above this limit cannot come from a raftq node.
+pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
+const READ_BYTES: usize = 16 << 10;
+
 /// A keep-alive HTTP/1.1 connection to one node.
 pub struct RawConnection {
     opened: NodeConnection,
@@ -59,11 +64,6 @@ impl RawRequest<'_> {
         out.extend_from_slice(body);
     }
 }
-
-const HEADERS_MAX: usize = 32;
-/// The largest valid response is a page of jobs. A response above this limit cannot come from a raftq node.
-pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
-const READ_BYTES: usize = 16 << 10;
 
 impl RawConnection {
     pub async fn connect(node: &str) -> io::Result<Self> {

@@ -279,6 +279,7 @@ async fn interrupt_in_step_is_not_recorded_and_starts_no_further_step() {
             Ok(json!(effects.step(&task, "cleanup").await?))
         })
         .await;
+
         assert_eq!(fixture.drain().await, JobStatus::Canceled);
         assert_eq!(fixture.effects.list().len(), 0);
         let has_steps = fixture.cluster.node.inspect(|queue| queue.jobs[0].workflow.has_steps());
@@ -404,6 +405,7 @@ async fn uncaught_step_error_fails_job_and_retry_reopens_it_unless_another_step_
         })
         .await;
         fixture.assert_fails_once_with("step 'pay' failed: declined").await;
+
         fixture.job.retry().await.unwrap();
         assert_eq!(fixture.drain().await, expected);
         assert_eq!(fixture.effects.list(), ["reserve", "pay", if compensates { "release" } else { "pay" }]);

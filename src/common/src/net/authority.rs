@@ -2,6 +2,10 @@
 
 use std::{ffi::OsString, fmt, os::unix::ffi::OsStringExt, path::PathBuf, sync::Arc};
 
+const UNIX: &str = "unix:";
+/// A path can't be the host of a URI, so its bytes are written in hexadecimal.
+const ENCODED: &str = "unix-";
+
 /// `host:port` of a node's API address, or the path of the socket in its data directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Authority(Arc<str>);
@@ -40,10 +44,6 @@ pub fn socket_path(host: &str) -> Option<PathBuf> {
         digits.chunks(2).map(|pair| Some(digit(pair[0])? << 4 | digit(*pair.get(1)?)?)).collect();
     Some(OsString::from_vec(bytes?).into())
 }
-
-const UNIX: &str = "unix:";
-/// A path can't be the host of a URI, so its bytes are written in hexadecimal.
-const ENCODED: &str = "unix-";
 
 fn encode(path: &str) -> String {
     path.bytes().map(|byte| format!("{byte:02x}")).collect()

@@ -38,6 +38,7 @@ mod tests {
             let opened = File::open(&directory).expect("the directory exists");
             let short = Path::new("/proc/self/fd").join(opened.as_raw_fd().to_string()).join("s");
             let _listener = UnixListener::bind(short).unwrap();
+
             connect_to_socket(&directory.join("s")).await.unwrap();
             assert!(connect_to_socket(&directory.join("none")).await.is_err());
         }

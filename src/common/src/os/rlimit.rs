@@ -6,6 +6,13 @@
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
+/// Allows 10,000 waiting claims plus headroom.
+const CLIENTS_MAX: u64 = 16_384;
+/// Descriptors reserved for files, peers and the pool. A node exits if it cannot open a log file.
+const RESERVED: u64 = 1_024;
+/// A node should warn if its client connection limit is lower than this.
+pub const CLIENTS_WARN_BELOW: usize = 4_096;
+
 /// Raises the soft limit to the hard limit and returns the resulting limit. On failure, the old limit remains, and the
 /// error surfaces when an operation runs out of descriptors.
 pub fn raise_limit() -> u64 {
@@ -31,13 +38,6 @@ pub struct DescriptorBudget {
     /// Connections to the peer port, whether or not they come from cluster members.
     pub members: usize,
 }
-
-/// Allows 10,000 waiting claims plus headroom.
-const CLIENTS_MAX: u64 = 16_384;
-/// Descriptors reserved for files, peers and the pool. A node exits if it cannot open a log file.
-const RESERVED: u64 = 1_024;
-/// A node should warn if its client connection limit is lower than this.
-pub const CLIENTS_WARN_BELOW: usize = 4_096;
 
 impl DescriptorBudget {
     pub fn from_limit(limit: u64) -> Self {

@@ -264,7 +264,9 @@ async fn tls_modes_interoperate_for_rolling_migration() {
     ] {
         let one = certificates.ports(1, dials);
         let two = certificates.ports(2, accepts);
+
         let (dialed, accepted) = between(&one.peer, &two.peer).await;
+
         let accepted = accepted.expect("it is answered, if only by a refusal");
         let is_secure = accepted.stream.is_tls();
         let outcome = accepted.facts.refusal.is_none().then_some(is_secure);

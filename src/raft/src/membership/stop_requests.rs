@@ -105,6 +105,7 @@ mod tests {
                     staying.len() >= 2
                 })
             };
+
             thread::scope(|scope| {
                 let other = scope.spawn(|| ask(2));
                 assert_ne!(ask(3), other.join().unwrap());

@@ -164,6 +164,7 @@ fn crash_at_each_write_loses_nothing_acknowledged() {
     for abort_at in (1..16).chain((16..70).step_by(6)) {
         let directory = TempDir::new().unwrap();
         let acknowledged = run_child("crash_child", directory.path(), abort_at, Path::new(""));
+
         runtime.block_on(async {
             let node = start(directory.path().to_path_buf()).await;
             let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.unwrap();

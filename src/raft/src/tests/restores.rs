@@ -245,14 +245,17 @@ async fn concurrent_restore_and_init_create_one_cluster() {
     for _ in 0..4 {
         let new = TestCluster::started(3, RaftOptions::for_tests()).await;
         let incoming = sent_to(new.node(2), &backup).await;
+
         let (restored, formed) =
             tokio::join!(new.node(2).restore(incoming, AT_ONCE), new.node(3).bootstrap(InsecurePolicy::Reject));
+
         assert!(restored.is_err() || formed.is_err(), "both: {restored:?} {formed:?}");
         if restored.is_ok() || formed.is_ok() {
             new.leader().await;
             let clusters = || new.running().map(Node::cluster).collect::<BTreeSet<_>>();
             wait_until("one cluster", async || clusters().len() == 1).await;
         }
+
         new.shutdown().await;
     }
 }

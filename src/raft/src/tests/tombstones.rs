@@ -26,7 +26,7 @@ const GROUPS: usize = 20;
 const HISTORY_ROUNDS: usize = 10;
 const DAY_MS: u64 = 86_400_000;
 
-struct Bench {
+struct MeteredStore {
     state: State,
     store: Arc<Store>,
     index: u64,
@@ -57,7 +57,7 @@ impl RowReader for CountedRows<'_> {
     }
 }
 
-impl Bench {
+impl MeteredStore {
     fn new() -> Self {
         let directory = TempDir::new().unwrap();
         let store = Arc::new(Store::open(directory.path(), rows::FAMILIES).unwrap());
@@ -204,10 +204,10 @@ impl Bench {
 
 /// Compares the last of many rounds of `work` with the first.
 #[track_caller]
-fn assert_history_at_most_doubles_costs(bench: &mut Bench, work: impl Fn(&mut Bench, usize)) {
-    let fresh = Bench::new().measure(|bench| work(bench, 0));
-    (0..HISTORY_ROUNDS).for_each(|round| work(bench, round));
-    let aged = bench.measure(|bench| work(bench, HISTORY_ROUNDS));
+fn assert_history_at_most_doubles_costs(metered: &mut MeteredStore, work: impl Fn(&mut MeteredStore, usize)) {
+    let fresh = MeteredStore::new().measure(|metered| work(metered, 0));
+    (0..HISTORY_ROUNDS).for_each(|round| work(metered, round));
+    let aged = metered.measure(|metered| work(metered, HISTORY_ROUNDS));
 
     println!("{aged:?} instead of {fresh:?}");
     for (step, cost) in &aged {
@@ -217,18 +217,18 @@ fn assert_history_at_most_doubles_costs(bench: &mut Bench, work: impl Fn(&mut Be
 
 #[test]
 fn requests_after_retention_cost_at_most_twice_as_much() {
-    assert_history_at_most_doubles_costs(&mut Bench::new(), Bench::run_until_expired);
+    assert_history_at_most_doubles_costs(&mut MeteredStore::new(), MeteredStore::run_until_expired);
 }
 
 #[test]
 fn requests_among_deleted_and_archived_jobs_cost_at_most_twice_as_much() {
-    let mut bench = Bench::new();
+    let mut metered = MeteredStore::new();
     for round in 0..HISTORY_ROUNDS {
-        bench.run_until_archived(100 + round);
+        metered.run_until_archived(100 + round);
     }
 
-    assert_history_at_most_doubles_costs(&mut bench, |bench, round| {
-        let ids = bench.run_until_archived(round);
-        bench.run("delete", Command::Delete { ids });
+    assert_history_at_most_doubles_costs(&mut metered, |metered, round| {
+        let ids = metered.run_until_archived(round);
+        metered.run("delete", Command::Delete { ids });
     });
 }

@@ -266,12 +266,14 @@ mod tests {
             let size = size.parse().unwrap();
             let partitions = vec![Partition { name: "lab".into(), ..Partition::default() }];
             state.set_partitions(partitions.clone());
+
             let mut minutes = Vec::new();
             while let Some(allocation) = state.allocation_for(size, &request()) {
                 minutes.push(allocation.time_s / 60);
                 state.restrict(size, ("lab", allocation.time_s), Obstacle::TimeLimit, "PartitionTimeLimit");
             }
             assert_eq!(minutes, expected);
+
             tokio::time::advance(CLOSED_PARTITION_TTL).await;
             state.set_partitions(partitions);
             assert!(state.allocation_for(size, &request()).is_some());

@@ -27,6 +27,11 @@ use crate::{
     protocol::failure_reason::FailureReason,
 };
 
+/// The API fields that hold a finish's facts. Releases before feature level 11 reject these fields.
+const FACT_FIELDS: [&str; 4] = ["process_started", "signal", "disk_full", "worker_expired"];
+/// All log lines that this module writes start with this.
+const NOTICE_PREFIX: &str = "raftq truncated or dropped ";
+
 /// Why a call was rejected, whether the response came over HTTP or from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseRejection {
@@ -92,12 +97,6 @@ impl LeaseRejection {
         (LOG_MESSAGE.into(), limits::truncate_text(&text, limits::LOG_LINE_BYTES_MAX).into())
     }
 }
-
-/// The API fields that hold a finish's facts. Releases before feature level 11 reject these fields.
-const FACT_FIELDS: [&str; 4] = ["process_started", "signal", "disk_full", "worker_expired"];
-
-/// All log lines that this module writes start with this.
-const NOTICE_PREFIX: &str = "raftq truncated or dropped ";
 
 impl LeaseCall {
     /// Truncates or removes every part that exceeds a limit, and notes this in the job's log.

@@ -124,6 +124,7 @@ async fn overload_keeps_the_cluster_busy_and_the_delay_bounded() {
     for load in [2, 10] {
         let mut callers = Callers::default();
         let mut longest_backlog = 0;
+
         for _ in 0..300 {
             for _ in 0..load {
                 let result = callers.push(Lane::Submission, "submission", ENTRY_MAX.bytes);
@@ -134,6 +135,7 @@ async fn overload_keeps_the_cluster_busy_and_the_delay_bounded() {
             assert_eq!(callers.next_entry(), ["submission", "renewal"]);
             advance(Duration::from_millis(100)).await;
         }
+
         assert!(
             (10..=30).contains(&longest_backlog),
             "{longest_backlog} submissions waited at {load} times the capacity"

@@ -153,6 +153,7 @@ fn journal_matches_model_across_restarts() {
         let mut fixture = JournalFixture::new(seed);
         let mut journal = fixture.open().unwrap();
         let mut model = Model::default();
+
         for _ in 0..120 {
             journal.write(model.change(&mut fixture.rng)).unwrap();
             if fixture.rng.random_bool(0.1) {
@@ -161,6 +162,7 @@ fn journal_matches_model_across_restarts() {
             }
             assert_eq!(Model::of(&journal), model, "seed {seed}");
         }
+
         assert!(fixture.files().len() < 40, "seed {seed}: files are written over");
     }
 }
@@ -240,12 +242,14 @@ fn corrupt_last_frame_is_rejected() {
         let mut fixture = JournalFixture::new(seed);
         let writes = fixture.rng.random_range(1..40);
         let model = fixture.written(writes);
+
         // Half of the damage hits the header.
         let position = fixture.rng.random_range(0..if seed % 2 == 0 { 56 } else { 3 * BLOCK as u64 });
         let byte = LastFrameByte::find(fixture.directory.path(), position);
         byte.invert();
         let error = fixture.open().err().unwrap_or_else(|| panic!("seed {seed}: the frame was dropped"));
         assert!(matches!(error, StorageError::Corrupt { .. } | StorageError::NewerFormat { .. }), "{error}");
+
         byte.invert();
         assert_eq!(Model::of(&fixture.open().unwrap()), model, "seed {seed}");
     }
@@ -330,9 +334,11 @@ fn truncated_file_is_rejected_unless_no_data_is_lost() {
         let model = fixture.written(40);
         let files = fixture.files();
         let file = File::options().write(true).open(&files[fixture.rng.random_range(0..files.len())]).unwrap();
+
         // Truncation cannot be detected if the file was never longer than its first frame.
         let bytes = file.metadata().expect("the file exists").len();
         file.set_len(fixture.rng.random_range(2 * BLOCK as u64..=bytes)).unwrap();
+
         match fixture.open() {
             Ok(journal) => assert_eq!(Model::of(&journal), model, "seed {seed}"),
             Err(StorageError::Corrupt { .. }) => refused += 1,

@@ -103,6 +103,7 @@ impl NemesisCluster {
                 self.halt(id).await;
                 self.start(id).await?;
             }
+
             NemesisAction::Add => {
                 let new = self.spare_node_address().await?;
                 outcome = self.at_leader(async |leader| leader.add_member(None, &new).await.map(drop)).await;
@@ -130,11 +131,13 @@ impl NemesisCluster {
                 outcome =
                     self.at_leader(async |leader| leader.transfer_leadership(Some(id), soon()).await.map(drop)).await;
             }
+
             NemesisAction::Snapshot(_) => {
                 outcome = self.node(id).expect("the node is running").snapshot_now(soon()).await.map(drop);
             }
             NemesisAction::Backup(_) => self.back_up(id).await,
             NemesisAction::Restore(n) => self.rehearse_restore(id, n).await?,
+
             NemesisAction::Cut(_, n) => {
                 let to = nth(self.hosts.keys().copied().filter(|other| *other != id), n);
                 self.cuts.extend(to.map(|to| (id, to)));
@@ -150,6 +153,7 @@ impl NemesisCluster {
                     self.set_clock(id, minutes);
                 }
             }
+
             NemesisAction::SlowDisk(_, ms) => self.set_disk_fault(id, Some(DiskFault::Slow(Duration::from_millis(ms)))),
             NemesisAction::StallMajority(_, ms) => self.stall_majority(id, Duration::from_millis(ms)).await,
             NemesisAction::LargeOutput(_, mib) => self.write_output(id, mib).await?,
@@ -157,6 +161,7 @@ impl NemesisCluster {
             NemesisAction::FillDisks => {
                 self.running().for_each(|(_, node)| _ = node.core().disk_state.send_replace(DiskState::Full));
             }
+
             NemesisAction::Large(mib) => {
                 let value = Json(format!("\"{}\"", "x".repeat(mib * MIB)).into());
                 let large = request(Command::Environment { digest: 1, value });
