@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from contract import Contract
 
-Fields = dict[str, Any]
+from raftq._wire.request import Fields
 
 
 class Part(NamedTuple):

@@ -11,13 +11,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ._running_job import parent_header
-from ._wire.request import Request, get, identity, segment, to_json, write
+from ._wire.request import Fields, Request, get, identity, segment, to_json, write
 from .errors import Aborted, ApiError
 from .spec import serialize_spec, times_to_ms
 
 logger = logging.getLogger("raftq")
 
-Fields = dict[str, Any]
 
 # The server's limit for a long poll.
 WAIT_MS_MAX = 60_000

@@ -14,13 +14,12 @@ from collections.abc import Awaitable, Callable, Generator, Mapping
 from typing import Any, TypeVar, cast
 
 from ._wire.rejections import requires_upgrade
-from ._wire.request import Request, identity, to_json
+from ._wire.request import Fields, Request, identity, to_json
 from .errors import ApiError, Error, Invalid, OutcomeUnknown
 
 log = logging.getLogger("raftq")
 
 T = TypeVar("T")
-Fields = dict[str, Any]
 
 #: The routes whose bodies contain specs.
 SUBMISSION_PATHS = ("/v1/jobs", "/v1/signals")

@@ -16,15 +16,13 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, InvalidStateError
 from contextlib import contextmanager, suppress
-from typing import Any
 
 from . import _endpoints as endpoints
 from ._transport.clock import now
 from ._transport.session import Session, SessionClosed
+from ._wire.request import Fields
 from .errors import OUTAGE_ERRORS, Invalid, NotFound, Unreachable
 from .job import SETTLED, JobWaiter, continuation_of
-
-Fields = dict[str, Any]
 
 POLLERS_MAX = 4
 # Proxies commonly limit a request line to 8 KiB, which must also hold the field names.

@@ -10,6 +10,8 @@ from urllib.parse import quote, urlencode
 from .http11 import Response, header_value
 
 T = TypeVar("T")
+#: A JSON object of the API, such as a job or a spec, as it is before encoding or after decoding.
+Fields = dict[str, Any]
 
 KEY_BYTES_MAX = 200
 

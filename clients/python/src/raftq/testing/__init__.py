@@ -24,7 +24,7 @@ from urllib.parse import parse_qs, unquote
 
 from .. import _legacy
 from .._legacy_calls import with_options_in_arguments
-from .._wire.request import Request
+from .._wire.request import Fields, Request
 from ..errors import ApiError, Conflict, Invalid, NotFound
 from ..job import ENDED, SETTLED
 from ..spec import Spec, unknown_field
@@ -42,7 +42,6 @@ if TYPE_CHECKING:
     from ..functions import FunctionRegistry
 
 T = TypeVar("T")
-Fields = dict[str, Any]
 Handler = Callable[[Task], object]
 
 #: The fields of a job whose spec doesn't set them.

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
 
+from .._wire.request import Fields
 from ..job import ENDED
-
-Fields = dict[str, Any]
 
 
 def resolve(jobs: Iterable[Fields], spec: Fields) -> tuple[Fields | None, str]:

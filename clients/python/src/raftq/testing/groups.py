@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Any
 
-Fields = dict[str, Any]
+from .._wire.request import Fields
 
 COUNTS = ("waiting", "running", "succeeded", "failed", "on_hold", "canceled")
 COUNTED_AS = {"success": "succeeded", "error": "failed", "canceled": "canceled"}

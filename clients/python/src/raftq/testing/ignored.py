@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import warnings
-from typing import Any
 
+from .._wire.request import Fields
 from ..functions.options import caller_level
 from .groups import is_outcome_dependency
-
-Fields = dict[str, Any]
 
 #: The fields that the fake models, or that would not change how a function runs in a test. The fake is frozen, so this set never
 #: grows: any other field, including a future one, causes a warning.

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
-
+from .._wire.request import Fields
 from ..errors import NotFound
-
-Fields = dict[str, Any]
 
 
 class FakeSettings:

@@ -9,11 +9,9 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from .._wire.request import to_json
+from .._wire.request import Fields, to_json
 from ..errors import Finished, TooLarge
 from ..job import ENDED
-
-Fields = dict[str, Any]
 
 STEPS_MAX = CHILDREN_MAX = 10_000
 VALUE_BYTES_MAX = 2 << 20

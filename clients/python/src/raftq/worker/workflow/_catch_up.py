@@ -10,10 +10,11 @@ from __future__ import annotations
 import math
 from collections.abc import Collection
 
+from ..._wire.request import Fields
 from ..task import Fail
 from .history import History
 from .rejection import INVALID_STEP
-from .step import Fields, Step
+from .step import Step
 
 NAMED_STEPS_MAX = 10
 

@@ -6,9 +6,8 @@ import threading
 from collections import Counter
 from collections.abc import Callable
 
-from ..._wire.request import to_json
+from ..._wire.request import Fields, to_json
 from .history import History
-from .step import Fields
 
 
 class EmittedValues:

@@ -9,7 +9,7 @@ from collections import OrderedDict, deque
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-Fields = dict[str, Any]
+from ..._wire.request import Fields
 
 #: A step with one of these statuses is no longer part of the history.
 FORGOTTEN = ("canceled", "reopened")

@@ -11,11 +11,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from ..._transport.clock import now
+from ..._wire.request import Fields
 from ...errors import ApiError
 from ..task import Interrupted
 from .methods import Suspended
 from .rejection import outcome_of_rejection
-from .step import Fields, Step, count_for_call, encode_call
+from .step import Step, count_for_call, encode_call
 
 if TYPE_CHECKING:
     from .state import RunState

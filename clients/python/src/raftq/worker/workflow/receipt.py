@@ -9,9 +9,10 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
+from ..._wire.request import Fields
 from ._emitted import EmittedValues
 from .history import History
-from .step import Fields, Step
+from .step import Step
 
 
 class Receipt:

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from ... import _endpoints as endpoints
 from ... import _results
 from ..._transport.clock import now
-from ..._wire.request import Request, to_json
+from ..._wire.request import Fields, Request, to_json
 from ...errors import OUTAGE_ERRORS, Error, ResultDiscarded
 from ...spec import serialize_spec
 from ..signals import Stopped
@@ -31,7 +31,7 @@ from .history import ReplayPosition
 from .methods import Continued, Suspended
 from .pending_work import HandlerScope, current_step
 from .rejection import INVALID_STEP
-from .step import Fields, Rebuild, Step, StepOptions, StepType
+from .step import Rebuild, Step, StepOptions, StepType
 
 if TYPE_CHECKING:
     from .._client import WorkerClient

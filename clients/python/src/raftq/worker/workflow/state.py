@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from ..._transport.clock import now
+from ..._wire.request import Fields
 from ...errors import StepFailed
 from ..task import Interrupted, Task, _ms
 from . import blocking
@@ -27,7 +28,7 @@ from .pending_work import is_in_event_loop
 from .receipt import Receipt
 from .rules import Enter, RunRules
 from .run_slot import RunSlot
-from .step import Fields, Step
+from .step import Step
 from .suspender import Suspender
 
 if TYPE_CHECKING:

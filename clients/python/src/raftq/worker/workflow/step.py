@@ -7,13 +7,12 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from ..._results import JobResult
-from ..._wire.request import to_json
+from ..._wire.request import Fields, to_json
 from ...errors import StepCanceled, StepFailed, StepTimedOut
 
 if TYPE_CHECKING:
     from ..stop_state import StopCause
 
-Fields = dict[str, Any]
 StepType = Literal["run", "children", "sleep", "signal"]
 #: Rebuilds a result from its JSON form, given whether the result is marked as typed.
 Rebuild = Callable[[Any, bool], Any]

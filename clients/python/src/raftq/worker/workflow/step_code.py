@@ -10,13 +10,13 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from ..._transport.clock import now
-from ..._wire.request import to_json
+from ..._wire.request import Fields, to_json
 from ..error_text import format_traceback, printable, summary_of
 from ..failures import TIMEOUT_REASON
 from ..task import Fail, Interrupted, Snooze, _ms
 from ..updates import excess_of
 from .methods import Suspended
-from .step import Fields, Step
+from .step import Step
 
 if TYPE_CHECKING:
     from .state import RunState

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from ...._transport.clock import now
+from ...._wire.request import Fields
 from ....errors import ApiError
 from ...error_text import format_traceback, summarize
 from ...task import Fail, Interrupted, Snooze, Task, _ms
@@ -18,7 +19,7 @@ from ..methods import Suspended
 from ..pending_work import RECHECK_S, is_in_event_loop
 from ..rejection import outcome_of_rejection
 from ..rules import Enter, RunRules
-from ..step import NEW_ORDER, Fields, Step, count_for_call, encode_call
+from ..step import NEW_ORDER, Step, count_for_call, encode_call
 
 if TYPE_CHECKING:
     from ..._client import WorkerClient
