@@ -47,7 +47,7 @@ class StreamReader:
         """How long a read can take through an outage, or `None` for the client's own timeout."""
         return None if self._timeout is None else min(max(self._deadline - now(), LAST_READ_S), WAIT_S)
 
-    def call(self) -> Request[dict[str, Any]]:
+    def next_request(self) -> Request[dict[str, Any]]:
         """Returns the next read. Raises `TimeoutError` after the deadline."""
         left_s = max(self._deadline - now(), 0)
         if self._has_read and not left_s:
@@ -55,11 +55,11 @@ class StreamReader:
         self._has_read = True
 
         wait_s = min(WAIT_S, left_s) if self._follow else 0
-        return get(
-            f"/v1/jobs/{self._job_id}/stream", identity, {"after": self._after, "wait_ms": math.ceil(wait_s * 1000)}, wait_s
-        )
+        query = {"after": self._after, "wait_ms": math.ceil(wait_s * 1000)}
+        return get(f"/v1/jobs/{self._job_id}/stream", identity, query, wait_s)
 
     def consume(self, page: dict[str, Any]) -> list[StreamEvent]:
+        """Moves past a page, and returns its events. If the job has a successor, the stream continues there."""
         if page["done"] and page.get("successor") is not None:
             self._job_id = page["successor"]
         else:
@@ -71,8 +71,14 @@ class StreamReader:
 
     def delay_after(self, error: Error, *, has_reached_node: bool) -> float:
         """Returns the pause before the next read during an outage. Raises any other error."""
-        if isinstance(error, NotFound) and not error.details:
+        # A missing job is reported with details, and a missing route without.
+        is_route_missing = isinstance(error, NotFound) and not error.details
+        if is_route_missing:
             raise NotFound("cannot read the stream: the cluster lacks that route; upgrade all nodes to raftq 0.13.0") from None
-        if not (self._follow and isinstance(error, OUTAGE_ERRORS)) or (isinstance(error, Unreachable) and not has_reached_node):
+
+        waits_for_recovery = self._follow and isinstance(error, OUTAGE_ERRORS)
+        # If no node has ever responded, the address may be wrong, and waiting would hide that.
+        was_never_reachable = isinstance(error, Unreachable) and not has_reached_node
+        if not waits_for_recovery or was_never_reachable:
             raise error
         return PAUSE_S

@@ -527,7 +527,7 @@ class Job(JobFields):
         reader = StreamReader(self.id, after, follow=follow, timeout=timeout)
         while not reader.is_done:
             try:
-                events = reader.consume(self.client.call(reader.call(), reader.request_timeout))
+                events = reader.consume(self.client.call(reader.next_request(), reader.request_timeout))
             except Error as error:
                 time.sleep(reader.delay_after(error, has_reached_node=self.client._nodes.reached))  # noqa: SLF001
             else:

@@ -57,6 +57,7 @@ class RaftqBackend(BaseTaskBackend):
         self.validate_task(task)
         client = self._options.client
         options = {name: value for name, value in self._options_of(task).items() if name not in SCHEDULE_OPTIONS}
+
         run_after = task.run_after and task.run_after.isoformat()
         call = {
             "function": task.module_path,
@@ -64,15 +65,17 @@ class RaftqBackend(BaseTaskBackend):
             **client.functions.plain(normalize_json({"args": args, "kwargs": kwargs})),
             "django": {"id": _result_id(task, options.get("unique")), "run_after": run_after},
         }
+
         spec = _spec(task, call, options)
         check_spec(spec)
         result = new_result(task, call)
-        # Django regards a failed task as finished, so its job must not keep the next call from running.
-        policy = "add_if_failed" if options.get("unique") is not None and options.get("on_conflict") is None else None
+        policy = _implied_policy(options)
 
         def submit() -> None:
             if client.fake_cluster is not None:
+                # The fake runs jobs in this process, where no worker has registered the task.
                 register_tasks(client, self, [defined_tasks[task.module_path]])
+
             # The job carries this time, so that every copy of the result has the same value.
             call["django"]["enqueued_at"] = time.time_ns() // 1_000_000
             full_spec = spec if policy is None else {**spec, "on_conflict": policy}
@@ -113,6 +116,7 @@ class RaftqBackend(BaseTaskBackend):
             import_project()
         if call["function"] not in defined_tasks:
             raise TaskResultDoesNotExist(f"cannot find the task {call['function']}: import its module first")
+
         run_after = call["django"]["run_after"]
         # An operator can move a job to a priority or a queue that Django would reject.
         task = defined_tasks[call["function"]].using(
@@ -124,9 +128,19 @@ class RaftqBackend(BaseTaskBackend):
         return new_result(task, call)
 
 
+def _implied_policy(options: Mapping[str, Any]) -> str | None:
+    """Returns the conflict policy of a unique task that declares none."""
+    if options.get("unique") is None or options.get("on_conflict") is not None:
+        return None
+    # Django regards a failed task as finished, so its job must not keep the next call from running.
+    return "add_if_failed"
+
+
 def _result_id(task: Any, unique: str | None) -> str:
     """The result's ID is also the job's unique key, so calls with the same `unique` option share an ID."""
-    return uuid.uuid4().hex if unique is None else uuid.uuid5(uuid.NAMESPACE_URL, f"{task.module_path}:{unique}").hex
+    if unique is None:
+        return uuid.uuid4().hex
+    return uuid.uuid5(uuid.NAMESPACE_URL, f"{task.module_path}:{unique}").hex
 
 
 def _spec(task: Any, call: dict[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:

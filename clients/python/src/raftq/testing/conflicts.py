@@ -10,8 +10,13 @@ from ..job import ENDED
 
 def resolve(jobs: Iterable[Fields], spec: Fields) -> tuple[Fields | None, str]:
     """Returns the job that holds the spec's unique key, if any, and the outcome of the submission."""
-    key, policy = spec.get("unique"), spec.get("on_conflict", "keep")
-    holder = next((job for job in jobs if job.get("unique") == key and _holds_key(job, spec, policy)), None) if key else None
+    key = spec.get("unique")
+    if not key:
+        return None, "created"
+
+    policy = spec.get("on_conflict", "keep")
+    jobs_with_key = (job for job in jobs if job.get("unique") == key)
+    holder = next((job for job in jobs_with_key if _holds_key(job, spec, policy)), None)
     if holder is None:
         return None, "created"
     if policy == "replace":
@@ -21,8 +26,13 @@ def resolve(jobs: Iterable[Fields], spec: Fields) -> tuple[Fields | None, str]:
 
 
 def _holds_key(job: Fields, spec: Fields, policy: str) -> bool:
+    # A finished job releases its key, unless the policy asks not to repeat work that has succeeded.
     if job["status"] in ENDED:
         return policy == "skip_succeeded" and job["status"] == "success"
+
+    # In these cases, a job that has started no longer conflicts, so the submission adds another job.
     if policy == "replace" or spec.get("unique_until") == "start":
         return bool(job["ops"][0]["attempts"] == 0)
-    return not (policy == "add_if_failed" and job["suspended"] == "failed")
+
+    is_passed_over = policy == "add_if_failed" and job["suspended"] == "failed"
+    return not is_passed_over
