@@ -185,7 +185,8 @@ class Cluster:
         if node:
             defaults["raftq-forward"] = "1"
         headers = {**defaults, **(headers or {})}
-        candidates = itertools.cycle([node] if node else sorted(self.addresses, key=lambda other: other != self._last_node))
+        node_order = [node] if node else sorted(self.addresses, key=lambda other: other != self._last_node)
+        candidates = itertools.cycle(node_order)
 
         def attempt() -> tuple[int, Any] | None:
             self._last_node = next(candidates)

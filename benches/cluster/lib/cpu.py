@@ -62,7 +62,8 @@ def read_descendants(root: int) -> list[ProcessStat]:
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             stat = read_stat(pid)
             children[stat.parent].append((pid, stat))
-    descendants, pending = [], [root]
+    descendants = []
+    pending = [root]
     while pending:
         for pid, stat in children[pending.pop()]:
             descendants.append(stat)

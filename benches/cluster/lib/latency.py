@@ -48,7 +48,8 @@ async def measure_closed_loop(operation: Operation, in_flight: int, seconds: flo
 async def measure_open_loop(operation: Operation, rate: float, seconds: float, seed: int) -> list[float]:
     """Starts operations at Poisson arrival times. Latency counts from the scheduled time, to avoid coordinated omission."""
     await operation()
-    arrivals, scheduled = random.Random(seed), time.monotonic()
+    arrivals = random.Random(seed)
+    scheduled = time.monotonic()
     tasks = []
     for _ in range(max(1, round(rate * seconds))):
         scheduled += arrivals.expovariate(rate)

@@ -43,7 +43,9 @@ def respond(request: Json) -> None:
         response = {"ok": call(request)}
     except CommandError as failure:
         error = failure.args[0]
-        response = {"error": error | {"code": "unexpected_response"} if error["code"] == "protocol" else error}
+        if error["code"] == "protocol":
+            error = error | {"code": "unexpected_response"}
+        response = {"error": error}
     except (ValueError, LookupError) as failure:
         response = {"error": {"code": "driver_error", "message": repr(failure)}}
 

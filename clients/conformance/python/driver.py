@@ -54,7 +54,9 @@ def describe_error(error: BaseException) -> Json:
 
 
 def describe_submission(job: raftq.Job | raftq.ApiError) -> Json:
-    return {"error": describe_error(job)} if isinstance(job, raftq.ApiError) else {"job": job.id, "existed": job.existed}
+    if isinstance(job, raftq.ApiError):
+        return {"error": describe_error(job)}
+    return {"job": job.id, "existed": job.existed}
 
 
 def call(client: raftq.Client, request: Json) -> Json:

@@ -74,7 +74,8 @@ def certificate_chain(directory: Path, host: str, name_type: str = "IP") -> tupl
     issue("root", None, *authority)
     issue("intermediate", "root", *authority)
     issue("node", "intermediate", "basicConstraints=critical,CA:FALSE", f"subjectAltName={name_type}:{host}")
-    intermediate, chain = directory / "intermediate.pem", directory / "chain.pem"
+    intermediate = directory / "intermediate.pem"
+    chain = directory / "chain.pem"
     chain.write_text((directory / "node.pem").read_text() + intermediate.read_text())
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(chain, directory / "node.key")

@@ -37,7 +37,8 @@ def test_submit_with_unreachable_leader_requests_forwarding(scenario: Scenario) 
 
 
 def test_submit_in_redirect_loop_fails_at_deadline(scenario: Scenario) -> None:
-    first, second = scenario.address(1), scenario.address(2)
+    first = scenario.address(1)
+    second = scenario.address(2)
     scenario.proxy.respond(lambda request: request.address == first, Response.redirect(second, "/v1/jobs"))
     scenario.proxy.respond(is_submission, Response.redirect(first, "/v1/jobs"))
     assert "error" in scenario.driver([first], timeout_ms=500).send("submit", job=scenario.spec()).response()

@@ -151,7 +151,8 @@ def test_submit_with_foreign_size_limit_is_too_large(scenario: Scenario) -> None
 @every_transport
 @timing_sensitive
 def test_name_with_silent_and_refusing_addresses_reaches_last_address(scenario: Scenario, resolver: Path) -> None:
-    silent, refusing = other_host(1), other_host(2)
+    silent = other_host(1)
+    refusing = other_host(2)
     proxy, names = named_proxy(scenario, resolver, silent, refusing, HOST)
     scenario.enter(silent_address(silent, port_of(proxy)))
     driver = scenario.driver(proxy.addresses.values(), timeout_ms=2 * scenario.short_ms, environment=names.environment)

@@ -65,7 +65,8 @@ def test_worker_without_work_role_stops_with_error(scenario: Scenario) -> None:
 
 
 def test_token_file_overrides_variable_and_is_reloaded(scenario: Scenario, token: str) -> None:
-    file, replacement = scenario.directory / "token", scenario.directory / "token.new"
+    file = scenario.directory / "token"
+    replacement = scenario.directory / "token.new"
     file.write_text(scenario.cluster.create_token("before", "submit") + "\n")
     driver = connect(scenario, RAFTQ_TOKEN_FILE=str(file), RAFTQ_TOKEN=token)
 
@@ -105,7 +106,8 @@ def test_credentials_directory_applies_only_to_its_cluster(scenario: Scenario, t
 @pytest.mark.parametrize("fault", ["unknown_ca", "wrong_host"])
 @timing_sensitive
 def test_submit_with_untrusted_certificate_sends_nothing(scenario: Scenario, token: str, fault: str) -> None:
-    ca, certificate = scenario.directory / f"ca-{scenario.queue}", scenario.directory / f"tls-{scenario.queue}"
+    ca = scenario.directory / f"ca-{scenario.queue}"
+    certificate = scenario.directory / f"tls-{scenario.queue}"
     run_raftq("certs", "init", ca)
     host = "127.0.0.2"
     run_raftq("certs", "node", 1, "--ca", ca, "--host", host if fault == "unknown_ca" else "127.0.0.3", "--out", certificate)

@@ -15,7 +15,8 @@ from runner.scenario import LONG_GRACE_S, Scenario, timing_sensitive
 def test_cancel_with_long_lease_and_busy_slots_stops_only_that_job(scenario: Scenario, fault: str) -> None:
     if fault == "rejected_poll":
         scenario.proxy.respond(is_stops_poll, Response.error(403, "forbidden"), times=1)
-    canceled, other = scenario.enqueue_held(retries=2), scenario.enqueue_held()
+    canceled = scenario.enqueue_held(retries=2)
+    other = scenario.enqueue_held()
     worker = scenario.worker(slots=2)
     worker.wait_for_events("started", 2)
     until("a poll for stop requests", lambda: scenario.proxy.requests(is_stops_poll))

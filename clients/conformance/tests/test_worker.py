@@ -22,7 +22,8 @@ def reject_lease_calls(scenario: Scenario, field: str) -> None:
 
 
 def test_worker_claims_only_its_kinds(scenario: Scenario) -> None:
-    foreign, known = scenario.enqueue("unknown"), scenario.enqueue()
+    foreign = scenario.enqueue("unknown")
+    known = scenario.enqueue()
     scenario.worker()
     assert scenario.finished_job(known)["status"] == "success"
     assert scenario.job(foreign)["status"] == "queued"

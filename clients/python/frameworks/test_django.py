@@ -165,7 +165,8 @@ def test_worker_logs_the_exception_of_a_failed_task(tasks: Any, capfd: pytest.Ca
 def test_backend_with_retries_counts_attempts_and_finishes_once(tasks: Any) -> None:
     reserve = tasks.reserve.using(backend="retrying")
     with transaction.atomic():
-        recovered, failed = reserve.enqueue(failures=1), reserve.enqueue(failures=2)
+        recovered = reserve.enqueue(failures=1)
+        failed = reserve.enqueue(failures=2)
         assert exists(recovered)
     with worker("--backend", "retrying", "--threads"):
         assert finished(recovered).return_value == [recovered.id, 2]
@@ -294,7 +295,8 @@ def test_commit_to_cluster_without_policies_submits_unique_tasks(tasks: Any) -> 
 
 def test_options_of_task_and_call_override_those_of_the_backend(tasks: Any) -> None:
     insist = with_options(tasks.insist, tenant="ann", unique="order-1").using(backend="retrying", queue_name="default")
-    first, duplicate = insist.enqueue(failures=2), insist.enqueue(failures=0)
+    first = insist.enqueue(failures=2)
+    duplicate = insist.enqueue(failures=0)
     assert job_of(first).fields["tenant"] == "ann"
     assert duplicate.id == first.id
 

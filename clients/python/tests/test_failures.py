@@ -129,7 +129,8 @@ def test_each_failed_attempt_reaches_log_and_hook_once(app: App, tmp_path: pathl
         settle(pending)
     app.stop()
 
-    hooks, log = lines(tmp_path / "hooks"), lines(tmp_path / "log")
+    hooks = lines(tmp_path / "hooks")
+    log = lines(tmp_path / "log")
     for pending, expected in cases:
         assert [tuple(line[1:]) for line in hooks if line[0] == pending.id] == expected, pending.job.fields["ops"][0]["args"]
         function = pending.job.fields["name"]

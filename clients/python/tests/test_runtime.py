@@ -122,7 +122,8 @@ def write_log():
 MIDDLEWARE = """
 @client.around
 async def outer(task):
-    token, owner = tenant.set("from async middleware"), asyncio.current_task()
+    token = tenant.set("from async middleware")
+    owner = asyncio.current_task()
     yield
     assert asyncio.current_task() is owner
     tenant.reset(token)
@@ -156,7 +157,8 @@ logging.config.dictConfig({
 MACOS = """
 import os, time
 del os.waitid, time.CLOCK_BOOTTIME
-monotonic, exists = time.monotonic, os.path.exists
+monotonic = time.monotonic
+exists = os.path.exists
 time.monotonic = lambda: monotonic() - 3600
 os.path.exists = lambda path: not str(path).startswith("/proc/") and exists(path)
 """

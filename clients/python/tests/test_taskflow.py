@@ -118,7 +118,8 @@ class TestBoard(test.TestCase, base.BoardTestMixin):
 
 
 def test_conductor_killed_between_two_tasks_loses_and_repeats_none(tmp_path: pathlib.Path, queue: str) -> None:
-    log, directory = tmp_path / "log", tmp_path / "books"
+    log = tmp_path / "log"
+    directory = tmp_path / "books"
     # TaskFlow finds the board through the installed package's entry point.
     environment = {**os.environ, "PYTHONPATH": str(install("wheel", tmp_path))}
     expected = [f"{name} {step}" for name in ("a", "b", "c") for step in dying_conductor.STEPS]

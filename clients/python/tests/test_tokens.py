@@ -38,7 +38,8 @@ class TokenCluster(NamedTuple):
 @pytest.fixture(scope="module")
 def token_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TokenCluster]:
     with Cluster(tmp_path_factory.mktemp("tokens"), 1, tls=True) as cluster:
-        submitter, worker = cluster.directory / "submitter", cluster.directory / "worker"
+        submitter = cluster.directory / "submitter"
+        worker = cluster.directory / "worker"
         submitter.write_text(cluster.create_token("submitter", "submit,read", "--expires", "13d") + "\n")
         worker.write_text(cluster.create_token("worker", "work", "--expires", "15d") + "\n")
         cluster.administer("auth", "require", "--same-user")

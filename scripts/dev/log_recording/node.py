@@ -211,7 +211,8 @@ def wait_until(description: str, condition: Callable[[], object]) -> None:
 
 
 def task(queue: str, **fields: Any) -> Json:
-    return {"queue": queue, **({} if {"ops", "shell", "argv"} & fields.keys() else {"kind": "task"}), **fields}
+    default_kind = {} if {"ops", "shell", "argv"} & fields.keys() else {"kind": "task"}
+    return {"queue": queue, **default_kind, **fields}
 
 
 def after(job: int | str, *statuses: str) -> list[Any]:

@@ -114,7 +114,8 @@ class RandomWorkload:
             self.node.act(job, action)
 
     def change_setting(self) -> None:
-        queue, worker = self.random.choice(QUEUES), self.random.choice(list(WORKERS))
+        queue = self.random.choice(QUEUES)
+        worker = self.random.choice(list(WORKERS))
         setting = self.random.choice(["pause", "limit", "register", "deregister"])
         if setting == "pause":
             self.node.put(f"/v1/queues/{queue}", paused=True, **self.sample({"for_ms": DAY_MS}, 0.5))

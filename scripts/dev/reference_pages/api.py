@@ -98,9 +98,12 @@ def operation_blocks(operation: Json, specification: Json, writer: SchemaWriter)
 def parameter_table(parameters: list[Json], writer: SchemaWriter) -> str:
     rows = []
     for parameter in parameters:
-        place = parameter["in"] + (", required" if parameter.get("required") and parameter["in"] != "path" else "")
+        location = parameter["in"]
+        # A path parameter is always required, so the table need not say so.
+        if parameter.get("required") and location != "path":
+            location += ", required"
         description = writer.describe(parameter["schema"] | {"description": parameter.get("description", "")})
-        rows.append((f"`{parameter['name']}`", place, writer.type_of(parameter["schema"]), description))
+        rows.append((f"`{parameter['name']}`", location, writer.type_of(parameter["schema"]), description))
     return table(["Parameter", "In", "Type", "Description"], rows)
 
 

@@ -59,7 +59,8 @@ class SchemaWriter:
         if options := alternatives(schema):
             return " or ".join(map(self.type_of, options))
         types = schema.get("type", "any JSON value")
-        return " or ".join(self.container_type(name, schema) for name in ([types] if isinstance(types, str) else types))
+        type_names = [types] if isinstance(types, str) else types
+        return " or ".join(self.container_type(name, schema) for name in type_names)
 
     def container_type(self, name: str, schema: Json) -> str:
         """Adds the type of the members to `array` and `object`."""

@@ -68,7 +68,8 @@ def slow_follower(directory: Path, seed: int, megabytes: float) -> str:
     """A follower that has missed several megabytes of jobs catches up over a 1 Mbit/s link."""
     generator = random.Random(seed)
     # The short round trip keeps this scenario independent of `distance`.
-    fast, slow = Conditions(10, loss=LOSS), Conditions(10, megabits_per_second=1, loss=LOSS)
+    fast = Conditions(10, loss=LOSS)
+    slow = Conditions(10, megabits_per_second=1, loss=LOSS)
     with start_network(NODE_COUNT, fast, seed) as (router, hosts), start_cluster(directory, hosts, "lan") as cluster:
         leader = cluster.leader()
         follower = generator.choice([node for node in cluster.addresses if node != leader])

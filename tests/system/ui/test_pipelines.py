@@ -83,7 +83,8 @@ def test_undo_partly_rejected_reports_what_was_not_restored(page: Page, node: No
 def test_retry_canceled_job_includes_dependents_canceled_with_it(page: Page, node: Node) -> None:
     first = node.submit(name="extract", shell="test $RAFTQ_ATTEMPT = 2")
     second = node.submit_after(first, name="transform")
-    last, unwanted = node.submit_after(second), node.submit_after(first)
+    last = node.submit_after(second)
+    unwanted = node.submit_after(first)
     node.wait_for("buried", first)
     node.act("cancel", unwanted)
     node.act("cancel", first)

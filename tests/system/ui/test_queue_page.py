@@ -23,7 +23,8 @@ def series(
     attempts: int = 20,
 ) -> dict[str, object]:
     """Returns the activity of a job name. The functions map a step to its value."""
-    failures, times = [failed(step) for step in range(STEPS)], [run_ms(step) for step in range(STEPS)]
+    failures = [failed(step) for step in range(STEPS)]
+    times = [run_ms(step) for step in range(STEPS)]
     percentiles = {"p50": times, "p95": [2 * ms for ms in times], "p99": [3 * ms for ms in times]}
     overall = {key: max(values) for key, values in percentiles.items()}
     counts = {"succeeded": [attempts - amount for amount in failures], "failed_attempts": failures}

@@ -41,7 +41,9 @@ class Worker:
         self.process = launch()
 
     def has_exited(self) -> bool:
-        return self.process.has_exited() if isinstance(self.process, Driver) else self.process.poll() is not None
+        if isinstance(self.process, Driver):
+            return self.process.has_exited()
+        return self.process.poll() is not None
 
     def send_signal(self, number: signal.Signals) -> None:
         if not self.has_exited():

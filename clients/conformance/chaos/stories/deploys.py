@@ -14,7 +14,8 @@ def declared_queue(story: Story) -> None:
     current = 0
     for version, obstacle in enumerate(obstacles, start=1):
         schedule = {"cron": "@yearly", "paused": True, "spec": {"kind": "unserved", "comment": str(version)}}
-        queues = {story.key: {"failed_jobs_max": version}} | ({"~": {"fair": True}} if obstacle == "invalid queue" else {})
+        invalid_queue = {"~": {"fair": True}} if obstacle == "invalid queue" else {}
+        queues = {story.key: {"failed_jobs_max": version}} | invalid_queue
         body = {"schedules": {story.key: schedule}, "queues": queues, "dry_run": obstacle == "dry run"}
         api = deployment.operator_api if obstacle == "narrow token" else deployment.admin_api
         with suppress(*([Rejected] if obstacle else [])):

@@ -259,7 +259,12 @@ class Saga:
         story.expect(Promise.COMPENSATION, self._failing_step or self._is_canceled, "a healthy saga did not succeed")
         story.expect(Promise.COMPENSATION, self._failing_step or status == "canceled", f"a canceled saga ended as {status}")
 
-        expected = "canceled" if not self._failing_step else "timeout" if "wait" in self._failing_step else "failed"
+        if not self._failing_step:
+            expected = "canceled"
+        elif "wait" in self._failing_step:
+            expected = "timeout"
+        else:
+            expected = "failed"
         classes = {error.get("class") for error in errors}
         story.expect(Promise.COMPENSATION, classes <= {expected}, f"the error's class was {classes} instead of {expected}")
 

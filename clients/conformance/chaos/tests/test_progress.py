@@ -41,7 +41,8 @@ class Stall:
 
     def __init__(self, api: Api, number: int, obstacle: str) -> None:
         self.obstacle = obstacle
-        self.queue, self.worker = f"queue{number}x", f"worker{number}x"
+        self.queue = f"queue{number}x"
+        self.worker = f"worker{number}x"
         self._api = api
         self._defect = obstacle
         self._grants = []

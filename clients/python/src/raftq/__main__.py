@@ -199,7 +199,8 @@ def _run_in_processes(args: argparse.Namespace) -> int:
 
 
 def _run_in_threads(args: argparse.Namespace, arguments: list[str] | None = None) -> int:
-    with _warning_if_slow(args.modules), _restarting_for_gevent(sys.argv[1:] if arguments is None else arguments):
+    command_line = sys.argv[1:] if arguments is None else arguments
+    with _warning_if_slow(args.modules), _restarting_for_gevent(command_line):
         client = load(args.modules)
     log_setup.set_default_levels()
 

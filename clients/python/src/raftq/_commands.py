@@ -35,8 +35,9 @@ class DevNode(Node):
     def _choose_address(self) -> str:
         # Another node at this address would otherwise be mistaken for the new one.
         host, port = address(self._api)
+        family = socket.AF_INET6 if ":" in host else socket.AF_INET
         try:
-            socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
+            socket.create_server((host, port), family=family).close()
         except OSError as error:
             hint = "stop the program that uses the address, or pass another with --api"
             raise RuntimeError(f"cannot listen on {self._api}: {error.strerror}; {hint}") from None
@@ -76,7 +77,8 @@ def deploy(args: argparse.Namespace) -> int:
     for change in changes:
         _say(f"{change.action:<9}  {change.type:<8}  {change.name}")
     if any(change.action == "obsolete" for change in changes):
-        sys.stderr.write(f"The obsolete entries stay in effect. To remove them, add {'--force' if args.prune else '--prune'}.\n")
+        flag = "--force" if args.prune else "--prune"
+        sys.stderr.write(f"The obsolete entries stay in effect. To remove them, add {flag}.\n")
     if args.dry_run:
         sys.stderr.write("This was a dry run, so nothing has changed.\n")
     return 0

@@ -378,7 +378,9 @@ class _Finder:
 
         # The other finders do the search, so that the package still loads from a zip file or a frozen application.
         for finder in sys.meta_path:
-            spec = finder.find_spec(name, path, target) if finder is not _Finder and hasattr(finder, "find_spec") else None
+            if finder is _Finder or not hasattr(finder, "find_spec"):
+                continue
+            spec = finder.find_spec(name, path, target)
             if spec is not None:
                 if hasattr(spec.loader, "exec_module"):
                     spec.loader = cast("Loader", _ExtendingLoader(spec.loader))

@@ -194,7 +194,9 @@ def signal_unique(unique: str, name: str, value: Any, key: str | None, spec: Map
 
 
 def retry(job_id: int, from_step: str | None) -> Request[Fields]:
-    return job_action(job_id, "kick", {}) if from_step is None else job_action(job_id, "retry", {"from_step": from_step})
+    if from_step is None:
+        return job_action(job_id, "kick", {})
+    return job_action(job_id, "retry", {"from_step": from_step})
 
 
 def replay(

@@ -83,9 +83,14 @@ class OutputReader:
     def consume(self, chunk: Chunk) -> bytes:
         """Returns the next bytes, with a marker line in place of any bytes that are no longer stored."""
         missing = chunk.begins - self._start
-        mark = b"%s... omitting %d bytes ...\n" % (b"\n" if self._start else b"", missing) if missing > 0 else b""
+        mark = b""
+        if missing > 0:
+            line_break = b"\n" if self._start else b""
+            mark = b"%s... omitting %d bytes ...\n" % (line_break, missing)
+
         self._start = chunk.begins + len(chunk.data)
-        self._of, self._size = self._of or chunk.of, CHUNK_SIZE
+        self._of = self._of or chunk.of
+        self._size = CHUNK_SIZE
         return mark + chunk.data
 
     @property
@@ -151,7 +156,8 @@ class OutputFollower:
         if not self._reader.is_over(chunk):
             return complete_lines
 
-        self._last, self.pauses = lease, False
+        self._last = lease
+        self.pauses = False
         return complete_lines + self._restart()
 
     @property

@@ -178,7 +178,8 @@ class SharedWaiter:
             )
             waits = [] if can_merge else self._next_waits()
 
-            poller.waits, poller.has_response = dict.fromkeys(waits), False
+            poller.waits = dict.fromkeys(waits)
+            poller.has_response = False
             poller.sent_at = now()
             for wait in waits:
                 del self._queue[wait]
@@ -225,8 +226,10 @@ class SharedWaiter:
         poller.has_response = True
         jobs = {row["id"]: {name: value for name, value in row.items() if value or name not in COUNTERS} for row in rows}
         for wait in (wait for wait in waits if wait.job_id in jobs):
-            is_missing = jobs[wait.job_id].get("missing")
-            wait.resolve(NotFound(f"there is no job {wait.job_id}", {"id": wait.job_id}) if is_missing else {**jobs[wait.job_id]})
+            if jobs[wait.job_id].get("missing"):
+                wait.resolve(NotFound(f"there is no job {wait.job_id}", {"id": wait.job_id}))
+            else:
+                wait.resolve({**jobs[wait.job_id]})
         return None
 
     def _poll_one(self, poller: _Poller, wait: _Wait, seconds: float) -> None:

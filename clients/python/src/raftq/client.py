@@ -135,7 +135,8 @@ class Client(BaseClient, PicklableClient):
                     fields = self.call(waiter.call(), waiter.left)
 
                 if not waiter.ended(fields):
-                    raise TimeoutError(waiter.timeout_message(Job(self, waiter.job_id).why() if job.status == "blocked" else []))
+                    wait_reasons = Job(self, waiter.job_id).why() if job.status == "blocked" else []
+                    raise TimeoutError(waiter.timeout_message(wait_reasons))
 
     def events(self, since: str | None = None) -> EventStream:
         """Streams cluster events indefinitely, starting now or after the event ID `since`."""
@@ -177,7 +178,9 @@ class Client(BaseClient, PicklableClient):
 
         With `kind`, the function serves the jobs of that kind from any language, and receives a job's payload as its argument.
         """
-        return self.functions.decorator(None, options)(name) if callable(name) else self.functions.decorator(name, options)
+        if callable(name):
+            return self.functions.decorator(None, options)(name)
+        return self.functions.decorator(name, options)
 
     def chain(self, first: Mapping[str, Any] | Function[[], Any], *others: Function[..., Any]) -> Pending[Any]:
         """Submits one job that calls functions in sequence, for example `client.chain(fetch.spec(url), parse, store)`.

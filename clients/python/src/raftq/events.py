@@ -71,7 +71,8 @@ class EventParser:
         self._node = node
         self._expected_cluster = self._guard.expected_at(node)
         headers = self._credentials.headers + restriction(self._expected_cluster)
-        return encode("GET", f"/v1/events?from={self.since}" if self.since else "/v1/events", node, headers, None)
+        path = f"/v1/events?from={self.since}" if self.since else "/v1/events"
+        return encode("GET", path, node, headers, None)
 
     def feed(self, data: bytes) -> list[Event]:
         """Consumes received bytes and returns the completed events. Raises the error if the node rejected the request."""
@@ -122,7 +123,9 @@ class StreamFailover:
     def on_data(self, members: str | None = None) -> None:
         self._nodes.learn(members)
         self._tried.clear()
-        self._silent_since, self._gone_errors, self._certificate_errors = now(), 0, 0
+        self._silent_since = now()
+        self._gone_errors = 0
+        self._certificate_errors = 0
         self._foreign_responses.clear()
 
     def lost(self, error: Exception) -> None:
@@ -134,7 +137,8 @@ class StreamFailover:
             if self._nodes.is_exhausted(self._foreign_responses, self._tried):
                 raise error
 
-        self.node, self.peer = self._nodes.after(self.node), None
+        self.node = self._nodes.after(self.node)
+        self.peer = None
         if isinstance(error, Gone):
             # A restarted node retains few events, but other nodes may retain more.
             self._gone_errors += 1
@@ -205,7 +209,8 @@ class EventStream(Iterator[Event]):
         connection = self._connection
         if connection is None:
             connection = Connection(self._failover.node, self._nodes.security, SILENCE_MAX_S, self._nodes.addresses)
-            self._connection, self._failover.peer = connection, connection.peer
+            self._connection = connection
+            self._failover.peer = connection.peer
             if self.closed:
                 connection.close()
             connection.send(self._parser.request(self._failover.node), SILENCE_MAX_S)

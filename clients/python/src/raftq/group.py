@@ -284,19 +284,22 @@ class GroupWaiter:
 
     def call(self) -> Request[dict[str, Any]]:
         """Returns the next request. The first request doesn't wait."""
-        return endpoints.group(self._group.name, min(self._end - now(), JobWaiter.POLL_S) if self._has_checked else 0)
+        wait_s = min(self._end - now(), JobWaiter.POLL_S) if self._has_checked else 0
+        return endpoints.group(self._group.name, wait_s)
 
     def ended(self, fields: dict[str, Any]) -> bool:
         """Returns whether the group has succeeded. Raises `GroupFailed` or `TimeoutError` if the wait is over otherwise."""
         group = self._group
-        group.fields, self._has_checked = fields, True
+        group.fields = fields
+        self._has_checked = True
 
         if group.outcome == "success":
             return True
         if group.outcome is not None or (fields["settled"] and group.counts["on_hold"]):
             raise GroupFailed(group.name, fields)
         if now() >= self._end:
-            waiting, running = group.counts["waiting"], group.counts["running"]
+            waiting = group.counts["waiting"]
+            running = group.counts["running"]
             raise TimeoutError(f"group {group.name} has {waiting} waiting and {running} running jobs after {self._timeout} s")
         return False
 
@@ -343,7 +346,9 @@ def with_index(spec: Mapping[str, Any], index: int) -> dict[str, Any]:
 
 
 def _with_variable(op: Mapping[str, Any], index: int) -> dict[str, Any]:
-    return {**op, "env": {**(op.get("env") or {}), "RAFTQ_INDEX": str(index)}} if _is_command(op) else dict(op)
+    if _is_command(op):
+        return {**op, "env": {**(op.get("env") or {}), "RAFTQ_INDEX": str(index)}}
+    return dict(op)
 
 
 def _is_command(op: Mapping[str, Any]) -> bool:

@@ -66,7 +66,8 @@ class JobFields:
 
     def with_all_fields(self, fields: dict[str, Any]) -> Self:
         """Records a complete copy of the job."""
-        self.fields, self._has_all_fields = fields, True
+        self.fields = fields
+        self._has_all_fields = True
         return self
 
     @property

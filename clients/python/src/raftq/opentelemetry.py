@@ -100,4 +100,6 @@ def _messaging_attributes(operation: str, queue: str) -> dict[str, Any]:
 def _title(spec: Spec) -> str:
     """Returns the function or the kind. A job's name can be unique, and would then make a poor span name."""
     args = spec.get("args")
-    return str(args["function"]) if isinstance(args, dict) and "function" in args else spec.get("kind") or "job"
+    if isinstance(args, dict) and "function" in args:
+        return str(args["function"])
+    return spec.get("kind") or "job"

@@ -108,7 +108,10 @@ def _job_scope(task: Task) -> Iterator[Any]:
         sentry_sdk.Scope.get_current_scope().set_transaction_name(task.title, "task")
 
         stored = (task.job.get("meta") or {}).get(META_KEY)
-        headers = {name: value for name, value in stored.items() if isinstance(value, str)} if isinstance(stored, dict) else {}
+        if not isinstance(stored, dict):
+            stored = {}
+        headers = {name: value for name, value in stored.items() if isinstance(value, str)}
+
         if _uses_transactions():
             yield sentry_sdk.continue_trace(headers, op=OPERATION, name=task.title, source="task")
         else:

@@ -180,7 +180,8 @@ def serialize_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
 
 def expand_shorthands(fields: dict[str, Any]) -> dict[str, Any]:
     """Replaces the `Shorthands` in `fields` with job fields, and returns `fields`."""
-    gpus, debounce_ms = fields.pop("gpus", None), fields.pop("debounce_ms", None)
+    gpus = fields.pop("gpus", None)
+    debounce_ms = fields.pop("debounce_ms", None)
     if gpus is not None:
         others = {name: amount for name, amount in (fields.pop("resources", None) or {}).items() if name != "gpu"}
         if gpus or others:
@@ -202,7 +203,8 @@ def unknown_field(fields: Mapping[str, Any], *types: type) -> tuple[str, str] | 
     for name in fields:
         if name not in valid_names:
             similar = difflib.get_close_matches(name, valid_names, n=1)
-            return name, f"unknown name; did you mean {similar[0]}?" if similar else "unknown name; see docs/reference/jobs.md"
+            hint = f"did you mean {similar[0]}?" if similar else "see docs/reference/jobs.md"
+            return name, f"unknown name; {hint}"
     return None
 
 

@@ -118,7 +118,9 @@ def _dataclass_fields(kind: Any, variables: Variables) -> dict[str, Field]:
     for field in dataclasses.fields(kind):
         converter = _member(kind, field.name, variables)
         has_default = field.default is not dataclasses.MISSING or field.default_factory is not dataclasses.MISSING
-        fields[field.name] = Field(Nullable(converter) if field.default is None else converter, field.init and not has_default)
+        if field.default is None:
+            converter = Nullable(converter)
+        fields[field.name] = Field(converter, field.init and not has_default)
     return fields
 
 

@@ -159,11 +159,15 @@ def _read_datetime(data: Any) -> datetime.datetime:
 
 def _write_bytes(value: Any) -> Any:
     """Uses the form of a binary `body`. A job's body can also be text, which is never converted."""
-    return value if isinstance(value, str) else {"base64": base64.b64encode(_only(value, bytes, bytearray)).decode()}
+    if isinstance(value, str):
+        return value
+    return {"base64": base64.b64encode(_only(value, bytes, bytearray)).decode()}
 
 
 def _read_bytes(data: Any) -> Any:
-    return data if isinstance(data, (bytes, str)) else base64.b64decode(_only(data, dict).get("base64"), validate=True)
+    if isinstance(data, (bytes, str)):
+        return data
+    return base64.b64decode(_only(data, dict).get("base64"), validate=True)
 
 
 def _plain(name: str, kind: type) -> Scalar:

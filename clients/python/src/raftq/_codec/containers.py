@@ -146,7 +146,8 @@ class Model:
     def __init__(self, kind: Any) -> None:
         self._kind = kind
         # Since version 2.11, pydantic can read field names too, which a model needs if it writes aliases that it doesn't read.
-        self._options = {"by_name": True} if "by_name" in inspect.signature(kind.model_validate_json).parameters else {}
+        reads_names = "by_name" in inspect.signature(kind.model_validate_json).parameters
+        self._options = {"by_name": True} if reads_names else {}
 
     def encode(self, value: Any, plain: Plain) -> Any:
         """Verifies the JSON form, because pydantic silently masks secrets, and can write names that it doesn't read."""

@@ -24,7 +24,8 @@ Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 async def connect(nodes: NodeSelector, node: str, seconds: float) -> Streams:
     """Connects to `node`. Raises a descriptive `OSError` on failure."""
-    addresses, context = nodes.addresses, nodes.security.context
+    addresses = nodes.addresses
+    context = nodes.security.context
     host, _ = address(node)
     candidates = addresses.order(node, await _resolve(addresses.resolver.look_up(node), max(seconds, CONNECT_S)))
     sock, winner = await _race(candidates, stagger_s(candidates, seconds), CONNECT_S)
@@ -62,7 +63,8 @@ async def _race(candidates: list[Candidate], stagger: float, timeout: float) -> 
                 candidate = untried.popleft()
                 attempts[asyncio.create_task(_connect_socket(candidate))] = candidate
 
-            ready, _ = await asyncio.wait(attempts, timeout=stagger if untried else timeout, return_when=asyncio.FIRST_COMPLETED)
+            wait_s = stagger if untried else timeout
+            ready, _ = await asyncio.wait(attempts, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
             if not ready and not untried:
                 raise ConnectTimeout(TIMED_OUT)
 

@@ -106,7 +106,8 @@ def _read(file: Path) -> str:
     try:
         content = pathlib.Path(file).read_bytes()
         # Windows programs add a byte order mark, and PowerShell writes UTF-16.
-        return content.decode("utf-16" if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
+        is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+        return content.decode("utf-16" if is_utf16 else "utf-8-sig")
     except UnicodeDecodeError:
         raise ValueError(f"invalid token file {file}: expected UTF-8 text; save the token again") from None
     except OSError as error:

@@ -40,7 +40,8 @@ def raftq_backends() -> dict[str, Any]:
 def as_declared(task: Any) -> Any:
     """Returns the task as its module exports it. The backend sees a new task before `@with_options` has added its options."""
     exported = getattr(sys.modules.get(task.func.__module__), task.name, None)
-    return exported if hasattr(exported, "job_options") and getattr(exported, "func", None) is task.func else task
+    is_same_task = hasattr(exported, "job_options") and getattr(exported, "func", None) is task.func
+    return exported if is_same_task else task
 
 
 def _record_tasks_of_other_backends() -> None:

@@ -91,4 +91,5 @@ def _status(job: Job) -> Any:
 
 def task_error(reason: str, details: str | None) -> Any:
     """The worker reports an exception under the dotted path of its class. raftq's own reasons are single words."""
-    return TaskError(exception_class_path=reason if "." in reason else GENERIC_ERROR, traceback=details or reason)
+    class_path = reason if "." in reason else GENERIC_ERROR
+    return TaskError(exception_class_path=class_path, traceback=details or reason)

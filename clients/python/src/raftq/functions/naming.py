@@ -59,7 +59,9 @@ def unimportable_reason(name: str) -> str | None:
 
 def module_name(given: str) -> str:
     """Converts a relative path such as `shop/tasks.py` to a module name. Returns other names unchanged."""
-    return given.removeprefix("./")[: -len(".py")].replace("/", ".") if given.endswith(".py") and os.path.isfile(given) else given
+    if given.endswith(".py") and os.path.isfile(given):
+        return given.removeprefix("./")[: -len(".py")].replace("/", ".")
+    return given
 
 
 def _module_of(program: Any, file: str | None) -> str | None:

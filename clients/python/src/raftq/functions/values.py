@@ -141,11 +141,14 @@ class FunctionValues:
         try:
             outer = signature(self._body, follow_wrapped=False)
             # A wrapper that only forwards its arguments has the signature of the wrapped function.
-            return signature(self._body) if all(parameter.kind in VARIADIC for parameter in outer.parameters.values()) else outer
+            only_forwards = all(parameter.kind in VARIADIC for parameter in outer.parameters.values())
+            return signature(self._body) if only_forwards else outer
         except ValueError:  # Some C functions have no signature.
             return inspect.Signature()
 
     @property
     def _namespace(self) -> dict[str, Any]:
         body = inspect.unwrap(self._body)
-        return getattr(inspect.unwrap(body.func) if isinstance(body, functools.partial) else body, "__globals__", {})
+        if isinstance(body, functools.partial):
+            body = inspect.unwrap(body.func)
+        return getattr(body, "__globals__", {})

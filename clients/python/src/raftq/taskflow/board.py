@@ -175,7 +175,8 @@ class RaftqJobBoard(base.NotifyingJobBoard):
         (claimed,) = self._call(endpoints.claim(request))
         if not claimed.get("ok", True):
             is_gone = claimed["error"]["code"] in {"not_found", "finished"}
-            raise (exceptions.NotFound if is_gone else exceptions.UnclaimableJob)(claimed["error"]["message"])
+            error_type = exceptions.NotFound if is_gone else exceptions.UnclaimableJob
+            raise error_type(claimed["error"]["message"])
 
         task = Task(claimed, sent_at, self._lease_keeper)
         self._claims[job.id] = who, task

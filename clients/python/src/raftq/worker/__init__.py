@@ -170,7 +170,8 @@ class Worker:
 
         #: In this mode, the process pool opens slots individually, and terminates its functions at `ends_at`.
         self._in_processes = in_processes
-        self._signals = StopSignals(self.stop, grace, self.hurry if in_processes else None, self._signal_shutdown)
+        hurry = self.hurry if in_processes else None
+        self._signals = StopSignals(self.stop, grace, hurry, self._signal_shutdown)
         self.link.has_interrupted_caller = self._signals.has_interrupted_caller
 
         self._stop_watcher = StopWatcher(

@@ -29,4 +29,6 @@ def without_optional_fields(item: bytes) -> bytes | None:
     """Returns a rejected lease call without its first optional field, or `None` if the call has no such field."""
     call = json.loads(item)
     dropped = next((name for name in OPTIONAL_LEASE_FIELDS if name in call), None)
-    return None if dropped is None else to_json({name: value for name, value in call.items() if name != dropped})
+    if dropped is None:
+        return None
+    return to_json({name: value for name, value in call.items() if name != dropped})

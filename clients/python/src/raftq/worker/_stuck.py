@@ -69,7 +69,8 @@ class StuckMonitor:
                 message = "cannot stop job %s (%s), so its slot takes no jobs until it returns; give its calls timeouts"
                 _log_in_background(message, task.id, task.title)
 
-            self._exit_at = min(self._exit_at, now() + self._exit_after) if slots == self._worker.slots else math.inf
+            are_all_slots_stuck = slots == self._worker.slots
+            self._exit_at = min(self._exit_at, now() + self._exit_after) if are_all_slots_stuck else math.inf
             if now() >= self._exit_at:
                 self._exit()
 

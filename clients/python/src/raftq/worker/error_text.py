@@ -64,7 +64,9 @@ def members_of(error: BaseException) -> list[BaseException]:
 
 def _describe(error: BaseException) -> str:
     # `Fail` only carries a reason, which takes the place of a type.
-    return _message(error) if type(error) is Fail else ": ".join(filter(None, [type(error).__name__, _message(error)]))
+    if type(error) is Fail:
+        return _message(error)
+    return ": ".join(filter(None, [type(error).__name__, _message(error)]))
 
 
 def _message(error: BaseException) -> str:
@@ -89,7 +91,8 @@ def _root_cause(error: BaseException) -> BaseException | None:
 
 def printable(reason: str) -> str:
     """Converts a failure reason to the short, single-line form that the server accepts."""
-    return head("".join(character if character.isprintable() else " " for character in str(reason)), REASON_BYTES_MAX)
+    line = "".join(character if character.isprintable() else " " for character in str(reason))
+    return head(line, REASON_BYTES_MAX)
 
 
 def shorten(text: str, size: int) -> str:

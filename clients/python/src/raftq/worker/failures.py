@@ -51,7 +51,8 @@ class Failure:
         if reason == TIMEOUT_REASON and (raised is None or task.stop.cause == "timeout"):
             # The traceback shows where the function was interrupted.
             message = task.stop.timeout_message if task.stop.cause == "timeout" else details
-            error: BaseException = TimeoutError(message).with_traceback(None if raised is None else raised.__traceback__)
+            raised_traceback = None if raised is None else raised.__traceback__
+            error: BaseException = TimeoutError(message).with_traceback(raised_traceback)
         else:
             error = Fail(reason, details) if raised is None else raised
         return cls(task, reason, details, error, is_final=is_final)

@@ -174,7 +174,13 @@ def _parse_selection(gpus: Gpus) -> list[str]:
     for entry in gpus.split(",") if isinstance(gpus, str) else gpus:
         text = str(entry).strip()
         bounds = _RANGE.fullmatch(text)
-        listed = [text] if bounds is None else list(map(str, range(int(bounds[1]), int(bounds[2]) + 1)[: DEVICES_MAX + 1]))
+        if bounds is None:
+            listed = [text]
+        else:
+            # One ID beyond the limit is enough to reject a huge range.
+            indexes = range(int(bounds[1]), int(bounds[2]) + 1)[: DEVICES_MAX + 1]
+            listed = [str(index) for index in indexes]
+
         if not listed or not _NAME.fullmatch(text) or not set(ids).isdisjoint(listed):
             raise ValueError(f"invalid gpus {gpus!r}: expected distinct device IDs such as 0,1 or 0-3, or auto")
         ids += listed

@@ -279,7 +279,9 @@ class LeaseKeeper:
         elif not task.is_revoked:
             self._held[task.lease] = task
             if task.began != self._claimed_at:
-                self._claimed_at, self._cohort_at, self._cohort = task.began, now(), 0
+                self._claimed_at = task.began
+                self._cohort_at = now()
+                self._cohort = 0
             self._cohort += 1
             self._next_touch = min(self._next_touch, task.touch_at)
 
@@ -319,7 +321,8 @@ class LeaseKeeper:
                 self._next_touch = min(self._next_touch, task.touch_at)
 
     def _send(self) -> None:
-        batch, self._records = self._next_batch(), 0
+        batch = self._next_batch()
+        self._records = 0
         if not batch:
             return
         free = sum(call.slots for call in batch)
@@ -429,7 +432,8 @@ class LeaseKeeper:
         task = call.task
         if error["code"] == "stale_lease" and not call.ends and task.stop.cause is not None:
             # After the grace period, the cluster rejects renewals but still accepts an outcome.
-            task.gone, task.touch_at = True, math.inf
+            task.gone = True
+            task.touch_at = math.inf
             task.reporting.announce_if_overdue(task)
             return None
         if error["code"] in LEASE_LOST_CODES:

@@ -209,14 +209,16 @@ class Lender:
     def _open(self, slot: _LentSlot) -> None:
         with self._lock:
             if slot in self._slots and not slot.is_open and len(self._slots) <= self._worker.slots + OPEN_MAX:
-                slot.is_open, slot.reserved_until = True, math.inf
+                slot.is_open = True
+                slot.reserved_until = math.inf
                 self._worker.open_slot()
 
     def _reserve(self, slot: _LentSlot) -> None:
         with self._lock:
             if slot.is_open:
                 self._worker.close_slot()
-            slot.is_open, slot.reserved_until = False, now() + RESERVED_S
+            slot.is_open = False
+            slot.reserved_until = now() + RESERVED_S
 
 
 def _is_running(task: Task | None) -> bool:

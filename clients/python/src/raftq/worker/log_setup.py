@@ -24,7 +24,9 @@ class _Formatter(logging.Formatter):
         if second != self._second:
             self._second_text = time.strftime(self.default_time_format, self.converter(second))
             self._second = second
-        return self.default_msec_format % (self._second_text, record.msecs) if self.default_msec_format else self._second_text
+        if self.default_msec_format:
+            return self.default_msec_format % (self._second_text, record.msecs)
+        return self._second_text
 
     def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802
         return f"{record.asctime} {record.levelname} {record.message}"
@@ -48,7 +50,8 @@ def install_fallback_handler() -> None:
 
 def set_default_levels() -> None:
     """Enables INFO records wherever the application has configured nothing. Call this function after importing user code."""
-    root, package_logger = logging.getLogger(), logging.getLogger("raftq")
+    root = logging.getLogger()
+    package_logger = logging.getLogger("raftq")
     if root.handlers or root.level != logging.WARNING:
         return
     loggers = [logger for logger in root.manager.loggerDict.copy().values() if isinstance(logger, logging.Logger)]

@@ -119,7 +119,8 @@ def _call_handler(handle: Callable[[Task], object], task: Task, watch: Coroutine
         task.load_steps()
         result = handle(task)
         if inspect.iscoroutine(result):
-            result = awaiter.run(_cancelable_by_steps(result, task), None if watch is None else watch.should_cancel)
+            should_cancel = None if watch is None else watch.should_cancel
+            result = awaiter.run(_cancelable_by_steps(result, task), should_cancel)
         task.result = result
     except BaseException as error:
         if task.ending is None or isinstance(error, (SystemExit, KeyboardInterrupt)):

@@ -56,7 +56,8 @@ class StopState:
         """Limits the remaining run time, unless the task already has an earlier deadline."""
         deadline = now() + seconds
         if deadline < self.limit_at:
-            self.limit_s, self.limit_at = seconds, deadline
+            self.limit_s = seconds
+            self.limit_at = deadline
 
     def restart_limit(self) -> None:
         """Grants the entire time limit again, unless it has already expired."""
@@ -76,7 +77,8 @@ class StopState:
 
     def request(self, cause: StopCause) -> None:
         """Starts the grace period. The first cause remains, except that a cancellation replaces any other cause."""
-        self.grace_ends = min(self.grace_ends, now() + (DEFAULT_GRACE_S if self.grace_s is None else self.grace_s))
+        grace_s = DEFAULT_GRACE_S if self.grace_s is None else self.grace_s
+        self.grace_ends = min(self.grace_ends, now() + grace_s)
         if self._cause is None or cause == "canceled":
             self._cause = cause
 

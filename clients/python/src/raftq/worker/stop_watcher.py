@@ -79,7 +79,8 @@ class StopWatcher:
 
             if new_version == version:
                 self._session.pause(sent_at + PAUSE_S - now())
-            version, pause = new_version, PAUSE_S
+            version = new_version
+            pause = PAUSE_S
 
             with self._changed:
                 old_stops, self._stops = self._stops, stops

@@ -472,7 +472,8 @@ class Task(TaskUpdates):
 
         # Without a receipt, all signals count as read. A task that reports for a dead child process can't rule out any steps.
         if self.has_receipts and (outcome == "failure" or (outcome == "success" and self._is_workflow)):
-            fields = {**fields, "receipt": {} if self._workflow is None else self._workflow.receipt_for(outcome)}
+            receipt = {} if self._workflow is None else self._workflow.receipt_for(outcome)
+            fields = {**fields, "receipt": receipt}
         return self.item(to_json(fields)[1:-1].decode())
 
     def begins_with(self, item: bytes, members: bytes) -> bool:

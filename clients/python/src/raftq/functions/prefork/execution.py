@@ -155,9 +155,9 @@ class Execution:
             return "it reached the limit of --jobs-per-process or --ram-per-process"
         if self._reason:
             return f"job {self.task.id} was interrupted ({self._reason})"
-        return (
-            f"job {self.task.id} left processes or steps running" if self.has_orphans else f"it exited during job {self.task.id}"
-        )
+        if self.has_orphans:
+            return f"job {self.task.id} left processes or steps running"
+        return f"it exited during job {self.task.id}"
 
     def close(self) -> None:
         """Returns the lent slot and clears the watchdog deadline."""
@@ -282,7 +282,9 @@ class Execution:
 
     @property
     def _interrupt_at(self) -> float:
-        return math.inf if self._interrupted_at < math.inf else min(self._lost_at, self.task.stop.interrupt_at)
+        if self._interrupted_at < math.inf:
+            return math.inf
+        return min(self._lost_at, self.task.stop.interrupt_at)
 
     @property
     def _kill_at(self) -> float:

@@ -44,8 +44,8 @@ class SpawnedProcess:
 
     def __init__(self, program: str, modules: list[str], gpus: list[str] | None, channel: int, results: int) -> None:
         """`program` is a module of this package. With `gpus`, the process sees only those devices."""
-        environment = {**(os.environ if gpus is None else restricted_environment(gpus)), RESULTS_VARIABLE: str(results)}
-        environment[LENDS_VARIABLE] = "1"
+        inherited = os.environ if gpus is None else restricted_environment(gpus)
+        environment = {**inherited, RESULTS_VARIABLE: str(results), LENDS_VARIABLE: "1"}
         command = [sys.executable, "-m", f"{_PROGRAM_PACKAGE}.{program}", str(channel), *modules]
         # A separate session prevents Ctrl-C from reaching the child.
         self._process = subprocess.Popen(
@@ -94,7 +94,9 @@ class Preloader:
 
         if isinstance(response, messages.PreloaderResult):
             return response.value
-        raise OSError(response.error if isinstance(response, messages.PreloaderError) else f"unexpected response {response}")
+        if isinstance(response, messages.PreloaderError):
+            raise OSError(response.error)
+        raise OSError(f"unexpected response {response}")
 
     def abandon(self) -> None:
         """Kills an unusable process. Its children finish their jobs and remain in the pool."""

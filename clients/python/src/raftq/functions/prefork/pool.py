@@ -98,7 +98,9 @@ class ChildProcess:
 
         if isinstance(message, messages.Ready):
             return message.configuration
-        raise LoadError(message.error if isinstance(message, messages.LoadFailed) else "cannot import the modules")
+        if isinstance(message, messages.LoadFailed):
+            raise LoadError(message.error)
+        raise LoadError("cannot import the modules")
 
     def fileno(self) -> int:
         """Returns a descriptor that is readable when the child has sent a message or exited."""

@@ -55,7 +55,10 @@ def descendants(root: int) -> set[int]:
 
 def subtrees(roots: set[int]) -> set[int]:
     """Returns `roots` and all their live descendants."""
-    parents = {process: parent for process, parent, _, is_dead in _processes() if not is_dead} if roots else {}
+    if not roots:
+        return set()
+
+    parents = {process: parent for process, parent, _, is_dead in _processes() if not is_dead}
     pids = set(roots)
     while new := {process for process, parent in parents.items() if parent in pids} - pids:
         pids |= new

@@ -99,4 +99,7 @@ class EmittedValues:
                 self._send_at(value, {"after": place, "number": number, "count": count, "uncertain": uncertain})
 
     def _send_at(self, value: str, place: Fields) -> None:
-        self._send(f'{{"value":{value},"place":{to_json(place).decode()}}}' if self._has_places else f'{{"value":{value}}}')
+        if self._has_places:
+            self._send(f'{{"value":{value},"place":{to_json(place).decode()}}}')
+        else:
+            self._send(f'{{"value":{value}}}')

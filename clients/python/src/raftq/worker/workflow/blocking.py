@@ -80,9 +80,10 @@ def _expire_steps(run: RunState, opened: Call) -> float:
 
 def _consider_suspension(run: RunState, opened: Call) -> float:
     if is_in_event_loop():
-        return (
-            POLL_INTERVAL_S if opened.code_steps and (run.executing or not opened.is_in_backoff) else _suspend_blocked_loop(run)
-        )
+        if opened.code_steps and (run.executing or not opened.is_in_backoff):
+            return POLL_INTERVAL_S
+        return _suspend_blocked_loop(run)
+
     if any(scheduler.has_calls for scheduler in run.schedulers):
         run.suspender.keep_running()  # Only the loop's own thread can inspect the handler's coroutines.
         return POLL_INTERVAL_S

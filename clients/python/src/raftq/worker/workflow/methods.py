@@ -232,7 +232,9 @@ class WorkflowMethods(_BlockingWaits):
     @property
     def ending(self) -> BaseException | None:
         """The exception that replaces the handler's outcome, because a step has ended the run."""
-        return self._workflow.ending if self._workflow is not None and self._workflow.decides_outcome else None
+        if self._workflow is not None and self._workflow.decides_outcome:
+            return self._workflow.ending
+        return None
 
     def raise_ending(self) -> None:
         """Raises `ending`, if any. Middleware can then replace a failure, but not a suspension."""

@@ -224,7 +224,9 @@ def _has_own_rules(step: Step) -> bool:
 
 
 def _announcement_of(step: Step) -> Fields:
-    return {"name": step.name} if step.options.retries is None else {"name": step.name, "retries": step.options.retries}
+    if step.options.retries is None:
+        return {"name": step.name}
+    return {"name": step.name, "retries": step.options.retries}
 
 
 def _count_for_record(steps: Sequence[Step]) -> int:

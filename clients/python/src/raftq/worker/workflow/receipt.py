@@ -90,7 +90,8 @@ class Receipt:
     def on_idle(self, first_undelivered: float, *, has_dropped_work: bool) -> None:
         """Notes that the handler has reacted to all that it was given. Threads can receive their outcomes out of order."""
         self._received = max(self._received, int(min(self._delivered, first_undelivered)))
-        self._emitted_count = 0 if has_dropped_work or self._received < self._delivered else self._emitted.count
+        is_incomplete = has_dropped_work or self._received < self._delivered
+        self._emitted_count = 0 if is_incomplete else self._emitted.count
 
     def on_retry(self, step: Step, called: Iterable[Step], *, has_pending_work: bool) -> None:
         self._retrying.add(step.name)

@@ -147,7 +147,9 @@ class RunRules(ABC):
         step.rebuild = [self._rebuild_for(child) for child in children]
         if not children:
             step.record = {"status": "success", "order": -1}
-        specs = self.client._hooks.apply_all(child.spec if isinstance(child, ChildJob) else child for child in children)  # noqa: SLF001
+
+        child_specs = (child.spec if isinstance(child, ChildJob) else child for child in children)
+        specs = self.client._hooks.apply_all(child_specs)  # noqa: SLF001
         return self._prepare_wait(step, lambda: {"jobs": [self.task._serialize_child(spec) for spec in specs]})  # noqa: SLF001
 
     def sleep(self, name: str, duration: Any) -> Step:
@@ -214,7 +216,9 @@ class RunRules(ABC):
         try:
             if step.type == "children":
                 return [child.result for child in step.child_results()]
-            return step.rebuild[0](*_results.unwrap(self.task.id, record.get("result"))) if step.rebuild else record.get("result")
+            if step.rebuild:
+                return step.rebuild[0](*_results.unwrap(self.task.id, record.get("result")))
+            return record.get("result")
         except (TypeError, ResultDiscarded) as error:
             self.reject(step.name, str(error))
 
@@ -316,7 +320,9 @@ class RunRules(ABC):
             return [first]
         request = partial(endpoints.replay, self.task.id, self.task.lease, since=since)
         try:
-            return self.read_pages(request) if first is None else [first, *self.read_pages(request, first["next"])]
+            if first is None:
+                return self.read_pages(request)
+            return [first, *self.read_pages(request, first["next"])]
         except Error as error:
             self.end(Interrupted() if self.must_stop else Fail("replay", f"cannot read the job's steps: {error}"))
             raise Suspended from None

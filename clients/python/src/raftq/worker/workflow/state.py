@@ -172,7 +172,9 @@ class RunState(RunRules):
             if self.is_cut_short:
                 return
             if self._catch_up.has_skipped_compensation(is_success=is_success):
-                self.ending, self.decides_outcome, self.is_closed = self._catch_up.failure(), True, False
+                self.ending = self._catch_up.failure()
+                self.decides_outcome = True
+                self.is_closed = False
                 self.failed_steps = []  # A retry must replay the cancellation.
             elif warning := self._catch_up.take_warning():
                 self.task.log_always(warning)

@@ -137,7 +137,8 @@ def count_for_call(steps: Sequence[Step]) -> int:
     """Returns how many of the first steps fit into one lease call."""
     size = children = 0
     for count, step in enumerate(steps):
-        size, children = size + len(step.encoded), children + step.children
+        size = size + len(step.encoded)
+        children = children + step.children
         if count and (size > BYTES_PER_CALL or children > CHILDREN_PER_CALL):
             return count
     return len(steps)
