@@ -94,6 +94,7 @@ func TestSubmit_ConcurrentCalls_ShareARequestWithOwnResults(t *testing.T) {
 func TestSubmit_OrderDependentCall_BypassesTheQueue(t *testing.T) {
 	b := newBatchTest(t)
 	b.enqueue(b.ctx, echo.Spec("queued"))
+
 	for _, option := range []raftq.Option{
 		raftq.IdempotencyKey("own"), raftq.After(-1), raftq.AfterGroup("g"), raftq.AfterLabel("l"), raftq.Label("l"),
 		raftq.OnConflict(raftq.ConflictReplace),

@@ -44,6 +44,7 @@ func TestSuspend_BackgroundGoroutineAndFinishedGroup_KeepNoSlot(t *testing.T) {
 			_ = inGroup(ctx, func(ctx context.Context) error { return errorOf(new(stepLog).step(ctx, "branch", nil)) })
 			return "", raftq.Sleep(ctx, "nap", 3*time.Hour)
 		})
+
 		job := e.submitFlow("")
 		e.awaitStatus(job.ID, raftq.StatusBlocked)
 		assertEqual(e.T, e.logOf(job), nil)
@@ -58,6 +59,7 @@ func TestSuspend_BranchesWaitForChildren_YieldTheOnlySlot(t *testing.T) {
 		e.workOnFlowsWith(time.Hour, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
 			return "done", inGroup(ctx, child("a"), child("b"))
 		})
+
 		assertEqual(e.T, must(e.submitFlow("").Wait(e.ctx)), "done")
 	})
 }

@@ -35,10 +35,14 @@ func TestRun_GrantArrivesAfterWithdrawal_ReleasesTheJobsAsUnstarted(t *testing.T
 	})
 	worker := e.newWorker(raftq.WorkerConfig{})
 	echo.Handle(worker, returnArgs)
+
 	assertIs(t, worker.Run(ctx), nil)
+
 	jobs := raftqtest.Jobs(cluster, echo)
-	assertEqual(t, []any{jobs[0].Status, jobs[0].Attempts}, []any{raftq.StatusQueued, 0})
-	assertEqual(t, []any{jobs[1].Status, jobs[1].Attempts}, []any{raftq.StatusQueued, 0})
+	assertEqual(t, jobs[0].Status, raftq.StatusQueued)
+	assertEqual(t, jobs[0].Attempts, 0)
+	assertEqual(t, jobs[1].Status, raftq.StatusQueued)
+	assertEqual(t, jobs[1].Attempts, 0)
 }
 
 func TestRun_StartedJobArrivesDuringShutdown_RunsOnlyWithoutReleaseCauses(t *testing.T) {
@@ -81,6 +85,8 @@ func TestRun_StoppedWhileClaimsAreRejected_StopsRetrying(t *testing.T) {
 	})
 	worker := e.newWorker(raftq.WorkerConfig{})
 	echo.Handle(worker, returnArgs)
+
 	assertIs(t, worker.Run(ctx), nil)
+
 	assertEqual(t, claims.Load(), 1)
 }

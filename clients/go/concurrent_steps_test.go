@@ -98,6 +98,7 @@ func TestAll_WhileAStepRuns_SubmitsTheChildrenWithoutSuspending(t *testing.T) {
 					}))
 				})
 		})
+
 		assertEqual(e.T, must(e.submitFlow("").Wait(e.ctx)), "done")
 	})
 }
@@ -147,6 +148,7 @@ func TestReplay_AddedRemovedAndReorderedSteps_Continues(t *testing.T) {
 			}
 			return "done", nil
 		})
+
 		assertEqual(e.T, must(e.submitFlow("").Wait(e.ctx)), "done")
 		assertEqual(e.T, log.String(), "a b c d new")
 	})

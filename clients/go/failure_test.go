@@ -16,7 +16,9 @@ func TestOnFailure_Error_FreesTheKeyAndUnblocksTheGroup(t *testing.T) {
 		options := []raftq.Option{raftq.OnFailure(raftq.FailureError), raftq.Unique(e.queue)}
 		child := e.submit("", append(options, raftq.Group(e.queue))...)
 		parent := e.submit("parent", raftq.AfterGroup(e.queue))
+
 		e.work(failOnEmpty)
+
 		assertEqual(e.T, e.awaitFailure(child).Status, raftq.StatusError)
 		assertEqual(e.T, must(parent.Wait(e.ctx)), "parent")
 		assertEqual(e.T, e.submit("again", options...).Existed, false)
@@ -28,7 +30,9 @@ func TestAfter_BuriedJob_StartsOnlyACleanupJob(t *testing.T) {
 		buried := e.submit("")
 		anyOutcome := e.submit("any", raftq.After(buried.ID, raftq.StatusSuccess, raftq.StatusError))
 		cleanup := e.submit("cleanup", raftq.After(buried.ID, raftq.StatusError))
+
 		e.work(failOnEmpty)
+
 		assertEqual(e.T, must(cleanup.Wait(e.ctx)), "cleanup")
 		assertEqual(e.T, must(anyOutcome.Info(e.ctx)).Status, raftq.StatusBlocked)
 	})
@@ -81,10 +85,13 @@ func TestWork_AtMostOnceJob_SurvivesASnoozeButNotAnInterruption(t *testing.T) {
 func TestCancelAndRetry_FinishedJobs_ChangeNothing(t *testing.T) {
 	onEachCluster(t, func(e environment) {
 		canceled, succeeded := e.submit("a", raftq.Delay(time.Hour)), e.submit("b")
+
 		assertIs(e.T, canceled.Cancel(e.ctx), nil)
 		assertIs(e.T, canceled.Cancel(e.ctx), raftq.ErrFinished)
+
 		e.work(returnArgs)
 		must(succeeded.Wait(e.ctx))
+
 		assertIs(e.T, e.client.Retry(e.ctx, succeeded.ID), nil)
 		assertEqual(e.T, must(succeeded.Info(e.ctx)).Status, raftq.StatusSuccess)
 	})

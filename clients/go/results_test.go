@@ -47,7 +47,9 @@ func TestGroupResults_PagesWithDeletedJobs_ReportsThem(t *testing.T) {
 			"b": `{"results": [{"id": 2, "status": null}], "next": null}`,
 		}[r.URL.Query().Get("after")])
 	})
+
 	results, err := e.groupResults("g")
+
 	assertIs(t, err, raftq.ErrNotFound)
 	assertIs(t, results[0].Err(), nil)
 	assertIs(t, results[1].Decode(new(any)), raftq.ErrNotFound)

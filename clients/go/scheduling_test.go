@@ -32,8 +32,10 @@ func TestSubmit_WithConflictPolicies_ReportsEachOutcome(t *testing.T) {
 		key := raftq.Unique(e.queue)
 		created, existing := e.submit("a", key), e.submit("b", key)
 		replaced := e.submit("", key, raftq.OnConflict(raftq.ConflictReplace))
+
 		e.work(failOnEmpty)
 		e.awaitFailure(created)
+
 		retried := e.submit("c", key, raftq.OnConflict(raftq.ConflictRetryFailed))
 		assertEqual(e.T, must(created.Wait(e.ctx)), "c")
 		assertEqual(e.T, []raftq.SubmitOutcome{created.Outcome, existing.Outcome, replaced.Outcome, retried.Outcome},
@@ -47,8 +49,10 @@ func TestWaitGroup_MaxFailsReached_HoldsTheRestAndRunsTheErrorCallback(t *testin
 		e.submit("", raftq.Group(e.queue), raftq.MaxFails(1))
 		e.submit("later", raftq.Group(e.queue), raftq.MaxFails(1), raftq.Delay(time.Hour))
 		callback := e.submit("alert", raftq.AfterGroup(e.queue, raftq.StatusError))
+
 		e.work(failOnEmpty)
 		group := must(e.client.WaitGroup(e.ctx, e.queue))
+
 		assertEqual(e.T, group.Counts, raftq.GroupCounts{Failed: 1, OnHold: 1})
 		assertEqual(e.T, group.Outcome, raftq.StatusError)
 		assertEqual(e.T, must(callback.Wait(e.ctx)), "alert")
@@ -67,6 +71,7 @@ func TestWork_ClaimedJob_HasTenantRetriesAndScheduledTime(t *testing.T) {
 			assertEqual(e.T, task.ScheduledAt.Equal(start), true)
 			return task.Tenant, nil
 		})
+
 		assertEqual(e.T, must(job.Wait(e.ctx)), "acme")
 		assertEqual(e.T, must(gpu.Info(e.ctx)).Attempts, 0)
 	})
@@ -105,7 +110,9 @@ func TestWork_SnoozeLimitRejected_SnoozesOnlyTheJob(t *testing.T) {
 	echo.Handle(worker, func(context.Context, *raftq.Task[string]) (string, error) {
 		return "", raftq.SnoozeLimit("", time.Hour)
 	})
+
 	cluster.Drain(worker)
+
 	assertEqual(t, must(job.Info(e.ctx)).Status, raftq.StatusDelayed)
 }
 
@@ -132,8 +139,10 @@ func TestSubmit_LimitDiffers_LogsOneWarning(t *testing.T) {
 	config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	e := newEnvironment(t, config)
 	e.awaitFeatures()
+
 	for _, count := range []int{5, 6, 6} {
 		e.submit("a", raftq.RateLimit(e.queue, count, time.Second))
 	}
+
 	assertEqual(t, strings.Count(log.String(), "requested=6/s actual=5/s"), 1)
 }

@@ -207,5 +207,6 @@ func TestWork_UpdateRejected_StillFinishesTheJob(t *testing.T) {
 		return nil
 	})
 	e.work(func(_ context.Context, task *raftq.Task[string]) (string, error) { return "done", task.SetProgress(1) })
+
 	assertEqual(t, must(e.submit("a").Wait(e.ctx)), "done")
 }

@@ -83,7 +83,9 @@ func TestStep_TypedError_KeepsItsTypeReasonAndDataButNotItsValue(t *testing.T) {
 		failures <- err
 		return "", nil
 	})
+
 	e.submitFlow("")
+
 	assertEqual[error](t, receive(t, failures), &raftq.StepError{
 		Step: "read", Message: "open a: EOF", Type: "fs.PathError", Reason: "missing", Data: []byte("[1]"),
 	})
@@ -98,6 +100,7 @@ func TestSleep_JobWithATimeLimit_MovesTheDeadline(t *testing.T) {
 		after, _ := ctx.Deadline()
 		return fmt.Sprint(after.After(before)), err
 	})
+
 	assertEqual(t, must(e.submitFlow("", raftq.TimeLimit(time.Hour)).Wait(e.ctx)), "true")
 }
 

@@ -68,7 +68,9 @@ func TestAdvance_PastTheTimeLimit_StopsTheRunningJob(t *testing.T) {
 		cluster.Advance(time.Hour)
 		return awaitSignal(ctx, task)
 	})
+
 	failure := e.awaitFailure(job)
+
 	assertEqual(t, failure.Reason, "time")
 	assertEqual(t, failure.Message, raftq.ErrJobTimedOut.Error())
 }
@@ -157,6 +159,7 @@ func TestWork_RenewalRejectedAfterGracePeriod_StillReportsTheOutcome(t *testing.
 		task.Logf("the cluster rejects this line")
 		return "late", nil
 	})
+
 	assertEqual(t, must(e.submit("a", raftq.TimeLimit(time.Millisecond)).Wait(e.ctx)), "late")
 }
 

@@ -66,6 +66,7 @@ func TestSubmit_RepeatedIdempotencyKey_ReplaysOrConflicts(t *testing.T) {
 
 func TestSubmit_UnusableInput_FailsLocally(t *testing.T) {
 	client := raftqtest.New(t).Client()
+
 	for _, test := range []struct {
 		spec raftq.Spec
 		want error
@@ -90,7 +91,9 @@ func TestSubmit_Middleware_RunsInOrderOnACopy(t *testing.T) {
 	}
 	cluster := raftqtest.New(t)
 	spec := echo.Spec("a", raftq.Meta("path", "/"))
+
 	must(cluster.Client(tag("outer/"), tag("inner")).Submit(context.Background(), spec))
+
 	assertEqual(t, raftqtest.Jobs(cluster, echo)[0].Meta["path"], any("/outer/inner"))
 	assertEqual(t, spec.Meta["path"], any("/"))
 }
@@ -117,11 +120,13 @@ func TestSubmitBatch_Dependencies_OverridePriorities(t *testing.T) {
 			step.Spec("c", raftq.Priority(-2), raftq.After(-1), raftq.Group(e.queue)),
 			step.Spec("d", raftq.Priority(-3), raftq.AfterGroup(e.queue)),
 		}}))
+
 		order := make(chan string, len(results))
 		e.work(func(_ context.Context, task *raftq.Task[string]) (string, error) {
 			order <- task.Args
 			return "", nil
 		})
+
 		must(step.Job(e.client, results[3].ID).Wait(e.ctx))
 		assertEqual(e.T, receive(e.T, order)+receive(e.T, order)+receive(e.T, order)+receive(e.T, order), "abcd")
 	})
@@ -131,9 +136,11 @@ func TestWait_CanceledOrMissingJob_ReturnsTypedError(t *testing.T) {
 	onEachCluster(t, func(e environment) {
 		job := e.submit("a")
 		dependent := e.submit("b", raftq.After(job.ID))
+
 		assertIs(e.T, job.Cancel(e.ctx), nil)
 		assertEqual(e.T, e.awaitFailure(job).Status, raftq.StatusCanceled)
 		assertEqual(e.T, e.awaitFailure(dependent).Status, raftq.StatusCanceled)
+
 		_, err := e.client.Wait(e.ctx, 1<<40)
 		assertIs(e.T, err, raftq.ErrNotFound)
 	})

@@ -29,6 +29,7 @@ func TestNewClient_InvalidConfig_ReturnsErrInvalid(t *testing.T) {
 	for _, server := range []string{" ", "node", "node:0", "node:99999", ":1", "ftp://node:1", "http://node:1/path"} {
 		configs = append(configs, raftq.Config{Servers: []string{server}})
 	}
+
 	for _, config := range configs {
 		if _, err := raftq.NewClient(config); !errors.Is(err, raftq.ErrInvalid) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%+v: got %v", config, err)
@@ -158,7 +159,9 @@ func TestCall_ConnectionBreaksAfterTheWrite_CreatesOneJob(t *testing.T) {
 		cluster.ServeHTTP(httptest.NewRecorder(), r)
 		panic(http.ErrAbortHandler)
 	})
+
 	newEnvironment(t, raftq.Config{Servers: []string{server}, Timeout: patience}).submit("a")
+
 	assertEqual(t, len(raftqtest.Jobs(cluster, echo)), 1)
 }
 
@@ -218,6 +221,7 @@ func TestDo_LongPoll_ExtendsTheTry(t *testing.T) {
 		deadline, _ = r.Context().Deadline()
 		return respond(200, "{}")
 	})
+
 	for path, body := range map[string]any{
 		"/v1/jobs/1/wait": nil, "/v1/jobs/1/wait?timeout_ms=30000": nil, "/v1/groups/a?wait_ms=30000": nil,
 		"/v1/claim": map[string]int{"wait_ms": 30_000},

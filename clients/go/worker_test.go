@@ -68,6 +68,7 @@ func TestWork_LongInvalidErrorText_IsTruncatedToValidUTF8(t *testing.T) {
 		e.work(func(context.Context, *raftq.Task[string]) (string, error) {
 			return "", errors.New("\xff" + strings.Repeat("😀", 2000))
 		})
+
 		message := e.awaitFailure(e.submit("a")).Message
 		assertEqual(e.T, len(message), 4095)
 		assertEqual(e.T, utf8.ValidString(message), true)
@@ -81,7 +82,9 @@ func TestWork_UnusablePayloadOrResult_FailsPermanently(t *testing.T) {
 			return math.NaN(), nil
 		})
 		e.run(worker)
+
 		assertContains(e.T, e.awaitFailure(e.submit("text", raftq.Retries(5))).Message, "cannot decode the payload as int")
+
 		id := must(e.client.Submit(e.ctx, raftq.Spec{Kind: "echo", Queue: e.queue, Args: 1, Retries: 5})).ID
 		assertContains(e.T, e.awaitFailure(echo.Job(e.client, id)).Message, "cannot encode the result")
 	})
@@ -155,6 +158,7 @@ func TestWork_CanceledOnOlderCluster_EndsContextAtTheNextRenewal(t *testing.T) {
 		<-ctx.Done()
 		return context.Cause(ctx).Error(), nil
 	})
+
 	assertEqual(t, must(e.submit("a").Wait(e.ctx)), raftq.ErrJobCanceled.Error())
 }
 

@@ -321,8 +321,10 @@ func TestCancel_SuspendedParent_CancelsItsChildren(t *testing.T) {
 		e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
 			return echo.Call(ctx, "child", "a", raftq.Queue("unserved"))
 		})
+
 		job := e.submitFlow("")
 		e.awaitStatus(job.ID, raftq.StatusBlocked)
+
 		assertIs(e.T, job.Cancel(e.ctx), nil)
 		assertEqual(e.T, e.awaitFailure(echo.Job(e.client, job.ID+1)).Status, raftq.StatusCanceled)
 	})
@@ -337,6 +339,7 @@ func TestReplay_StepsBeyondTheGrant_AreReadInPages(t *testing.T) {
 		text, _ := raftq.Step(ctx, "large", func(context.Context) (string, error) { calls.Add(1); return large, nil })
 		return echo.Call(ctx, "child", text, raftq.Queue(e.queue))
 	})
+
 	assertEqual(t, must(e.submitFlow("").Wait(e.ctx)) == large, true)
 	assertEqual(t, calls.Load(), 1)
 }

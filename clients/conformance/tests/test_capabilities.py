@@ -49,8 +49,10 @@ def test_stop_without_release_causes_fails_no_job_in_flight(scenario: Scenario) 
     job_id = scenario.enqueue(rerun_on_loss=False)
     worker = scenario.worker()
     gate.wait_for_request()
+
     worker.ok("stop")
     gate.open()
     worker.assert_stops_cleanly()
+
     job = scenario.job(job_id)
     assert (job["status"], job["attempts"]) in [("success", 1), ("queued", 0)]

@@ -26,6 +26,7 @@ def test_result_during_outage_longer_than_lease_is_delivered(scenario: Scenario)
     job_id = scenario.enqueue("echo", "result", lease_ms=scenario.short_ms)
     worker = scenario.worker()
     gate.wait_for_request()
+
     for node in scenario.cluster.addresses:
         scenario.cluster.kill(node)
     expiry = time.monotonic() + scenario.short_ms / 1000
@@ -34,6 +35,7 @@ def test_result_during_outage_longer_than_lease_is_delivered(scenario: Scenario)
         until("a try after the lease", lambda: scenario.proxy.requests(is_completion)[-1].received_at > expiry)
     finally:
         scenario.cluster.start()
+
     job = scenario.finished_job(job_id)
     assert job["status"] == "success"
     assert job["ops"][0]["result"] == "result"

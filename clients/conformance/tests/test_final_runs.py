@@ -26,7 +26,9 @@ def lose_worker_during(scenario: Scenario, job_id: int, step: str) -> None:
 def test_time_limit_of_last_attempt_fails_running_step_and_compensates(scenario: Scenario) -> None:
     ship = held_step(scenario, "ship", compensate="refund")
     job_id = enqueue(scenario, {"run": "charge"}, ship, timeout_s=1.5 * scenario.short_ms / 1000)
+
     worker = scenario.worker()
+
     assert scenario.finished_job(job_id)["status"] == "buried"
     assert step_names(worker, job_id) == ["charge", "ship", "refund"]
     assert step_statuses(scenario, job_id) == {"charge": "success", "ship": "error", "refund": "success"}
@@ -128,9 +130,11 @@ def test_time_limit_and_retries_of_step_replace_those_of_job(scenario: Scenario)
     flaky = {"run": "flaky", "fail": "retryable", "retries": 2, "catch": True}
     with_more = enqueue(scenario, slow, flaky, retries=0)
     with_fewer = enqueue(scenario, {"run": "once", "fail": "retryable", "retries": 0, "catch": True}, retries=5)
+
     worker = scenario.worker()
     for job_id in (with_more, with_fewer):
         result_of(scenario, job_id)
+
     assert Counter(event["name"] for event in worker.events("step")) == {"slow": 2, "flaky": 3, "once": 1}
     assert {event["reason"] for event in worker.events("caught", name="slow")} == {"time"}
     worker.wait_for_event("step_interrupted", name="slow")

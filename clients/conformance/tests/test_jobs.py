@@ -108,6 +108,7 @@ def test_submit_python_function_returns_its_result(scenario: Scenario) -> None:
         "CONFORMANCE_QUEUE": scenario.queue,
     }
     command = [sys.executable, "-m", "raftq", "worker", "functions", "--slots", "1"]
+
     with subprocess.Popen(command, cwd=PYTHON_SCRIPT.parent, env=environment) as worker:
         try:
             driver = scenario.driver()

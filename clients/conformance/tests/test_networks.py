@@ -70,7 +70,9 @@ def test_write_and_read_with_gateway_errors_are_retried(scenario: Scenario) -> N
     ]
     # With one address, a client that treats these statuses like any other foreign response gives up.
     driver = scenario.driver([scenario.address(scenario.cluster.leader())])
+
     job = assert_submits_one_job(scenario, driver)
+
     assert len(distinct(scenario.proxy.requests(is_submission))) == 1
     assert driver.ok("get", job=job) == {"status": "queued"}
     assert all(rule.hits for rule in rules)

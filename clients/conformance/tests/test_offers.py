@@ -43,9 +43,11 @@ def is_start(request: Request) -> bool:
 def test_rerunnable_job_on_waiting_worker_runs_without_start_call(scenario: Scenario) -> None:
     gate = scenario.proxy.hold(is_start)
     worker = scenario.idle_worker()
+
     job_id = scenario.enqueue()
     assert worker.wait_for_event("started")["attempt"] == 1
     gate.open()
+
     job = scenario.finished_job(job_id)
     assert job["status"] == "success"
     assert job["attempts"] == 1

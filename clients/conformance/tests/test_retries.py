@@ -149,11 +149,13 @@ def test_uncertain_submit_with_final_error_trusts_only_stored_errors(
 
 def test_submit_after_stored_error_uses_new_key(scenario: Scenario) -> None:
     driver = scenario.driver()
+
     scenario.cluster.request("PUT", "/v1/drain", {"drained": True})
     try:
         assert driver.error("submit", job=scenario.spec())["code"] == "drained"
     finally:
         scenario.cluster.request("PUT", "/v1/drain", {"drained": False})
+
     submitted = driver.ok("submit", job=scenario.spec())
     assert [job["id"] for job in scenario.jobs()] == [submitted["job"]]
 

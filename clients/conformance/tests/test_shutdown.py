@@ -17,9 +17,11 @@ def test_stop_within_grace_period_finishes_running_job_and_claims_no_more(scenar
     waiting = scenario.enqueue()
     worker = scenario.worker()
     worker.wait_for_event("started", job=running)
+
     worker.ok("stop")
     scenario.release()
     worker.assert_stops_cleanly()
+
     assert scenario.job(running)["status"] == "success"
     assert scenario.job(waiting)["status"] == "queued"
     assert not worker.events("interrupted")
@@ -32,9 +34,11 @@ def test_stop_within_grace_period_keeps_renewing_lease(scenario: Scenario) -> No
     job_id = scenario.enqueue_held(lease_ms=scenario.short_ms)
     worker = scenario.worker()
     worker.wait_for_event("started", job=job_id)
+
     worker.send("stop")
     scenario.assert_lease_is_renewed(job_id)
     scenario.release()
+
     worker.assert_stops_cleanly()
     assert scenario.job(job_id)["status"] == "success"
 
@@ -44,8 +48,10 @@ def test_stop_after_grace_period_requeues_job_without_using_retry(scenario: Scen
     job_id = scenario.enqueue_held(retries=1)
     worker = scenario.worker(slots=2, grace_ms=100)
     worker.wait_for_event("started", job=job_id)
+
     worker.send("stop")
     worker.assert_stops_cleanly()
+
     job = scenario.wait_for_job(job_id, "to be requeued", lambda job: job["status"] != "running")
     assert job["status"] == "queued"
     assert job["retries_left"] == 1
@@ -60,9 +66,11 @@ def test_stop_with_lost_completion_retries_before_returning(scenario: Scenario) 
     job_id = scenario.enqueue()
     worker = scenario.worker()
     gate.wait_for_request()
+
     worker.ok("stop")
     gate.open()
     worker.assert_stops_cleanly()
+
     assert dropped.hits == 3
     assert scenario.job(job_id)["status"] == "success"
 
@@ -72,8 +80,10 @@ def test_stop_after_grace_period_fails_interrupted_at_most_once_job(scenario: Sc
     job_id = scenario.enqueue_held(retries=1, rerun_on_loss=False)
     worker = scenario.worker(grace_ms=100)
     worker.wait_for_event("started", job=job_id)
+
     worker.send("stop")
     worker.assert_stops_cleanly()
+
     job = scenario.finished_job(job_id)
     assert job["status"] == "buried"
     assert job["fail_reason"] == "lost_contact"

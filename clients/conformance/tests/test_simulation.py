@@ -25,11 +25,13 @@ def test_test_mode_agrees_with_cluster(scenario: Scenario) -> None:
     specs = option_combinations(scenario)
     # A separate driver keeps the simulations' events separate from the worker's.
     simulator = scenario.driver([scenario.closed_address()])
+
     job_ids = scenario.enqueue_all(specs)
     worker = scenario.worker(slots=len(specs))
     simulated = [simulator.ok("simulate", job=spec) for spec in specs]
     jobs = [scenario.finished_job(job_id) for job_id in job_ids]
     worker.ok("ping")
+
     for spec, job, prediction in zip(specs, jobs, simulated, strict=True):
         runs = len(worker.events("started", job=job["id"]))
         assert prediction == {"status": job["status"], "reason": job["fail_reason"], "runs": runs}, spec

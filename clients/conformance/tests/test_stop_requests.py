@@ -40,11 +40,13 @@ def test_cancel_that_overtakes_grant_stops_job(scenario: Scenario) -> None:
     gate = scenario.proxy.hold_responses(is_offer, when=lambda it: any(job["job"]["id"] != first for job in it.json()["jobs"]))
     scenario.worker(slots=2).wait_for_event("started")
     until("an open offer", lambda: scenario.proxy.requests(lambda request: is_offer(request) and request.is_open))
+
     job_id = scenario.enqueue_held()
     gate.wait_for_request()
     scenario.cancel(job_id)
     until("the next poll", lambda: any(poll.query.get("since", "0") != "0" for poll in scenario.proxy.requests(is_stops_poll)))
     gate.open()
+
     assert scenario.finished_job(job_id)["status"] == "canceled"
 
 
@@ -55,8 +57,10 @@ def test_cancel_without_stop_requests_arrives_with_renewal(scenario: Scenario) -
     job_id = scenario.enqueue_held("report")
     worker = scenario.worker()
     gate.wait_for_request()
+
     scenario.cancel(job_id)
     gate.open()
+
     scenario.assert_interrupted(worker, job_id, "canceled")
     assert scenario.finished_job(job_id)["status"] == "canceled"
 
@@ -76,12 +80,15 @@ def test_canceled_job_within_grace_period_keeps_lease_until_handler_returns(scen
 @timing_sensitive
 def test_time_limit_signals_handler_and_uses_retry(scenario: Scenario) -> None:
     job_id = scenario.enqueue_held(timeout_s=scenario.short_ms / 2000, retries=1, rerun_on_loss=False)
+
     worker = scenario.worker()
     job = scenario.finished_job(job_id)
+
     assert job["status"] == "buried"
     assert job["attempts"] == 2
     assert job["lost"] == 0
     assert [attempt["fail_reason"] for attempt in job["ops"][0]["history"]] == ["time", "time"]
+
     worker.ok("ping")
     assert len(worker.events("interrupted")) == 2
     scenario.assert_interrupted(worker, job_id, "timeout")

@@ -41,7 +41,9 @@ def test_waits_that_end_within_a_second_do_not_suspend(scenario: Scenario) -> No
         {"wait": "objection", "timeout_ms": 50, "catch": True},
     )
     send_signal(scenario, job_id, "early", "stored")
+
     worker = scenario.worker(slots=2)
+
     assert result_of(scenario, job_id) == [None, "stored", None, [1], {"failed": "objection", "timed_out": True, "children": []}]
     assert len(worker.events("started", job=job_id)) == 1
     assert scenario.proxy.lease_calls("suspend") == []
@@ -51,11 +53,14 @@ def test_pending_work_that_finishes_keeps_run_from_suspending(scenario: Scenario
     job_id = enqueue(scenario, ask_and_wait(scenario))
     worker = scenario.worker()
     until("the wait to open", lambda: step_statuses(scenario, job_id))
+
     let_time_pass(BEYOND_LINGERING_MS)
     assert scenario.job(job_id)["status"] == "running"
+
     scenario.release()
     worker.wait_for_event("step", name="ask")
     send_signal(scenario, job_id, "answer", "yes")
+
     assert result_of(scenario, job_id) == [[["yes"], [None, "sent"]]]
     assert step_names(worker, job_id) == ["ask"]
 

@@ -37,10 +37,13 @@ def test_worker_with_backlog_never_exceeds_slots(scenario: Scenario) -> None:
     # The `echo` jobs free their slots, which the worker must refill exactly once.
     quick = scenario.enqueue_all([scenario.spec()] * 10)
     held = scenario.enqueue_all([scenario.spec("hold", scenario.held_args())] * 8)
+
     worker = scenario.worker(slots=3)
     worker.wait_for_events("started", len(quick) + 3)
+
     assert {scenario.finished_job(job)["status"] for job in quick} == {"success"}
     assert [job["status"] for job in scenario.jobs()].count("queued") == len(held) - 3
+
     scenario.release()
     assert {scenario.finished_job(job)["status"] for job in held} == {"success"}
     assert all(request.claim.get("max", 1) <= 3 for request in scenario.proxy.requests() if request.claim)
@@ -50,12 +53,15 @@ def test_worker_with_backlog_never_exceeds_slots(scenario: Scenario) -> None:
 @pytest.mark.parametrize(("permanent", "attempts"), [(False, [1, 2, 3]), (True, [1])], ids=["retryable", "permanent"])
 def test_failing_handler_uses_retries_unless_permanent(scenario: Scenario, permanent: bool, attempts: list[int]) -> None:
     job_id = scenario.enqueue("fail", {"message": "mailbox is full", "permanent": permanent}, retries=2)
+
     worker = scenario.worker()
     job = scenario.finished_job(job_id)
+
     assert job["status"] == "buried"
     assert job["attempts"] == len(attempts)
     attempt = job["ops"][0]["history"][-1]
     assert "mailbox is full" in attempt["stderr" if scenario.client.name == "worker" else "error"]
+
     worker.wait_for_events("started", len(attempts))
     assert [event["attempt"] for event in worker.events("started")] == attempts
 
@@ -73,12 +79,15 @@ def test_failure_with_huge_message_is_truncated(scenario: Scenario, padding: str
 def test_crashing_handler_fails_only_its_job(scenario: Scenario) -> None:
     running = scenario.enqueue_held()
     crashing = scenario.enqueue("crash", retries=1)
+
     scenario.worker(slots=2)
     job = scenario.finished_job(crashing)
+
     assert job["status"] == "buried"
     assert job["attempts"] == 2
     assert job["lost"] == 0
     assert job["ops"][0]["history"][-1]["error"]
+
     scenario.release()
     assert scenario.finished_job(running)["status"] == "success"
 
@@ -155,7 +164,9 @@ def test_worker_with_lost_response_runs_each_job_once(scenario: Scenario, call: 
         dropped = scenario.proxy.drop_response(lambda request: request.claim, when=has_grant)
     else:
         dropped = scenario.proxy.drop_response(lambda request: request.lease_calls("finish"))
+
     worker = scenario.worker()
+
     assert [scenario.finished_job(job)["status"] for job in jobs] == ["success"] * 3
     assert dropped.is_set()
     worker.wait_for_events("started", 3)
@@ -167,8 +178,10 @@ def test_worker_with_full_disks_retries_claim_and_completion(scenario: Scenario)
     no_space = Response.error(507, "no_space")
     scenario.proxy.respond(lambda request: request.claim, no_space, times=1)
     scenario.proxy.respond(lambda request: request.lease_calls("finish"), no_space, times=1)
+
     job_id = scenario.enqueue("echo", "result")
     scenario.worker()
+
     job = scenario.finished_job(job_id)
     assert job["ops"][0]["result"] == "result"
     assert job["attempts"] == 1

@@ -28,11 +28,14 @@ def test_every_type_of_step_on_one_slot_runs_once(scenario: Scenario) -> None:
         {"wait": "objection", "timeout_ms": 1, "catch": True},
         rerun_on_loss=False,
     )
+
     worker = scenario.worker()
     job = wait_until_suspended(scenario, job_id, "signal")
     assert job["status"] == "blocked"
     assert job["suspended"] is None
+
     worker.ok("signal", job=job_id, name="approval", value=None)
+
     timeout = {"failed": "objection", "timed_out": True, "children": []}
     assert result_of(scenario, job_id) == [{"photos": 2}, [1, None], [], None, None, timeout]
     assert worker.wait_for_event("caught", name="objection")["class"] == "timeout"
@@ -63,10 +66,13 @@ def test_retry_continues_from_failed_step_and_failed_child(scenario: Scenario) -
     flaky = {"run": "ship", "result": "shipped", "fail": "permanent", "unless": str(scenario.release_file)}
     children = [scenario.spec(args="packed"), scenario.spec("workflow", [{"run": "label", "result": 1}, flaky])]
     job_id = enqueue(scenario, {"run": "charge", "result": 5}, {"all": "deliver", "jobs": children}, retries=3)
+
     worker = scenario.worker()
     assert scenario.finished_job(job_id)["status"] == "buried"
+
     scenario.release()
     scenario.cluster.request("POST", f"/v1/jobs/{job_id}/retry")
+
     assert result_of(scenario, job_id) == [5, ["packed", [1, "shipped"]]]
     assert Counter(event["name"] for event in worker.events("step")) == {"charge": 1, "label": 1, "ship": 2}
     assert len(scenario.jobs()) == 3
@@ -141,7 +147,9 @@ def test_record_with_lost_response_does_not_repeat_step(scenario: Scenario) -> N
     lost_record = scenario.proxy.drop_response(lambda request: request.lease_calls("record"))
     lost_suspension = scenario.proxy.drop_response(lambda request: request.lease_calls("suspend"))
     job_id = enqueue(scenario, {"run": "charge", "result": 1}, {"all": "parts", "jobs": [scenario.spec(args=2)]})
+
     worker = scenario.worker()
+
     assert result_of(scenario, job_id) == [1, [2]]
     assert len(worker.events("step")) == 1
     assert len(scenario.jobs()) == 2
@@ -156,7 +164,9 @@ def test_parent_in_one_language_runs_children_in_another(scenario: Scenario, pee
         scenario.driver(client=child).ok("work", queue=queue, slots=2, grace_ms=0)
         jobs = [scenario.spec(args={"é": [1.5]}), scenario.spec("workflow", [{"run": "inner", "result": True}])]
         job_id = enqueue(scenario, {"all": "parts", "jobs": [job | {"queue": queue} for job in jobs]})
+
         scenario.worker(driver=scenario.driver(client=parent))
+
         assert result_of(scenario, job_id) == [[{"é": [1.5]}, [True]]]
 
 
@@ -171,8 +181,10 @@ def test_test_mode_agrees_with_cluster_on_steps(scenario: Scenario) -> None:
     ]
     specs = [scenario.spec("workflow", program, retries=1) for program in programs]
     simulator = scenario.driver([scenario.closed_address()])
+
     job_ids = scenario.enqueue_all(specs)
     scenario.worker()
+
     for spec, job in zip(specs, map(scenario.finished_job, job_ids), strict=True):
         prediction = simulator.ok("simulate", job=spec)
         assert prediction["status"] == job["status"], spec
@@ -185,9 +197,12 @@ def test_dependent_reads_results_of_jobs_and_group(scenario: Scenario) -> None:
     first = scenario.enqueue(args="first")
     scenario.enqueue_all([scenario.spec(args=number, groups=[group]) for number in range(3)])
     job_id = enqueue(scenario, {"inputs": True}, depends=[[first, ["success"]], [f"group:{group}", ["success"]]])
+
     driver = scenario.worker()
+
     assert result_of(scenario, job_id) == [["first", 0, 1, 2]]
     assert driver.ok("group_results", group=group) == {"results": [0, 1, 2]}
+
     scenario.cluster.request("DELETE", f"/v1/jobs/{first + 1}")
     driver.error("group_results", group=group)
 

@@ -94,6 +94,7 @@ func TestProcess_HandlerReturnsError_MarksOnlyFailures(t *testing.T) {
 	for err, want := range map[error]codes.Code{errors.New("boom"): codes.Error, raftq.Snooze(time.Hour): codes.Unset} {
 		f := newFixture(t)
 		f.submit(context.Background(), f.client)
+
 		span := f.process(func(context.Context, *raftq.Task[string]) (string, error) { return "", err })
 		if span.Status().Code != want {
 			t.Errorf("%v: got status %v, want %v", err, span.Status().Code, want)

@@ -54,6 +54,7 @@ func TestStartNode_UnusableBinary_ExplainsTheFailure(t *testing.T) {
 	for binary, hint := range map[string]string{"/nonexistent/raftq": "set RAFTQ_BIN", "false": "the node exited"} {
 		t.Setenv("RAFTQ_BIN", binary)
 		recorder := failureRecorder{t, make(chan string)}
+
 		go raftqtest.StartNode(recorder)
 		if message := <-recorder.message; !strings.Contains(message, hint) {
 			t.Errorf("got %q, want %q", message, hint)
@@ -69,11 +70,13 @@ func TestSubmit_IgnoredOptions_WarnsOnceAboutEach(t *testing.T) {
 	options := []raftq.Option{
 		raftq.Retries(1), raftq.AtMostOnce(), raftq.OnFailure(raftq.FailureError), raftq.Lease(time.Second), raftq.Field("lost_limit", 1),
 	}
+
 	for range 2 {
 		if _, err := echo.Submit(context.Background(), client, "a", options...); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if text := log.String(); strings.Count(text, "\n") != 2 || !strings.Contains(text, "lease_ms") || !strings.Contains(text, "lost_limit") {
 		t.Errorf("got %q", text)
 	}

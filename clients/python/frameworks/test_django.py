@@ -89,11 +89,13 @@ def test_tasks_after_all_connections_are_closed_recover_without_restart(tasks: A
 def test_pooled_connection_is_reused_and_replaced_after_it_is_closed(tasks: Any, postgres: Postgres) -> None:
     """The pool has one connection, so a job that kept the connection would block the next job."""
     queries = [tasks.pooled_connection, tasks.pooled_connection_async] * 2
+
     with worker():
         (before,) = {finished(task.enqueue()).return_value for task in queries}
         postgres.close_all_connections()
         connections.close_all()
         (after,) = {finished(task.enqueue()).return_value for task in queries}
+
     assert before != after
     eventually(lambda: postgres.connections("pool") == 0)
 
@@ -168,11 +170,13 @@ def test_backend_with_retries_counts_attempts_and_finishes_once(tasks: Any) -> N
         recovered = reserve.enqueue(failures=1)
         failed = reserve.enqueue(failures=2)
         assert exists(recovered)
+
     with worker("--backend", "retrying", "--threads"):
         assert finished(recovered).return_value == [recovered.id, 2]
         assert finished(failed).status == TaskResultStatus.FAILED
         assert failed.attempts == 2
         assert len(failed.errors) == 2
+
     assert [tasks.Event.objects.get(task_id=result.id).status for result in (recovered, failed)] == ["SUCCESSFUL", "FAILED"]
 
 
@@ -232,10 +236,12 @@ def test_commit_with_200_tasks_sends_one_request(tasks: Any) -> None:
     client = get_client()
     read = tasks.read.using(run_after=timezone.now() + timedelta(days=1))
     results = []
+
     with mock.patch.object(client, "call", wraps=client.call) as call, transaction.atomic():
         for number in range(100):
             results += [read.enqueue(number), with_options(read, unique=f"together-{number}").enqueue(number)]
             transaction.on_commit(lambda: None)
+
     assert call.call_count == 1
     assert all(result.enqueued_at for result in results)
     assert job_of(results[-1]).id - job_of(results[0]).id == 199
@@ -244,12 +250,14 @@ def test_commit_with_200_tasks_sends_one_request(tasks: Any) -> None:
 def test_commit_with_function_calls_keeps_their_options(tasks: Any) -> None:
     client = get_client()
     echo = client.task("together", queue="together")(lambda value: value)
+
     with transaction.atomic():
         for value in (1, 2):
             delay_on_commit(echo.using(unique="debounced", debounce_ms=60_000), value)
             delay_on_commit(echo.using(unique_call=True), 3)
         for _ in range(2):
             delay_on_commit(echo.using(idempotency_key="together"), 4)
+
     assert [job.refresh().fields["ops"][0]["args"]["args"] for job in client.jobs(queue="together")] == [[2], [3], [4]]
 
 
@@ -312,12 +320,14 @@ def test_options_of_task_and_call_override_those_of_the_backend(tasks: Any) -> N
 
 def test_unique_task_after_a_failure_runs_again(tasks: Any) -> None:
     reserve = with_options(tasks.reserve, unique="after-failure")
+
     with worker("--threads"):
         assert finished(reserve.enqueue(failures=1)).status == TaskResultStatus.FAILED
         assert finished(with_options(reserve, on_conflict="keep").enqueue(failures=0)).status == TaskResultStatus.FAILED
         with transaction.atomic():
             result, _ = [reserve.enqueue(failures=0) for _ in range(2)]
         assert finished(result).status == TaskResultStatus.SUCCESSFUL
+
     assert get_client().count(unique=f"django:{result.id}") == 2
 
 

@@ -97,7 +97,10 @@ BOTH = pytest.mark.parametrize("submit", [submit_from_threads, submit_from_tasks
 @BOTH
 def test_concurrent_submits_share_request_and_get_own_outcomes(node: Node, submit: Submit) -> None:
     first, rejected, last = submit(node, [1, -1, 3])
-    assert (first, type(rejected), last) == (1, raftq.Invalid, 3)
+
+    assert first == 1
+    assert type(rejected) is raftq.Invalid
+    assert last == 3
     assert node.batches == [[1, -1, 3]]
     assert list(node.requests[0].body) == ["jobs"]
 
@@ -159,7 +162,10 @@ def test_batch_after_lost_response_is_retried_unchanged(node: Node, submit: Subm
 def test_batch_rejected_because_of_one_job_is_split(node: Node, submit: Submit, code: str) -> None:
     node.respond = lambda request: refusal(code, 400) if {"args": 2} in jobs_of(request) else accept(request)
     first, rejected, last = submit(node, [1, 2, 3])
-    assert (first, rejected.code, last) == (1, code, 3)
+
+    assert first == 1
+    assert rejected.code == code
+    assert last == 3
     assert node.batches == [[1, 2, 3], [1], [2], [3]]
 
 
@@ -175,7 +181,10 @@ def test_uncertain_batch_is_never_split(node: Node, submit: Submit) -> None:
 def test_error_for_entire_batch_reaches_each_caller_separately(node: Node, submit: Submit) -> None:
     node.respond = lambda _: refusal("drained", since=17)
     first, second = submit(node, [1, 2])
-    assert (type(first), type(second), second.details) == (raftq.Drained, raftq.Drained, {"since": 17})
+
+    assert type(first) is raftq.Drained
+    assert type(second) is raftq.Drained
+    assert second.details == {"since": 17}
     assert first is not second
 
 
@@ -210,10 +219,13 @@ def test_unmergeable_submit_bypasses_queue(node: Node, fields: dict[str, Any]) -
     with ThreadPoolExecutor(1) as pool:
         held = pool.submit(client.submit, args=0)
         eventually(lambda: node.mock.requests)
-        assert (client.submit(args=1, **fields).id, asyncio.run(submit_from_task())) == (1, 2)
+        assert client.submit(args=1, **fields).id == 1
+        assert asyncio.run(submit_from_task()) == 2
         assert not held.done()
         node.gate.set()
-    assert all("jobs" not in one.body and one.key == fields.get("idempotency_key", one.key) for one in node.requests)
+
+    assert all("jobs" not in request.body for request in node.requests)
+    assert all(request.key == fields.get("idempotency_key", request.key) for request in node.requests)
 
 
 def test_unmergeable_submit_with_ops_from_iterator_sends_all_ops(node: Node) -> None:
@@ -253,12 +265,16 @@ def test_deadline_of_one_caller_leaves_others_their_time(error: raftq.ApiError, 
     batch = queue.next_batch()
     assert batch is not None
     sent = batch.request
+
     assert queue.recover(batch, error) == is_resent
-    assert (early.exception(), late.done()) == (error, False)
+    assert early.exception() == error
+    assert not late.done()
+
     following = queue.next_batch()
     if following is None:
         assert is_resent
-        assert (batch.request.body, batch.request.key) == (sent.body, sent.key)
+        assert batch.request.body == sent.body
+        assert batch.request.key == sent.key
         assert RetryState(batch.request, raftq.Client("a:1")._nodes, queue._keys, None, 1)._maybe_applied
     else:
         assert not is_resent

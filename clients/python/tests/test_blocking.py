@@ -39,9 +39,11 @@ def test_new_async_method_fails_check_until_generated(tmp_path: pathlib.Path) ->
         shutil.copy(PACKAGE / "src/raftq" / name, tmp_path)
     with (tmp_path / "aio.py").open("a") as source:
         source.write(NEW_METHOD)
+
     stale = generate("--package", str(tmp_path), "--check")
     assert stale.returncode == 1
     assert "run scripts/dev/generate-python" in stale.stderr
+
     assert generate("--package", str(tmp_path)).returncode == 0
     assert BLOCKING_METHOD in (tmp_path / "client.py").read_text()
     assert generate("--package", str(tmp_path), "--check").returncode == 0

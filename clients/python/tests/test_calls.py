@@ -110,10 +110,13 @@ def test_read_that_fails_on_one_node_is_retried_on_the_next(mock: Mock) -> None:
     with Mock() as corrupt:
         corrupt.otherwise = lambda _: refusal("internal", 500)
         mock.otherwise = lambda _: refusal("not_found", 404, id=1)
+
         with pytest.raises(raftq.NotFound):
             raftq.Client([corrupt.address, mock.address]).job(1)
+
         with pytest.raises(raftq.Internal):
             raftq.Client(corrupt.address).job(1)
+
         assert len(corrupt.requests) == 2
         assert len(mock.requests) == 1
 
@@ -123,7 +126,9 @@ def test_expired_token_is_raised_only_if_all_nodes_agree(mock: Mock) -> None:
         wrong.otherwise = lambda _: refusal("unauthorized", 401, reason="expired")
         mock.answers = [SUBMITTED]
         client = raftq.Client([wrong.address, mock.address])
+
         assert client.submit(body="x").id == 7
+
         mock.otherwise = wrong.otherwise
         with pytest.raises(raftq.Unauthorized):
             client.submit(body="x")

@@ -49,10 +49,12 @@ def test_advance_ends_only_the_waits_that_are_due(node: Node) -> None:
     assert report(client, claim(client, "retry")[0], do="finish", outcome="failure", fail_reason="broken")["ok"]
     delayed = client.submit(queue="q", body="x", delay_ms=DAY)
     timed = client.submit(queue="q", body="x", run_at_ms=datetime.now(timezone.utc) + 3 * DAY)
+
     statuses = []
     for duration in (HOUR / 10, 3 * HOUR, DAY, 2 * DAY):
         node.advance(duration)
         statuses.append([job.refresh().status for job in (retried, delayed, timed)].count("queued"))
+
     assert statuses == [0, 1, 2, 3]
 
 
@@ -77,10 +79,12 @@ def test_advance_treats_schedules_like_an_outage(node: Node) -> None:
     client = node.client()
     client.set_schedule("once", {"queue": "once", "body": "x"}, every_ms=DAY)
     client.set_schedule("skip", {"queue": "skip", "body": "x"}, every_ms=DAY, missed="skip")
+
     counts = []
     for duration in (DAY + HOUR, DAY, 5 * DAY):
         node.advance(duration)
         counts.append(client.count(queue="once"))
+
     assert counts == [1, 2, 3]
     assert client.count(queue="skip") == 0
 
@@ -104,11 +108,13 @@ def test_advance_keeps_leases_and_registrations(node: Node) -> None:
 def test_advance_during_claims_loses_no_job(node: Node) -> None:
     client = node.client()
     client.submit_all([{"queue": "q", "body": "x", "rerun_on_loss": False}] * 100)
+
     with ThreadPoolExecutor(4) as threads:
         claims = [threads.submit(claim, client, "q") for _ in range(100)]
         while not claims[-1].done():
             node.advance(DAY)
     node.advance(DAY)
+
     assert client.count(queue="q", status="running") == 100
 
 
@@ -123,10 +129,13 @@ def test_advance_counts_toward_time_limit(node: Node) -> None:
 def test_advance_with_repeated_key_skips_once_and_rejects_overflow(node: Node) -> None:
     client = node.client()
     skip = endpoints.custom_request("POST", "/v1/test/clock", {"advance_ms": 86_400_000}, None).with_key("skip/1")
+
     assert [client.call(skip)["skipped_ms"] for _ in range(2)] == [86_400_000] * 2
+
     with pytest.raises(raftq.Invalid) as error:
         client.request("POST", "/v1/test/clock", {"advance_ms": 2**64 - 1})
     assert error.value.details["cause"] == "out_of_range"
+
     with pytest.raises(ValueError, match="not negative"):
         node.advance(-1)
 
@@ -153,7 +162,9 @@ def test_test_clock_with_existing_data_changes_nothing(node: Node, tmp_path: pat
     (member,) = node.client().request("GET", "/v1/cluster")["members"]
     addresses = ["--api", member["api"], "--peer", member["peer"]]
     command = [str(binary()), "node", "--test-clock", "--data-dir", str(tmp_path), *addresses]
+
     started = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
+
     assert started.returncode == 2
     assert "is not empty" in started.stderr
     assert os.listdir(tmp_path) == ["data"]

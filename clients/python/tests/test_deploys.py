@@ -82,6 +82,7 @@ def test_deploy_declares_queue_settings(client: raftq.Client, queue: str) -> Non
         client.servers, queue_settings={queue: {"fair": True, "delete_after_ms": timedelta(days=1)}}
     ) as declaring_client:
         changes = [change for dry_run in (True, False, False) for change in declaring_client.deploy("queues", dry_run=dry_run)]
+
     assert changes == [("queue", queue, action) for action in ("update", "update", "unchanged")]
     (listed,) = [entry for entry in client.queues() if entry["name"] == queue]
     assert listed["fair"] is True
@@ -99,9 +100,11 @@ def test_defaults_apply_unless_a_function_or_a_call_overrides_them() -> None:
     client = raftq.Client("127.0.0.1:1", defaults={"queue": "shop", "retries": 3, "time_zone": "Asia/Tokyo"})
     plain = client.task("plain")(lambda: None)
     periodic = client.task("periodic", retries=0, cron="@daily")(lambda: None)
+
     assert plain.options == {"queue": "shop", "retries": 3}
     assert plain.using(retries=1).options == {"queue": "shop", "retries": 1}
     assert periodic.options == {"queue": "shop", "retries": 0, "cron": "@daily", "time_zone": "Asia/Tokyo"}
+
     with pytest.raises(TypeError, match="the same unique"):
         raftq.Client("127.0.0.1:1", defaults={"unique": "key"})
 

@@ -145,10 +145,13 @@ def test_thread_that_ignores_its_time_limit_is_announced_once(app: App, tmp_path
     tasks = app.load(FUNCTIONS + wait)
     job = tasks.client.submit(kind="wait", queue=queue, timeout_s=0.1, grace_s=0, lease_ms=3000)
     app.start("--threads")
+
     eventually(lambda: lines(tmp_path / "hooks"))
     until(job, fail_reason="time")
+
     (tmp_path / "gate").touch()
     app.stop()
+
     assert [line[:3] for line in lines(tmp_path / "hooks")] == [[job.id, "time", True]]
 
 
@@ -173,8 +176,10 @@ def test_failure_in_custom_worker_reaches_hook(client: raftq.Client, queue: str)
     client.functions.on_failed(failures.append)
     job = client.submit(queue=queue, body="")
     error = OSError("disk")
+
     with client.worker(queue) as worker, next(worker):
         raise error
+
     (failure,) = failures
     assert failure.task.id == job.id
     assert failure.error == error

@@ -115,6 +115,7 @@ def test_settings_are_recorded(client: raftq.Client) -> None:
         client.set_limit("smtp", max=2)
         client.set_queue("mail", fair=True)
         client.pause_worker("gpu-1", wait=True)
+
         assert client.limits() == [{"name": "smtp", "rate": "5/s", "max": 2}]
         assert client.request("GET", "/v1/queues/mail")["fair"]
         assert client.workers() == [{"id": "gpu-1", "paused": True}]

@@ -358,7 +358,9 @@ def test_shutdown_terminates_subprocesses(module: Module, queue: str, number: in
     worker = module.worker(*threads)
     job = module.hang.delay("shell", 600).job
     until(job, seconds=30, progress="shell")
+
     worker.send_signal(number)
+
     assert worker.wait(10) == (0 if number == signal.SIGTERM else 130)
     assert threads or not running(queue)
     until(job, status="queued")  # With threads, a helper process releases the job after the worker exits.
@@ -418,8 +420,10 @@ def test_process_that_dies_before_it_reads_its_task_costs_no_job(module: Module)
     process = module.process.delay().get(60)
     os.kill(process, signal.SIGSTOP)
     eventually(lambda: has_state(process, "T"))
+
     pending = module.add.delay(1)
     assert any(f"job {pending.id} (" in line and "runs in process" in line for line in worker.stderr or ())
+
     os.kill(process, signal.SIGKILL)
     assert pending.get(60) == 2
     assert pending.job.fields["attempts"] == 1

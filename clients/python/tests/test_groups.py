@@ -51,10 +51,13 @@ def test_array_with_invalid_indexes_raises(client: raftq.Client, indexes: Any, e
 def test_max_fails_holds_the_rest_until_unhold(client: raftq.Client, queue: str) -> None:
     group = client.submit_array(range(3), group=queue, queue=queue, body="x", max_fails=1)
     fail_next(client, queue)
+
     with pytest.raises(raftq.GroupFailed, match="1 failed, 2 on hold") as raised:
         group.wait(60)
+
     assert pickle.loads(pickle.dumps(raised.value)).outcome == "error"
     assert [job.refresh().suspended for job in group.jobs] == ["failed", "on_hold", "on_hold"]
+
     assert client.retry(group=queue) == (1, 0, 2)
     assert client.unhold(group=queue).changed == 2
     assert client.group(queue).counts["waiting"] == 3
@@ -76,22 +79,27 @@ def test_group_dependency_runs_only_matching_callback(client: raftq.Client, queu
 def test_group_wait_with_blocked_member_times_out(client: raftq.Client, queue: str) -> None:
     blocker = client.submit(queue=queue, body="x").bury()
     group = client.submit_array([0], sleep=0, depends=[(blocker.id, ["success"])])
+
     with pytest.raises(TimeoutError, match="1 waiting"):
         group.wait(0.1)
+
     (job,) = group.jobs
     assert [(reason["code"], reason["job"]) for reason in job.refresh().wait_reasons] == [("dependency", blocker.id)]
     assert [(cause["id"], cause["suspended"]) for cause in job.root_causes()] == [(blocker.id, "on_hold")]
     assert str(blocker.id) in " ".join(job.explain())
+
     assert blocker.retry().status == "queued"
 
 
 def test_debounce_replaces_waiting_job(client: raftq.Client, queue: str) -> None:
     first, second = (client.submit(queue=queue, body=body, unique=queue, debounce_ms=timedelta(hours=1)) for body in "ab")
+
     assert first.id == second.id
     assert first.submit_outcome == "created"
     assert second.submit_outcome == "replaced"
     assert first.refresh().status == "delayed"
     assert first.fields["ops"][0]["body"] == "b"
+
     with pytest.raises(ValueError, match="cannot combine debounce_ms"):
         client.submit(body="c", unique=queue, debounce_ms=1, on_conflict="keep")
 

@@ -24,8 +24,10 @@ def test_command_succeeds(client: raftq.Client) -> None:
 
 def test_failed_command_raises_with_exit_code_and_output(client: raftq.Client) -> None:
     job = client.submit(shell="echo out; echo oh no >&2; exit 3")
+
     with pytest.raises(raftq.JobFailed, match="oh no") as raised:
         job.wait(20)
+
     failed = pickle.loads(pickle.dumps(raised.value))
     assert failed.status == "buried"
     assert failed.reason == "exit_nonzero"
@@ -71,11 +73,14 @@ def test_actions_change_a_job(client: raftq.Client, queue: str) -> None:
 def test_chain_is_kicked_together(client: raftq.Client, queue: str) -> None:
     first = client.submit(queue=queue, body="x")
     second = client.submit(queue=queue, body="y", depends=[[first.id, ["success"]]])
+
     first.cancel()
     with pytest.raises(raftq.JobFailed):
         second.wait(20)
+
     client.kick_all([second, first.id])
     assert [job.refresh().status for job in (first, second)] == ["queued", "blocked"]
+
     client.kick_all([])
     with pytest.raises(raftq.NotFound):
         client.kick_all([2**40])
@@ -131,7 +136,9 @@ def test_resubmitted_list_skips_succeeded_jobs(client: raftq.Client, queue: str)
     claimed = client.request("POST", "/v1/claim", {"worker": worker, "ids": [first[0].id], "start": True})["jobs"][0]
     item = {"job": first[0].id, "lease": claimed["lease"], "do": "finish", "outcome": "success"}
     client.request("POST", "/v1/leases", {"items": [item]})
+
     again = client.submit_each(parts, once=True)
+
     assert [job.id for job in again if isinstance(job, raftq.Job)] == [job.id for job in first]
     assert client.submit_all(parts)[0].id != first[0].id
 

@@ -117,7 +117,9 @@ def test_hooks_shut_down_after_grace_period_expires(app: App, tmp_path: pathlib.
     app.start(*mode, "--grace", "0.1")
     job = tasks.slow_async.delay().job
     until(job, progress="began")
+
     app.stop()
+
     assert app.worker.returncode == 0
     assert notes(tmp_path) == LIFE
     until(job, status="queued")

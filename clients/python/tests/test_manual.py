@@ -92,10 +92,12 @@ def test_quick_start_prints_documented_output(cluster: JoinedCluster, manual: pa
     section = PAGE.split("## Quick start\n\n")[1].split("\n\n## ")[0]
     assert len(section.splitlines()) <= 30
     lines = re.findall(r"```console\n(.*?)```", section, re.DOTALL)[-1].splitlines(keepends=True)
+
     site = install("wheel", manual)
     (site / "bin/python3").symlink_to(sys.executable)
     installed = {**environment, "PATH": f"{site}/bin:{os.environ['PATH']}", "PYTHONPATH": str(site)}
     script = with_worker_token(cluster, "".join(line[2:] for line in lines if line.startswith("$ ")) + "wait\n")
+
     assert run("sh", "-c", script, cwd=manual, env=installed) == "".join(line for line in lines if not line.startswith("$ "))
 
 
@@ -105,9 +107,11 @@ def test_programs_of_the_manual_run(
     for program, roles in {"submit.py": WEB, "aio.py": WEB, "sweep.py": "submit,read"}.items():
         program_environment = {**environment, "RAFTQ_TOKEN_FILE": str(token_file(cluster, roles))}
         assert run(sys.executable, program, cwd=manual, env=program_environment) == documented_output(manual, program)
+
     with start("loop.py") as process:
         assert client.submit(queue="mail", body="to ann").wait(60).result == {"sent": True}
         assert end(process) == "sending to ann\n"
+
     with start("-m", "raftq", "worker", "tasks") as process:
         assert run(sys.executable, "call.py", cwd=manual, env=environment) == documented_output(manual, "call.py")
         end(process)
@@ -118,6 +122,7 @@ def test_worker_without_client_library_runs_job(tmp_path: pathlib.Path) -> None:
     (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/clients/writing-a-worker.md").read_text(), re.DOTALL)
     with Cluster(tmp_path) as cluster, raftq.Client(cluster.servers) as client:
         environment = {**os.environ, "RAFTQ_SERVER": cluster.servers}
+
         with subprocess.Popen([sys.executable, "-c", program], env=environment, stdout=subprocess.PIPE, text=True) as process:
             try:
                 assert client.submit(queue="mail", kind="mail", body="to ann").wait(60).result == {"sent": True}

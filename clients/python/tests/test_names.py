@@ -59,9 +59,11 @@ def test_function_name_is_importable_or_rejected(tmp_path: pathlib.Path, argumen
     for name, text in {"app.py": PROGRAM, "shop/app.py": PROGRAM, "made.py": MADE}.items():
         (tmp_path / name).write_text(text)
     environment = {**os.environ, "PYTHONPATH": str(PACKAGE / "src")}
+
     output = subprocess.run(
         [sys.executable, *arguments], cwd=tmp_path, env=environment, capture_output=True, text=True, check=True
     ).stdout
+
     assert output.endswith(f"{said}\n") or (said in output and "no worker can import send" in output)
 
 
@@ -74,9 +76,11 @@ def test_worker_finds_functions_wherever_they_are(tmp_path: pathlib.Path, given:
         (tmp_path / file).write_text(text)
     program = f"from raftq.functions.loader import load; print(*load([{given!r}]).functions.kinds)"
     environment = {**os.environ, "PYTHONPATH": str(PACKAGE / "src")}
+
     output = subprocess.run(
         [sys.executable, "-c", program], cwd=tmp_path, env=environment, capture_output=True, text=True, check=True
     ).stdout
+
     assert output == f"python python:{name}\n"
 
 

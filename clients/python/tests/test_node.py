@@ -24,9 +24,11 @@ def test_node_ignores_environment_and_leaves_nothing_behind(monkeypatch: pytest.
     monkeypatch.setenv("RAFTQ_BIN", str(binary()))
     for name in ("RAFTQ_CONFIG", "RAFTQ_CA", "RAFTQ_TOKEN_FILE"):
         monkeypatch.setenv(name, str(tmp_path / "missing"))
+
     with Node() as first, Node() as second:
         jobs = [node.client().submit(shell="echo hello") for node in (first, second)]
         assert [(job.id, job.wait(60).output()["stdout"]) for job in jobs] == [(1, "hello\n")] * 2
+
     assert list(tmp_path.iterdir()) == []
     with pytest.raises(RuntimeError, match="not running"):
         first.client()
@@ -92,7 +94,9 @@ def test_killed_test_process_leaves_no_node_and_no_data(tmp_path: pathlib.Path) 
         "import os, raftq.testing\nwith raftq.testing.Node() as node: print(node.address, flush=True); os.kill(os.getpid(), 9)"
     )
     environment = {**os.environ, "RAFTQ_BIN": str(binary()), "TMPDIR": str(tmp_path), "PYTHONPATH": str(PACKAGE / "src")}
+
     killed = subprocess.run([sys.executable, "-c", program], env=environment, stdout=subprocess.PIPE, text=True, check=False)
+
     assert killed.returncode == -9
     eventually(lambda: not list(tmp_path.iterdir()))
     with pytest.raises(raftq.Unreachable):

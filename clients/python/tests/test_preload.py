@@ -65,8 +65,10 @@ def test_killed_preloader_is_replaced_and_its_children_finish(app: App, tmp_path
     app.start("--preload", setup=COUNT_IMPORTS)
     running = tasks.slow_async.delay()
     until(running.job, progress="began")
+
     os.kill(importers(tmp_path)[0], signal.SIGKILL)
     (tmp_path / "gate").touch()
+
     assert running.get(60) == "done"
     with pytest.raises(raftq.JobFailed, match="unknown exit code"):
         tasks.crash.delay().get(60)

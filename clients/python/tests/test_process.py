@@ -237,7 +237,9 @@ def test_reloader_ends_after_its_worker(run: Run, tmp_path: pathlib.Path, number
     )
     assert process.stdout is not None
     assert process.stdout.readline() == "began\n"
+
     process.send_signal(number)
+
     assert process.wait(20) == code
     assert (tmp_path / "ended").exists()
 

@@ -169,11 +169,13 @@ def test_stale_lease_is_not_reported_again(mock: Mock) -> None:
 def test_outcome_after_local_expiry_is_sent_unless_work_was_cut_short(mock: Mock, has_seen_loss: bool, outcome: str) -> None:
     queue = Queue(mock, jobs=1, lease_ms=LEASE_S * 1000)
     queue.refusals = [refusal("no_space", 507)] * 100
+
     with raftq.Client(mock.address, timeout=60).worker("q") as worker:
         task = next(worker)
         eventually(lambda: task.lost if has_seen_loss else task.is_lost)
         queue.refusals.clear()
         task.succeed()
+
     assert queue.ends() == [(1, outcome)]
 
 
@@ -202,9 +204,11 @@ def test_rejected_claim_lets_running_tasks_finish(mock: Mock) -> None:
     queue = Queue(mock, jobs=1)
     with raftq.Client(mock.address, timeout=5).worker("q", slots=2, grace=0) as worker:
         task = next(worker)
+
         queue.claim_refusal = refusal("forbidden", 403)
         with pytest.raises(raftq.ApiError, match="forbidden"):
             next(worker)
+
         assert worker.ends_at == math.inf
         task.succeed()
     assert queue.ends() == [(1, "success")]

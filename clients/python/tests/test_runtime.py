@@ -347,6 +347,7 @@ def test_worker_with_macos_apis_runs_functions_and_survives_crash(app: App, tmp_
     (tmp_path / "site/sitecustomize.py").write_text(MACOS)
     tasks = app.load()
     app.start("--ram-per-process", "10G", path=str(tmp_path / "site"))
+
     assert tasks.nap.delay(0.5).get(60) == tasks.nap.delay(0).get(60)
     with pytest.raises(raftq.JobFailed, match="exit code 3"):
         tasks.crash.delay().get(60)

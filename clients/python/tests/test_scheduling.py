@@ -115,6 +115,7 @@ def test_paused_gpu_gets_no_job_after_the_worker_restarts(client: raftq.Client, 
         next(worker).succeed()
         eventually(lambda: "gpu_hardware" in registration(client, worker.name).get("metadata", {}))
         client.request("POST", f"/v1/workers/{worker.name}/pause", {"gpus": ["11"]})
+
     client.submit(queue=queue, body="x", gpus=1)
     with client.worker(queue, name=f"{queue}-after", gpus=[11, 12]) as worker:
         task = next(worker)
@@ -149,22 +150,26 @@ def test_delay_limit_blocks_other_jobs(client: raftq.Client, queue: str, error: 
 def test_fair_queue_alternates_tenants(client: raftq.Client, queue: str) -> None:
     client.set_queue(queue, fair=True)
     client.submit_all({"queue": queue, "body": "x", "tenant": tenant} for tenant in ("big", "big", "big", "small"))
+
     tenants = []
     with client.worker(queue) as worker:
         for task in (next(worker) for _ in range(2)):
             tenants.append(task.tenant)
             task.succeed()
+
     assert set(tenants) == {"big", "small"}
 
 
 def test_task_reports_failures_retries_and_scheduled_time(client: raftq.Client, queue: str) -> None:
     start = datetime.now(timezone.utc).replace(microsecond=0) - timedelta(minutes=1)
     client.submit(queue=queue, body="x", retries=1, run_at_ms=start)
+
     observations = []
     with client.worker(queue) as worker:
         for task in (next(worker) for _ in range(2)):
             observations.append((task.failures, task.retries, task.scheduled_at))
             task.fail("broken", delay=0)
+
     assert observations == [(0, 1, start), (1, 1, start)]
 
 

@@ -113,9 +113,11 @@ def test_graceful_stop_commits_running_step_and_starts_no_other(app: App, tmp_pa
     app.start("--grace", "60", *mode)
     pending = tasks.long_loop.delay()
     until(pending.job, progress=0)
+
     app.worker.terminate()
     assert app.worker.wait(60) == 0
     assert statuses(pending.job) == {"step-0": "success"}
+
     app.start(*mode)
     pending.get(60)
     assert (tmp_path / "effects").read_text().split() == ["0", "1", "2"]
@@ -467,8 +469,10 @@ def test_overtaken_read_does_not_undo_an_outcome() -> None:
         {"name": "wait", "type": "signal", "status": "waiting"},
         {"name": "run", "type": "run", "status": "success", "order": 0},
     )
+
     history.apply(stale, None, {"run": [1]})
     (history.record("run") or {})["result"].append(2)
+
     assert sorted(history.orders()) == [(0, "run"), (1, "wait")]
     assert (history.record("run") or {})["result"] == [1]
 

@@ -114,6 +114,7 @@ def test_outcome_depends_on_whether_handler_saw_stop_cause(cause: StopCause | No
         lambda task: task.release(0),
         lambda task: task.release(),
     ]
+
     assert [reported(cause, handle) for handle in handlers] == expected
 
 
@@ -130,7 +131,9 @@ def test_function_that_checks_stop_cause_saves_state_on_shutdown(
     job = client.submit(queue=queue, kind="save")
     worker = start_worker(*mode)
     until(job, progress="watching")
+
     worker.send_signal(signal.SIGTERM)
+
     assert worker.wait(30) == 0
     assert job.refresh().status == "queued"
     assert job.fields["checkpoint"] == "shutdown"
@@ -167,6 +170,7 @@ def test_own_grace_period_protects_native_code(
 
 def test_prefetched_task_that_is_canceled_never_reaches_loop(client: raftq.Client, queue: str) -> None:
     first, canceled, last = client.submit_all([{"queue": queue, "body": "x"}] * 3)
+
     with client.worker(queue, slots=3) as worker:
         with next(worker) as task:
             assert task.id == first.id
@@ -174,6 +178,7 @@ def test_prefetched_task_that_is_canceled_never_reaches_loop(client: raftq.Clien
             eventually(lambda: any(held.is_canceled for held in worker.held))
         with next(worker) as task:
             assert task.id == last.id
+
     assert canceled.refresh().status == "canceled"
 
 
@@ -193,12 +198,14 @@ def _long_offers(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("_long_offers")
 def test_resources_of_revoked_task_are_offered_again(client: raftq.Client, queue: str) -> None:
     _, second = client.submit_all([{"queue": queue, "body": "x", "resources": {"license": 1}}] * 2)
+
     with client.worker(queue, slots=2, resources={"license": 1}) as worker:
         # The worker sends no outcome for a revoked task, so the leader doesn't end the offer by itself.
         with next(worker) as task:
             client.request("POST", "/v1/leases", {"items": [{"job": task.id, "lease": task.lease, "do": "bury"}]})
             task.progress("brings the next touch forward")
             eventually(lambda: task.lost)
+
         until(second, 30, status="running")
         next(worker).succeed()
 

@@ -16,9 +16,11 @@ from raftq.spec import Spec
 def test_submit_with_same_idempotency_key_creates_one_job(client: raftq.Client, queue: str) -> None:
     first, second = (client.submit(queue=queue, body="x", idempotency_key=queue) for _ in range(2))
     assert first == second
+
     with client.testing() as jobs:
         assert client.submit(body="x", idempotency_key="k") == client.submit(body="x", idempotency_key="k")
     assert len(jobs) == 1
+
     for key in ("", "k\r\nhost: b", "k" * 201):
         with pytest.raises(ValueError, match=r"key|header"):
             client.submit(body="x", idempotency_key=key)
@@ -29,8 +31,10 @@ def test_submit_hook_sees_callers_context_and_leaves_spec_unchanged(client: raft
     spec: Spec = {"queue": queue, "body": "x", "meta": {"source": "test"}}
     client.before_submit(lambda job: job.setdefault("meta", {}).update(tenant=tenant.get()))
     function = client.task("hooked", queue=queue)(lambda: None)
+
     tenant.set("ann")
     jobs = [client.submit(**spec), *client.submit_all([spec]), function.delay().job, asyncio.run(function.adelay()).job]
+
     assert [job.refresh().fields["meta"]["tenant"] for job in jobs] == ["ann"] * 4
     assert spec["meta"] == {"source": "test"}
 

@@ -65,9 +65,11 @@ class TestBoard(test.TestCase, base.BoardTestMixin):
         with base.connect_close(self.board):
             self.board.post("test", persistence_utils.temporary_log_book())
             (job,) = self.board.iterjobs(only_unclaimed=True)
+
             self.board.claim(job, self.board.name, expiry=LEASE_S)
             assert self.board.find_owner(job) == self.board.name
             assert job.state == states.CLAIMED
+
             eventually(lambda: job.state == states.UNCLAIMED, 3 * LEASE_S)
             assert list(self.board.iterjobs(only_unclaimed=True)) == [job]
 
@@ -92,6 +94,7 @@ class TestBoard(test.TestCase, base.BoardTestMixin):
                 self.board.post(name, details={"at": datetime.datetime(2026, 1, 1)}, priority=priority)  # noqa: DTZ001
                 for name, priority in [("c", "LOW"), ("b1", "NORMAL"), ("a", "VERY_HIGH"), ("b2", "NORMAL")]
             ]
+
             assert [job.name for job in self.board.iterjobs()] == ["a", "b1", "b2", "c"]
             assert [job.name for job in sorted(posted)] == ["a", "b1", "b2", "c"]
             assert next(self.board.iterjobs()).priority == jobs.JobPriority.VERY_HIGH

@@ -180,6 +180,7 @@ def test_file_that_was_replaced_is_read_again(mock: Mock, tmp_path: pathlib.Path
     file = tmp_path / "token"
     file.write_text("one")
     client = raftq.Client(mock.address, token_file=file)
+
     for text, shown in [("one", "one"), ("two", "two"), ("", "two"), ("no token", "two"), ("three", "three")]:
         new = tmp_path / "new"
         new.write_text(text)
@@ -200,8 +201,10 @@ def test_world_readable_token_file_warns_once(
         file.write_text(TOKEN)
         file.chmod(of_file)
         file.parent.chmod(of_directory)
+
         for _ in range(2):
             raftq.Client("127.0.0.1:1", token_file=file)
+
     assert caplog.text.count(f"other users can read the token in {file}; run chmod go-rwx {file}") == warnings
 
 

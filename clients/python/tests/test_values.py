@@ -269,6 +269,7 @@ def test_plain_kind_accepts_body_or_no_payload(client: raftq.Client) -> None:
 
 def test_plain_kind_with_unsupported_use_raises(client: raftq.Client) -> None:
     mail = client.task("mail", kind="mail")(lambda payload: None)
+
     with pytest.raises(ValueError, match="mail already serves the kind mail"):
         client.task("other", kind="mail")(lambda payload: None)
     with pytest.raises(TypeError, match="expected one parameter"):

@@ -107,10 +107,12 @@ def test_wait_on_node_without_step_counts_keeps_the_other_counters(mock: Mock) -
 
 def test_new_wait_is_served_while_all_connections_are_waiting(client: raftq.Client, queue: str) -> None:
     stuck = client.submit_all([{"queue": queue, "body": "x"}] * 8)
+
     with ThreadPoolExecutor(len(stuck)) as pool:
         waits = [pool.submit(job.wait, 120) for job in stuck]
         with client._waiter.watch([client.submit(sleep=0).id]) as (future,):
             assert future.result(60)["status"] == "success"
+
         for job in stuck:
             client.job(job.id).cancel()
         assert all(isinstance(wait.exception(), raftq.JobFailed) for wait in waits)

@@ -86,10 +86,12 @@ def test_lease_counts_from_the_start_and_not_from_the_long_poll(client: raftq.Cl
     with client.worker(queue, lease=LEASE_S) as worker:
         time.sleep(OUTLIVED_S)
         job = client.submit(queue=queue, body="x")
+
         with next(worker) as task:
             assert not task.lost
             time.sleep(OUTLIVED_S)
             assert not task.lost
+
     assert job.wait(10).fields["attempts"] == 1
 
 
@@ -97,10 +99,12 @@ def test_revoked_task_is_lost(client: raftq.Client, queue: str) -> None:
     job = client.submit(queue=queue, body="x")
     with client.worker(queue, name=f"{queue}-1") as worker:
         task = next(worker)
+
         client.request("POST", "/v1/leases", {"items": [{"job": task.id, "lease": task.lease, "do": "bury"}]})
         task.progress("brings the next touch forward")
         eventually(lambda: task.lost)
         task.succeed()
+
     assert job.refresh().status == "buried"
 
 
@@ -240,8 +244,10 @@ def test_log_after_slow_claim_counts_only_the_run(
     )
     caplog.set_level(logging.INFO, "raftq")
     client.submit(queue=queue, body="x")
+
     started = now()
     (task,) = take(client, queue, 1)
+
     (line,) = (message for message in caplog.messages if message.startswith(f"job {task.id} ") and " after " in message)
     assert float(line.split()[-2]) <= now() - started
     assert task.began <= now() - claim_s, "the lease still counts from the claim"

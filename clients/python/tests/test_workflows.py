@@ -396,6 +396,7 @@ def test_step_without_capability_fails_clearly(monkeypatch: pytest.MonkeyPatch) 
 
 def test_loop_over_worker_replays_several_pages(client: raftq.Client, queue: str) -> None:
     job = client.submit(queue=queue, kind="order")
+
     with client.worker(queue, "order") as worker:
         for task in worker:
             with task:
@@ -404,6 +405,7 @@ def test_loop_over_worker_replays_several_pages(client: raftq.Client, queue: str
                     raise raftq.Snooze(0)
                 task.result = [sum(sizes), task.job["steps"]["next"] is not None]
                 break
+
     assert job.wait(60).result == [6_000_000, True]
 
 
@@ -414,9 +416,11 @@ def test_worker_with_one_slot_resumes_after_kill(app: App, tmp_path: Any, mode: 
     pending = tasks.purchase.delay(20)
     assert tasks.purchase_async.delay(3).get(60) == [["step", number] for number in range(3)]
     eventually(lambda: [reason["code"] for reason in pending.job.refresh().wait_reasons] == ["signal"])
+
     app.worker.kill()
     app.worker.wait()
     app.start(*mode)
+
     assert pending.job.send_signal("approval", True).wait(60).result == [190, True, "ship"]
     assert sorted((tmp_path / "effects").read_text().split()) == ["charge", "ship", "step", "step", "step"]
 
@@ -426,8 +430,10 @@ def test_shutdown_inside_step_is_not_recorded(app: App, tmp_path: Any) -> None:
     app.start("--grace", "0")
     pending = tasks.stall.delay()
     until(pending.job, progress="stalled")
+
     app.stop()
     app.start()
+
     pending.get(60)
     assert (tmp_path / "effects").read_text() == "first\n"
 

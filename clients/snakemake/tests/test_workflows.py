@@ -122,6 +122,7 @@ def test_workflow_with_gpu_rule_gets_devices(workflow: Workflow) -> None:
         "--prioritize",
         "devices",
     )
+
     assert workflow.wait() == 0
     assert workflow.jobs()[0]["ops"][0]["priority"] == -1_000_000_000
     assert (workflow.directory / "devices").read_text() == "3,5\n"
@@ -139,8 +140,10 @@ def test_workflow_with_oversized_job_explains_wait_and_fails_after_deletion(work
         # Early releases of Snakemake 9 otherwise limit the threads to this machine's cores.
         "--cores=64",
     )
+
     job, reason = workflow.wait_for_log(r"raftq job (\d+) \(huge\) is waiting: (.+)\n").groups()
     assert "64" in reason
+
     workflow.cluster.request("DELETE", f"/v1/jobs/{job}", {})
     assert workflow.wait() == 1
     assert f"raftq job {job} was deleted" in workflow.log()
@@ -178,8 +181,10 @@ def test_interrupt_during_status_check_cancels_running_job(workflow: Workflow) -
     )
     workflow.wait_for_file("started")
     gate.wait_for_request()
+
     workflow.process.send_signal(signal.SIGINT)
     until("the job to be canceled", lambda: [job["status"] for job in workflow.jobs()] == ["canceled"])
+
     gate.open()
     assert workflow.wait() != 0
 

@@ -38,7 +38,9 @@ def test_check_with_several_mistakes_names_them_all(clone):
         sed -i 's/^appVersion: .*/appVersion: 0.0.1/' packaging/helm/Chart.yaml
         GITHUB_REPOSITORY=other/fork scripts/publish check v0.0.2
     """
+
     error = clone.run(script, fails=True)
+
     assert all(mistake in error for mistake in ("snakemake", "__init__.py", "appVersion", "other/fork", "v0.0.2")), error
 
 

@@ -80,10 +80,12 @@ def test_edit_of_expired_job_changes_deadline_and_time_limit(page: Page, node: N
     for job in (submit_call(node, "ann", expire_ms=0), node.submit(shell="true", queue="idle", timeout_s=1, expire_ms=0)):
         page.open(f"jobs/{job}")
         page.see(".panel", "did not start by its deadline")
+
         page.click(".panel button", "Edit and retry")
         page.fill_dialog("Time limit", "600")
         page.fill_dialog("Start within", "7200")
         page.confirm("Save and retry")
+
         page.see(".panel", "Time limit 10 min", "Start within 2 h", "Unless it starts, it expires")
 
 
@@ -92,8 +94,10 @@ def test_edit_after_concurrent_edit_keeps_other_change(page: Page, node: Node) -
     page.open(f"jobs/{job}")
     page.click(".panel button", "Edit")
     page.see("dialog")
+
     node.request("PATCH", f"jobs/{job}", {"args": {"args": ["eve"]}})
     page.confirm("Save")
+
     page.see("dialog [role=alert]", "was edited while this dialog was open")
     assert node.field("ops", job)[0][0]["args"]["args"] == ["eve"]
 

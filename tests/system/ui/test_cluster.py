@@ -16,13 +16,16 @@ def member(node_id: int, state: str) -> str:
 
 def test_change_settings_shows_new_values(page: Page, node: Node) -> None:
     page.open("cluster")
+
     page.click(".policy [data-key=delete_after_ms] button")
     page.fill("dialog input", "30 days\n")
     page.see(".policy li", "Delete archived jobs after", "30 d")
     assert node.get("policy")["delete_after_ms"] == 30 * 86_400_000
+
     page.click("button", "Stop accepting jobs")
     page.fill_dialog("Reason", "<b>new disks</b>\n")
     page.see("[aria-label=Submissions]", "rejected", "<b>new disks</b>")
+
     page.click("[aria-label=Submissions] button", "Accept jobs")
     page.see("[aria-label=Submissions]", "The cluster accepts new jobs.")
 

@@ -73,6 +73,7 @@ def test_search_by_key_or_nested_field_finds_job(page: Page, node: Node) -> None
     order = node.submit(kind="order", queue="shop", unique="order-A7314", args={"note": "see queue:mail"})
     mail = node.submit(kind="mail", queue="shop", args={"kwargs": {"template": "receipt"}})
     page.open("jobs")
+
     for text, job in (
         ("order-A7314", order),
         ("args.kwargs.template = receipt", mail),
@@ -94,12 +95,14 @@ def is_filter_field(node: Node, name: str) -> bool:
 def test_search_filter_fields_match_server(page: Page, node: Node) -> None:
     job = node.submit_delayed()
     page.open("jobs")
+
     fields = page.browser.run("return import('/ui/job-fields.js').then((module) => module.FILTER_FIELDS)")
     # A job omits the fields that are unset, so only the filter's parser can tell which fields exist.
     assert set(fields) >= set(node.get(f"jobs/{job}"))
     assert set(fields) == {
         name for name in node.get("openapi.json")["components"]["schemas"]["Job"]["properties"] if is_filter_field(node, name)
     }
+
     page.search(f"step_count = 0 and id = {job}")
     page.see_jobs(job)
 
@@ -172,10 +175,12 @@ def test_retry_mixed_selection_leaves_delayed_and_held_jobs(page: Page, node: No
     held = node.submit_delayed()
     node.act("bury", held)
     page.open("jobs")
+
     page.click("thead input")
     page.click(".selection-bar button", "Retry")
     page.see("dialog", f"Selected: job {failed}, in queue default", "skips 1 job: scheduled", "skips 1 job: on hold")
     page.confirm(f"Retry job {failed}")
+
     page.see("#notice", f"Job {failed} queued for retry")
     assert node.field("status", delayed, held) == ["delayed", "buried"]
 
@@ -235,8 +240,10 @@ def test_list_waiting_jobs_shows_reason_or_position(page: Page, node: Node) -> N
 def test_list_long_error_and_id_are_not_cut_off(page: Page, node: Node) -> None:
     job = node.submit_failure("smtp: connect to mail.example.org:587: connection refused after 3 attempts", 75)
     page.open("jobs?state=failed")
+
     page.see(row(job), "after 3 attempts")
     assert page.browser.run("const cell = document.querySelector('td .details'); return cell.scrollWidth <= cell.clientWidth")
+
     page.stub("ids=", {"jobs": [node.get(f"jobs/{job}") | {"id": 100_764}], "next": None})
     page.stub("order=newest", {"jobs": [{"id": 100_764}], "next": None})
     page.see_jobs(100_764)
@@ -259,8 +266,10 @@ def test_refresh_job_submitted_during_load_appears(page: Page, node: Node) -> No
     page.block("ids=")
     page.open("jobs")
     page.wait_for_requests("ids=")
+
     second = node.submit_delayed()
     page.unblock("ids=")
+
     page.see_jobs(second, first)
 
 
@@ -316,6 +325,7 @@ def test_search_tenant_and_typed_fields_finds_jobs(page: Page, node: Node) -> No
     training = node.submit_delayed(tenant="acme", resources={"gpu": 0.5})
     unserved = node.submit(sleep=0, queue="films", tenant="globex", index=7, params={"lr": 0.1})
     searches = {"tenant:acme": training, "wait_reasons.code = no_worker": unserved, "resources.gpu > 0": training}
+
     for text, job in (searches | {"index:5-9": unserved, "params.lr = 0.1": unserved}).items():
         page.open("jobs")
         page.see_jobs(unserved, training)

@@ -77,11 +77,13 @@ def test_reschedule_changes_start_time_and_start_requires_confirmation(page: Pag
 def test_hold_and_unhold_change_status(page: Page, node: Node) -> None:
     failed = node.submit_failure("boom")
     waiting = node.submit(sleep=0, queue="idle")
+
     for job, status in ((failed, "failed"), (waiting, "waiting")):
         page.open(f"jobs/{job}")
         page.see(".panel > header", f"Job {job}", status)
         page.click(".panel button", "Hold")
         page.see(".panel > header", "on hold")
+
     page.click(".panel button.primary", "Unhold")
     page.see(".panel > header", "waiting")
 
@@ -101,8 +103,10 @@ def test_retry_rejected_by_server_shows_error_until_dismissed(page: Page, node: 
     node.act("cancel", job)
     node.submit_delayed(unique="report")
     page.open(f"jobs/{job}")
+
     page.click(".panel button", "Retry")
     page.see("#error", f"Cannot retry job {job}", "unique key")
+
     page.click("#error button")
     page.see_none("#error")
 
@@ -213,7 +217,9 @@ def test_show_replaced_job_links_to_successor_and_offers_no_retry(page: Page, no
     # The stub for the job also matches the path of its graph, which therefore needs its own stub.
     page.stub("/graph", node.get(f"jobs/{job}/graph"))
     page.stub(f"/v1/jobs/{job}", node.get(f"jobs/{job}") | {"replaced_by": 77})
+
     page.open(f"jobs/{job}")
+
     page.see(".panel .callout a[href='#/jobs/77']", "job 77")
     assert "Retry" not in page.see(".panel .actions", "Rerun")
 

@@ -90,11 +90,13 @@ def test_switch_views_keeps_navigation_and_left_edge(page: Page) -> None:
       const content = [...document.querySelectorAll("main .card")].find((element) => element.checkVisibility());
       return [content, ...document.querySelectorAll("#views a")].map((element) => element.getBoundingClientRect().left);
     """
+
     positions = set()
     for route, loaded in VIEWS.items():
         page.open(route)
         page.see(loaded)
         positions.add(tuple(page.browser.run(edges)))
+
     assert len(positions) == 1
 
 

@@ -108,9 +108,11 @@ def test_revoke_token_during_edit_keeps_form_through_login(page: Page, cluster: 
     page.log_in(token)
     page.click("button", "New schedule")
     page.fill_dialog("Name", "half-typed")
+
     session_token = page.browser.run("return fetch('v1/auth').then((response) => response.json())")["you"]["token"]
     cluster.administer("token", "revoke", session_token)
     page.see(".login", "revoked")
+
     page.log_in(cluster.create_token("operate", "operate"))
     assert page.browser.run("return document.querySelector('dialog input').value") == "half-typed"
 

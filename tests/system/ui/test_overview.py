@@ -29,8 +29,10 @@ def test_count_held_job_is_not_failed(page: Page, node: Node) -> None:
     held = node.submit_delayed()
     node.act("bury", held)
     node.submit_all([{"sleep": 0, "queue": "idle"}] * 3)
+
     page.open()
     page.see_all(".tile b", ["3", "0", "0", "0", "1", "1", "0"])
+
     page.click(".tile.on-hold")
     page.see_jobs(held)
     page.see(row(held), "on hold until you unhold it")
@@ -64,10 +66,12 @@ def test_receive_warning_between_refreshes_removes_all_clear(page: Page, node: N
     node.submit_delayed()
     page.open()
     page.see(".attention", "All clear")
+
     page.block("/v1/failures")
     page.wait_for_requests("/v1/failures")
     node.request("PUT", "queues/default", {"paused": True})
     page.browser.run("return import('/ui/health.js').then(({ health }) => health()).then(() => true)")
+
     page.see(".health-pill", "1 warning")
     assert "All clear" not in page.browser.texts(".attention")[0]
 
@@ -75,11 +79,14 @@ def test_receive_warning_between_refreshes_removes_all_clear(page: Page, node: N
 def test_retry_failure_group_runs_all_of_its_jobs(page: Page, node: Node) -> None:
     jobs = [node.submit_failure(f"port {port} refused", 3) for port in (17, 4711)]
     page.open()
+
     page.see_all(".failure .amount", ["2"])
     page.see(".failure", "Exit code 3", "refused")
+
     page.click(".failure button", "Retry")
     page.see("dialog", "Retry 2 jobs?", "refused")
     page.browser.press(ENTER)
+
     page.expect(lambda: node.field("attempts", *jobs), [2, 2])
     page.see("#notice", "2 jobs queued for retry")
 
@@ -234,10 +241,13 @@ def test_chart_long_range_keeps_peak_of_backlog(page: Page, node: Node) -> None:
 def test_estimate_backlog_uses_run_times_and_ignores_paused_queue(page: Page, node: Node) -> None:
     node.wait_for("running", *node.submit_all([{"sleep": 3600}] * 2))
     node.submit_all([{"sleep": 3600}] * 30)
+
     page.open()
     page.see(".tile.waiting", "longest wait")
+
     page.stub("state=succeeded&order=newest", {"jobs": [{"run_ms": 60_000}] * 5, "next": None})
     page.see(".tile.waiting", "30", "backlog clears in about 15 min")
+
     node.request("PUT", "queues/default", {"paused": True})
     page.see(".tile.waiting", "longest wait")
 
@@ -253,6 +263,7 @@ def test_list_many_paused_queues_offers_resume_only_for_named_queues(page: Page,
 
 def test_load_slow_response_shows_no_partial_view(page: Page, node: Node) -> None:
     node.submit_failure("boom")
+
     for route, slow_request in (("", "/v1/failures"), ("workers", "/v1/limits"), ("cluster", "/v1/policy")):
         page.open("schedules")
         page.block(slow_request)
@@ -268,8 +279,10 @@ def test_retry_failure_group_skips_job_held_during_dialog(page: Page, node: Node
     page.open()
     page.click(".failure button", "Retry")
     page.see("dialog", "Retry 2 jobs?")
+
     node.act("bury", held)
     page.confirm("Retry 2 jobs")
+
     page.see("#notice", f"Job {failed} queued for retry", "Skipped 1 job")
     assert node.field("suspended", held) == ["on_hold"]
     assert node.field("attempts", held) == [1]

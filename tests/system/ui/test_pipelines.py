@@ -49,10 +49,13 @@ def test_cancel_dependent_added_during_dialog_asks_again(page: Page, node: Node)
     first = node.submit_delayed()
     second = node.submit_after(first)
     page.open(f"jobs/{first}")
+
     page.click(".panel button", "Cancel")
     page.see("dialog", "1 dependent job")
+
     node.submit_after(second)
     page.confirm("Cancel 2 jobs")
+
     page.see("dialog", "2 dependent jobs")
     assert node.field("status", first) == ["delayed"]
 
@@ -61,9 +64,11 @@ def test_cancel_selection_containing_dependents_reports_no_error(page: Page, nod
     first = node.submit_delayed()
     node.submit_after(node.submit_after(first))
     page.open("jobs")
+
     page.click("thead input")
     page.click(".selection-bar button", "Cancel")
     page.confirm("Cancel 3 jobs")
+
     page.see("#notice", "3 jobs canceled")
     assert page.browser.texts("#error") == []
 
@@ -75,8 +80,10 @@ def test_undo_partly_rejected_reports_what_was_not_restored(page: Page, node: No
     page.click(".panel button", "Cancel")
     page.confirm("Cancel 2 jobs")
     node.wait_for("canceled", first, second)
+
     node.submit_delayed(unique="load")
     page.click("#notice button", "Undo")
+
     page.see("#notice", "Restored only 1 of 2 jobs", f"job {second}")
 
 
@@ -105,10 +112,13 @@ def test_explain_blocked_job_names_root_cause_and_retries_it(page: Page, node: N
     last = node.submit_after(node.submit_after(first, name="transform"))
     after_group = node.submit(sleep=0, depends=[["group:night", []]])
     node.wait_for("buried", first)
+
     page.open(f"jobs/{after_group}")
     page.see(".callout", "This job is waiting for extract, which failed.")
+
     page.open(f"jobs/{last}")
     page.see(".callout", "This job is indirectly waiting for extract, which failed.", "exit code 1")
+
     page.click(".panel button", "Retry extract")
     page.see(".panel > header", "succeeded")
 
@@ -142,9 +152,11 @@ def test_undo_cancel_of_held_dependent_restores_hold(page: Page, node: Node) -> 
     held = node.submit_after(first)
     node.act("bury", held)
     page.open("jobs")
+
     page.click("thead input")
     page.click(".selection-bar button", "Cancel")
     page.confirm("Cancel 2 jobs")
+
     page.click("#notice button", "Undo")
     page.see("#notice", "Restored 2 jobs.")
     assert node.field("status", first, held) == ["delayed", "buried"]
@@ -170,8 +182,10 @@ def test_undo_cancel_before_group_finishes_counts_waiting_callback(page: Page, n
     member, _ = (node.submit_delayed(groups=["night"]) for _ in range(2))
     callback = node.submit(sleep=0, depends=[["group:night", ["success"]]])
     page.open(f"jobs/{member}")
+
     page.click(".panel button", "Cancel")
     page.confirm("Cancel 2 jobs")
+
     page.click("#notice button", "Undo")
     page.see("#notice", "Restored 2 jobs.")
     assert node.field("status", member, callback) == ["delayed", "blocked"]

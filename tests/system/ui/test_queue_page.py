@@ -105,5 +105,6 @@ def test_find_regressions_reports_incidents_and_ignores_noise(page: Page) -> Non
         *((series(failed=lambda _: int(noise.random() < 0.2), attempts=1), []) for _ in range(20)),
         *((series(run_ms=lambda _: int(noise.lognormvariate(7, 1)), attempts=1), []) for _ in range(20)),
     ]
+
     page.open("cluster")
     assert page.browser.run(FIND_REGRESSIONS, [activity for activity, _ in cases]) == [expected for _, expected in cases]

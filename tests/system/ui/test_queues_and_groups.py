@@ -64,10 +64,13 @@ def test_make_queue_fair_shows_turns_instead_of_positions(page: Page, node: Node
     node.wait_for("running", *node.submit_all([{"sleep": 3600}] * 2))
     *_, job = node.submit_all([{"sleep": 0, "tenant": "acme"}] * 3)
     page.open("queues")
+
     page.click(".fair input")
     page.expect(lambda: node.get("queues")["queues"][0].get("fair"))
+
     page.reload()
     page.see(".fair input:checked")
+
     page.open(f"jobs/{job}")
     page.see(row(job), "waiting for the turn of tenant acme")
     page.see(".panel .callout", "tenant acme")

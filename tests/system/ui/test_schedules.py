@@ -78,9 +78,11 @@ def test_edit_schedule_preserves_other_fields(page: Page, node: Node) -> None:
 def test_show_schedule_removed_by_another_user_says_so(page: Page, node: Node) -> None:
     node.request("PUT", "schedules/brief", {"every_ms": 30_000, "spec": {"sleep": 0}})
     page.open("schedules/brief")
+
     page.see("[aria-label='Next runs']", "Every 30 s")
     times = page.browser.texts("[aria-label='Next runs'] .summary")
     assert len(set(times)) == len(times) > 1
+
     node.request("DELETE", "schedules/brief")
     page.see(".empty", "This schedule does not exist")
     page.see_none(".stale")

@@ -57,11 +57,14 @@ def test_show_worker_with_named_resources_has_reservations(page: Page, cluster: 
 def test_pause_gpu_sends_job_to_other_device(page: Page, cluster: Cluster, node: Node) -> None:
     cluster.start_worker("lab", "--queue", "train", "--slots", "2", "--gpus", "0,1")
     page.open("workers")
+
     page.click("button[aria-label='Pause GPU 0']")
     page.see(".devices li", "GPU 0", "paused")
+
     first, second = node.submit_all([{"sleep": 3600, "queue": "train", "resources": {"gpu": 1}}] * 2)
     page.see(".devices li", "GPU 1", "busy", f"job {first}")
     assert node.field("state", second) == ["waiting"]
+
     page.click("button[aria-label='Resume GPU 0']")
     page.see(".devices li", "GPU 0", "busy", f"job {second}")
 
@@ -79,11 +82,14 @@ def test_show_gpu_whose_job_succeeds_elsewhere_is_suspected(page: Page, cluster:
 def test_pause_worker_holds_back_jobs_until_resumed(page: Page, cluster: Cluster, node: Node) -> None:
     cluster.start_worker("studio", "--queue", "films")
     page.open("workers")
+
     page.click(".worker[aria-label=studio] button", "Pause")
     page.see(".worker[aria-label=studio] .badge", "paused")
+
     job = node.submit(sleep=0, queue="films")
     page.open("jobs")
     page.see(row(job), "the workers that can run the job are paused")
+
     page.open("workers")
     page.click(".worker[aria-label=studio] button", "Resume")
     node.wait_for("success", job)
@@ -130,9 +136,11 @@ def test_list_100000_limits_shows_busiest_and_finds_any(page: Page) -> None:
     page.requests_refreshes = False
     page.open("cluster")
     page.browser.run(script)
+
     page.open("workers")
     page.see("footer", "Showing the busiest 100 of 100,000 limits.")
     page.see(".limits li:first-child", "customer-99999", "1 of 2 running")
+
     page.fill("input[aria-label='Find a limit']", "54321")
     page.see_all(".limits b", ["customer-54321"])
 

@@ -90,7 +90,8 @@ def test_continuation_keeps_options_of_its_submitter(terminal, kind):
 def test_continuation_applies_stated_option_even_if_it_is_the_default(terminal):
     (first,) = terminal.api.submit([account(terminal, retries=6, lost_limit=9)])
     _, after = continue_as(terminal, first, account(terminal, retries=0))
-    assert (after["retries"], after["lost_limit"]) == (0, 9)
+    assert after["retries"] == 0
+    assert after["lost_limit"] == 9
 
 
 def test_failures_of_first_job_include_its_continuation(node, terminal):
@@ -111,4 +112,5 @@ def test_signal_with_spec_during_compensation_starts_successor(terminal):
     terminal.api.call("POST", "/v1/signals", {"unique": terminal.name, "name": "turn", "value": 1, "job": account(terminal)})
     send(terminal, finish(grant, outcome="success"))
     view = terminal.api.get(f"/v1/jobs/{first}")
-    assert (view["status"], view["successor"]) == ("canceled", claim(terminal)["job"]["id"])
+    assert view["status"] == "canceled"
+    assert view["successor"] == claim(terminal)["job"]["id"]
