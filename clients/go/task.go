@@ -161,13 +161,13 @@ func (t *RawTask) update(change func(*taskUpdates)) {
 func (t *RawTask) takeUpdates() taskUpdates {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	taken := t.pending
+	updates := t.pending
 	t.pending = taskUpdates{}
-	if len(taken.Log) > maxLogLinesPerTouch {
-		taken.Log, t.pending.Log = taken.Log[:maxLogLinesPerTouch], taken.Log[maxLogLinesPerTouch:]
+	if len(updates.Log) > maxLogLinesPerTouch {
+		updates.Log, t.pending.Log = updates.Log[:maxLogLinesPerTouch], updates.Log[maxLogLinesPerTouch:]
 		notify(t.updated)
 	}
-	return taken
+	return updates
 }
 
 func (t *RawTask) hasBufferedLog() bool {

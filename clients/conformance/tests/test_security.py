@@ -51,10 +51,10 @@ def test_worker_with_tls_and_token_renews_and_finishes_job(scenario: Scenario, t
 @timing_sensitive
 def test_submit_without_valid_token_is_unauthorized(scenario: Scenario, token: str) -> None:
     assert connect(scenario).error("submit", job=scenario.spec())["code"] == "unauthorized"
-    wrong = token[:-4] + ("aaaa" if not token.endswith("aaaa") else "bbbb")
-    error = connect(scenario, RAFTQ_TOKEN=wrong).error("submit", job=scenario.spec())
+    wrong_token = token[:-4] + ("aaaa" if not token.endswith("aaaa") else "bbbb")
+    error = connect(scenario, RAFTQ_TOKEN=wrong_token).error("submit", job=scenario.spec())
     assert error["code"] == "unauthorized"
-    assert wrong not in str(error)
+    assert wrong_token not in str(error)
 
 
 @timing_sensitive

@@ -209,19 +209,19 @@ def test_batch_at_limit_is_closed(node: Node, submit: Submit, limit: str, value:
 def test_unmergeable_submit_bypasses_queue(node: Node, fields: dict[str, Any]) -> None:
     async def submit_from_task() -> int:
         async with raftq.aio.Client(node.mock.address, timeout=120) as client:
-            held = asyncio.ensure_future(client.submit(args=0))
+            first_submission = asyncio.ensure_future(client.submit(args=0))
             await asyncio.sleep(0)
             job = await client.submit(args=2, **fields)
-            held.cancel()
+            first_submission.cancel()
             return job.id
 
     client = raftq.Client(node.mock.address, timeout=120)
     with ThreadPoolExecutor(1) as pool:
-        held = pool.submit(client.submit, args=0)
+        first_submission = pool.submit(client.submit, args=0)
         eventually(lambda: node.mock.requests)
         assert client.submit(args=1, **fields).id == 1
         assert asyncio.run(submit_from_task()) == 2
-        assert not held.done()
+        assert not first_submission.done()
         node.gate.set()
 
     assert all("jobs" not in request.body for request in node.requests)

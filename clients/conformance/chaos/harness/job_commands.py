@@ -94,7 +94,7 @@ COMMANDS = {
     "readStream": Command(Role.READS_JOB, "failed", "GET /v1/jobs/$id/stream"),
 }
 
-#: The remaining commands, by the reason why the scenes do not apply to them.
+#: The remaining commands, by the reason why job sets do not apply to them.
 EXEMPTIONS = {
     "A worker addresses the job of its lease": ["claim", "keepStdout", "keepStderr", "replaySteps"],
     "The response has the bytes of one attempt": ["readStdout", "readStderr"],

@@ -73,8 +73,8 @@ def compare_with_make(terminal, project, verdict, directory):
     targets = [rule.target for rule in project.rules()]
     built = {target: (directory / target).read_text() for target in targets}
     submitted = {target: path.read_text() for target in targets if (path := terminal.directory / target).exists()}
-    wrong = [target for target in targets if submitted.get(target) != built[target]]
-    verdict.compare(Promise.CONVERGENT_PIPELINES, {"expected": [], "files unlike Make's": wrong}, terminal.take_transcript())
+    mismatches = [target for target in targets if submitted.get(target) != built[target]]
+    verdict.compare(Promise.CONVERGENT_PIPELINES, {"expected": [], "files unlike Make's": mismatches}, terminal.take_transcript())
 
 
 def test_script_after_edits_and_failures_equals_make(lifetime, verdict, repetitions, tmp_path):

@@ -27,10 +27,10 @@ export function withoutDefaults(request: JobRequest, { job, op, replay }: Grant)
 
   const { kind, defaults, schema } = request.definition;
   const { groups, delayMs, runAt, expireMs } = defaults;
-  const kept = kind === op.kind ? { groups, delayMs, runAt, expireMs } : defaults;
+  const applicableDefaults = kind === op.kind ? { groups, delayMs, runAt, expireMs } : defaults;
   // What middleware adds to the metadata would otherwise replace the submitter's.
   const meta = { ...defaults.meta, ...job.meta };
-  return { ...request, definition: new JobDefinition(kind, { ...kept, meta }, schema) };
+  return { ...request, definition: new JobDefinition(kind, { ...applicableDefaults, meta }, schema) };
 }
 
 export function warnOfOpenChildren(

@@ -9,13 +9,14 @@ from .terminal import Terminal, finish
 
 #: The argument of a workflow's first job, and of its later jobs.
 FIRST_PAGE, LATER_PAGE = "first-page", "later-page"
-RESULT, ERROR = "the-result", "the-error"
+RESULT = "the-result"
+ERROR = "the-error"
 #: `failed` has finished, whereas `buried` awaits a retry.
 CONDITIONS = ("waiting", "on_hold", "buried", "failed", "canceled", "succeeded")
 FINISHED_CONDITIONS = ("failed", "canceled", "succeeded")
 
 
-class Scene:
+class JobSet:
     def __init__(self, user: Terminal, admin: Api) -> None:
         user.start_over()
         self.name = user.name
@@ -55,7 +56,7 @@ class Scene:
         self._admin.call("DELETE", f"/v1/jobs/{job}")
 
     def snapshot(self, *extra_fields: str) -> list[Json]:
-        """Describes every job without its ID, so that two scenes can be compared."""
+        """Describes every job without its ID, so that two sets can be compared."""
         fields = ["state", "priority", "retries", *extra_fields]
         query = {"queue": self.name, "archived": "true", "fields": ",".join(["id", "ops", *fields])}
         jobs = self._admin.pages("/v1/jobs", "jobs", **query)
