@@ -97,7 +97,9 @@ func (s *session) claimJobs() error {
 		if free == 0 {
 			return nil
 		}
-		claim, sentAt := s.nextClaim(free, isFirst), time.Now()
+
+		claim := s.nextClaim(free, isFirst)
+		sentAt := time.Now()
 		s.isWaitingForJobs.Store(true)
 		response, err := s.sendClaim(claim)
 		s.isWaitingForJobs.Store(err == nil && len(response.Jobs) < free)
@@ -107,6 +109,7 @@ func (s *session) claimJobs() error {
 			s.launch(claim, response, sentAt)
 			continue
 		}
+
 		s.slots.release(free)
 		if hasCode(err, ErrInvalid, ErrUnauthorized, ErrForbidden) {
 			return err

@@ -173,6 +173,7 @@ func outcomeCall(ctx context.Context, result any, err error) leaseCall {
 	var panicked *PanicError
 	var retry *RetryError
 	var stepErr *StepError
+
 	switch {
 	case err == nil:
 		encoded, err := encodeJSON(result)

@@ -106,6 +106,7 @@ func (c *stepCall) check(s *step) error {
 	r := c.run
 	enclosing, isNested := c.ctx.Value(enclosingStepKey{}).(string)
 	stored := r.history.steps[s.Name]
+
 	switch {
 	case !r.attempt.session.supports().Steps:
 		return fmt.Errorf("cannot run step %q: the cluster doesn't support workflows; upgrade it to feature level 12", s.Name)

@@ -184,6 +184,7 @@ func (s *step) receivesFinalFailure() bool {
 func (s *step) begin() {
 	r := s.call.run
 	stored := r.history.steps[s.Name]
+
 	switch {
 	case stored.hasOutcome():
 	case s.receivesFinalFailure():

@@ -161,6 +161,7 @@ func (t *RawTask) update(change func(*taskUpdates)) {
 func (t *RawTask) takeUpdates() taskUpdates {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	updates := t.pending
 	t.pending = taskUpdates{}
 	if len(updates.Log) > maxLogLinesPerTouch {

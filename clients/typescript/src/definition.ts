@@ -150,6 +150,7 @@ export function defineJob<Payload = unknown, Result = unknown, Input = Payload>(
   options: JobOptions & { schema?: PayloadSchema<Input, Payload> } = {},
 ): JobDefinition<Payload, Result, Input> {
   if (typeof kind !== "string" || kind === "") throw invalid("kind", 'expected a name such as "mail"');
+
   const { schema, ...defaults } = options;
   checkOptionNames(defaults, JOB_OPTION_NAMES);
   return new JobDefinition(kind, defaults, schema);
@@ -162,6 +163,7 @@ export function defineJob<Payload = unknown, Result = unknown, Input = Payload>(
 export function defineJobWith(defaults: Omit<JobOptions, "unique">): typeof defineJob {
   checkOptionNames(defaults, JOB_OPTION_NAMES);
   if ("unique" in defaults) throw invalid("unique", "all jobs would share one key; set it for one job instead");
+
   return (kind, options = {}) => {
     // A definition's start time replaces the default start time in either form.
     const start = "runAt" in options || "delayMs" in options ? { runAt: undefined, delayMs: undefined } : {};
@@ -173,6 +175,7 @@ export function defineJobWith(defaults: Omit<JobOptions, "unique">): typeof defi
 export async function parsePayload(schema: PayloadSchema<unknown, unknown>, payload: unknown): Promise<unknown> {
   const validation = await schema["~standard"].validate(payload);
   if (!validation.issues) return validation.value;
+
   const problems = validation.issues.map(({ message, path = [] }) => {
     const keys = path.map((segment) => String(typeof segment === "object" ? segment.key : segment));
     return keys.length > 0 ? `${keys.join(".")}: ${message}` : message;

@@ -81,6 +81,7 @@ export function encodeDraft(draft: JobDraft, offsetOf?: OffsetLookup): string {
     meta: Object.keys(draft.meta).length > 0 ? draft.meta : undefined,
     ...draft.spec,
   };
+
   return `${encodeJson(withoutUndefined(fields), "options").slice(0, -1)},"args":${encodeJson(draft.payload, "payload")}}`;
 }
 

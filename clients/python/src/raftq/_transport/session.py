@@ -102,6 +102,7 @@ class Session:
         parser = ResponseParser(data)
         is_reusable = False
         cause = "the node closed the connection"
+
         try:
             # A proxy can reject a large request and close the connection before it has read the body.
             with suppress(ConnectionError, ssl.SSLEOFError):

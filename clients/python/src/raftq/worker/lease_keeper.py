@@ -438,17 +438,21 @@ class LeaseKeeper:
             return None
         if error["code"] in LEASE_LOST_CODES:
             return self._lose(task, error["message"])
+
+        # An older cluster rejects an outcome that has newer fields, so the outcome is sent again with one field less.
         simpler = _legacy.without_optional_fields(call.item) if call.ends else None
         if simpler is not None:
             if call.delays_limit:
                 log.warning("cannot delay the limit group of job %s, so only this job waits: %s", task.id, error["message"])
             return self._outbox.append(LeaseCall(task, simpler, ends=True))
+
         log.error("the cluster rejected a report for job %s: %s", task.id, error["message"])
         if not call.ends:
             # The log lines, progress or checkpoint were rejected, so the lease was not renewed. Renew without them.
             if not task.ended:
                 self._outbox.append(LeaseCall(task, task.touch()))
             return
+
         # A job without its outcome data has not succeeded, so report a visible failure instead.
         plain = _replacement_failure(task, "refused", error["message"], retryable=False)
         if call.item == plain:
