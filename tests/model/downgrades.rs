@@ -27,6 +27,7 @@ fn downgrade_random_commands_leaves_no_newer_data() {
             }
         }
     });
+
     let in_specs = ["submit", "edit", "schedule", "leases"].map(|verb| [(verb, NEWER_DATA[2]), (verb, NEWER_DATA[3])]);
     let in_calls = [("claim", NEWER_DATA[0]), ("leases", NEWER_DATA[0]), ("leases", NEWER_DATA[1])];
     assert_eq!(seen, in_specs.into_iter().flatten().chain(in_calls).collect());

@@ -70,9 +70,11 @@ fn submit_outside_token_scope_returns_bounded_response() {
     let create = TokenChange::Create { id: TOKEN.into(), token: Box::new(token) };
     assert_eq!(core.send(request(Command::Token(create))), CommandResponse::Done);
     assert_eq!(core.send(request(Command::AuthMode(AuthMode::Require))), CommandResponse::Done);
+
     let submit = Command::Submit { jobs: vec![Ok(Arc::new(spec())); MOST], atomic: false };
     let key = Some(IdempotencyKey { name: "k".into(), number: 1, digest: 1 });
     let answer = core.send(CommandRequest { key, ..request(Command::As(TOKEN.into(), Box::new(submit))) });
+
     assert_eq!(refused(&answer), MOST);
 }
 

@@ -91,7 +91,9 @@ fn evict_attempt_frees_space_before_log_lines() {
     log.call(1, 11, touch(10));
     let lines = job(&log).log_bytes();
     let free_bytes = job(&log).free_bytes();
+
     assert!(is_ok(&log.call(1, 11, success_with(free_bytes - lines + 4_000, 0))));
+
     assert_eq!(job(&log).log_dropped, 0);
     assert_eq!(job(&log).free_bytes(), lines - 4_000 + OUTPUT);
 }
@@ -144,9 +146,11 @@ fn edit_exceeding_size_limit_with_stored_data_is_rejected() {
     let grown = |by: usize| Spec { comment: Some(text(by)), ..spec_of(&log) };
     let fits = grown(1_000);
     let oversized = grown(1_001);
+
     assert!(
         matches!(edit(&mut log, oversized), CommandResponse::Jobs(jobs) if jobs[0].as_ref().is_err_and(|why| why.code() == "too_large"))
     );
+
     assert!(matches!(edit(&mut log, fits), CommandResponse::Jobs(jobs) if jobs[0].is_ok()));
     assert_eq!(job(&log).free_bytes(), 0);
 }
@@ -163,8 +167,10 @@ fn edit_with_larger_spec_evicts_log_lines() {
     run(&mut log, success_with(free_bytes - 20_000, 0));
     run(&mut log, touch(4));
     log.call(1, 2, interrupted(0));
+
     let grown = Spec { comment: Some(text(4_000)), ..spec_of(&log) };
     assert!(matches!(edit(&mut log, grown), CommandResponse::Jobs(jobs) if jobs[0].is_ok()));
+
     assert_eq!(job(&log).log_dropped, 1);
 }
 
@@ -174,11 +180,14 @@ fn submit_duplicate_counts_added_groups_toward_size_limit() {
     let mut log = with_job(2);
     let free_bytes = job(&log).free_bytes();
     let duplicate = |group: &str| Spec { unique: Some("one".into()), groups: [group.into()].into(), ..spec() };
+
     log.submit(vec![duplicate("etl")]);
     assert_eq!(job(&log).free_bytes(), free_bytes - 3);
+
     run(&mut log, success_with(free_bytes - 3 - 5, 0));
     log.submit(vec![duplicate("nightly")]);
     assert_eq!(job(&log).spec.groups.len(), 1, "there is no room for its name");
+
     log.submit(vec![duplicate("night")]);
     assert_eq!(job(&log).spec.groups.len(), 2);
     assert_eq!(job(&log).free_bytes(), 0);

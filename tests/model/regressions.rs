@@ -18,9 +18,11 @@ fn delete_twice_in_one_entry_returns_not_found() {
     let mut log = Log::new();
     log.submit(vec![spec()]);
     log.run(cancel(1, CancelHow::Waiting));
+
     let delete = || request(Command::Delete { ids: vec![JobId(1)] });
     let kick = request(Command::Kick { ids: vec![JobId(1)] });
     let answers = log.entry(vec![delete(), delete(), kick]);
+
     assert_eq!(answers[1], CommandResponse::Jobs(vec![Err(Refusal::NotFound { id: JobId(1) })]));
     assert_eq!(answers[2], CommandResponse::Jobs(vec![Err(Refusal::NotFound { id: JobId(1) })]));
 }
@@ -44,7 +46,9 @@ fn retry_for_longer_than_key_window_returns_original_response() {
     let key = Some(IdempotencyKey { name: "client".into(), number: 0, digest: 1 });
     let submit = Command::Submit { jobs: vec![Ok(Arc::new(spec()))], atomic: false };
     let submit = CommandRequest { key, ..request(submit) };
+
     let first = log.entry(vec![submit.clone()]);
+
     for _ in 0..4 {
         log.cluster_ms += 10 * 60_000;
         log.run(Command::Tick { hold_wall: false });
@@ -60,10 +64,12 @@ fn start_under_a_new_leader_does_not_shorten_the_grace() {
     let policy = RunPolicy { lease_ms: 100, ..RunPolicy::for_ops(1) };
     log.submit(vec![Spec { policy, ..spec() }]);
     log.run(Command::Claim(Claim { pool: true, ..claim(false) }));
+
     log.leader_term = LeaderTerm { term: 2, node: 2, incarnation: 1 };
     log.call(1, 1, LeaseAction::Start { host: None, pid: None });
     log.cluster_ms += 1_000;
     log.run(Command::Tick { hold_wall: false });
+
     assert_eq!(log.status(1), Status::Running);
 }
 
@@ -79,10 +85,12 @@ fn claim_several_jobs_subtracts_learned_needs() {
     log.run(Command::Claim(claim(true)));
     log.call(1, 1, success(Some(800)));
     log.submit(vec![grouped(), grouped()]);
+
     let free = Some(Free { ram_mb: Some(1_000), ..Free::default() });
     let CommandResponse::Claimed(claimed) = log.run(Command::Claim(Claim { free, ..claim(true) })) else {
         panic!("a claim")
     };
+
     assert_eq!(claimed.len(), 1);
 }
 
@@ -91,6 +99,7 @@ fn finish_with_atomic_children_while_queue_closed_is_rejected() {
     let mut log = Log::new();
     log.submit(vec![spec()]);
     log.run(Command::Claim(claim(true)));
+
     for is_closed in [true, false] {
         log.run(Command::Drain { drained: is_closed, reason: None });
         let jobs = vec![Ok(Arc::new(spec()))];
@@ -99,6 +108,7 @@ fn finish_with_atomic_children_while_queue_closed_is_rejected() {
         let CommandResponse::Leases { results, .. } = log.call(1, 1, finish) else { panic!("it is judged") };
         assert_eq!(matches!(results[0], Err(Refusal::Drained { .. })), is_closed, "{results:?}");
     }
+
     assert_eq!(log.status(2), Status::Queued);
 }
 
@@ -121,9 +131,11 @@ fn kick_after_dependency_deleted_is_rejected() {
     log.run(cancel(1, CancelHow::Waiting));
     log.submit(vec![after(JobRef::Id(JobId(1)))]);
     log.run(Command::Delete { ids: vec![JobId(1)] });
+
     let CommandResponse::Jobs(kicked) = log.run(Command::Kick { ids: vec![JobId(2)] }) else {
         panic!("jobs are answered")
     };
+
     assert_eq!(kicked[0].as_ref().map_err(Refusal::code), Err("conflict"));
     assert_eq!(log.status(2), Status::Canceled);
     log.pair.check_memory().unwrap_or_else(|error| panic!("{error}"));
@@ -202,8 +214,10 @@ fn restart_of_identical_worker_preserves_exclusion_for_five_minutes() {
     log.run(Command::Pool(PoolChange { size: Some(0), ..PoolChange::default() }));
     register(&mut log, "other");
     exclude_worker(&mut log, spec());
+
     log.run(Command::Worker(WorkerChange::Remove { id: "other".into() }));
     assert!(is_excluded_after_tick(&mut log));
+
     log.cluster_ms += 300_000;
     assert!(!is_excluded_after_tick(&mut log));
 }
@@ -216,7 +230,9 @@ fn leader_change_to_smaller_pool_lifts_exclusion() {
     let resources = Free { ram_mb: Some(0), ..Free::default() };
     log.run(Command::Worker(WorkerChange::Pool { id: "pool-2".into(), info: Json("{}".into()), resources }));
     exclude_worker(&mut log, Spec { needs: Some(Needs { ram_mb: 100, ..Needs::default() }), ..spec() });
+
     assert!(is_excluded_after_tick(&mut log));
+
     log.leader_term = LeaderTerm { term: 2, node: 2, incarnation: 1 };
     assert!(!is_excluded_after_tick(&mut log));
 }

@@ -40,6 +40,7 @@ fn apply_with_random_tokens_preserves_invariants() {
             }
         }
     }
+
     for outcome in ["ok", "not_found", "forbidden"] {
         for verb in ["cancel", "kick", "bury", "priority", "archive", "delete", "edit", "leases", "claim"] {
             let times = seen.get(&(verb, outcome)).copied().unwrap_or_default();

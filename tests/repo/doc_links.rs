@@ -46,7 +46,9 @@ fn each_runbook_is_referenced_by_a_message() {
     let page = read("docs/operations/runbooks.md");
     let (emergencies, _) = page.split_once("\n## Other failures\n").expect("it ends the list");
     let emergencies: Vec<&str> = emergencies.lines().filter_map(|line| line.strip_prefix("## ")).collect();
+
     assert!(emergencies.len() > 4, "{emergencies:?}");
+
     let named = named();
     let is_named = |heading: &&str| named.contains(&("docs/operations/runbooks.md".to_owned(), (*heading).to_owned()));
     let silent: Vec<&str> = emergencies.into_iter().filter(|heading| !is_named(heading)).collect();

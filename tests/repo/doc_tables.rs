@@ -24,7 +24,9 @@ fn documented_failure_reasons_match_the_code() {
     let of_queue = [DEPENDENCY, PRECEDING_OP, RESOURCES_IMPOSSIBLE].map(str::to_owned);
     let known = FailureReason::all().map(|reason| reason.to_string()).chain(of_queue);
     let listed = rows.iter().map(|row| row[0].clone()).filter(|reason| reason != "any other");
+
     compare("docs/reference/worker-protocol.md, Reasons", known, listed);
+
     for reason in FailureReason::all() {
         let row = rows.iter().find(|row| row[0] == reason.as_str()).expect("listed");
         let says_no = row[2].starts_with("no retry") || row[2].starts_with("as `release`");
@@ -63,7 +65,9 @@ fn alerts_link_to_existing_sections() {
     let alerts = read("docs/monitoring/alerts.yml");
     let named = alerts.lines().filter_map(|line| line.trim().strip_prefix("help: \"")?.strip_suffix('"'));
     let named: Vec<_> = named.filter_map(|name| name.split_once('#')).collect();
+
     assert_eq!(named.len(), alerts.matches("- alert:").count());
+
     for (page, part) in named {
         let text = read(&format!("docs/{page}"));
         let headings = text.lines().filter(|line| line.starts_with('#'));
@@ -130,7 +134,9 @@ fn tests_named_in_guarantees_exist() {
     let names =
         names.lines().filter(|line| line.starts_with("| P")).flat_map(|line| line.split('`').skip(1).step_by(2));
     let names: BTreeSet<&str> = names.filter(|name| name.matches('_').count() > 2).collect();
+
     assert!(names.len() > 12, "{names:?}");
+
     let is_there = |name: &str| files.iter().any(|file| file.text.contains(&format!("fn {name}(")));
     let missing: Vec<_> = names.into_iter().filter(|name| !is_there(name)).collect();
     assert!(missing.is_empty(), "docs/internals/guarantee-tests.md names tests that are not there: {missing:?}");

@@ -73,8 +73,10 @@ fn core_layers_import_only_lower_layers() {
         let position = layers.iter().position(|layer| *layer == module);
         position.unwrap_or_else(|| panic!("src/core/src/lib.rs does not list {module} among the layers {layers:?}"))
     };
+
     let mut graph = import_graph(&sources("src/core/src"));
     graph.remove("testing");
+
     for (module, imports) in &graph {
         let higher: Vec<&String> = imports.iter().filter(|import| rank(import) < rank(module)).collect();
         assert!(higher.is_empty(), "{module} imports the higher layers {higher:?}");

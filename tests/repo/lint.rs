@@ -91,12 +91,14 @@ fn sources_contain_no_unfinished_work_markers() {
 fn nextest_filters_name_existing_tests_and_modules() {
     let config = read(".config/nextest.toml");
     let files = all_sources();
+
     let patterns = config.split("test(/").skip(1).filter_map(|rest| Some(rest.split_once("/)")?.0));
     let names: Vec<&str> = patterns
         .flat_map(|pattern| pattern.split(|character| !is_word(character)))
         .filter(|name| !name.is_empty())
         .collect();
     assert!(!names.is_empty(), "cannot find patterns in .config/nextest.toml");
+
     let is_defined = |name: &str| {
         let definitions = [format!("fn {name}("), format!("mod {name};")];
         files.iter().any(|file| definitions.iter().any(|definition| file.text.contains(definition)))

@@ -221,6 +221,7 @@ fn restore_with_interrupted_upload_changes_nothing() {
     let node = cluster.node(1);
     node.start_with(&[]);
     reachable(node);
+
     let mut wire = TcpStream::connect(&node.api).expect("it listens");
     let head = format!(
         "POST /v1/cluster/restore HTTP/1.1\r\nhost: {}\r\ncontent-type: application/octet-stream\r\ncontent-length: 1000\r\n\r\n",
@@ -229,6 +230,7 @@ fn restore_with_interrupted_upload_changes_nothing() {
     wire.write_all(head.as_bytes()).and_then(|()| wire.write_all(&[7; 100])).expect("it reads");
     let files = || fs::read_dir(node.data_dir().join("snapshot")).expect("the file exists").count();
     eventually("the file is begun", SOON, || (files() > 0).then_some(()));
+
     drop(wire);
     eventually("the file is gone", SOON, || (files() == 0).then_some(()));
     assert_eq!(cluster.status(node)["role"], "pristine");

@@ -85,7 +85,9 @@ fn start_with_hostname_on_loopback_logs_hint() {
     let (cluster, machines) = named();
     let node = &cluster.nodes[0];
     node.set_hosts(NAMES.into_iter().zip(machines));
+
     node.start();
+
     eventually("the log says it of both ports", SETTLE, || {
         let address_text = |port: &str| format!("the {port} address n1:");
         let log = node.log();

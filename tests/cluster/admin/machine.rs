@@ -110,9 +110,11 @@ fn idle_connections_do_not_exhaust_file_descriptors() {
     let ports = cluster.nodes.iter().flat_map(|node| [&node.api, &node.peer]);
     let connect = |address: &String| TcpStream::connect(address).expect("the port listens");
     let idle: Vec<TcpStream> = ports.flat_map(|port| (0..IDLE).map(move |_| connect(port))).collect();
+
     let session = Session::new(&cluster, "q");
     let large = json!({"queue": session.queue, "kind": "task", "body": "x".repeat(900_000)});
     let ids: Vec<u64> = (0..40).map(|_| session.submit(&large)).collect();
+
     assert!(ids.is_sorted());
     assert!(cluster.nodes.iter().all(|node| node.exited().is_none()));
     cluster.wait_for_equal_hashes(SETTLE);

@@ -202,6 +202,7 @@ fn server_list_with_two_clusters_prints_warning() {
     let single_node = Cluster::of_one();
     let other = Cluster::of_one();
     let servers = format!("{},{}", single_node.node(1).api, other.node(1).api);
+
     for command in [&["queues"][..], &["cluster", "status"]] {
         let (code, message) = Process::stderr(&single_node, &[&["--server", &servers], command].concat());
         assert_eq!(code, Some(0), "{message}");
@@ -299,12 +300,15 @@ fn backup_without_leader_suggests_local_flag() {
     cluster.nodes.iter().filter(|node| node.id != alone).for_each(Node::kill);
     let file = cluster.directory().join("backup.raftq");
     let file = file.to_str().expect("text");
+
     let (code, message) = Process::stderr(&cluster, &["--timeout", "4s", "cluster", "backup", "--out", file]);
     assert!(matches!(code, Some(3 | 6)), "{code:?}: {message}");
     assert!(message.contains("--local"), "{code:?}: {message}");
+
     let (code, message) = Process::stderr(&cluster, &["--local", "cluster", "backup", "--out", file]);
     assert_eq!(code, Some(0), "{message}");
     assert!(fs::exists(file).expect("readable"), "{message}");
+
     let (code, message) = Process::stderr(&cluster, &["cluster", "status"]);
     assert_eq!(code, Some(3), "{message}");
     assert!(message.contains("is not responding"), "{message}");
@@ -339,7 +343,9 @@ fn verify_with_member_down_compares_the_rest_and_reports_it() {
     Session::new(&cluster, "q").submit(&json!({"body": "on"}));
     let down = cluster.followers()[0];
     down.kill();
+
     let (code, message) = run_without_timeout(&cluster, &["cluster", "verify"]);
+
     let names = message.contains(&format!("member {} at {}", down.id, down.api));
     assert_eq!(code, Some(6), "{message}");
     assert!(names, "{message}");
@@ -352,6 +358,7 @@ fn lagging_follower_is_not_ready() {
     let late = cluster.followers()[0];
     // The follower acknowledges no entries, so the leader sends one window of 16 MiB and never sends the rest.
     late.fail(Fault::HungDisk);
+
     let leader = cluster.client_of(cluster.leader());
     let job = json!({"body": "x".repeat(1_000_000)});
     (0..24).for_each(|_| drop(leader.post("/v1/jobs", &job).ok()));
@@ -359,6 +366,7 @@ fn lagging_follower_is_not_ready() {
         let answer = cluster.client().once(&late.api, &Call::get("/readyz")).ok()?;
         (answer.status == 503 && answer.text.contains("catching up")).then_some(())
     });
+
     late.clear_fault(Fault::HungDisk);
     cluster.wait_ready(late);
 }
@@ -369,10 +377,12 @@ fn remove_leader_lets_running_jobs_finish() {
     let session = Session::new(&cluster, "q");
     let id = session.submit(&json!({"sleep": 3, "rerun_on_loss": false}));
     session.wait_status(id, "running");
+
     let leader = cluster.leader();
     let (code, message) = Process::stderr(&cluster, &["cluster", "remove", &leader.id.to_string()]);
     assert_eq!(code, Some(0), "{message}");
     assert!(message.contains("running jobs on the leader have"), "{message}");
+
     assert_eq!(leader.wait_exit(SOON).code(), Some(0));
     let job = session.wait_status(id, "success");
     assert_eq!(job["attempts"], 1, "{job}");

@@ -9,6 +9,7 @@ fn policy_set_during_bootstrap_is_combined_with_initial_settings() {
     let cluster = Cluster::builder().nodes(1).pool_size(3).configure();
     let node = cluster.node(1);
     let client = cluster.client();
+
     node.start();
     let change = Call::put("/v1/policy", &json!({"archive_after_ms": 1234, "pool_timeout_ms": 9000}));
     // Polling with pauses would miss the moment between the election and the initial settings.
@@ -16,6 +17,7 @@ fn policy_set_during_bootstrap_is_combined_with_initial_settings() {
     while !client.once(&node.api, &change).is_ok_and(|answer| answer.status == 200) {
         assert!(std::time::Instant::now() < deadline, "{}", node.log());
     }
+
     assert_eq!(client.get("/v1/pool").ok()["size"], 3);
     assert_eq!(Process::output(&cluster, &["submit", "--wait", "--", "true"]).0, Some(0));
     let policy = client.get("/v1/policy").ok();
@@ -42,6 +44,7 @@ fn feature_above_pinned_level_is_rejected_with_the_pin() {
     eventually("the level is reached", SETTLE, || {
         (cluster.status(cluster.node(1))["feature_level"] == 10).then_some(())
     });
+
     let socket = format!("unix:{}", cluster.node(1).data_dir().join("admin.sock").display());
     for command in [&["submit", "--gpus", "1", "--", "true"][..], &["token", "create", "vault", "--role", "backup"]] {
         let (_, stderr) = Process::stderr(&cluster, &[&["--server", &socket, "--timeout", "3s"], command].concat());

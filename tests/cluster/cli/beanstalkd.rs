@@ -168,6 +168,7 @@ const DIALOGUE: &[(&str, &str)] = &[
 fn commands_get_beanstalkd_responses() {
     let server = Server::start();
     let mut client = server.connect();
+
     for (command, expect) in DIALOGUE {
         if command.ends_with('!') {
             client.send(&[command.trim_end_matches('!').as_bytes(), &[b'x'; 1001]].concat());
@@ -176,6 +177,7 @@ fn commands_get_beanstalkd_responses() {
             assert_eq!(client.request(command), *expect, "{command}");
         }
     }
+
     assert_eq!(client.number("stats-job 3", "kicks"), 1);
     assert_eq!(client.number("stats-tube default", "current-jobs-ready"), 2);
     assert_eq!(client.number("stats", "cmd-put"), 7);
@@ -200,9 +202,11 @@ fn peek_and_kick_with_many_delayed_jobs_select_the_earliest() {
         (0..143).for_each(|_| assert!(client.request("put 0 5000 60 1\r\nx").starts_with("INSERTED")));
     };
     thread::scope(|scope| (0..7).for_each(|_| drop(scope.spawn(put_some))));
+
     let mut client = server.connect();
     let put = client.request("put 0 100 60 1\r\ny");
     let soonest = put.strip_prefix("INSERTED ").expect(&put);
+
     assert_eq!(client.request("peek-delayed"), format!("FOUND {soonest} 1\r\ny"));
     assert_eq!(client.request("kick 1"), "KICKED 1");
     assert_eq!(client.request("peek-ready"), format!("FOUND {soonest} 1\r\ny"));
@@ -214,6 +218,7 @@ fn binary_body_round_trips() {
     let server = Server::start();
     let mut client = server.connect();
     let every_byte: Vec<u8> = (0..=255).collect();
+
     for body in [&every_byte[..], b"", b"\r\n\r\n", "grüße\0\u{1f600}".as_bytes()] {
         client.send(&[format!("put 0 0 9 {}\r\n", body.len()).as_bytes(), body, b"\r\n"].concat());
         let inserted = String::from_utf8(client.receive().expect("an answer")).expect("text");
@@ -229,11 +234,13 @@ fn disconnect_releases_reserved_jobs() {
     let server = Server::start();
     let mut leaving = server.connect();
     let mut next = server.connect();
+
     for id in 1..=3 {
         assert_eq!(leaving.request("put 0 0 3600 1\r\nx"), format!("INSERTED {id}"));
         assert_eq!(leaving.request("reserve"), format!("RESERVED {id} 1\r\nx"));
     }
     assert_eq!(next.request("delete 1"), "NOT_FOUND");
+
     drop(leaving);
     for id in 1..=3 {
         assert_eq!(next.request("reserve-with-timeout 20"), format!("RESERVED {id} 1\r\nx"));
@@ -245,11 +252,13 @@ fn reservation_sends_deadline_soon_and_then_expires() {
     let server = Server::start();
     let mut holder = server.connect();
     let mut other = server.connect();
+
     let begun = Instant::now();
     assert_eq!(holder.request("put 0 0 2 1\r\nx"), "INSERTED 1");
     assert_eq!(holder.request("reserve"), "RESERVED 1 1\r\nx");
     assert_eq!(holder.request("reserve"), "DEADLINE_SOON");
     assert!(begun.elapsed() >= Duration::from_secs(1), "{:?}", begun.elapsed());
+
     assert_eq!(other.request("reserve-with-timeout 20"), "RESERVED 1 1\r\nx");
     assert_eq!(holder.request("touch 1"), "NOT_FOUND");
     assert_eq!(other.number("stats-job 1", "timeouts"), 1);
@@ -263,8 +272,10 @@ fn disconnect_while_waiting_reserves_no_job() {
     let mut client = server.connect();
     leaving.send(b"reserve\r\n");
     eventually("it waits", SETTLE, || (client.number("stats", "current-waiting") == 1).then_some(()));
+
     drop(leaving);
     eventually("it is gone", SETTLE, || (client.number("stats", "current-waiting") == 0).then_some(()));
+
     assert_eq!(client.request("put 0 0 3600 1\r\nx"), "INSERTED 1");
     assert_eq!(client.request("reserve-with-timeout 20"), "RESERVED 1 1\r\nx");
     assert_eq!(client.number("stats-job 1", "reserves"), 1);
@@ -279,9 +290,11 @@ fn reserve_after_idempotency_key_eviction_gets_job() {
     assert_eq!(waiting.request("watch rare"), "WATCHING 2");
     assert_eq!(waiting.request("ignore default"), "WATCHING 1");
     waiting.send(b"reserve\r\n");
+
     for _ in 0..1100 {
         assert!(busy.request("put 0 0 9 1\r\nx").starts_with("INSERTED "));
     }
+
     assert_eq!(busy.request("use rare"), "USING rare");
     assert_eq!(busy.request("put 0 0 9 1\r\nx"), "INSERTED 1101");
     assert_eq!(waiting.receive().expect("an answer"), b"RESERVED 1101 1\r\nx\r\n");

@@ -90,12 +90,14 @@ fn bench_exec_with_failing_commands_exits_after_last_failure() {
     let cluster = Cluster::of_one();
     let arguments =
         ["--json", "bench", "exec", "--jobs", "5", "--patience", "20s", "--pool-size", "3", "--", "/bin/false"];
+
     let (code, stdout) = Process::output(&cluster, &arguments);
     assert_eq!(code, Some(1), "{stdout}");
     let report: Value =
         serde_json::from_str(stdout.lines().find(|line| line.starts_with('{')).expect("a report")).unwrap();
     assert_eq!(report["failed"], json!(5), "it ended by itself, and not by its patience");
     assert_eq!(report["pool_size"], json!(3), "{stdout}");
+
     let (_, pool) = Process::output(&cluster, &["--json", "pool", "status"]);
     assert!(pool.contains("\"size\":2"), "as it was before: {pool}");
 }
@@ -106,6 +108,7 @@ fn interrupt_bench_exec_restores_pool_size() {
     let client = cluster.client();
     let time_limit = std::time::Duration::from_secs(20);
     let size = || client.get("/v1/pool").ok()["size"].clone();
+
     for (signal, code) in [(Signal::SIGINT, 130), (Signal::SIGTERM, 143)] {
         let arguments = ["bench", "exec", "--jobs", "100", "--pool-size", "3", "--", "/bin/sleep", "1"];
         let bench = Process::start(&cluster, "bench", &arguments);

@@ -133,6 +133,7 @@ fn submit_with_ineffective_limit_or_dependency_prints_warning() {
     let cluster = Cluster::of_one();
     raftq(&cluster, &["limit", "db", "2"]);
     let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit"], arguments, &["--", "false"]].concat());
+
     assert_says(
         &submit(&["--limit", "dbb", "--on-failure", "error", "--wait"]),
         "the limit group `dbb` does not exist",
@@ -143,6 +144,7 @@ fn submit_with_ineffective_limit_or_dependency_prints_warning() {
         &submit(&["-d", "2"]),
         "the new job waits for job 2, which has failed or is on hold: `raftq retry 2` runs it",
     );
+
     let many: Vec<String> = (0..101).flat_map(|_| ["-d".to_owned(), "1".to_owned()]).collect();
     assert_says(&submit(&many.iter().map(String::as_str).collect::<Vec<_>>()), "`group:NAME`");
 }
@@ -163,7 +165,9 @@ fn why_reports_buried_dependency() {
     let blocker = session.submit(&session.task(1));
     let id = session.submit(&session.task_with(1, json!({"depends": [[blocker, ["success"]]]})));
     session.verb(blocker, "bury", json!({}));
+
     let output = raftq(&cluster, &["why", &id.to_string()]);
+
     assert_eq!(output.stdout, format!("blocked: waits for job {blocker}\n"));
     assert_says(&output, &format!("job {blocker}, which has failed or is on hold: `raftq retry {blocker}` runs it"));
 }
@@ -194,9 +198,12 @@ fn kick_reports_skipped_jobs() {
 fn unknown_group_or_queue_prints_warning() {
     let cluster = Cluster::of_one();
     let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit", "--sleep", "600"], arguments].concat());
+
     assert_says(&submit(&["-d", "group:nihgt"]), "group `nihgt` has no unfinished job");
+
     submit(&["-g", "night"]);
     assert_eq!(submit(&["-d", "group:night"]).stderr, "");
+
     let paused = raftq(&cluster, &["pause", "defaul"]);
     assert_eq!(paused.code, 0);
     assert_says(&paused, "there is no queue `defaul`; did you mean `default`?");
@@ -209,7 +216,9 @@ fn follow_truncated_output_prints_hint() {
     cluster.node(1).set_shell_prelude("export RAFTQ_OUTPUT_STREAM_MB=2");
     cluster.start_all();
     cluster.settle();
+
     let output = raftq(&cluster, &["submit", "--follow", "--shell", "head -c 30000000 /dev/zero | tr '\\0' x"]);
+
     assert_eq!(output.code, 0, "{}", output.stdout.len());
     assert!(output.stdout.contains("... omitting "), "{}", output.stdout.len());
     assert_says(&output, "with --stdout FILE");
@@ -219,10 +228,13 @@ fn follow_truncated_output_prints_hint() {
 fn command_field_works_in_output_but_not_in_filter() {
     let cluster = Cluster::of_one();
     raftq(&cluster, &["submit", "--wait", "--shell", "sort /dev/null | uniq"]);
+
     let output = raftq(&cluster, &["list", "-o", "id,command"]);
     assert_eq!(output.stdout, "1\tsort /dev/null | uniq\n", "{}", output.stderr);
+
     let refused = raftq(&cluster, &["list", "--filter", "command =~ sort"]);
     assert_says(&refused, "ops.args.shell, as in title =~");
+
     let found = raftq(&cluster, &["list", "--filter", "ops.args.shell =~ \"sort\"", "-o", "id"]);
     assert_eq!(found.stdout, "1\n", "{}", found.stderr);
 }
@@ -230,12 +242,15 @@ fn command_field_works_in_output_but_not_in_filter() {
 #[test]
 fn submit_with_timeout_without_wait_suggests_time_limit() {
     let cluster = Cluster::of_one();
+
     let output = raftq(&cluster, &["submit", "--timeout", "5m", "--", "true"]);
     assert_eq!(output.code, 0);
     assert_eq!(output.stdout, "1\n");
     assert_says(&output, "--time-limit");
+
     let job: Value = serde_json::from_str(&raftq(&cluster, &["show", "1", "--json"]).stdout).expect("JSON");
     assert_eq!(job["id"], 1);
+
     assert_eq!(raftq(&cluster, &["submit", "--wait", "--timeout", "5m", "--", "true"]).stderr, "");
 }
 

@@ -69,8 +69,10 @@ fn status_reports_queue_without_free_slot() {
     for _ in 0..2 {
         client.post("/v1/jobs", &json!({"queue": "mail", "body": "x"})).ok();
     }
+
     let busy = "the only slot of the workers of its queue is busy";
     assert!(!bash(&cluster, "raftq status --json").stdout.contains(busy));
+
     let claim = json!({"worker": {"id": "w"}, "queues": ["mail"], "start": true});
     assert_eq!(client.post("/v1/claim", &claim).ok()["jobs"].as_array().map(Vec::len), Some(1));
     let status_json = bash(&cluster, "raftq status --json").stdout;
@@ -272,9 +274,11 @@ fn priority_command_confirms_job_and_value() {
 #[test]
 fn errors_are_printed_once_with_hint() {
     let cluster = Cluster::of_one();
+
     let result = bash(&cluster, "raftq worker -q 'a b'");
     assert_eq!(result.code, 2, "{}", result.stderr);
     assert_eq!(result.stderr.lines().count(), 1, "{}", result.stderr);
+
     bash(&cluster, "raftq drain on");
     let result = bash(&cluster, "raftq submit -- true");
     assert_eq!(result.code, 4, "{}", result.stderr);
@@ -289,9 +293,11 @@ fn events_missing_on_one_node_are_read_from_another() {
     first.terminate(Duration::from_secs(30));
     first.start();
     cluster.wait_ready(first);
+
     let alone = bash(&cluster, "raftq events --server ${RAFTQ_SERVER%%,*} --from 0.0 --count 1 --timeout 5s");
     assert_eq!(alone.code, 1, "{}{}", alone.stdout, alone.stderr);
     assert!(alone.stderr.contains("no longer kept here"), "{}{}", alone.stdout, alone.stderr);
+
     let all = bash(&cluster, "raftq events --from 0.0 --kind posted --count 1 --timeout 5s");
     assert_eq!(all.code, 0, "{}{}", all.stdout, all.stderr);
     assert!(all.stdout.contains("\"job\":1"), "{}{}", all.stdout, all.stderr);

@@ -105,6 +105,7 @@ fn submit_handles_files_pipes_and_flags() {
     let session = Session::new(&cluster, "q");
     let directory = tempfile::tempdir().expect("a directory");
     lay_out(directory.path());
+
     let mut wrong = Vec::new();
     let mut before = ids(&session).len();
     for Typed { line, code, jobs, says } in TABLE {
@@ -115,6 +116,7 @@ fn submit_handles_files_pipes_and_flags() {
         }
         before = after;
     }
+
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 

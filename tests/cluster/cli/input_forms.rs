@@ -40,9 +40,11 @@ fn user_json_numbers_preserve_all_digits() {
 fn edit_with_set_converts_value_to_field_type() {
     let cluster = Cluster::of_one();
     let id = printed(&cluster, &["submit", "-q", "hold", "--", "true"]);
+
     let set =
         ["edit", &id, "--set", "name=2026", "--set", "env.PORT=8080", "--set", "groups=night", "--set", "retries=2"];
     printed(&cluster, &set);
+
     let job = Session::new(&cluster, "q").job(id.parse().expect("an id"));
     assert_eq!(job["name"], "2026");
     assert_eq!(job["groups"], json!(["night"]));
@@ -55,13 +57,16 @@ fn run_at_in_seconds_is_converted_to_milliseconds() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let soon = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs() + 3600;
+
     let typed = printed(&cluster, &["submit", "--run-at", &soon.to_string(), "--", "true"]).parse().expect("an id");
     let sent = session.submit(&json!({ "queue": "q", "sleep": 1, "run_at_ms": soon }));
+
     for id in [typed, sent] {
         let job = session.job(id);
         assert_eq!(job["status"], "delayed", "{job}");
         assert_eq!(job["ready_at"], json!(soon * 1000), "{job}");
     }
+
     assert_eq!(session.status(session.submit(&json!({ "queue": "q", "sleep": 1, "run_at_ms": 0 }))), "queued");
 }
 
@@ -92,11 +97,13 @@ fn invalid_lease_item_does_not_fail_the_batch() {
     let ids = [session.submit(&session.task(1)), session.submit(&session.task(1))];
     let claim = json!({ "worker": { "id": "w" }, "queues": [session.queue], "max": 2.0, "start": true, "kinds": null });
     let claimed = session.post("/v1/claim", &claim).ok();
+
     let lease = |at: usize| claimed["jobs"][at]["lease"].clone();
     let finish =
         |at: usize| json!({ "job": ids[at], "lease": lease(at), "do": "finish", "outcome": "success", "jobs": [] });
     let wrong = json!({ "job": ids[1], "lease": lease(1), "do": "touch", "colour": 1 });
     let answer = session.call(Call::post("/v1/leases", &json!({ "items": [wrong, finish(0)] }))).ok();
+
     assert_eq!(answer["results"][0]["error"]["code"], "invalid");
     assert_eq!(answer["results"][1]["ok"], true);
     assert_eq!(session.job(ids[0])["ops"][0]["result"], json!({ "jobs": [] }));
@@ -110,7 +117,9 @@ fn start_with_utf16_config_succeeds() {
     let text = fs::read_to_string(node.config_path()).expect("readable");
     let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     fs::write(node.config_path(), utf16).expect("writable");
+
     cluster.start_all();
     cluster.settle();
+
     assert!(!matches!(cluster.status(node)["cluster"], Value::Null));
 }

@@ -6,15 +6,19 @@ use crate::harness::{BINARY, Cluster, bash, bash_ok};
 fn rerun_row_repeatedly_keeps_one_result_per_index() {
     let cluster = Cluster::of_one();
     bash_ok(&cluster, "raftq submit -g r --once --array 1-3 --wait --shell 'echo $RAFTQ_JOB_ID > $RAFTQ_RESULT_FILE'");
+
     for copy in ["4\n", "5\n"] {
         assert_eq!(bash_ok(&cluster, "raftq rerun -g r --index 2 && raftq wait -g r >&2"), copy);
     }
+
     let export = bash_ok(&cluster, "raftq list -g r --format csv -o index,result --sort -result");
     assert_eq!(export, "index,result\n2,5\n3,3\n1,1\n");
     assert_eq!(bash_ok(&cluster, "raftq list -g r -o id"), "1\n3\n5\n");
     assert_eq!(bash_ok(&cluster, "raftq list -g r -o id --history").lines().count(), 5);
+
     let inputs = bash_ok(&cluster, &format!("raftq submit -d group:r:success --follow -- {BINARY} results"));
     assert_eq!(inputs.lines().count(), 3, "{inputs}");
+
     assert!(bash_ok(&cluster, "raftq delete -g r --index 9 --dry-run").contains("would_change\t0"));
 }
 

@@ -85,14 +85,17 @@ fn submit_with_misleading_flags_warns_or_fails() {
     let cluster = Cluster::of_one();
     write(&cluster, "app.env", "TOKEN=secret # staging\n");
     bash_ok(&cluster, "raftq limit smtp --rate 1000/day");
+
     let flags = "-q idle --env-file app.env --ram 512B --limit smtp --limit smpt --limit api:100/min";
     let output = bash(&cluster, &format!("raftq submit {flags} -- true"));
     let warnings: Vec<&str> = output.stderr.lines().collect();
+
     assert_eq!(output.code, 0, "{}", output.stderr);
     assert_eq!(warnings.len(), 3, "{}", output.stderr);
     for (warning, part) in warnings.iter().zip(["512 MB", "line 1 of app.env", "`smpt` does not exist"]) {
         assert!(warning.contains(part), "{warning}");
     }
+
     assert_eq!(bash(&cluster, "raftq submit --array 1:100 -- true").code, 2);
 }
 

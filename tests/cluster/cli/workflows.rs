@@ -72,13 +72,16 @@ fn inspect_suspended_workflow_shows_waits_steps_and_stuck_child() {
 fn signal_with_key_is_delivered_once_and_rejects_plain_text() {
     let cluster = Cluster::of_one();
     let session = start_workflow(&cluster);
+
     let invalid = bash(&cluster, "raftq signal 1 approval yes");
     assert_eq!(invalid.code, 2);
     assert_contains(&invalid.stderr, &["--text yes"]);
     assert_contains(&bash(&cluster, "raftq signal 1 aproval -1").stderr, &["waiting for signal approval"]);
+
     assert_eq!(piped(&cluster, "signal 1 approval '[12345678901234567890123]' --key k"), "1\tqueued\n");
     assert_eq!(piped(&cluster, "signal 1 approval --text no --key k"), "1\tqueued (unchanged)\n");
     assert_contains(&session.get("/v1/jobs/1/steps").text, &[r#""result":[12345678901234567890123]"#]);
+
     assert_view(&cluster, "why 1", &["only a worker whose client supports workflows"]);
     assert_eq!([2, 99].map(|id| bash(&cluster, &format!("raftq signal {id} approval")).code), [1, 1]);
 }

@@ -217,10 +217,12 @@ fn catch_up_of_released_follower_waits_for_space_for_two_copies() {
     let Some(released) = released_program(RELEASE_0_11).filter(|_| SmallDisk::is_supported()) else { return };
     let (cluster, disk) = with_node_3_behind(THIS_VERSION.as_ref(), &released);
     let node = cluster.node(3);
+
     disk.set_free(ENOUGH);
     node.start();
     wait_for_remark(&cluster, "node 3 cannot catch up: a snapshot needs");
     stays_up_without_a_transfer(node, &disk);
+
     disk.set_free(ENOUGH + STATE_BYTES);
     wait_for_all_jobs(&cluster, node);
 }

@@ -37,9 +37,11 @@ fn schedule_after_clocks_were_a_day_ahead_continues() {
     wait_for_level_2(&cluster);
     session.put("/v1/schedules/tick", &json!({"every_ms": 1_000, "spec": session.task(1)})).ok();
     let right = last_slot(&session, 2);
+
     set_clocks(&cluster, 24 * HOUR_MS);
     let ahead = last_slot(&session, 2);
     assert!(ahead > right + 23 * HOUR_MS.unsigned_abs(), "the clocks are not ahead: {right}, {ahead}");
+
     set_clocks(&cluster, 0);
     let right_again = last_slot(&session, 2);
     assert!(right < right_again, "{right}, {right_again}");
@@ -51,12 +53,15 @@ fn schedule_after_clock_correction_repeats_no_run() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
     wait_for_level_2(&cluster);
+
     set_clocks(&cluster, 12_000);
     session.put("/v1/schedules/tick", &json!({"every_ms": 1_000, "spec": session.task(1)})).ok();
     let ahead = last_slot(&session, 3);
+
     set_clocks(&cluster, 0);
     assert!(last_slot(&session, 1) < ahead, "it goes on before the clocks have caught up");
     eventually("the clocks have caught up", SOON * 2, || (last_slot(&session, 1) > ahead + 1_000).then_some(()));
+
     let mut slots = scheduled_times(&session, "tick");
     let taken = slots.len();
     slots.sort();
@@ -108,6 +113,7 @@ fn timed_job_with_leader_clock_ahead_stays_delayed() {
 fn add_schedule_with_cron_expression_preserves_and_validates_it() {
     let cluster = Cluster::of_one();
     let add = ["schedule", "add", "s", "--replace", "--sleep", "1", "--cron"];
+
     for (cron, zone) in [("30 4 */2 * mon", "UTC"), ("@midnight", "Europe/Berlin"), ("0 0,12 30 4 *", "Africa/Cairo")] {
         let (code, shown) = Process::output(&cluster, &[&add[..], &[cron, "--time-zone", zone, "--json"]].concat());
         let shown: Value = serde_json::from_str(&shown).unwrap_or_else(|error| panic!("{error}: {code:?} {shown}"));
@@ -115,6 +121,7 @@ fn add_schedule_with_cron_expression_preserves_and_validates_it() {
         assert_eq!(shown["notes"], Value::Null, "{shown}");
         assert_eq!(shown["next"].as_array().map(Vec::len), Some(5), "{shown}");
     }
+
     for (cron, part) in
         [("0 2 * fri *", "field 4 (`fri`)"), ("@reboot", "startup scripts"), ("0 2 * * fri-mon", "field 5")]
     {

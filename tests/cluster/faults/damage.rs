@@ -85,8 +85,10 @@ fn start_with_corrupt_state_fails_permanently_and_deletes_no_file() {
 fn delete_data_of_running_followers_stops_them() {
     let cluster = Cluster::start();
     let followers = cluster.followers();
+
     fs::rename(followers[0].data_dir(), cluster.directory().join("moved")).expect("renamed");
     fs::remove_dir_all(followers[1].data_dir().join("log")).expect("removed");
+
     for node in followers {
         assert_eq!(node.wait_exit(SOON).code(), Some(2), "{}", node.log());
         let log = node.log();

@@ -21,6 +21,7 @@ const SOON: Duration = Duration::from_secs(20);
 fn promise_01_acknowledged_writes_survive_crash_of_all_nodes() {
     let cluster = Cluster::builder().runtime_threads(4).start();
     let oracle = Oracle::new("q");
+
     for round in 1..=3 {
         let enough = oracle.acknowledged().len() + 100;
         under_load(&cluster, &oracle, || {
@@ -38,6 +39,7 @@ fn promise_01_acknowledged_writes_survive_crash_of_all_nodes() {
 fn promise_02_ids_increase_across_failovers() {
     let cluster = Cluster::builder().runtime_threads(4).start();
     let session = Session::new(&cluster, "q");
+
     let mut ids = Vec::new();
     for _ in 0..3 {
         ids.extend(session.submit_each(&vec![session.task(1); 5]));
@@ -49,6 +51,7 @@ fn promise_02_ids_increase_across_failovers() {
     cluster.kill_all();
     cluster.heal();
     ids.push(session.submit(&session.task(1)));
+
     assert!(ids.is_sorted_by(|a, b| a < b), "{ids:?}");
 }
 
@@ -168,6 +171,7 @@ fn promise_06_read_on_any_node_returns_acknowledged_writes() {
     let cluster = Cluster::builder().runtime_threads(4).start();
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task(1));
+
     for priority in 1..=60 {
         session.verb(id, "priority", json!({"priority": priority}));
         for node in cluster.nodes.iter().filter(|node| node.is_running()) {
@@ -178,6 +182,7 @@ fn promise_06_read_on_any_node_returns_acknowledged_writes() {
             cluster.kill_leader();
         }
     }
+
     let local = Call::get(&format!("/v1/jobs/{id}")).header("raftq-consistency", "local");
     assert!(session.client.call(local).index.is_some_and(|index| index.contains('.')));
 }
@@ -233,6 +238,7 @@ fn promise_08_finished_jobs_stay_readable() {
 fn promise_09_replicas_agree() {
     let cluster = Cluster::builder().runtime_threads(4).start();
     let oracle = Oracle::new("q");
+
     under_load(&cluster, &oracle, || {
         cluster.kill_leader();
         cluster.heal();
@@ -240,6 +246,7 @@ fn promise_09_replicas_agree() {
     let session = Session::new(&cluster, "others");
     session.submit_each(&vec![session.task(1); 20]);
     (0..20).for_each(|_| session.succeed(&session.take(), json!(null)));
+
     cluster.wait_for_equal_hashes(SOON);
 }
 

@@ -76,6 +76,7 @@ fn disk_stall_on_majority_delays_only_writes() {
     let cluster = Cluster::with_faults();
     let command = LongCommand::start(&cluster);
     let client = cluster.client_of(cluster.leader());
+
     for (stalled, seconds) in [(cluster.followers(), 3), (cluster.nodes.iter().collect(), 8)] {
         stalled.iter().for_each(|node| node.fail(Fault::HungDisk));
         thread::scope(|scope| {
@@ -86,6 +87,7 @@ fn disk_stall_on_majority_delays_only_writes() {
             write.join().expect("no panic").ok();
         });
     }
+
     command.assert_undisturbed();
 }
 
@@ -96,9 +98,11 @@ fn leader_lease_expiry_stops_commands_only_after_pool_timeout() {
     let followers = cluster.followers();
     cluster.client().put("/v1/policy", &json!({ "pool_timeout_ms": 12_000 })).ok();
     let command = LongCommand::start(&cluster);
+
     followers.iter().for_each(|node| node.pause());
     let has_lease = || !cluster.status(leader)["leader"].is_null();
     eventually("the leader lease expires", SETTLE, || (!has_lease()).then_some(()));
+
     stays("the command keeps running", Duration::from_secs(2), || command.is_running());
     eventually("the command is stopped without a majority", SETTLE, || (!command.is_running()).then_some(()));
 }
@@ -108,9 +112,11 @@ fn follower_that_cannot_reach_the_leader_is_not_ready() {
     let cluster = Cluster::builder().wired().start();
     let leader = cluster.leader();
     let follower = cluster.followers()[0];
+
     cluster.wires.block_connections(follower.id, leader.id);
     eventually("the follower is not ready", SETTLE, || (probe(follower, "/readyz") == Some(503)).then_some(()));
     assert_eq!(cluster.status(follower)["leader"]["id"], leader.id, "the follower still receives heartbeats");
+
     cluster.wires.heal();
     cluster.wait_ready(follower);
 }

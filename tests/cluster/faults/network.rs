@@ -78,6 +78,7 @@ fn restart_after_graceful_shutdown_preserves_jobs() {
 fn transfer_leadership_waits_for_jobs_unless_now_is_set() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
+
     for now in [&[][..], &["--now"]] {
         // With `--now`, the job must still be running when the transfer starts, however late that is.
         let line = if now.is_empty() { "sleep 2" } else { "sleep 300" };

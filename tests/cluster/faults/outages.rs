@@ -97,13 +97,16 @@ fn node_with_full_disk_exits_with_error_and_recovers() {
     let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task(1));
+
     let full = cluster.leader();
     full.fail(Fault::FullDisk);
     let others = cluster.client_without(full.id);
     let write = others.keyed(Call::post("/v1/jobs", &session.task(1)));
     eventually("writes go on", SOON, || others.attempt(&write).ok().filter(|answer| answer.status == 200));
+
     assert_eq!(full.wait_exit(SOON).code(), Some(1), "{}", full.log());
     assert!(full.log().contains("no space is left"), "it does not say why");
+
     full.clear_fault(Fault::FullDisk);
     cluster.heal();
     assert_eq!(session.status(id), "queued");

@@ -78,6 +78,7 @@ fn running_job_outlasts_overload_and_failover() {
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task(1));
     let grant = session.take();
+
     under_overload(&cluster, |outcomes| {
         eventually("the health check reports the overload", SETTLE, || {
             session.touch(&grant);
@@ -87,6 +88,7 @@ fn running_job_outlasts_overload_and_failover() {
         outcomes.wait_for_overload();
         session.succeed(&grant, json!(null));
     });
+
     assert_eq!(session.job(id)["ops"][0]["attempts"], 1);
 }
 
@@ -96,6 +98,7 @@ fn graceful_stop_cancellation_and_retention_complete_under_overload() {
     let session = Session::new(&cluster, "q");
     session.put("/v1/policy", &json!({"archive_after_ms": 1000, "delete_after_ms": 1000})).ok();
     let id = session.submit(&session.task(1));
+
     under_overload(&cluster, |outcomes| {
         let leader = cluster.leader();
         assert!(leader.terminate(2 * SETTLE).success(), "{}", leader.log());
@@ -111,10 +114,12 @@ fn graceful_stop_cancellation_and_retention_complete_under_overload() {
 fn second_user_submits_and_runs_a_job_during_a_flood() {
     let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
+
     under_overload(&cluster, |_| {
         cluster.client().call(Call::post("/v1/jobs", &session.task(1)).header("raftq-user", "bystander")).ok();
         session.succeed(&session.take(), json!(null));
     });
+
     let jobs = session.get("/v1/jobs?queue=q&fields=status,submitted_by").ok();
     assert_eq!(jobs["jobs"][0]["status"], "success");
     assert_eq!(jobs["jobs"][0]["submitted_by"], "bystander");

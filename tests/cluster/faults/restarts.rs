@@ -100,11 +100,14 @@ fn backup_of_node_that_restarted_alone_has_every_committed_job() {
 fn start_with_damaged_last_record_fails_and_loses_no_acknowledged_write() {
     let cluster = Cluster::start();
     let (job, [leader, damaged, behind]) = submit_to_majority_and_crash(&cluster);
+
     LogTail::of(damaged).flip_bit_in_last_record();
     behind.start();
     damaged.start();
+
     assert_eq!(damaged.wait_exit(SETTLE).code(), Some(2), "{}", damaged.log());
     assert!(damaged.log().contains("`A file is corrupt`"), "{}", damaged.log());
+
     leader.start();
     let session = Session::new(&cluster, "q");
     assert_eq!(session.status(job), "queued");

@@ -24,6 +24,7 @@ fn slow_disk_on_one_node_causes_no_election() {
     let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     let (nodes, before) = two_of(&cluster);
+
     for node in nodes {
         let slow = Fault::SlowDisk(150);
         node.fail(slow);
@@ -43,6 +44,7 @@ fn blocked_sync_on_one_node_delays_no_response() {
     let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
     let (nodes, before) = two_of(&cluster);
+
     for node in nodes {
         let began = Instant::now();
         node.fail(Fault::HungDisk);

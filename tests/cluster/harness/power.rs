@@ -170,13 +170,16 @@ fn power_failure_preserves_synced_data() {
     let mut chance = StdRng::seed_from_u64(1);
     let mut left =
         |synced: &[u8], last: &[u8]| -> Vec<Vec<u8>> { (0..200).map(|_| torn(synced, last, &mut chance)).collect() };
+
     let written = left(&old, &new);
     assert!(written.contains(&old.to_vec()));
     assert!(written.contains(&new.to_vec()));
     assert!(written.iter().any(|bytes| bytes[0] != bytes[4096]), "no write was torn");
+
     let appended = left(b"", &new);
     assert!(appended.iter().all(|bytes| new.starts_with(bytes)));
     assert!(appended.iter().any(|bytes| !bytes.len().is_multiple_of(4096)));
+
     let cut = left(&old, b"");
     assert!(cut.contains(&Vec::new()));
     assert!(cut.contains(&old.to_vec()));

@@ -69,8 +69,10 @@ fn cancel_with_kill_terminates_entire_process_tree() {
     );
     let id = session.submit(&json!({"shell": script}));
     let pids = eventually("the command runs", Duration::from_secs(10), || words(&pids));
+
     session.verb(id, "cancel", json!({"kill": true}));
     session.verb(id, "cancel", json!({"kill": true}));
+
     session.wait_status(id, "canceled");
     let alive: Vec<_> = pids.iter().filter(|pid| is_alive(pid)).collect();
     assert!(alive.is_empty(), "{alive:?} outlived the cancel");

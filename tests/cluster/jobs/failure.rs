@@ -69,6 +69,7 @@ fn release_of_running_job_uses_no_retry() {
 fn failure_with_permanent_exit_code_buries_without_retry() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
+
     for (command, code, reason) in [
         ("exit 126", 126, "not_executable"),
         ("exit 127", 127, "not_found"),
@@ -206,8 +207,10 @@ fn finish_with_long_output_keeps_head_and_tail() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let script = "for n in $(seq 60); do for i in $(seq 130); do printf %s $n; done; echo p; done; exit 1";
+
     let id = session.submit(&json!({"shell": script}));
     let job = session.wait_status(id, "buried");
+
     let whole: String = (1..=60).map(|n| n.to_string().repeat(130) + "p\n").collect();
     assert_eq!(whole.len(), 14_550);
     let expected = format!("{}\n... omitting 6358 bytes ...\n{}", &whole[..4096], &whole[whole.len() - 4096..]);
@@ -251,8 +254,10 @@ fn checkpoint_and_progress_just_before_exit_are_stored() {
     let line =
         "cat $RAFTQ_CHECKPOINT_FILE && exit; echo '::raftq progress 0.4 half'; echo 7 > $RAFTQ_CHECKPOINT_FILE; exit 1";
     let backoff = json!({"base_ms": 100, "cap_ms": 100});
+
     let id = session.submit(&json!({"shell": line, "retries": 1, "backoff": backoff}));
     let job = session.wait_status(id, "success");
+
     assert_eq!(last_attempt(&job)["stdout"], "7\n", "{job}");
     assert_eq!(job["progress"], json!({"fraction": 0.4, "text": "half"}));
 }

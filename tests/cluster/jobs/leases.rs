@@ -95,10 +95,12 @@ fn attempt_of_worker_without_host_has_no_location() {
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task_with(1, json!({"retries": 1})));
     let held = session.claim_with(json!({"worker": {"id": "shy"}, "start": true})).pop().expect("there is a job");
+
     let op = session.job(id)["ops"][0].clone();
     assert_eq!(op["worker"], "shy", "{op}");
     assert_eq!(op["host"], Value::Null, "{op}");
     assert_eq!(op["pid"], Value::Null, "{op}");
+
     session.fail(&held, "some");
     let attempt = session.job(id)["ops"][0]["history"][0].clone();
     assert_eq!(attempt["host"], Value::Null, "{attempt}");

@@ -10,9 +10,11 @@ fn submit_beyond_live_job_limit_is_rejected() {
     let session = Session::new(&cluster, "q");
     session.put("/v1/policy", &json!({"live_jobs_max": 5})).ok();
     session.submit_each(&vec![session.task(1); 4]);
+
     let results = session.submit_all(&vec![session.task(1); 2]);
     assert_eq!(results[0]["ok"], true, "{results:?}");
     assert_eq!(results[1]["error"]["code"], "queue_full", "{results:?}");
+
     session.succeed(&session.take(), json!(null));
     let results = session.submit_all(&vec![session.task(1); 2]);
     assert_eq!(results[0]["ok"], true, "{results:?}");

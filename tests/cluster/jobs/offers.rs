@@ -48,6 +48,7 @@ fn empty_claims_stay_out_of_the_log() {
 fn offer_starts_only_rerunnable_jobs_and_only_on_request() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
+
     for (rerun_on_loss, start_rerunnable, status) in
         [(true, true, "running"), (false, true, "reserved"), (true, false, "reserved")]
     {
@@ -99,10 +100,12 @@ fn retried_claim_receives_its_grant_from_the_next_leader() {
     let body = session.claim_body(json!({"wait_ms": 5_000, "start_rerunnable": true}));
     let call = || Call::post("/v1/claim", &body).header("idempotency-key", "claims/1");
     let first = session.client.call(call()).ok();
+
     cluster.kill_leader();
     // The new leader then knows that no job is ready, so only the key can make it propose the claim.
     assert!(session.claim().is_none());
     let retried = session.client.call(call()).ok();
+
     assert_eq!(retried["jobs"], first["jobs"]);
     assert_eq!(retried["waited_ms"], 0);
 }
@@ -127,8 +130,10 @@ fn finish_with_claim_leaves_limit_slot_to_offer_for_urgent_job() {
     let urgent = Session::new(&cluster, "urgent");
     let grant = hold_limit_group(&bulk);
     let job = urgent.submit(&urgent.task_with(1, json!({"limits": ["db:1"], "priority": -1})));
+
     let worker = json!({"worker": {"id": "other", "host": "localhost", "pid": 2}});
     let response = offer(&urgent, worker, || assert_eq!(finish_and_claim(&bulk, &grant), json!([])));
+
     assert_eq!(Held::read(&response["jobs"][0]).job, job);
 }
 
@@ -139,9 +144,11 @@ fn finish_with_claim_leaves_limit_slot_to_pool_for_urgent_job() {
     let grant = hold_limit_group(&bulk);
     let await_success =
         |job| eventually("the pool runs the job", SETTLE, || (bulk.status(job) == "success").then_some(()));
+
     let urgent = bulk.submit(&json!({"argv": ["true"], "limits": ["db:1"], "priority": -1}));
     // The pool has made its offer once it has run a later job.
     await_success(bulk.submit(&json!({"argv": ["true"]})));
+
     assert_eq!(finish_and_claim(&bulk, &grant), json!([]));
     await_success(urgent);
 }

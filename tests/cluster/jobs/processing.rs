@@ -163,6 +163,7 @@ fn priority_change_between_ops_applies_to_next_claim(session: &Session) {
 fn leader_change_between_ops_runs_remaining_ops() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
+
     for done in [1, 4, 9] {
         let id = session.submit(&session.task(10));
         (0..done).for_each(|op| session.succeed(&session.take(), json!(op)));

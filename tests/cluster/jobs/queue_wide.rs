@@ -75,11 +75,13 @@ fn quiesce_and_drain_report_unserved_jobs() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "default");
     let id = session.submit(&session.task(1));
+
     for wait in [&["pool", "quiesce"][..], &["drain", "on", "--wait"]] {
         let (code, stderr) = Process::stderr(&cluster, &[wait, &["--timeout", "2s"]].concat());
         assert_eq!(code, Some(6), "{wait:?}: {stderr}");
         assert!(stderr.contains(&format!("job {id} is waiting: no known worker serves")), "{stderr}");
     }
+
     session.verb(id, "cancel", json!({}));
     let (code, stderr) = Process::stderr(&cluster, &["pool", "quiesce", "--timeout", "20s"]);
     assert_eq!(code, Some(0));

@@ -54,8 +54,10 @@ fn forget_queue_preserves_overall_totals() {
     let id = session.submit(&json!({"queue": "old", "kind": "task"}));
     session.verb(id, "cancel", json!({}));
     let forget = || Process::output(&cluster, &["queues", "--forget", "old", "--json"]).0;
+
     assert_eq!(forget(), Some(0));
     assert_eq!(forget(), Some(1));
+
     cluster.kill_leader();
     let queues = session.get("/v1/queues").ok();
     assert_eq!(queues["queues"], json!([]), "{queues}");
@@ -74,6 +76,7 @@ fn remove_member_unregisters_its_pool() {
         pools
     };
     eventually("both have led", SOON, || (known(&session) == pools(&[first, second])).then_some(()));
+
     session.client.call(Call::new(Method::DELETE, &format!("/v1/cluster/members/{first}")).within(SOON)).ok();
     eventually("the pool has gone with its node", SOON, || (known(&session) == pools(&[second])).then_some(()));
 }

@@ -54,10 +54,12 @@ fn submit_with_unique_key_of_failed_job_reruns_it() {
     let cluster = Cluster::of_one();
     let nightly = "raftq submit --unique nightly --wait --shell 'echo ran >> nights; test -e mended' 2>&1";
     assert_eq!(bash(&cluster, nightly).code, 1);
+
     let again = bash(&cluster, &format!("touch mended; {nightly}"));
     assert_eq!(again.code, 0, "{}", again.stdout);
     assert!(again.stdout.contains("job 1 has this unique key and had failed; it runs again"), "{}", again.stdout);
     assert_eq!(bash(&cluster, "cat nights").stdout, "ran\nran\n");
+
     let once = "raftq submit --unique pay --no-rerun-on-loss --wait --shell 'echo paid >> paid; false' 2>&1";
     bash(&cluster, once);
     let printed = bash(&cluster, once).stdout;
@@ -226,6 +228,7 @@ fn submit_list_in_batches_to_older_node_succeeds() {
     cluster.settle();
     let is_at_newest_level = || (cluster.status(node)["feature_level"] == 5).then_some(());
     eventually("the release's newest level is active", SETTLE, is_at_newest_level);
+
     assert_eq!(bash(&cluster, PART_AND_MERGE).stdout, "1\n2\n");
 }
 
@@ -328,6 +331,7 @@ fn resubmit_unchanged_or_invalid_list_cancels_nothing() {
     };
     let same = r#""shell": "true", "queue": "far""#;
     let unknown = r#""shell": "echo", "depends": [[99, []]]"#;
+
     for given in [list(same, ""), list(same, ""), list(same, "--batch 1"), list(unknown, ""), list(unknown, "--atomic")]
     {
         let line = format!("{given}; raftq list -o id,status");
@@ -497,6 +501,7 @@ fn resubmit_with_removed_dependency_does_not_wait_for_failed_job() {
     let group = r#""shell": "echo b", "depends": [["group:g", []]]"#;
     let free = r#""shell": "echo b""#;
     let error = r#""shell": "echo b", "depends": [[-1, ["error"]]]"#;
+
     for (before, now) in [(success, free), (success, error), (group, free)] {
         let (cluster, printed) = give_again([&[before], &[now]], "", "true");
         let summary = "raftq: jobs: 0 kept, 0 new, 1 replaced (line 2), 1 retried (line 1)";

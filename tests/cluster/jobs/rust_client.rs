@@ -114,8 +114,10 @@ fn test_node_outlives_starting_thread_and_stops_on_drop() -> anyhow::Result<()> 
     let runtime = tokio::runtime::Runtime::new()?;
     let node = std::thread::scope(|scope| scope.spawn(|| runtime.block_on(start_node())).join().expect("a node"));
     assert_eq!(runtime.block_on(node.client().count_jobs(JobFilter::new()))?, 0);
+
     let mut connection = TcpStream::connect(node.address().trim_start_matches("http://"))?;
     drop(node);
+
     connection.set_read_timeout(Some(DEADLINE))?;
     let end = std::io::Read::read(&mut connection, &mut [0]).map_err(|error| error.kind());
     assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "{end:?}");

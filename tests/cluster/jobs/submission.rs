@@ -113,11 +113,13 @@ fn submit_concurrently_with_unique_keys_creates_each_job_once() {
         let answer = client.post("/v1/jobs", &json!({"jobs": specs})).ok();
         answer["results"].as_array().expect("results").iter().filter(|result| result["existed"] == true).count()
     };
+
     let existed: Vec<usize> = thread::scope(|scope| {
         let start = |client| scope.spawn(|| submit(client));
         let threads: Vec<_> = cluster.nodes.iter().map(|node| start(cluster.client_of(node))).collect();
         threads.into_iter().map(|thread| thread.join().expect("answered")).collect()
     });
+
     assert_eq!(existed.iter().sum::<usize>(), 1000);
     assert_eq!(cluster.client().list("queue=q").len(), 500);
 }
@@ -194,11 +196,13 @@ fn why_for_delayed_job_prints_due_time() {
     let at_ms = 1_900_000_000_000u64;
     let [later, delayed] = [json!({"run_at_ms": at_ms}), json!({"delay_ms": 3_600_000})]
         .map(|when| session.submit(&session.task_with(1, when)));
+
     let job = session.job(delayed);
     let due = job["ready_at"].as_u64().unwrap_or_else(|| panic!("no time: {job}"));
     let received = job["received_at"].as_u64().expect("a time");
     assert!((received + 3_590_000..received + 3_610_000).contains(&due), "{job}");
     assert_eq!(session.get(&format!("/v1/jobs/{later}/why")).ok()["ready_at"], at_ms);
+
     let why = Process::output_with(&cluster, &[("TZ", "UTC")], &["why", &later.to_string()]).1;
     assert_eq!(why, "delayed: its time has not come; due 2030-03-17 17:46:40\n");
 }

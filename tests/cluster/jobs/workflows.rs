@@ -83,12 +83,14 @@ fn promise_05_drain_accepts_only_the_children_of_steps() {
     let session = Session::new(&cluster, "q");
     let parent = session.submit(&session.task(1));
     assert_eq!(bash(&cluster, "raftq drain on").code, 0);
+
     suspend_workflow(
         &session,
         &claim_workflow(&session),
         &json!([{"name": "ship", "type": "children", "jobs": [session.task(1)]}]),
     );
     session.post("/v1/jobs", &session.task(1)).assert_error(503, "drained");
+
     session.succeed(&session.take(), json!(1));
     assert_eq!(claim_workflow(&session).job, parent);
 }
@@ -232,7 +234,9 @@ fn workflow_requests_below_level_12_are_rejected() {
     cluster.settle();
     eventually("level 11 is active", SETTLE, || (cluster.status(cluster.node(1))["feature_level"] == 11).then_some(()));
     let session = Session::new(&cluster, "q");
+
     assert_eq!(session.post("/v1/claim", &session.claim_body(json!({}))).ok()["capabilities"]["steps"], false);
+
     let id = session.submit(&session.task(1));
     let record = session.take().item("record", json!({"steps": [{"name": "pay", "type": "run"}]}));
     for (path, body) in [

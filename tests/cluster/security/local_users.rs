@@ -75,6 +75,7 @@ fn new_node_without_file_rejects_other_users_after_every_start() {
     if skip_unless_root() {
         return;
     }
+
     let cluster = Cluster::builder().nodes(1).configure();
     for name in ["first", "second"] {
         let (node, greeting) = start_without_file(&cluster, name);
@@ -95,11 +96,14 @@ fn request_of_client_that_closed_before_accept_is_not_attributed_to_root() {
     if skip_unless_root() {
         return;
     }
+
     let cluster = cluster_admitting("owner");
     let node = cluster.node(1);
+
     node.pause();
     connect_as("nobody", &node.api).write_all(SUBMISSION.as_bytes()).expect("sent");
     node.resume();
+
     eventually("the request is rejected", SETTLE, || {
         cluster.client().get("/metrics").text.contains("=\"403\"").then_some(())
     });
@@ -198,12 +202,14 @@ fn beanstalkd_gateway_admits_the_same_users_as_its_cluster() {
     if skip_unless_root() {
         return;
     }
+
     let cluster = cluster_admitting("group:daemon");
     let unused = Cluster::builder().nodes(1).configure();
     let address = &unused.node(1).api;
     let (host, port) = address.split_once(':').expect("host and port");
     let _gateway = Process::start(&cluster, "gateway", &["beanstalkd", "-l", host, "-p", port]);
     eventually("the gateway listens", SETTLE, || TcpStream::connect(address).ok());
+
     for (user, response) in [("root", "USING a\r\n"), ("daemon", "USING a\r\n"), ("nobody", "")] {
         assert_eq!(exchange(connect_as(user, address), "use a\r\nquit\r\n"), response, "{user}");
     }

@@ -148,9 +148,11 @@ fn tls_1_2_works_on_client_port_but_not_on_peer_port() {
         let output = Command::new("curl").args(["--silent", "--tls-max", version, &url, "--cacert"]).arg(&ca).output();
         output.expect("curl is installed").status.code()
     };
+
     assert_eq!(handshake(&node.api, "1.2"), Some(0));
     assert_eq!(handshake(&node.api, "1.3"), Some(0));
     assert_eq!(handshake(&node.peer, "1.2"), Some(35), "no TLS connection comes about");
+
     cluster
         .client_of(node)
         .once(&node.api, &Call::get("/v1/cluster"))

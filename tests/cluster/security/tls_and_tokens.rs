@@ -42,6 +42,7 @@ impl SecureCluster {
 #[test]
 fn bench_and_drill_work_with_tls_and_token() {
     let fixture = SecureCluster::start();
+
     let crowd = ["--total", "60", "--waiting-claims", "5", "--waiting-jobs", "5"];
     for load in [&["life", "--in-flight", "4"][..], &["submit", "--connections", "2", "--in-flight", "7"]] {
         let report = fixture.report(&[&["bench"], load, &crowd].concat());
@@ -49,6 +50,7 @@ fn bench_and_drill_work_with_tls_and_token() {
         assert_eq!(run["missing"], 0, "{report}");
         assert_eq!(run["repeats"], 0, "{report}");
     }
+
     let drill = fixture.report(&["drill", "--rounds", "1", "--pause", "500ms"]);
     let faults = ["missing", "granted_twice", "broken_promises"].map(|fault| &drill[fault]);
     assert_eq!(faults, [&json!(0); 3], "{drill}");

@@ -172,10 +172,12 @@ fn revoke_user_after_token_releases_leases() {
     let worker = Process::start_with(&cluster, "worker", &[("RAFTQ_TOKEN_FILE", text(&worker_token))], &worker);
     let status = || job(&cluster, &ops, held.trim())["status"].clone();
     eventually("the worker runs it", SETTLE, || (status() == "running").then_some(()));
+
     worker.pause();
     let id = &fs::read_to_string(&worker_token).expect("the file exists")[6..14];
     assert_eq!(with_token(&cluster, &ops, &["token", "revoke", id]).0, Some(0));
     assert_eq!(status(), "running");
+
     assert_eq!(with_token(&cluster, &ops, &["token", "revoke", "--user", "builder"]).0, Some(0));
     assert_eq!(status(), "queued");
 }
@@ -276,9 +278,11 @@ fn backup_role_permits_only_backups() {
     let vault = create("vault", "backup");
     let operator = create("operator", "operate");
     let file = cluster.directory().join("queue.raftq");
+
     assert_ne!(with_token(&cluster, &operator, &["cluster", "backup", "--out", text(&file)]).0, Some(0));
     assert_eq!(with_token(&cluster, &vault, &["cluster", "backup", "--out", text(&file)]).0, Some(0));
     assert_eq!(Process::output(&cluster, &["cluster", "verify", text(&file)]).0, Some(0));
+
     for command in [&["list"][..], &["submit", "--", "true"], &["token", "list"], &["cluster", "restore", text(&file)]]
     {
         assert_ne!(with_token(&cluster, &vault, command).0, Some(0), "{command:?}");

@@ -55,6 +55,7 @@ fn replay_of_each_recorded_level_reproduces_the_state_hash() {
             compare_responses(&format!("level {level}: {path}"), view, &client.get(path).ok(), &mut mismatches);
         }
     }
+
     assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 

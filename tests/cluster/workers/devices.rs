@@ -115,10 +115,13 @@ fn worker_with_auto_gpus_offers_mig_instances_and_reports_other_containers() {
     let path = install_nvidia_smi(&cluster, &format!("echo '{list}'"));
     let hardware = json!({"uuids": [second], "network_namespace": "net:[1]"});
     session.put("/v1/workers/container", &json!({"metadata": {"gpu_hardware": hardware}})).ok();
+
     let _worker = start_worker(&cluster, "worker", &[("PATH", &path)], &["--gpus", "auto"]);
+
     let spec = json!({"resources": {"gpu": 0.25}, "env": {"CUDA_DEVICE_ORDER": "FASTEST_FIRST"}});
     let expected = format!("{first} PCI_BUS_ID 0.25");
     assert_eq!(expand(&session, "$CUDA_VISIBLE_DEVICES $CUDA_DEVICE_ORDER $RAFTQ_GPUS", spec), expected);
+
     wait_for_log(&cluster, "worker", &format!("worker container in another container also offers {second}"));
     wait_for_log(&cluster, "worker", "ignores GPUs");
 }
@@ -146,6 +149,7 @@ fn worker_in_allocation_describes_the_share_and_leaves_cpu_jobs() {
         [("SLURM_JOB_ID", "7"), ("SLURM_CPUS_PER_TASK", "64"), ("SLURM_NTASKS", "8"), ("SLURM_GPUS_ON_NODE", "2")];
     let flags = ["--gpus", "0,1", "--cores", "64", "--slots", "4", "--gpu-jobs-only"];
     let _worker = start_worker(&cluster, "worker", &allocation, &flags);
+
     let text = "$SLURM_CPUS_PER_TASK $SLURM_NTASKS $SLURM_GPUS_ON_NODE $OMP_NUM_THREADS";
     let gpu = json!({"gpu": 1});
     assert_eq!(expand(&session, text, json!({"resources": gpu, "needs": {"cores": 2}})), "2 1 1 2");

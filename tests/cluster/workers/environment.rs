@@ -15,6 +15,7 @@ fn submit_with_env_inherit_reaches_pool_and_remote_commands() {
     let session = Session::new(&cluster, "q");
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
     let flags = ["-e", "IN_BOTH=flag", "-e", "FROM_FLAG=c", "--shell", SHOW];
+
     for queue in ["default", "remote"] {
         let submit = |more: &[&str]| {
             let arguments = [&["submit", "--wait", "--json", "-q", queue], more, &flags].concat();
@@ -40,9 +41,11 @@ fn submit_large_batch_preserves_each_environment() {
         let queue = if run.contains(&build) { &*session.queue } else { "hold" };
         json!({"queue": queue, "shell": show, "environment": {"BUILD_ID": format!("{build}")}})
     };
+
     let submitted = session.submit_all(&(0..1_100).map(job).collect::<Vec<_>>());
     let refused: Vec<_> = submitted.iter().filter(|result| !result["id"].is_u64()).collect();
     assert!(refused.is_empty(), "{refused:?}");
+
     Process::output_with(&cluster, &[], &["worker", "--queue", &session.queue, "--exit-when-idle"]);
     for build in run {
         let id = submitted[build]["id"].as_u64().expect("an id");

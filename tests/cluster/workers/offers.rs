@@ -17,8 +17,10 @@ fn worker_offers_freed_memory_without_waiting_for_open_claim() {
     let line = "echo start $RAFTQ_JOB_ID >> order; sleep 0.3; echo end $RAFTQ_JOB_ID >> order";
     let spec = json!({"queue": "remote", "shell": line, "cwd": cluster.directory(), "needs": {"ram_mb": 6144}});
     let ids = session.submit_each(&vec![spec; 8]);
+
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "4", "--ram", "8G"]);
     eventually("the last job succeeds", ALL_JOBS_TIMEOUT, || (session.status(ids[7]) == "success").then_some(()));
+
     let expected: Vec<String> = ids.iter().flat_map(|id| [format!("start {id}"), format!("end {id}")]).collect();
     let order = fs::read_to_string(cluster.directory().join("order")).expect("readable");
     assert_eq!(order.lines().collect::<Vec<_>>(), expected);

@@ -40,9 +40,11 @@ fn running_stream_on_a_disk_that_fills_up_stops_growing() {
     let leader = cluster.leader();
     let length = seq_output(5000).len() as u64;
     eventually("the first lines are stored", SOON, || (stored_bytes(leader, 1) == length).then_some(()));
+
     leader.fail(little_space(&cluster));
     fs::write(cluster.directory().join("go"), "").expect("written");
     session.wait_status(id, "success");
+
     let lost = Some(seq_output(2_000_000).len() as u64);
     eventually("the rest is dropped", SOON, || {
         (metric(&cluster, leader, "raftq_output_lost_bytes_total") == lost).then_some(())
@@ -65,6 +67,7 @@ fn corrupt_file_is_never_served_and_is_repaired() {
     let cluster = Cluster::start();
     let expected = run_verbose_job(&cluster);
     wait_for_output_copy(&cluster);
+
     let path =
         fs::read_dir(output_directory(cluster.leader())).expect("readable").flatten().next().expect("a file").path();
     for node in &cluster.nodes {
@@ -97,7 +100,9 @@ fn graceful_stop_copies_output_that_finishes_during_it() {
     );
     session.submit(&json!({ "shell": line, "cwd": cluster.directory() }));
     eventually("the command starts", SOON, || cluster.directory().join("started").exists().then_some(()));
+
     assert!(leader.terminate(SOON).success());
+
     // The remaining members can already have replaced the copy on the stopped node.
     let running = cluster.nodes.iter().filter(|node| node.is_running());
     assert!(copies(running, seq_output(LINES).len()) >= 1);
@@ -109,10 +114,12 @@ fn new_member_receives_the_output_of_a_sole_node() {
     let expected = run_verbose_job(&cluster);
     let unreplicated = |cluster: &Cluster| metric(cluster, cluster.node(1), "raftq_output_unreplicated");
     eventually("the gauge counts it", SOON, || (unreplicated(&cluster) == Some(1)).then_some(()));
+
     cluster.configure_new_node(2).start_with(&[]);
     let new = cluster.node(2);
     let add = ["cluster", "add", "2", "--api", &new.api, "--peer", &new.peer, "--server", &cluster.node(1).api];
     eventually("the node is added", SOON, || (Process::stderr(&cluster, &add).0 == Some(0)).then_some(()));
+
     eventually("the gauge falls", SOON, || (unreplicated(&cluster) == Some(0)).then_some(()));
     assert_eq!(copies(&cluster.nodes, expected.len()), 2);
 }
@@ -123,11 +130,13 @@ fn usage_after_restart_and_deletion_is_accurate() {
     let node = cluster.node(1);
     let length = run_verbose_job(&cluster).len() as u64;
     eventually("the output is stored", SOON, || (stored_bytes(node, 1) == length).then_some(()));
+
     node.kill();
     node.start();
     cluster.wait_ready(node);
     let usage = || metric(&cluster, node, "raftq_output_bytes");
     eventually("the files are counted", SOON, || (usage() > Some(0)).then_some(()));
+
     assert_eq!(Process::output(&cluster, &["delete", "1"]).0, Some(0));
     let is_empty = || usage() == Some(0) && !node.data_dir().join("output/0").exists();
     eventually("nothing remains", SOON, || is_empty().then_some(()));
@@ -154,8 +163,10 @@ fn copy_on_a_member_of_an_older_version_is_verified() {
     let Some((cluster, _)) = released_cluster("cc49442") else { return };
     let expected = run_verbose_job(&cluster);
     eventually("there are two copies", SOON, || (copies(&cluster.nodes, expected.len()) == 2).then_some(()));
+
     let upgraded = cluster.leader();
     restart_with(&cluster, upgraded, None);
+
     let value = |name: &str| metric(&cluster, upgraded, name);
     let is_verified = || value("raftq_output_bytes") > Some(0) && value("raftq_output_unreplicated") == Some(0);
     eventually("the copy is verified", SOON, || is_verified().then_some(()));

@@ -177,12 +177,14 @@ fn new_cluster_in_old_directory_shows_no_old_output() {
     let node = &cluster.nodes[0];
     let follow = |line: &str| Process::output(&cluster, &["submit", "--follow", "--shell", line]).1;
     assert_same_text(&follow("seq 20000"), &seq_output(20_000), "the old cluster");
+
     node.kill();
     for part in ["log", "state", "snapshot"] {
         fs::remove_dir_all(node.data_dir().join(part)).expect("it was there");
     }
     node.start();
     cluster.settle();
+
     let expected: String = (30_000..=90_000).map(|number| format!("{number}\n")).collect();
     assert_same_text(&follow("seq 30000 90000"), &expected, "submit --follow");
     assert_same_text(&Process::output(&cluster, &["logs", "1"]).1, &expected, "logs");
@@ -358,7 +360,9 @@ fn remove_member_of_older_version_warns_about_output() {
         Process::stderr(&cluster, &["cluster", "transfer", &next]);
         (cluster.leader().id != old).then_some(())
     });
+
     let (code, printed) = Process::stderr(&cluster, &["cluster", "remove", &old.to_string()]);
+
     assert_eq!(code, Some(0), "{printed}");
     assert!(printed.contains("runs a version that cannot copy output"), "{printed}");
 }
@@ -386,8 +390,10 @@ fn short_output_of_long_job_survives_worker_crash() {
     let stored_files = || fs::read_dir(output_directory(cluster.node(1))).into_iter().flatten().flatten();
     let is_stored = || stored_files().any(|file| file.metadata().is_ok_and(|found| found.len() > 0));
     eventually("a node has it", SOON, || is_stored().then_some(()));
+
     worker.end_with(Signal::SIGKILL, SOON);
     eventually("the job is lost", SOON, || (session.status(id) == "buried").then_some(()));
+
     assert_same_text(&Process::output(&cluster, &["logs", "1"]).1, &seq_output(100), "logs");
 }
 
@@ -399,8 +405,10 @@ fn worker_that_loses_output_is_counted() {
     fs::create_dir(&scratch).expect("created");
     let _worker =
         Process::start(&cluster, "worker", &["worker", "-q", "far", "--scratch-dir", scratch.to_str().expect("text")]);
+
     let line = r#"for own in */; do touch "$own/output"; done; seq 100000"#;
     session.submit(&json!({ "queue": "far", "shell": line, "cwd": scratch }));
+
     let is_counted = || session.get("/metrics").text.contains("raftq_workers_losing_output 1\n");
     eventually("the metrics tell it", SOON, || is_counted().then_some(()));
 }

@@ -60,12 +60,14 @@ fn repeated_crashes_strand_no_short_job() {
     let scratch = cluster.directory().join("scratch");
     let spec = json!({"queue": "short", "argv": ["true"], "lease_ms": 3_600_000, "lost_limit": 10});
     let succeeded = || session.get("/v1/stats").ok()["totals"]["success"].as_u64().expect("a count");
+
     for round in 1..=3 {
         session.submit_each(&vec![spec.clone(); 200]);
         let worker = start_worker(&cluster, &scratch, "short");
         eventually("the worker is busy", SETTLE, || (succeeded() > 200 * round - 150).then_some(()));
         worker.end_with(Signal::SIGKILL, SETTLE);
     }
+
     let _last = start_worker(&cluster, &scratch, "short");
     eventually("every job succeeds", SETTLE, || (succeeded() == 600).then_some(()));
 }
@@ -94,10 +96,12 @@ fn worker_does_not_report_jobs_of_other_machine() {
     let cluster = Cluster::of_one();
     let scratch = cluster.directory().join("scratch");
     let (worker, id, root) = start_busy_worker(&cluster, &scratch);
+
     worker.end_with(Signal::SIGKILL, SETTLE);
     fs::write(root.join("lock"), "another boot").expect("writable");
     let record = fs::read_to_string(root.join("instance")).expect("readable");
     fs::write(root.join("instance"), record.replace(r#""host":""#, r#""host":"other-"#)).expect("writable");
+
     check_not_reported(&cluster, &scratch, id);
 }
 
@@ -107,9 +111,11 @@ fn restarted_worker_reports_jobs_from_before_reboot() {
     // The cluster's directory can be in memory, and only a local disk is evidence of a reboot.
     let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let (worker, id, root) = start_busy_worker(&cluster, scratch.path());
+
     fs::remove_file(root.join("supervisor")).expect("the file exists");
     worker.end_with(Signal::SIGKILL, SETTLE);
     fs::write(root.join("lock"), "another boot").expect("writable");
+
     let _second = start_worker(&cluster, scratch.path(), "second");
     assert_eq!(Session::new(&cluster, "q").wait_status(id, "queued")["lost"], 1);
 }
@@ -121,8 +127,10 @@ fn worker_leaves_record_of_other_cluster_to_that_cluster() {
     let scratch = cluster.directory().join("scratch");
     let (worker, id, _) = start_busy_worker(&cluster, &scratch);
     let (_other_worker, other_id, _) = start_busy_worker(&other, &scratch);
+
     worker.end_with(Signal::SIGKILL, SETTLE);
     check_not_reported(&other, &scratch, other_id);
+
     let _second = start_worker(&cluster, &scratch, "second");
     assert_eq!(Session::new(&cluster, "q").wait_status(id, "queued")["lost"], 1);
 }

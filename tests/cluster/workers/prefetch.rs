@@ -19,6 +19,7 @@ fn worker_with_one_slot_reports_several_short_jobs_in_one_entry() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let _worker = start_worker(&cluster);
+
     // On a busy machine, the jobs of one round might not be short enough.
     eventually("jobs finish in the same entry", SETTLE, || {
         let ids = session.submit_each(&vec![short_job(); 60]);
@@ -58,7 +59,9 @@ fn worker_stops_prefetching_while_reports_are_pending() {
     let session = Session::new(&cluster, "q");
     let parent = json!({"queue": "remote", "shell": r#"echo '{"queue": "children", "sleep": 0}' > $RAFTQ_JOBS_FILE"#});
     session.submit_each(&vec![parent; 200]);
+
     let _worker = start_worker(&cluster);
+
     eventually("all jobs have succeeded", 3 * SETTLE, || {
         let stats = session.get("/v1/stats").ok();
         // One slot prefetches at most 48 jobs, and each request reports the jobs of the previous claim.

@@ -58,9 +58,11 @@ fn hold_and_cancel_of_prefetched_jobs_report_recall() {
     let session = Session::new(&cluster, "q");
     let ids = session.submit_each(&vec![session.task_with(1, json!({"groups": ["night"]})); 3]);
     assert_eq!(session.claim_with(json!({"max": 2, "prefetch": 2, "start": true})).len(), 2);
+
     let (code, note) = Process::stderr(&cluster, &["hold", &ids[0].to_string()]);
     assert_eq!(code, Some(0), "{note}");
     assert!(note.contains("is being recalled; it will be put on hold unless"), "{note}");
+
     let (code, note) = Process::stderr(&cluster, &["cancel", "-g", "night"]);
     assert_eq!(code, Some(0), "{note}");
     assert!(note.contains("still recalling 2 prefetched jobs"), "{note}");

@@ -31,8 +31,10 @@ fn worker_finishes_and_claims_next_job_in_one_entry() {
     let session = Session::new(&cluster, "q");
     let first = command(&session, "sleep 0.5", json!({}));
     let next = command(&session, "sleep 300", json!({}));
+
     let _worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
     let running = session.wait_status(next, "running");
+
     let ended = session.job(first);
     assert_eq!(ended["status"], "success");
     assert_eq!(ended["version"], running["version"]);
@@ -192,9 +194,12 @@ fn worker_with_exit_when_idle_runs_all_jobs_first() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let ids: Vec<u64> = (0..5).map(|_| command(&session, "sleep 0.2", json!({}))).collect();
+
     let (code, _) = Process::output(&cluster, &["worker", "--queue", "remote", "--slots", "2", "--exit-when-idle"]);
+
     assert_eq!(code, Some(0));
     assert!(ids.iter().all(|id| session.status(*id) == "success"));
+
     let left = session.get("/v1/workers").ok();
     let names = left["workers"].as_array().expect("a list").iter().map(|worker| worker["kind"].clone());
     assert_eq!(names.filter(|kind| kind == "runner").count(), 0, "it has left the registry: {left}");
@@ -206,11 +211,13 @@ fn worker_with_idle_time_waits_for_more_jobs() {
     let session = Session::new(&cluster, "q");
     let arguments = ["worker", "--queue", "remote", "--slots", "1", "--exit-when-idle", "--idle-time", "3s"];
     let worker = Process::start(&cluster, "worker", &arguments);
+
     for _ in 0..2 {
         let id = command(&session, "true", json!({}));
         session.wait_status(id, "success");
         stays("it waits", Duration::from_secs(1), || session.job(id)["attempts"] == 1);
     }
+
     assert_eq!(worker.ended(Duration::from_secs(20)), Some(0));
 }
 
@@ -239,9 +246,11 @@ fn stop_idle_worker_without_leader_exits_cleanly() {
         let workers = client.get("/v1/workers").ok();
         (workers["workers"].as_array()?.iter().filter(|worker| worker["kind"] == "runner").count() == 2).then_some(())
     });
+
     leave_a_minority(&cluster);
     workers[0].terminate();
     workers[1].interrupt();
+
     for worker in workers {
         assert_eq!(worker.ended(END_UNSERVED), Some(0), "it held nothing");
     }
@@ -278,11 +287,14 @@ fn second_signal_to_worker_kills_commands() {
     let id = command(&session, deaf, json!({"lease_ms": 60_000}));
     let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
     eventually("it ignores the signal", Duration::from_secs(20), || (log(&session, id) == ["deaf"]).then_some(()));
+
     worker.interrupt();
     let worker_log = || fs::read_to_string(cluster.directory().join("worker.log")).expect("readable");
     eventually("it has heard", Duration::from_secs(20), || worker_log().contains("again to kill them").then_some(()));
+
     assert_eq!(worker.end_with(Signal::SIGINT, Duration::from_secs(20)), Some(0), "{}", worker_log());
     assert!(worker_log().contains("killing running jobs"), "{}", worker_log());
+
     session.wait_status(id, "queued");
     assert_eq!(session.job(id)["lost"], json!(0), "it was given back");
 }
@@ -345,7 +357,9 @@ fn hang_up_worker_releases_its_jobs() {
     let worker = start_with_hangup_action(&cluster, "DEFAULT");
     // The status `running` does not show that the worker has received the response to its claim.
     eventually("the command runs", SETTLE, || cluster.directory().join("started").exists().then_some(()));
+
     worker.hang_up();
+
     assert_eq!(worker.end_with(Signal::SIGHUP, SETTLE), Some(0));
     let job = session.job(id);
     assert_eq!(job["status"], "queued", "{job}");

@@ -67,8 +67,10 @@ fn cancel_gpu_job_withholds_its_device_until_the_command_exits() {
     };
     let slow = submit("trap 'sleep 1; exit' TERM; echo $$ > pid; touch ready; while true; do sleep 0.02; done");
     wait_for_file(&cluster.directory().join("ready"));
+
     let next = submit("! kill -0 $(cat pid)");
     assert_eq!(Process::output(&cluster, &["cancel", "--kill", &slow.to_string()]).0, Some(0));
+
     assert_eq!(session.wait_status(next, "success")["attempts"], 1);
 }
 
@@ -78,9 +80,11 @@ fn worker_with_amount_and_label_limits_only_the_amount() {
     let session = Session::new(&cluster, "q");
     let _worker = start_worker(&cluster, &["--resource", "io=2", "--resource", "avx512"]);
     let submit = |resources: Value| session.submit(&holding_job(&cluster, "gpu", resources));
+
     let [first, second, third] = [(); 3].map(|()| submit(json!({"io": 1, "avx512": 1})));
     assert_eq!([first, second].map(|id| devices_of(&cluster, id)), ["4,6", "4,6"]);
     assert_eq!(session.status(third), "queued");
+
     finish_holding_job(&cluster, first);
     session.wait_status(third, "running");
 }

@@ -32,6 +32,7 @@ fn cancel_reaches_busy_worker_with_long_lease() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let _worker = start_worker(&cluster, "1");
+
     for name in ["first", "second"] {
         let id = session.submit(&stubborn(&cluster, "remote", name, 3600));
         wait_for_file(&cluster, &format!("{name}.ready"));
@@ -82,9 +83,11 @@ fn outcome_is_reported_after_grace_period() {
     let session = Session::new(&cluster, "q");
     let _worker = start_worker(&cluster, "1");
     let line = "trap '' TERM; while true; do echo '::raftq log alive'; sleep 0.01; done";
+
     let id =
         session.submit(&json!({"queue": "remote", "shell": line, "timeout_s": 1, "grace_s": 0.3, "lease_ms": HOUR_MS}));
     let job = session.wait_status(id, "buried");
+
     assert_eq!(job["fail_reason"], "time", "{job}");
     assert_eq!(job["lost"], 0, "{job}");
 }
@@ -96,9 +99,11 @@ fn stop_worker_waits_for_grace_period_until_second_signal() {
     let id = session.submit(&stubborn(&cluster, "remote", "job", 3600));
     let worker = start_worker(&cluster, "2");
     wait_for_file(&cluster, "job.ready");
+
     worker.terminate();
     wait_for_file(&cluster, "job.term");
     stays("the command is alive", BEYOND_DEFAULT_GRACE, || session.status(id) == "running");
+
     worker.end_with(Signal::SIGTERM, SETTLE);
     assert_eq!(session.wait_status(id, "queued")["lost"], 0);
 }
@@ -109,9 +114,11 @@ fn stop_leader_waits_for_grace_period() {
     let session = Session::new(&cluster, "q");
     let id = session.submit(&stubborn(&cluster, "default", "job", 3600));
     wait_for_file(&cluster, "job.ready");
+
     let node = cluster.node(1);
     let pid = nix::unistd::Pid::from_raw(node.pid().expect("it runs") as i32);
     nix::sys::signal::kill(pid, Signal::SIGTERM).expect("it runs");
+
     wait_for_file(&cluster, "job.term");
     stays("the command is alive", BEYOND_DEFAULT_GRACE, || session.status(id) == "running");
     assert!(node.terminate(SETTLE).code().is_some(), "a second signal skips the grace period");
@@ -123,10 +130,12 @@ fn worker_with_max_time_begins_long_grace_period_early() {
     let session = Session::new(&cluster, "q");
     let long = session.submit(&stubborn(&cluster, "remote", "long", 3600));
     session.submit(&stubborn(&cluster, "remote", "short", 1));
+
     let worker =
         Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "2", "--max-time", "20s"]);
     wait_for_file(&cluster, "long.term");
     assert!(!cluster.directory().join("short.term").exists());
+
     assert_eq!(worker.ended(SETTLE), Some(0));
     assert!(cluster.directory().join("short.term").exists());
     assert_eq!(session.status(long), "queued");

@@ -75,9 +75,11 @@ fn secrets_in_env_file_are_not_stored() {
     let file = owned_by("daemon", file, &format!("# for the test\nSECRET='{secret}'\nOWN=file\nRAFTQ_JOB_ID=0\n"));
     let path = file.to_str().expect("text");
     let shell = |flags: &[&str], line: &str| shell(&cluster, Path::new(""), flags, line);
+
     let seen = shell(&["--env-file", path, "-e", "OWN=spec"], "echo ${#SECRET} $OWN $((RAFTQ_JOB_ID > 0))");
     assert_eq!(seen, (true, "22 spec 1".to_owned()));
     assert!(!shell(&["--env-file", path, "--run-as", "nobody"], "true").0, "nobody can't read it");
+
     let everything = std::process::Command::new("grep").args(["-rl", &secret]).arg(cluster.directory()).output();
     let found = String::from_utf8(everything.expect("grep runs").stdout).expect("text");
     assert_eq!(found.trim(), path);

@@ -69,9 +69,11 @@ fn slot_that_was_left_for_a_worker_that_died_returns_after_two_seconds() {
     cluster.define_limit("db", "1");
     let bulk = cluster.submit(1, &Task::new("lo", 1).limit("db"));
     cluster.submit(1, &Task::new("hi", 1).priority(-1).limit("db"));
+
     let mut claim = cluster.workers[0].offer().expect("the worker is idle");
     claim.rivals.extend(cluster.workers[1].offer());
     assert_eq!(cluster.replica.claim(claim), []);
+
     cluster.silence_worker("w1");
     assert_eq!(cluster.wait_s(bulk, 10), Some(2));
 }
@@ -144,9 +146,11 @@ fn short_job_backfills_a_reserved_slot() {
     ["a", "b"].iter().for_each(|name| cluster.define_limit(name, "1"));
     cluster.submit(1, &Task::new("q", 50).declares_s(50).limit("a"));
     cluster.run_for_s(1);
+
     let urgent = cluster.submit(1, &Task::new("q", 1).priority(-1).limit("a").limit("b"));
     cluster.submit(1, &Task::new("q", 100).declares_s(100).tenant("long").limit("b"));
     cluster.submit(9, &Task::new("q", 20).declares_s(20).tenant("short").limit("b"));
+
     assert_eq!(cluster.wait_s(urgent, 100), Some(49));
     assert_eq!(["long", "short"].map(|tenant| cluster.count(tenant, |_| true)), [0, 2]);
 }

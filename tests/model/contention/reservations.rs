@@ -88,9 +88,11 @@ fn job_that_ends_in_time_backfills_reserved_gpus() {
     let mut cluster = busy_cluster(FeatureLevel::NEWEST, 1, &Task::new("g", 400).declares_s(400));
     let urgent = submit_urgent(&mut cluster);
     let filler = |run_s, tenant| Task::new("g", run_s).priority(2).gpus(1).tenant(tenant);
+
     cluster.submit(5, &filler(1, "undeclared"));
     cluster.submit(5, &filler(500, "long").declares_s(500));
     cluster.submit(50, &filler(90, "short").declares_s(90));
+
     assert_eq!(cluster.wait_s(urgent, 400), Some(301));
     assert_eq!(["undeclared", "long", "short"].map(|tenant| cluster.count(tenant, |_| true)), [0, 0, 6]);
 }
@@ -101,9 +103,11 @@ fn job_that_shares_a_limit_with_the_urgent_job_cannot_end_its_reservation() {
     cluster.define_limit("nfs", "2");
     cluster.submit(1, &Task::new("g", 400).declares_s(400).priority(1).gpus(1).limit("nfs"));
     cluster.run_for_s(1);
+
     let urgent = cluster.submit(1, &Task::new("g", 10).priority(-1).gpus(4).limit("nfs"));
     cluster.submit(3, &Task::new("g", 100).declares_s(100).priority(1).limit("nfs"));
     cluster.submit(3, &Task::new("g", 3_600).declares_s(3_600).priority(1).gpus(1));
+
     assert_eq!(cluster.wait_s(urgent, 1_000), Some(399));
 }
 
@@ -132,8 +136,10 @@ fn reservation_moves_to_the_worker_that_is_free_sooner() {
     let low = |run_s| Task::new("g", run_s).declares_s(run_s).priority(1).gpus(1);
     [DAY_S, DAY_S, DAY_S, 10, 20, 30, 40, 50].iter().for_each(|run_s| _ = cluster.submit(1, &low(*run_s)));
     cluster.run_for_s(1);
+
     cluster.submit(50, &low(DAY_S));
     let urgent = submit_urgent(&mut cluster);
+
     assert_eq!(cluster.wait_s(urgent, 100), Some(49));
     assert_eq!(cluster.workers[0].running(), 4);
 }
@@ -144,6 +150,7 @@ fn reservation_on_a_worker_that_is_paused_or_dies_moves_to_another_worker() {
         |cluster| cluster.replica.accept(Command::PauseWorker { id: "w0".into(), paused: true }),
         |cluster| cluster.silence_worker("w0"),
     ];
+
     for remove in remove {
         let mut cluster = busy_cluster(FeatureLevel::NEWEST, 2, &Task::new("g", 800).declares_s(800));
         let urgent = submit_urgent(&mut cluster);

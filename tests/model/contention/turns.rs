@@ -137,9 +137,11 @@ fn upgrade_with_waiting_tenants_shares_their_limit_group_equally() {
         cluster.submit(200, &task);
     }
     cluster.run_for_s(20);
+
     cluster.replica.state.set_level(FeatureLevel::NEWEST);
     cluster.starts.clear();
     cluster.run_for_s(60);
+
     assert_eq!(equal_turns(&cluster, &["ann", "bob"], |spec| !spec.limits.is_empty()), Ok(()));
 }
 
@@ -151,10 +153,12 @@ fn queue_position_in_fair_queue_counts_all_rounds() {
         cluster.submit(count, &Task::new("lab", 1).tenant(tenant).cores(cores));
     }
     cluster.run_for_s(4);
+
     let state = &cluster.replica.state;
     let waiting = cluster.replica.live_jobs().filter(|job| job.lease().is_none());
     let mut predicted: Vec<_> = waiting.map(|job| (state.queue_position(job).count, job.id)).collect();
     predicted.sort();
+
     cluster.starts.clear();
     cluster.run_for_s(20);
     assert_eq!(predicted, cluster.starts.iter().map(|start| start.job).enumerate().collect::<Vec<_>>());

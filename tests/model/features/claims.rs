@@ -95,8 +95,10 @@ fn claim_largest_first_during_reservation_still_grants_earlier_job() {
     let running = replica.submit(job(16, 1));
     replica.start(running);
     let [_later_large, urgent_small] = [job(40, 1), job(1, -1)].map(|spec| replica.submit(spec));
+
     let free = Some(Free { cores_milli: Some(48_000), ..Free::default() });
     let granted = replica.claim(Claim { free, largest_first: true, ..claim(true) });
+
     assert!(replica.job(starved).reservation().is_some());
     assert_eq!(granted.iter().map(|grant| grant.job).collect::<Vec<_>>(), [urgent_small]);
 }

@@ -165,6 +165,7 @@ fn submit_until_start_beside_many_running_jobs_creates_one_waiting_job() {
         replica.start(id);
         running.push(id);
     }
+
     let waiting = replica.submit(until_start());
     for id in running {
         replica.call(id, success(None));
@@ -202,8 +203,10 @@ fn resubmit_list_with_changed_dependency_stores_replacement() {
         results[1].as_ref().expect("the list is valid").id
     };
     let old = submit_list("first");
+
     let new = submit_list("corrected");
     assert_eq!(replica.job(old).extras().replaced_by, Some(new));
+
     replica.run(Command::Kick { ids: vec![old] });
     assert_eq!(replica.status(old), Status::Canceled);
 }

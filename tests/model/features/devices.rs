@@ -95,6 +95,7 @@ fn retry_returns_to_its_gpu_once_no_other_remains() {
         Command::PauseWorker { id: "second".into(), paused: true },
         pause(SECOND, true),
     ];
+
     for removal in removals {
         let mut replica = with_machines(&[SMALL, SECOND]);
         let job = replica.submit(gpu_job());
@@ -113,12 +114,14 @@ fn paused_gpu_keeps_its_job_and_receives_no_other_until_it_resumes() {
     let mut replica = with_machines(&[SMALL]);
     let [running, waiting] = [(); 2].map(|()| replica.submit(gpu_job()));
     assert_eq!(fill(&mut replica, SMALL), [running]);
+
     replica.accept(pause(SMALL, true));
     replica.call(running, success(None));
     replica.accept(Command::Worker(WorkerChange::Remove { id: "small".into() }));
     replica.reload();
     replica.accept(register(SMALL));
     assert_eq!(fill(&mut replica, SMALL), []);
+
     replica.accept(pause(SMALL, false));
     assert_eq!(fill(&mut replica, SMALL), [waiting]);
 }

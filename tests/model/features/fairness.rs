@@ -84,8 +84,10 @@ fn claim_while_tenant_is_blocked_serves_others_and_then_that_tenant() {
     replica.accept(Command::Fair { queue: "default".into(), fair: true });
     let limited = replica.submit_all(vec![Spec { limits: vec![("acme".into(), Some(1))], ..of_tenant("acme") }; 2]);
     replica.submit_all(vec![of_tenant("globex"); 50]);
+
     assert_eq!(replica.take(10).len(), 10);
     assert_eq!(replica.status(limited[1].id), Status::Queued);
+
     replica.call(limited[0].id, success(None));
     assert!(replica.take(2).contains(&limited[1].id));
 }

@@ -73,9 +73,11 @@ fn submit_to_long_idle_group_restarts_counts() {
     let old = replica.submit(in_group("nightly"));
     replica.run_to_success(old);
     replica.advance(GROUP_IDLE_MS + 1);
+
     replica.submit(in_group("nightly"));
     let expected = GroupCounts { ready: 1, ..GroupCounts::default() };
     assert_eq!(counts(&replica, "nightly", &QUEUES), expected);
+
     replica.accept(Command::Delete { ids: vec![old] });
     assert_eq!(counts(&replica, "nightly", &QUEUES), expected);
 }

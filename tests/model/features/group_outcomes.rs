@@ -51,10 +51,13 @@ fn fail_member_that_awaits_retry_runs_failure_callback_and_keeps_success_callbac
     let mut replica = Replica::new();
     let [failing, other] = [(); 2].map(|()| replica.submit(member(FailureRule::Bury)));
     let [on_success, on_error] = [Status::Success, Status::Error].map(|status| replica.submit(callback(Some(status))));
+
     replica.run_to_failure(failing);
     assert_eq!(replica.status(on_error), Status::Blocked);
+
     replica.run_to_success(other);
     assert_eq!([on_success, on_error].map(|id| replica.status(id)), [Status::Blocked, Status::Queued]);
+
     replica.accept(Command::Kick { ids: vec![failing] });
     replica.run_to_success(failing);
     assert_eq!(replica.status(on_success), Status::Queued);
@@ -118,9 +121,11 @@ fn fail_member_of_very_large_group_holds_all_other_members() {
     for _ in 0..2 {
         replica.submit_all(vec![spec.clone(); MEMBERS / 2]);
     }
+
     replica.run_to_failure(JobId(1));
     replica.reload();
     replica.advance(0);
+
     assert_eq!(replica.live_jobs().filter(|job| job.is_on_hold()).count(), MEMBERS - 1);
 }
 

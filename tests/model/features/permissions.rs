@@ -62,13 +62,16 @@ fn token_with_tenant_overrides_the_tenant_of_submissions_edits_and_children() {
     let edit = Box::new(TokenEdit { tenant: Some(Some("bobs".into())), ..TokenEdit::default() });
     replica.accept(Command::Token(TokenChange::Edit { id: bob.id.clone(), edit }));
     replica.reload();
+
     let as_ann = Spec { tenant: Some("anns".into()), ..spec() };
     bob.submit(&mut replica, as_ann.clone());
     let edit = Box::new(JobEdit { spec: Ok(Some(Arc::new(as_ann.clone()))), read_at: None });
     bob.run(&mut replica, Command::Edit { id: JobId(1), edit });
+
     replica.start(JobId(1));
     let jobs = vec![Ok(Arc::new(as_ann))];
     replica.call(JobId(1), LeaseAction::Success { result: None, jobs, atomic_children: true, report: Box::default() });
+
     assert_eq!([1, 2].map(|id| replica.job(JobId(id)).shape.tenant.as_deref()), [Some("bobs"); 2]);
 }
 
@@ -148,10 +151,12 @@ fn fail_job_with_max_fails_does_not_hold_members_without_that_option() {
     let mut replica = with_tokens();
     let [owner, stranger] = ["ann", "bob"].map(|user| Client::new(&mut replica, user, Role::Submit, "*"));
     owner.submit(&mut replica, in_group("batch"));
+
     let mut failing = in_group("batch");
     failing.policy.max_fails = Some(1);
     stranger.submit(&mut replica, failing);
     replica.run_to_failure(JobId(2));
+
     assert_eq!(replica.status(JobId(1)), Status::Queued);
 }
 
@@ -162,9 +167,11 @@ fn release_with_delay_limit_cannot_delay_unrelated_group() {
     let job = replica.submit(in_limit_group("smtp"));
     replica.submit(Spec { queue: "other".into(), ..in_limit_group("sms") });
     worker.run(&mut replica, Command::Claim(claim(true)));
+
     let lease = replica.job(job).lease().expect("the job is running").id;
     let delay = LeaseActionModifier::DelayLimit { name: Some("sms".into()), delay_ms: 30_000 };
     let action = LeaseAction::With(Box::new(LeaseAction::Release { delay_ms: 0, reason: None }), delay);
     worker.run(&mut replica, Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None });
+
     assert_eq!(replica.state.limit("sms").blocked_until, None);
 }

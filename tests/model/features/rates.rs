@@ -66,10 +66,12 @@ fn submit_after_group_has_emptied_still_obeys_rate() {
     let rate = Rate { count: 1, per_ms: 10_000 };
     let first = replica.submit(with_rate("smtp", rate));
     replica.run_to_success(first);
+
     replica.advance(9_999);
     replica.reload();
     let second = replica.submit(with_rate("smtp", rate));
     assert_eq!(replica.take(1), []);
+
     replica.advance(1);
     assert_eq!(replica.take(1), [second]);
 }
@@ -87,6 +89,7 @@ fn submit_different_rate_leaves_existing_group_unchanged() {
 #[test]
 fn end_lease_with_delay_limit_blocks_only_that_group_until_delay_expires() {
     let release = LeaseAction::Release { delay_ms: 0, reason: None };
+
     for (action, name) in [(release.clone(), None), (release, Some("smtp")), (failure(), None)] {
         let mut replica = Replica::new();
         let throttled = replica.submit(in_limit_group("smtp"));
@@ -110,6 +113,7 @@ fn edit_limit_to_lift_restriction_announces_waiting_jobs() {
         LimitChange { rate: Some(None), ..LimitChange::default() },
         LimitChange { rate: Some(Some(Rate { count: 2, ..rate })), ..LimitChange::default() },
     ];
+
     for change in lifts {
         let mut replica = Replica::new();
         let jobs = replica.submit_all([with_rate("smtp", rate), in_limit_group("smtp")]);
@@ -141,6 +145,7 @@ fn claim_that_expires_old_claims_announces_the_freed_slots() {
     replica.take(1);
     replica.advance(30_000);
     replica.effects.clear();
+
     assert_eq!(replica.take(1).len(), 1);
     assert!(is_announced(&replica));
     assert_eq!(replica.take(10).len(), 2);

@@ -33,11 +33,14 @@ fn edit_start_time_counts_from_the_edit() {
     let mut replica = Replica::new();
     let job = replica.submit(Spec { when: StartTime::Delay(5_000), ..spec() });
     replica.advance(4_000);
+
     let edit = JobEdit { spec: Ok(Some(Arc::new(Spec { when: StartTime::Delay(6_000), ..spec() }))), read_at: None };
     replica.accept(Command::Edit { id: job, edit: Box::new(edit) });
     replica.reload();
+
     replica.advance(5_000);
     assert_eq!(replica.job(job).state(), JobState::Scheduled);
+
     replica.advance(2_000);
     assert_eq!(replica.job(job).state(), JobState::Waiting);
 }

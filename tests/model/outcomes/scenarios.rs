@@ -92,10 +92,12 @@ fn crash_last_untried_worker_while_it_holds_excluded_job_fails_job_after_lease_e
     cluster.start_worker(Worker { programs: vec!["ffmpeg"], ..Worker::named("other", &["q"], 1, 1_000) });
     let mut task = Task::command("q", "ffmpeg");
     task.spec.policy.lease_ms = 10 * MINUTE_MS;
+
     let job = cluster.submit(1, &task);
     assert_eq!(cluster.run_for(1_000), Ok(()));
     assert_eq!(cluster.replica.status(job), Status::Running);
     assert_eq!(cluster.tasks[&job].grants, 2);
+
     cluster.crash_worker("other");
     assert_eq!(cluster.run_for(11 * MINUTE_MS), Ok(()));
     assert!(cluster.replica.job(job).has_failed());

@@ -81,11 +81,14 @@ fn abandon_steps_cancels_children_ignores_late_result_and_excludes_older_workers
     replica.call(id, Record(all("parts", vec![child(), child()])));
     let children = replica.child_ids(id);
     replica.resume(children[0]);
+
     replica.call(id, Record(abandon("parts", StepType::Children)));
     assert_eq!([replica.status(children[0]), replica.status(children[1])], [Status::Canceling, Status::Canceled]);
+
     replica.call(id, Record(abandon("card", StepType::Run)));
     replica.call(id, Record(run("card", "1")));
     assert_eq!(replica.statuses(id), [StepStatus::Abandoned; 2]);
+
     replica.call(id, Suspend(NewSteps::default()));
     assert_eq!(replica.claim(Claim { steps: true, ..claim(true) }), []);
     assert_eq!(replica.claim(Claim { steps: true, step_outcomes: true, ..claim(true) }).len(), 1);
@@ -97,9 +100,11 @@ fn end_wait_during_run_takes_its_place_in_the_order_and_restarts_time_limit() {
     let mut limited = spec();
     limited.policy.time_limits_ms = [(0, 1_000)].into();
     let id = replica.begin_with_outcomes(limited);
+
     replica.call(id, Record(sleep("nap", 700)));
     replica.advance(700);
     replica.call(id, Record(run("late", "1")));
+
     let steps = replica.steps(id);
     assert!(steps[0].order.is_some(), "{steps:?}");
     assert!(steps[0].order < steps[1].order, "{steps:?}");

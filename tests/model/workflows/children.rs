@@ -67,11 +67,13 @@ fn retry_parent_retries_failed_children_even_after_their_deletion() {
     replica.end(ids[2], fail());
     replica.accept(Command::Delete { ids: vec![ids[0], ids[2]] });
     replica.end(parent, fail_at("parts"));
+
     replica.accept(Command::Kick { ids: vec![parent] });
     replica.end(parent, Suspend(all("parts", vec![child(); 3])));
     let again = replica.child_ids(parent);
     assert_eq!(&again[..2], &ids[..2]);
     assert_eq!(replica.live_jobs().count(), 3);
+
     again[1..].iter().for_each(|id| replica.end(*id, succeed("2")));
     assert_eq!(replica.statuses(parent), [StepStatus::Success]);
 }
@@ -99,13 +101,16 @@ fn delete_parents_of_more_children_than_one_entry_cancels_leaves_no_rows() {
     let mut replica = Replica::new();
     replica.checks_every_entry = false;
     let parents = [6_000, 6_000].map(|count| parent_of(&mut replica, vec![child(); count]).0);
+
     replica.accept(Command::Delete { ids: parents.into() });
     assert!(replica.live_jobs().count() > 0, "one entry cancels only some children");
+
     replica.reload();
     while replica.live_jobs().next().is_some() {
         assert!(replica.state.next_deadline().cluster.is_some_and(|at| at.0 == 0), "the next tick is due");
         replica.advance(0);
     }
+
     let is_workflow = |key: &RowKey| {
         matches!(key, RowKey::Workflow(..) | RowKey::OpenWait(..) | RowKey::AwaitedChild(..) | RowKey::Orphan(_))
     };
@@ -119,9 +124,11 @@ fn submit_children_during_drain_succeeds_unless_cluster_is_full() {
     let parent = replica.begin(spec());
     replica.accept(Command::Drain { drained: true, reason: None });
     replica.accept(Command::Policy(PolicyChange { live_jobs_max: Some(3), ..PolicyChange::default() }));
+
     assert_eq!(replica.try_call(parent, Suspend(all("parts", vec![child(); 3]))), Err(Refusal::QueueFull { limit: 3 }));
     assert_eq!(replica.live_jobs().count(), 1);
     assert_eq!(replica.steps(parent).len(), 0);
+
     replica.call(parent, Suspend(all("parts", vec![child(); 2])));
     assert_eq!(replica.live_jobs().count(), 3);
 }

@@ -74,6 +74,7 @@ fn run_out_of_attempts_grants_one_final_run_for_each_progress() {
 fn lose_final_run_beyond_loss_limit_fails_job_and_retry_earns_another() {
     let mut replica = Replica::new();
     let id = replica.begin_with_outcomes(with_retries(0));
+
     for _ in 0..2 {
         replica.call(id, announce("charge", None));
         replica.call(id, fail());
@@ -120,6 +121,7 @@ fn fail_permanently_or_on_older_worker_or_without_steps_grants_no_final_run() {
 fn record_step_named_after_attempt_resets_nothing() {
     let mut replica = Replica::new();
     let id = replica.submit(with_retries(2));
+
     let mut runs = 0;
     while !replica.job(id).has_failed() && runs < 10 {
         runs += 1;
@@ -129,6 +131,7 @@ fn record_step_named_after_attempt_resets_nothing() {
         replica.call(id, reaching(1, step));
         replica.call(id, fail());
     }
+
     assert_eq!(runs, 4, "three attempts and the final run");
 }
 
@@ -161,8 +164,10 @@ fn lose_workflow_that_must_not_run_twice_grants_final_run() {
     let mut once = with_retries(9);
     once.policy.rerun_on_loss = false;
     let id = replica.begin_with_outcomes(once);
+
     replica.call(id, announce("charge", None));
     replica.advance(LEASE_MS_DEFAULT);
+
     assert_eq!(replica.status(id), Status::Queued);
     assert_eq!(final_run(&replica, id), Some(fail_reason::LOST_CONTACT));
 }
@@ -199,9 +204,11 @@ fn cancel_running_workflow_compensates_after_its_run_unless_forced() {
     let mut replica = Replica::new();
     let id = replica.begin_with_outcomes(spec());
     replica.call(id, ask_to_compensate());
+
     replica.accept(cancel(id.0, CancelHow::Kill));
     replica.call(id, interrupt());
     assert_eq!(final_run(&replica, id), Some(fail_reason::CANCELED));
+
     replica.resume_with_outcomes(id);
     replica.accept(cancel(id.0, CancelHow::Force));
     replica.call(id, ask_to_compensate());
@@ -218,7 +225,9 @@ fn cancel_parent_lets_its_child_compensate() {
     replica.resume_with_outcomes(id);
     replica.call(id, ask_to_compensate());
     replica.call(id, Suspend(sleep("nap", 9_000)));
+
     replica.accept(cancel(parent.0, CancelHow::Waiting));
+
     assert_eq!(replica.claim(Claim { steps: true, step_outcomes: true, ..claim(true) }).len(), 1);
     assert_eq!(final_run(&replica, id), Some(fail_reason::CANCELED));
 }

@@ -79,8 +79,10 @@ fn retry_from_beyond_budget_holds_job_until_all_steps_are_discarded_and_frees_th
     let steps = (0..count).flat_map(|number| run(&number.to_string(), &result).steps).collect();
     replica.call(id, Record(NewSteps { steps, jobs: Vec::new() }));
     fail_job(&mut replica, id);
+
     assert!(replica.send(request(retry_from(id, "0"))).is_partial());
     assert!(replica.job(id).is_on_hold());
+
     replica.accept(retry_from(id, "0"));
     assert_eq!(replica.status(id), Status::Queued);
     assert_eq!(replica.statuses(id), vec![StepStatus::Reopened; count]);

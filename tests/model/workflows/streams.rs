@@ -53,7 +53,9 @@ fn emit_beyond_limits_rejects_large_value_and_remembers_dropped_ones() {
     let mut replica = Replica::new();
     let id = replica.begin(spec());
     let largest = "1".repeat(limits::STREAM_VALUE_BYTES_MAX);
+
     assert!(replica.try_call(id, emit(0, &[&format!("{largest}1")])).is_err());
+
     replica.call(id, emit(0, &[largest.as_str(); 40]));
     let last_dropped = replica.job(id).extras().stream.as_ref().map_or(0, |stream| stream.last_dropped);
     assert!(last_dropped > 0);

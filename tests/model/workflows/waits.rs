@@ -51,10 +51,13 @@ fn claim_without_steps_skips_job_until_its_next_op() {
     replica.call(id, Record(sleep("loser", DAY_MS)));
     replica.call(id, Suspend(sleep("nap", 0)));
     replica.advance(0);
+
     assert_eq!(replica.claim(claim(true)), []);
     assert_eq!(replica.claim(Claim { steps: true, ..claim(true) }).len(), 1);
+
     replica.call(id, succeed("1"));
     assert_eq!(replica.claim(claim(true)).len(), 1);
+
     replica.call(id, Record(run("nap", "2")));
     assert_eq!(replica.statuses(id), [StepStatus::Canceled, StepStatus::Success, StepStatus::Success]);
 }
@@ -87,6 +90,7 @@ fn record_step_resets_retries_and_losses() {
     fragile.policy.retries = 1;
     fragile.policy.lost_limit = 1;
     let id = replica.begin(fragile);
+
     for number in 0..5 {
         replica.call(id, fail());
         replica.resume(id);
@@ -94,6 +98,7 @@ fn record_step_resets_retries_and_losses() {
         replica.resume(id);
         replica.call(id, Record(run(&number.to_string(), "null")));
     }
+
     assert_eq!(replica.job(id).retries_left(0), 1);
 }
 
@@ -152,12 +157,15 @@ fn hold_suspended_job_keeps_its_waits() {
     replica.call(id, Suspend(wait_for("go", "go", None)));
     let hold = Command::Bury { ids: vec![id], reason: None };
     let unhold = Command::Kick { ids: vec![id] };
+
     replica.accept(hold.clone());
     replica.accept(unhold.clone());
     assert_eq!(replica.status(id), Status::Blocked);
+
     replica.accept(hold);
     replica.accept(signal(id, "go", "1", None));
     assert!(replica.job(id).is_on_hold());
+
     replica.accept(unhold);
     assert_eq!(replica.status(id), Status::Queued);
 }
@@ -169,8 +177,10 @@ fn retry_reopens_only_steps_that_worker_named() {
     replica.call(id, Record(failed_run("ship")));
     replica.call(id, Record(failed_run("refund")));
     replica.call(id, fail_at("refund"));
+
     replica.accept(Command::Kick { ids: vec![id] });
     assert_eq!(replica.statuses(id), [StepStatus::Error, StepStatus::Reopened]);
+
     replica.end(id, Record(run("refund", "1")));
     replica.call(id, fail());
     replica.accept(Command::Kick { ids: vec![id] });
@@ -183,10 +193,12 @@ fn retry_canceled_job_keeps_deadline_of_its_sleep() {
     let id = replica.begin(spec());
     replica.call(id, Suspend(sleep("nap", 1_000)));
     replica.advance(600);
+
     replica.accept(cancel(id.0, CancelHow::Waiting));
     replica.accept(Command::Kick { ids: vec![id] });
     replica.end(id, Suspend(sleep("nap", 1_000)));
     replica.advance(400);
+
     assert_eq!(replica.statuses(id), [StepStatus::Success]);
 }
 
@@ -214,9 +226,11 @@ fn record_beyond_limits_is_rejected() {
     replica.checks_every_entry = false;
     let long = replica.begin(spec());
     let large = replica.begin(spec());
+
     let steps = (0..limits::STEPS_MAX).flat_map(|number| run(&number.to_string(), "1").steps).collect();
     replica.call(long, Record(NewSteps { steps, jobs: Vec::new() }));
     assert_eq!(replica.try_call(long, Record(run("more", "1"))), Err(StateCause::TooManySteps { max: 10_000 }.into()));
+
     let value = "1".repeat(limits::STEP_VALUE_BYTES_MAX);
     let results: Vec<_> =
         (0..32).map(|number| replica.try_call(large, Record(run(&number.to_string(), &value)))).collect();

@@ -114,9 +114,11 @@ fn monitoring_commands_succeed() {
     let [health, _remedy] = commands("Health problems");
     let [_warning, _exit_code, by_queue, by_name] = commands("Failing queues");
     let [table, json, verify] = commands("The cluster at a glance");
+
     let site = Site::without_worker(Cluster::of_one());
     let session = Session::new(&site.cluster, "q");
     let why = why.replace("ID", &session.submit(&session.task(1)).to_string());
+
     for typed in [&status, &health, &members, &why, &workers, &failed, &by_queue, &by_name, &table, &json, &verify] {
         site.run(1, typed);
     }

@@ -110,12 +110,14 @@ fn failure_examples_have_documented_outcomes() {
     let cluster = Cluster::of_one();
     let examples: Vec<Example> = console_blocks("docs/guides/failed-jobs.md", "").into_iter().flatten().collect();
     assert!(examples.len() >= 15, "{} are left", examples.len());
+
     for example in examples {
         let printed = run_example(&cluster, &example.command).stdout;
         let (_, echoed) = example.command.split_once("echo '").unwrap_or_default();
         let echoed = echoed.split('\'').next().filter(|_| example.command.contains("raftq wait")).unwrap_or_default();
         assert!(printed.contains(echoed), "{}: {printed}", example.command);
     }
+
     let ended = run_example(&cluster, "raftq list 1-4 -o status; cat slow").stdout;
     assert_eq!(ended, "success\nsuccess\nsuccess\nsuccess\ndone\n");
 }
@@ -126,13 +128,16 @@ fn backup_examples_restore_the_jobs_on_a_new_node() {
     let mut examples: Vec<Example> = console_blocks(page, "\n## Create a backup\n").remove(0);
     examples.extend(console_blocks(page, "\n## Restore\n").into_iter().flatten());
     let [backup, restore, resume] = &examples[..] else { panic!("expected 3 commands, found {}", examples.len()) };
+
     let old = Cluster::of_one();
     let new = Cluster::of_one();
     run_example(&old, "raftq submit -q later -- true");
+
     run_example(&old, &backup.command);
     fs::copy(old.directory().join("queue.raftq"), new.directory().join("queue.raftq")).expect("the backup exists");
     run_example(&new, &restore.command);
     run_example(&new, &resume.command);
+
     let status = run_example(&new, "raftq list 1 -o status").stdout;
     assert_eq!(status, "queued\n");
 }

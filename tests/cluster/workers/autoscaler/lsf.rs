@@ -76,15 +76,18 @@ fn autoscale_on_lsf_runs_jobs_and_cancels_surplus_workers() {
     let session = Session::new(&cluster, "etl");
     let lsf = Lsf::new(&cluster, 1);
     let _runners = lsf.runners(&cluster, "runners", &["--max", "3", "--", "-P", "lab"]);
+
     let ids = session.submit_each(&vec![json!({"queue": "etl", "shell": "sleep 1", "needs": {"ram_mb": 2000}}); 5]);
     eventually("workers were submitted", SOON, || lsf.read("submitted").contains("[1-3]").then_some(()));
     for id in ids {
         session.wait_status(id, "success");
     }
+
     let submitted = lsf.read("submitted");
     for part in ["-n 1", "rusage[mem=2148]", "-W 720 -q normal", "-M 2148", "-P lab"] {
         assert!(submitted.contains(part), "{part} is not in {submitted}");
     }
+
     eventually("the two that still waited are withdrawn", SOON, || {
         (lsf.read("killed").lines().count() == 2).then_some(())
     });
@@ -97,9 +100,11 @@ fn autoscale_on_lsf_requests_gpus_for_gpu_jobs() {
     let session = Session::new(&cluster, "etl");
     let lsf = Lsf::new(&cluster, 0);
     let _runners = lsf.runners(&cluster, "runners", &["--max", "1"]);
+
     session.submit(&json!({"queue": "etl", "shell": "true", "resources": {"gpu": 2}}));
     let script =
         eventually("a worker is submitted", SOON, || Some(lsf.read("script")).filter(|text| text.contains("--name")));
+
     assert!(lsf.read("submitted").contains("-gpu num=2"), "{}", lsf.read("submitted"));
     assert!(script.contains("--gpus auto"), "{script}");
     assert!(script.contains("--start-with-largest"), "{script}");
@@ -144,8 +149,10 @@ fn autoscale_with_lsf_rejection_reports_the_cause() {
     let lsf = Lsf::new(&cluster, 4);
     lsf.write("refuses", "");
     let _runners = lsf.runners(&cluster, "runners", &[]);
+
     let id = session.submit(&json!({"queue": "etl", "shell": "true"}));
     let large = session.submit(&json!({"queue": "etl", "shell": "true", "needs": {"ram_mb": 9000}}));
+
     eventually("the user is told", SOON, || {
         wait_explanation(&session, id).contains("Bad queue specified").then_some(())
     });
@@ -153,6 +160,7 @@ fn autoscale_with_lsf_rejection_reports_the_cause() {
         wait_explanation(&session, large).contains("the largest worker has 7.9 GB").then_some(())
     });
     stays("it does not try all the time", Duration::from_secs(5), || lsf.read("submitted").lines().count() == 1);
+
     fs::remove_file(lsf.directory.join("refuses")).expect("the file exists");
     session.wait_status(id, "success");
 }
@@ -164,6 +172,7 @@ fn autoscale_after_repeated_crashes_respects_max_workers() {
     let session = Session::new(&cluster, "etl");
     let lsf = Lsf::new(&cluster, 2);
     session.submit_each(&vec![json!({"queue": "etl", "shell": "sleep 300"}); 20]);
+
     for round in 0..5 {
         let runners = lsf.runners(&cluster, &format!("runners-{round}"), &["--max", "4"]);
         eventually("it acts", SOON, || runners_logged(&cluster, round).then_some(()));
@@ -171,6 +180,7 @@ fn autoscale_after_repeated_crashes_respects_max_workers() {
         drop(runners);
         revoke_autoscaler_lease(&cluster, &session);
     }
+
     let _runners = lsf.runners(&cluster, "runners", &["--max", "4"]);
     eventually("there are as many as may be", SOON, || (lsf.entries().len() == 4).then_some(()));
     stays("and no more", Duration::from_secs(12), || lsf.entries().len() == 4);

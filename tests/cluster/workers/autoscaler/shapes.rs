@@ -42,8 +42,10 @@ fn autoscale_with_shape_packs_jobs_and_keeps_cpu_workers_off_gpus() {
     let session = Session::new(&cluster, "etl");
     let ids = session.submit_each(&vec![json!({"queue": "etl", "shell": "true", "needs": {"cores": 1}}); 1000]);
     session.submit_each(&vec![json!({"queue": "etl", "shell": "true", "resources": {"gpu": 0.25}}); 8]);
+
     let _runners = start_runners(&cluster, &["--shape", "cores=64,option=--exclusive", "--", "--gres=gpu:a100:1"]);
     wait_for_status(&session, ids[0], "18 waiting for a machine");
+
     let submitted = submissions(&cluster);
     let [cpu, gpu] = &submitted[..] else { panic!("{submitted:?}") };
     for (line, parts) in [
@@ -61,9 +63,11 @@ fn autoscale_in_hidden_partition_with_time_limit_shortens_workers_and_respects_m
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "etl");
     let ids = session.submit_each(&vec![json!({"queue": "etl", "shell": "true"}); 21]);
+
     let _runners = start_runners(&cluster, &["--max", "10", "--", "--partition=lab"]);
     wait_for_status(&session, ids[0], "10 waiting for a machine (QOSGrpCpuLimit)");
     wait_for_status(&session, ids[0], "at most 360 min in partition lab (QOSMaxWallDurationPerJobLimit)");
+
     let submitted = submissions(&cluster);
     assert!(
         matches!(&submitted[..], [long, short] if long.contains("--time=720 ") && short.contains("--time=360 ")),
@@ -81,7 +85,9 @@ fn autoscale_locally_with_shape_runs_jobs_together_after_setup() {
     let ids = session.submit_each(&vec![json!({"queue": "etl", "shell": script, "cwd": cluster.directory()}); 2]);
     let shape = "cores=1,slots=2,ram=256M,setup=export B=two";
     let flags = ["runners", "--via", "local", "-q", "etl", "--setup", "export A=one", "--shape", shape];
+
     let runners = Process::start(&cluster, "runners", &flags);
+
     for id in ids {
         session.wait_status(id, "success");
     }

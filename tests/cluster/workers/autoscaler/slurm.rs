@@ -295,7 +295,9 @@ fn worker_on_slurm_learns_its_deadline_and_expiry_counts() {
     // The autoscaler cannot know that the allocation shrinks to a minute, and no signal warns the worker.
     let shrink = "scontrol update JobId=$SLURM_JOB_ID TimeLimit=1";
     let _runners = slurm.runners(&cluster, &[], &["--setup", shrink, "--", "--signal=B:CONT@1"]);
+
     let id = session.submit(&json!({"queue": "etl", "shell": "sleep 600"}));
+
     eventually("the job requests more time", 3 * SOON, || {
         let demand = session.get("/v1/demand?exact=true&queues=etl").ok();
         (demand["demand"][0]["needs"]["time_s"].as_u64()? > 0).then_some(())

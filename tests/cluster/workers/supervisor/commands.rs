@@ -15,6 +15,7 @@ use crate::harness::supervisor::{
 #[tokio::test]
 async fn exit_codes_map_to_failure_reasons() {
     let rig = SupervisorRig::new();
+
     for (line, reason, exit_code) in [
         ("exit 1", FailureReason::ExitNonzero, 1),
         ("exit 255", FailureReason::ExitNonzero, 255),
@@ -29,9 +30,11 @@ async fn exit_codes_map_to_failure_reasons() {
         assert_eq!(report.exit_code, Some(exit_code), "{line}");
         assert!(report.started, "{line}");
     }
+
     let report = rig.shell("true").await;
     assert_succeeded(&report);
     assert_eq!(report.exit_code, Some(0));
+
     rig.end().await;
 }
 
@@ -61,6 +64,7 @@ async fn start_unrunnable_program_reports_shell_exit_code() {
     let rig = SupervisorRig::new();
     let directory = rig.directory.path();
     fs::write(directory.join("plain"), "#!/bin/sh\n").unwrap();
+
     for (argv, reason, exit_code) in [
         (json!(["no-such-program-here"]), FailureReason::NotFound, 127),
         (json!(["./no-such-program-here"]), FailureReason::NotFound, 127),
@@ -75,12 +79,14 @@ async fn start_unrunnable_program_reports_shell_exit_code() {
         assert_eq!(report.pid, None, "{argv}");
         assert!(report.error.is_some());
     }
+
     rig.end().await;
 }
 
 #[tokio::test]
 async fn setup_failure_is_not_an_attempt() {
     let rig = SupervisorRig::new();
+
     for (args, reason) in [
         (json!({"argv": ["true"], "cwd": "/no/such/directory"}), FailureReason::CwdMissing),
         (json!({"argv": ["true"], "cwd": "/etc/passwd"}), FailureReason::CwdMissing),
@@ -94,8 +100,10 @@ async fn setup_failure_is_not_an_attempt() {
         assert_eq!(report.exit_code, None);
         assert!(!report.started);
     }
+
     let unknown = report_of(&rig.runner.run(rig.task("print", json!({})))).await;
     assert_failed(&unknown, FailureReason::EnvInvalid);
+
     rig.end().await;
 }
 
@@ -103,15 +111,19 @@ async fn setup_failure_is_not_an_attempt() {
 async fn long_output_of_failure_retains_head_and_tail() {
     let rig = SupervisorRig::new();
     let line = "for n in $(seq 60); do for i in $(seq 130); do printf %s $n; done; echo p; done";
+
     let report = rig.shell(&format!("{line}; exit 1")).await;
     assert_eq!(report.stdout.text.len(), 2 * 4096 + "\n... omitting 6358 bytes ...\n".len());
     assert!(report.stdout.text.starts_with(&"1".repeat(130)));
     assert!(report.stdout.text.contains("\n... omitting 6358 bytes ...\n"));
+
     let success = rig.shell(line).await;
     assert_eq!(success.stdout.text.len(), 4096);
+
     let mut running = rig.task("exec", json!({ "shell": line }));
     running.keep_output = true;
     assert_eq!(report_of(&rig.runner.run(running)).await.stdout.text, report.stdout.text);
+
     rig.end().await;
 }
 
@@ -127,11 +139,14 @@ async fn output_streams_are_captured_separately() {
 #[tokio::test]
 async fn long_output_without_newline_uses_bounded_memory() {
     let rig = SupervisorRig::new();
+
     let report =
         rig.shell("head -c 100000000 /dev/zero | tr '\\0' x; echo; grep VmHWM /proc/$PPID/status; exit 1").await;
+
     let words: Vec<&str> = report.stdout.text.split_ascii_whitespace().collect();
     let omitted: u64 = words[words.iter().position(|word| *word == "omitting").unwrap() + 1].parse().unwrap();
     assert!((100_000_000 - 8192..100_000_100).contains(&omitted), "{omitted}");
+
     let supervisor_kib: u64 = words[words.len() - 2].parse().unwrap();
     assert!(supervisor_kib < 64 * 1024, "{supervisor_kib} KiB");
     rig.end().await;
@@ -163,7 +178,9 @@ async fn command_gets_clean_environment_plus_job_variables() {
 async fn command_has_lower_priority_than_node() {
     let rig = SupervisorRig::new();
     let own = |file: &str| fs::read_to_string(format!("/proc/self/{file}")).unwrap().trim().parse::<i32>().unwrap();
+
     let report = rig.shell("cat /proc/self/oom_score_adj; nice; cat /proc/self/stat | cut -d' ' -f5").await;
+
     let numbers: Vec<i32> = report.stdout.text.lines().map(|line| line.parse().unwrap()).collect();
     assert!(numbers[0] > own("oom_score_adj"), "{numbers:?}");
     assert!(numbers[1] >= 0, "{numbers:?}");
@@ -212,8 +229,10 @@ async fn checkpoint_is_passed_in_and_returned() {
     let mut task =
         rig.task("exec", json!({"shell": "cat $RAFTQ_CHECKPOINT_FILE; echo next > $RAFTQ_CHECKPOINT_FILE; exit 1"}));
     task.checkpoint = Some(b"before".to_vec());
+
     let handle = rig.runner.run(task);
     let report = report_of(&handle).await;
+
     assert_eq!(report.stdout.text, "before");
     assert_eq!(handle.take_updates().checkpoint, Some(b"next\n".to_vec()));
     rig.end().await;
@@ -256,9 +275,11 @@ async fn directives_and_output_are_available_while_running() {
 async fn resource_usage_covers_entire_process_tree() {
     let rig = SupervisorRig::new();
     let burn = "i=0; while [ $i -lt 100000 ]; do i=$((i+1)); done";
+
     let report = rig.shell(&format!("(bash -c '{burn}') & ({burn}) & wait")).await;
     assert!(report.cpu_ms >= 50, "{report:?}");
     assert!(report.wall_ms >= 30, "{report:?}");
+
     let end = rig.directory.path().join("end");
     let hold =
         format!("x=$(head -c 30000000 /dev/zero | tr '\\0' x); until test -e {}; do sleep 0.05; done", end.display());
@@ -267,6 +288,7 @@ async fn resource_usage_covers_entire_process_tree() {
     fs::write(&end, "").unwrap();
     let report = report_of(&handle).await;
     assert!((45..1000).contains(&report.peak_ram_mb), "{report:?}");
+
     rig.end().await;
 }
 
@@ -281,10 +303,13 @@ async fn silent_command_causes_no_busy_loop() {
         fields[11] + fields[12]
     };
     let silent = rig.start(json!({"shell": "exec >&- 2>&-; sleep 1000"}));
+
     let before = ticks();
     assert_succeeded(&rig.shell("sleep 1").await);
     let used = ticks() - before;
+
     assert!(used < 30, "{used} hundredths of a second");
+
     silent.cancel(raftq_worker::CancelMode::Kill);
     report_of(&silent).await;
     rig.end().await;
@@ -307,8 +332,10 @@ async fn concurrent_commands_get_their_own_reports() {
 #[tokio::test]
 async fn sleep_op_waits_without_a_process() {
     let rig = SupervisorRig::new();
+
     let started = Instant::now();
     let report = report_of(&rig.runner.run(rig.task("sleep", json!({"seconds": 0.2})))).await;
+
     assert_succeeded(&report);
     assert!(started.elapsed() >= Duration::from_millis(200), "{report:?}");
     assert!(report.wall_ms >= 200, "{report:?}");

@@ -37,9 +37,11 @@ async fn stand_in() {
     let runner = Runner::new(SupervisorHandle::start(supervisor_options(directory.path().into())).unwrap());
     let alive = || _ = runner.set_leadership_deadline(Boottime::now().after_ms(2000));
     alive();
+
     let handle = runner.run(task(1, "exec", json!({ "shell": line })));
     until_async("it runs", || handle.pid().is_some()).await;
     println!("running");
+
     loop {
         tokio::select! {
             () = tokio::time::sleep(Duration::from_millis(50)) => alive(),
@@ -105,7 +107,9 @@ fn killed_node_leaves_no_process() {
     let stand_in = StandIn::start(&line);
     until("all run", || processes_with(&token).len() >= count);
     let supervisor = supervisor_of(stand_in.process.id());
+
     drop(stand_in);
+
     until("none is left", || processes_with(&token).is_empty());
     until("the supervisor has ended", || !processes_with("__supervisor").contains(&supervisor));
 }
@@ -117,8 +121,10 @@ fn stopped_node_leaves_no_process() {
     let (line, count) = all_escapes(&token);
     let mut stand_in = StandIn::start(&line);
     until("all run", || processes_with(&token).len() >= count);
+
     stand_in.signal(Signal::SIGSTOP);
     until("none is left", || processes_with(&token).is_empty());
+
     stand_in.signal(Signal::SIGCONT);
     assert!(stand_in.line_with("ended").contains("Interrupted"));
 }
@@ -156,11 +162,14 @@ async fn killed_supervisor_leaves_no_detached_process() {
     let token = unique_marker();
     let handle = rig.start(json!({"shell": format!("env -i /usr/bin/setsid sleep {token} & sleep {token}")}));
     until_async("it runs", || processes_with(&token).len() >= 2).await;
+
     let cgroup = fs::read_to_string(format!("/proc/{}/cgroup", rig.supervisor)).unwrap();
     if !cgroup.contains("/raftq-") {
         return skip(Tier::Release, "it cannot create a cgroup");
     }
+
     kill(Pid::from_raw(rig.supervisor as i32), Signal::SIGKILL).unwrap();
+
     assert_failed(&report_of(&handle).await, FailureReason::LostContact);
     assert_no_process_with(&token, "");
     rig.end().await;

@@ -113,6 +113,7 @@ async fn start_with_slow_file_delays_no_other_job() {
 #[tokio::test]
 async fn cancel_during_stuck_start_kills_without_grace() {
     let rig = SupervisorRig::with(|options| options.grace_ms = 600_000);
+
     for field in FILE_FIELDS {
         let slow = SlowFile::new(&rig, field);
         let handle = rig.start(slow.command());
@@ -122,6 +123,7 @@ async fn cancel_during_stuck_start_kills_without_grace() {
         assert_failed(&report_of(&handle).await, FailureReason::Killed);
         until_async("the child is gone", || is_gone(pid)).await;
     }
+
     assert!(!has_run(&rig));
     rig.end().await;
 }
@@ -144,7 +146,9 @@ async fn deadline_during_stuck_start_prevents_the_command() {
     let handle = rig.start(slow.command());
     let pid = pid_of(&handle).await;
     slow.until_blocking().await;
+
     rig.runner.set_leadership_deadline(Boottime::now());
+
     assert_failed(&report_of(&handle).await, FailureReason::Interrupted);
     until_async("the child is gone", || is_gone(pid)).await;
     drop(slow);
@@ -160,7 +164,9 @@ async fn supervisor_death_during_stuck_start_leaves_no_process() {
     let handle = rig.start(slow.command());
     let pid = pid_of(&handle).await;
     slow.until_blocking().await;
+
     kill(Pid::from_raw(rig.supervisor as i32), Signal::SIGKILL).unwrap();
+
     assert_failed(&report_of(&handle).await, FailureReason::LostContact);
     assert!(is_gone(pid));
     rig.end().await;

@@ -45,7 +45,9 @@ async fn daemon_lives_as_long_as_its_job() {
         let daemon = format!("(setsid setsid sh -c 'exec sh -c \"sleep 0.5; echo {n}; touch {}\"' &)", ended(n));
         format!("{daemon}; until [ -e {} ]; do sleep 0.1; done", ended(n))
     };
+
     let handles: Vec<TaskHandle> = (0..40).map(|n: u32| rig.start(json!({"shell": line(n)}))).collect();
+
     for (n, handle) in handles.iter().enumerate() {
         assert_eq!(report_of(handle).await.stdout.text, format!("{n}\n"));
     }
@@ -59,10 +61,12 @@ async fn orphans_of_one_job_do_not_delay_another() {
     let token = unique_marker();
     let long = rig.start(json!({"shell": format!("(setsid sleep {token} &); sleep {token}; exit 0")}));
     until_async("it runs", || processes_with(&token).len() == 3).await;
+
     for _ in 0..20 {
         assert_succeeded(&rig.shell("sleep 0.01").await);
     }
     assert_eq!(processes_with(&token).len(), 3);
+
     long.cancel(CancelMode::Kill);
     assert_failed(&report_of(&long).await, FailureReason::Killed);
     assert_no_process_with(&token, "");
@@ -75,8 +79,10 @@ async fn cancel_sends_sigterm_first() {
     let line = "trap 'echo bye; exit 0' TERM; sleep 1000 & echo ready; wait";
     let handle = rig.start(json!({ "shell": line }));
     until_output(&handle, "ready").await;
+
     handle.cancel(CancelMode::Term);
     let report = report_of(&handle).await;
+
     assert_failed(&report, FailureReason::Killed);
     assert_eq!(report.stdout.text, "ready\nbye\n");
     assert_eq!(report.exit_code, Some(0));
@@ -88,8 +94,10 @@ async fn cancel_kills_after_grace_period() {
     let rig = SupervisorRig::with(|options| options.grace_ms = 700);
     let deaf = rig.start(json!({"shell": "trap '' TERM; echo ready; sleep 1000; sleep 1000"}));
     until_output(&deaf, "ready").await;
+
     let started = Instant::now();
     deaf.cancel(CancelMode::Term);
+
     assert_failed(&report_of(&deaf).await, FailureReason::Killed);
     assert!(started.elapsed() >= Duration::from_millis(700), "{:?}", started.elapsed());
     rig.end().await;
@@ -121,12 +129,15 @@ async fn cancel_right_after_run_is_not_lost() {
 async fn time_limit_terminates_command_and_children() {
     let rig = SupervisorRig::new();
     let token = unique_marker();
+
     let report = rig.run(json!({"shell": format!("sleep {token} | sleep {token}"), "timeout_s": 0.3})).await;
     assert_failed(&report, FailureReason::Time);
     assert!(report.wall_ms >= 300, "{report:?}");
     assert_no_process_with(&token, "");
+
     let quick = rig.run(json!({"argv": ["true"], "timeout_s": 30})).await;
     assert_succeeded(&quick);
+
     rig.end().await;
 }
 
@@ -183,9 +194,11 @@ async fn cancel_fork_bomb_kills_all_processes() {
     let born = rig.directory.path().join("born");
     let count = format!("echo >> {}", born.display());
     let bomb = format!("f() {{ {count}; [ $1 -gt 9 ] || {{ f $(($1+1)) & f $(($1+1)) & }}; sleep {token}; }}; f 0");
+
     let handle = rig.start(json!({ "shell": bomb }));
     // Count forks in a file. On a busy machine, forking could finish before a scan of /proc completes.
     until_async("it breeds", || fs::metadata(&born).is_ok_and(|file| file.len() > 50)).await;
+
     handle.cancel(CancelMode::Kill);
     assert_failed(&report_of(&handle).await, FailureReason::Killed);
     assert_no_process_with(&token, "");
@@ -239,13 +252,16 @@ async fn kill_everything_returns_after_all_processes_exit() {
         .collect();
     handles.push(rig.runner.run(rig.task("sleep", json!({"seconds": 1000}))));
     until_async("all run", || tokens.iter().all(|token| processes_with(token).len() == 2)).await;
+
     // This command has not reached the supervisor yet when the kill request arrives.
     handles.push(rig.start(json!({"argv": ["sleep", "1000"]})));
     rig.runner.kill_all(Duration::from_millis(200)).await.unwrap();
+
     assert!(tokens.iter().all(|token| processes_with(token).is_empty()));
     for handle in handles {
         assert_failed(&report_of(&handle).await, FailureReason::Interrupted);
     }
+
     assert_succeeded(&rig.shell("true").await);
     rig.end().await;
 }
@@ -291,8 +307,10 @@ async fn deadline_after_unlimited_permit_interrupts_commands() {
     let handle = rig.start(json!({"argv": ["sleep", "1000"]}));
     until_async("it runs", || handle.pid().is_some()).await;
     until_async("there is no limit", || rig.runner.confirmed_deadline() == unlimited).await;
+
     let limit = rig.runner.set_leadership_deadline(Boottime::now().after_ms(100));
     until_async("the limit is confirmed", || rig.runner.confirmed_deadline() == limit).await;
+
     assert_failed(&report_of(&handle).await, FailureReason::Interrupted);
     rig.end().await;
 }
@@ -334,10 +352,13 @@ async fn lease_expiry_interrupts_only_its_command() {
     };
     let left = leased(1001, 400);
     let extended = leased(1002, 400);
+
     rig.runner.extend_lease(LeaseId(1002), Boottime::now().after_ms(60_000));
+
     assert_failed(&report_of(&left).await, FailureReason::Interrupted);
     until_async("the other runs", || extended.pid().is_some()).await;
     assert_eq!(rig.runner.running(), 1);
+
     extended.cancel(CancelMode::Term);
     assert_failed(&report_of(&extended).await, FailureReason::Killed);
     rig.end().await;

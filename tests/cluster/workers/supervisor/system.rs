@@ -36,7 +36,9 @@ async fn commands_start_with_default_signal_handling() {
         .unwrap();
     fs::set_permissions(&parent, fs::Permissions::from_mode(0o700)).unwrap();
     let rig = SupervisorRig::with(|options| options.program = parent);
+
     let report = rig.shell("exec grep -E 'Sig(Blk|Ign)' /proc/self/status").await;
+
     assert_succeeded(&report);
     let masks: Vec<&str> = report.stdout.text.split_ascii_whitespace().filter(|word| word.len() == 16).collect();
     assert_eq!(masks, ["0000000000000000"; 2], "{report:?}");
@@ -80,14 +82,17 @@ async fn programs_run_as_a_shell_would_run_them() {
 #[tokio::test]
 async fn shell_command_of_any_length_or_prefix_runs() {
     let rig = SupervisorRig::new();
+
     let long = format!("{}\nread line; echo $0 $line; false | true", ": a comment of some length\n".repeat(10_000));
     let report = rig.shell(&long).await;
     assert_failed(&report, FailureReason::ExitNonzero);
     assert!(report.stdout.text.trim_end().ends_with("sh"), "{report:?}");
     assert_succeeded(&rig.shell(&format!("{long}; exit 0")).await);
+
     let report = rig.run(json!({"shell": "-x/run || echo '+y'", "cwd": "/usr"})).await;
     assert_eq!(report.stdout.text, "+y\n", "{report:?}");
     assert_eq!(report.exit_code, Some(0), "{report:?}");
+
     rig.end().await;
 }
 
@@ -104,14 +109,18 @@ async fn pipeline_with_early_reader_exit_reports_sigpipe() {
 #[tokio::test]
 async fn memory_shared_by_forks_is_counted_once() {
     let rig = SupervisorRig::new();
+
     let forks = "$x = 'x' x 100_000_000; for (1..4) { if (!fork) { sleep 1; exit } } 1 while wait() > 0;";
     let report = rig.run(json!({"argv": ["perl", "-e", forks], "max_ram_mb": 250})).await;
     assert_succeeded(&report);
     assert!((95..250).contains(&report.peak_ram_mb), "{report:?}");
+
     let grows = "my @x; for (1..4) { if (!fork) { $x = 'x' x 100_000_000; sleep 20; exit } } 1 while wait() > 0;";
     assert_failed(&rig.run(json!({"argv": ["perl", "-e", grows], "max_ram_mb": 250})).await, FailureReason::Ram);
+
     let small = rig.run(json!({"argv": ["true"]})).await.peak_ram_mb;
     assert!((1..5).contains(&small), "{small} MB are the supervisor's own");
+
     rig.end().await;
 }
 
@@ -140,9 +149,11 @@ async fn mapped_file_does_not_count_toward_memory_limit() {
     // The command allocates its own 40 MB last, so a measurement that includes them also includes the mapped file.
     let search = "import mmap, os, sys, time\nf = open(sys.argv[1], 'rb')\nm = mmap.mmap(f.fileno(), 0, prot=mmap.PROT_READ)\n\
                   own = None\nwhile os.path.exists(sys.argv[1]):\n  m[::4096]; own = own or b'x' * (40 << 20); time.sleep(0.02)";
+
     let handle = rig.start(json!({"argv": ["python3", "-c", search, index], "max_ram_mb": 100}));
     until_measured(&handle, 40).await;
     fs::remove_file(&index).unwrap();
+
     let report = report_of(&handle).await;
     assert_succeeded(&report);
     assert!(report.peak_ram_mb < 100, "{report:?}");
@@ -203,14 +214,17 @@ async fn command_runs_in_submit_directory_if_it_exists() {
 async fn oversized_checkpoint_is_logged_and_ignored() {
     let rig = SupervisorRig::new();
     let line = |bytes| format!("head -c {bytes} /dev/urandom > $RAFTQ_CHECKPOINT_FILE");
+
     let within_limit = rig.start(json!({"shell": line(MB / 5)}));
     assert_succeeded(&report_of(&within_limit).await);
     assert_eq!(within_limit.take_updates().checkpoint.unwrap().len(), MB / 5);
+
     let large = rig.start(json!({"shell": line(MB)}));
     assert_succeeded(&report_of(&large).await);
     let updates = large.take_updates();
     assert!(updates.checkpoint.is_none(), "{updates:?}");
     assert!(updates.log[0].contains("over 262144 bytes"), "{updates:?}");
+
     rig.end().await;
 }
 

@@ -73,12 +73,15 @@ async fn command_as_other_user_can_use_job_files() {
     if skip_unless_root() {
         return;
     }
+
     let rig = rig_with_other_user();
     let mut task = rig.task("exec", json!({"shell": "cat $RAFTQ_CHECKPOINT_FILE $RAFTQ_RESULTS_FILE; echo 2 > $RAFTQ_CHECKPOINT_FILE; echo 7 > $RAFTQ_RESULT_FILE"}));
     task.checkpoint = Some(b"1 ".to_vec());
     task.results = Some("[5]".into());
+
     let handle = rig.runner.run(task);
     let report = report_of(&handle).await;
+
     assert_succeeded(&report);
     assert_eq!(report.stdout.text, "1 [5]");
     assert_eq!(report.result.as_deref(), Some("7\n"));
@@ -189,11 +192,14 @@ async fn supervisor_crash_kills_process_tree_of_other_user() {
     if skip_unless_root() {
         return;
     }
+
     let rig = rig_with_other_user();
     let token = unique_marker();
     let handle = rig.start(json!({"shell": tree(&token)}));
     until_async("all run", || processes_with(&token).len() >= 4).await;
+
     kill(Pid::from_raw(i32::try_from(rig.supervisor).unwrap()), Signal::SIGKILL).unwrap();
+
     assert_failed(&report_of(&handle).await, FailureReason::LostContact);
     until("none is left", || processes_with(&token).is_empty());
     rig.end().await;

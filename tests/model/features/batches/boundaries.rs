@@ -25,6 +25,7 @@ fn submit_to_empty_group_starts_new_batch_only_after_its_end() {
         (|replica| _ = replica.submit_callbacks(), Status::Queued),
         (|replica| replica.accept(Command::EndBatch { group: GROUP.into() }), Status::Queued),
     ];
+
     for (end, expected) in endings {
         let mut replica = Replica::new();
         let old = replica.submit(member());
@@ -57,8 +58,10 @@ fn retry_member_and_callback_of_older_batch_rejoins_that_batch() {
     replica.run_to_failure(old);
     let new = replica.submit(member());
     replica.run_to_failure(new);
+
     replica.accept(Command::Kick { ids: vec![old, old_callback] });
     assert_eq!(replica.status(old_callback), Status::Blocked);
+
     replica.run_to_success(old);
     assert_eq!(replica.status(old_callback), Status::Queued);
     assert_eq!(replica.counts().total(), 1);

@@ -40,11 +40,13 @@ fn fail_grandchild_runs_error_callback_and_dependency_without_status() {
 fn submit_from_running_member_adds_only_members_to_callback() {
     let (mut replica, parent, [on_success, _]) = running_member();
     let origin = Some(Origin::RunningJob(parent));
+
     let added = replica.submit(Spec { origin, ..member() });
     replica.submit(Spec { origin, ..spec() });
     replica.call(parent, success(None));
     replica.submit(Spec { origin, ..member() });
     assert_eq!(replica.status(on_success), Status::Blocked);
+
     replica.run_to_success(added);
     assert_eq!(replica.status(on_success), Status::Queued);
 }
@@ -52,13 +54,16 @@ fn submit_from_running_member_adds_only_members_to_callback() {
 #[test]
 fn defer_children_during_drain_keeps_callback_waiting() {
     let (mut replica, parent, [on_success, _]) = running_member();
+
     replica.accept(Command::Drain { drained: true, reason: None });
     replica.call(parent, success_with(vec![member()]));
     replica.accept(Command::Delete { ids: vec![parent] });
     replica.reload();
+
     replica.accept(Command::Drain { drained: false, reason: None });
     replica.advance(0);
     assert_eq!(replica.status(on_success), Status::Blocked);
+
     replica.run_to_success(replica.last_job());
     assert_eq!(replica.status(on_success), Status::Queued);
 }
@@ -69,9 +74,11 @@ fn finish_with_children_that_wait_for_callback_runs_callback() {
     let outsider = replica.submit(after(JobRef::Id(on_success)));
     let direct = Spec { when: StartTime::Delay(60_000), ..after(JobRef::Id(on_success)) };
     let children = vec![direct.clone(), direct, after(JobRef::Id(outsider)), after(JobRef::Back(1)), member()];
+
     replica.call(parent, success_with(children));
     replica.accept(cancel(outsider.0 + 1, CancelHow::Waiting));
     assert_eq!(replica.status(on_success), Status::Blocked);
+
     replica.run_to_success(replica.last_job());
     assert_eq!(replica.status(on_success), Status::Queued);
 }
@@ -81,9 +88,11 @@ fn finish_with_children_that_are_callbacks_runs_them_before_outer_callback() {
     let (mut replica, parent, [outer, _]) = running_member();
     replica.call(parent, success_with(vec![member(), callback(Status::Error), callback(Status::Success)]));
     let [child, on_error, on_success] = [2, 1, 0].map(|back| JobId(replica.last_job().0 - back));
+
     replica.run_to_success(child);
     let statuses = [on_error, on_success, outer].map(|id| replica.status(id));
     assert_eq!(statuses, [Status::Canceled, Status::Queued, Status::Blocked]);
+
     replica.run_to_success(on_success);
     assert_eq!(replica.status(outer), Status::Queued);
 }
@@ -93,9 +102,11 @@ fn fail_child_of_step_affects_batch_only_through_parent() {
     let (mut replica, parent, callbacks) = running_member();
     let steps = vec![NewStep { name: "all".into(), action: StepAction::Children { count: 1 } }];
     replica.call(parent, LeaseAction::Suspend(NewSteps { steps, jobs: vec![Ok(Arc::new(member()))] }));
+
     replica.run_to_failure(replica.last_job());
     replica.claim(Claim { steps: true, ..claim(true) });
     replica.call(parent, success(None));
+
     assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Queued, Status::Canceled]);
     assert_eq!(replica.counts().total(), 1);
 }

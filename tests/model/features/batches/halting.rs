@@ -12,11 +12,13 @@ fn reach_limit_by_bury_holds_waiting_late_and_requeued_members() {
     let mut replica = Replica::new();
     let [buried, running, waiting] = [(); 3].map(|()| replica.submit(limited(1)));
     [buried, running].into_iter().for_each(|id| replica.start(id));
+
     replica.call(buried, LeaseAction::Bury { reason: None });
     replica.reload();
     replica.call(running, LeaseAction::Release { delay_ms: 0, reason: None });
     let late = replica.submit(limited(1));
     assert!([waiting, running, late].iter().all(|id| replica.job(*id).is_on_hold()));
+
     let spared = [member(), limited(2)].map(|spec| replica.submit(spec));
     assert_eq!(spared.map(|id| replica.status(id)), [Status::Queued; 2]);
 }
@@ -27,8 +29,10 @@ fn retry_failures_runs_them_only_if_batch_falls_below_limit() {
     let ids = [(); 3].map(|()| replica.submit(limited(1)));
     ids.into_iter().for_each(|id| replica.start(id));
     ids.into_iter().for_each(|id| replica.call(id, crate::harness::jobs::failure()));
+
     replica.accept(Command::Kick { ids: ids[..1].into() });
     assert!(replica.job(ids[0]).is_on_hold());
+
     replica.accept(Command::Kick { ids: ids[1..].into() });
     assert_eq!(ids.map(|id| replica.status(id)), [Status::Buried, Status::Queued, Status::Queued]);
 }

@@ -39,7 +39,9 @@ fn rerun_callback_after_next_batch_started_keeps_its_inputs() {
     replica.run_to_success(original);
     replica.accept(Command::StartBatch { group: GROUP.into(), sender: None, only_for_run: false });
     replica.submit(member());
+
     let copy = replica.rerun(original, callback(Status::Success));
+
     assert_eq!(replica.status(copy), Status::Queued);
     assert_eq!(replica.results(Some(copy)), vec![input]);
 }

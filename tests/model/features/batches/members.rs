@@ -52,9 +52,11 @@ fn edit_groups_of_shared_job_leaves_only_the_editors_batch() {
     let id = submit(&mut replica, &ann, keyed());
     bob.submit(&mut replica, keyed());
     let on_success = submit(&mut replica, &bob, callback(Status::Success));
+
     let edited = Spec { groups: [].into(), ..Spec::clone(replica.spec(id).expect("the job exists")) };
     let edit = Box::new(JobEdit { spec: Ok(Some(Arc::new(edited))), read_at: None });
     ann.run(&mut replica, Command::Edit { id, edit });
+
     assert_eq!(results(&replica, GROUP, Some("ann")), []);
     assert_eq!(results(&replica, GROUP, Some("bob")), vec![id]);
     assert_eq!(replica.status(on_success), Status::Blocked);

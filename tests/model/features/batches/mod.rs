@@ -36,11 +36,14 @@ fn delete_failed_members_by_retention_keeps_outcome() {
     replica.accept(delete_after(1_000));
     let [first, second, third] = [(); 3].map(|()| replica.submit(member()));
     [first, second].into_iter().for_each(|id| replica.run_to_failure(id));
+
     replica.advance(120_000);
     assert!(replica.spec(first).is_none() && replica.spec(second).is_none());
+
     let callbacks = replica.submit_callbacks();
     replica.reload();
     replica.run_to_success(third);
+
     assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Canceled, Status::Queued]);
     assert_eq!(replica.counts(), GroupCounts { succeeded: 1, errors: 2, ..GroupCounts::default() });
 }
@@ -59,6 +62,7 @@ fn delete_members_that_never_ran_cancels_success_callback() {
 fn finish_with_remove_keeps_progress_until_batch_expires() {
     let mut replica = Replica::new();
     let ids = [(); 10].map(|()| replica.submit(member()));
+
     for (done, id) in (1..).zip(ids) {
         replica.start(id);
         replica.call(id, LeaseAction::With(Box::new(success(None)), LeaseActionModifier::Remove));
@@ -66,6 +70,7 @@ fn finish_with_remove_keeps_progress_until_batch_expires() {
         assert_eq!(replica.counts().succeeded, done);
     }
     assert_eq!(replica.state.group_members(&replica.rows, &GROUP.into(), None).deleted, 10);
+
     replica.advance(6 * 3_600_000);
     replica.run(Command::Tick { hold_wall: false });
     let is_batch_row = |key: &&_| format!("{key:?}").contains("Batch(") || format!("{key:?}").contains("Expiry");
@@ -101,9 +106,11 @@ fn rerun_failed_member_takes_its_place_before_waiting_callback() {
     let original = replica.submit(in_group(GROUP));
     let [on_success, _] = replica.submit_callbacks();
     replica.run_to_failure(original);
+
     let copy = replica.submit(Spec { origin: Some(Origin::Rerun(original)), ..in_group(GROUP) });
     replica.reload();
     assert_eq!(replica.status(on_success), Status::Blocked);
+
     replica.run_to_success(copy);
     assert_eq!(replica.status(on_success), Status::Queued);
     assert_eq!(replica.counts(), GroupCounts { succeeded: 1, ..GroupCounts::default() });
@@ -116,9 +123,11 @@ fn cancel_unneeded_error_callback_in_group_still_runs_success_callback() {
     let on_error = replica.submit(Spec { groups: member().groups, ..callback(Status::Error) });
     let report = replica.submit(Spec { groups: member().groups, ..after(JobRef::Id(on_error)) });
     let on_success = replica.submit(Spec { groups: member().groups, ..callback(Status::Success) });
+
     replica.run_to_success(work);
     let statuses = [on_error, report, on_success].map(|id| replica.status(id));
     assert_eq!(statuses, [Status::Canceled, Status::Canceled, Status::Queued]);
+
     replica.run_to_success(on_success);
     assert_eq!(replica.counts().outcome(), Some(Status::Success));
 }
@@ -129,11 +138,14 @@ fn fail_later_member_does_not_affect_earlier_callback() {
     let earlier = replica.submit(member());
     let callbacks = replica.submit_callbacks();
     let later = replica.submit(member());
+
     replica.run_to_failure(later);
     replica.run_to_success(earlier);
+
     assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Queued, Status::Canceled]);
     let inputs = replica.state.awaited_members(&replica.rows, &GROUP.into(), callbacks[0], None);
     assert_eq!([earlier, later].map(|id| inputs.contains(&replica.rows, id, false)), [true, false]);
+
     // That failure has reached no callback, so the batch continues.
     replica.submit(member());
     assert_eq!(replica.counts().errors, 1);

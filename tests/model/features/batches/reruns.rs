@@ -48,8 +48,10 @@ fn retry_replaced_job_leaves_its_successor_current() {
     let original = replica.submit(member());
     replica.run_to_failure(original);
     let copy = replica.rerun(original, member());
+
     replica.accept(Command::Kick { ids: vec![original] });
     replica.run_to_success(original);
+
     assert_eq!(replica.results(None), vec![copy]);
     assert_eq!(replica.counts().outcome(), None);
 }
@@ -63,8 +65,10 @@ fn resubmit_key_after_rerun_finds_the_rerun_unless_it_failed() {
     replica.run_to_success(original);
     let copy = replica.rerun(original, keyed());
     replica.run_to_failure(copy);
+
     let repair = replica.submit(once());
     replica.run_to_success(repair);
+
     assert_eq!(replica.submit(once()), repair);
     assert_eq!(replica.results(None), vec![repair]);
 }
@@ -78,8 +82,10 @@ fn resubmit_key_of_corrected_row_makes_it_a_member_again() {
     replica.run_to_success(old);
     let replacements = vec![MemberReplacement { old, new: Some(new) }];
     replica.accept(Command::ReplaceMembers { group: GROUP.into(), replacements });
+
     replica.submit(once());
     assert_eq!(replica.results(None), [old, new]);
+
     let copy = replica.rerun(old, member());
     assert_eq!(replica.results(None), [new, copy]);
 }
@@ -98,8 +104,10 @@ fn restore_row_whose_index_was_taken_runs_it_again_once() {
     let new = replica.submit(row("new", 1));
     let replacements = vec![MemberReplacement { old, new: Some(new) }];
     replica.accept(Command::ReplaceMembers { group: GROUP.into(), replacements });
+
     let restored = replica.submit(row("old", 2));
     assert_eq!(replica.results(None), [new, restored]);
+
     replica.run_to_success(restored);
     assert_eq!(replica.submit(row("old", 2)), restored);
 }
@@ -112,10 +120,12 @@ fn rerun_awaited_child_makes_step_wait_for_the_copy() {
     let steps = vec![NewStep { name: "part".into(), action: StepAction::Children { count: 1 } }];
     replica.call(parent, LeaseAction::Suspend(NewSteps { steps, jobs: vec![Ok(Arc::new(spec()))] }));
     let child = JobId(parent.0 + 1);
+
     let copy = replica.rerun(child, spec());
     replica.run_to_success(child);
     replica.reload();
     assert_eq!(replica.status(parent), Status::Blocked);
+
     replica.run_to_success(copy);
     assert_eq!(replica.status(parent), Status::Queued);
 }

@@ -70,14 +70,17 @@ fn submit_from_retried_run_continues_its_batch_although_another_run_overlaps() {
     let run = start_run(&mut replica, "nightly");
     let first = replica.submit(from(run, member()));
     replica.call(run, LeaseAction::Release { delay_ms: 0, reason: None });
+
     let next_run = start_run(&mut replica, "nightly");
     replica.call(next_run, success_with(vec![member()]));
     let child = replica.last_job();
+
     replica.reload();
     replica.start(run);
     replica.accept(Command::StartBatch { group: GROUP.into(), sender: Some(run), only_for_run: false });
     let second = replica.submit(from(run, member()));
     let on_success = replica.submit(from(run, callback(Status::Success)));
+
     assert_eq!((replica.results(Some(on_success)), replica.results(None)), (vec![first, second], vec![child]));
 }
 

@@ -65,10 +65,12 @@ fn end_attempt_of_debounced_child_makes_step_wait_for_successor() {
     let steps = vec![NewStep { name: "index".into(), action: StepAction::Children { count: 1 } }];
     let jobs = vec![Ok(Arc::new(Spec { on_conflict: None, ..retried() }))];
     replica.call(parent, LeaseAction::Suspend(NewSteps { steps, jobs }));
+
     let new = replica.submit(debounced());
     replica.call(old, failure());
     replica.reload();
     assert_eq!(replica.status(parent), Status::Blocked);
+
     replica.run_to_success(new);
     assert_eq!(replica.status(parent), Status::Queued);
 }

@@ -40,6 +40,7 @@ fn upgrade_with_finished_group_keeps_its_outcome() {
     let mut replica = Replica::at(GROUP_TOTALS_LEVEL);
     let failed = replica.submit(member());
     replica.run_to_failure(failed);
+
     replica.state.set_level(FeatureLevel::NEWEST);
     assert_eq!(replica.counts().errors, 1);
     assert!(replica.state.group_members(&replica.rows, &crate::harness::batches::GROUP.into(), None).contains(
@@ -48,6 +49,7 @@ fn upgrade_with_finished_group_keeps_its_outcome() {
         false
     ));
     assert_eq!(replica.outcome_for_new_callback(), Status::Canceled);
+
     replica.submit(member());
     assert_eq!(replica.counts().errors, 0);
 }

@@ -45,10 +45,13 @@ fn fail_job_of_another_user_affects_batch_only_if_that_user_may_change_it() {
 fn submit_callback_without_members_waits_for_hidden_members_and_ends_nothing() {
     let (mut replica, ann, bob) = two_users(Role::Submit, "b");
     let hidden = submit(&mut replica, &ann, member());
+
     let on_success = submit(&mut replica, &bob, Spec { queue: "b".into(), ..callback(Status::Success) });
     assert_eq!(replica.status(on_success), Status::Blocked);
+
     replica.accept(cancel(hidden.0, CancelHow::Waiting));
     assert_eq!(replica.status(on_success), Status::Canceled);
+
     let reset = bob.run(&mut replica, Command::EndBatch { group: GROUP.into() });
     assert!(matches!(reset, CommandResponse::Refused(refusal) if refusal.code() == "not_found"));
     submit(&mut replica, &ann, member());
@@ -77,10 +80,12 @@ fn submit_key_of_another_user_waits_for_that_job_without_changing_its_groups() {
     let (mut replica, ann, bob) = two_users(Role::Submit, "*");
     let keyed = Spec { unique: Some("key".into()), ..member() };
     let job = submit(&mut replica, &ann, Spec { groups: [].into(), ..keyed.clone() });
+
     bob.submit(&mut replica, keyed);
     let on_success = submit(&mut replica, &bob, callback(Status::Success));
     assert!(replica.spec(job).expect("the job exists").groups.is_empty());
     assert_eq!(replica.status(on_success), Status::Blocked);
+
     replica.run_to_success(job);
     assert_eq!(replica.status(on_success), Status::Queued);
 }
