@@ -64,7 +64,7 @@ fn node() -> (String, Receiver<Value>) {
     (address, bodies)
 }
 
-fn serve(mut stream: &TcpStream, heard: &Sender<Value>) -> Option<()> {
+fn serve(mut stream: &TcpStream, bodies: &Sender<Value>) -> Option<()> {
     let mut reader = BufReader::new(stream);
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|length| *length > 0)?;
@@ -83,7 +83,7 @@ fn serve(mut stream: &TcpStream, heard: &Sender<Value>) -> Option<()> {
 
     let mut body = vec![0; length];
     reader.read_exact(&mut body).ok()?;
-    heard.send(serde_json::from_slice(&body).unwrap_or_default()).ok()?;
+    bodies.send(serde_json::from_slice(&body).unwrap_or_default()).ok()?;
 
     let (status, answer) = answer(&request);
     let answer = answer.to_string();

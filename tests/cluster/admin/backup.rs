@@ -39,7 +39,7 @@ fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
     let session = Session::new(&old, "q");
     let jobs = history(&session);
     let grant = session.claim_with(json!({"start": true, "lease_ms": 60_000, "queues": ["held"]})).remove(0);
-    let before: Vec<Value> = jobs.iter().map(|id| seen(&session, *id)).collect();
+    let before: Vec<Value> = jobs.iter().map(|id| job_snapshot(&session, *id)).collect();
     let file = old.directory().join("queue.raftq");
     under_load(&old, || raftq_ok(&old, &["cluster", "backup", "--out", text(&file)]));
     let holds = verified(&old, &file);
@@ -57,7 +57,7 @@ fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
     assert_eq!(restored["backup"]["cluster"], holds["cluster"]);
     assert_ne!(restored["cluster"], holds["cluster"]);
     for (id, before) in jobs.iter().zip(before) {
-        assert_eq!(seen(&session, *id), before);
+        assert_eq!(job_snapshot(&session, *id), before);
     }
     let restored_totals = session.get("/v1/stats").ok()["totals"].clone();
     for total in ["success", "error", "canceled", "archived"] {
@@ -294,7 +294,7 @@ fn history(session: &Session) -> Vec<u64> {
 
 /// Returns everything that the API shows for a job, except why and until when the job waits. A restore pauses all
 /// queues, and delays do not advance while no cluster runs.
-fn seen(session: &Session, id: u64) -> Value {
+fn job_snapshot(session: &Session, id: u64) -> Value {
     let mut job = session.job(id);
     job.as_object_mut()
         .expect("a job")

@@ -98,8 +98,10 @@ fn sighup_reloads_config_unless_terminal_is_closed() {
     let command = format!("echo $$ > '{}'; exec '{BINARY}' node --config '{}'", pid.display(), config.display());
     let terminal = Process::start_version(Path::new("script"), &cluster, "terminal", &["-qfc", &command, "/dev/null"]);
     let log = cluster.directory().join("terminal.log");
-    let says = |what: &str| {
-        eventually(what, SETTLE, || fs::read_to_string(&log).expect("the file exists").contains(what).then_some(()));
+    let says = |message: &str| {
+        eventually(message, SETTLE, || {
+            fs::read_to_string(&log).expect("the file exists").contains(message).then_some(())
+        });
     };
     says("node serves");
     let pid: i32 = fs::read_to_string(&pid).expect("the file exists").trim().parse().expect("a number");

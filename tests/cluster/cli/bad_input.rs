@@ -83,19 +83,19 @@ fn start_with_data_of_another_node_fails() {
     cluster.kill_all();
     let first = cluster.node(1);
     let second = cluster.node(2);
-    let mine = first.data_dir();
-    let theirs = second.data_dir();
+    let first_dir = first.data_dir();
+    let second_dir = second.data_dir();
     let moved_dir = cluster.directory().join("aside");
 
-    fs::rename(&mine, &moved_dir).expect("the directory is there");
-    fs::rename(&theirs, &mine).expect("the directory is there");
+    fs::rename(&first_dir, &moved_dir).expect("the directory is there");
+    fs::rename(&second_dir, &first_dir).expect("the directory is there");
 
     first.start();
     assert!(!first.wait_exit(SOON).success(), "node 1 started on the data of node 2");
     assert_says(&first.log(), &["node 2"]);
 
-    fs::rename(&mine, &theirs).expect("moved back");
-    fs::rename(&moved_dir, &mine).expect("moved back");
+    fs::rename(&first_dir, &second_dir).expect("moved back");
+    fs::rename(&moved_dir, &first_dir).expect("moved back");
 }
 
 #[test]

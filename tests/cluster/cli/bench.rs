@@ -79,9 +79,9 @@ fn bench_with_http_client_options_loses_no_job() {
 #[test]
 fn bench_with_zero_connections_or_read_total_is_rejected() {
     let cluster = Cluster::of_one();
-    for wrong in [&["submit", "--in-flight", "4", "--connections", "0"][..], &["read", "--total", "5"]] {
-        let (code, stdout) = Process::output(&cluster, &[&["bench"], wrong].concat());
-        assert_eq!(code, Some(2), "{wrong:?}: {stdout}");
+    for invalid_flags in [&["submit", "--in-flight", "4", "--connections", "0"][..], &["read", "--total", "5"]] {
+        let (code, stdout) = Process::output(&cluster, &[&["bench"], invalid_flags].concat());
+        assert_eq!(code, Some(2), "{invalid_flags:?}: {stdout}");
     }
 }
 

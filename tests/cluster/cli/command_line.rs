@@ -145,8 +145,8 @@ fn submit_with_ineffective_limit_or_dependency_prints_warning() {
         "the new job waits for job 2, which has failed or is on hold: `raftq retry 2` runs it",
     );
 
-    let many: Vec<String> = (0..101).flat_map(|_| ["-d".to_owned(), "1".to_owned()]).collect();
-    assert_says(&submit(&many.iter().map(String::as_str).collect::<Vec<_>>()), "`group:NAME`");
+    let dependency_flags: Vec<String> = (0..101).flat_map(|_| ["-d".to_owned(), "1".to_owned()]).collect();
+    assert_says(&submit(&dependency_flags.iter().map(String::as_str).collect::<Vec<_>>()), "`group:NAME`");
 }
 
 #[test]

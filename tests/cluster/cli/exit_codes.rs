@@ -188,7 +188,7 @@ fn check_commands(cluster: &Cluster, queue: &str) {
 }
 
 /// Checks that each part between omission markers matches the written bytes at the offset that the markers imply.
-fn check_followed(what: &str, followed: &str, written: &[u8]) {
+fn check_followed(description: &str, followed: &str, written: &[u8]) {
     let mut position = 0;
     let mut rest = followed;
     loop {
@@ -200,7 +200,7 @@ fn check_followed(what: &str, followed: &str, written: &[u8]) {
         if written[position..].starts_with(part.as_bytes()) {
             position += part.len();
         } else {
-            position = after_unclear(what, part, written, position);
+            position = after_unclear(description, part, written, position);
         }
         if !marked {
             break;
@@ -212,18 +212,18 @@ fn check_followed(what: &str, followed: &str, written: &[u8]) {
         rest = behind;
     }
 
-    assert_eq!(position, written.len(), "{what}");
-    assert!(written.len() > 32_000 || !followed.contains("omitting"), "{what}: so little is shown whole");
+    assert_eq!(position, written.len(), "{description}");
+    assert!(written.len() > 32_000 || !followed.contains("omitting"), "{description}: so little is shown whole");
 }
 
 /// Compares a part in which each invalid UTF-8 byte appears as a replacement character. Returns the part's end offset.
-fn after_unclear(what: &str, part: &str, written: &[u8], mut position: usize) -> usize {
+fn after_unclear(description: &str, part: &str, written: &[u8], mut position: usize) -> usize {
     for char in part.chars() {
         let length = if char == char::REPLACEMENT_CHARACTER { 1 } else { char.len_utf8() };
         let there = &written[position..(position + length).min(written.len())];
         assert!(
             char == char::REPLACEMENT_CHARACTER || there == char.to_string().as_bytes(),
-            "{what}: byte {position} is not as written"
+            "{description}: byte {position} is not as written"
         );
         position += length;
     }

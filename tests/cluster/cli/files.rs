@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Cli, CliOutput, Cluster, Session};
 
-struct Typed {
+struct Case {
     line: &'static str,
     code: i32,
     /// The expected number of submitted jobs.
@@ -15,64 +15,64 @@ struct Typed {
     says: &'static str,
 }
 
-const fn typed(line: &'static str, code: i32, jobs: usize, says: &'static str) -> Typed {
-    Typed { line, code, jobs, says }
+const fn case(line: &'static str, code: i32, jobs: usize, says: &'static str) -> Case {
+    Case { line, code, jobs, says }
 }
 
-const TABLE: &[Typed] = &[
+const TABLE: &[Case] = &[
     // The file may be a pipe, so it is opened only once.
-    typed("raftq submit --file two.jsonl", 0, 2, ""),
-    typed("raftq submit --file <(cat two.jsonl)", 0, 2, ""),
-    typed("cat two.jsonl | raftq submit --file /dev/stdin", 0, 2, ""),
-    typed("cat two.jsonl | raftq submit --file -", 0, 2, ""),
-    typed("raftq submit --file - < two.jsonl", 0, 2, ""),
-    typed("{ read -r _; raftq submit --file -; } < two.jsonl", 0, 1, ""),
-    typed("mkfifo fifo; cat two.jsonl > fifo & raftq submit --file fifo", 0, 2, ""),
-    typed("raftq submit --file .", 2, 0, "is a directory"),
-    typed("raftq submit --file /dev/null", 0, 0, "there are no jobs in /dev/null"),
+    case("raftq submit --file two.jsonl", 0, 2, ""),
+    case("raftq submit --file <(cat two.jsonl)", 0, 2, ""),
+    case("cat two.jsonl | raftq submit --file /dev/stdin", 0, 2, ""),
+    case("cat two.jsonl | raftq submit --file -", 0, 2, ""),
+    case("raftq submit --file - < two.jsonl", 0, 2, ""),
+    case("{ read -r _; raftq submit --file -; } < two.jsonl", 0, 1, ""),
+    case("mkfifo fifo; cat two.jsonl > fifo & raftq submit --file fifo", 0, 2, ""),
+    case("raftq submit --file .", 2, 0, "is a directory"),
+    case("raftq submit --file /dev/null", 0, 0, "there are no jobs in /dev/null"),
     // All supported spec formats.
-    typed("raftq submit --file spec.json", 0, 1, ""),
-    typed("raftq submit --file list.json", 0, 2, ""),
-    typed("raftq submit --file batch.json", 0, 2, ""),
-    typed("raftq submit --file utf16.jsonl", 0, 1, ""),
-    typed("sed 's/$/\\r/' two.jsonl | raftq submit --file -", 0, 2, ""),
-    typed("printf '\\xef\\xbb\\xbf' | cat - two.jsonl | raftq submit --file -", 0, 2, ""),
+    case("raftq submit --file spec.json", 0, 1, ""),
+    case("raftq submit --file list.json", 0, 2, ""),
+    case("raftq submit --file batch.json", 0, 2, ""),
+    case("raftq submit --file utf16.jsonl", 0, 1, ""),
+    case("sed 's/$/\\r/' two.jsonl | raftq submit --file -", 0, 2, ""),
+    case("printf '\\xef\\xbb\\xbf' | cat - two.jsonl | raftq submit --file -", 0, 2, ""),
     // A file is validated before anything is submitted. For a stream, the error shows where to resume.
-    typed("raftq submit --batch 2 --file slip.jsonl", 2, 0, "line 4: this is not JSON: trailing comma"),
-    typed("raftq submit --batch 2 --file slip.jsonl", 2, 0, "nothing was submitted"),
-    typed("cat slip.jsonl | raftq submit --batch 2 --file -", 2, 3, "3 jobs were already submitted"),
-    typed("cat slip.jsonl | raftq submit --batch 2 --file -", 2, 3, "fix this line and submit the rest"),
-    typed("raftq submit --file wrong.jsonl", 2, 0, "line 2: retires: "),
-    typed("raftq submit --batch 1 --file chain.jsonl", 0, 3, ""),
+    case("raftq submit --batch 2 --file slip.jsonl", 2, 0, "line 4: this is not JSON: trailing comma"),
+    case("raftq submit --batch 2 --file slip.jsonl", 2, 0, "nothing was submitted"),
+    case("cat slip.jsonl | raftq submit --batch 2 --file -", 2, 3, "3 jobs were already submitted"),
+    case("cat slip.jsonl | raftq submit --batch 2 --file -", 2, 3, "fix this line and submit the rest"),
+    case("raftq submit --file wrong.jsonl", 2, 0, "line 2: retires: "),
+    case("raftq submit --batch 1 --file chain.jsonl", 0, 3, ""),
     // Command lines.
-    typed("raftq submit -q hold --commands lines.txt", 0, 2, ""),
-    typed("grep sort lines.txt | raftq submit -q hold --atomic --commands -", 0, 1, ""),
-    typed("raftq submit -q hold --file lines.txt", 2, 0, "cannot be used with"),
-    typed("raftq submit --file lines.txt", 2, 0, "--commands"),
+    case("raftq submit -q hold --commands lines.txt", 0, 2, ""),
+    case("grep sort lines.txt | raftq submit -q hold --atomic --commands -", 0, 1, ""),
+    case("raftq submit -q hold --file lines.txt", 2, 0, "cannot be used with"),
+    case("raftq submit --file lines.txt", 2, 0, "--commands"),
     // Bodies.
-    typed("seq 3 | raftq submit -q hold --body @-", 0, 1, ""),
-    typed("raftq submit -q hold --text @home", 0, 1, ""),
-    typed("raftq submit -q hold --body @home", 2, 0, "--text"),
-    typed("raftq submit -q hold --kind x --args @spec.json", 0, 1, ""),
+    case("seq 3 | raftq submit -q hold --body @-", 0, 1, ""),
+    case("raftq submit -q hold --text @home", 0, 1, ""),
+    case("raftq submit -q hold --body @home", 2, 0, "--text"),
+    case("raftq submit -q hold --kind x --args @spec.json", 0, 1, ""),
     // Bash does not expand `~` after `=` and `@`, so raftq does.
-    typed("HOME=$PWD raftq submit --file=~/two.jsonl", 0, 2, ""),
-    typed("HOME=$PWD raftq submit -q hold --body @~/spec.json", 0, 1, ""),
-    typed("HOME=$PWD raftq submit -q hold --cwd=~/ -- true && raftq list --json | grep -q '~'", 1, 1, ""),
+    case("HOME=$PWD raftq submit --file=~/two.jsonl", 0, 2, ""),
+    case("HOME=$PWD raftq submit -q hold --body @~/spec.json", 0, 1, ""),
+    case("HOME=$PWD raftq submit -q hold --cwd=~/ -- true && raftq list --json | grep -q '~'", 1, 1, ""),
     // Values that start like a flag.
-    typed("raftq submit -q hold --shell '-x; true' --comment '- a list' --reason -", 0, 1, ""),
+    case("raftq submit -q hold --shell '-x; true' --comment '- a list' --reason -", 0, 1, ""),
     // Arguments that were intended for a shell.
-    typed("raftq submit -q hold -- 'ls -l'", 0, 1, "--shell 'ls -l'"),
-    typed("raftq submit -q hold -- cd /tmp", 0, 1, "--cwd"),
+    case("raftq submit -q hold -- 'ls -l'", 0, 1, "--shell 'ls -l'"),
+    case("raftq submit -q hold -- cd /tmp", 0, 1, "--cwd"),
     // Without `--`, a single argument with spaces is a shell command. Other arguments are a program and its arguments.
-    typed("raftq submit -q hold 'hostname && pwd'", 0, 1, ""),
-    typed("raftq submit -q hold ls", 0, 1, ""),
+    case("raftq submit -q hold 'hostname && pwd'", 0, 1, ""),
+    case("raftq submit -q hold ls", 0, 1, ""),
     // Text that is not UTF-8.
-    typed("raftq submit -q hold -- cat $'caf\\xe9'", 2, 0, "expected UTF-8"),
-    typed("env BAD=$'\\xe9' raftq submit -q hold --env-inherit -- true", 0, 1, "skipped the variable BAD"),
+    case("raftq submit -q hold -- cat $'caf\\xe9'", 2, 0, "expected UTF-8"),
+    case("env BAD=$'\\xe9' raftq submit -q hold --env-inherit -- true", 0, 1, "skipped the variable BAD"),
     // Backups.
-    typed("raftq cluster backup --out b && raftq cluster verify <(cat b)", 0, 0, ""),
-    typed("raftq cluster backup --out - | raftq cluster verify -", 0, 0, "verify"),
-    typed("gzip -k b && raftq cluster verify b.gz", 1, 0, "zcat"),
+    case("raftq cluster backup --out b && raftq cluster verify <(cat b)", 0, 0, ""),
+    case("raftq cluster backup --out - | raftq cluster verify -", 0, 0, "verify"),
+    case("gzip -k b && raftq cluster verify b.gz", 1, 0, "zcat"),
 ];
 
 fn lay_out(directory: &Path) {
@@ -106,18 +106,18 @@ fn submit_handles_files_pipes_and_flags() {
     let directory = tempfile::tempdir().expect("a directory");
     lay_out(directory.path());
 
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     let mut before = ids(&session).len();
-    for Typed { line, code, jobs, says } in TABLE {
+    for Case { line, code, jobs, says } in TABLE {
         let CliOutput { code: ended, stderr: printed, .. } = run(&cluster, directory.path(), line);
         let after = ids(&session).len();
         if ended != *code || after - before != *jobs || !printed.contains(says) {
-            wrong.push(format!("{line}\n  exit {ended}, {} jobs: {printed}", after - before));
+            mismatches.push(format!("{line}\n  exit {ended}, {} jobs: {printed}", after - before));
         }
         before = after;
     }
 
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }
 
 #[test]

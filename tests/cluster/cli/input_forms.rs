@@ -101,8 +101,8 @@ fn invalid_lease_item_does_not_fail_the_batch() {
     let lease = |at: usize| claimed["jobs"][at]["lease"].clone();
     let finish =
         |at: usize| json!({ "job": ids[at], "lease": lease(at), "do": "finish", "outcome": "success", "jobs": [] });
-    let wrong = json!({ "job": ids[1], "lease": lease(1), "do": "touch", "colour": 1 });
-    let answer = session.call(Call::post("/v1/leases", &json!({ "items": [wrong, finish(0)] }))).ok();
+    let invalid_item = json!({ "job": ids[1], "lease": lease(1), "do": "touch", "colour": 1 });
+    let answer = session.call(Call::post("/v1/leases", &json!({ "items": [invalid_item, finish(0)] }))).ok();
 
     assert_eq!(answer["results"][0]["error"]["code"], "invalid");
     assert_eq!(answer["results"][1]["ok"], true);

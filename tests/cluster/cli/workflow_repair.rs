@@ -3,13 +3,13 @@
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Call, Cluster, Held, Session, bash,
+    Call, Cluster, Grant, Session, bash,
     views::{assert_view, piped, piped_with_note},
     workflows::{claim_with_outcomes, suspend_workflow},
 };
 
 /// Starts an order that has been charged, and that compensates if it is canceled.
-fn start_order(session: &Session) -> Held {
+fn start_order(session: &Session) -> Grant {
     session
         .submit(&session.task_with(1, json!({"retries": 1, "on_failure": "bury", "backoff": {"base_ms": 3_600_000}})));
     let order = claim_with_outcomes(session);
@@ -30,7 +30,7 @@ fn refund_order(session: &Session) {
     fail_permanently(session, &order);
 }
 
-fn fail_permanently(session: &Session, order: &Held) {
+fn fail_permanently(session: &Session, order: &Grant) {
     let failure = json!({"outcome": "failure", "fail_reason": "step_failed", "retryable": false, "receipt": {}});
     session.lease_ok(order.item("finish", failure));
 }

@@ -75,14 +75,14 @@ fn timed_job_with_leader_clock_ahead_stays_delayed() {
     let session = Session::new(&cluster, "q");
     wait_for_level_2(&cluster);
 
-    let wrong = cluster.followers()[0];
-    wrong.kill();
-    wrong.set_wall_clock_offset(HOUR_MS);
-    wrong.start();
-    cluster.wait_ready(wrong);
+    let skewed = cluster.followers()[0];
+    skewed.kill();
+    skewed.set_wall_clock_offset(HOUR_MS);
+    skewed.start();
+    cluster.wait_ready(skewed);
     eventually("the one with the wrong clock leads", SOON, || {
-        session.post("/v1/cluster/transfer", &json!({"to": wrong.id, "now": true}));
-        (cluster.leader().id == wrong.id).then_some(())
+        session.post("/v1/cluster/transfer", &json!({"to": skewed.id, "now": true}));
+        (cluster.leader().id == skewed.id).then_some(())
     });
 
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970");
@@ -97,14 +97,14 @@ fn timed_job_with_leader_clock_ahead_stays_delayed() {
         let words: Vec<&str> = line.split(' ').collect();
         eventually(line, SOON, || Process::output(&cluster, &words).1.contains(part).then_some(()));
     };
-    let problem = format!("the wall clock of node {} is 36", wrong.id);
+    let problem = format!("the wall clock of node {} is 36", skewed.id);
     logged("cluster status", &problem);
     session.put("/v1/schedules/tick", &json!({"every_ms": 1_000, "spec": session.task(1)})).ok();
     logged("schedule show tick", "wall clock");
 
     // A leader with a correct clock starts the jobs that are due.
     let due = at(in_half_an_hour - 31 * 60_000);
-    wrong.kill();
+    skewed.kill();
     eventually("what is due runs", SOON, || (session.status(due) != "delayed").then_some(()));
     assert_eq!(session.status(later), "delayed");
 }

@@ -12,7 +12,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Client, Cluster, Held, Node, Oracle, Session, eventually, stays};
+use crate::harness::{Call, Client, Cluster, Grant, Node, Oracle, Session, eventually, stays};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -63,7 +63,7 @@ fn promise_03_concurrent_claims_never_share_an_op() {
     let session = Session::new(&cluster, "q");
     session.submit_each(&vec![session.task(1); JOBS]);
 
-    let grants: Mutex<Vec<Held>> = Mutex::default();
+    let grants: Mutex<Vec<Grant>> = Mutex::default();
     thread::scope(|scope| {
         for worker in 0..4 {
             let grants = &grants;
@@ -93,7 +93,7 @@ fn promise_03_concurrent_claims_never_share_an_op() {
     assert_eq!(leases.len(), JOBS, "a lease was given twice");
 
     for grant in grants.iter().step_by(20) {
-        let stale = Held { lease: grant.lease + 1_000_000, ..grant.clone() };
+        let stale = Grant { lease: grant.lease + 1_000_000, ..grant.clone() };
         session.assert_lease_error(stale.item("finish", json!({"outcome": "success"})), "stale_lease");
         session.touch(grant);
     }
@@ -175,8 +175,8 @@ fn promise_06_read_on_any_node_returns_acknowledged_writes() {
     for priority in 1..=60 {
         session.verb(id, "priority", json!({"priority": priority}));
         for node in cluster.nodes.iter().filter(|node| node.is_running()) {
-            let seen = cluster.client_of(node).get(&format!("/v1/jobs/{id}")).ok()["priority"].clone();
-            assert_eq!(seen, priority, "node {} read the past", node.id);
+            let read_priority = cluster.client_of(node).get(&format!("/v1/jobs/{id}")).ok()["priority"].clone();
+            assert_eq!(read_priority, priority, "node {} read the past", node.id);
         }
         if priority == 30 {
             cluster.kill_leader();

@@ -5,7 +5,7 @@ use std::{fs, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Fault, Held, Process, Session, eventually};
+use crate::harness::{Cluster, Fault, Grant, Process, Session, eventually};
 
 const SOON: Duration = Duration::from_secs(60);
 const LOW: Fault = Fault::LowSpace(256 << 20);
@@ -21,13 +21,13 @@ fn fill(cluster: &Cluster, fault: Fault, space: &str, meanwhile: impl Fn()) {
     });
 }
 
-fn take(session: &Session, lease_ms: u64) -> Held {
+fn take(session: &Session, lease_ms: u64) -> Grant {
     session.claim_with(json!({"start": true, "lease_ms": lease_ms})).pop().expect("a job is queued")
 }
 
 /// Renews the lease of `canary` once, and calls `meanwhile` until it has expired. Any shorter lease that is still held
 /// afterward must have been renewed.
-fn outlast_lease(session: &Session, canary: &Held, meanwhile: impl Fn()) {
+fn outlast_lease(session: &Session, canary: &Grant, meanwhile: impl Fn()) {
     session.touch(canary);
     eventually("a lease without renewals expires", SOON, || {
         meanwhile();
@@ -54,7 +54,7 @@ fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
             session.touch(grant);
         }
     });
-    let success = |grant: &Held, result: Value| grant.item("finish", json!({"outcome": "success", "result": result}));
+    let success = |grant: &Grant, result: Value| grant.item("finish", json!({"outcome": "success", "result": result}));
     let touch = running.item("touch", json!({}));
     let large_finish = success(&large, json!("x".repeat(100_000)));
     let value = timed.item("touch", json!({"log": [{"value": 7}], "log_seq": 1}));

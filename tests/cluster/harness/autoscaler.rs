@@ -19,8 +19,8 @@ pub fn started_workers(session: &Session) -> BTreeSet<String> {
 
 /// Revokes the lease of a killed autoscaler, which would otherwise remain valid for another minute.
 pub fn revoke_autoscaler_lease(cluster: &Cluster, session: &Session) {
-    let held = session.get("/v1/jobs?queue=raftq-runners&status=running&fields=ops").ok();
-    for job in held["jobs"].as_array().expect("a list") {
+    let running = session.get("/v1/jobs?queue=raftq-runners&status=running&fields=ops").ok();
+    for job in running["jobs"].as_array().expect("a list") {
         let worker = job["ops"][0]["worker"].as_str().expect("a running job has a worker");
         let (code, printed) = Process::output(cluster, &["workers", "--forget", worker, "--force"]);
         assert_eq!(code, Some(0), "{printed}");

@@ -170,9 +170,9 @@ impl Cluster {
     pub fn configure_replacement(&mut self, id: u64, old: u64) {
         let place =
             self.nodes.iter().position(|node| node.id == old).unwrap_or_else(|| panic!("there is no node {old}"));
-        let gone = &self.nodes[place];
-        assert!(!gone.is_running(), "node {old} still has the addresses");
-        let node = Node::at(id, gone.api.clone(), gone.peer.clone(), self.directory());
+        let old_node = &self.nodes[place];
+        assert!(!old_node.is_running(), "node {old} still has the addresses");
+        let node = Node::at(id, old_node.api.clone(), old_node.peer.clone(), self.directory());
         fs::write(node.config_path(), self.builder.config(&node, &[])).expect("a file can be written");
         self.nodes[place] = node;
     }

@@ -73,4 +73,4 @@ pub use session::{Session, scenario, scenarios};
 pub use skip::{Tier, skip, skip_outside_scripts, skip_unless_root};
 pub use small_disk::{SmallDisk, response_table_bytes, table_bytes};
 pub use wait::{eventually, stays, within};
-pub use worker::Held;
+pub use worker::Grant;

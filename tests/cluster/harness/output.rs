@@ -16,9 +16,15 @@ pub fn seq_output(count: u32) -> String {
 
 /// Like `assert_eq!`, but reports the first difference instead of printing megabytes of text.
 #[track_caller]
-pub fn assert_same_text(text: &str, expected: &str, what: &str) {
+pub fn assert_same_text(text: &str, expected: &str, description: &str) {
     let same_to = || text.bytes().zip(expected.bytes()).position(|(one, other)| one != other);
-    assert!(text == expected, "{what}: {} bytes of {}, the same up to {:?}", text.len(), expected.len(), same_to());
+    assert!(
+        text == expected,
+        "{description}: {} bytes of {}, the same up to {:?}",
+        text.len(),
+        expected.len(),
+        same_to()
+    );
 }
 
 /// Returns the output directory of job 1 on `node`.

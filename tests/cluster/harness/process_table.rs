@@ -18,8 +18,8 @@ pub fn processes_with(token: &str) -> Vec<i32> {
     pids.filter(has_token).collect()
 }
 
-pub fn assert_no_process_with(token: &str, what: &str) {
-    assert_eq!(processes_with(token), Vec::<i32>::new(), "{what}");
+pub fn assert_no_process_with(token: &str, description: &str) {
+    assert_eq!(processes_with(token), Vec::<i32>::new(), "{description}");
 }
 
 /// Returns whether a process is running. A zombie is treated as dead.

@@ -194,13 +194,13 @@ impl<'a> Session<'a> {
     /// Waits until the job has this status.
     #[track_caller]
     pub fn wait_status(&self, id: u64, status: &str) -> Value {
-        let mut seen = String::new();
+        let mut last_status = String::new();
         let deadline = Instant::now() + SOON;
         eventually(&format!("job {id} is {status}"), SOON * 2, || {
             let job = self.job(id);
-            seen = text(&job["status"]);
-            assert!(Instant::now() < deadline, "job {id} is {seen} and not {status}: {job}");
-            (seen == status).then_some(job)
+            last_status = text(&job["status"]);
+            assert!(Instant::now() < deadline, "job {id} is {last_status} and not {status}: {job}");
+            (last_status == status).then_some(job)
         })
     }
 }

@@ -23,15 +23,15 @@ use super::cli::BINARY;
 
 pub const DEADLINE: Duration = Duration::from_secs(20);
 
-/// A runner whose run permit outlasts any test.
-pub struct SupervisorRig {
+/// A runner and its supervisor process, without a cluster. The run permit outlasts any test.
+pub struct StandaloneWorker {
     pub runner: Runner,
-    pub supervisor: u32,
+    pub supervisor_pid: u32,
     pub directory: tempfile::TempDir,
-    leases: AtomicU64,
+    next_lease: AtomicU64,
 }
 
-impl SupervisorRig {
+impl StandaloneWorker {
     pub fn new() -> Self {
         Self::with(|_| ())
     }
@@ -41,14 +41,14 @@ impl SupervisorRig {
         let mut options = supervisor_options(directory.path().join("scratch"));
         change(&mut options);
         let supervisor = SupervisorHandle::start(options).unwrap();
-        let pid = supervisor.pid();
+        let supervisor_pid = supervisor.pid();
         let runner = Runner::new(supervisor);
         runner.set_leadership_deadline(Boottime::now().after_ms(600_000));
-        Self { runner, supervisor: pid, directory, leases: AtomicU64::new(1) }
+        Self { runner, supervisor_pid, directory, next_lease: AtomicU64::new(1) }
     }
 
     pub fn task(&self, kind: &str, args: Value) -> Task {
-        task(self.leases.fetch_add(1, Ordering::Relaxed), kind, args)
+        task(self.next_lease.fetch_add(1, Ordering::Relaxed), kind, args)
     }
 
     pub fn start(&self, args: Value) -> TaskHandle {
@@ -107,27 +107,27 @@ pub fn assert_succeeded(report: &Arc<AttemptReport>) {
     assert_eq!(report.outcome, AttemptOutcome::Success, "{report:?}");
 }
 
-pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let give_up = Instant::now() + DEADLINE;
-    while !is_so() {
-        assert!(Instant::now() < give_up, "not in time: {what}");
+pub fn until(description: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + DEADLINE;
+    while !condition() {
+        assert!(Instant::now() < deadline, "not in time: {description}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
-pub async fn until_async(what: &str, mut is_so: impl FnMut() -> bool) {
-    let give_up = Instant::now() + DEADLINE;
-    while !is_so() {
-        assert!(Instant::now() < give_up, "not in time: {what}");
+pub async fn until_async(description: &str, mut condition: impl FnMut() -> bool) {
+    let deadline = Instant::now() + DEADLINE;
+    while !condition() {
+        assert!(Instant::now() < deadline, "not in time: {description}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
 /// Waits until the supervisor has measured at least `ram_mb` for the command.
 pub async fn until_measured(handle: &TaskHandle, ram_mb: u64) {
-    let give_up = Instant::now() + DEADLINE;
+    let deadline = Instant::now() + DEADLINE;
     while handle.tail().await.is_none_or(|tail| tail.ram_mb < ram_mb) {
-        assert!(Instant::now() < give_up, "{ram_mb} MB were not measured in time");
+        assert!(Instant::now() < deadline, "{ram_mb} MB were not measured in time");
         if let Ok(report) = tokio::time::timeout(Duration::from_millis(5), handle.wait()).await {
             panic!("it has ended before {ram_mb} MB were measured: {report:?}");
         }

@@ -16,8 +16,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// Polls until `poll` returns a value. Panics with `what` if that takes longer than `limit`.
 #[track_caller]
-pub fn eventually<T>(what: &str, limit: Duration, poll: impl FnMut() -> Option<T>) -> T {
-    within(limit, poll).unwrap_or_else(|| panic!("not within {limit:?}: {what}"))
+pub fn eventually<T>(description: &str, limit: Duration, poll: impl FnMut() -> Option<T>) -> T {
+    within(limit, poll).unwrap_or_else(|| panic!("not within {limit:?}: {description}"))
 }
 
 /// Like [`eventually`], but returns `None` instead of panicking, so that the caller can give a better message.
@@ -35,10 +35,10 @@ pub fn within<T>(limit: Duration, mut poll: impl FnMut() -> Option<T>) -> Option
 
 /// Asserts that `holds` remains true for the duration of `span`.
 #[track_caller]
-pub fn stays(what: &str, span: Duration, mut holds: impl FnMut() -> bool) {
+pub fn stays(description: &str, span: Duration, mut holds: impl FnMut() -> bool) {
     let end = Instant::now() + span;
     while Instant::now() < end {
-        assert!(holds(), "did not stay so for {span:?}: {what}");
+        assert!(holds(), "did not stay so for {span:?}: {description}");
         std::thread::sleep(POLL);
     }
 }

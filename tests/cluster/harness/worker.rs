@@ -11,7 +11,7 @@ use super::{
 
 /// A claimed job and its lease.
 #[derive(Clone, Debug)]
-pub struct Held {
+pub struct Grant {
     pub job: u64,
     pub op: u64,
     pub lease: u64,
@@ -20,7 +20,7 @@ pub struct Held {
     pub raw: Value,
 }
 
-impl Held {
+impl Grant {
     #[track_caller]
     pub fn read(claimed: &Value) -> Self {
         let number = |value: &Value| value.as_u64().unwrap_or_else(|| panic!("malformed grant: {claimed}"));
@@ -47,22 +47,22 @@ impl Session<'_> {
     }
 
     #[track_caller]
-    pub fn claim_with(&self, more: Value) -> Vec<Held> {
+    pub fn claim_with(&self, more: Value) -> Vec<Grant> {
         let body = self.claim_body(more);
         let wait = Duration::from_millis(body["wait_ms"].as_u64().unwrap_or(0));
         let answer = self.call(Call::post("/v1/claim", &body).within(ATTEMPT + wait)).ok();
-        answer["jobs"].as_array().expect("a claim returns a list").iter().map(Held::read).collect()
+        answer["jobs"].as_array().expect("a claim returns a list").iter().map(Grant::read).collect()
     }
 
     /// Claims one job, if available.
     #[track_caller]
-    pub fn claim(&self) -> Option<Held> {
+    pub fn claim(&self) -> Option<Grant> {
         self.claim_with(json!({})).pop()
     }
 
     /// Claims and starts one job. Panics if no job is available.
     #[track_caller]
-    pub fn take(&self) -> Held {
+    pub fn take(&self) -> Grant {
         self.claim_with(json!({"start": true})).pop().expect("there is something to claim")
     }
 
@@ -82,30 +82,30 @@ impl Session<'_> {
     }
 
     #[track_caller]
-    pub fn start(&self, held: &Held) {
-        self.lease_ok(held.item("start", json!({"host": "localhost", "pid": 1})));
+    pub fn start(&self, grant: &Grant) {
+        self.lease_ok(grant.item("start", json!({"host": "localhost", "pid": 1})));
     }
 
     #[track_caller]
-    pub fn touch(&self, held: &Held) -> Value {
-        self.lease_ok(held.item("touch", json!({})))
+    pub fn touch(&self, grant: &Grant) -> Value {
+        self.lease_ok(grant.item("touch", json!({})))
     }
 
     #[track_caller]
-    pub fn succeed(&self, held: &Held, result: Value) {
-        self.lease_ok(held.item("finish", json!({"outcome": "success", "result": result})));
+    pub fn succeed(&self, grant: &Grant, result: Value) {
+        self.lease_ok(grant.item("finish", json!({"outcome": "success", "result": result})));
     }
 
     #[track_caller]
-    pub fn fail(&self, held: &Held, reason: &str) {
+    pub fn fail(&self, grant: &Grant, reason: &str) {
         let finish =
             json!({"outcome": "failure", "fail_reason": reason, "exit_code": 1, "error": "as the test wants it"});
-        self.lease_ok(held.item("finish", finish));
+        self.lease_ok(grant.item("finish", finish));
     }
 
     #[track_caller]
-    pub fn release(&self, held: &Held) {
-        self.lease_ok(held.item("release", json!({"delay_ms": 0})));
+    pub fn release(&self, grant: &Grant) {
+        self.lease_ok(grant.item("release", json!({"delay_ms": 0})));
     }
 
     /// Asserts that a lease call is rejected with `code`, and returns the error.

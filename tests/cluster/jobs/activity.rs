@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Client, Cluster, Held, Process, SETTLE, Session, eventually, views::on_terminal_of_width};
+use crate::harness::{Call, Client, Cluster, Grant, Process, SETTLE, Session, eventually, views::on_terminal_of_width};
 
 const ERROR: &str = "503 Service Unavailable";
 
@@ -204,7 +204,7 @@ fn health_with_jobs_that_fail_on_one_gpu_names_it_until_it_is_paused() {
     let supply = json!({ "gpu": [1, 1] });
     let ids = json!(["0", "1"]);
     session.put("/v1/workers/tester", &json!({ "ttl_ms": 600_000, "named_resources": supply, "gpu_ids": ids })).ok();
-    let claim = || -> Held {
+    let claim = || -> Grant {
         let claim = json!({ "start": true, "wait_ms": 10_000, "named_resources": supply, "gpu_ids": ids });
         session.claim_with(claim).pop().expect("a GPU is free")
     };

@@ -2,12 +2,12 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cluster, Held, SETTLE, Session, eventually};
+use crate::harness::{Call, Cluster, Grant, SETTLE, Session, eventually};
 
 const JOBS: usize = 4_000;
 
 /// Claims all jobs of the session's queue.
-fn claim_all(session: &Session) -> Vec<Held> {
+fn claim_all(session: &Session) -> Vec<Grant> {
     let claim = || session.claim_with(json!({"start": true, "steps": true, "max": 1000, "lease_ms": 600_000}));
     (0..JOBS / 1_000).flat_map(|_| claim()).collect()
 }
@@ -48,7 +48,7 @@ fn split_request_receives_one_complete_response_with_or_without_a_key() {
     for has_key in [false, true] {
         let session = Session::new(&cluster, &format!("key-{has_key}"));
         let ids = session.submit_each(&vec![session.task_with(1, json!({"name": "row", "groups": ["table"]})); JOBS]);
-        let finish = |grant: &Held| grant.item("finish", json!({"outcome": "success"}));
+        let finish = |grant: &Grant| grant.item("finish", json!({"outcome": "success"}));
         let items: Vec<Value> = claim_all(&session).iter().map(finish).collect();
         let request = Call::post("/v1/leases", &json!({"items": items})).within(SETTLE);
         let request = if has_key { session.client.keyed(request) } else { request };

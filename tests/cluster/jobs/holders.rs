@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Held, Process, Session, scenario};
+use crate::harness::{Cluster, Grant, Process, Session, scenario};
 
 fn is_gone(session: &Session, id: u64) -> bool {
     session.get(&format!("/v1/jobs/{id}")).code() == "not_found"
@@ -80,7 +80,7 @@ fn claim_by_id_with_any_state_takes_unready_jobs() {
         assert!(refused["jobs"].as_array().expect("a list").iter().all(|job| job["ok"] == false), "{refused}");
 
         for claimed in claim_any(session, &ids) {
-            session.succeed(&Held::read(&claimed), json!(1));
+            session.succeed(&Grant::read(&claimed), json!(1));
         }
 
         session.put(&queue, &json!({"paused": false})).ok();

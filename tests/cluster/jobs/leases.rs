@@ -94,14 +94,14 @@ fn attempt_of_worker_without_host_has_no_location() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task_with(1, json!({"retries": 1})));
-    let held = session.claim_with(json!({"worker": {"id": "shy"}, "start": true})).pop().expect("there is a job");
+    let grant = session.claim_with(json!({"worker": {"id": "shy"}, "start": true})).pop().expect("there is a job");
 
     let op = session.job(id)["ops"][0].clone();
     assert_eq!(op["worker"], "shy", "{op}");
     assert_eq!(op["host"], Value::Null, "{op}");
     assert_eq!(op["pid"], Value::Null, "{op}");
 
-    session.fail(&held, "some");
+    session.fail(&grant, "some");
     let attempt = session.job(id)["ops"][0]["history"][0].clone();
     assert_eq!(attempt["host"], Value::Null, "{attempt}");
     assert_eq!(attempt["pid"], Value::Null, "{attempt}");
@@ -251,7 +251,7 @@ fn outcome(verb: &str) -> Value {
 }
 
 #[track_caller]
-fn claim_as(session: &Session, worker: &str, more: Value) -> crate::harness::Held {
+fn claim_as(session: &Session, worker: &str, more: Value) -> crate::harness::Grant {
     let mut body = json!({"worker": {"id": worker, "host": "localhost", "pid": 1}});
     body.as_object_mut().expect("an object").extend(more.as_object().expect("an object").clone());
     session.claim_with(body).pop().expect("there is something to claim")

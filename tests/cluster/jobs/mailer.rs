@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use raftq_types::feature_level::FeatureLevel;
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Held, SETTLE, Session, eventually};
+use crate::harness::{Cluster, Grant, SETTLE, Session, eventually};
 
 const QUEUE: &str = "mail";
 const TENANTS: usize = 10_000;
@@ -84,10 +84,10 @@ fn send_mail(session: &Session, jobs: usize) -> Vec<String> {
             "worker": {"id": "mailer"}, "queues": [QUEUE], "max": CLAIM_BATCH.min(jobs - tenants.len()),
             "start": true, "lease_ms": 600_000, "wait_ms": 2_000,
         });
-        let granted: Vec<Held> = eventually("a rate allows another message", Duration::from_secs(60), || {
+        let granted: Vec<Grant> = eventually("a rate allows another message", Duration::from_secs(60), || {
             let response = session.post("/v1/claim", &claim).ok();
             let granted = response["jobs"].as_array().expect("a claim returns a list");
-            (!granted.is_empty()).then(|| granted.iter().map(Held::read).collect())
+            (!granted.is_empty()).then(|| granted.iter().map(Grant::read).collect())
         });
         let items: Vec<Value> =
             granted.iter().map(|grant| grant.item("finish", json!({"outcome": "success"}))).collect();

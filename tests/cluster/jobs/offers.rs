@@ -4,7 +4,7 @@ use std::{thread, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Client, Cluster, Held, SETTLE, Session, eventually, metrics::metric_or_zero};
+use crate::harness::{Call, Client, Cluster, Grant, SETTLE, Session, eventually, metrics::metric_or_zero};
 
 /// Longer than any test, so that only a grant or a withdrawal ends the wait.
 const WAIT_MS: u64 = 60_000;
@@ -55,7 +55,7 @@ fn offer_starts_only_rerunnable_jobs_and_only_on_request() {
         let response = offer(&session, json!({"start_rerunnable": start_rerunnable}), || {
             session.submit(&session.task_with(1, json!({"rerun_on_loss": rerun_on_loss})));
         });
-        let grant = Held::read(&response["jobs"][0]);
+        let grant = Grant::read(&response["jobs"][0]);
         assert_eq!(session.status(grant.job), status);
         assert_eq!(grant.raw["started"] == true, status == "running");
         assert!(response["waited_ms"].is_u64(), "{response}");
@@ -71,7 +71,7 @@ fn offer_shares_the_entry_of_the_submission() {
     eventually("a job is granted in the entry that creates it", SETTLE, || {
         let mut position = None;
         let response = offer(&session, json!({}), || position = session.post("/v1/jobs", &session.task(1)).index);
-        let granted_at = session.job(Held::read(&response["jobs"][0]).job)["version"].clone();
+        let granted_at = session.job(Grant::read(&response["jobs"][0]).job)["version"].clone();
         position?.ends_with(&format!(".{granted_at}")).then_some(())
     });
 }
@@ -111,15 +111,15 @@ fn retried_claim_receives_its_grant_from_the_next_leader() {
 }
 
 /// Starts the first of two jobs that share the only slot of the limit group `db`.
-fn hold_limit_group(bulk: &Session) -> Held {
+fn hold_limit_group(bulk: &Session) -> Grant {
     bulk.cluster.wait_for_newest_level();
     bulk.submit_each(&vec![bulk.task_with(1, json!({"limits": ["db:1"]})); 2]);
     bulk.take()
 }
 
 /// Finishes a job and claims the next job in the same request. Returns the granted jobs.
-fn finish_and_claim(session: &Session, held: &Held) -> Value {
-    let items = [held.item("finish", json!({"outcome": "success"}))];
+fn finish_and_claim(session: &Session, grant: &Grant) -> Value {
+    let items = [grant.item("finish", json!({"outcome": "success"}))];
     session.post("/v1/leases", &json!({"items": items, "claim": session.claim_body(json!({}))})).ok()["jobs"].clone()
 }
 
@@ -134,7 +134,7 @@ fn finish_with_claim_leaves_limit_slot_to_offer_for_urgent_job() {
     let worker = json!({"worker": {"id": "other", "host": "localhost", "pid": 2}});
     let response = offer(&urgent, worker, || assert_eq!(finish_and_claim(&bulk, &grant), json!([])));
 
-    assert_eq!(Held::read(&response["jobs"][0]).job, job);
+    assert_eq!(Grant::read(&response["jobs"][0]).job, job);
 }
 
 #[test]

@@ -58,14 +58,14 @@ fn drain_and_pause_wait_for_jobs_until_timeout() {
 
     let pause = |timeout| Process::output(&cluster, &["pause", "default", "--wait", "--timeout", timeout]).0;
     assert_eq!(pause("1s"), Some(6), "a pause waits for what runs");
-    let held = session.submit(&session.task(1));
+    let on_hold = session.submit(&session.task(1));
     assert_eq!(drain("1s"), Some(6), "a job waits, and that is told in time");
 
     session.verb(running, "cancel", json!({"kill": true}));
     session.wait_status(running, "canceled");
     assert_eq!(pause("20s"), Some(0));
 
-    session.verb(held, "bury", json!({}));
+    session.verb(on_hold, "bury", json!({}));
     assert_eq!(drain("20s"), Some(0), "a buried one is waited for by nobody");
     session.client.post("/v1/jobs", &session.task(1)).assert_error(503, "drained");
 }
@@ -192,7 +192,7 @@ fn leader_change_during_wait_loses_no_log_line() {
     let id = session.submit(&session.task(1));
     let grant = session.take();
 
-    let mut seen: Vec<String> = Vec::new();
+    let mut received: Vec<String> = Vec::new();
     for round in 0..4 {
         let lines = [format!("{round} a"), format!("{round} b")];
         let log: Vec<Value> = lines.iter().map(|text| json!({"type": "message", "text": text})).collect();
@@ -202,13 +202,13 @@ fn leader_change_during_wait_loses_no_log_line() {
         }
 
         eventually("the wait returns the lines", Duration::from_secs(20), || {
-            let path = format!("/v1/jobs/{id}/wait?since=999999999999&log_serial={}&timeout_ms=1000", seen.len());
+            let path = format!("/v1/jobs/{id}/wait?since=999999999999&log_serial={}&timeout_ms=1000", received.len());
             let response = session.get(&path).ok();
             let new_lines = response["log"].as_array().cloned().unwrap_or_default();
-            seen.extend(new_lines.iter().map(|line| line["text"].as_str().expect("a line has text").to_owned()));
-            (seen.len() >= 2 * (round + 1)).then_some(())
+            received.extend(new_lines.iter().map(|line| line["text"].as_str().expect("a line has text").to_owned()));
+            (received.len() >= 2 * (round + 1)).then_some(())
         });
     }
 
-    assert_eq!(seen, ["0 a", "0 b", "1 a", "1 b", "2 a", "2 b", "3 a", "3 b"]);
+    assert_eq!(received, ["0 a", "0 b", "1 a", "1 b", "2 a", "2 b", "3 a", "3 b"]);
 }

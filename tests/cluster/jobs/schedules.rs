@@ -57,23 +57,23 @@ fn schedule_submits_each_run_once_across_failovers() {
 fn schedule_with_wrong_leader_clock_is_suspended() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
-    let wrong = cluster.followers()[0];
-    wrong.kill();
-    wrong.set_wall_clock_offset(365 * 24 * 3_600_000);
-    wrong.start();
-    cluster.wait_ready(wrong);
+    let skewed = cluster.followers()[0];
+    skewed.kill();
+    skewed.set_wall_clock_offset(365 * 24 * 3_600_000);
+    skewed.start();
+    cluster.wait_ready(skewed);
     session.put("/v1/schedules/tick", &json!({"every_ms": EVERY_MS, "spec": session.task(1)})).ok();
     let submitted = || session.get("/v1/schedules/tick").ok()["submitted"].as_u64().expect("a count");
     eventually("a slot is taken", SOON, || (submitted() > 0).then_some(()));
 
     eventually("the one with the wrong clock leads", SOON, || {
-        session.post("/v1/cluster/transfer", &json!({"to": wrong.id, "now": true}));
-        (cluster.leader().id == wrong.id).then_some(())
+        session.post("/v1/cluster/transfer", &json!({"to": skewed.id, "now": true}));
+        (cluster.leader().id == skewed.id).then_some(())
     });
-    let held = submitted();
-    stays("no slot is taken", Duration::from_secs(3), || submitted() == held);
-    wrong.kill();
-    eventually("slots are taken again", SOON, || (submitted() > held).then_some(()));
+    let submitted_before = submitted();
+    stays("no slot is taken", Duration::from_secs(3), || submitted() == submitted_before);
+    skewed.kill();
+    eventually("slots are taken again", SOON, || (submitted() > submitted_before).then_some(()));
     assert!(scheduled_times(&session, "tick").is_sorted(), "none of them is a year ahead");
     let next = session.get("/v1/schedules/tick").ok()["next_at"].as_u64().expect("a time");
     let last = session.get("/v1/schedules/tick").ok()["last"]["slot_at"].as_u64().expect("a time");

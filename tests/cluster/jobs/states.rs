@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Call, Cluster, Held, Session, bash_ok, tokens::create_admin_token};
+use crate::harness::{Answer, Call, Cluster, Grant, Session, bash_ok, tokens::create_admin_token};
 
 const STATES: [&str; 8] = ["waiting", "scheduled", "retrying", "running", "succeeded", "failed", "on_hold", "canceled"];
 const QUEUES: [&str; 2] = ["mail", "reports"];
@@ -81,7 +81,7 @@ impl User<'_> {
             let (verb, fields) = match action {
                 "reserve" | "start" => {
                     let claim = json!({"worker": {"id": "tester"}, "ids": [id], "start": action == "start"});
-                    grant = Some(Held::read(&self.post("/v1/claim", &claim)["jobs"][0]));
+                    grant = Some(Grant::read(&self.post("/v1/claim", &claim)["jobs"][0]));
                     continue;
                 }
                 "succeed" => ("finish", json!({"outcome": "success"})),

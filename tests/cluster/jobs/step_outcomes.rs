@@ -4,7 +4,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cluster, Held, SETTLE, Session, eventually, scenarios, workflows::claim_with_outcomes};
+use crate::harness::{Call, Cluster, Grant, SETTLE, Session, eventually, scenarios, workflows::claim_with_outcomes};
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_else(|| panic!("expected text: {value}"))
@@ -20,12 +20,12 @@ fn column(entries: &Value, field: &str) -> Value {
         .collect()
 }
 
-fn replay_path(held: &Held, query: &str) -> String {
-    format!("/v1/jobs/{}/replay?lease={}&{query}", held.job, held.lease)
+fn replay_path(grant: &Grant, query: &str) -> String {
+    format!("/v1/jobs/{}/replay?lease={}&{query}", grant.job, grant.lease)
 }
 
-fn record(session: &Session, held: &Held, fields: Value) -> Value {
-    session.lease_ok(held.item("record", fields))
+fn record(session: &Session, grant: &Grant, fields: Value) -> Value {
+    session.lease_ok(grant.item("record", fields))
 }
 
 #[test]

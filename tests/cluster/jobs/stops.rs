@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Held, SETTLE, Session, eventually, scenarios};
+use crate::harness::{Call, Grant, SETTLE, Session, eventually, scenarios};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -18,7 +18,7 @@ fn worker_contract_holds_through_failover() {
 }
 
 /// Each pass has its own worker, so that it sees only its own stop requests.
-fn claim(session: &Session, mut more: Value) -> Vec<Held> {
+fn claim(session: &Session, mut more: Value) -> Vec<Grant> {
     more["worker"] = json!({"id": session.queue});
     more["start"] = json!(true);
     session.claim_with(more)
@@ -53,7 +53,7 @@ fn hold_and_cancel_wait_for_a_recalled_job(session: &Session) {
         session.verb(grants.job, verb, json!({}));
         assert_eq!(session.status(grants.job), "running");
     }
-    let recall = |grants: &Held| json!({"job": grants.job, "lease": grants.lease, "stop": "recall", "cancel": "none"});
+    let recall = |grant: &Grant| json!({"job": grant.job, "lease": grant.lease, "stop": "recall", "cancel": "none"});
     assert_eq!(stops(session, &json!(0))["stops"], json!([recall(to_hold), recall(to_cancel), recall(begun)]));
     session.lease_ok(to_hold.item("release", json!({"cause": "unstarted"})));
     session.lease_ok(to_cancel.item("release", json!({"cause": "unstarted"})));

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Answer, Call, Cluster, Held, SETTLE, Session, bash, eventually, scenario,
+    Answer, Call, Cluster, Grant, SETTLE, Session, bash, eventually, scenario,
     tokens::create_admin_token,
     workflows::{claim_workflow, suspend_workflow},
 };
@@ -22,7 +22,7 @@ fn replay_with_ten_thousand_children_takes_at_most_twenty_requests() {
     suspend_workflow(&parents, &claim_workflow(&parents), &json!([{"name": "all", "type": "children", "jobs": jobs}]));
     let last = parent + 10_000;
     for _ in 0..10 {
-        let finish = |grant: &Held| {
+        let finish = |grant: &Grant| {
             if grant.job == last {
                 grant.item("finish", json!({"outcome": "failure", "fail_reason": "exception"}))
             } else {
@@ -120,9 +120,9 @@ impl<'a> User<'a> {
     }
 
     #[track_caller]
-    fn take(&self, id: u64) -> Held {
+    fn take(&self, id: u64) -> Grant {
         let claim = json!({"worker": {"id": "tester"}, "ids": [id], "start": true, "steps": true});
-        Held::read(&self.call(Call::post("/v1/claim", &claim)).ok()["jobs"][0])
+        Grant::read(&self.call(Call::post("/v1/claim", &claim)).ok()["jobs"][0])
     }
 
     #[track_caller]

@@ -167,10 +167,10 @@ fn revoke_user_after_token_releases_leases() {
     let (cluster, ops) = start_cluster_with_tokens();
     let worker_token =
         save_token(&cluster, "builder", with_token(&cluster, &ops, &["token", "create", "builder", "--role", "work"]));
-    let (_, held) = with_token(&cluster, &ops, &["submit", "-q", "remote", "--sleep", "600"]);
+    let (_, job_id) = with_token(&cluster, &ops, &["submit", "-q", "remote", "--sleep", "600"]);
     let worker = ["worker", "-q", "remote", "--slots", "1", "--lease", "10m"];
     let worker = Process::start_with(&cluster, "worker", &[("RAFTQ_TOKEN_FILE", text(&worker_token))], &worker);
-    let status = || job(&cluster, &ops, held.trim())["status"].clone();
+    let status = || job(&cluster, &ops, job_id.trim())["status"].clone();
     eventually("the worker runs it", SETTLE, || (status() == "running").then_some(()));
 
     worker.pause();
@@ -214,9 +214,9 @@ fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
         assert_eq!(code, Some(0), "{arguments:?}");
         stdout
     };
-    let gone = on_node(&["token", "create", "gone", "--role", "read"]);
+    let revoked_token = on_node(&["token", "create", "gone", "--role", "read"]);
     on_node(&["cluster", "backup", "--out", text(&backup)]);
-    on_node(&["token", "revoke", &gone[6..14]]);
+    on_node(&["token", "revoke", &revoked_token[6..14]]);
 
     let tokens_after = |flags: &[&str]| {
         let new = Cluster::builder().nodes(1).configure();
@@ -257,11 +257,11 @@ fn token_edit_changes_roles_and_revoke_user_stops_all_work() {
     let (_, hourly) = with_token(&cluster, &ops, &["schedule", "show", "hourly", "--json"]);
     assert!(hourly.contains(r#""paused":true"#), "{hourly}");
 
-    let gone =
+    let revoked_token =
         save_token(&cluster, "gone", with_token(&cluster, &ops, &["token", "create", "gone", "--role", "operate"]));
     let nightly = ["schedule", "add", "nightly", "--every", "1h", "--cwd", "/", "--", "true"];
-    assert_eq!(with_token(&cluster, &gone, &nightly).0, Some(0));
-    let id = &fs::read_to_string(&gone).expect("the file exists")[6..14];
+    assert_eq!(with_token(&cluster, &revoked_token, &nightly).0, Some(0));
+    let id = &fs::read_to_string(&revoked_token).expect("the file exists")[6..14];
     let (code, printed) = Process::stderr(&cluster, &["--token-file", text(&ops), "token", "revoke", id]);
     assert_eq!(code, Some(0), "{printed}");
     assert!(printed.contains("schedules of gone stay active: nightly"), "{printed}");

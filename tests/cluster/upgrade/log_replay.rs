@@ -21,7 +21,7 @@ use crate::harness::{
 const ATTEMPTS: u32 = 5;
 
 #[derive(Deserialize)]
-struct Recording {
+struct RecordedLog {
     release: String,
     /// The last hash mark in the log.
     mark: HashMark,
@@ -41,7 +41,7 @@ fn replay_of_each_recorded_level_reproduces_the_state_hash() {
     let mut mismatches = Vec::new();
     for level in 1..=LATEST_RELEASE_LEVEL {
         let json = fs::read(recorded_log(level, "json")).expect("each level has a recording");
-        let Recording { release, mark: expected, views } =
+        let RecordedLog { release, mark: expected, views } =
             serde_json::from_slice(&json).expect("the recording is valid");
         let mut replays = (0..ATTEMPTS).map(|_| replay(level, expected.index));
         let (cluster, actual) =

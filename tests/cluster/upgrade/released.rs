@@ -418,13 +418,13 @@ fn restore_backup_of_each_release_preserves_state() {
 /// pools again.
 fn follows_from_a_restore(release: &Release, difference: &str) -> bool {
     let place = difference.split(": was ").next().expect("a difference says where");
-    let held = |id: &str| {
+    let is_held = |id: &str| {
         let status = release.answers["jobs"][id]["status"].as_str();
         matches!(status, Some("reserved" | "running" | "canceling"))
     };
     match place.strip_prefix("job ").and_then(|rest| rest.split_once('.')) {
         Some((id, field)) => {
-            held(id) || field == "held_by.0" || field == "held_by" || field.starts_with("wait_reasons")
+            is_held(id) || field == "held_by.0" || field == "held_by" || field.starts_with("wait_reasons")
         }
         None => {
             let changed = ["paused", "totals.canceled", "waiting_since"];

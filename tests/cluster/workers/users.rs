@@ -76,8 +76,8 @@ fn secrets_in_env_file_are_not_stored() {
     let path = file.to_str().expect("text");
     let shell = |flags: &[&str], line: &str| shell(&cluster, Path::new(""), flags, line);
 
-    let seen = shell(&["--env-file", path, "-e", "OWN=spec"], "echo ${#SECRET} $OWN $((RAFTQ_JOB_ID > 0))");
-    assert_eq!(seen, (true, "22 spec 1".to_owned()));
+    let outcome = shell(&["--env-file", path, "-e", "OWN=spec"], "echo ${#SECRET} $OWN $((RAFTQ_JOB_ID > 0))");
+    assert_eq!(outcome, (true, "22 spec 1".to_owned()));
     assert!(!shell(&["--env-file", path, "--run-as", "nobody"], "true").0, "nobody can't read it");
 
     let everything = std::process::Command::new("grep").args(["-rl", &secret]).arg(cluster.directory()).output();

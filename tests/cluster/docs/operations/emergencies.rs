@@ -139,8 +139,8 @@ fn wrong_leader_clock_procedure_restores_timed_jobs() {
     let site = Site::new(cluster);
     let traffic = Traffic::start(&site.cluster);
     traffic.wait_for_progress();
-    let wrong = site.cluster.leader();
-    wrong.fail(Fault::ClockAhead(HOUR_S));
+    let skewed = site.cluster.leader();
+    skewed.fail(Fault::ClockAhead(HOUR_S));
     is_sent_to(&site, &status, "A clock is wrong");
     let session = Session::new(&site.cluster, "timed");
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970");
@@ -149,10 +149,10 @@ fn wrong_leader_clock_procedure_restores_timed_jobs() {
     traffic.wait_for_progress();
 
     site.run(1, &transfer);
-    assert_ne!(site.cluster.leader().id, wrong.id);
+    assert_ne!(site.cluster.leader().id, skewed.id);
     session.wait_status(due, "queued");
     traffic.wait_for_progress();
-    wrong.clear_fault(Fault::ClockAhead(HOUR_S));
+    skewed.clear_fault(Fault::ClockAhead(HOUR_S));
     traffic.finish(&site.cluster).assert_consistent(&[], once);
 }
 

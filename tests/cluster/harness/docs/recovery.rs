@@ -4,8 +4,8 @@ use super::site::Site;
 
 /// Destroys machines 2 and 3 and their disks, and recovers the cluster on machine 1.
 pub fn lose_two_and_recover(site: &Site, recover: &str) {
-    [2, 3].iter().for_each(|gone| site.node(*gone).kill());
-    [2, 3].iter().for_each(|gone| site.node(*gone).wipe());
+    [2, 3].iter().for_each(|id| site.node(*id).kill());
+    [2, 3].iter().for_each(|id| site.node(*id).wipe());
     let printed = site.run(1, recover);
     for part in ["acknowledged writes", "raftq resume --all", "raftq cluster add 2", "raftq cluster add 3"] {
         assert!(printed.contains(part), "{part}: {printed}");

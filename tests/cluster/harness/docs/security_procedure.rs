@@ -172,10 +172,10 @@ impl<'c> Operator<'c> {
         }
         for member in &self.cluster.nodes {
             let (host, _) = member.api.split_once(':').expect("host and port");
-            let theirs = format!("10.0.0.{}", member.id);
-            text = text.replace(&format!("{theirs}:7401"), &member.api);
-            text = text.replace(&format!("{theirs}:7501"), &as_name(&member.peer));
-            text = text.replace(&theirs, host);
+            let documented_host = format!("10.0.0.{}", member.id);
+            text = text.replace(&format!("{documented_host}:7401"), &member.api);
+            text = text.replace(&format!("{documented_host}:7501"), &as_name(&member.peer));
+            text = text.replace(&documented_host, host);
         }
         let etc = self.etc(node);
         let data = node.data_dir();

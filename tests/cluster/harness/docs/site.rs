@@ -63,7 +63,7 @@ impl Site {
             ("/var/lib/raftq-backup", self.backups().display().to_string()),
             ("/var/lib/raftq", self.node(machine).data_dir().display().to_string()),
         ]
-        .map(|(theirs, ours)| (theirs.to_owned(), ours))
+        .map(|(documented, actual)| (documented.to_owned(), actual))
         .into();
         for (&machine, &id) in &self.machines {
             let node = self.cluster.node(id);
@@ -78,7 +78,7 @@ impl Site {
     fn translated(&self, machine: u64, typed: &str) -> String {
         let typed = typed.split_once(" #").map_or(typed, |(command, _)| command).trim();
         let table = self.translations(machine);
-        table.iter().fold(typed.to_owned(), |command, (theirs, ours)| command.replace(theirs, ours))
+        table.iter().fold(typed.to_owned(), |command, (documented, actual)| command.replace(documented, actual))
     }
 
     /// Runs a documented command on a machine, and returns its output. Panics if the command fails.

@@ -181,9 +181,9 @@ fn autoscale_on_slurm_runs_all_sizes_and_cancels_surplus_workers() {
 
     // These jobs exceed the nodes' capacity, so some workers stay pending. They are canceled when the demand
     // disappears.
-    let many = session.submit_each(&vec![job(json!({"cores": 8, "time_s": 1800})); 6]);
+    let ids = session.submit_each(&vec![job(json!({"cores": 8, "time_s": 1800})); 6]);
     eventually("some wait", SOON, || slurm.states().iter().any(|state| state == "PD").then_some(()));
-    for id in many {
+    for id in ids {
         session.verb(id, "cancel", json!({"kill": true}));
     }
     eventually("they are withdrawn", SOON, || slurm.states().iter().all(|state| state != "PD").then_some(()));
@@ -213,12 +213,13 @@ fn autoscale_on_restricted_slurm_replaces_held_workers() {
     stays("there are never more", std::time::Duration::from_secs(4), || slurm.states().len() == 7);
 
     let waiting = slurm.output("squeue", &["-h", "-r", "-t", "PD", "-o", "%i"]);
-    let held: Vec<&str> = waiting.split_whitespace().collect();
-    held.iter().for_each(|id| drop(slurm.output("scontrol", &["hold", id])));
+    let held_ids: Vec<&str> = waiting.split_whitespace().collect();
+    held_ids.iter().for_each(|id| drop(slurm.output("scontrol", &["hold", id])));
     eventually("the user is told", SOON, || wait_explanation(&session, ids[19]).contains("JobHeld").then_some(()));
     eventually("others wait in their place", SOON, || {
         let waiting = slurm.output("squeue", &["-h", "-r", "-t", "PD", "-o", "%i %r"]);
-        let is_new = |line: &str| !held.iter().any(|id| line.starts_with(&format!("{id} "))) && !line.contains("Held");
+        let is_new =
+            |line: &str| !held_ids.iter().any(|id| line.starts_with(&format!("{id} "))) && !line.contains("Held");
         (waiting.lines().count() == 5 && waiting.lines().all(is_new)).then_some(())
     });
 }

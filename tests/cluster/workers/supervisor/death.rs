@@ -20,31 +20,32 @@ use crate::harness::{
     process_table::{assert_no_process_with, processes_with, unique_marker},
     skip,
     supervisor::{
-        DEADLINE, SupervisorRig, assert_failed, assert_succeeded, escaping_commands, report_of, supervisor_options,
+        DEADLINE, StandaloneWorker, assert_failed, assert_succeeded, escaping_commands, report_of, supervisor_options,
         task, until, until_async,
     },
 };
 
-const STAND_IN_LINE: &str = "RAFTQ_TEST_STAND_IN";
+/// The environment variable that passes the shell command to [`simulated_node`].
+const COMMAND_VARIABLE: &str = "RAFTQ_TEST_STAND_IN";
 
 /// Simulates a node in a separate process, which the tests below start. The process runs one command and renews its
 /// permit until it is killed or stopped.
 #[tokio::test]
 #[ignore = "not a test: started by the tests of this file"]
-async fn stand_in() {
-    let Ok(line) = std::env::var(STAND_IN_LINE) else { return };
+async fn simulated_node() {
+    let Ok(line) = std::env::var(COMMAND_VARIABLE) else { return };
     let directory = tempfile::tempdir().unwrap();
     let runner = Runner::new(SupervisorHandle::start(supervisor_options(directory.path().into())).unwrap());
-    let alive = || _ = runner.set_leadership_deadline(Boottime::now().after_ms(2000));
-    alive();
+    let renew_permit = || _ = runner.set_leadership_deadline(Boottime::now().after_ms(2000));
+    renew_permit();
 
     let handle = runner.run(task(1, "exec", json!({ "shell": line })));
-    until_async("it runs", || handle.pid().is_some()).await;
+    until_async("the command runs", || handle.pid().is_some()).await;
     println!("running");
 
     loop {
         tokio::select! {
-            () = tokio::time::sleep(Duration::from_millis(50)) => alive(),
+            () = tokio::time::sleep(Duration::from_millis(50)) => renew_permit(),
             report = handle.wait() => {
                 println!("ended {:?}", report.outcome);
                 std::future::pending::<()>().await;
@@ -53,30 +54,37 @@ async fn stand_in() {
     }
 }
 
-struct StandIn {
+/// A copy of this test binary that runs [`simulated_node`]. Dropping it kills the process.
+struct NodeProcess {
     process: Child,
     output: BufReader<std::process::ChildStdout>,
 }
 
-impl StandIn {
+impl NodeProcess {
     fn start(line: &str) -> Self {
         let mut process = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "workers::supervisor::death::stand_in", "--ignored", "--nocapture", "--test-threads=1"])
-            .env(STAND_IN_LINE, line)
+            .args([
+                "--exact",
+                "workers::supervisor::death::simulated_node",
+                "--ignored",
+                "--nocapture",
+                "--test-threads=1",
+            ])
+            .env(COMMAND_VARIABLE, line)
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
         let output = BufReader::new(process.stdout.take().unwrap());
-        let mut stand_in = Self { process, output };
-        stand_in.line_with("running");
-        stand_in
+        let mut node = Self { process, output };
+        node.wait_for_line("running");
+        node
     }
 
-    fn line_with(&mut self, text: &str) -> String {
+    fn wait_for_line(&mut self, text: &str) -> String {
         let mut line = String::new();
         while !line.contains(text) {
             line.clear();
-            assert!(self.output.read_line(&mut line).unwrap() > 0, "the stand-in has ended");
+            assert!(self.output.read_line(&mut line).unwrap() > 0, "the node has ended");
         }
         line
     }
@@ -86,14 +94,14 @@ impl StandIn {
     }
 }
 
-impl Drop for StandIn {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         self.process.kill().unwrap();
         self.process.wait().unwrap();
     }
 }
 
-/// Returns a shell command that starts all [`escapes`] and then waits, and the number of processes with the token.
+/// Returns a shell command that starts all [`escaping_commands`] and then waits, and the number of processes with the token.
 fn all_escapes(token: &str) -> (String, usize) {
     let escapes = escaping_commands(token);
     let line: String = escapes.iter().map(|(_, line, _)| format!("{line}\n")).collect();
@@ -104,13 +112,13 @@ fn all_escapes(token: &str) -> (String, usize) {
 fn killed_node_leaves_no_process() {
     let token = unique_marker();
     let (line, count) = all_escapes(&token);
-    let stand_in = StandIn::start(&line);
-    until("all run", || processes_with(&token).len() >= count);
-    let supervisor = supervisor_of(stand_in.process.id());
+    let node = NodeProcess::start(&line);
+    until("all processes run", || processes_with(&token).len() >= count);
+    let supervisor = supervisor_of(node.process.id());
 
-    drop(stand_in);
+    drop(node);
 
-    until("none is left", || processes_with(&token).is_empty());
+    until("no process is left", || processes_with(&token).is_empty());
     until("the supervisor has ended", || !processes_with("__supervisor").contains(&supervisor));
 }
 
@@ -119,26 +127,25 @@ fn killed_node_leaves_no_process() {
 fn stopped_node_leaves_no_process() {
     let token = unique_marker();
     let (line, count) = all_escapes(&token);
-    let mut stand_in = StandIn::start(&line);
-    until("all run", || processes_with(&token).len() >= count);
+    let mut node = NodeProcess::start(&line);
+    until("all processes run", || processes_with(&token).len() >= count);
 
-    stand_in.signal(Signal::SIGSTOP);
-    until("none is left", || processes_with(&token).is_empty());
+    node.signal(Signal::SIGSTOP);
+    until("no process is left", || processes_with(&token).is_empty());
 
-    stand_in.signal(Signal::SIGCONT);
-    assert!(stand_in.line_with("ended").contains("Interrupted"));
+    node.signal(Signal::SIGCONT);
+    assert!(node.wait_for_line("ended").contains("Interrupted"));
 }
 
-/// Later commands still run, and a lost command is distinguished from a canceled
-/// command.
+/// Later commands still run, and a lost command is distinguished from a canceled command.
 #[tokio::test]
 async fn killed_supervisor_loses_its_commands_and_is_replaced() {
-    let rig = SupervisorRig::new();
+    let worker = StandaloneWorker::new();
     let token = unique_marker();
-    let bystander = rig.start(json!({"shell": format!("(setsid sleep {token} &) ; sleep {token} | sleep {token}")}));
-    until_async("it runs", || processes_with(&token).len() >= 3).await;
+    let bystander = worker.start(json!({"shell": format!("(setsid sleep {token} &) ; sleep {token} | sleep {token}")}));
+    until_async("the command runs", || processes_with(&token).len() >= 3).await;
 
-    let killer = rig.start(json!({"shell": "kill -9 $PPID; sleep 1000"}));
+    let killer = worker.start(json!({"shell": "kill -9 $PPID; sleep 1000"}));
     for handle in [bystander, killer] {
         let report = report_of(&handle).await;
         assert_failed(&report, FailureReason::LostContact);
@@ -147,52 +154,52 @@ async fn killed_supervisor_loses_its_commands_and_is_replaced() {
     assert_no_process_with(&token, "");
 
     let deadline = Instant::now() + DEADLINE;
-    while rig.shell("true").await.outcome != AttemptOutcome::Success {
+    while worker.shell("true").await.outcome != AttemptOutcome::Success {
         assert!(Instant::now() < deadline, "no new supervisor");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    rig.end().await;
+    worker.end().await;
 }
 
 /// Processes that are fully detached from their parent remain in the supervisor's cgroup. The test needs Linux 5.14 or
 /// later, and root or a delegated cgroup.
 #[tokio::test]
 async fn killed_supervisor_leaves_no_detached_process() {
-    let rig = SupervisorRig::new();
+    let worker = StandaloneWorker::new();
     let token = unique_marker();
-    let handle = rig.start(json!({"shell": format!("env -i /usr/bin/setsid sleep {token} & sleep {token}")}));
-    until_async("it runs", || processes_with(&token).len() >= 2).await;
+    let handle = worker.start(json!({"shell": format!("env -i /usr/bin/setsid sleep {token} & sleep {token}")}));
+    until_async("the command runs", || processes_with(&token).len() >= 2).await;
 
-    let cgroup = fs::read_to_string(format!("/proc/{}/cgroup", rig.supervisor)).unwrap();
+    let cgroup = fs::read_to_string(format!("/proc/{}/cgroup", worker.supervisor_pid)).unwrap();
     if !cgroup.contains("/raftq-") {
         return skip(Tier::Release, "it cannot create a cgroup");
     }
 
-    kill(Pid::from_raw(rig.supervisor as i32), Signal::SIGKILL).unwrap();
+    kill(Pid::from_raw(worker.supervisor_pid as i32), Signal::SIGKILL).unwrap();
 
     assert_failed(&report_of(&handle).await, FailureReason::LostContact);
     assert_no_process_with(&token, "");
-    rig.end().await;
+    worker.end().await;
 }
 
 /// The test shortens the timeout, which is ten seconds on a node.
 #[tokio::test]
 async fn supervisor_that_hangs_is_replaced() {
-    let rig = SupervisorRig::with(|options| options.unanswered_max = 6);
+    let worker = StandaloneWorker::with(|options| options.unanswered_max = 6);
     let token = unique_marker();
-    let handle = rig.start(json!({"shell": format!("kill -STOP $PPID; sleep {token} | sleep {token}")}));
+    let handle = worker.start(json!({"shell": format!("kill -STOP $PPID; sleep {token} | sleep {token}")}));
     assert_failed(&report_of(&handle).await, FailureReason::LostContact);
     assert_no_process_with(&token, "");
-    rig.end().await;
+    worker.end().await;
 }
 
 #[tokio::test]
 async fn supervisor_ignores_service_wide_signals() {
-    let rig = SupervisorRig::new();
-    let report = rig.shell("kill -TERM $PPID; kill -INT $PPID; kill -HUP $PPID; sleep 0.1; echo alive").await;
+    let worker = StandaloneWorker::new();
+    let report = worker.shell("kill -TERM $PPID; kill -INT $PPID; kill -HUP $PPID; sleep 0.1; echo alive").await;
     assert_succeeded(&report);
-    assert_succeeded(&rig.shell("true").await);
-    rig.end().await;
+    assert_succeeded(&worker.shell("true").await);
+    worker.end().await;
 }
 
 fn supervisor_of(node: u32) -> i32 {
@@ -200,5 +207,5 @@ fn supervisor_of(node: u32) -> i32 {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         stat.rsplit(") ").next().and_then(|rest| rest.split(' ').nth(1)) == Some(&node.to_string())
     };
-    processes_with("__supervisor").into_iter().find(is_child).expect("the stand-in has a supervisor")
+    processes_with("__supervisor").into_iter().find(is_child).expect("the node has a supervisor")
 }

@@ -16,7 +16,7 @@ use raftq_common::clock::boottime::Boottime;
 use raftq_worker::{CancelMode, FailureReason, TaskHandle};
 use serde_json::{Value, json};
 
-use crate::harness::supervisor::{SupervisorRig, assert_failed, assert_succeeded, report_of, until_async};
+use crate::harness::supervisor::{StandaloneWorker, assert_failed, assert_succeeded, report_of, until_async};
 
 /// The spec fields that refer to a file which is opened when the command starts.
 const FILE_FIELDS: [&str; 5] = ["argv", "stdin_file", "stdout_file", "stderr_file", "env_file"];
@@ -30,8 +30,8 @@ struct SlowFile {
 
 impl SlowFile {
     /// The content is valid as a program, as input and as an environment file.
-    fn new(rig: &SupervisorRig, field: &'static str) -> Self {
-        let path = rig.directory.path().join(field);
+    fn new(worker: &StandaloneWorker, field: &'static str) -> Self {
+        let path = worker.directory.path().join(field);
         // A child process writes the file, because a writable descriptor could leak into a concurrent test's fork.
         let script = r#"echo '#!/bin/sh' > "$0" && echo 'A=$(touch "$0.ran")' >> "$0" && chmod 755 "$0""#;
         assert!(Command::new("sh").args(["-c", script]).arg(&path).status().unwrap().success());
@@ -79,16 +79,16 @@ fn is_gone(pid: i32) -> bool {
     !Path::new(&format!("/proc/{pid}")).exists()
 }
 
-fn has_run(rig: &SupervisorRig) -> bool {
-    rig.directory.path().join("argv.ran").exists()
+fn has_run(worker: &StandaloneWorker) -> bool {
+    worker.directory.path().join("argv.ran").exists()
 }
 
 #[tokio::test]
 async fn start_with_slow_file_delays_no_other_job() {
-    let rig = SupervisorRig::new();
-    let files = FILE_FIELDS.map(|field| SlowFile::new(&rig, field));
-    let bystander = rig.start(json!({"argv": ["sleep", "1000"]}));
-    let stuck: Vec<TaskHandle> = files.iter().cycle().take(50).map(|slow| rig.start(slow.command())).collect();
+    let worker = StandaloneWorker::new();
+    let files = FILE_FIELDS.map(|field| SlowFile::new(&worker, field));
+    let bystander = worker.start(json!({"argv": ["sleep", "1000"]}));
+    let stuck: Vec<TaskHandle> = files.iter().cycle().take(50).map(|slow| worker.start(slow.command())).collect();
     for handle in &stuck {
         pid_of(handle).await;
     }
@@ -96,27 +96,27 @@ async fn start_with_slow_file_delays_no_other_job() {
         slow.until_blocking().await;
     }
 
-    assert_eq!(rig.shell("echo unaffected").await.stdout.text, "unaffected\n");
-    until_async("only the quick job has ended", || rig.runner.running() == stuck.len() + 1).await;
+    assert_eq!(worker.shell("echo unaffected").await.stdout.text, "unaffected\n");
+    until_async("only the quick job has ended", || worker.runner.running() == stuck.len() + 1).await;
 
     drop(files);
     for handle in &stuck {
         assert_succeeded(&report_of(handle).await);
     }
-    assert!(has_run(&rig));
+    assert!(has_run(&worker));
 
     bystander.cancel(CancelMode::Kill);
     assert_failed(&report_of(&bystander).await, FailureReason::Killed);
-    rig.end().await;
+    worker.end().await;
 }
 
 #[tokio::test]
 async fn cancel_during_stuck_start_kills_without_grace() {
-    let rig = SupervisorRig::with(|options| options.grace_ms = 600_000);
+    let worker = StandaloneWorker::with(|options| options.grace_ms = 600_000);
 
     for field in FILE_FIELDS {
-        let slow = SlowFile::new(&rig, field);
-        let handle = rig.start(slow.command());
+        let slow = SlowFile::new(&worker, field);
+        let handle = worker.start(slow.command());
         let pid = pid_of(&handle).await;
         slow.until_blocking().await;
         handle.cancel(CancelMode::Term);
@@ -124,63 +124,63 @@ async fn cancel_during_stuck_start_kills_without_grace() {
         until_async("the child is gone", || is_gone(pid)).await;
     }
 
-    assert!(!has_run(&rig));
-    rig.end().await;
+    assert!(!has_run(&worker));
+    worker.end().await;
 }
 
 #[tokio::test]
 async fn time_limit_during_stuck_start_reports_the_cause() {
-    let rig = SupervisorRig::new();
-    let slow = SlowFile::new(&rig, "argv");
+    let worker = StandaloneWorker::new();
+    let slow = SlowFile::new(&worker, "argv");
     // The supervisor's memory, which the child still shares, must not count toward the RAM limit.
-    let report = rig.run(json!({"argv": [slow.path], "timeout_s": 0.5, "max_ram_mb": 1})).await;
+    let report = worker.run(json!({"argv": [slow.path], "timeout_s": 0.5, "max_ram_mb": 1})).await;
     assert_failed(&report, FailureReason::Time);
     assert!(report.error.as_deref().unwrap().starts_with("stopped while starting"), "{report:?}");
-    rig.end().await;
+    worker.end().await;
 }
 
 #[tokio::test]
 async fn deadline_during_stuck_start_prevents_the_command() {
-    let rig = SupervisorRig::with(|options| options.loss_grace_ms = 600_000);
-    let slow = SlowFile::new(&rig, "argv");
-    let handle = rig.start(slow.command());
+    let worker = StandaloneWorker::with(|options| options.loss_grace_ms = 600_000);
+    let slow = SlowFile::new(&worker, "argv");
+    let handle = worker.start(slow.command());
     let pid = pid_of(&handle).await;
     slow.until_blocking().await;
 
-    rig.runner.set_leadership_deadline(Boottime::now());
+    worker.runner.set_leadership_deadline(Boottime::now());
 
     assert_failed(&report_of(&handle).await, FailureReason::Interrupted);
     until_async("the child is gone", || is_gone(pid)).await;
     drop(slow);
-    assert!(!has_run(&rig));
-    rig.end().await;
+    assert!(!has_run(&worker));
+    worker.end().await;
 }
 
 /// If the child kept the supervisor's socket open, the node would only notice through its pings.
 #[tokio::test]
 async fn supervisor_death_during_stuck_start_leaves_no_process() {
-    let rig = SupervisorRig::with(|options| options.unanswered_max = u32::MAX);
-    let slow = SlowFile::new(&rig, "argv");
-    let handle = rig.start(slow.command());
+    let worker = StandaloneWorker::with(|options| options.unanswered_max = u32::MAX);
+    let slow = SlowFile::new(&worker, "argv");
+    let handle = worker.start(slow.command());
     let pid = pid_of(&handle).await;
     slow.until_blocking().await;
 
-    kill(Pid::from_raw(rig.supervisor as i32), Signal::SIGKILL).unwrap();
+    kill(Pid::from_raw(worker.supervisor_pid as i32), Signal::SIGKILL).unwrap();
 
     assert_failed(&report_of(&handle).await, FailureReason::LostContact);
     assert!(is_gone(pid));
-    rig.end().await;
+    worker.end().await;
 }
 
 /// After SIGCONT, `epoll_wait` fails with EINTR, so the supervisor checks its deadlines before it sees any event.
 #[tokio::test]
 async fn exit_during_supervisor_stall_is_not_a_timeout() {
     const LIMIT_S: u64 = 2;
-    let rig = SupervisorRig::new();
-    let supervisor = Pid::from_raw(rig.supervisor as i32);
-    let go = rig.directory.path().join("go");
+    let worker = StandaloneWorker::new();
+    let supervisor = Pid::from_raw(worker.supervisor_pid as i32);
+    let go = worker.directory.path().join("go");
     let wait = r#"until [ -e "$0" ]; do sleep 0.01; done"#;
-    let handle = rig.start(json!({"argv": ["sh", "-c", wait, go], "timeout_s": LIMIT_S}));
+    let handle = worker.start(json!({"argv": ["sh", "-c", wait, go], "timeout_s": LIMIT_S}));
     let pid = pid_of(&handle).await;
     let past_limit = Boottime::now().after_ms(LIMIT_S * 1000 + 10);
     let is_in_state = |pid: i32, state: &str| fs::read_to_string(format!("/proc/{pid}/stat")).unwrap().contains(state);
@@ -193,31 +193,32 @@ async fn exit_during_supervisor_stall_is_not_a_timeout() {
     kill(supervisor, Signal::SIGCONT).unwrap();
 
     assert_succeeded(&report_of(&handle).await);
-    rig.end().await;
+    worker.end().await;
 }
 
 #[test]
 fn slow_result_files_use_no_shared_blocking_thread() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build().unwrap();
     runtime.block_on(async {
-        let rig = SupervisorRig::new();
-        let slow = SlowFile::new(&rig, "argv");
+        let worker = StandaloneWorker::new();
+        let slow = SlowFile::new(&worker, "argv");
         let link = |variable: &str| format!("ln -s {} ${variable}", slow.path.display());
-        let result = rig.start(json!({"shell": link("RAFTQ_RESULT_FILE")}));
+        let result = worker.start(json!({"shell": link("RAFTQ_RESULT_FILE")}));
         slow.until_blocking().await;
-        let checkpoint = rig.start(json!({"shell": link("RAFTQ_CHECKPOINT_FILE") + "; sleep 1000", "timeout_s": 1.5}));
-        assert_eq!(rig.shell("echo 7 > $RAFTQ_RESULT_FILE").await.result.as_deref(), Some("7\n"));
+        let checkpoint =
+            worker.start(json!({"shell": link("RAFTQ_CHECKPOINT_FILE") + "; sleep 1000", "timeout_s": 1.5}));
+        assert_eq!(worker.shell("echo 7 > $RAFTQ_RESULT_FILE").await.result.as_deref(), Some("7\n"));
         result.cancel(CancelMode::Term);
         assert_failed(&report_of(&result).await, FailureReason::Killed);
         assert_failed(&report_of(&checkpoint).await, FailureReason::Time);
-        rig.end().await;
+        worker.end().await;
     });
 }
 
 #[tokio::test]
 async fn redirect_to_own_stream_is_captured() {
-    let rig = SupervisorRig::new();
-    let report = rig.run(json!({"shell": "echo merged >&2", "stderr_file": "/dev/stdout"})).await;
+    let worker = StandaloneWorker::new();
+    let report = worker.run(json!({"shell": "echo merged >&2", "stderr_file": "/dev/stdout"})).await;
     assert_eq!(report.stdout.text, "merged\n", "{report:?}");
-    rig.end().await;
+    worker.end().await;
 }
